@@ -1,16 +1,16 @@
 //! Backfill needs the right `admin`.
 
-use tailwater_integration::push::rfc3339;
+use tailwater_integration::push::{otlp_protobuf, rfc3339};
 use tailwater_integration::read::RangeQuery;
 use tailwater_integration::{Batch, Server, now_ns};
 
-use crate::support::{ALL, SECOND, Setup, admin, assert_refused, holder, run, token};
+use crate::support::{SECOND, Setup, admin, assert_refused, grpc, holder, run, token};
 
 const HEADER: &str = "x-tailwater-backfill";
 const DAY: i64 = 86_400 * SECOND;
 
 async fn stored(server: &Server) -> usize {
-    let query = RangeQuery { start: now_ns() - 29 * DAY, ..RangeQuery::all(ALL) };
+    let query = RangeQuery { start: now_ns() - 29 * DAY, ..RangeQuery::all(r#"{service_name=~".+"}"#) };
     query.read(&holder(server, "read")).await.unwrap().lines.len()
 }
 
@@ -29,6 +29,32 @@ async fn only_admins_push_backfill() {
 
     admin(&server, "shop").header(HEADER, "true").push_ok(&old).await;
     assert_eq!(stored(&server).await, 1);
+}
+
+#[tokio::test]
+async fn grpc_takes_backfill_only_of_admins() {
+    const PERMISSION_DENIED: u8 = 7;
+
+    let setup = Setup::new();
+    let server = setup.config().arg("--grpc-listen=127.0.0.1:0").arg("--otlp-grpc-listen=127.0.0.1:0").start().await;
+    let log = server.log();
+    let otlp = log.split_whitespace().find_map(|word| word.strip_prefix("otlp-grpc=")).unwrap().parse().unwrap();
+    let loki = server.listening().grpc.unwrap();
+    let export = "opentelemetry.proto.collector.logs.v1.LogsService/Export";
+
+    for (name, mode, status, lines) in
+        [("push", "true", PERMISSION_DENIED, 0), ("admin", "true", 0, 2), ("admin", "auto", 0, 4)]
+    {
+        let bearer = format!("Bearer {}", token(name));
+        let metadata = [("authorization", bearer.as_str()), ("x-scope-orgid", "shop"), (HEADER, mode)];
+        let time = now_ns() - 20 * DAY;
+
+        let message = Batch::new().line(r#"{app="a"}"#, time, "old").protobuf();
+        assert_eq!(grpc(loki, "logproto.Pusher/Push", &metadata, &message).await, status);
+        let message = otlp_protobuf(&[("service.name", "a")], &[(time, "old", &[])]);
+        assert_eq!(grpc(otlp, export, &metadata, &message).await, status);
+        assert_eq!(stored(&server).await, lines);
+    }
 }
 
 #[tokio::test]

@@ -23,7 +23,9 @@ async fn backfill_stays_out_of_tails_after_a_failover() {
 
     for (node, mode) in [("i0", "true"), ("q0", "true"), ("q0", "auto")] {
         let client = cluster.tenant(node, "a").header("X-Tailwater-Backfill", mode);
-        client.push_ok(&Batch::new().line(STREAM, now_ns() - 20 * DAY, "old")).await;
+        let reply = client.push(&Batch::new().line(STREAM, now_ns() - 20 * DAY, "old")).await;
+        assert_eq!(reply.status, 204);
+        assert_eq!(reply.header("x-tailwater-backfill-lines"), "1");
     }
     cluster.tenant("i0", "a").push_ok(&Batch::one(STREAM, "last")).await;
     assert_eq!(live.lines_until("last").await.len(), 1);

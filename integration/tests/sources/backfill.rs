@@ -6,6 +6,7 @@ use tailwater_integration::read::{RangeQuery, metric};
 use tailwater_integration::{Batch, eventually, now_ns};
 
 use crate::support::{Fault, Setup, assert_contains};
+use crate::times::clock;
 
 const DAY: i64 = 86_400_000_000_000;
 
@@ -57,6 +58,39 @@ async fn agent_backfills_through_its_disk_buffer_and_follows_live() {
 }
 
 #[tokio::test]
+async fn summaries_count_backfill() {
+    let setup = Setup::with_config("limits_config: {max_line_size: 100}").await;
+    let url = setup.server.url();
+    setup.project.write("old.log", dated(20, "a") + &dated(1, "b") + &dated(1, &"x".repeat(200)) + &dated(0, "c"));
+
+    for command in [&["push", "-l", "app=a"][..], &["agent", "--from-start", "--no-follow"]] {
+        let process = setup.project.run(&[command, &["--addr", &url, "--time=auto", "old.log"]].concat(), 1).await;
+        assert_contains(&process.stderr(), &["2 as backfill", "1 line refused"]);
+        assert!(!process.stderr().contains("--input-zone"), "{}", process.stderr());
+    }
+}
+
+#[tokio::test]
+async fn fresh_lines_in_a_wrong_zone_are_reported_once() {
+    let setup = Setup::with_config("").await;
+    let line = || format!("{} a\n", clock(now_ns(), 0));
+    setup.project.write("app.log", line());
+    let mut agent =
+        setup.project.spawn(&["agent", "--addr", &setup.server.url(), "--time=auto", "--input-zone=+02:00", "app.log"]);
+
+    for count in 1..=3 {
+        eventually("the line", async || stored(&setup).await.len() == count).await;
+        assert!(count > 1 || !agent.stderr().contains("--input-zone"), "{}", agent.stderr());
+        setup.project.append("app.log", line());
+    }
+    eventually("the last line", async || stored(&setup).await.len() == 4).await;
+
+    assert_eq!(agent.stop("TERM").await, 0);
+    assert_contains(&agent.stderr(), &["behind", "4 as backfill"]);
+    assert_eq!(agent.stderr().matches("--input-zone").count(), 1, "{}", agent.stderr());
+}
+
+#[tokio::test]
 async fn lines_beyond_retention_are_reported() {
     let setup = Setup::with_config("compactor: {retention_enabled: true}\nlimits_config: {retention_period: 3d}").await;
     setup.project.write("old.log", dated(20, "a") + &dated(1, "b"));
@@ -75,9 +109,7 @@ async fn server_of_a_project_keeps_old_lines() {
     project.write("api.log", dated(4, "request_id=abc-123 received"));
     project.run(&["stream", "--no-follow", "--time=auto", "api.log"], 0).await;
 
-    let request = project.run(&["request", "abc-123"], 1).await;
-    assert_contains(&request.stderr(), &["--since looks further back"]);
     assert_contains(&project.run(&["query", ALL], 0).await.stderr(), &["--since and --from look further back"]);
 
-    assert_contains(&project.run(&["request", "abc-123", "--since=5d"], 0).await.stdout(), &["received"]);
+    assert_contains(&project.run(&["request", "abc-123"], 0).await.stdout(), &["received"]);
 }

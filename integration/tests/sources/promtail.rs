@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 
 use tailwater_integration::collector::{Process, entries, texts, wait_for_entries};
-use tailwater_integration::{Client, ReservedPort, binary, eventually, now_ns};
+use tailwater_integration::{Batch, Client, ReservedPort, binary, eventually, now_ns};
 
 use crate::files::change;
 use crate::support::{Fault, Setup, assert_contains, assert_numbered, ends, numbered};
@@ -368,6 +368,27 @@ async fn small_messages_from_the_network_stay_small() {
     assert_eq!(reply.status, 413, "{}", reply.text());
 
     agent.assert_within_memory_cap();
+}
+
+/// The agent's token may have rights that the senders to its port lack.
+#[tokio::test]
+async fn push_receiver_passes_on_no_mark_of_backfill() {
+    let setup = Setup::new().await;
+    let port = ReservedPort::any();
+    let server = format!("{{http_listen_address: 127.0.0.1, http_listen_port: {}}}", port.addr.port());
+    let receiver = format!("{{server: {server}, use_incoming_timestamp: true}}");
+    configure(&setup, &format!("\n  - {{job_name: push, loki_push_api: {receiver}}}\n"));
+    let agent = promtail(&setup, &[]);
+    agent.wait_for_stderr(&format!("listening on http://{}", port.addr)).await;
+    let mut tail = setup.server.client().tail(&[("query", r#"{app="a"}"#)]).await;
+    setup.server.client().wait_for_tails(1).await;
+
+    let sender = Client::new(port.addr).header("X-Tailwater-Backfill", "true");
+    let reply = sender.push(&Batch::one(r#"{app="a"}"#, "live")).await;
+
+    assert_eq!(reply.status, 204);
+    assert_eq!(reply.header("x-tailwater-backfill"), "");
+    assert_eq!(tail.lines(1).await[0].line, "live");
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::process::Stdio;
+use std::time::Duration;
 
 use tailwater_integration::collector::{Entry, Process, texts};
 use tailwater_integration::now_ns;
@@ -9,6 +10,9 @@ use tailwater_integration::now_ns;
 use crate::support::{Fault, Setup, assert_contains, assert_numbered, ends, numbered, shell};
 
 pub(crate) const SECOND: i64 = 1_000_000_000;
+
+/// Longer than the idle time that parts two lines.
+const PAUSE: Duration = Duration::from_millis(1500);
 
 /// A whole second, some minutes ago.
 pub(crate) fn recently() -> i64 {
@@ -76,6 +80,77 @@ async fn push_completes_an_entry_of_an_open_pipe() {
     process.input(format!("{} ERROR a\n", clock(start, 0))).await;
 
     assert_eq!(offsets(&setup.wait_for(1).await, start), [0]);
+}
+
+#[tokio::test]
+async fn undated_line_of_an_idle_pipe_has_the_present_time() {
+    let start = recently();
+    for args in [&["push", "-l", "app=x"][..], &["agent", "-"], &["stream", "--", "cat"]] {
+        let setup = Setup::new().await;
+        let common = [args[0], "--addr", &setup.url, "--time=auto"];
+        let mut command = setup.project.command(&[&common, &args[1..]].concat());
+        let mut process = Process::spawn(command.stdin(Stdio::piped()));
+        process.input(format!("{}Z a\nnear\n", clock(start, 0))).await;
+        setup.wait_for(2).await;
+
+        tokio::time::sleep(PAUSE).await;
+        let before = now_ns();
+        process.input("panic: late\n").await;
+
+        let stored = setup.wait_for(3).await;
+        assert_eq!(offsets(&stored[..2], start), [0, 1], "{args:?}");
+        assert!(stored[2].timestamp >= before, "{args:?}");
+    }
+}
+
+#[tokio::test]
+async fn slow_server_parts_no_line_from_its_neighbour() {
+    let setup = Setup::new().await;
+    let start = recently();
+    let text = format!("{}Z a\n{}", clock(start, 0), numbered(0..20_000));
+    setup.set_fault(Fault::Status(503));
+    let mut command =
+        setup.project.command(&["push", "--addr", &setup.url, "-lapp=x", "--time=auto", "--batch-kib=16"]);
+    let mut process = Process::spawn(command.stdin(Stdio::piped()));
+
+    let recover = async {
+        tokio::time::sleep(PAUSE).await;
+        setup.set_fault(Fault::None);
+    };
+    tokio::join!(process.input(text), recover);
+
+    assert_eq!(offsets(&setup.wait_for(20_001).await, start), Vec::from_iter(0..20_001));
+}
+
+#[tokio::test]
+async fn undated_line_of_an_idle_file_is_fresh_and_stored_once() {
+    let setup = Setup::new().await;
+    let start = recently();
+    let args = ["--time=auto", "app.log"];
+    setup.project.write("app.log", format!("{}Z a\nnear\n", clock(start, 0)));
+    let mut agent = setup.agent(&args);
+    setup.wait_for(2).await;
+
+    tokio::time::sleep(PAUSE).await;
+    setup.set_fault(Fault::NoAnswer);
+    // The clock of files is coarse.
+    let before = now_ns() - SECOND;
+    setup.project.append("app.log", "late\n");
+    setup.wait_for(3).await;
+    agent.stop("KILL").await;
+
+    setup.set_fault(Fault::None);
+    setup.project.append("app.log", format!("{}Z b\n", clock(start, 0)));
+    let mut agent = setup.agent(&args);
+    setup.wait_for(4).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    setup.project.append("app.log", "while away\n");
+    let _agent = setup.agent(&args);
+
+    let stored = setup.wait_for(5).await;
+    assert_eq!(offsets(&stored[..3], start), [0, 1, 3]);
+    assert_eq!(texts(&stored[3..]), ["late", "while away"]);
+    assert!(stored[3].timestamp >= before);
 }
 
 #[tokio::test]

@@ -8,6 +8,8 @@ use tailwater_source::{Counts, Sink};
 pub struct Delivery {
     /// Lines that the server has stored.
     pub sent: u64,
+    /// The part of `sent` that is backfill.
+    pub backfill: u64,
     /// Lines that stages have dropped.
     pub filtered: u64,
     /// Lines that the server has refused. If it gives no number, the whole push counts.
@@ -33,6 +35,7 @@ impl Delivery {
     /// Adds the counters of another server or run.
     pub fn add(&mut self, other: &Self) {
         self.sent += other.sent;
+        self.backfill += other.backfill;
         self.filtered += other.filtered;
         self.refused += other.refused;
         self.postponed += other.postponed;
@@ -67,6 +70,7 @@ pub fn write_metrics(page: &mut Page, sink: &Sink, delivery: &Delivery) {
 
     for (name, help, value) in [
         ("sent_lines_total", "Lines that the server stored", delivery.sent),
+        ("backfill_lines_total", "Lines that the server stored as backfill", delivery.backfill),
         ("filtered_lines_total", "Lines that stages dropped", delivery.filtered),
         ("refused_lines_total", "Lines that the server refused", delivery.refused),
         ("pushes_total", "Push requests", delivery.pushes),

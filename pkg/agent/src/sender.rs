@@ -86,6 +86,7 @@ impl<'a, D: Destination> Sender<'a, D> {
         }
 
         let reporter = &mut self.reporter;
+        reporter.counters.lock().backfill += self.retrier.destination().take_backfill_lines();
         if reporter.has_reported_failure {
             sink.notify(NoticeKind::Info, &reporter.name, "accepts lines again");
             reporter.failures = LogLimiter::new(NOTICE_INTERVAL);

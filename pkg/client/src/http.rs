@@ -58,18 +58,32 @@ pub struct HttpClient {
     max_response_bytes: usize,
     /// True if pushes ask for backfill of their old lines.
     pub(crate) backfills: bool,
+    /// The lines that its pushes have stored as backfill, until they are asked for.
+    pub(crate) backfill_lines: u64,
 }
 
 impl HttpClient {
     /// Creates a client. It connects with the first request.
     pub fn new(endpoint: Arc<Endpoint>) -> Self {
-        Self { endpoint, transport: Transport::default(), max_response_bytes: MAX_RESPONSE_BYTES, backfills: false }
+        Self {
+            endpoint,
+            transport: Transport::default(),
+            max_response_bytes: MAX_RESPONSE_BYTES,
+            backfills: false,
+            backfill_lines: 0,
+        }
     }
 
     /// Creates a client that has exactly one connection and no pool, for callers that count their
     /// connections, their memory or the cost of a request.
     pub fn with_dedicated_connection(endpoint: Arc<Endpoint>) -> Self {
-        Self { endpoint, transport: Transport::dedicated(), max_response_bytes: MAX_RESPONSE_BYTES, backfills: false }
+        Self {
+            endpoint,
+            transport: Transport::dedicated(),
+            max_response_bytes: MAX_RESPONSE_BYTES,
+            backfills: false,
+            backfill_lines: 0,
+        }
     }
 
     /// This client with a lower limit, above which a response is [`ClientError::TooLarge`].

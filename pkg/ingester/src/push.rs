@@ -253,13 +253,14 @@ fn accept(
         let accepted = Accepted { lines, bytes, seq: Some(seq) };
         refusals.into_error().map_or(Ok(accepted), Err)
     };
-    Ok(match appended {
+    let ack = match appended {
         Appended::Published(seq, mut rollback) => {
             rollback.on_published();
             PushAck::pending(None, ingester.quorum.wait(seq), result(seq))
         }
         Appended::Pending(seq, durable) => PushAck::pending(Some(durable), ingester.quorum.wait(seq), result(seq)),
-    })
+    };
+    Ok(ack.with_backfill_lines(if rules.is_backfill { lines } else { 0 }))
 }
 
 /// Encodes a push for the write-ahead log.

@@ -30,7 +30,10 @@ use crate::tenant::Tenant;
 /// Future that resolves to the result of a push once that result is final.
 #[must_use = "a push may fail"]
 #[derive(Debug)]
-pub struct PushAck(AckState);
+pub struct PushAck {
+    state: AckState,
+    backfill_lines: u64,
+}
 
 #[derive(Debug)]
 enum AckState {
@@ -54,12 +57,22 @@ struct PendingAck {
 
 impl PushAck {
     pub(crate) fn ready(result: Result<Accepted, PushError>) -> Self {
-        Self(AckState::Ready(result))
+        Self { state: AckState::Ready(result), backfill_lines: 0 }
+    }
+
+    /// The number of lines that were appended as backfill. A refusal of others leaves them stored.
+    pub fn backfill_lines(&self) -> u64 {
+        self.backfill_lines
+    }
+
+    pub(crate) fn with_backfill_lines(self, backfill_lines: u64) -> Self {
+        Self { backfill_lines, ..self }
     }
 
     /// Resolves once both parts of a push have their result.
     pub(crate) fn join(self, other: Self) -> Self {
-        Self(AckState::Joined(Box::new(join(self, other))))
+        let backfill_lines = self.backfill_lines + other.backfill_lines;
+        Self { state: AckState::Joined(Box::new(join(self, other))), backfill_lines }
     }
 
     /// Resolves to `result` once the conditions are met. A condition that is `None` is met already.
@@ -71,7 +84,7 @@ impl PushAck {
         if durable.is_none() && replicated.is_none() {
             return Self::ready(result);
         }
-        Self(AckState::Pending(Box::new(PendingAck { durable, replicated, result })))
+        Self { state: AckState::Pending(Box::new(PendingAck { durable, replicated, result })), backfill_lines: 0 }
     }
 }
 
@@ -103,17 +116,17 @@ impl Future for PushAck {
     type Output = Result<Accepted, PushError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if let AckState::Joined(parts) = &mut self.0 {
+        if let AckState::Joined(parts) = &mut self.state {
             let (first, second) = ready!(Pin::new(&mut **parts).poll(context));
-            self.0 = AckState::Ready(join_results(first, second));
+            self.state = AckState::Ready(join_results(first, second));
         }
-        if let AckState::Pending(pending) = &mut self.0
+        if let AckState::Pending(pending) = &mut self.state
             && let Err(error) = ready!(pending.poll(context))
         {
-            self.0 = AckState::Done;
+            self.state = AckState::Done;
             return Poll::Ready(Err(error));
         }
-        match std::mem::replace(&mut self.0, AckState::Done) {
+        match std::mem::replace(&mut self.state, AckState::Done) {
             AckState::Ready(result) => Poll::Ready(result),
             AckState::Pending(pending) => Poll::Ready(pending.result),
             AckState::Joined(_) | AckState::Done => Poll::Pending,

@@ -20,7 +20,8 @@ use crate::api_error::ApiError;
 use crate::app::App;
 use crate::tail::parameters;
 
-const EXPOSED_HEADERS: &str = "Retry-After, X-Request-Id, X-Tailwater-Backfill, X-Tailwater-Skip, X-Tailwater-Warning";
+const EXPOSED_HEADERS: &str = "Retry-After, X-Request-Id, X-Tailwater-Backfill, X-Tailwater-Backfill-Lines, \
+    X-Tailwater-Skip, X-Tailwater-Warning";
 
 /// The rules of the HTTP port at `address`.
 pub(crate) fn guard(config: &Config, address: SocketAddr) -> Guard {

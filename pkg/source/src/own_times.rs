@@ -2,9 +2,12 @@
 //!
 //! Invariants:
 //! * A line without a time follows the line before it. Lines before the first time take that time.
+//! * After a pause of the input, such a line stands before the next time if that has arrived with
+//!   it. Otherwise it has the time of its arrival.
 //! * Lines with equal times are numbered in nanoseconds, so they keep their order and servers do
 //!   not take them for one.
-//! * The result depends only on the lines before, so a line that is read again gets the same time.
+//! * Pauses aside, the result depends only on the lines before, so a line that is read again gets
+//!   the same time. A pause changes the time of no line that names one.
 //! * No line gets a time that servers refuse as too new.
 
 use std::collections::HashMap;
@@ -24,6 +27,29 @@ const MAX_ZONE_ERROR: Duration = Duration::from_hours(26);
 /// The part of each line that a search for times keeps.
 const SEARCHED_LINE_BYTES: usize = 512 << 10;
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
+/// Lines between which the input was idle for this long were not written together.
+pub(crate) const PAUSE: Duration = Duration::from_secs(1);
+/// A time that is this recent is kept after a pause, because whole seconds would sort the next
+/// line before a time of arrival.
+const RECENT: Duration = Duration::from_secs(3);
+/// The next time after a pause is searched for this far.
+pub(crate) const AFTER_PAUSE_BYTES: usize = 64 << 10;
+/// The room before that time. It has a nanosecond for each byte of the searched lines.
+const LEAD: Duration = Duration::from_millis(1);
+/// A pipe that only copies a file has shorter waits.
+const MIN_WAIT: Duration = Duration::from_millis(10);
+/// A little less than the smallest usual difference between zones.
+const MAX_LAG: Duration = Duration::from_mins(25);
+
+/// The rule for the next line without a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Undated {
+    Follows,
+    /// It has this time, which is shortly before the next one.
+    At(Timestamp),
+    /// It has the time of its arrival.
+    Arrives,
+}
 
 /// The number of lines that have had each recent time.
 #[derive(Debug)]
@@ -73,6 +99,14 @@ pub struct OwnTimes {
     limit: Timestamp,
     max_ahead: Duration,
     has_been_ahead: bool,
+    undated: Undated,
+    /// The idle time of the input since its last time.
+    idle: Duration,
+    /// The sum of its longer waits since its first time.
+    waited: Duration,
+    /// True if a line has named a time since the last check of the lag.
+    has_new_time: bool,
+    has_lagged: bool,
     notice: Option<String>,
 }
 
@@ -97,6 +131,11 @@ impl OwnTimes {
             limit: Timestamp::MIN,
             max_ahead: MAX_AHEAD,
             has_been_ahead: false,
+            undated: Undated::Follows,
+            idle: Duration::ZERO,
+            waited: Duration::ZERO,
+            has_new_time: false,
+            has_lagged: false,
             notice: None,
         }
     }
@@ -111,6 +150,10 @@ impl OwnTimes {
         self.save_run();
         self.reader = TimeReader::new(self.zone.clone());
         self.has_been_ahead = false;
+        self.undated = Undated::Follows;
+        self.idle = Duration::ZERO;
+        self.waited = Duration::ZERO;
+        self.has_lagged = false;
     }
 
     /// Returns true if a line of the input has named a time.
@@ -118,42 +161,107 @@ impl OwnTimes {
         self.run.is_some()
     }
 
-    /// Searches the coming bytes for the first time of the input, unless it is known.
-    pub fn look_ahead(&mut self, bytes: &[u8], encoding: EncodingChoice, last_write: Timestamp) {
-        if self.has_time() {
+    /// Notes that the input has had nothing to read. A wait for the server is no such time.
+    pub fn add_idle(&mut self, idle: Duration) {
+        if !self.has_time() {
             return;
         }
 
+        self.idle = self.idle.saturating_add(idle);
+        if idle >= MIN_WAIT {
+            self.waited = self.waited.saturating_add(idle);
+        }
+    }
+
+    /// Returns true if the coming lines were not written together with the last time.
+    pub(crate) fn has_paused(&self) -> bool {
+        self.idle >= PAUSE && self.undated == Undated::Follows
+    }
+
+    /// Returns true if the last line has got its time from a pause.
+    pub(crate) fn is_after_pause(&self) -> bool {
+        self.undated != Undated::Follows
+    }
+
+    /// Treats the next line as an earlier run did. After a pause, its time is the fallback.
+    pub(crate) fn repeat(&mut self, is_after_pause: bool) {
+        self.undated = if is_after_pause { Undated::Arrives } else { Undated::Follows };
+    }
+
+    /// Searches the coming bytes for the first time of the input, or the first after a pause.
+    pub fn look_ahead(&mut self, bytes: &[u8], encoding: EncodingChoice, last_write: Timestamp) {
+        if self.has_time() && !self.has_paused() {
+            return;
+        }
+
+        let length = if self.has_time() { bytes.len().min(AFTER_PAUSE_BYTES) } else { bytes.len() };
         let mut lines = LineReader::new(encoding, SEARCHED_LINE_BYTES).skipping_holes();
-        lines.push_bytes(bytes);
+        lines.push_bytes(&bytes[..length]);
         lines.end();
         self.look_through(&mut lines, last_write);
     }
 
     pub(crate) fn look_through(&mut self, lines: &mut LineReader, last_write: Timestamp) {
+        match (self.run, self.first_time(lines, last_write)) {
+            (None, Some(first)) => self.move_to(first),
+            (Some(run), next) if self.has_paused() && next.unwrap_or(last_write).since(run.time) > RECENT => {
+                self.undated = next.map_or(Undated::Arrives, |next| Undated::At(next.saturating_sub(LEAD)));
+            }
+            _ => {}
+        }
+    }
+
+    fn first_time(&self, lines: &mut LineReader, last_write: Timestamp) -> Option<Timestamp> {
         let mut reader = self.reader.clone();
         let limit = Timestamp::now().saturating_add(self.max_ahead);
         while let Ok(Some(line)) = lines.next_line() {
             if let Some(time) = reader.read(&line.text, last_write).filter(|time| time.0 > 0 && *time <= limit) {
-                self.move_to(time);
-                return;
+                return Some(time);
             }
         }
+        None
     }
 
     /// The time of the next line. `last_write` is the time of the input's last change.
     ///
-    /// `fallback` is for an input without times, and must grow from line to line.
+    /// `fallback` is the time of the line's arrival, and must grow from line to line.
     pub fn next(&mut self, line: &[u8], last_write: Timestamp, fallback: Timestamp) -> Timestamp {
         match self.reader.read(line, last_write).filter(|time| time.0 > 0) {
             Some(time) if self.is_ahead(time) => self.replace_time_ahead(time, fallback),
-            Some(time) => self.move_to(time),
+            Some(time) => self.take_time(time),
             None => {}
         }
 
         let Some(run) = &mut self.run else { return fallback };
         run.lines += 1;
-        Timestamp(run.time.0 + run.lines - 1)
+        match self.undated {
+            Undated::Follows => Timestamp(run.time.0 + run.lines - 1),
+            Undated::At(time) => {
+                self.undated = Undated::At(Timestamp(time.0 + line.len() as i64 + 1));
+                time
+            }
+            Undated::Arrives => fallback,
+        }
+    }
+
+    /// Compares the last time of a pipe with the present, once the pipe is known to be followed.
+    pub fn check_lag_of_pipe(&mut self) {
+        self.check_lag((self.waited >= PAUSE).then(Timestamp::now));
+    }
+
+    /// Ends a read. `written` is the time at which its last line was written, if that is known.
+    pub(crate) fn check_lag(&mut self, written: Option<Timestamp>) {
+        let has_new_time = std::mem::take(&mut self.has_new_time);
+        let Some(lag) = written.zip(self.run).map(|(written, run)| written.since(run.time)) else { return };
+
+        if has_new_time && lag > MAX_LAG && !self.has_lagged && self.notice.is_none() {
+            self.has_lagged = true;
+            self.notice = Some(format!(
+                "the time of a line that was just written is {} behind, and lines that are over an hour old \
+                 reach no live tail; if their times have no zone, name it with --input-zone",
+                format_duration(lag)
+            ));
+        }
     }
 
     /// Like [`Self::next`] for a complete file. One without times has that of its last write.
@@ -164,7 +272,7 @@ impl OwnTimes {
         self.next(line, last_write, last_write)
     }
 
-    /// Removes the message for the user. There is at most one per input.
+    /// Removes the message for the user. Each is given at most once per input.
     pub fn take_notice(&mut self) -> Option<String> {
         self.notice.take()
     }
@@ -191,7 +299,7 @@ impl OwnTimes {
     fn replace_time_ahead(&mut self, time: Timestamp, fallback: Timestamp) {
         let ahead = time.since(Timestamp::now());
         if ahead <= MAX_ZONE_ERROR {
-            self.move_to(self.run.map_or(fallback, |run| run.time.max(fallback)));
+            self.take_time(self.run.map_or(fallback, |run| run.time.max(fallback)));
         }
 
         if !std::mem::replace(&mut self.has_been_ahead, true) {
@@ -201,6 +309,13 @@ impl OwnTimes {
                 format_duration(ahead)
             ));
         }
+    }
+
+    fn take_time(&mut self, time: Timestamp) {
+        self.move_to(time);
+        self.undated = Undated::Follows;
+        self.idle = Duration::ZERO;
+        self.has_new_time = true;
     }
 
     fn move_to(&mut self, time: Timestamp) {
@@ -256,6 +371,40 @@ mod tests {
 
         assert_eq!(read(&mut times, text), [5 * SECOND, 5 * SECOND + 1, 5 * SECOND + 2, 9 * SECOND]);
         assert_eq!(read(&mut times, "no time"), [FALLBACK.0]);
+    }
+
+    /// Reads `text` at the fallback time, after the input was idle.
+    fn read_after(times: &mut OwnTimes, idle: Duration, text: &str) -> Vec<i64> {
+        times.add_idle(idle);
+        times.look_ahead(text.as_bytes(), EncodingChoice::Auto, FALLBACK);
+        text.lines().map(|line| times.next(line.as_bytes(), FALLBACK, FALLBACK).0).collect()
+    }
+
+    #[test]
+    fn pauses_part_a_line_from_the_time_before() {
+        let mut times = OwnTimes::new(TimeZone::UTC);
+        read(&mut times, "1970-01-01T00:00:05Z a");
+
+        assert_eq!(read_after(&mut times, PAUSE / 2, "near"), [5 * SECOND + 1]);
+        assert_eq!(read_after(&mut times, PAUSE / 2, "panic"), [FALLBACK.0]);
+        let dated = read_after(&mut times, PAUSE, "1970-01-01T00:00:05Z b\nmore");
+        assert_eq!(dated, [5 * SECOND + 3, 5 * SECOND + 4]);
+
+        let before = 20 * SECOND - 1_000_000;
+        assert_eq!(read_after(&mut times, PAUSE, "x\nx\n1970-01-01T00:00:20Z c"), [before, before + 2, 20 * SECOND]);
+        assert_eq!(read_after(&mut times, PAUSE, "x\n1970-01-01T00:00:21Z d"), [20 * SECOND + 1, 21 * SECOND]);
+    }
+
+    #[test]
+    fn lag_of_a_followed_pipe_is_reported_once() {
+        let mut times = OwnTimes::new(TimeZone::UTC);
+        let notices = [PAUSE, Duration::ZERO, PAUSE, PAUSE].map(|idle| {
+            read_after(&mut times, idle, "1970-01-01T00:00:05Z a");
+            times.check_lag_of_pipe();
+            times.take_notice()
+        });
+
+        assert_eq!(notices.map(|text| text.is_some_and(|text| text.contains("behind"))), [false, false, true, false]);
     }
 
     #[test]

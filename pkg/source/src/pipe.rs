@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tailwater_model::Timestamp;
 use tokio::sync::mpsc;
@@ -70,6 +71,13 @@ impl PipeLines {
         }
     }
 
+    /// Notes that the pipes have had nothing to read.
+    pub(crate) fn add_idle(&mut self, idle: Duration) {
+        if let Some(times) = &mut self.own_times {
+            times.add_idle(idle);
+        }
+    }
+
     /// Takes the result of a read. No bytes mean the end of that pipe.
     pub(crate) fn push(&mut self, output: usize, bytes: &[u8]) {
         let reader = &mut self.readers[output];
@@ -86,7 +94,7 @@ impl PipeLines {
         loop {
             let line = match reader.next_line() {
                 Ok(Some(line)) => line,
-                Ok(None) => return report_encoding(&self.context, &self.name, reader),
+                Ok(None) => break,
                 Err(error) => {
                     // The writer must not block, so its bytes are passed on.
                     self.context.sink.notify(NoticeKind::Error, &self.name, error.to_string());
@@ -103,9 +111,14 @@ impl PipeLines {
             let mut time = self.last_time;
             if let Some(times) = &mut self.own_times {
                 time = times.next(text, now, time);
-                report_times(&self.context, &self.name, times);
             }
             self.assembler.push(output, time, text, size, ());
+        }
+
+        report_encoding(&self.context, &self.name, reader);
+        if let Some(times) = &mut self.own_times {
+            times.check_lag_of_pipe();
+            report_times(&self.context, &self.name, times);
         }
     }
 
@@ -155,8 +168,9 @@ pub(crate) async fn run(context: Arc<Context>, path: Option<PathBuf>) {
 
         let mut buffer = vec![0; READ_BYTES];
         loop {
+            let began = Instant::now();
             let length = file.read(&mut buffer)?;
-            if length == 0 || sender.blocking_send(buffer[..length].to_vec()).is_err() {
+            if length == 0 || sender.blocking_send((began.elapsed(), buffer[..length].to_vec())).is_err() {
                 break;
             }
         }
@@ -171,7 +185,10 @@ pub(crate) async fn run(context: Arc<Context>, path: Option<PathBuf>) {
         tokio::select! {
             biased;
             bytes = reads.recv() => match bytes {
-                Some(bytes) => lines.push(0, &bytes),
+                Some((idle, bytes)) => {
+                    lines.add_idle(idle);
+                    lines.push(0, &bytes);
+                }
                 None => break,
             },
             () = wait_until(lines.assembler.deadline()) => lines.assembler.release_due(),

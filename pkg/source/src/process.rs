@@ -180,28 +180,34 @@ impl Program {
                 }
             };
 
+            let began = Instant::now();
+            let mut read = None;
             tokio::select! {
-                            biased;
-                            (output, length) = either => {
-                                // The end of a pseudo-terminal is an error.
-                                let length = length.unwrap_or(0);
-                                lines.push(output, &buffers[output][..length]);
-            is_open[output] = length > 0;
-            hint_at = None;
-                                prompt_of = (is_interactive && !lines.readers[output].unfinished().is_empty()).then_some(output);
-                            }
-                            () = wait_until(lines.assembler.deadline()) => {}
-                            _ = phase.changed() => {}
-                            () = sleep(DRAIN_SILENCE), if has_exited => break,
-                            () = sleep(PROMPT_DELAY), if prompt_of.is_some() => {
-                                let text = last_overwrite(lines.readers[prompt_of.take().unwrap_or(0)].unfinished());
-                                sink.to_terminal.push(Event::Prompt(String::from_utf8_lossy(text).into_owned()), Retention::Kept);
-                            }
-                            () = wait_until(hint_at) => {
-                                hint_at = None;
-                                sink.notify(NoticeKind::Info, name, "no output yet; some programs hold it back in a pipe, --pty helps");
-                            }
-                        }
+                biased;
+                result = either => read = Some(result),
+                () = wait_until(lines.assembler.deadline()) => {}
+                _ = phase.changed() => {}
+                () = sleep(DRAIN_SILENCE), if has_exited => break,
+                () = sleep(PROMPT_DELAY), if prompt_of.is_some() => {
+                    let text = last_overwrite(lines.readers[prompt_of.take().unwrap_or(0)].unfinished());
+                    sink.to_terminal.push(Event::Prompt(String::from_utf8_lossy(text).into_owned()), Retention::Kept);
+                }
+                () = wait_until(hint_at) => {
+                    hint_at = None;
+                    let text = "no output yet; some programs hold it back in a pipe, --pty helps";
+                    sink.notify(NoticeKind::Info, name, text);
+                }
+            }
+
+            lines.add_idle(began.elapsed());
+            if let Some((output, length)) = read {
+                // The end of a pseudo-terminal is an error.
+                let length = length.unwrap_or(0);
+                lines.push(output, &buffers[output][..length]);
+                is_open[output] = length > 0;
+                hint_at = None;
+                prompt_of = (is_interactive && !lines.readers[output].unfinished().is_empty()).then_some(output);
+            }
 
             lines.assembler.release_due();
             if context.options.blocks_when_full && !is_interrupted {

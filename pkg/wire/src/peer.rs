@@ -83,6 +83,8 @@ pub struct PushResponse {
     pub message: String,
     /// Number of entries that were refused one by one; the others are stored. 0 if it is unknown.
     pub refused_lines: u64,
+    /// Number of entries that are stored as backfill.
+    pub backfill_lines: u64,
 }
 
 /// Result of a flush that another node has asked for.

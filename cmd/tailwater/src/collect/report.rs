@@ -82,7 +82,11 @@ impl Outcome {
             format!("in {}", format_duration(self.duration)),
         ];
         parts.extend_from_slice(own);
-        parts.extend(non_zero(&[(delivery.filtered, "filtered"), (delivery.postponed, "left for the next run")]));
+        parts.extend(non_zero(&[
+            (delivery.backfill, "as backfill, which no live tail shows"),
+            (delivery.filtered, "filtered"),
+            (delivery.postponed, "left for the next run"),
+        ]));
         if !self.has_losses() {
             parts.push(palette.good("0 dropped").to_string());
         }

@@ -40,6 +40,8 @@ pub(super) struct Reader<'a> {
     /// The moment at which the held entry is complete. `None` in a file, whose next line is there.
     entry_deadline: Option<Instant>,
     entries: Vec<Joined>,
+    /// The time that the last [`Self::receive`] has waited for its item, and not for the server.
+    idle: Duration,
 }
 
 impl<'a> Reader<'a> {
@@ -56,6 +58,7 @@ impl<'a> Reader<'a> {
                 .with_own_times(args.time.own_times()),
             entry_deadline: None,
             entries: Vec::new(),
+            idle: Duration::ZERO,
         }
     }
 
@@ -75,13 +78,24 @@ impl<'a> Reader<'a> {
 
     /// Waits for the next item, and sends what becomes due. `None` also after a signal.
     async fn receive<T>(&mut self, channel: &mut mpsc::Receiver<T>) -> Result<Option<T>, Error> {
+        self.idle = Duration::ZERO;
         loop {
+            let began = Instant::now();
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Ok(None),
-                () = wait_until(self.pusher.deadline()) => self.pusher.send().await?,
-                item = channel.recv() => return Ok(item),
-                () = wait_until(self.entry_deadline) => self.complete_entry().await?,
+                () = wait_until(self.pusher.deadline()) => {
+                    self.idle += began.elapsed();
+                    self.pusher.send().await?;
+                }
+                item = channel.recv() => {
+                    self.idle += began.elapsed();
+                    return Ok(item);
+                }
+                () = wait_until(self.entry_deadline) => {
+                    self.idle += began.elapsed();
+                    self.complete_entry().await?;
+                }
             }
         }
     }
@@ -103,6 +117,12 @@ impl<'a> Reader<'a> {
             let mut chunk = chunk.map_err(unreadable)?;
             if std::mem::take(&mut is_first) {
                 failure = self.find_first_time(&mut chunk, &mut chunks, modified).await.err();
+            } else if let Some(times) = &mut self.own_times
+                && modified.is_none()
+                && times.has_time()
+            {
+                times.add_idle(self.idle);
+                times.look_ahead(&chunk, self.encoding, Timestamp::now());
             }
             reader.push_bytes(&chunk);
 
@@ -176,8 +196,11 @@ impl<'a> Reader<'a> {
         for notice in reader.take_notices().iter().filter(|notice| !self.quiet || notice.is_warning()) {
             self.pusher.print_notice(name, &notice.text());
         }
-        if let Some(text) = self.own_times.as_mut().and_then(OwnTimes::take_notice) {
-            self.pusher.print_notice(name, &text);
+        if let Some(times) = &mut self.own_times {
+            times.check_lag_of_pipe();
+            if let Some(text) = times.take_notice() {
+                self.pusher.print_notice(name, &text);
+            }
         }
         Ok(())
     }

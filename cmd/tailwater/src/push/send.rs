@@ -33,6 +33,7 @@ struct PushTotals {
     lines: u64,
     bytes: u64,
     batches: u64,
+    backfill_lines: u64,
     refused_batches: u64,
     refused_lines: u64,
     /// True if `refused_lines` has whole batches that may be stored in part.
@@ -188,6 +189,7 @@ impl Pusher {
         let outcome = self.sender.send(body, &mut on_retry).await;
 
         self.totals.batches += 1;
+        self.totals.backfill_lines += self.sender.take_backfill_lines();
         let stored = match outcome {
             PushOutcome::Accepted => lines,
             PushOutcome::Refused(error) => self.record_refusal(lines, &error, ""),
@@ -263,6 +265,9 @@ impl Pusher {
             format_duration(self.started.elapsed()),
         );
 
+        if totals.backfill_lines > 0 {
+            text.push_str(&format!("; {} as backfill, which no live tail shows", format_number(totals.backfill_lines)));
+        }
         if totals.has_uncounted {
             let refused = format!(
                 "; not stored, or only in part: {} with {}",

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tailwater_integration::{Batch, Server, now_ns};
 
 use super::{Agent, Socket, agent_with_status, append, setup, start};
-use crate::support::{assert_fields, holder};
+use crate::support::{admin, assert_fields, holder};
 
 /// As many as a socket takes within ten seconds.
 const SWITCHES: usize = 10;
@@ -76,6 +76,27 @@ async fn each_pushed_line_is_judged_by_one_filter() {
         () = push_numbers(&server) => {}
         () = switch_and_judge(&mut viewer) => {}
     }
+}
+
+#[tokio::test]
+async fn backfill_passes_no_session() {
+    const STREAM: &str = r#"{app="shop"}"#;
+    const DAY: i64 = 86_400_000_000_000;
+
+    let setup = setup();
+    let server = setup.start().await;
+    let reader = holder(&server, "read");
+    let id = start(&reader, &json!({"selector": STREAM})).await;
+    let mut viewer = Socket::join(&reader, &id, &[]).await;
+    let marked = |mode| admin(&server, "shop").header("X-Tailwater-Backfill", mode);
+    holder(&server, "push").push_ok(&Batch::one(STREAM, "first")).await;
+    viewer.until("message", "first").await;
+
+    marked("true").push_ok(&Batch::one(STREAM, "marked")).await;
+    marked("auto").push_ok(&Batch::one(STREAM, "fresh").line(STREAM, now_ns() - DAY, "old")).await;
+    holder(&server, "push").push_ok(&Batch::one(STREAM, "last")).await;
+
+    assert_eq!(viewer.lines(2).await, ["fresh", "last"]);
 }
 
 #[tokio::test]

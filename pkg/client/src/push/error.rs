@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use tailwater_model::format::format_bytes;
 use tailwater_model::parse::parse_size;
-use tailwater_wire::push::{BACKFILL_HEADER, PushMode};
+use tailwater_wire::push::{BACKFILL_HEADER, PushMode, TOO_OLD_FOR_BACKFILL};
 
 use crate::{ClientError, HttpResponse, RefusalCause, hint};
 
@@ -22,6 +22,8 @@ const BACKFILL_DENIED: &str = "old lines need backfill, which needs a token with
     server's limits_config.reject_old_samples_max_age and ingester.max_chunk_age say which lines it takes";
 const BACKFILL_UNKNOWN: &str = "old lines need backfill, which this server does not know; its \
     limits_config.reject_old_samples_max_age and the newer lines of the stream say which lines it takes";
+const BACKFILL_NEEDS_UPGRADE: &str = "old lines need backfill, which the ingesters of this cluster do not know; \
+    upgrade them, and send these lines again";
 const BEYOND_RETENTION: &str = "`tailwater open FILE` shows files of any age without this server";
 
 /// The reason why a push is not stored, or only in part.
@@ -105,6 +107,7 @@ impl PushError {
             ["timestamp too old", "too far behind", "out of order"].iter().any(|part| self.text.contains(part));
 
         let backfill_advice = match mode {
+            None if has_old_lines && self.text.contains(TOO_OLD_FOR_BACKFILL) => Some(BACKFILL_NEEDS_UPGRADE),
             None if has_old_lines => Some(BACKFILL_UNKNOWN),
             Some(PushMode::Denied) if has_old_lines => Some(BACKFILL_DENIED),
             _ if self.text.contains("is beyond retention") => Some(BEYOND_RETENTION),

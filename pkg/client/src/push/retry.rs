@@ -12,7 +12,7 @@ use futures_util::future::maybe_done;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use tailwater_model::Backoff;
-use tailwater_wire::push::{BACKFILL_HEADER, PushMode};
+use tailwater_wire::push::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, PushMode};
 use tokio::time::{sleep, timeout};
 
 use super::sender::PUSH_PATH;
@@ -34,6 +34,11 @@ pub trait Destination: Send {
     fn prepare(&mut self) -> impl Future<Output = ()> + Send {
         async {}
     }
+
+    /// The number of lines that the server has stored as backfill since the last call.
+    fn take_backfill_lines(&mut self) -> u64 {
+        0
+    }
 }
 
 impl Destination for HttpClient {
@@ -49,7 +54,14 @@ impl Destination for HttpClient {
         ]);
         let target = self.endpoint().target(PUSH_PATH, &[]);
         let response = self.post_to(&target, headers, body.bytes.clone()).await?;
+
+        let lines = response.headers.get(BACKFILL_LINES_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+        self.backfill_lines += body.lines.min(lines.unwrap_or(0));
         PushError::check(&response).map_err(|error| error.with_backfill_advice(&response))
+    }
+
+    fn take_backfill_lines(&mut self) -> u64 {
+        std::mem::take(&mut self.backfill_lines)
     }
 
     async fn prepare(&mut self) {

@@ -4,7 +4,7 @@ use tailwater_model::Backoff;
 use tailwater_model::parse::parse_size;
 use tokio_util::sync::CancellationToken;
 
-use super::{Body, Outcome, PushError, Retrier, RetryPolicy};
+use super::{Body, Destination as _, Outcome, PushError, Retrier, RetryPolicy};
 use crate::{HttpClient, is_temporary};
 
 /// The route of pushes.
@@ -56,6 +56,11 @@ impl PushSender {
     /// Number of retries so far, of all batches.
     pub fn retries(&self) -> u64 {
         self.retries
+    }
+
+    /// The number of lines that the server has stored as backfill since the last call.
+    pub fn take_backfill_lines(&mut self) -> u64 {
+        self.retrier.destination().take_backfill_lines()
     }
 
     /// The longest line that the server accepts, or `default` if it does not tell. `None` if it

@@ -1,4 +1,4 @@
-// Generated from proto/ 766bff38492a73de by proto/generate.
+// Generated from proto/ 580e7a89b60e29ee by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1399,6 +1399,8 @@ pub struct PushAnswer {
     pub message: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub refused_lines: u64,
+    #[prost(uint64, tag = "4")]
+    pub backfill_lines: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InfoRequest {}

@@ -18,6 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use tailwater_model::{LogId, Timestamp};
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PushResponse, ReplicationStart};
+use tailwater_wire::push::TOO_OLD_FOR_BACKFILL;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
@@ -198,16 +199,21 @@ impl Peer {
                          and nothing of it is stored; send smaller pushes ({})",
                         status.message()
                     );
-                    return Ok(PushResponse { status: 413, message, refused_lines: 0 });
+                    return Ok(PushResponse { status: 413, message, refused_lines: 0, backfill_lines: 0 });
                 }
                 Err(status) if allows_backfill && super::errors::lacks_tenant(&status) => {
-                    let message = "it is too old for backfill; upgrade it".to_owned();
-                    return Ok(PushResponse { status: 421, message, refused_lines: 0 });
+                    let message = TOO_OLD_FOR_BACKFILL.to_owned();
+                    return Ok(PushResponse { status: 421, message, refused_lines: 0, backfill_lines: 0 });
                 }
                 Err(status) => return Err(peer.call_error(&status, NO_LOG, &description)),
             };
             let status = u16::try_from(response.status).unwrap_or(500);
-            Ok(PushResponse { status, message: response.message, refused_lines: response.refused_lines })
+            Ok(PushResponse {
+                status,
+                message: response.message,
+                refused_lines: response.refused_lines,
+                backfill_lines: response.backfill_lines,
+            })
         })
     }
 

@@ -233,6 +233,7 @@ impl proto::host_server::Host for Services {
             status: response.status.into(),
             message: response.message,
             refused_lines: response.refused_lines,
+            backfill_lines: response.backfill_lines,
         }))
     }
 

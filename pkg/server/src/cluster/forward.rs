@@ -5,6 +5,8 @@
 //!   failed, or the member refused the push explicitly. In all other cases the client gets status
 //!   503 and must decide about a retry, so that no push is duplicated here.
 //! * The client gets the same status and text as if it had sent the push to that member.
+//! * A push in [`PushMode::Auto`] becomes an ordinary one only if all members that were tried are
+//!   too old for backfill. Otherwise a retry may store its old lines.
 
 use std::time::Duration;
 
@@ -12,12 +14,13 @@ use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use tailwater_model::LogLimiter;
 use tailwater_wire::peer::{ForwardedPush, PushResponse};
+use tailwater_wire::push::{PushMode, TOO_OLD_FOR_BACKFILL};
 
 use crate::api_error::ApiError;
 use crate::metrics::Metrics;
 use crate::push::distributor::NOT_ACCEPTING;
 
-/// Largest number of members to which a push is sent.
+/// Largest number of members to which a push is sent, without those too old for backfill.
 const MAX_ATTEMPTS: usize = 3;
 
 /// Largest number of calls to [`PickTarget`]. It may return a member that was tried already.
@@ -50,6 +53,22 @@ pub(crate) enum ForwardError {
     Unconfirmed(String),
 }
 
+/// The result of a forwarded push.
+pub(crate) struct Forwarded {
+    /// The error is the response of the member, or 503.
+    pub(crate) stored: Result<(), ApiError>,
+    /// The mode that was applied.
+    pub(crate) mode: PushMode,
+    pub(crate) backfill_lines: u64,
+}
+
+/// The reason why no member has answered a push.
+enum Unanswered {
+    /// All members that were tried are too old for backfill. The text names one.
+    TooOld(String),
+    Failed(ApiError),
+}
+
 pub(crate) struct PushForwarder {
     pick: PickTarget,
     metrics: Metrics,
@@ -66,15 +85,36 @@ impl PushForwarder {
     }
 
     /// Sends a push to another member, which stores it.
-    ///
-    /// # Errors
-    /// The error response of that member, or 503.
-    pub(crate) async fn send(&self, push: ForwardedPush) -> Result<(), ApiError> {
+    pub(crate) async fn send(&self, mut push: ForwardedPush) -> Forwarded {
+        let mut answer = self.ask_members(&push).await;
+        if push.mode == PushMode::Auto
+            && let Err(Unanswered::TooOld(why)) = answer
+        {
+            push.mode = PushMode::Live;
+            answer = self.ask_members(&push).await;
+            if let Ok(response) = &mut answer
+                && response.status == StatusCode::BAD_REQUEST.as_u16()
+            {
+                response.message = format!("{}; no line is backfill because of {why}", response.message);
+            }
+        }
+
+        let backfill_lines = answer.as_ref().map_or(0, |response| response.backfill_lines);
+        let stored = match answer {
+            Ok(response) => self.answered(response),
+            Err(Unanswered::TooOld(why)) => Err(unreachable(&why)),
+            Err(Unanswered::Failed(error)) => Err(error),
+        };
+        Forwarded { stored, mode: push.mode, backfill_lines }
+    }
+
+    async fn ask_members(&self, push: &ForwardedPush) -> Result<PushResponse, Unanswered> {
         let mut tried: Vec<String> = Vec::new();
+        let mut too_old = 0;
         let mut why = "there is none that takes pushes now".to_owned();
 
         for _ in 0..MAX_PICKS {
-            if tried.len() >= MAX_ATTEMPTS {
+            if tried.len() - too_old >= MAX_ATTEMPTS {
                 break;
             }
             let Some(ForwardTarget { name, send }) = (self.pick)() else { break };
@@ -89,9 +129,10 @@ impl PushForwarder {
             match answer {
                 Ok(PushResponse { status, message, .. }) if status == NOT_ACCEPTING.as_u16() => {
                     self.metrics.forwarded("elsewhere");
+                    too_old += usize::from(message == TOO_OLD_FOR_BACKFILL);
                     why = format!("ingester {name}: {message}");
                 }
-                Ok(response) => return self.answered(response),
+                Ok(response) => return Ok(response),
                 Err(ForwardError::NotSent(reason)) => {
                     self.metrics.forwarded("unreachable");
                     if let Some(suppressed) = UNREACHABLE.allow() {
@@ -102,16 +143,17 @@ impl PushForwarder {
                 Err(ForwardError::Unconfirmed(reason)) => {
                     self.metrics.forwarded("unknown");
                     let text = format!("the push may have been stored or not: ingester {name}: {reason}");
-                    return Err(unavailable(text));
+                    return Err(Unanswered::Failed(unavailable(text)));
                 }
             }
             tried.push(name);
         }
 
-        Err(unavailable(format!("no ingester can be reached: {why}")))
+        let are_all_too_old = too_old > 0 && too_old == tried.len();
+        Err(if are_all_too_old { Unanswered::TooOld(why) } else { Unanswered::Failed(unreachable(&why)) })
     }
 
-    fn answered(&self, PushResponse { status, message, refused_lines }: PushResponse) -> Result<(), ApiError> {
+    fn answered(&self, PushResponse { status, message, refused_lines, .. }: PushResponse) -> Result<(), ApiError> {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
         if status.is_success() {
             self.metrics.forwarded("stored");
@@ -123,6 +165,10 @@ impl PushForwarder {
         error.refused_lines = refused_lines;
         Err(if status == StatusCode::SERVICE_UNAVAILABLE { error.retry_after(RETRY_AFTER_SECONDS) } else { error })
     }
+}
+
+fn unreachable(why: &str) -> ApiError {
+    unavailable(format!("no ingester can be reached: {why}"))
 }
 
 fn unavailable(text: String) -> ApiError {
@@ -143,7 +189,7 @@ mod tests {
     type Script = Vec<(&'static str, Result<PushResponse, ForwardError>)>;
 
     fn answer(status: u16, message: &str) -> Result<PushResponse, ForwardError> {
-        Ok(PushResponse { status, message: message.to_owned(), refused_lines: 0 })
+        Ok(PushResponse { status, message: message.to_owned(), refused_lines: 0, backfill_lines: 0 })
     }
 
     /// Forwards a push with scripted responses. Returns the result for the client, and the members
@@ -167,7 +213,7 @@ mod tests {
             body: Bytes::from_static(b"x"),
             mode: Default::default(),
         };
-        let result = forward.send(push).await.map_err(|error| (error.status.as_u16(), error.text));
+        let result = forward.send(push).await.stored.map_err(|error| (error.status.as_u16(), error.text));
         let receivers = receivers.lock().clone();
         (result, receivers)
     }
@@ -188,6 +234,46 @@ mod tests {
             let (result, receivers) = run(vec![("a", answer(status, "Loki's words")), ("b", answer(204, ""))]).await;
             assert_eq!((result, receivers), (Err((status, "Loki's words".to_owned())), vec!["a"]));
         }
+    }
+
+    /// Forwards a push to members in turn. Those in `old` refuse backfill, and answer an ordinary
+    /// push with `status`. The others answer with `of_new`.
+    async fn forward_among(mode: PushMode, members: usize, old: usize, status: u16, of_new: u16) -> Forwarded {
+        let turn = Mutex::new((0..members).cycle());
+        let pick: PickTarget = Box::new(move || {
+            let number = turn.lock().next()?;
+            let send = Box::new(move |push: ForwardedPush| {
+                let answer = match push.mode {
+                    _ if number >= old => answer(of_new, "new"),
+                    PushMode::Live => answer(status, "old"),
+                    _ => answer(421, TOO_OLD_FOR_BACKFILL),
+                };
+                Box::pin(async move { answer }) as BoxFuture<'static, _>
+            });
+            Some(ForwardTarget { name: format!("i{number}"), send })
+        });
+
+        let push = ForwardedPush { tenant: TenantId::parse("t").unwrap(), body: Bytes::from_static(b"x"), mode };
+        PushForwarder::new(pick, Metrics::register(&mut Registry::default())).send(push).await
+    }
+
+    #[tokio::test]
+    async fn auto_becomes_ordinary_only_among_old_members() {
+        let fresh = forward_among(PushMode::Auto, 2, 2, 204, 0).await;
+        assert!(fresh.stored.is_ok());
+        assert_eq!(fresh.mode, PushMode::Live);
+
+        let refused = forward_among(PushMode::Auto, 1, 1, 400, 0).await.stored.unwrap_err();
+        assert_eq!(refused.text, format!("old; no line is backfill because of ingester i0: {TOO_OLD_FOR_BACKFILL}"));
+
+        let with_new = forward_among(PushMode::Auto, 5, 4, 400, 204).await;
+        assert!(with_new.stored.is_ok());
+        assert_eq!(with_new.mode, PushMode::Auto);
+
+        let with_busy = forward_among(PushMode::Auto, 2, 1, 204, 421).await;
+        assert_eq!(with_busy.stored.unwrap_err().status, 503);
+        let marked = forward_among(PushMode::Backfill, 2, 2, 204, 0).await;
+        assert_eq!(marked.stored.unwrap_err().status, 503);
     }
 
     #[tokio::test]

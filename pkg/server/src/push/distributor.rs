@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use super::outcome::PushOutcome;
 use crate::api_error::ApiError;
 use crate::body::{BodyMemory, DecodeBudget, MAX_INLINE_DECODE_BYTES, RequestBody};
-use crate::cluster::forward::PushForwarder;
+use crate::cluster::forward::{Forwarded, PushForwarder};
 use crate::push::decoder::{DecodeOptions, PushDecoder, PushFormat};
 
 /// The status with which a member refuses a forwarded push before storing any of it. Clients never
@@ -166,15 +166,21 @@ impl Distributor {
         let mode = decoder.mode;
         let (destination, outcome) = self.decode(tenant, decoder, body, forwarder.is_some()).await?;
 
-        let stored = match (destination, forwarder) {
-            (Destination::Nowhere, _) => Ok(()),
-            (Destination::Local(receipt), _) => receipt.await.map(drop).map_err(ApiError::from),
-            (Destination::Remote(body), Some(forwarder)) => {
-                forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode }).await
+        Ok(match (destination, forwarder) {
+            (Destination::Nowhere, _) => outcome,
+            (Destination::Local(receipt), _) => {
+                let appended = receipt.backfill_lines();
+                let stored = receipt.await.map(drop).map_err(ApiError::from);
+                let has_failed = stored.as_ref().is_err_and(|error| error.status.is_server_error());
+                PushOutcome { stored, backfill_lines: if has_failed { 0 } else { appended }, ..outcome }
             }
-            (Destination::Remote(_), None) => Err(not_accepting()),
-        };
-        Ok(PushOutcome { stored, ..outcome })
+            (Destination::Remote(body), Some(forwarder)) => {
+                let Forwarded { stored, mode, backfill_lines } =
+                    forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode }).await;
+                PushOutcome { stored, mode, backfill_lines, ..outcome }
+            }
+            (Destination::Remote(_), None) => PushOutcome { stored: Err(not_accepting()), ..outcome },
+        })
     }
 
     /// Stores a push that another member has forwarded.
@@ -187,15 +193,19 @@ impl Distributor {
             let request_body = RequestBody::from_bytes(body.to_vec(), &self.body_memory)?;
             drop(body);
             self.push(&tenant, PushDecoder::new(PushFormat::Forwarded, HeaderMap::new()).with_mode(mode), request_body)
-                .await?
-                .stored
+                .await
         };
-        match result.await {
-            Ok(()) => {
-                PushResponse { status: StatusCode::NO_CONTENT.as_u16(), message: String::new(), refused_lines: 0 }
-            }
+
+        let PushOutcome { stored, backfill_lines, .. } = result.await.unwrap_or_else(PushOutcome::from);
+        match stored {
+            Ok(()) => PushResponse {
+                status: StatusCode::NO_CONTENT.as_u16(),
+                message: String::new(),
+                refused_lines: 0,
+                backfill_lines,
+            },
             Err(ApiError { status, text, refused_lines, .. }) => {
-                PushResponse { status: status.as_u16(), message: text, refused_lines }
+                PushResponse { status: status.as_u16(), message: text, refused_lines, backfill_lines }
             }
         }
     }
@@ -215,8 +225,13 @@ impl Distributor {
         let work = move || {
             let DecodedPush { push, report } = decoder.decode(&body, &distributor.decode_options)?;
             let is_whole = report.error().is_none();
-            let outcome =
-                PushOutcome { entries: push.entries.len() as u64, report, stored: Ok(()), mode: decoder.mode };
+            let outcome = PushOutcome {
+                entries: push.entries.len() as u64,
+                report,
+                stored: Ok(()),
+                mode: decoder.mode,
+                backfill_lines: 0,
+            };
             let mut original_body = decoder.original_body(body);
             if !is_whole {
                 original_body = None;

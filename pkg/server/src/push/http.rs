@@ -34,12 +34,12 @@ pub(crate) async fn respond(receiver: &PushReceiver, request: Request, format: P
         content_type.and_then(OtlpEncoding::from_content_type).unwrap_or(OtlpEncoding::Json)
     });
     let outcome = receiver.receive(request, format, id).await;
-    let mode = outcome.mode_header();
+    let backfill = outcome.backfill_headers();
     let response = match otlp_encoding {
         Some(encoding) => otlp_response(outcome, encoding),
         None => loki_response(outcome),
     };
-    (mode, response).into_response()
+    (backfill, response).into_response()
 }
 
 fn loki_response(outcome: PushOutcome) -> Response {

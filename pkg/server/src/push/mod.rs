@@ -150,7 +150,7 @@ impl PushReceiver {
 
         let agent = agent.map(|agent| (agent, xxhash_rust::xxh3::xxh3_64(&body)));
         if agent.as_ref().is_some_and(|(agent, hash)| self.sessions.is_last_push(agent, *hash)) {
-            return Ok(PushOutcome { entries: 0, report: Default::default(), stored: Ok(()), mode });
+            return Ok(PushOutcome { entries: 0, report: Default::default(), stored: Ok(()), mode, backfill_lines: 0 });
         }
 
         let decoder = PushDecoder::new(format, head.headers).with_labels(labels).with_mode(mode);

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use tailwater_wire::otlp::OtlpEncoding;
-use tailwater_wire::push::{BACKFILL_HEADER, Flaw, PushMode, PushReport};
+use tailwater_wire::push::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, Flaw, PushMode, PushReport};
 
 use super::WARNING_HEADER;
 use crate::api_error::ApiError;
@@ -16,18 +16,27 @@ pub(crate) struct PushOutcome {
     pub(super) stored: Result<(), ApiError>,
     /// The treatment of its old lines.
     pub(super) mode: PushMode,
+    /// Number of entries that are stored as backfill.
+    pub(super) backfill_lines: u64,
 }
 
 impl From<ApiError> for PushOutcome {
     fn from(error: ApiError) -> Self {
-        Self { entries: 0, report: PushReport::default(), stored: Err(error), mode: PushMode::Live }
+        Self { entries: 0, report: PushReport::default(), stored: Err(error), mode: PushMode::Live, backfill_lines: 0 }
     }
 }
 
 impl PushOutcome {
-    /// The header that tells a sender that this server knows backfill, and what it has applied.
-    pub(super) fn mode_header(&self) -> Option<[(&'static str, &'static str); 1]> {
-        (self.mode != PushMode::Live).then(|| [(BACKFILL_HEADER, self.mode.header_value())])
+    /// The headers that tell a sender that this server knows backfill, and what it has applied.
+    pub(super) fn backfill_headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        if self.mode != PushMode::Live {
+            headers.insert(BACKFILL_HEADER, HeaderValue::from_static(self.mode.header_value()));
+        }
+        if self.backfill_lines > 0 {
+            headers.insert(BACKFILL_LINES_HEADER, self.backfill_lines.into());
+        }
+        headers
     }
 
     /// The errors of decoder and ingester as one. `None` if everything is stored.

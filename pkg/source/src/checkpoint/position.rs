@@ -104,6 +104,9 @@ pub(crate) struct TimedRange {
     pub(crate) time: i64,
     /// True if the next line did not continue the last entry.
     pub(crate) ends_entry: bool,
+    /// True if the lines have these times although earlier lines name their own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_after_pause: bool,
 }
 
 /// The time of a line, and a hash of its output and text.

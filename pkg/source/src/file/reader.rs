@@ -185,7 +185,7 @@ impl FileReader {
         if let Some(times) = &mut self.times
             && written > known
         {
-            times.prepare(&self.context, &self.file, self.lines.offset())?;
+            times.prepare(&self.context, &self.file, self.lines.offset(), self.is_at_end)?;
             times.take_over(&shared.handovers, position);
         }
 
@@ -257,10 +257,16 @@ impl FileReader {
             };
 
             *next_time += (end - start).min(MAX_TIME_STEP) as i64;
-            let mark = TimedRange { start, end, time, ends_entry: false };
+            let mut mark = TimedRange { start, end, time, ends_entry: false, is_after_pause: false };
             let mut time = Timestamp(time);
             if let Some(times) = &mut self.times {
+                if let Some(range) = sent {
+                    times.own.repeat(range.is_after_pause);
+                }
                 time = times.own.next(&line.text, times.last_write, time);
+                if times.own.is_after_pause() {
+                    mark = TimedRange { time: time.0, is_after_pause: true, ..mark };
+                }
                 if !self.context.is_resumed && Some(time) < self.context.start.since {
                     continue;
                 }
@@ -275,6 +281,7 @@ impl FileReader {
 
         report_encoding(&self.context, &self.name, &mut self.lines);
         if let Some(times) = &mut self.times {
+            times.check_lag(self.is_at_end);
             report_times(&self.context, &self.name, &mut times.own);
         }
     }
@@ -312,7 +319,7 @@ impl FileReader {
 
         if let Some(time) = pieces.time.take().filter(|time| Some(*time) >= since) {
             // The range is empty, because a record's own time need not be saved.
-            let mark = TimedRange { start: *start, end: *start, time: 0, ends_entry: false };
+            let mark = TimedRange { start: *start, end: *start, time: 0, ends_entry: false, is_after_pause: false };
             self.assembler.release_before(time);
             self.assembler.push(output, records.times[output].next(time), &pieces.text, pieces.size, mark);
         }
@@ -381,8 +388,8 @@ impl FileReader {
         let (mut chunk, mut ranges) = self.assembler.take();
         ranges.retain(|range| range.start < range.end);
         ranges.dedup_by(|next, range| {
-            let continues =
-                next.time.wrapping_sub_unsigned(next.start) == range.time.wrapping_sub_unsigned(range.start);
+            let continues = next.is_after_pause == range.is_after_pause
+                && next.time.wrapping_sub_unsigned(next.start) == range.time.wrapping_sub_unsigned(range.start);
             if continues {
                 range.end = next.end;
             }

@@ -1,7 +1,7 @@
 //! The own times of the lines of a file that is read from any offset.
 //!
 //! A reader first goes through the lines before its offset, so it numbers equal times as a reader
-//! from the beginning does. Positions therefore need not hold these times.
+//! from the beginning does. Positions therefore hold only the times that follow from a pause.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,7 +15,7 @@ use super::identity;
 use crate::checkpoint::FilePosition;
 use crate::context::Context;
 use crate::lines::LineReader;
-use crate::own_times::{OwnTimes, Run};
+use crate::own_times::{AFTER_PAUSE_BYTES, OwnTimes, PAUSE, Run};
 use crate::pipe::line_reader;
 use crate::unpack::last_write;
 
@@ -38,6 +38,8 @@ pub(super) struct FileTimes {
     /// The time of the next line if the file has no times.
     pub(super) next_fallback: i64,
     is_at_start: bool,
+    /// True if the present lines were written while the reader waited at the end.
+    is_followed: bool,
 }
 
 /// The complete lines within `length` bytes from `start`. The first may lack its beginning.
@@ -51,8 +53,13 @@ fn lines_at(context: &Context, file: &File, start: u64, length: usize) -> io::Re
 impl FileTimes {
     pub(super) fn new(context: &Context, zone: &TimeZone, file: &File, offset: u64) -> io::Result<Self> {
         let last_write = last_write(&file.metadata()?);
-        let mut times =
-            Self { own: OwnTimes::new(zone.clone()), last_write, next_fallback: 0, is_at_start: offset == 0 };
+        let mut times = Self {
+            own: OwnTimes::new(zone.clone()),
+            last_write,
+            next_fallback: 0,
+            is_at_start: offset == 0,
+            is_followed: false,
+        };
 
         for length in RECALLED_BYTES {
             // An even offset keeps the units of UTF-16 aligned.
@@ -72,6 +79,11 @@ impl FileTimes {
         }
 
         let _of_earlier_lines = times.own.take_notice();
+        times.own.check_lag(None);
+        if offset > 0 {
+            // Nothing tells when the next line was written.
+            times.own.add_idle(PAUSE);
+        }
         Ok(times)
     }
 
@@ -97,16 +109,28 @@ impl FileTimes {
         Ok(())
     }
 
-    /// Prepares for the lines from `offset` on, which have just been read.
-    pub(super) fn prepare(&mut self, context: &Context, file: &File, offset: u64) -> io::Result<()> {
-        self.last_write = last_write(&file.metadata()?);
+    /// Prepares for the lines from `offset` on, which have just been read. `was_at_end` tells if
+    /// the read before has reached the end of the file.
+    pub(super) fn prepare(&mut self, context: &Context, file: &File, offset: u64, was_at_end: bool) -> io::Result<()> {
+        let write_before = std::mem::replace(&mut self.last_write, last_write(&file.metadata()?));
+        self.is_followed = context.options.follow && was_at_end && self.last_write > write_before;
+        if self.is_followed {
+            self.own.add_idle(self.last_write.since(write_before));
+        }
         self.next_fallback = self.next_fallback.max(self.last_write.0.saturating_add_unsigned(offset));
 
         // Later lines of a file without times must not be searched again and again.
         if !self.own.has_time() && offset < LOOKAHEAD_BYTES as u64 {
             self.look_ahead(context, file, offset)?;
+        } else if self.own.has_paused() {
+            self.own.look_through(&mut lines_at(context, file, offset, AFTER_PAUSE_BYTES)?, self.last_write);
         }
         Ok(())
+    }
+
+    /// Ends a read. Only the last line of a file is known to be as recent as its last write.
+    pub(super) fn check_lag(&mut self, is_at_end: bool) {
+        self.own.check_lag((self.is_followed && is_at_end).then_some(self.last_write));
     }
 
     /// Continues the numbers of the file that had this path before.

@@ -1,4 +1,4 @@
-// Generated from proto/ 766bff38492a73de by proto/generate.
+// Generated from proto/ 580e7a89b60e29ee by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushRequest {
     #[prost(message, repeated, tag = "1")]

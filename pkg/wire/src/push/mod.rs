@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 pub use self::decode::decode_protobuf;
 pub use self::encode::{PushBuilder, PushEntry, encode_request, encode_snappy, extract};
-pub use self::mode::{BACKFILL_HEADER, FIRST_BACKFILL_INDEX, PushMode};
+pub use self::mode::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, FIRST_BACKFILL_INDEX, PushMode, TOO_OLD_FOR_BACKFILL};
 pub use self::report::{DecodedPush, Flaw, PushReport};
 pub use self::request::{PushEndpoint, decode_message, decode_request, decode_snappy, is_snappy_protobuf};
 pub use self::request_builder::RequestBuilder;

@@ -5,6 +5,12 @@
 /// one. Loki and earlier releases send none.
 pub const BACKFILL_HEADER: &str = "x-tailwater-backfill";
 
+/// The response header with the number of lines that the push has stored as backfill, if any.
+pub const BACKFILL_LINES_HEADER: &str = "x-tailwater-backfill-lines";
+
+/// The server's words for an ingester that does not know backfill.
+pub const TOO_OLD_FOR_BACKFILL: &str = "it is too old for backfill; upgrade it";
+
 /// The index of the first entry of a batch of backfill. No push has as many entries, so an index
 /// tells the kind of its line wherever it is stored.
 pub const FIRST_BACKFILL_INDEX: u32 = 1 << 31;

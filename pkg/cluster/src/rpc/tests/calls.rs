@@ -267,7 +267,10 @@ async fn pushes_are_forwarded() {
     let test_server = test_server();
     let push = |bytes: usize| ForwardedPush { tenant: tenant(), body: vec![7; bytes].into(), mode: Default::default() };
     let answer = with_timeout(test_server.peer.push(push(5 << 20))).await.unwrap();
-    assert_eq!(answer, PushResponse { status: 429, refused_lines: 0, message: format!("one {}", 5 << 20) });
+    assert_eq!(
+        answer,
+        PushResponse { status: 429, refused_lines: 0, backfill_lines: 0, message: format!("one {}", 5 << 20) }
+    );
     let limit = peer_service().max_push_bytes();
     assert_eq!(with_timeout(test_server.peer.push(push(limit))).await.unwrap().status, 429);
     let refusal = with_timeout(test_server.peer.push(push(limit + 2048))).await.unwrap();

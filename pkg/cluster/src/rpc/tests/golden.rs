@@ -416,7 +416,9 @@ impl PeerService for FixedPeer {
 
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse> {
         *self.0.last_push.lock() = Some(push);
-        Box::pin(async { Ok(PushResponse { status: 429, refused_lines: 0, message: "slower".to_owned() }) })
+        Box::pin(async {
+            Ok(PushResponse { status: 429, refused_lines: 0, backfill_lines: 0, message: "slower".to_owned() })
+        })
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {
@@ -555,7 +557,10 @@ async fn calls_match_the_release() {
 
     let push = ForwardedPush { tenant, body: Bytes::from_static(b"\x00\xffsnappy"), mode: Default::default() };
     let response = with_timeout(peer.push(push.clone())).await.unwrap();
-    assert_eq!(response, PushResponse { status: 429, refused_lines: 0, message: "slower".to_owned() });
+    assert_eq!(
+        response,
+        PushResponse { status: 429, refused_lines: 0, backfill_lines: 0, message: "slower".to_owned() }
+    );
     assert_eq!(debug_text(&*fixed.last_push.lock()), debug_text(&Some(push)));
     let info = with_timeout(peer.info()).await.unwrap();
     assert_eq!((info.name.as_str(), info.logs), ("ingester-0", vec![LOG, LogId::from_u128(8 << 64)]));

@@ -242,7 +242,12 @@ impl PeerService for TestPeerService {
     }
 
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse> {
-        ready(PushResponse { status: 429, refused_lines: 0, message: format!("{} {}", push.tenant, push.body.len()) })
+        ready(PushResponse {
+            status: 429,
+            refused_lines: 0,
+            backfill_lines: 0,
+            message: format!("{} {}", push.tenant, push.body.len()),
+        })
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {
