@@ -9,6 +9,7 @@ mod docker;
 mod files;
 mod journal;
 mod open;
+mod packed;
 mod process;
 mod progress;
 mod promtail;

@@ -174,3 +174,57 @@ async fn captures_and_snapshots_keep_their_labels() {
         assert_eq!(entries(&client, r#"{filename="app.log"}"#).await.len(), 1, "{input}");
     }
 }
+
+#[tokio::test]
+async fn members_are_all_shown_and_named_by_their_own_paths() {
+    let project = project();
+    let start = recently();
+    let paths = ["api/app.log", "web/logs/app.log", "api/old/app.log.1", ".xsession-errors", "._app.log", ".DS_Store"];
+    let lines = [0, 1, 2, 3, 4, 5].map(|n| format!("{} a\n", clock(start + n * SECOND, 0)));
+    let mut members: Vec<_> = paths.into_iter().zip(lines.iter().map(String::as_bytes)).collect();
+    members.push(members[0]);
+    project.write("i.tar", tar(&members));
+
+    let (process, client) = open(&project, &["i.tar"]).await;
+
+    let stored = entries(&client, ALL).await;
+    assert_eq!(
+        Vec::from_iter(stored.iter().map(|entry| entry.label("service_name"))),
+        ["api/app", "api/app", "web/app", "api/app", ".xsession-errors"]
+    );
+    assert_eq!(entries(&client, r#"{filename="i.tar/api/app.log (2)"}"#).await.len(), 1);
+    assert_contains(&process.stderr(), &["Loaded 5 lines"]);
+}
+
+#[tokio::test]
+async fn lines_of_an_open_pipe_are_shown() {
+    let project = project();
+    let time = clock(recently(), 0);
+    let mut process = Process::spawn(project.command(&["open", "-"]).stdin(Stdio::piped()));
+
+    process.input(format!("{time} first\n{time} sec")).await;
+    let client = process.client_after("Web page:  http://").await;
+    assert_eq!(texts(&entries(&client, ALL).await), [format!("{time} first")]);
+
+    process.input("ond\n").await;
+    process.close_input();
+    process.wait_for_stderr("Loaded 2 lines").await;
+    assert_eq!(entries(&client, ALL).await[1].line, format!("{time} second"));
+}
+
+#[tokio::test]
+async fn records_of_containers_are_unwrapped() {
+    let project = project();
+    let start = recently();
+    let [early, late] = [start, start + SECOND].map(|time| clock(time, 0).replace(' ', "T") + "Z");
+    let records = ["stdout P a", "stdout F b", "stderr F ab"].map(|record| format!("{early} {record}\n"));
+    project.write("pods/shop_web-0_1/app/0.log", records.concat());
+    project.write("db-json.log", format!(r#"{{"log":"ready\n","stream":"stdout","time":"{late}"}}"#));
+
+    let (_process, client) = open(&project, &["pods", "db-json.log"]).await;
+
+    let stored = entries(&client, ALL).await;
+    assert_eq!(texts(&stored), ["ab", "ab", "ready"]);
+    assert_eq!(offsets(&stored, start), [0, 1, SECOND]);
+    assert_eq!(stored[0].label("service_name"), "web");
+}

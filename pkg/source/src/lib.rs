@@ -43,6 +43,7 @@ pub use checkpoint::{Checkpoints, Progress};
 pub use chunk::{Chunk, Detail, Entry, SENDER_TIME, Stream};
 pub use context::SourceError;
 pub use docker::compose::COMPOSE_FILES;
+pub use file::container::{Record, pod_service};
 pub use file::listing::{FileListing, is_binary, list_files};
 pub use file::service_name;
 pub use http::target as request_target;

@@ -183,9 +183,6 @@ impl Sources {
         }
 
         if !patterns.is_empty() {
-            let packed = file::packed::PackedFiles::new(&sink, &patterns);
-            tasks.spawn_blocking(move || packed.run());
-
             let files = file::Files::new(Arc::clone(&sink), patterns, None, own_paths, max_open_files);
             tasks.spawn_blocking(move || files.run());
         }

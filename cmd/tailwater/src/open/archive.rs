@@ -6,6 +6,7 @@ use std::io::{self, Cursor, Read};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use flate2::read::DeflateDecoder;
@@ -18,6 +19,8 @@ use tailwater_source::unpack::{Counted, examine, is_tar, plausible_last_write, u
 use tokio_util::sync::CancellationToken;
 
 use super::load::{Batch, Message, Worker};
+use super::names::{self, Members};
+use super::pipe::{Pause, Pipe, WithoutPauses};
 use super::survey::{Input, Kind};
 use super::text::{self, Text};
 
@@ -27,6 +30,7 @@ const START_BYTES: u64 = 256 << 10;
 const MAX_EXAMINED_BYTES: u64 = 1 << 20;
 /// Archives within archives are read to this depth.
 const MAX_DEPTH: usize = 3;
+const TAR_HEADER_BYTES: usize = 512;
 const ZIP_SIGNATURE: [u8; 4] = *b"PK\x03\x04";
 
 /// Fails once the command ends, so that skipping a large member does not delay that.
@@ -90,21 +94,23 @@ impl Worker {
             Kind::Pipe | Kind::File => File::open(&input.path)?,
         };
 
-        if input.kind == Kind::File {
-            let mut signature = [0; 4];
-            if file.read_exact_at(&mut signature, 0).is_ok() && signature == ZIP_SIGNATURE {
-                return self.read_zip(file, &content);
-            }
+        if input.kind == Kind::Pipe {
+            return self.read_unpacked(&mut Pipe::start(file, Arc::clone(&self.shared))?, &content);
+        }
 
-            let start = start_of(&input.path);
-            if is_snapshot(&start)
-                && let Ok(capture) = Capture::open(&input.path)
-            {
-                return self.read_capture(&capture, input);
-            }
-            if input.size <= MAX_EXAMINED_BYTES && !is_tar(&start) {
-                content.is_windows_1252 = Some(examine(&file)?);
-            }
+        let mut signature = [0; 4];
+        if file.read_exact_at(&mut signature, 0).is_ok() && signature == ZIP_SIGNATURE {
+            return self.read_zip(file, &content);
+        }
+
+        let start = start_of(&input.path);
+        if is_snapshot(&start)
+            && let Ok(capture) = Capture::open(&input.path)
+        {
+            return self.read_capture(&capture, input);
+        }
+        if input.size <= MAX_EXAMINED_BYTES && !is_tar(&start) {
+            content.is_windows_1252 = Some(examine(&file)?);
         }
 
         // A file that is still written is read as far as it was when the command began.
@@ -113,36 +119,58 @@ impl Worker {
     }
 
     fn read_content(&self, input: &mut dyn Read, content: &Content<'_>) -> io::Result<()> {
-        let mut unpacked = Stoppable { input: unpack(input)?, stop: &self.shared.stop };
+        self.read_unpacked(&mut unpack(input)?, content)
+    }
+
+    fn read_unpacked(&self, input: &mut dyn Read, content: &Content<'_>) -> io::Result<()> {
+        let mut unpacked = Stoppable { input, stop: &self.shared.stop };
         let mut start = Vec::new();
-        let failure = unpacked.by_ref().take(START_BYTES).read_to_end(&mut start).err();
-        let has_ended = (start.len() as u64) < START_BYTES;
+        let read = loop {
+            let read = unpacked.by_ref().take(START_BYTES - start.len() as u64).read_to_end(&mut start);
+            let shows_kind = start.len() >= TAR_HEADER_BYTES || (start.contains(&b'\n') && !start.contains(&0));
+            if shows_kind || Pause::of(&read).is_none() {
+                break read;
+            }
+        };
+
+        let has_ended = (start.len() as u64) < START_BYTES && Pause::of(&read).is_none();
         let mut all =
-            Cursor::new(&start).chain(Deferred(failure)).chain(unpacked.take(if has_ended { 0 } else { u64::MAX }));
+            Cursor::new(&start).chain(Deferred(read.err())).chain(unpacked.take(if has_ended { 0 } else { u64::MAX }));
 
         if is_tar(&start) && content.depth < MAX_DEPTH {
-            return self.read_tar(&mut all, content);
+            return self.read_tar(&mut WithoutPauses(all), content);
         }
         if is_binary(&start, self.shared.rules.encoding) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "is binary and is skipped"));
         }
 
-        let service = self.shared.services.lock().name_of(content.path);
+        let service = match content.depth {
+            0 => self.shared.services.lock().name_of(content.path),
+            _ => names::of_member(content.path),
+        };
         let Content { name, last_write, is_windows_1252, .. } = *content;
         text::read(self, &Text { name, service: &service, last_write, is_windows_1252, start: &start }, &mut all)
     }
 
-    fn read_member(&self, archive: &Content<'_>, path: &str, last_write: Timestamp, input: &mut dyn Read) {
+    fn read_member(
+        &self,
+        archive: &Content<'_>,
+        members: &mut Members,
+        path: &str,
+        last_write: Timestamp,
+        input: &mut dyn Read,
+    ) {
         // Such files hold the attributes of others, as macOS packs them.
-        if path.rsplit('/').next().is_some_and(|name| name.starts_with('.')) {
+        if path.rsplit('/').next().is_some_and(|name| name.starts_with("._") || name == ".DS_Store") {
             return;
         }
 
         let path = path.trim_start_matches("./").trim_start_matches('/');
-        let name = format!("{}/{path}", archive.name);
+        let name = format!("{}/{}", archive.name, members.name_of(path));
+        let folder = if archive.depth == 0 { None } else { archive.path.parent() };
         let member = Content {
             name: &name,
-            path: &archive.path.join(path),
+            path: &folder.unwrap_or(Path::new("")).join(path),
             last_write: plausible_last_write(last_write),
             is_windows_1252: None,
             depth: archive.depth + 1,
@@ -155,6 +183,7 @@ impl Worker {
     fn read_tar(&self, input: &mut dyn Read, content: &Content<'_>) -> io::Result<()> {
         let damaged = |error: io::Error| io::Error::other(format!("the archive is truncated or damaged ({error})"));
         let mut archive = tar::Archive::new(input);
+        let mut members = Members::default();
         for entry in archive.entries().map_err(damaged)? {
             let mut entry = entry.map_err(damaged)?;
             let kind = entry.header().entry_type();
@@ -162,7 +191,7 @@ impl Worker {
                 let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
                 let seconds = entry.header().mtime().unwrap_or(0);
                 let last_write = Timestamp(0).saturating_add(std::time::Duration::from_secs(seconds));
-                self.read_member(content, &path, last_write, &mut entry);
+                self.read_member(content, &mut members, &path, last_write, &mut entry);
             }
         }
 
@@ -179,6 +208,7 @@ impl Worker {
         let mut buffer = vec![0; RECOMMENDED_BUFFER_SIZE];
         let archive = ZipArchive::from_file(file, &mut buffer).map_err(damaged)?;
 
+        let mut members = Members::default();
         let mut entries = archive.entries(&mut buffer);
         while let Some(header) = entries.next_entry().map_err(damaged)?
             && !self.shared.stop.is_cancelled()
@@ -203,7 +233,7 @@ impl Worker {
             };
 
             let last_write = self.zip_time(&header.last_modified()).unwrap_or(content.last_write);
-            self.read_member(content, &path, last_write, &mut entry.verifying_reader(unpacked));
+            self.read_member(content, &mut members, &path, last_write, &mut entry.verifying_reader(unpacked));
         }
         Ok(())
     }
@@ -248,8 +278,9 @@ impl Worker {
 /// The first block of a file's content. It is shorter if the file cannot be read.
 fn start_of(path: &Path) -> Vec<u8> {
     let mut start = Vec::new();
-    let _reported_later =
-        File::open(path).and_then(unpack).and_then(|content| content.take(512).read_to_end(&mut start));
+    let _reported_later = File::open(path)
+        .and_then(unpack)
+        .and_then(|content| content.take(TAR_HEADER_BYTES as u64).read_to_end(&mut start));
     start
 }
 

@@ -227,8 +227,12 @@ impl Load {
         if let Some((first, last)) = batch.period.0 {
             self.status.loaded.add(first);
             self.status.loaded.add(last);
-            self.open[index].reached = last.timestamp();
-            self.open[index].has_entries = true;
+            let input = &mut self.open[index];
+            input.has_entries = true;
+            // A silent pipe must not hold up the files.
+            if input.thread.is_some() {
+                input.reached = last.timestamp();
+            }
         }
         Ok(())
     }

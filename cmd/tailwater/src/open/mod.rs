@@ -13,6 +13,8 @@
 mod archive;
 mod load;
 mod names;
+mod pipe;
+mod records;
 mod status;
 mod survey;
 mod text;

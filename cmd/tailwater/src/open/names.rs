@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use regex::Regex;
-use tailwater_source::service_name;
+use tailwater_source::{pod_service, service_name};
 
 /// Later names are not told apart by their folders.
 const MAX_NAMES: usize = 100_000;
@@ -22,6 +22,35 @@ fn home(path: &Path) -> PathBuf {
     path.ancestors().skip(1).find(|folder| !is_rotation(folder)).map(Path::to_owned).unwrap_or_default()
 }
 
+/// The service of a member of an archive. The other members are not known before they are read, so
+/// it begins with all folders that say something.
+pub(super) fn of_member(path: &Path) -> String {
+    if let Some(service) = pod_service(path) {
+        return service;
+    }
+
+    let folders = path.parent().into_iter().flatten().map(|folder| folder.to_string_lossy());
+    let mut parts: Vec<_> = folders.collect();
+    parts.retain(|folder| !ROTATION_FOLDER.is_match(folder) && !matches!(&**folder, "var" | "log" | "logs"));
+    parts.push(service_name(path).into());
+    parts.join("/")
+}
+
+/// Tells apart the members of an archive that have the same path.
+#[derive(Default)]
+pub(super) struct Members(HashMap<String, u64>);
+
+impl Members {
+    /// The path, with a number from its second occurrence on.
+    pub(super) fn name_of(&mut self, path: &str) -> String {
+        let count = self.0.get(path).map_or(1, |count| count + 1);
+        if count > 1 || self.0.len() < MAX_NAMES {
+            self.0.insert(path.to_owned(), count);
+        }
+        if count > 1 { format!("{path} ({count})") } else { path.to_owned() }
+    }
+}
+
 /// The folders in which each name of a log occurs.
 #[derive(Default)]
 pub(super) struct Services(HashMap<String, BTreeSet<PathBuf>>);
@@ -36,6 +65,10 @@ impl Services {
     /// The service of a file. If logs in several folders have its name, it begins with the first
     /// folder that differs.
     pub(super) fn name_of(&mut self, path: &Path) -> String {
+        if let Some(service) = pod_service(path) {
+            return service;
+        }
+
         self.add(path);
         let name = service_name(path);
         let own = home(path);

@@ -14,12 +14,14 @@ use tailwater_source::lines::{EncodingChoice, LineReader};
 use tailwater_source::{Entry, Joined, Joiner, OwnTimes, Stream};
 
 use super::load::{Batch, Message, Worker};
+use super::pipe::Pause;
+use super::records::Records;
 
 /// The first batch is small, so that the beginnings of many files arrive soon.
 const FIRST_BATCH_BYTES: u64 = 32 << 10;
 const MAX_BATCH_BYTES: u64 = 512 << 10;
 /// Bounds the memory of a line and of an entry.
-const MAX_ENTRY_BYTES: usize = 16 << 20;
+pub(super) const MAX_ENTRY_BYTES: usize = 16 << 20;
 
 pub(super) struct Text<'a> {
     pub(super) name: &'a str,
@@ -91,7 +93,8 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
 
     let mut times = OwnTimes::for_several_inputs(rules.zone.clone()).keeping_times_ahead();
     times.look_ahead(text.start, rules.encoding, text.last_write);
-    if !times.has_time() && !text.start.is_empty() {
+    let mut records = Records::of(text.start, &rules.multiline);
+    if records.is_none() && !times.has_time() && !text.start.is_empty() {
         notify("its first lines name no time, so they are shown at the time of its last change")?;
     }
 
@@ -106,7 +109,8 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
     loop {
         bytes.clear();
         let read = content.take(batch_bytes).read_to_end(&mut bytes);
-        let is_last = read.is_err() || (bytes.len() as u64) < batch_bytes;
+        let pause = Pause::of(&read);
+        let is_last = pause.is_none() && (read.is_err() || (bytes.len() as u64) < batch_bytes);
         batch_bytes = (2 * batch_bytes).min(MAX_BATCH_BYTES);
         lines.push_bytes(&bytes);
         if is_last && read.is_ok() {
@@ -114,13 +118,20 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
         }
 
         while let Some(line) = lines.next_line().map_err(io::Error::other)? {
+            if records.as_mut().is_some_and(|records| records.push(&line.text, &mut entries)) {
+                continue;
+            }
+
             let time = times.next_or_last_write(&line.text, text.last_write);
             let is_cut = line.is_partial || line.text.len() > MAX_ENTRY_BYTES;
             cut_lines += u64::from(is_cut);
             joiner.push(time, if is_cut { line.cut(MAX_ENTRY_BYTES) } else { line.text }, &mut entries);
         }
-        if is_last {
+        if is_last || pause == Some(Pause::Silent) {
             entries.extend(joiner.take());
+            if let Some(records) = &mut records {
+                records.flush(&mut entries);
+            }
         }
         if !entries.is_empty() {
             worker.send(Message::Batch(encoder.encode(&entries)?))?;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub(crate) use self::position::{
-    FilePosition, Inode, JournalPosition, Naming, Position, SeenLine, TimePosition, TimedRange,
+    FilePosition, Inode, JournalPosition, Naming, Position, SeenLine, StoredText, TimePosition, TimedRange,
 };
 use self::state_file::StateFile;
 use crate::{Chunk, Error, Sources};

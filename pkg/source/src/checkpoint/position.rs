@@ -24,7 +24,21 @@ pub(crate) enum Position {
         path: String,
         inode: Inode,
         lines: u64,
+        /// Takes the place of `lines`, except in the files of a job. Release 0.2.0 drops it, so
+        /// `lines` has the hash of a text that is stored to its end.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        text: Option<StoredText>,
     },
+}
+
+/// The unpacked text of a compressed file, and the part of it that is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredText {
+    /// Length and hash of the whole text.
+    pub(crate) content: (u64, u64),
+    /// Offset of the first line that was read.
+    pub(crate) first: u64,
+    pub(crate) offset: u64,
 }
 
 impl Position {

@@ -25,11 +25,11 @@ use crate::{Chunk, NoticeKind, Progress};
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A file that is being read, or was read by this run or an earlier one.
-pub(super) struct Known {
-    pub(super) key: Arc<str>,
+struct Known {
+    key: Arc<str>,
     /// The path in its position.
-    pub(super) path: String,
-    pub(super) sent_lines: u64,
+    path: String,
+    sent_lines: u64,
     /// Its state at the last attempt. A file that was incomplete is read again when it has changed.
     version: Option<Version>,
     seen: Instant,
@@ -81,10 +81,10 @@ fn inode_at(path: &str) -> Option<Inode> {
 }
 
 /// The files of earlier runs. Release 0.2.0 may have left several positions for one of them.
-pub(super) fn saved(context: &Context) -> HashMap<Inode, Known> {
+fn saved(context: &Context) -> HashMap<Inode, Known> {
     let mut known = HashMap::<Inode, Known>::new();
     for (key, position) in context.sink.checkpoints.with_prefix(&key_prefix(context)) {
-        let Position::Lines { path, inode, lines } = position else { continue };
+        let Position::Lines { path, inode, lines, .. } = position else { continue };
         let file = Known { key, path, sent_lines: lines, version: None, seen: Instant::now() };
         let is_behind = known.get(&inode).is_some_and(|other| other.sent_lines >= lines);
         let outdated = if is_behind { Some(file) } else { known.insert(inode, file) };
@@ -117,7 +117,7 @@ fn visit(
 
     if file.path != name && inode_at(&file.path) != Some(identity) {
         file.path = name.to_string();
-        let position = Position::Lines { path: file.path.clone(), inode: identity, lines: file.sent_lines };
+        let position = Position::Lines { path: file.path.clone(), inode: identity, lines: file.sent_lines, text: None };
         let mut chunk = Chunk::default();
         chunk.progress = Progress::to(&file.key, position);
         context.sink.send(chunk);
@@ -197,7 +197,7 @@ fn read_file(
                 gauges.count(chunk.entries().len(), *sent);
             }
             chunk.repeat_for(&other_streams);
-            chunk.progress = Progress::to(key, Position::Lines { path: path.clone(), inode, lines: *sent });
+            chunk.progress = Progress::to(key, Position::Lines { path: path.clone(), inode, lines: *sent, text: None });
             context.sink.send(chunk);
             Handle::current().block_on(context.sink.room());
         }

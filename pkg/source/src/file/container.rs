@@ -77,18 +77,26 @@ impl PodFile {
     }
 }
 
-/// A line, or a piece of a long one.
-pub(super) struct Record<'a> {
-    pub(super) time: Timestamp,
+/// The service of a file whose path is like those of the kubelet.
+pub fn pod_service(path: &Path) -> Option<String> {
+    PodFile::of(path).map(|file| file.app().to_owned())
+}
+
+/// A line of a container, or a piece of a long one.
+pub struct Record<'a> {
+    /// The time at which the runtime has read it.
+    pub time: Timestamp,
     /// 0 for standard output, 1 for standard error.
-    pub(super) output: usize,
-    pub(super) text: Cow<'a, [u8]>,
-    pub(super) is_last_piece: bool,
+    pub output: usize,
+    /// The bytes that the container has written.
+    pub text: Cow<'a, [u8]>,
+    /// False if the next record of this output continues the line.
+    pub is_last_piece: bool,
 }
 
 impl<'a> Record<'a> {
     /// Parses `TIME stdout F text`, or Docker's JSON.
-    pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
+    pub fn parse(line: &'a [u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Json<'a> {
             log: String,

@@ -14,6 +14,7 @@ use super::Files;
 use super::folders::{Folders, Found, with_link_target};
 use super::identity::{self, CLOCK_SLACK, modified};
 use super::names::{Scheme, before_compression, file_name, is_date, stamp, stem};
+use super::packed::PackedFiles;
 use super::pattern::is_rotation_of;
 use super::scan::Candidate;
 use super::tracked::Tracked;
@@ -68,8 +69,14 @@ impl History {
         file.inode().may_be_created_after(self.since) && present.is_some_and(|present| file.has_ended_before(&present))
     }
 
-    /// Counts the compressed rotations that are younger than the last known file.
-    fn compressed_after(&self, last: &Tracked, place: Option<&Found>, folders: &mut Folders) -> usize {
+    /// Counts the compressed rotations that are younger than the last known file, and are not read.
+    fn compressed_after(
+        &self,
+        last: &Tracked,
+        place: Option<&Found>,
+        read: &PackedFiles,
+        folders: &mut Folders,
+    ) -> usize {
         let open = last.reader.as_ref().and_then(|reader| reader.file.metadata().ok());
         let Some(written) = place.map(|file| &file.metadata).or(open.as_ref()).map(modified) else { return 0 };
 
@@ -94,7 +101,8 @@ impl History {
         // One of them is the known file itself, unless that still exists or has kept its time.
         let younger = files.iter().filter(|file| modified(&file.metadata) > written).count();
         let is_apart = place.is_some() || files.iter().any(|file| modified(&file.metadata) == written);
-        if is_apart { younger } else { younger.saturating_sub(1) }
+        let unread = files.iter().filter(|file| modified(&file.metadata) > written && !read.includes(file.inode()));
+        unread.count().min(if is_apart { younger } else { younger.saturating_sub(1) })
     }
 }
 
@@ -138,7 +146,7 @@ impl Files {
             if let Some(index) = known.last().copied().filter(|index| self.tracked[*index].is_rotated()) {
                 let last = &self.tracked[index];
                 let place = last.locate(folders).filter(|place| place.path != *origin);
-                missed.compressed.push((index, history.compressed_after(last, place.as_ref(), folders)));
+                missed.compressed.push((index, history.compressed_after(last, place.as_ref(), &self.packed, folders)));
             }
         }
         missed

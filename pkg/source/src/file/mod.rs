@@ -8,14 +8,15 @@
 
 mod changes;
 pub(crate) mod compressed;
-mod container;
+pub(crate) mod container;
 mod folders;
 pub(crate) mod identity;
 pub(crate) mod listing;
 mod missed;
 mod names;
 mod overlap;
-pub(crate) mod packed;
+mod packed;
+mod packed_reader;
 mod pattern;
 mod reader;
 mod rotation;
@@ -37,8 +38,10 @@ use tailwater_model::format::format_bytes;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use self::folders::Found;
 use self::identity::Version;
 use self::overlap::Selection;
+use self::packed::PackedFiles;
 pub(crate) use self::pattern::Pattern;
 use self::reader::Shared;
 use self::scan::Candidate;
@@ -71,6 +74,7 @@ pub(crate) struct Files {
     max_open: usize,
     /// In the order in which they were found.
     tracked: Vec<Tracked>,
+    packed: PackedFiles,
     /// Files that are not text or only copies, with the state in which they were examined.
     skipped: HashMap<Inode, Version>,
     /// New files that may be copies, which a later scan decides.
@@ -110,6 +114,7 @@ impl Files {
             own_paths,
             max_open,
             tracked: Vec::new(),
+            packed: PackedFiles::default(),
             skipped: HashMap::new(),
             undecided: Vec::new(),
             overlaps: HashMap::new(),
@@ -120,7 +125,13 @@ impl Files {
         };
 
         files.update_targets();
+        files.packed = PackedFiles::new(&files.sources, &files.unselected);
         files.track_saved();
+        for (_, position) in &files.unselected {
+            if Found::at(Path::new(&position.path)).is_none_or(|file| file.inode() != position.inode) {
+                files.packed.take_over(position);
+            }
+        }
         for (key, _) in files.unselected.extract_if(.., |(_, position)| !Path::new(&position.path).exists()) {
             files.sink.send(Progress::removal(&key));
         }
@@ -144,9 +155,12 @@ impl Files {
         let follows = contexts.chain(self.targets.as_ref().map(|targets| &targets.context)).any(|c| c.options.follow);
         self.scan();
         for (_, context) in &self.sources {
+            packed::mark_started(context);
             context.mark_started();
         }
 
+        // Compressed files have the older lines.
+        self.packed.read_all(&self.sink, &self.tracked);
         self.prepare_existing_files();
 
         let mut next_scan = Instant::now() + MIN_SCAN_INTERVAL;

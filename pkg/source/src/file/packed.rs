@@ -1,223 +1,346 @@
-//! Reads the compressed files among those that are not followed. Their position is a number of
-//! lines.
+//! Chooses the compressed files among those that are not followed, and finds out how much of the
+//! text of each is stored: from an earlier run, or from the time before it was compressed.
 //!
-//! Invariant: the compressed copy of a file that has a position is not sent, because the reader of
-//! that file accounts for its lines.
+//! Invariants:
+//! * Only bytes that are known by their content are left out. In doubt, lines are sent again.
+//! * Logs may begin alike, so the less text is known, the more the names and times must say.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::fs::{File, Metadata};
-use std::io::{self, Read as _, Seek as _};
-use std::path::Path;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use encoding_rs::WINDOWS_1252;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
-use tokio::runtime::Handle;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use super::compressed::{Known, key_prefix, saved};
-use super::identity::{self, HEAD_BYTES};
+use super::Pattern;
+use super::compressed::key_prefix;
+use super::identity::{self, HEAD_BYTES, MARK_BYTES, inode, modified};
+use super::packed_reader::Reading;
 use super::service::service_name;
-use super::{KEY_PREFIX, Pattern};
-use crate::assembler::Assembler;
-use crate::checkpoint::{FilePosition, Inode, Position};
+use super::tracked::Tracked;
+use crate::checkpoint::{FilePosition, Inode, Position, StoredText};
 use crate::context::Context;
-use crate::lines::EncodingChoice;
-use crate::pipe::{READ_BYTES, line_reader, report_encoding, report_times};
-use crate::unpack::{Packing, examine, last_write, unpack};
-use crate::{NoticeKind, OwnTimes, Progress, Sink};
-
-/// The position of a file of which no line is to be sent.
-const ALL_LINES: u64 = u64::MAX;
+use crate::pipe::READ_BYTES;
+use crate::unpack::{Packing, unpack};
+use crate::{Chunk, NoticeKind, Progress, Sink};
 
 /// Returns true if a file with this beginning is read here.
 pub(super) fn is_read(context: &Context, head: &[u8]) -> bool {
-    !context.options.follow && context.options.job.is_none() && Packing::of(head).is_some_and(Packing::is_supported)
+    unpacks(context) && Packing::of(head).is_some_and(Packing::is_supported)
 }
 
-pub(crate) struct PackedFiles {
-    sources: Vec<(Pattern, Arc<Context>)>,
-    /// The positions of uncompressed files at the start of this run.
-    plain: Vec<FilePosition>,
+fn unpacks(context: &Context) -> bool {
+    !context.options.follow && context.options.job.is_none()
+}
+
+/// The key of the record which says that a run has read the compressed files of a source.
+fn unpacked_key(context: &Context) -> Arc<str> {
+    format!("{}#compressed", context.key).into()
+}
+
+/// Returns true if a text is longer than the header that logs may have in common.
+fn is_long(bytes: u64) -> bool {
+    bytes > HEAD_BYTES as u64
+}
+
+/// The length and hash of a text, as far as it can be read.
+fn digest(mut text: impl Read) -> (u64, u64) {
+    let mut hasher = Xxh3::new();
+    let mut length = 0;
+    let mut buffer = vec![0; READ_BYTES];
+    while let Ok(read @ 1..) = text.read(&mut buffer) {
+        hasher.update(&buffer[..read]);
+        length += read as u64;
+    }
+    (length, hasher.digest())
+}
+
+/// A compressed file that a source selects.
+pub(super) struct Packed {
+    pub(super) context: Arc<Context>,
+    pub(super) name: String,
+    pub(super) path: PathBuf,
+    pub(super) metadata: Metadata,
+    is_named: bool,
+    service: String,
+    /// The first bytes of its text.
+    head: Vec<u8>,
+    /// The position of the file that it was before its compression.
+    original: Option<FilePosition>,
+}
+
+impl Packed {
+    /// Opens the file, unless another has taken its name.
+    pub(super) fn open(&self) -> io::Result<File> {
+        let file = File::open(&self.path)?;
+        if inode(&file.metadata()?) != inode(&self.metadata) {
+            return Err(io::Error::other("was replaced while it was read; run the command again"));
+        }
+        Ok(file)
+    }
+
+    fn text(&self) -> io::Result<impl Read> {
+        unpack(self.open()?)
+    }
+
+    /// Returns true if name and folder are those of a rotation of `log`.
+    fn is_beside(&self, log: &Path) -> bool {
+        self.path.parent() == log.parent() && self.service == service_name(log)
+    }
+
+    /// Returns true if it was made after `plain` was found, and begins as that did.
+    fn begins_as(&self, plain: &FilePosition) -> bool {
+        inode(&self.metadata).may_be_created_after(plain.known_since()) && plain.has_head(&self.head)
+    }
+
+    /// Returns true if it is the file of `plain`, which has disappeared.
+    fn continues(&self, plain: &FilePosition) -> io::Result<bool> {
+        if !self.begins_as(plain) {
+            return Ok(false);
+        }
+
+        let log = Path::new(&plain.path);
+        let is_below = log.parent().is_some_and(|folder| self.path.starts_with(folder));
+        let is_rotation = is_below && self.service == service_name(log);
+        let is_recent = modified(&self.metadata) >= plain.known_since() || self.head.len() as u64 == plain.offset;
+        let is_likely = is_long(plain.offset) || (is_rotation && is_recent);
+        if !is_likely {
+            return Ok(false);
+        }
+
+        let mut text = self.text()?;
+        let mut mark = vec![0; plain.offset.min(MARK_BYTES as u64) as usize];
+        io::copy(&mut text.by_ref().take(plain.offset - mark.len() as u64), &mut io::sink())?;
+        text.read_exact(&mut mark)?;
+        Ok(xxh3_64(&mark) == plain.mark)
+    }
+
+    /// Returns true if all its text is in a file that has its own reader.
+    fn is_copy_of(&self, plain: &Tracked, content: (u64, u64)) -> bool {
+        let is_known = plain.position.found < self.context.started.0 && plain.position.offset > 0;
+        is_known
+            && self.begins_as(&plain.position)
+            && self.is_beside(plain.origin())
+            && File::open(&plain.location).is_ok_and(|file| digest(file.take(content.0)) == content)
+    }
+}
+
+/// The position of a compressed file from an earlier run.
+struct Saved {
+    key: Arc<str>,
+    path: PathBuf,
+    inode: Inode,
+    text: StoredText,
+    /// True if no selected file has its inode, and none has taken its place.
+    is_vacant: bool,
+}
+
+impl Saved {
+    /// Returns true if `file`, which has this `content`, begins with the text of the position.
+    fn is_in(&self, file: &Packed, content: (u64, u64)) -> bool {
+        let (length, _) = self.text.content;
+        let is_in_place = self.inode == inode(&file.metadata) || (self.is_vacant && self.path == file.path);
+        if content != self.text.content {
+            let has_grown = is_in_place && length < content.0;
+            return has_grown && file.text().is_ok_and(|text| digest(text.take(length)) == self.text.content);
+        }
+
+        let has_moved = self.is_vacant && (is_long(length) || self.path.file_name() == file.path.file_name());
+        is_in_place || has_moved || (is_long(length) && file.is_beside(&self.path))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct PackedFiles {
+    /// Each file once, the oldest first.
+    files: Vec<Packed>,
+    /// The sources that have files.
+    sources: Vec<Arc<Context>>,
+    listed: HashSet<Inode>,
+    /// Positions from runs that have skipped compressed files, with the keys of their sources.
+    before_unpacking: Vec<(String, FilePosition)>,
 }
 
 impl PackedFiles {
-    pub(crate) fn new(sink: &Sink, sources: &[(Pattern, Arc<Context>)]) -> Self {
-        let plain = sink.checkpoints.with_prefix(KEY_PREFIX).into_iter().filter_map(|(_, position)| match position {
-            Position::File(file) if file.offset > 0 => Some(file),
-            _ => None,
-        });
-        let sources = sources.iter().filter(|(_, context)| !context.options.follow);
-        Self { sources: sources.cloned().collect(), plain: plain.collect() }
-    }
-
-    /// Reads each file once, the oldest first. It blocks.
-    pub(crate) fn run(self) {
-        let mut seen = HashSet::new();
-        for (pattern, context) in &self.sources {
-            let mut known = saved(context);
-            let mut files = pattern.list().files;
-            let has_files = !files.is_empty();
-            files.sort_by_key(|(_, metadata)| identity::modified(metadata));
-
-            for (path, metadata) in files {
-                let inode = identity::inode(&metadata);
-                if !context.sink.is_stopped() && seen.insert(inode) {
-                    self.visit(context, &pattern.name_of(&path), &path, &metadata, &known);
-                }
-                known.remove(&inode);
+    /// Lists the compressed files. `plain` are the saved positions of the others.
+    pub(super) fn new(sources: &[(Pattern, Arc<Context>)], plain: &[(Arc<str>, FilePosition)]) -> Self {
+        let mut packed = Self::default();
+        for (pattern, context) in sources.iter().filter(|(_, context)| unpacks(context)) {
+            if context.is_resumed && context.sink.checkpoints.get(&unpacked_key(context)).is_none() {
+                let own = plain.iter().filter(|(_, position)| pattern.matches(Path::new(&position.path)));
+                packed.before_unpacking.extend(own.map(|(_, position)| (context.key.clone(), position.clone())));
             }
 
-            if has_files {
-                for gone in known.values() {
-                    context.sink.send(Progress::removal(&gone.key));
+            let files = pattern.list().files;
+            if !files.is_empty() {
+                packed.sources.push(Arc::clone(context));
+            }
+            for (path, metadata) in files {
+                if packed.listed.insert(inode(&metadata)) {
+                    packed.add(pattern, context, path, metadata);
                 }
             }
         }
+
+        packed.files.sort_by_key(|file| modified(&file.metadata));
+        packed
     }
 
-    fn visit(
-        &self,
-        context: &Arc<Context>,
-        name: &str,
-        path: &Path,
-        metadata: &Metadata,
-        known: &HashMap<Inode, Known>,
-    ) {
+    fn add(&mut self, pattern: &Pattern, context: &Arc<Context>, path: PathBuf, metadata: Metadata) {
         // The reader of uncompressed files reports those that cannot be opened.
-        let Ok(file) = File::open(path) else { return };
+        let Ok(file) = File::open(&path) else { return };
         if !identity::head(&file).is_ok_and(|head| is_read(context, &head)) {
             return;
         }
 
-        let inode = identity::inode(metadata);
-        let known = known.get(&inode);
-        let new_key = || format!("{}{:016x}", key_prefix(context), fastrand::u64(..)).into();
-        let mut reading = Reading {
-            context,
-            name,
-            path,
-            inode,
-            key: known.map_or_else(new_key, |known| Arc::clone(&known.key)),
-            last_write: last_write(metadata),
-            sent: known.map_or_else(|| if self.is_copy(&file) { ALL_LINES } else { 0 }, |known| known.sent_lines),
-            lines: 0,
-        };
-
-        if let Err(error) = reading.read(&file) {
-            let text = format!("{error}; {} read", format_count(reading.lines, "line"));
-            context.sink.notify(NoticeKind::Error, name, text);
-        }
-    }
-
-    fn is_copy(&self, file: &File) -> bool {
         let mut head = Vec::new();
         let _reported_by_the_reader = unpack(file).and_then(|text| text.take(HEAD_BYTES as u64).read_to_end(&mut head));
-        self.plain.iter().any(|position| position.head.0 > 0 && position.has_head(&head))
+        self.files.push(Packed {
+            context: Arc::clone(context),
+            name: pattern.name_of(&path),
+            is_named: pattern.path == path,
+            service: service_name(&path),
+            path,
+            metadata,
+            head,
+            original: None,
+        });
+    }
+
+    /// Returns true if this run reads a compressed file.
+    pub(super) fn includes(&self, identity: Inode) -> bool {
+        self.files.iter().any(|file| inode(&file.metadata) == identity)
+    }
+
+    /// Searches for the file of a position that has disappeared. Returns true if its unread end
+    /// will be sent.
+    pub(super) fn take_over(&mut self, plain: &FilePosition) -> bool {
+        let mut free = self.files.iter_mut().filter(|file| file.original.is_none());
+        let Some(file) = free.find(|file| file.continues(plain).unwrap_or(false)) else { return false };
+        file.original = Some(plain.clone());
+        true
+    }
+
+    /// Reads each file once. It blocks. `plain` are the uncompressed files that this run reads.
+    pub(super) fn read_all(&mut self, sink: &Sink, plain: &[Tracked]) {
+        let mut saved = self.saved(sink);
+        let mut kept = HashSet::new();
+        let mut read = HashSet::new();
+        let mut old_files = 0;
+
+        for file in &self.files {
+            let context = &file.context;
+            if sink.is_stopped() {
+                break;
+            }
+            if !file.is_named
+                && let Some(reason) = identity::skip_reason(&file.head, context.options.encoding, false)
+            {
+                sink.notify(NoticeKind::Info, &file.name, reason);
+                continue;
+            }
+
+            let content = file.text().map(digest).unwrap_or_default();
+            let prefix = key_prefix(context);
+            let mut key = format!("{prefix}{:016x}", fastrand::u64(..)).into();
+            let mut stored = file.original.as_ref().map(|plain| plain.first..plain.offset);
+
+            let matching = saved.iter_mut().filter(|known| known.is_in(file, content));
+            if let Some(known) = matching.max_by_key(|known| (known.text.offset, known.inode == inode(&file.metadata)))
+            {
+                if stored.as_ref().is_none_or(|stored| stored.end < known.text.offset) {
+                    stored = Some(known.text.first..known.text.offset);
+                }
+                if known.inode == inode(&file.metadata) && known.key.starts_with(&prefix) {
+                    key = Arc::clone(&known.key);
+                }
+                known.is_vacant = false;
+            }
+
+            if plain.iter().any(|plain| file.is_copy_of(plain, content)) {
+                stored = Some(0..content.0);
+            } else if stored.is_none() && self.is_older_than_positions(file) {
+                stored = Some(0..content.0);
+                old_files += 1;
+            }
+
+            if Reading::run(file, &key, content, stored) {
+                read.insert(inode(&file.metadata));
+            }
+            kept.insert(key);
+        }
+
+        if old_files > 0 {
+            let text = format!(
+                "left out {} from before the saved positions, whose lines earlier runs have read uncompressed or \
+                 skipped; tailwater push sends such files",
+                format_count(old_files, "compressed file")
+            );
+            sink.notify(NoticeKind::Warning, "files", text);
+        }
+        if !sink.is_stopped() {
+            saved.retain(|known| read.contains(&known.inode) || !self.listed.contains(&known.inode));
+            saved.retain(|known| !kept.contains(&known.key));
+            self.finish(sink, &saved);
+        }
+
+        // No later position can be taken over.
+        self.files.clear();
+    }
+
+    /// The positions of all sources, because a shell makes each name of a rotation a source.
+    fn saved(&self, sink: &Sink) -> Vec<Saved> {
+        let positions = if self.sources.is_empty() { Vec::new() } else { sink.checkpoints.with_prefix("") };
+        let saved = positions.into_iter().filter_map(|(key, position)| match position {
+            Position::Lines { path, inode, lines, text } if key.starts_with("files ") => {
+                let text = text.or_else(|| self.text_with_hash(inode, lines)).unwrap_or_default();
+                let is_own = self.owns(&key);
+                let is_vacant = !self.listed.contains(&inode) && (is_own || !Path::new(&path).exists());
+                Some(Saved { key, path: path.into(), inode, text, is_vacant })
+            }
+            _ => None,
+        });
+        saved.collect()
+    }
+
+    /// Restores the position of a finished file, of which release 0.2.0 keeps only the hash.
+    fn text_with_hash(&self, identity: Inode, hash: u64) -> Option<StoredText> {
+        let file = self.files.iter().find(|file| inode(&file.metadata) == identity)?;
+        let content = digest(file.text().ok()?);
+        (content.1 == hash).then_some(StoredText { content, first: 0, offset: content.0 })
+    }
+
+    fn owns(&self, key: &str) -> bool {
+        self.sources.iter().any(|context| key.starts_with(&key_prefix(context)))
+    }
+
+    fn is_older_than_positions(&self, file: &Packed) -> bool {
+        self.before_unpacking.iter().any(|(source, plain)| {
+            let is_older = modified(&file.metadata) < Timestamp(plain.found);
+            is_older && (*source == file.context.key || file.is_beside(Path::new(&plain.path)))
+        })
+    }
+
+    /// Removes the `outdated` positions, and saves that the sources have been unpacked.
+    fn finish(&self, sink: &Sink, outdated: &[Saved]) {
+        for known in outdated.iter().filter(|known| self.owns(&known.key)) {
+            sink.send(Progress::removal(&known.key));
+        }
+
+        for context in &self.sources {
+            let mut chunk = Chunk::default();
+            chunk.progress = Progress::to(&unpacked_key(context), Position::Source { since: None });
+            sink.send(chunk);
+        }
     }
 }
 
-/// One pass through a file.
-struct Reading<'a> {
-    context: &'a Arc<Context>,
-    name: &'a str,
-    path: &'a Path,
-    inode: Inode,
-    key: Arc<str>,
-    last_write: Timestamp,
-    /// Lines that earlier runs have sent.
-    sent: u64,
-    lines: u64,
-}
-
-impl Reading<'_> {
-    fn read(&mut self, mut file: &File) -> io::Result<()> {
-        let context = self.context;
-        let options = &context.options;
-        let mut assembler = self.assembler();
-        if self.sent == ALL_LINES && !options.repeats_history {
-            self.send(&mut assembler);
-            return Ok(());
-        }
-
-        file.rewind()?;
-        let mut reader = line_reader(context).skipping_holes();
-        if examine(file)? && options.encoding == EncodingChoice::Auto {
-            reader.assume(WINDOWS_1252);
-        }
-
-        let mut content = unpack(file)?;
-        let mut times = options.own_times.clone().map(OwnTimes::for_several_inputs);
-        let first_time = Timestamp::now();
-        let since = options.start.since;
-        let mut bytes = Vec::new();
-
-        while !context.sink.is_stopped() {
-            bytes.clear();
-            let read = content.by_ref().take(2 * READ_BYTES as u64).read_to_end(&mut bytes);
-            let is_last = !matches!(read, Ok(1..));
-            reader.push_bytes(&bytes);
-            if matches!(read, Ok(0)) {
-                reader.end();
-            }
-            if let Some(times) = &mut times {
-                times.look_ahead(&bytes, options.encoding, self.last_write);
-            }
-
-            while let Some(line) = reader.next_line().map_err(io::Error::other)? {
-                let mut time = Timestamp(first_time.0.saturating_add_unsigned(self.lines));
-                let mut written = self.last_write;
-                if let Some(times) = &mut times {
-                    time = times.next_or_last_write(&line.text, self.last_write);
-                    written = time;
-                }
-
-                self.lines += 1;
-                if (self.lines > self.sent || options.repeats_history) && Some(written) >= since {
-                    assembler.push(0, time, &line.text, line.size(), self.lines - 1);
-                }
-                if self.lines == self.sent {
-                    assembler.release_all();
-                    self.send(&mut assembler);
-                }
-            }
-
-            report_encoding(context, self.name, &mut reader);
-            if let Some(times) = &mut times {
-                report_times(context, self.name, times);
-            }
-            if is_last {
-                assembler.release_all();
-                self.send(&mut assembler);
-                return read.map(drop);
-            }
-            self.send(&mut assembler);
-        }
-        Ok(())
-    }
-
-    /// An assembler whose marks count the lines before each line.
-    fn assembler(&self) -> Assembler<u64> {
-        let service = service_name(self.path);
-        let filename = self.path.to_string_lossy();
-        let labels = [("service_name", &*service), ("job", "files"), ("filename", &filename)];
-
-        let mut assembler = Assembler::new(self.context);
-        assembler.set_streams(&[self.context.stream(self.name, &labels, &[])]);
-        assembler.use_own_times();
-        assembler
-    }
-
-    /// Sends the complete entries. They are all stored already, or none is.
-    fn send(&self, assembler: &mut Assembler<u64>) {
-        let (mut chunk, _) = assembler.take();
-        let lines = assembler.held().next().unwrap_or(self.lines).max(self.sent);
-        let path = self.path.to_string_lossy().into_owned();
-
-        chunk.is_undated = self.context.options.own_times.is_none();
-        chunk.stored_from = (self.lines <= self.sent).then_some(Timestamp::MIN);
-        chunk.progress = Progress::to(&self.key, Position::Lines { path, inode: self.inode, lines });
-        self.context.sink.send(chunk);
-        Handle::current().block_on(self.context.sink.room());
+/// Saves that a new source has never skipped a compressed file, even if this run is interrupted.
+pub(super) fn mark_started(context: &Context) {
+    if unpacks(context) && !context.is_resumed {
+        context.sink.checkpoints.insert(&unpacked_key(context), Position::Source { since: None });
     }
 }

@@ -140,6 +140,8 @@ impl Files {
 
             if file.status != Status::Replaced && may_return {
                 file.absence.get_or_insert_with(Absence::new);
+            } else if self.packed.take_over(&file.position) {
+                file.forget();
             } else if file.status == Status::Replaced || !file.await_return(is_unmounted) {
                 if is_search_cut && file.may_have_unread_lines() {
                     let text = "its rotation may lie beyond the bounds of the search, because the folders around it \

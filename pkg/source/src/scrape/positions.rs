@@ -107,7 +107,7 @@ impl ForeignPositions {
                 match position {
                     // The position in a rotated file says nothing about the one that has its name.
                     Position::File(file) if inode_at(&file.path) == Some(file.inode) => lower(file.path, file.offset),
-                    Position::Lines { path, inode, lines } if inode_at(&path) == Some(inode) => lower(path, lines),
+                    Position::Lines { path, inode, lines, .. } if inode_at(&path) == Some(inode) => lower(path, lines),
                     Position::Time(time) if time.latest > 0 => {
                         lower(format!("{CURSOR}{}", container_of(&key)), (time.latest / NANOS_PER_SECOND) as u64);
                     }
