@@ -3,10 +3,9 @@
 //! A header has no fixed form, but it is no prose. So it ends before the first two plain words in a
 //! row at the latest.
 
-use crate::level;
 use crate::scan::{first_line, has_form, is_any, is_number, split_while, start_of};
 use crate::time::Written;
-use crate::trace;
+use crate::{id, level, trace};
 
 /// A level or time that begins later is part of the message.
 pub(crate) const MAX_HEADER_BYTES: usize = 200;
@@ -38,14 +37,10 @@ pub(crate) fn find_time(text: &[u8]) -> Option<HeaderTime> {
 
         let (word, after) = split_while(rest, |byte| !opens_field(Some(&byte)));
         has_letters |= word.iter().any(u8::is_ascii_alphabetic);
-        if is_plain_word(word) {
-            plain_words += 1;
-        } else if !word.is_empty() {
-            plain_words = 0;
-        }
+        plain_words += usize::from(is_plain_word(word));
 
         // The user of an access log stands before the time's bracket.
-        if plain_words >= 2 && !after.starts_with(b" [") && !word.is_empty() {
+        if plain_words >= 2 && is_plain_word(word) && !after.starts_with(b" [") {
             return None;
         }
         start += word.len() + 1;
@@ -58,7 +53,7 @@ fn opens_field(byte: Option<&u8>) -> bool {
 }
 
 /// Returns true for a word as it stands in a sentence.
-fn is_plain_word(word: &[u8]) -> bool {
+pub(crate) fn is_plain_word(word: &[u8]) -> bool {
     let [first, rest @ ..] = word else { return false };
     let is_letter = |byte: &u8| byte.is_ascii_lowercase() || !byte.is_ascii();
     (is_letter(first) || (first.is_ascii_uppercase() && !rest.is_empty())) && rest.iter().all(is_letter)
@@ -112,6 +107,7 @@ pub(crate) fn strip(line: &[u8]) -> &[u8] {
             if is_header(between) { after_time } else { after_level }
         }
         (Some(rest), None) | (None, Some(rest)) => rest,
+        (None, None) if has_form(line, b"<0>") => &line["<0>".len()..],
         (None, None) => return strip_tags(line),
     };
     strip_context(rest)
@@ -134,7 +130,7 @@ fn after_level(line: &[u8], start: usize, end: usize) -> &[u8] {
     let rest = &line[end..];
     // `ERROR:shop.orders:message`
     if let [b':', after @ ..] = rest
-        && start == 0
+        && matches!(line[..start], [] | [.., b':'])
         && let (name, [b':', message @ ..]) = split_while(after, is_name_byte)
         && !name.is_empty()
     {
@@ -210,7 +206,7 @@ fn strip_context(text: &[u8]) -> &[u8] {
 
         unmarked += 1;
         words += usize::from(kind == Token::Word);
-        if matches!(kind, Token::Message | Token::Context) || words > 1 || unmarked > MAX_UNMARKED_TOKENS {
+        if kind == Token::Message || words > 1 || unmarked > MAX_UNMARKED_TOKENS {
             break;
         }
     }
@@ -230,6 +226,7 @@ fn classify(token: &[u8]) -> Token {
         // `file.go:12]`, `program[7]`, `span{id=1}:`
         [.., b']'] => return Token::Context,
         [.., b'}'] if has_colon => return Token::Context,
+        _ if id::is_bare_id(name) => return Token::Context,
         // The number of a connection.
         [b'*' | b'#', number @ ..] if is_number(number) => return Token::Context,
         _ => {}

@@ -6,9 +6,9 @@ use std::sync::LazyLock;
 
 use aho_corasick::{AhoCorasick, MatchKind};
 
-use crate::colour;
 use crate::record::Field;
-use crate::scan::{UUID, contains, has_form, start_of};
+use crate::scan::{UUID, contains, has_form, split_while, start_of};
+use crate::{colour, header};
 
 /// Name of the structured metadata.
 pub const CORRELATION_ID: &str = "correlation_id";
@@ -35,6 +35,8 @@ const TRACEPARENT: usize = NAMES.len();
 const MAX_NAME_BYTES: usize = 20;
 /// A time, a level and a logger fit before an ID in brackets.
 const MAX_BRACKET_OFFSET: usize = 128;
+/// The length of the first group of a UUID.
+const UUID_GROUP_BYTES: usize = 8;
 const TRACE_ID_BYTES: usize = 32;
 
 /// Endings of the names, and the version with which a `traceparent` begins. With three bytes each,
@@ -87,7 +89,7 @@ pub fn of_entry(line: &[u8], labels: &[(&str, &str)]) -> Option<String> {
 }
 
 fn first_uuid(line: &[u8]) -> Option<&str> {
-    let mut starts = memchr::memchr_iter(b'-', line).filter_map(|dash| dash.checked_sub(8));
+    let mut starts = memchr::memchr_iter(b'-', line).filter_map(|dash| dash.checked_sub(UUID_GROUP_BYTES));
     let uuid = starts.find(|start| has_form(&line[*start..], UUID))?;
     str::from_utf8(&line[uuid..uuid + UUID.len()]).ok()
 }
@@ -216,10 +218,26 @@ fn in_brackets(line: &[u8]) -> Option<&[u8]> {
     })
 }
 
-/// Finds a UUID between two tabs of the header.
+/// Returns true for a word that is the ID of a request without a name or a bracket.
+pub(crate) fn is_bare_id(word: &[u8]) -> bool {
+    is_uuid(word) || (word.starts_with(b"req-") && id_at(word) == Some(word))
+}
+
+/// Finds an ID that is a column of the header. One after a plain word belongs to the message.
 fn in_column(line: &[u8]) -> Option<&[u8]> {
-    let mut tabs = memchr::memchr_iter(b'\t', start_of(line, MAX_BRACKET_OFFSET));
-    tabs.find_map(|at| line.get(at + 1..at + UUID.len() + 2)?.strip_suffix(b"\t").filter(|column| is_uuid(column)))
+    let is_separator = |byte: u8| matches!(byte, b' ' | b'\t' | b'|');
+    memchr::memchr_iter(b'-', start_of(line, MAX_BRACKET_OFFSET)).find_map(|dash| {
+        let start = dash.checked_sub(if line[..dash].ends_with(b"req") { "req".len() } else { UUID_GROUP_BYTES })?;
+        let (before, rest) = line.split_at(start);
+        if !is_separator(*before.last()?) || !(rest.starts_with(b"req-") || has_form(rest, UUID)) {
+            return None;
+        }
+
+        let (word, after) = split_while(start_of(rest, MAX_BRACKET_OFFSET), |byte| !is_separator(byte));
+        let previous = before.trim_ascii_end().rsplit(|byte| is_separator(*byte)).next()?;
+        let is_column = !after.is_empty() && !header::is_plain_word(previous) && header::is_header(before);
+        (is_column && is_bare_id(word)).then_some(word)
+    })
 }
 
 /// Finds the column without a name in which proxies write the ID of a request.
@@ -251,6 +269,8 @@ mod tests {
             (r#"msg="request_id: text-11" traceId="trace-1""#, "trace-1"),
             (&format!("request_id text-11 traceparent: 00-{trace}-00f067aa0ba902b7-01"), trace),
             ("[req-abc-123] X-Request-ID: abc.123.", "abc.123"),
+            ("10:00:01 INFO shop.Pay req-abc-123 - started", "req-abc-123"),
+            ("10:00:01 INFO order 123e4567-e89b-12d3-a456-426614174000 created", ""),
             ("[job-abc-123] started", "job-abc-123"),
             ("10:00:01 INFO [thread-12] [req-abc-123] started", "req-abc-123"),
             ("[2026-01-02] grid=abc1234 request_id: missing rid=a1 trace_id=00000000", ""),

@@ -158,17 +158,27 @@ pub(crate) fn headline_in_line(line: &[u8]) -> Option<Headline<'_>> {
         let mut found = starts.filter_map(|at| Some((at, headline_at_start(&line[at..])?)));
 
         // A name at the end of a sentence is no headline: `retrying after IOException`.
-        let (at, headline) = found.find(|(at, found)| !found.message.is_empty() || ends_clause(&line[..*at]))?;
+        let (at, headline) = found.find(|(at, found)| {
+            let before = &line[..*at];
+            ends_clause(before) || (!found.message.is_empty() && !is_end_of_phrase(before, found.kind))
+        })?;
         Some(Headline { message: without_position(headline.message), before: &line[..at], ..headline })
     })
+}
+
+/// Returns true for the last word of `Internal Server Error`.
+fn is_end_of_phrase(before: &[u8], kind: &[u8]) -> bool {
+    let previous = before.trim_ascii_end().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
+    kind == b"Error" && previous != b"Uncaught" && is_type_name(previous)
 }
 
 fn ends_clause(text: &[u8]) -> bool {
     text.trim_ascii_end().last().is_none_or(|byte| b":\".".contains(byte))
 }
 
-/// Removes the ` at /path/file.php:12)` that PHP appends to a message.
+/// Removes the frames that stand on the line of a message, and PHP's ` at /path/file.php:12`.
 fn without_position(message: &[u8]) -> &[u8] {
+    let message = split_once(message, b"   at ").map_or(message, |(before, _)| before.trim_ascii_end());
     let positions = [&b" at /"[..], b" in /"].into_iter().filter_map(|mark| find(message, mark));
     let has_position = |at: &usize| {
         let (position, _) = split_while(&message[at + " at ".len()..], |byte| !b" )\\\"".contains(&byte));

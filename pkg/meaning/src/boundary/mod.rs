@@ -291,8 +291,9 @@ fn is_function(line: &[u8]) -> bool {
     is_name && name.first().is_some_and(u8::is_ascii_lowercase) && (is_qualified || name == b"panic")
 }
 
+/// Returns true for a line with a margin, which some loggers mark with `!`.
 fn is_indented(line: &[u8]) -> bool {
-    matches!(line, [b' ' | b'\t', ..])
+    matches!(line, [b' ' | b'\t', ..] | [b'!', b' ', ..])
 }
 
 /// Returns true for the end of an object, a list or a quoted trace that has several lines.

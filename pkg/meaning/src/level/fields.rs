@@ -14,7 +14,7 @@ use crate::scan::{split_while, start_of};
 /// Loki's names for logfmt keys, compared without case. Earlier names take precedence.
 const KEYS: [&[u8]; 6] = [b"level", b"log.level", b"severity", b"severitytext", b"lvl", b"severity_text"];
 /// The names that count if a record has none of Loki's.
-const OTHER_NAMES: [&str; 6] = ["level", "levelname", "loglevel", "l", "s", "sev"];
+const OTHER_NAMES: [&str; 7] = ["level", "levelname", "loglevel", "errorseverity", "l", "s", "sev"];
 /// Maximum depth of nested objects that are searched; the line's own object has depth 1.
 const MAX_JSON_DEPTH: usize = 2;
 /// A time and the name of a logger fit into this many bytes after the level.
@@ -114,7 +114,7 @@ fn json_value<'a>(object: &'a [u8], others: &mut OtherFields<'a>) -> Option<Rang
                 let end = string_end(object, value + 1)?;
                 at = end + 1;
                 // All names start with one of these bytes.
-                if !matches!(key.first(), Some(b'l' | b'L' | b's' | b'S' | b'@')) {
+                if !matches!(key.first(), Some(b'l' | b'L' | b's' | b'S' | b'e' | b'@')) {
                     continue;
                 }
 

@@ -59,7 +59,7 @@ pub(super) fn letter(before: &[u8], letter: &[u8], after: &[u8]) -> Option<Level
     let (before, numbers) = match (before, after) {
         (b"[", [b' ', b'0'..=b'9', ..]) => return Some(level),
         ([before @ .., b'['], [b']', ..]) => (before, 0),
-        (_, [b'!', b' ', ..] | [b'/', b'A'..=b'Z', ..]) => (before, 0),
+        (_, [b'!', b' ', ..] | [b'/', b'A'..=b'Z', ..] | [b' ', b' ' | b'[', ..]) => (before, 0),
         (_, [b' ', ..]) => (before, 2),
         _ => return None,
     };

@@ -7,8 +7,8 @@ const LANES: usize = 16;
 /// A chunk with the byte before it and two after it.
 const WINDOW: usize = LANES + 3;
 /// The first letters of the level words that may be in small letters.
-const PREFIXES: [[u8; 3]; 10] =
-    [*b"tra", *b"trc", *b"deb", *b"dbu", *b"inf", *b"war", *b"err", *b"fat", *b"fai", *b"cri"];
+const PREFIXES: [[u8; 3]; 11] =
+    [*b"tra", *b"trc", *b"deb", *b"dbu", *b"inf", *b"war", *b"err", *b"fat", *b"fai", *b"cri", *b"ver"];
 
 /// Returns the positions of the words that begin with one of the [`PREFIXES`] in any case, that
 /// begin with a capital and no small letter, or that follow a bracket. The first word may be among

@@ -43,7 +43,10 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
     let (before, text) = line.split_at(start);
     let previous = before.last().copied().unwrap_or(b' ');
     let opens_word = previous.is_ascii_whitespace()
-        || matches!(previous, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'`' | b'=' | b'|' | b',' | b';' | b'.');
+        || matches!(
+            previous,
+            b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'`' | b'=' | b'|' | b',' | b';' | b'.' | b':'
+        );
     if !opens_word {
         return None;
     }
@@ -66,7 +69,12 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
         return found(Level::from_name(word).filter(|_level| after.starts_with(b": "))?, true);
     }
 
+    // `10:00:00:ERROR:`
     let is_capital = word.iter().all(u8::is_ascii_uppercase);
+    if before.ends_with(b":") {
+        return found(common(word).filter(|_level| is_capital && after.starts_with(b":"))?, true);
+    }
+
     if let Some(level) = common(word) {
         if is_incidental(before, level, word, after) {
             return None;
@@ -77,6 +85,7 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
     let level = match word {
         [_] => headers::letter(before, word, after),
         _ if is_capital => in_capitals(before, word, after),
+        b"verbose" => is_set_apart(before, after).then_some(Level::Trace),
         _ => before_category(word, after),
     };
     found(level?, true)

@@ -265,11 +265,12 @@ mod tests {
             "due=2026-12-24T15:05:06Z",
             "2026-02-30 15:05:06 a",
             "3000000001 rows",
+            "renewed 7 certificates until 2026-12-24 15:05:06",
             "took 00:00:05",
             r#"{"time":12.5}"#,
             "",
         ];
-        assert_eq!(times(lines), [""; 7]);
+        assert_eq!(times(lines), [""; 8]);
     }
 
     #[test]

@@ -97,15 +97,16 @@ impl Written {
         let len = whole.len() + if fraction.is_empty() { 0 } else { 1 + fraction.len() };
 
         // Some encoders write seconds as `1.7983185e+09`.
-        let has_exponent = whole.len() == 1 && matches!(&text[len..], b"e9" | b"E9" | b"e+9" | b"e+09");
-        if !(has_exponent || matches!(whole.len(), 10 | 13 | 16 | 19)) || !matches!(whole[0], b'1'..=b'3') {
+        let exponent = ["e9", "E9", "e+9", "e+09"].into_iter().find(|form| text[len..].starts_with(form.as_bytes()));
+        let exponent = exponent.filter(|_form| whole.len() == 1);
+        if !(exponent.is_some() || matches!(whole.len(), 10 | 13 | 16 | 19)) || !matches!(whole[0], b'1'..=b'3') {
             return None;
         }
 
         let digits = whole.iter().chain(fraction).chain(std::iter::repeat(&b'0'));
         let nanos =
             digits.take(EPOCH_DIGITS + FRACTION_DIGITS).fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0'));
-        Some((Self::Epoch(Timestamp(nanos)), if has_exponent { text.len() } else { len }))
+        Some((Self::Epoch(Timestamp(nanos)), len + exponent.map_or(0, str::len)))
     }
 
     pub(crate) fn has_date(&self) -> bool {
