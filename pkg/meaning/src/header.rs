@@ -3,9 +3,9 @@
 //! A header has no fixed form, but it is no prose. So it ends before the first two plain words in a
 //! row at the latest.
 
-use crate::scan::{first_line, has_form, is_any, is_number, split_while, start_of};
+use crate::scan::{first_line, has_form, is_any, is_number, split_while, split_word, start_of};
 use crate::time::Written;
-use crate::{id, level, trace};
+use crate::{Level, id, level, trace};
 
 /// A level or time that begins later is part of the message.
 pub(crate) const MAX_HEADER_BYTES: usize = 200;
@@ -24,21 +24,16 @@ pub(crate) struct HeaderTime {
 pub(crate) fn find_time(text: &[u8]) -> Option<HeaderTime> {
     let line = first_line(start_of(text, 2 * MAX_HEADER_BYTES));
     let mut plain_words = 0;
-    let mut has_letters = false;
     let mut start = 0;
     while start < line.len().min(MAX_HEADER_BYTES) {
-        let rest = &line[start..];
-        // A clock alone may be a duration, and a number anything, unless it opens the line.
-        let found = Written::parse(rest).filter(|(time, _)| time.has_date() || plain_words == 0);
-        let epoch = || Written::parse_epoch(rest).filter(|(_, len)| !has_letters && opens_field(rest.get(*len)));
-        if let Some((time, len)) = found.or_else(epoch) {
-            return Some(HeaderTime { time, start, end: start + len });
+        let (before, rest) = line.split_at(start);
+        if let Some((time, len)) = Written::parse(rest).or_else(|| leading_epoch(before, rest)) {
+            let is_own = is_time_of_line(before, &time, &rest[len..]);
+            return is_own.then_some(HeaderTime { time, start, end: start + len });
         }
 
         let (word, after) = split_while(rest, |byte| !opens_field(Some(&byte)));
-        has_letters |= word.iter().any(u8::is_ascii_alphabetic);
         plain_words += usize::from(is_plain_word(word));
-
         // The user of an access log stands before the time's bracket.
         if plain_words >= 2 && is_plain_word(word) && !after.starts_with(b" [") {
             return None;
@@ -46,6 +41,31 @@ pub(crate) fn find_time(text: &[u8]) -> Option<HeaderTime> {
         start += word.len() + 1;
     }
     None
+}
+
+/// Reads a number that opens a line, unless it counts something: `1234567890 rows`.
+fn leading_epoch(before: &[u8], text: &[u8]) -> Option<(Written, usize)> {
+    let (time, len) = Written::parse_epoch(text)?;
+    let (number, after) = text.split_at(len);
+    let (next, _) = split_word(after.trim_ascii_start());
+
+    let is_count = is_number(number) && is_plain_word(next) && Level::from_name(next).is_none();
+    let is_first = !before.iter().any(u8::is_ascii_alphabetic);
+    (is_first && opens_field(after.first()) && !is_count).then_some((time, len))
+}
+
+/// Returns false for a time that a word introduces: `Backfilling 2019-03-04 00:00:00`.
+fn is_time_of_line(before: &[u8], time: &Written, after: &[u8]) -> bool {
+    let Some(before) = before.strip_suffix(b" ").map(<[u8]>::trim_ascii) else { return true };
+    let previous = before.rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
+    let word = previous.strip_suffix(b":").unwrap_or(previous);
+    if !is_plain_word(word) || Level::from_name(word).is_some() {
+        return true;
+    }
+
+    // The name of a program or a protocol may open the line, and then a message follows the time.
+    let is_prefix = previous.len() == before.len() && !word[0].is_ascii_uppercase();
+    is_prefix && time.has_date() && !after.trim_ascii().is_empty()
 }
 
 fn opens_field(byte: Option<&u8>) -> bool {
@@ -111,6 +131,17 @@ pub(crate) fn strip(line: &[u8]) -> &[u8] {
         (None, None) => return strip_tags(line),
     };
     strip_context(rest)
+}
+
+/// Returns the name with which a header ends, such as its logger.
+pub(crate) fn last_name(header: &[u8]) -> Option<&[u8]> {
+    let mut words = header.rsplit(|byte| byte.is_ascii_whitespace() || *byte == b'|');
+    let word = words.find(|word| !word.is_empty() && !is_any(word, &SEPARATORS))?;
+
+    let name = word.strip_suffix(b":").unwrap_or(word);
+    let is_name = name.iter().all(|byte| byte.is_ascii_alphabetic() || b"._:".contains(byte));
+    let has_small_letters = name.iter().any(u8::is_ascii_lowercase);
+    (is_name && has_small_letters && Level::from_text(name).is_none()).then_some(name)
 }
 
 /// Removes the leading `[tag]`s of a line that has no other header.

@@ -1,8 +1,8 @@
 //! The message and the error of an entry, wherever they stand.
 
-use crate::record::{Best, Field, Record, split_pair};
+use crate::record::{Best, ERROR_FIELDS, Field, Record, split_pair};
 use crate::request::{self, Request};
-use crate::scan::{find, first_line, is_any, lines, split_once, split_while, split_word, start_of};
+use crate::scan::{find, first_line, lines, split_once, split_while, split_word, start_of};
 use crate::shape::{self, Placeholders};
 use crate::trace::{self, Headline};
 use crate::{colour, header, level};
@@ -23,14 +23,14 @@ const MESSAGE_FIELDS: [&str; 11] = [
 ];
 /// Names of a message with holes such as `{OrderId}`, which other fields fill.
 const TEMPLATE_FIELDS: [&str; 2] = ["mt", "messagetemplate"];
-/// Names of an error, as a text or an object.
-const ERROR_FIELDS: [&str; 8] = ["err", "error", "exception", "exc", "ex", "excinfo", "thrown", "throwable"];
 const ERROR_MESSAGE_FIELDS: [&str; 5] = ["errormessage", "errmessage", "exceptionmessage", "errmsg", "errormsg"];
 const ERROR_KIND_FIELDS: [&str; 4] = ["errortype", "errorkind", "exceptiontype", "exceptionclass"];
 const TRACE_FIELDS: [&str; 7] =
     ["stack", "stacktrace", "traceback", "backtrace", "errorstack", "errorstacktrace", "exceptionstacktrace"];
-/// Values by which a field says that there is no error.
-const NO_ERROR: [&str; 9] = ["", "null", "nil", "<nil>", "None", "false", "true", "0", "-"];
+/// Names of a reason, which tells events apart but need not be an error.
+const REASON_FIELDS: [&str; 2] = ["reason", "cause"];
+/// A message of at most this many words needs the name before it: `Orders.create failed`.
+const MAX_TERSE_WORDS: usize = 2;
 /// Words after which `: ` introduces the cause.
 const FAILURE_WORDS: [&str; 9] =
     ["fail", "Fail", "error ", "panic", "annot ", "an't ", "ould not ", "ouldn't ", "nable to "];
@@ -54,6 +54,10 @@ pub struct Reading {
     pub request: Option<Request>,
     /// The name of the error's type, without its package.
     error_kind: Option<String>,
+    /// The name before a terse message.
+    subject: Option<String>,
+    /// The value of one of the [`REASON_FIELDS`].
+    reason: Option<String>,
     /// The message before its holes were filled.
     template: Option<String>,
 }
@@ -96,6 +100,9 @@ impl Reading {
         if let Some(template) = &self.template {
             shape::mask_template(template, placeholders, &mut text);
         } else if !is_only_error && !is_only_request {
+            if let Some(subject) = self.subject.as_ref().filter(|_subject| self.error.is_none()) {
+                text.extend([subject, ": "]);
+            }
             shape::mask(&self.message, placeholders, &mut text);
         }
 
@@ -108,9 +115,8 @@ impl Reading {
             shape::mask_request(request, placeholders, &mut text);
         }
 
-        let Some(error) = self.error.as_ref().filter(|error| is_only_error || !self.message.contains(*error)) else {
-            return text;
-        };
+        let cause = self.error.as_ref().or(self.reason.as_ref());
+        let Some(error) = cause.filter(|cause| is_only_error || !self.message.contains(*cause)) else { return text };
         let is_telling = |kind: &&String| *kind != error && !matches!(kind.as_str(), "Error" | "Exception");
         for part in self.error_kind.iter().filter(is_telling).chain([error]) {
             text.truncate(text.trim_end_matches(':').len());
@@ -158,11 +164,12 @@ struct ErrorFields<'a> {
     message: Best<Field<'a>>,
     kind: Option<Field<'a>>,
     trace: Option<Field<'a>>,
+    reason: Option<Field<'a>>,
 }
 
 impl<'a> ErrorFields<'a> {
     fn offer(&mut self, field: &Field<'a>) {
-        if is_any(field.raw, &NO_ERROR) {
+        if field.is_blank() {
             return;
         }
 
@@ -175,10 +182,16 @@ impl<'a> ErrorFields<'a> {
             self.kind.get_or_insert(*field);
         } else if field.is(&TRACE_FIELDS) {
             self.trace.get_or_insert(*field);
+        } else if field.is(&REASON_FIELDS) {
+            self.reason.get_or_insert(*field);
         }
     }
 
     fn apply(self, reading: &mut Reading) {
+        if let Some(reason) = self.reason {
+            reading.reason = Some(string(&reason.text()));
+        }
+
         let Some(message) = self.message.value else {
             let trace = self.trace.map(|field| field.text()).unwrap_or_default();
             if let Some(headline) = trace::headline(&trace) {
@@ -280,6 +293,10 @@ fn of_text(entry: &[u8], depth: usize) -> Reading {
 
     let (message, fields) = if is_record { (line, None) } else { split_fields(line) };
     reading.message = string(message);
+    if reading.message.split_whitespace().nth(MAX_TERSE_WORDS).is_none() {
+        reading.subject = header::last_name(&entry[..entry.len() - text.len()]).map(string);
+    }
+
     let found = if Record::of(entry).is_none() { request::in_line(first_line(entry)) } else { None };
     let is_access_line = found.as_ref().is_some_and(|found| is_whole_statement(entry, text, found.start));
     reading.request = found.map(Request::from);

@@ -8,12 +8,16 @@ use std::borrow::Cow;
 use tailwater_text::json_scan::{self, Member, ValueKind};
 
 use crate::colour;
-use crate::scan::{split_while, split_word};
+use crate::scan::{is_any, split_while, split_word};
 
 /// Depth of the deepest fields that are visited. The record's own fields have depth 1.
 const MAX_DEPTH: usize = 3;
 /// Longer names mean nothing to any reader.
 const MAX_NAME_BYTES: usize = 24;
+/// Names of an error, as a text or an object.
+pub(crate) const ERROR_FIELDS: [&str; 8] = ["err", "error", "exception", "exc", "ex", "excinfo", "thrown", "throwable"];
+/// Values by which a field says that it has nothing to report.
+const BLANK_VALUES: [&str; 9] = ["", "null", "nil", "<nil>", "None", "false", "true", "0", "-"];
 
 /// A name in small letters and digits.
 #[derive(Clone, Copy, Default)]
@@ -73,6 +77,11 @@ impl<'a> Field<'a> {
     /// Returns true if it is a member of an object with one of the names.
     pub(crate) fn is_within(&self, names: &[&str]) -> bool {
         self.parent.rank(names).is_some()
+    }
+
+    /// Returns true if the value reports nothing, as in `err=nil`.
+    pub(crate) fn is_blank(&self) -> bool {
+        is_any(self.raw, &BLANK_VALUES)
     }
 
     /// Returns the value without escapes and colours.

@@ -195,7 +195,17 @@ fn placeholder_of(before: &[u8], word: &[u8], after: &[u8]) -> Option<&'static s
     let is_name = NAMES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())) || trace::is_exception_name(word);
     let is_in_ipv6 = is_hex(word) && word.len() <= 4 && (before.ends_with(b"::") || after.starts_with(b"::"));
     let varies = word.iter().any(|byte| byte.is_ascii_digit() || *byte == b'@') || is_pod(word) || is_in_ipv6;
-    (varies && !is_name).then_some("<ID>")
+    (varies && !is_name && !is_error_code(before, word, after)).then_some("<ID>")
+}
+
+/// Returns true for a code such as `ORA-00942` that opens a clause. An ID has that form too, but
+/// words follow it.
+fn is_error_code(before: &[u8], word: &[u8], after: &[u8]) -> bool {
+    let (letters, rest) = split_while(word, |byte| byte.is_ascii_uppercase());
+    let digits = rest.strip_prefix(b"-").unwrap_or(rest);
+
+    let is_clause = (before.is_empty() || before.ends_with(b": ")) && matches!(after, [] | [b':', ..]);
+    is_clause && !letters.is_empty() && is_number(digits) && digits.len() <= "00942".len()
 }
 
 fn is_host(before: &[u8], word: &[u8], after: &[u8]) -> bool {
@@ -231,6 +241,9 @@ fn duration_len(text: &[u8]) -> Option<usize> {
 }
 
 fn is_code(before: &[u8], number: &[u8], after: &[u8]) -> bool {
+    if before.trim_ascii_end().ends_with(b"SQLSTATE") || before.ends_with(b"SQLSTATE[") {
+        return true;
+    }
     if number.len() > 3 || !is_number(number) {
         return false;
     }

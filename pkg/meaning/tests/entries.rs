@@ -59,6 +59,21 @@ fn colours_and_line_ends_change_nothing() {
     }
 }
 
+#[test]
+fn different_errors_have_different_shapes() {
+    let shape = |line: &str| Reading::of(line.as_bytes(), &[]).shape();
+    for [one, other] in [
+        ["10:00:01 ERROR Orders.Create failed", "10:00:01 ERROR Users.Delete failed"],
+        ["10:00:01 ERROR Deadlock - retrying", "10:00:01 ERROR Timeout - retrying"],
+        ["10:00:01 ERROR payment.charge: timeout", "10:00:01 ERROR email.send: timeout"],
+        ["query failed: ORA-00942", "query failed: ORA-01017"],
+        ["query failed: SQLSTATE 23505", "query failed: SQLSTATE 40001"],
+        [r#"{"msg":"save failed","cause":"disk full"}"#, r#"{"msg":"save failed","cause":"no route"}"#],
+    ] {
+        assert_ne!(shape(one), shape(other));
+    }
+}
+
 fn ask_everything(text: &[u8]) {
     let reading = Reading::of(text, &[]);
     assert!(reading.signature().len() < 100_000 && reading.shape().len() < 100_000);

@@ -7,7 +7,7 @@
 
 use crate::record::Record;
 use crate::scan::{contains, find, first_line, is_any, split_once, split_while, split_word, start_of, starts_with_any};
-use crate::{Level, colour, header, level, time, trace};
+use crate::{Level, colour, header, level, request, time, trace};
 
 /// Beginnings of the lines that stand between the frames of a trace, or after them.
 const TRACE_PARTS: [&str; 21] = [
@@ -112,7 +112,7 @@ impl Section {
             State::SourceExcerpt => trace::split_headline(line).map(|_| State::Frames),
             State::MessageFollows => Some(State::Frames),
             State::Message(left) if left > 0 && !entry.is_trace_line(line) => {
-                (!is_new_entry(line)).then_some(State::Message(left - 1))
+                (entry.has_time() && !is_new_entry(line)).then_some(State::Message(left - 1))
             }
             State::Message(_) if line.is_empty() => Some(self.0),
             State::Message(_) | State::Frames => entry.is_trace_line(line).then_some(State::Frames),
@@ -175,14 +175,13 @@ impl Entry<'_> {
             return Some(State::PythonChain);
         }
 
-        // Libraries append remarks to a message. Only a logger with times tells them from its
-        // lines.
+        // Libraries append remarks to a message.
         let (first, _) = split_word(line);
         let is_remark = matches!(line, [b'[', b'A'..=b'z', .., b']'] | [b'(', b'A'..=b'z', .., b')'])
             || first.strip_suffix(b":").is_some_and(|name| is_any(name, &REPORT_PARTS));
         let continues = line.is_empty()
             || (is_indented(line) && !has_header(line))
-            || (is_remark && !is_new_entry(line) && time::find(&self.head()).is_some());
+            || (is_remark && !is_new_entry(line) && self.has_time());
         continues.then_some(State::PythonEnd)
     }
 
@@ -202,6 +201,11 @@ impl Entry<'_> {
     /// Returns the start of its first line, without colours.
     fn head(&self) -> std::borrow::Cow<'_, [u8]> {
         colour::strip(first_line(start_of(self.0, MAX_EXAMINED_BYTES)))
+    }
+
+    /// Returns true if its logger writes times, so that a line without one is no entry of its own.
+    fn has_time(self) -> bool {
+        time::find(&self.head()).is_some()
     }
 
     fn reports_failure(self) -> bool {
@@ -268,7 +272,6 @@ fn after_headline(line: &[u8]) -> Option<State> {
         // A class of any name may be thrown, but only its package tells it from a word.
         None => trace::split_headline(line).map(|(kind, _)| kind).filter(|kind| is_class_in_package(kind))?,
     };
-    // The runtimes that print packages always print frames, so other lines before them are text.
     Some(if is_class_in_package(kind) { State::Message(MAX_MESSAGE_LINES) } else { State::Frames })
 }
 
@@ -318,7 +321,10 @@ fn has_header(line: &[u8]) -> bool {
 
 /// Returns true if a line has the time, the level or the fields with which loggers begin entries.
 fn is_new_entry(line: &[u8]) -> bool {
-    Record::of(line).is_some() || header::find_time(line).is_some() || level::in_header(line).is_some()
+    Record::of(line).is_some()
+        || header::find_time(line).is_some()
+        || level::in_header(line).is_some()
+        || request::in_line(line).is_some()
 }
 
 #[cfg(test)]

@@ -41,9 +41,10 @@ fn a_trace_after_another_line_begins_its_own_entry() {
 
 #[test]
 fn messages_of_exceptions_may_have_several_lines() {
-    check(&["ERROR a\norg.db.SqlException: bad\nselect 1\n\nfrom t\n\tat a.B.c(B.java:1)", "plain"]);
+    check(&["10:00:00 ERROR a\norg.db.SqlException: bad\nselect 1\n\nfrom t\n\tat a.B.c(B.java:1)", "plain"]);
     check(&["ERROR a\ncom.shop.pay.Declined: no\n\tat a.B.c(B.java:1)", "plain"]);
     check(&["Error: file not found", "usage: tool FILE"]);
+    check(&["java.lang.IllegalStateException: printed without frames", "retrying", "connected"]);
     check(&[&format!("2026-01-02 10:00:00 ERROR a\n{PYTHON}\n[SQL: select 1]\n(see the manual)"), "plain"]);
 }
 

@@ -7,9 +7,9 @@ use memchr::memmem::Finder;
 use tailwater_text::json_scan::{block_end, string_end};
 
 use super::{LEVEL_LABELS, Level};
-use crate::record::{Best, Field, Record};
+use crate::record::{Best, ERROR_FIELDS, Field, Record};
 use crate::request::{self, level_of_status};
-use crate::scan::{split_while, start_of};
+use crate::scan::{contains, split_while, start_of};
 
 /// Loki's names for logfmt keys, compared without case. Earlier names take precedence.
 const KEYS: [&[u8]; 6] = [b"level", b"log.level", b"severity", b"severitytext", b"lvl", b"severity_text"];
@@ -20,7 +20,7 @@ const MAX_JSON_DEPTH: usize = 2;
 /// A time and the name of a logger fit into this many bytes after the level.
 const MAX_LOGGER_OFFSET: usize = 80;
 
-static ACCESS_LOGGER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(".access"));
+static ACCESS_LOGGER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"http.log.access"));
 /// Parts that the names of a status have, in any case of their first letter.
 static STATUS_NAMES: LazyLock<[Finder<'static>; 2]> = LazyLock::new(|| ["tatus", "esponse"].map(Finder::new));
 
@@ -50,30 +50,37 @@ pub(super) fn in_json(object: &[u8]) -> Option<Level> {
         return Level::from_text(&Field::new(b"", name, true).text());
     };
 
-    // The level of an access log is a constant of the server, and says nothing about the request.
-    let after = &members[value.end..];
-    let is_access_log =
-        || after.starts_with(br#"","msg":"""#) || ACCESS_LOGGER.find(start_of(after, MAX_LOGGER_OFFSET)).is_some();
-    if matches!(level, Level::Info | Level::Error) && is_access_log() {
-        return first_status(object).map(level_of_status).or(Some(level));
-    }
-    Some(level)
+    let status =
+        if matches!(level, Level::Info | Level::Error) { own_status(object, &members[value.end..]) } else { None };
+    Some(status.map_or(level, level_of_status))
 }
 
-/// Finds the first number whose name ends in `status`.
-fn first_status(object: &[u8]) -> Option<u16> {
-    STATUS_NAMES[0].find_iter(object).find_map(|at| {
-        let value = object[at..].strip_prefix(b"tatus\":")?.trim_ascii_start();
-        request::parse_status(split_while(value, |byte| byte.is_ascii_digit()).0)
-    })
+/// Returns the status in the access logs of Caddy and Traefik, whose level says nothing about the
+/// request. `after` follows the level.
+fn own_status(object: &[u8], after: &[u8]) -> Option<u16> {
+    let key: &[u8] = if after.starts_with(br#"","msg":"""#) {
+        br#""DownstreamStatus":"#
+    } else if ACCESS_LOGGER.find(start_of(after, MAX_LOGGER_OFFSET)).is_some() {
+        br#""status":"#
+    } else {
+        return None;
+    };
+
+    let value = &object[memchr::memmem::find(object, key)? + key.len()..];
+    request::parse_status(split_while(value, |byte| byte.is_ascii_digit()).0)
 }
 
-/// Returns the level of a record that has a request and a status.
+/// Returns the level of a record that has a request and a status, and no field for it.
 pub(super) fn by_status(text: &[u8]) -> Option<Level> {
     if !STATUS_NAMES.iter().any(|name| name.find(text).is_some()) {
         return None;
     }
-    request::in_record(Record::of(text)?).map(|request| level_of_status(request.status))
+
+    let record = Record::of(text)?;
+    let level = level_of_status(request::in_record(record)?.status);
+    let mut has_error = false;
+    record.visit(|field| has_error |= field.is(&ERROR_FIELDS) && !field.is_blank());
+    Some(if has_error { Level::Error } else { level })
 }
 
 pub(super) fn in_logfmt(line: &[u8]) -> Option<Level> {
@@ -124,6 +131,9 @@ fn json_value<'a>(object: &'a [u8], others: &mut OtherFields<'a>) -> Option<Rang
                 if depth == 1 {
                     let name = &object[value + 1..end];
                     let rank = Field::new(key, name, true).rank(&OTHER_NAMES);
+                    // A name of one letter means the level only in a record with a message.
+                    let rank = rank
+                        .filter(|_rank| key.len() > 1 || contains(object, b"\"msg\"") || contains(object, b"\"M\""));
                     others.named.offer(rank, || Level::from_text(name).or_else(|| Level::from_letter(name)));
                     others.is_compact |= matches!(key, b"@mt" | b"@m");
                 }

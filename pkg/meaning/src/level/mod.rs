@@ -161,12 +161,15 @@ fn without_header(text: &[u8], word: Option<Word>, is_simple: bool) -> Option<Le
 
     let has_frames = !is_simple && trace::has_frames(text);
     let first = if is_simple { text } else { first_line(text) };
-    if has_frames || trace::is_uncaught(text) || trace::headline_at_start(first).is_some() {
+    let headline = trace::headline_at_start(first).filter(|found| !words::is_empty(found.message, b""));
+    if has_frames || trace::is_uncaught(text) || headline.is_some() {
         return Some(Level::Error);
     }
 
     if let Some(found) = request::in_line(first) {
-        return Some(level_of_status(found.status));
+        // A request may be only the subject of a message: `error on "GET / HTTP/1.1" 200`.
+        let before = word.filter(|word| word.level.is_at_least(Level::Error) && word.start < found.start);
+        return Some(before.map_or(level_of_status(found.status), |word| word.level));
     }
     if !is_simple && let Some(level) = fields::by_status(text) {
         return Some(level);

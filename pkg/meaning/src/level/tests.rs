@@ -87,6 +87,22 @@ fn levels_of_known_formats_are_detected() {
 }
 
 #[test]
+fn stated_errors_are_not_overruled() {
+    for text in [
+        r#"{"level":"error","logger":"security.access.Voter","msg":"boom","status":200}"#,
+        r#"{"level":"error","msg":"","error":"db down","upstream_status":200}"#,
+        r#"method=GET path=/a status=200 error="db down""#,
+        r#"2026/01/02 10:00:01 http: error on "GET /a HTTP/1.1" 200 0"#,
+        "10:00:01 [CONFIG] [ERROR] missing key",
+        "10:00:01 [D] ERROR shard down",
+        "[LOG] Error: connection refused",
+        "request aborted with the error code 500",
+    ] {
+        assert_eq!(line(text), "error", "{text}");
+    }
+}
+
+#[test]
 fn incidental_words_are_no_levels() {
     for text in [
         r#"{"error": false,"warning":[],"err":""}"#,
@@ -94,6 +110,9 @@ fn incidental_words_are_no_levels() {
         "{'error': None}",
         "saved err=<nil> error= fatal=0\r",
         "saved, error: null",
+        "LastError: none",
+        "drew the error page",
+        r#"{"l":"F","name":"shirt"}"#,
         "rotated error.log for info@example.org with no error",
     ] {
         assert_eq!(line(text), "unknown", "{text}");

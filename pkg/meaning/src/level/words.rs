@@ -9,8 +9,8 @@ const MAX_TAG_BYTES: usize = 40;
 
 /// Values that say that there is no error, warning and so on.
 const EMPTY_VALUES: [&str; 11] = ["null", "nil", "<nil>", "none", "undefined", "false", "0", "\"\"", "''", "[]", "{}"];
-/// Words after which `the error` is the subject of a sentence.
-const VERBS: [&str; 4] = [" is ", " was", " occur", " happen"];
+/// Things that are named after a level: `the error page`.
+const NOUNS: [&str; 8] = [" page", " handler", " log", " rate", " budget", " counter", " template", " level"];
 
 /// A word that names a level.
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +80,13 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
             return None;
         }
         return found(level, is_capital || is_set_apart(before, after));
+    }
+
+    // A tag such as `[LOG]` or `[D]` before a level is none itself.
+    if let Some(next) = after.strip_prefix(b"] ")
+        && common(split_while(next.strip_prefix(b"[").unwrap_or(next), |b| b.is_ascii_alphabetic()).0).is_some()
+    {
+        return None;
     }
 
     let level = match word {
@@ -180,15 +187,14 @@ fn is_incidental(before: &[u8], level: Level, word: &[u8], after: &[u8]) -> bool
         _ if !is_lower => false,
         _ => match before.trim_ascii_end().rsplit(|b| !b.is_ascii_alphabetic()).next() {
             Some(b"no" | b"No" | b"without" | b"stack" | b"Stack") => true,
-            // The first half of a noun: `the error page`.
-            Some(b"the") => matches!(after, [b' ', b'a'..=b'z', ..]) && !starts_with_any(after, &VERBS),
+            Some(b"the") => starts_with_any(after, &NOUNS),
             _ => false,
         },
     }
 }
 
 /// Returns true for one of the [`EMPTY_VALUES`] before one of `ends` or the end of the line.
-fn is_empty(text: &[u8], ends: &[u8]) -> bool {
+pub(super) fn is_empty(text: &[u8], ends: &[u8]) -> bool {
     EMPTY_VALUES.iter().any(|empty| {
         text.split_at_checked(empty.len()).is_some_and(|(value, rest)| {
             value.eq_ignore_ascii_case(empty.as_bytes())

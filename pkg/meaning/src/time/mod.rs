@@ -266,11 +266,14 @@ mod tests {
             "2026-02-30 15:05:06 a",
             "3000000001 rows",
             "renewed 7 certificates until 2026-12-24 15:05:06",
+            "INFO Backfilling 2019-03-04 00:00:00 again",
+            "Created: 2019-03-04T10:00:00Z",
+            "1234567890 rows copied",
             "took 00:00:05",
             r#"{"time":12.5}"#,
             "",
         ];
-        assert_eq!(times(lines), [""; 8]);
+        assert_eq!(times(lines), [""; 11]);
     }
 
     #[test]
