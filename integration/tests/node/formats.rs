@@ -165,7 +165,6 @@ fn format_files() -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-#[expect(clippy::print_stdout, reason = "the table is the result")]
 async fn common_formats_are_read_right() {
     let server = Server::with_config(CONFIG).await;
     let mut score = Score::default();

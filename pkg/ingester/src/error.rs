@@ -38,7 +38,7 @@ impl PushError {
     }
 
     /// The error of a push of two parts. It allows a retry if either part does.
-    pub(crate) fn join(self, other: Self) -> Self {
+    pub(crate) fn join(self, other: &Self) -> Self {
         let is_final = |kind| matches!(kind, PushErrorKind::BadRequest | PushErrorKind::TooLarge);
         let kind = if is_final(self.kind) && other.kind != PushErrorKind::BadRequest { other.kind } else { self.kind };
         let is_counted = self.refused_lines > 0 && other.refused_lines > 0;

@@ -145,7 +145,7 @@ fn join_results(
             seq: first.seq.max(second.seq),
         }),
         (Ok(_), Err(error)) | (Err(error), Ok(_)) => Err(error),
-        (Err(first), Err(second)) => Err(first.join(second)),
+        (Err(first), Err(second)) => Err(first.join(&second)),
     }
 }
 

@@ -163,7 +163,13 @@ impl<'a> Record<'a> {
 fn visit_object<'a>(object: &'a [u8], parent: Name, depth: usize, each: &mut impl FnMut(&Field<'a>)) -> Option<()> {
     let mut at = 1;
     while let Member::Key(key, value_at) = json_scan::member(object, at, at == 1).ok()? {
-        let value = json_scan::value(object, value_at).ok()?;
+        let Ok(value) = json_scan::value(object, value_at) else {
+            // Python writes `NaN` and `Infinity` into its JSON.
+            let (word, _) = split_while(&object[value_at..], |byte| byte.is_ascii_alphabetic());
+            at = json_scan::after_value(object, value_at + word.len()).ok()??;
+            continue;
+        };
+
         match value.kind {
             ValueKind::Object if depth < MAX_DEPTH => {
                 visit_object(value.raw, Name::new(key), depth + 1, each);
@@ -211,7 +217,7 @@ mod tests {
 
     #[test]
     fn names_are_compared_by_their_letters() {
-        let json = r#"{"@Time":1,"err":{"Stack_Trace":"a\nb","n":null},"tags":[{"x":1}],"cut":"of"#;
+        let json = r#"{"@Time":1,"ratio":NaN,"err":{"Stack_Trace":"a\nb","n":null},"tags":[{"x":1}],"cut":"of"#;
 
         assert_eq!(fields(json), ["|time|1", "err|stacktrace|a\nb"]);
         assert_eq!(fields(r#"log.level=warn stray a="b \"c\"" d='e f'"#), ["|loglevel|warn", "|a|b \"c\"", "|d|e f"]);

@@ -26,7 +26,8 @@ const IN_BRACKETS = new RegExp(
   String.raw`\[(?:(req-[\w.-]+)|(?:[^\]]{0,95}?[, -])??(${TRACE})[\], -]|(${UUID})(?![\w-])|(?<=^\[)(\d+|(?=[^\]]*[A-Za-z])[\w.-]+)\])`,
   'g',
 );
-const IN_COLUMN = new RegExp(String.raw`\t(${UUID})\t`, 'g');
+/** An id after a plain word belongs to the message. */
+const IN_COLUMN = new RegExp(String.raw`(?<!(?:^|[ \t|])[A-Z]?[a-z]+)[ \t|](${UUID}|req-[\w.-]+)(?=[ \t|])`, 'g');
 const IN_ACCESS_LOG = new RegExp(String.raw`^[^"\n]*"[^"\n]* HTTP/[\d.]+(?=").*?[ "](${TRACE}|${UUID})(?![^\s"])`, 'g');
 const ANY_UUID = new RegExp(`(${UUID})`, 'g');
 

@@ -106,6 +106,8 @@ class Row {
       this.#rates,
       shown.length > 0 && h('ul', '', ...shown.map(sourceItem)),
       more > 0 && h('p', 'hint', `and ${counted(more, 'more source')}`),
+      isOnline && !!agent.queue_bytes && h('p', 'hint', `${bytes(agent.queue_bytes)} in its queue`),
+      isOnline && !!agent.drops_per_second && h('p', 'bad', `drops ${rate(agent.drops_per_second)} lines/s`),
       isOnline && !sources.length && h('p', 'hint', 'No counts yet. They come every few minutes.'),
     );
     return this.element;

@@ -48,6 +48,8 @@
  * @property {Record<string, string>} [labels]
  * @property {boolean} on_demand
  * @property {Rate[]} [rates]
+ * @property {number | null} [queue_bytes]
+ * @property {number | null} [drops_per_second]
  */
 
 /**
