@@ -47,6 +47,21 @@ async fn warnings(client: &Client) -> Value {
 }
 
 #[tokio::test]
+async fn services_and_folders_may_have_their_own_zones() {
+    let project = project();
+    let start = recently() - 2 * DAY;
+    for (second, file, hours) in [(0, "logs/orders.log.1", 2), (1, "logs/web.log", 0), (2, "logs/us/db.log", -5)] {
+        project.write(file, format!("{} line\n", clock(start + second * SECOND, hours)));
+    }
+
+    let zones = ["orders=+02:00", "utc", "./logs/us/=-05:00", "oders=+03:00"].map(|zone| ["--input-zone", zone]);
+    let (process, client) = open(&project, &[zones.as_flattened(), &["logs"]].concat()).await;
+
+    assert_eq!(offsets(&entries(&client, ALL).await, start), [0, SECOND, 2 * SECOND]);
+    assert_contains(&process.stderr(), &["--input-zone names oders, which is none"]);
+}
+
+#[tokio::test]
 async fn rotations_and_archives_are_merged_at_their_times() {
     let project = project();
     let start = recently() - 2 * DAY;

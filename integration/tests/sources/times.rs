@@ -39,6 +39,21 @@ async fn push(setup: &Setup, args: &[&str], code: i32) -> Process {
 }
 
 #[tokio::test]
+async fn push_of_rotations_does_not_depend_on_their_order() {
+    let setup = Setup::new().await;
+    let time = clock(recently(), 0);
+    setup.project.write("access.log.1", format!("{time} old\n").repeat(2));
+    setup.project.write("access.log", format!("{time} new\n").repeat(3));
+
+    for files in [["access.log", "access.log.1"], ["access.log.1", "access.log"]] {
+        push(&setup, &[&["--time", "auto", "--input-zone", "utc"], &files[..]].concat(), 0).await;
+    }
+
+    let expected = ["old", "old", "new", "new", "new"].map(|word| format!("{time} {word}"));
+    assert_eq!(texts(&setup.stored().await), expected);
+}
+
+#[tokio::test]
 async fn push_keeps_times_order_and_equal_lines() {
     let setup = Setup::new().await;
     let start = recently();

@@ -19,8 +19,9 @@ pub(crate) struct TimeArgs {
     /// Time of lines of files, pipes and programs: read (when they are read), or auto (their own)
     #[arg(long, value_enum, value_name = "FROM", default_value = "read", hide_possible_values = true)]
     time: TimeChoice,
-    #[command(flatten)]
-    zone: ZoneArgs,
+    /// Zone of own times that name none: Europe/Berlin, +02:00, utc or local [default: local]
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
+    input_zone: Option<TimeZone>,
 }
 
 impl TimeArgs {
@@ -31,26 +32,12 @@ impl TimeArgs {
 
     /// The zone of times that name none. `None` if lines get the time of reading.
     pub(crate) fn own_times(&self) -> Option<TimeZone> {
-        self.is_auto().then(|| self.zone.zone())
+        self.is_auto().then(|| self.input_zone.clone().unwrap_or_else(TimeZone::system))
     }
 
     /// A message if the flags do not do what they seem to.
     pub(crate) fn warning(&self) -> Option<&'static str> {
-        (self.zone.input_zone.is_some() && !self.is_auto()).then_some("--input-zone has no effect without --time auto")
-    }
-}
-
-/// The zone of times in lines.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct ZoneArgs {
-    /// Zone of own times that name none: Europe/Berlin, +02:00, utc or local [default: local]
-    #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
-    input_zone: Option<TimeZone>,
-}
-
-impl ZoneArgs {
-    pub(crate) fn zone(&self) -> TimeZone {
-        self.input_zone.clone().unwrap_or_else(TimeZone::system)
+        (self.input_zone.is_some() && !self.is_auto()).then_some("--input-zone has no effect without --time auto")
     }
 }
 
@@ -80,7 +67,7 @@ impl MultilineArgs {
     }
 }
 
-fn parse_zone(text: &str) -> Result<TimeZone, String> {
+pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
     let zone = match text.to_ascii_lowercase().as_str() {
         "local" => Some(TimeZone::system()),
         "utc" | "z" => Some(TimeZone::UTC),

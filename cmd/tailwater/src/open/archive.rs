@@ -241,7 +241,7 @@ impl Worker {
     fn zip_time(&self, time: &ZipDateTimeKind) -> Option<Timestamp> {
         let zone = match time {
             ZipDateTimeKind::Utc(_) => jiff::tz::TimeZone::UTC,
-            ZipDateTimeKind::Local(_) => self.shared.rules.zone.clone(),
+            ZipDateTimeKind::Local(_) => self.shared.rules.zones.common(),
         };
         let date = jiff::civil::Date::new(time.year() as i16, time.month() as i8, time.day() as i8).ok()?;
         let clock = jiff::civil::Time::new(time.hour() as i8, time.minute() as i8, time.second() as i8, 0).ok()?;

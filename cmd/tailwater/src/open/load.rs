@@ -131,6 +131,13 @@ impl Load {
         if let Err(problem) = self.load_all(inputs) {
             self.report(&problem);
         }
+
+        let shared = Arc::clone(&self.shared);
+        if !shared.stop.is_cancelled() {
+            for name in shared.rules.zones.unused() {
+                self.report(&format!("--input-zone names {name}, which is none of the files, folders and services"));
+            }
+        }
         self.status.is_done = true;
         self.publish();
 

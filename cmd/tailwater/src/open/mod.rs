@@ -18,6 +18,7 @@ mod records;
 mod status;
 mod survey;
 mod text;
+mod zones;
 
 use std::fs::Permissions;
 use std::net::SocketAddr;
@@ -27,7 +28,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use jiff::tz::TimeZone;
 use tailwater_client::EndpointOptions;
 use tailwater_config::{Config, WalSync};
 use tailwater_net::{ListenAddr, parse_listen_addr};
@@ -44,7 +44,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::load::Load;
 use self::status::Status;
-use crate::collect::reading::{MultilineArgs, ZoneArgs};
+use self::zones::{ZoneRule, Zones};
+use crate::collect::reading::MultilineArgs;
 use crate::error::Error;
 use crate::project::temporary_config;
 
@@ -54,6 +55,7 @@ Examples:
   tailwater open /var/log/nginx logs/*.log*       folders and rotated files, merged by time
   tailwater open --web incident.tar.gz            an archive in the web page
   tailwater open --input-zone utc app.log.2.gz    times without a zone, written in UTC
+  tailwater open --input-zone orders=+02:00 logs  one service is in another zone
 
 Each line has the time that it names, and stack traces are one entry. Files in gzip, zstd and bzip2,
 archives in tar and zip, and captures are recognised by their content. The rotations of a log are
@@ -77,8 +79,10 @@ pub(crate) struct OpenArgs {
     /// Print the address of the web page, and show no viewer; the default without a terminal
     #[arg(long, alias = "headless")]
     web: bool,
-    #[command(flatten)]
-    zone: ZoneArgs,
+    /// Zone of times that name none: Europe/Berlin, +02:00, utc or local. NAME=ZONE is for one
+    /// file, folder or service (repeatable) [default: local]
+    #[arg(long, value_name = "[NAME=]ZONE", value_parser = ZoneRule::parse, allow_hyphen_values = true)]
+    input_zone: Vec<ZoneRule>,
     #[command(flatten)]
     multiline: MultilineArgs,
     /// Encoding: auto, raw (every byte as it is), or a name such as windows-1252
@@ -96,9 +100,8 @@ pub(crate) struct OpenArgs {
 }
 
 /// The rules by which all inputs are read.
-#[derive(Clone)]
 struct Rules {
-    zone: TimeZone,
+    zones: Zones,
     multiline: Multiline,
     encoding: EncodingChoice,
 }
@@ -110,7 +113,7 @@ struct Rules {
 pub(crate) async fn run(args: OpenArgs) -> Result<(), Error> {
     let started = Instant::now();
     let rules = Rules {
-        zone: args.zone.zone(),
+        zones: Zones::new(&args.input_zone),
         multiline: args.multiline.rule(Multiline::StackTraces),
         encoding: args.encoding,
     };

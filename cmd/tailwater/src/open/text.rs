@@ -91,7 +91,8 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
     let notify = |notice: &str| worker.send(Message::Notice(format!("{}: {notice}", text.name)));
     worker.shared.files.fetch_add(1, Ordering::Relaxed);
 
-    let mut times = OwnTimes::for_several_inputs(rules.zone.clone()).keeping_times_ahead();
+    let zone = rules.zones.of(text.name);
+    let mut times = OwnTimes::for_several_inputs(zone.clone()).keeping_times_ahead();
     times.look_ahead(text.start, rules.encoding, text.last_write);
     let mut records = Records::of(text.start, &rules.multiline);
     if records.is_none() && !times.has_time() && !text.start.is_empty() {
@@ -99,7 +100,7 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
     }
 
     let mut lines = text.line_reader(rules.encoding);
-    let mut joiner = Joiner::new(rules.multiline.clone(), MAX_ENTRY_BYTES).with_own_times(Some(rules.zone.clone()));
+    let mut joiner = Joiner::new(rules.multiline.clone(), MAX_ENTRY_BYTES).with_own_times(Some(zone));
     let mut encoder = Encoder::new(text);
     let mut entries = Vec::new();
     let mut bytes = Vec::new();

@@ -1,6 +1,7 @@
 //! Reads the inputs of `push` on a thread, because reads of standard input cannot be cancelled.
 
-use std::fs::File;
+use std::cmp::Reverse;
+use std::fs::{File, Metadata};
 use std::io::{self, Read, Seek as _};
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
@@ -75,6 +76,16 @@ pub(super) fn start(
     let (inputs, receiver) = mpsc::channel(1);
     std::thread::Builder::new().name("input".to_owned()).spawn(move || read_all(files, encoding, &counter, &inputs))?;
     Ok((receiver, progress))
+}
+
+/// Sorts files by their last write. A stream takes old lines only before newer ones unless they are
+/// backfill, and the numbers of equal times must not depend on the order of the arguments.
+pub(super) fn sort_oldest_first(files: &mut [PathBuf]) {
+    // Of files that were copied at once, `app.log.2` is older than `app.log.1`.
+    files.sort_by_cached_key(|path| {
+        let written = path.metadata().ok().filter(Metadata::is_file).map(|metadata| last_write(&metadata));
+        (written.unwrap_or(Timestamp::MAX), Reverse(path.clone()))
+    });
 }
 
 fn standard_input() -> io::Result<File> {

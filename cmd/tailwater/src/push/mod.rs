@@ -91,8 +91,13 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
     let labels = stream_labels(&args.labels)?;
     let endpoint = Arc::new(project::endpoint_for_push(&args.server)?);
     let stop = stop_on_signal()?;
-    let (inputs, progress) = input::start(args.files.clone(), args.encoding)
-        .map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;
+
+    let mut files = args.files.clone();
+    if args.time.is_auto() {
+        input::sort_oldest_first(&mut files);
+    }
+    let (inputs, progress) =
+        input::start(files, args.encoding).map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;
 
     let mut pusher = Pusher::new(&args, HttpClient::new(endpoint), labels, progress, stop.clone());
     if let Some(text) = args.time.warning() {
