@@ -212,7 +212,8 @@ impl Reporter<'_> {
 
         if let Some(advice) = error.backfill_advice.filter(|advice| !self.given_advice.contains(advice)) {
             self.given_advice.push(advice);
-            self.sink.notify(NoticeKind::Warning, &self.name, advice);
+            let text = format!("{advice}. A later run sends refused lines only with a new --state and --from-start");
+            self.sink.notify(NoticeKind::Warning, &self.name, text);
         }
 
         let mut counters = self.counters.lock();
