@@ -100,6 +100,28 @@ async fn archive_from_before_a_state_of_0_2_is_left_out() {
 }
 
 #[tokio::test]
+async fn since_limits_only_the_first_run() {
+    let setup = Setup::new().await;
+    for (name, numbers) in [("logs/app.log.2.gz", 0..5), ("logs/app.log.1.gz", 5..9)] {
+        setup.project.write(name, gzip(numbered(numbers)));
+        shell(&setup.project, &format!("touch -d '2 hours ago' {name}")).await;
+        setup.send_once(&["--since", "1h", "logs"]).await;
+    }
+
+    assert_numbered(&texts(&setup.stored().await), 5..9);
+}
+
+#[tokio::test]
+async fn compressed_records_of_containers_are_skipped_with_a_notice() {
+    let setup = Setup::new().await;
+    let record = "2026-01-02T10:00:00Z stdout F hello\n";
+    setup.project.write("pods/shop_web_1234/web/0.log.20260102-100000.gz", gzip(record));
+
+    assert_contains(&setup.send_once(&["pods"]).await.stderr(), &["0.log.20260102-100000.gz", "compressed"]);
+    assert_eq!(setup.stored().await.len(), 0);
+}
+
+#[tokio::test]
 async fn tail_selects_the_last_lines() {
     let setup = Setup::new().await;
     setup.project.write("t.log.gz", gzip(numbered(0..100)));

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use tailwater_meaning::TimeReader;
 use tailwater_model::Timestamp;
-use tailwater_source::list_files;
 use tailwater_source::unpack::{last_write, unpack};
+use tailwater_source::{list_files, service_name};
 
 use super::Rules;
 
@@ -71,7 +71,7 @@ impl Input {
         let mut bytes = Vec::new();
         content.by_ref().take(SAMPLE_BYTES).read_to_end(&mut bytes)?;
 
-        let mut reader = TimeReader::new(rules.zones.of(&self.name));
+        let mut reader = TimeReader::new(rules.zones.of(&self.name, &service_name(&self.path)));
         let last_write = self.last_write;
         let mut read = |line| reader.read(line, last_write).filter(|time| time.0 > 0);
         let Some(first) = bytes.split(|byte| *byte == b'\n').find_map(&mut read) else { return Ok(()) };

@@ -91,7 +91,7 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
     let notify = |notice: &str| worker.send(Message::Notice(format!("{}: {notice}", text.name)));
     worker.shared.files.fetch_add(1, Ordering::Relaxed);
 
-    let zone = rules.zones.of(text.name);
+    let zone = rules.zones.of(text.name, text.service);
     let mut times = OwnTimes::for_several_inputs(zone.clone()).keeping_times_ahead();
     times.look_ahead(text.start, rules.encoding, text.last_write);
     let mut records = Records::of(text.start, &rules.multiline);

@@ -11,7 +11,7 @@ use crate::collect::reading::parse_zone;
 /// A value of `--input-zone`.
 #[derive(Clone, Debug)]
 pub(super) struct ZoneRule {
-    /// A file, a folder or the name of a log. `None` for all files.
+    /// A file, a folder, a service or the name of a log. `None` for all files.
     files: Option<String>,
     zone: TimeZone,
 }
@@ -25,10 +25,10 @@ impl ZoneRule {
         }
     }
 
-    fn names(&self, file: &Path) -> bool {
+    fn names(&self, file: &Path, service: &str) -> bool {
         let Some(files) = &self.files else { return false };
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        *files == service_name(file) || absolute(file).starts_with(absolute(Path::new(files)))
+        files == service || *files == service_name(file) || absolute(file).starts_with(absolute(Path::new(files)))
     }
 }
 
@@ -43,9 +43,9 @@ impl Zones {
     }
 
     /// Returns the zone of the last rule that names the file, or else the common one.
-    pub(super) fn of(&self, file: &str) -> TimeZone {
+    pub(super) fn of(&self, file: &str, service: &str) -> TimeZone {
         let mut zone = None;
-        for (rule, is_used) in self.rules.iter().filter(|(rule, _)| rule.names(Path::new(file))) {
+        for (rule, is_used) in self.rules.iter().filter(|(rule, _)| rule.names(Path::new(file), service)) {
             is_used.store(true, Ordering::Relaxed);
             zone = Some(rule.zone.clone());
         }

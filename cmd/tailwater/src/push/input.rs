@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use jiff::tz::TimeZone;
+use tailwater_meaning::TimeReader;
 use tailwater_model::Timestamp;
 use tailwater_source::lines::EncodingChoice;
 use tailwater_source::unpack::{Counted, examine, last_write, unpack};
@@ -78,14 +80,26 @@ pub(super) fn start(
     Ok((receiver, progress))
 }
 
-/// Sorts files by their last write. A stream takes old lines only before newer ones unless they are
-/// backfill, and the numbers of equal times must not depend on the order of the arguments.
-pub(super) fn sort_oldest_first(files: &mut [PathBuf]) {
-    // Of files that were copied at once, `app.log.2` is older than `app.log.1`.
+/// Sorts files by their first times. A stream takes old lines only before newer ones unless they
+/// are backfill, and the numbers of equal times must not depend on the order of the arguments.
+pub(super) fn sort_oldest_first(files: &mut [PathBuf], zone: &TimeZone) {
     files.sort_by_cached_key(|path| {
-        let written = path.metadata().ok().filter(Metadata::is_file).map(|metadata| last_write(&metadata));
-        (written.unwrap_or(Timestamp::MAX), Reverse(path.clone()))
+        let metadata = path.metadata().ok().filter(Metadata::is_file);
+        let written = metadata.map(|metadata| last_write(&metadata));
+        let first = written.map(|written| first_time(path, zone, written).unwrap_or(written));
+
+        // Pipes come last. With equal times, `app.log.2` is older than `app.log.1`.
+        (first.unwrap_or(Timestamp::MAX), written, Reverse(first.map(|_| path.clone())))
     });
+}
+
+/// Errors are left to the reader of the file.
+fn first_time(path: &Path, zone: &TimeZone, written: Timestamp) -> Option<Timestamp> {
+    let mut start = Vec::new();
+    unpack(File::open(path).ok()?).ok()?.take(CHUNK_BYTES as u64).read_to_end(&mut start).ok()?;
+
+    let mut reader = TimeReader::new(zone.clone());
+    start.split(|byte| *byte == b'\n').find_map(|line| reader.read(line, written))
 }
 
 fn standard_input() -> io::Result<File> {

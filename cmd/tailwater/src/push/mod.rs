@@ -93,8 +93,8 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
     let stop = stop_on_signal()?;
 
     let mut files = args.files.clone();
-    if args.time.is_auto() {
-        input::sort_oldest_first(&mut files);
+    if let Some(zone) = args.time.own_times() {
+        input::sort_oldest_first(&mut files, &zone);
     }
     let (inputs, progress) =
         input::start(files, args.encoding).map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;

@@ -19,7 +19,8 @@ use super::Pattern;
 use super::compressed::key_prefix;
 use super::identity::{self, HEAD_BYTES, MARK_BYTES, inode, modified};
 use super::packed_reader::Reading;
-use super::service::service_name;
+use super::reader::has_records;
+use super::service::{service_by, service_name};
 use super::tracked::Tracked;
 use crate::checkpoint::{FilePosition, Inode, Position, StoredText};
 use crate::context::Context;
@@ -27,9 +28,9 @@ use crate::pipe::READ_BYTES;
 use crate::unpack::{Packing, unpack};
 use crate::{Chunk, NoticeKind, Progress, Sink};
 
-/// Returns true if a file with this beginning is read here.
-pub(super) fn is_read(context: &Context, head: &[u8]) -> bool {
-    unpacks(context) && Packing::of(head).is_some_and(Packing::is_supported)
+/// Returns true if a file with this beginning is read here. The records of containers are not.
+pub(super) fn is_read(context: &Context, path: &Path, head: &[u8]) -> bool {
+    unpacks(context) && Packing::of(head).is_some_and(Packing::is_supported) && !has_records(context, path)
 }
 
 fn unpacks(context: &Context) -> bool {
@@ -80,6 +81,14 @@ impl Packed {
             return Err(io::Error::other("was replaced while it was read; run the command again"));
         }
         Ok(file)
+    }
+
+    /// The service of its lines. The end of a log keeps the name that its beginning had.
+    pub(super) fn stream_service(&self) -> String {
+        match &self.original {
+            Some(plain) => service_by(plain.naming, Path::new(&plain.path)),
+            None => self.service.clone(),
+        }
     }
 
     fn text(&self) -> io::Result<impl Read> {
@@ -192,7 +201,7 @@ impl PackedFiles {
     fn add(&mut self, pattern: &Pattern, context: &Arc<Context>, path: PathBuf, metadata: Metadata) {
         // The reader of uncompressed files reports those that cannot be opened.
         let Ok(file) = File::open(&path) else { return };
-        if !identity::head(&file).is_ok_and(|head| is_read(context, &head)) {
+        if !identity::head(&file).is_ok_and(|head| is_read(context, &path, &head)) {
             return;
         }
 
@@ -338,9 +347,12 @@ impl PackedFiles {
     }
 }
 
-/// Saves that a new source has never skipped a compressed file, even if this run is interrupted.
+/// Saves whether the source skips compressed files, even if this run is interrupted.
 pub(super) fn mark_started(context: &Context) {
+    let key = unpacked_key(context);
     if unpacks(context) && !context.is_resumed {
-        context.sink.checkpoints.insert(&unpacked_key(context), Position::Source { since: None });
+        context.sink.checkpoints.insert(&key, Position::Source { since: None });
+    } else if !unpacks(context) && context.sink.checkpoints.get(&key).is_some() {
+        context.sink.send(Progress::removal(&key));
     }
 }

@@ -12,7 +12,6 @@ use tokio::runtime::Handle;
 
 use super::identity::inode;
 use super::packed::Packed;
-use super::service::service_name;
 use crate::assembler::Assembler;
 use crate::checkpoint::{Position, StoredText};
 use crate::lines::EncodingChoice;
@@ -50,7 +49,7 @@ impl<'a> Reading<'a> {
     /// Sends the lines that are not `stored`. Reports a failure, and returns false then.
     pub(super) fn run(file: &'a Packed, key: &'a Arc<str>, content: (u64, u64), stored: Option<Range<u64>>) -> bool {
         let context = &file.context;
-        let service = service_name(&file.path);
+        let service = file.stream_service();
         let filename = file.path.to_string_lossy();
         let labels = [("service_name", &*service), ("job", "files"), ("filename", &filename)];
         let mut assembler = Assembler::new(context);
@@ -112,10 +111,13 @@ impl<'a> Reading<'a> {
                     written = time;
                 }
 
-                self.change_use(self.use_of(&line.source));
+                // `--since` limits only the first start, and the history that is printed.
+                let is_old = Some(written) < options.start.since;
+                let next_use = if is_old && is_first_start { Use::Skip } else { self.use_of(&line.source, is_old) };
+                self.change_use(next_use);
                 self.lines += 1;
                 self.offset = line.source.end;
-                if self.present_use != Use::Skip && Some(written) >= options.start.since {
+                if self.present_use != Use::Skip {
                     self.assembler.push(0, time, &line.text, line.size(), line.source.start);
                 }
             }
@@ -165,8 +167,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    fn use_of(&self, line: &Range<u64>) -> Use {
-        let is_selected = line.end > self.tail_start;
+    fn use_of(&self, line: &Range<u64>, is_old: bool) -> Use {
+        let is_selected = line.end > self.tail_start && !(is_old && self.file.context.options.repeats_history);
         if line.end > self.text.offset {
             return if is_selected { Use::Send } else { Use::Backlog };
         }

@@ -365,7 +365,9 @@ impl Files {
         let is_named = pattern.path == *origin;
         let head = identity::head(&file)?;
         if let Some(reason) = identity::skip_reason(&head, context.options.encoding, is_named) {
-            if self.skipped.insert(inode(metadata), version(metadata)).is_none() && !packed::is_read(context, &head) {
+            if self.skipped.insert(inode(metadata), version(metadata)).is_none()
+                && !packed::is_read(context, path, &head)
+            {
                 self.sink.notify(if is_named { NoticeKind::Error } else { NoticeKind::Info }, &name, reason);
             }
             return Ok(None);
