@@ -39,7 +39,8 @@ const DOMAINS: [&str; 12] =
 /// Words before a code of any value.
 const BEFORE_CODE: [&str; 5] = ["status", "code", "exit", "signal", "errno"];
 /// Words before a status of HTTP.
-const BEFORE_STATUS: [&str; 8] = ["http", "returned", "response", "responded", "got", "error", "upstream", "completed"];
+const BEFORE_STATUS: [&str; 10] =
+    ["http", "returned", "response", "responded", "answered", "replied", "got", "error", "upstream", "completed"];
 /// The first words of reason phrases.
 const AFTER_STATUS: [&str; 11] = [
     "bad",
@@ -193,6 +194,7 @@ fn placeholder_of(before: &[u8], word: &[u8], after: &[u8]) -> Option<&'static s
     }
 
     let is_name = NAMES.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())) || trace::is_exception_name(word);
+    let is_name = is_name || after.starts_with(b"()");
     let is_in_ipv6 = is_hex(word) && word.len() <= 4 && (before.ends_with(b"::") || after.starts_with(b"::"));
     let varies = word.iter().any(|byte| byte.is_ascii_digit() || *byte == b'@') || is_pod(word) || is_in_ipv6;
     (varies && !is_name && !is_error_code(before, word, after)).then_some("<ID>")
@@ -283,6 +285,7 @@ mod tests {
             ("id abcdefab-e29b-41d4-a716-446655440000 at 2026-12-18T04:20:51.72+01:00", "id <UUID> at <TS>"),
             ("0xc000123 in deadbeef01: x509", "<HEX> in <HEX>: x509"),
             ("GET /a/7 503 in 4s, status=500, exit code 137", "GET /a/<N> 503 in <DUR>, status=500, exit code 137"),
+            ("jk2_init() failed: orders answered 404", "jk2_init() failed: orders answered 404"),
             ("error: 503 service unavailable", "error: 503 service unavailable"),
             ("db-main:5432 and mail.shop.example, not a.Order.java:12", "<HOST>:<N> and <HOST>, not a.Order.java:<N>"),
         ] {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tailwater_client::Error;
 use tailwater_model::Timestamp;
 
-use crate::backend::{Backend, Event, Page, RequestError, Task};
+use crate::backend::{Backend, Event, RequestError, Task};
 use crate::counts::{Counts, Steps, errors_of, lines_of, ranked, rise_of, sum_counts, sum_steps};
 use crate::filter::{Term, to_logql};
 use crate::line::{ERROR, Line};
@@ -19,6 +19,11 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval while there is nothing to show.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SAMPLE_LINES: usize = 1000;
+const RISE_SAMPLE_LINES: usize = 300;
+/// A shape is frequent if one in this many errors has it.
+const FREQUENT_SHARE: usize = 10;
+/// An error belongs to a rise if fewer stray errors than this are expected so shortly before it.
+const MAX_CHANCE: f64 = 0.05;
 const SHOWN_SHAPES: usize = 3;
 
 pub(crate) struct Service {
@@ -30,7 +35,7 @@ pub(crate) struct Service {
     pub(crate) newest: Option<Line>,
 }
 
-/// The time at which errors began to rise, and the service that had the most of them then.
+/// The time and the service of the first error of a rise.
 pub(crate) struct Rise {
     pub(crate) time: Timestamp,
     pub(crate) service: String,
@@ -46,6 +51,8 @@ pub(crate) struct Summary {
     pub(crate) rise: Option<Rise>,
     /// The most frequent shapes of the newest errors, with their counts.
     pub(crate) shapes: Vec<(String, u64)>,
+    /// The number of those errors, if there are more.
+    pub(crate) sample: Option<usize>,
     pub(crate) services: Vec<Service>,
 }
 
@@ -99,26 +106,39 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
     }
     services.sort_by(|a, b| b.errors.cmp(&a.errors).then(b.lines_per_second.total_cmp(&a.lines_per_second)));
 
-    let rise = rise_of(&steps, range, step).and_then(|end| describe_rise(end, step, &services, &errors));
+    let mut rise = None;
+    if let Some(end) = rise_of(&steps, range, step) {
+        let start = end.saturating_sub(2 * step).max(range.start);
+        let sample = backend.page(&error_query, TimeRange::new(start, range.end), RISE_SAMPLE_LINES, Side::Newer);
+        let sample = Box::pin(sample).await?;
+
+        let strays: u64 = steps.range(..=start).map(|(_, counts)| errors_of(counts)).sum();
+        let strays_per_second = strays as f64 / start.since(range.start).max(SECOND).as_secs_f64();
+        rise = first_of_rise(&sample.lines, end.saturating_sub(step), strays_per_second).map(|line| Rise {
+            time: line.time,
+            service: line.labels.get(&schema.service).unwrap_or_default().to_owned(),
+        });
+    }
+
     let mut shapes = ranked(errors.lines.iter().map(|line| line.reading().shape()));
     shapes.truncate(SHOWN_SHAPES);
 
     let total = sum_counts(steps.values());
-    Ok(Summary { label: schema.service, range, step, steps, total, rise, shapes, services })
+    let sample = (errors_of(&total) > errors.lines.len() as u64).then_some(errors.lines.len());
+    Ok(Summary { label: schema.service, range, step, steps, total, rise, shapes, sample, services })
 }
 
-/// Describes a rise within the step that ends at `end`.
-fn describe_rise(end: Timestamp, step: Duration, services: &[Service], errors: &Page) -> Option<Rise> {
-    let worst = services.iter().rev().max_by_key(|service| service.steps.get(&end).map_or(0, errors_of))?;
+/// Finds the first error of a rise whose counts stand out from `begin` on. The page has the same
+/// rule: the first of a frequent shape, unless a rare one precedes it too closely to be chance.
+fn first_of_rise(errors: &[Line], begin: Timestamp, strays_per_second: f64) -> Option<&Line> {
+    let shapes: Vec<_> = errors.iter().map(|line| line.reading().shape()).collect();
+    let is_frequent =
+        |shape: &String| shapes.iter().filter(|other| *other == shape).count() * FREQUENT_SHARE >= shapes.len();
 
-    // The sample gives the exact time only if it reaches back to the start of the step.
-    let start = end.saturating_sub(step);
-    let is_sampled = !errors.has_more || errors.lines.first().is_some_and(|oldest| oldest.time <= start);
-    let time = match errors.lines.iter().find(|line| line.time > start) {
-        Some(first_error) if is_sampled => first_error.time,
-        _ => start,
-    };
-    Some(Rise { time, service: worst.name.clone() })
+    let mut during = errors.iter().zip(&shapes).filter(|(line, _)| line.time > begin);
+    let (frequent, _) = during.clone().find(|(_, shape)| is_frequent(shape)).or_else(|| during.next())?;
+    let is_no_chance = |line: &&Line| frequent.time.since(line.time).as_secs_f64() * strays_per_second < MAX_CHANCE;
+    errors.iter().find(is_no_chance)
 }
 
 async fn refresh_for_ever(backend: Backend, route: Route) -> Result<Event, Error> {
@@ -205,5 +225,20 @@ impl Overview {
             terms.push(Term::minimum_level(ERROR));
         }
         terms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rare_error_begins_a_rise_only_if_it_is_no_chance() {
+        let at = |second: i64, text| Line::of(second * 1_000_000_000, text);
+        let mut errors = vec![at(95, "disk full")];
+        errors.extend((100..130).map(|second| at(second, "bad gateway")));
+        let first = |strays_per_second| &*first_of_rise(&errors, Timestamp(0), strays_per_second).unwrap().text;
+
+        assert_eq!([0.0, 0.001, 0.1].map(first), ["disk full", "disk full", "bad gateway"]);
     }
 }

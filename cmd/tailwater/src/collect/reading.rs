@@ -68,6 +68,10 @@ impl MultilineArgs {
 }
 
 pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
+    if text.contains('=') {
+        return Err("only `tailwater open` takes NAME=ZONE; run one command for each zone".to_owned());
+    }
+
     let zone = match text.to_ascii_lowercase().as_str() {
         "local" => Some(TimeZone::system()),
         "utc" | "z" => Some(TimeZone::UTC),

@@ -17,6 +17,10 @@ use unicode_width::UnicodeWidthStr as _;
 const OFFSET_CELLS: usize = 8;
 const MAX_SOURCE_CELLS: usize = 32;
 const LEVEL_CELLS: usize = 5;
+/// Lines with equal whole seconds are numbered in nanoseconds.
+const WHOLE_SECOND_NANOS: i64 = 100_000;
+const ZONE_STEP_SECONDS: u64 = 30 * 60;
+const ZONE_TOLERANCE_SECONDS: u64 = 10;
 
 pub(super) struct Timeline {
     palette: Palette,
@@ -32,6 +36,20 @@ struct Step {
     /// Time of the line.
     end: Timestamp,
     pause: Duration,
+}
+
+impl Step {
+    /// Returns true if the line before it has only whole seconds, and may have been the later one.
+    fn may_be_rounding(self) -> bool {
+        let start = self.end.saturating_sub(self.pause);
+        self.pause.as_secs() == 0 && start.nanos().rem_euclid(1_000_000_000) < WHOLE_SECOND_NANOS
+    }
+
+    /// Returns true if it is about as long as the difference between two time zones.
+    fn may_be_zone(self) -> bool {
+        let seconds = self.pause.as_secs() + ZONE_TOLERANCE_SECONDS;
+        seconds >= ZONE_STEP_SECONDS && seconds % ZONE_STEP_SECONDS <= 2 * ZONE_TOLERANCE_SECONDS
+    }
 }
 
 fn format_pause(duration: Duration) -> String {
@@ -53,7 +71,7 @@ impl Timeline {
             .windows(2)
             .map(|pair| Step { end: pair[1].timestamp, pause: pair[1].timestamp.since(pair[0].timestamp) });
         let total = steps.clone().map(|step| step.pause).sum();
-        let slowest = steps.max_by_key(|step| step.pause);
+        let slowest = steps.filter(|step| !step.may_be_rounding()).max_by_key(|step| step.pause);
         self.slowest = slowest.filter(|step| entries.len() > 2 && step.pause.as_millis() > 0);
 
         let services: HashSet<_> = entries.iter().map(|entry| source_name(&entry.labels)).collect();
@@ -99,8 +117,9 @@ impl EntryWriter for Timeline {
 
         let mut note = String::new();
         if let Some(step) = self.slowest.take_if(|step| step.end == time) {
-            note =
-                palette.warning(format!("  ← slowest step: {} before this line", format_pause(step.pause))).to_string();
+            let pause = format_pause(step.pause);
+            let doubt = if step.may_be_zone() { "; or was a log read in the wrong --input-zone?" } else { "" };
+            note = palette.warning(format!("  ← slowest step: {pause} before this line{doubt}")).to_string();
         }
 
         writeln!(
@@ -114,5 +133,22 @@ impl EntryWriter for Timeline {
             note,
             palette.line(level, rest),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_may_come_from_rounding_or_zones() {
+        let step = |start_ms: i64, pause_ms| Step {
+            end: Timestamp((start_ms + pause_ms) * 1_000_000),
+            pause: Duration::from_millis(pause_ms as u64),
+        };
+        let steps = [step(5000, 280), step(5001, 280), step(5000, 3000), step(5001, 3_599_200)];
+
+        assert_eq!(steps.map(Step::may_be_rounding), [true, false, false, false]);
+        assert_eq!(steps.map(Step::may_be_zone), [false, false, false, true]);
     }
 }

@@ -31,6 +31,8 @@ const FULL_COUNT_INTERVAL = 2 * MINUTE;
 /** A rise may begin this many steps before its counts stand out. */
 const LEAD_STEPS = 3;
 const RISE_SAMPLE = 300;
+/** An error belongs to a rise if fewer stray errors than this are expected so shortly before it. */
+const MAX_CHANCE = 0.05;
 const GROUPS_PER_QUERY = 50;
 const MAX_GROUPS = 2000;
 
@@ -172,7 +174,7 @@ export class Survey {
   }
 
   /**
-   * The first error of the rise, if there is one. Stray errors of other shapes do not count.
+   * The first error of the rise, if there is one. Stray errors do not count.
    * @param {Chart} chart
    */
   async firstOfRise({ start, size, counts }) {
@@ -190,8 +192,12 @@ export class Survey {
     );
     // A shape that occurred well before the rise does not tell when that began.
     for (const line of before) if (line.ts < toTs(begin - LEAD_STEPS * size)) shapes.delete(line.text);
-    return (
-      [...(before.length < RISE_SAMPLE ? before : []), ...during].find((line) => shapes.has(line.text)) ?? during[0]
-    );
+    const lines = [...(before.length < RISE_SAMPLE ? before : []), ...during];
+    const frequent = lines.find((line) => shapes.has(line.text)) ?? during[0];
+    // A cause is often logged once. It counts if it precedes them too closely to be chance.
+    const calm = counts.slice(0, Math.max(1, step - 1));
+    const strayRate = sum(calm.map(errorsOf)) / (calm.length * size);
+    const earliest = Math.max(begin - size, frequent ? toMs(frequent.ts) - MAX_CHANCE / strayRate : Infinity);
+    return lines.find((line) => line === frequent || toMs(line.ts) >= earliest);
   }
 }

@@ -103,9 +103,15 @@ export const dateTime = (ms) =>
 /** @param {number} ms */
 export const dayOf = (ms) => Math.floor((ms + zoneOffset(ms)) / DAY);
 
-/** @param {number} ms */
-export const dayName = (ms, letters = 9) =>
-  `${wallClock(ms).getUTCDate()} ${MONTHS[wallClock(ms).getUTCMonth()].slice(0, letters)}`;
+/**
+ * A day, with its year if it is over half a year away.
+ * @param {number} ms
+ */
+export function dayName(ms, letters = 9) {
+  const date = wallClock(ms);
+  const year = Math.abs(now() - ms) > 183 * DAY ? ` ${date.getUTCFullYear()}` : '';
+  return `${date.getUTCDate()} ${MONTHS[date.getUTCMonth()].slice(0, letters)}${year}`;
+}
 
 /**
  * A time, with its day if that is not the day of `reference`.

@@ -10,7 +10,7 @@ use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 
 use super::Backend;
-use crate::counts::{Counts, Steps};
+use crate::counts::{Counts, Steps, add_counts};
 use crate::line::rank_of;
 use crate::time::{MILLISECOND, NANOSECOND, TimeRange, step_end};
 
@@ -62,14 +62,23 @@ impl Backend {
 
         if first < last {
             let seconds = format!("{}s", step.as_secs());
-            let query = counting_query(query, label, &seconds);
+            let counting = counting_query(query, label, &seconds);
             let start = first.nanos().to_string();
             let end = last_whole.nanos().to_string();
-            let parameters = [("query", query.as_str()), ("start", &start), ("end", &end), ("step", &seconds)];
+            let parameters = [("query", counting.as_str()), ("start", &start), ("end", &end), ("step", &seconds)];
 
             for sample in self.samples("/loki/api/v1/query_range", &parameters, label).await? {
                 let steps = groups.entry(sample.group).or_default();
                 steps.entry(step_end(sample.time, step)).or_default()[sample.rank] += sample.lines;
+            }
+
+            // A window lacks its first instant, at which a file's first line may stand.
+            if first.since(range.start) == step {
+                let instant = TimeRange::new(range.start, range.start.saturating_add(NANOSECOND));
+                for (group, counts) in self.count(query, label, instant).await? {
+                    let sums = groups.entry(group).or_default().entry(first).or_default();
+                    add_counts(sums, &counts);
+                }
             }
         }
 

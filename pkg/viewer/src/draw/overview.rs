@@ -78,6 +78,9 @@ fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize)
         for (shape, lines) in &summary.shapes {
             rows.push(Row::of(&format!("{:>7}  ", number(*lines)), DIM).with(shape, PLAIN));
         }
+        if let Some(sample) = summary.sample {
+            rows.push(Row::of(&format!("{:7}  among the newest {}", "", number(sample as u64)), DIM));
+        }
     }
 
     let lines = Row::of(&format!("  {}   ", count(lines_of(&summary.total), "line")), PLAIN);
