@@ -108,19 +108,24 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
 
     let mut rise = None;
     if let Some(end) = rise_of(&steps, range, step) {
-        let start = end.saturating_sub(2 * step).max(range.start);
-        let sample = backend.page(&error_query, TimeRange::new(start, range.end), RISE_SAMPLE_LINES, Side::Newer);
-        let sample = Box::pin(sample).await?;
+        let begin = end.saturating_sub(step);
+        let start = begin.saturating_sub(step).max(range.start);
+        let sample = |range, side| Box::pin(backend.page(&error_query, range, RISE_SAMPLE_LINES, side));
+        let (before, during) = tokio::try_join!(
+            sample(TimeRange::new(range.start, start), Side::Older),
+            sample(TimeRange::new(start, range.end), Side::Newer),
+        )?;
 
-        let strays: u64 = steps.range(..=start).map(|(_, counts)| errors_of(counts)).sum();
-        let strays_per_second = strays as f64 / start.since(range.start).max(SECOND).as_secs_f64();
-        rise = first_of_rise(&sample.lines, end.saturating_sub(step), strays_per_second).map(|line| Rise {
+        let count: u64 = steps.range(..=start).map(|(_, counts)| errors_of(counts)).sum();
+        let per_second = count as f64 / start.since(range.start).max(SECOND).as_secs_f64();
+        let strays = Strays { shapes: before.lines.iter().map(shape_of).collect(), per_second };
+        rise = first_of_rise(&during.lines, begin, &strays).map(|line| Rise {
             time: line.time,
             service: line.labels.get(&schema.service).unwrap_or_default().to_owned(),
         });
     }
 
-    let mut shapes = ranked(errors.lines.iter().map(|line| line.reading().shape()));
+    let mut shapes = ranked(errors.lines.iter().map(shape_of));
     shapes.truncate(SHOWN_SHAPES);
 
     let total = sum_counts(steps.values());
@@ -128,17 +133,32 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
     Ok(Summary { label: schema.service, range, step, steps, total, rise, shapes, sample, services })
 }
 
-/// Finds the first error of a rise whose counts stand out from `begin` on. The page has the same
-/// rule: the first of a frequent shape, unless a rare one precedes it too closely to be chance.
-fn first_of_rise(errors: &[Line], begin: Timestamp, strays_per_second: f64) -> Option<&Line> {
-    let shapes: Vec<_> = errors.iter().map(|line| line.reading().shape()).collect();
+fn shape_of(line: &Line) -> String {
+    line.reading().shape()
+}
+
+/// The errors before a rise.
+struct Strays {
+    shapes: BTreeSet<String>,
+    per_second: f64,
+}
+
+/// Finds the first error of a rise whose counts stand out from `begin` on. As in the page, that is
+/// the first of a frequent shape, unless a new one precedes it too closely to be chance.
+fn first_of_rise<'a>(errors: &'a [Line], begin: Timestamp, strays: &Strays) -> Option<&'a Line> {
+    let shapes: Vec<_> = errors.iter().map(shape_of).collect();
     let is_frequent =
         |shape: &String| shapes.iter().filter(|other| *other == shape).count() * FREQUENT_SHARE >= shapes.len();
 
     let mut during = errors.iter().zip(&shapes).filter(|(line, _)| line.time > begin);
     let (frequent, _) = during.clone().find(|(_, shape)| is_frequent(shape)).or_else(|| during.next())?;
-    let is_no_chance = |line: &&Line| frequent.time.since(line.time).as_secs_f64() * strays_per_second < MAX_CHANCE;
-    errors.iter().find(is_no_chance)
+
+    let mut earlier = errors.iter().zip(&shapes).take_while(|(line, _)| line.time < frequent.time);
+    let cause = earlier.find(|(line, shape)| {
+        let chance = frequent.time.since(line.time).as_secs_f64() * strays.per_second;
+        chance < MAX_CHANCE && !strays.shapes.contains(*shape)
+    });
+    Some(cause.map_or(frequent, |(line, _)| line))
 }
 
 async fn refresh_for_ever(backend: Backend, route: Route) -> Result<Event, Error> {
@@ -237,8 +257,13 @@ mod tests {
         let at = |second: i64, text| Line::of(second * 1_000_000_000, text);
         let mut errors = vec![at(95, "disk full")];
         errors.extend((100..130).map(|second| at(second, "bad gateway")));
-        let first = |strays_per_second| &*first_of_rise(&errors, Timestamp(0), strays_per_second).unwrap().text;
+        let first = |shape: &str, per_second| {
+            let strays = Strays { shapes: [shape.to_owned()].into(), per_second };
+            &*first_of_rise(&errors, Timestamp(0), &strays).unwrap().text
+        };
 
-        assert_eq!([0.0, 0.001, 0.1].map(first), ["disk full", "disk full", "bad gateway"]);
+        assert_eq!(first("slow query", 0.001), "disk full");
+        assert_eq!(first("slow query", 0.1), "bad gateway");
+        assert_eq!(first("disk full", 0.001), "bad gateway");
     }
 }

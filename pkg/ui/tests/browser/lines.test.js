@@ -309,3 +309,16 @@ test('a rise begins with its first error, not with a stray one or a step', async
   await tab.page.goto(`${server.url}/ui/?tenant=rise`);
   await tab.sees('.trend p', new RegExp(`since ${new Date(step - 5000).toISOString().slice(11, 19)}, first in cause`));
 });
+
+test('a rise begins with a single new error that comes just before it', async (t) => {
+  const step = Math.floor(Date.now() / 15_000) * 15_000 - 60_000;
+  await server.push('orders', [[nanos(step - 5000), 'ERROR disk is full']], 'single-cause');
+  await server.push(
+    'gateway',
+    Array.from({ length: 60 }, (_, n) => [nanos(step + n * 500), `ERROR call ${n} failed`]),
+    'single-cause',
+  );
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${server.url}/ui/?tenant=single-cause`);
+  await tab.sees('.trend p', /first in orders/);
+});

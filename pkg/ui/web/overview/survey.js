@@ -194,10 +194,11 @@ export class Survey {
     for (const line of before) if (line.ts < toTs(begin - LEAD_STEPS * size)) shapes.delete(line.text);
     const lines = [...(before.length < RISE_SAMPLE ? before : []), ...during];
     const frequent = lines.find((line) => shapes.has(line.text)) ?? during[0];
-    // A cause is often logged once. It counts if it precedes them too closely to be chance.
+    // A cause is often logged once. It counts if it is new, and too close to them to be chance.
     const calm = counts.slice(0, Math.max(1, step - 1));
     const strayRate = sum(calm.map(errorsOf)) / (calm.length * size);
     const earliest = Math.max(begin - size, frequent ? toMs(frequent.ts) - MAX_CHANCE / strayRate : Infinity);
-    return lines.find((line) => line === frequent || toMs(line.ts) >= earliest);
+    const known = new Set(before.filter((line) => toMs(line.ts) < earliest).map((line) => line.text));
+    return lines.find((line) => line === frequent || (toMs(line.ts) >= earliest && !known.has(line.text)));
   }
 }
