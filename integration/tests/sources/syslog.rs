@@ -281,7 +281,11 @@ async fn rsyslog_is_understood_in_every_form() {
         sh(&project, r"printf 'a.Error: b\n\tat A.b(A.java:1)\n' | logger -u log.sock -t java -p user.err").await;
         let trace = wait_for_entries(&stream.server().await, r#"{app="java"}"#, 1).await;
         assert_eq!(texts(&trace), ["a.Error: b\n\tat A.b(A.java:1)"]);
-        assert_numbers(&finish(&mut stream, 102).await[..100], 1..=100);
+
+        // The first lines are printed by time, and the trace may be of the same second.
+        let mut printed = finish(&mut stream, 102).await;
+        printed.retain(|line| !trace[0].line.lines().any(|of_trace| of_trace == line));
+        assert_numbers(&printed, 1..=100);
     }
 }
 

@@ -277,7 +277,7 @@ fn usual_queries_rebuild_no_line() {
         (&logfmt, page),
         (&logfmt, "| logfmt | took >= 100ms"),
         (&access, r#"| pattern `<ip> - - [<_>] "<method> <path> <_>" <status> <_>` | status >= 100"#),
-        (&access, r#"|= "GET /a/1" != "/1 " | pattern `<_>/a/<n> <_>` | detected_level="info" | app="a""#),
+        (&access, r#"|= "GET /a/1" != "/1 " | pattern `<_>/a/<n> <_>` | detected_level!="error" | app="a""#),
     ];
 
     for (line, stages) in cases {
