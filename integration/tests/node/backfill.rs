@@ -6,7 +6,7 @@ use tailwater_integration::client::Reply;
 use tailwater_integration::push::otlp_json;
 use tailwater_integration::read::{RangeQuery, metric};
 use tailwater_integration::tail::{TailEvent, TailLine};
-use tailwater_integration::{Batch, Client, Server, ServerConfig, Tail, now_ns, within};
+use tailwater_integration::{Batch, Client, Server, ServerConfig, Tail, eventually, now_ns, within};
 
 const HEADER: &str = "x-tailwater-backfill";
 const STREAM: &str = r#"{app="a"}"#;
@@ -63,10 +63,14 @@ async fn backfill_reaches_queries_and_history_but_no_live_tail() {
     assert_eq!(reply.header(HEADER), "true");
 
     let start = (now_ns() - 29 * DAY).to_string();
-    let mut joined = server.client().tail(&[("query", STREAM), ("resume", "true"), ("start", &start)]).await;
     let all = ["too old", "behind", "recent", "first"];
-    assert_eq!(texts(joined.lines_until("first").await), all);
     assert_eq!(stored(&server).await, all);
+    // A new tail has the history up to the position of the open one, which follows the push.
+    eventually("the backfill to be history", async || {
+        let mut joined = server.client().tail(&[("query", STREAM), ("resume", "true"), ("start", &start)]).await;
+        texts(joined.lines_until("first").await) == all
+    })
+    .await;
 
     marked(&server, "true").push_ok(&old).await;
     server.client().push_ok(&aged(&[(0, "last")])).await;

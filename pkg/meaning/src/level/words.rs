@@ -113,14 +113,16 @@ fn common(word: &[u8]) -> Option<Level> {
     words.iter().find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes())).map(|(_, level)| *level)
 }
 
-/// Returns true for a word in a column or a bracket of its own, or with a colon after a time.
+/// Returns true for a word in a column or a bracket of its own, or between a time and a tag.
 fn is_set_apart(before: &[u8], after: &[u8]) -> bool {
     let previous = before.trim_ascii_end().last();
     let begins_field = previous.is_none_or(|b| b.is_ascii_digit() || b"Z[]|-,:".contains(b));
     let is_tag = before.ends_with(b"<") && after.starts_with(b">");
     // `PHP Fatal error:  a`, `PHP Warning:  a`
     let is_wide = starts_with_any(after, &[":  ", " error:  "]);
-    is_tag || is_wide || (begins_field && starts_with_any(after, &[": ", "\t", "]", "|", " |", "  ", " - ", " ]"]))
+    is_tag
+        || is_wide
+        || (begins_field && starts_with_any(after, &[": ", "\t", "]", "|", " |", "  ", " - ", " ]", " ["]))
 }
 
 /// Parses the other names, such as `ALERT`, which are ordinary words unless they are in capitals.
