@@ -11,8 +11,8 @@
 //! | Is it a line of an access log? | [`Request`] |
 //!
 //! Invariants:
-//! * The rules describe forms of text, such as "a header, then a message". None asks which program
-//!   wrote the text.
+//! * The rules describe forms of text, such as "a header, then a message". A few forms belong to
+//!   one program, such as Redis's header, and are recognised by the text alone.
 //! * An entry is either a *record* of fields in JSON or logfmt, or *text*: a header, a message, and
 //!   possibly fields and a stack trace after it.
 //! * Colour codes change no result.
