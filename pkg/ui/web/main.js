@@ -85,6 +85,15 @@ function show() {
   api.onLoading = watchLoading;
   lifetime.signal.addEventListener('abort', () => api.close());
   const context = { route, problem, api, worker, alerts, signal: lifetime.signal };
+  if (route.session === undefined && route.view) {
+    const href = new URL('explore.css', import.meta.url).href;
+    if (!document.querySelector(`link[href="${href}"]`)) document.head.append(h('link', { rel: 'stylesheet', href }));
+    import('./explore.js').then(
+      ({ exploreScreen }) => context.signal.aborted || mount(exploreScreen(context)),
+      onLoadError,
+    );
+    return;
+  }
   if (route.session === undefined) return mount(new (route.terms ? Viewer : Overview)(context));
   import('./sessions.js').then(
     ({ sessionScreen }) => context.signal.aborted || mount(sessionScreen(context, host)),

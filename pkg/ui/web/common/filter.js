@@ -20,6 +20,11 @@ const FORMS = [
   String.raw`\S+`,
 ];
 const TERM = new RegExp(String.raw`(?<not>[-!](?=[^\s-]))?(?:${FORMS.join('|')})(?!\S)`, 'g');
+const METRIC_FUNCTIONS = String.raw`sum|avg|min|max|count|std(?:dev|var)|topk|bottomk|sort(?:_desc)?|vector|label_replace|\w*rate\w*|\w+_over_time`;
+const METRIC_START = new RegExp(
+  String.raw`^(?:#.*\n|[\s\d.(*/%^+-])*(?:${METRIC_FUNCTIONS})\s*(?:\(|(?:by|without)\s*\()`,
+  'i',
+);
 
 /** @type {Record<string, string>} */
 const OPPOSITES = { '=': '!=', '!=': '=', '=~': '!~', '!~': '=~', '>': '<=', '<=': '>', '<': '>=', '>=': '<' };
@@ -102,13 +107,26 @@ function readTerm({ 0: whole, groups = {} }) {
 }
 
 /**
+ * True for LogQL that calculates numbers. A selector tells it from text such as `count(*)`.
+ * @param {string} text
+ */
+export const isMetricQuery = (text) => METRIC_START.test(text) && /\(\s*\{\s*\w+\s*[=!]/.test(text);
+
+/**
+ * The metric query among the terms, or ''.
+ * @param {Term[]} terms
+ */
+export const metricQueryOf = (terms) =>
+  terms.flatMap((term) => (term.kind === 'logql' && isMetricQuery(term.value) ? term.value : []))[0] ?? '';
+
+/**
  * Every text is a valid filter.
  * @param {string} text
  * @returns {Term[]}
  */
 export function parseFilter(text) {
   const trimmed = text.trim();
-  if (trimmed.startsWith('{')) return [{ kind: 'logql', value: trimmed, not: false }];
+  if (trimmed.startsWith('{') || isMetricQuery(trimmed)) return [{ kind: 'logql', value: trimmed, not: false }];
   return [...trimmed.matchAll(TERM)].map(readTerm);
 }
 

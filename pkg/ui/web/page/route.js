@@ -1,15 +1,29 @@
 // The address of the page. It holds all that a colleague needs to see the same lines.
 
 import { labelName } from '../common/fields.js';
-import { fieldTerm, parseFilter, writeFilter } from '../common/filter.js';
+import { fieldTerm, metricQueryOf, parseFilter, writeFilter } from '../common/filter.js';
+import { isMeasure } from '../common/measures.js';
 import { MINUTE, now, parseDuration, writeDuration } from '../common/time.js';
 import { notATime, parseTime } from './format.js';
 
 /** @import { Term } from '../common/filter.js' */
 
 /**
+ * The sentence of a chart, as the link has it. The chart supplies what is left out.
+ * @typedef {{ show?: string, of?: string, by?: string, top?: string }} ChartChoice
+ */
+
+/**
+ * A span of the chart, and the name of what it is compared with. Without `to` it ends with the range.
+ * @typedef {{ from: number, to?: number, with?: string }} CompareChoice
+ */
+
+/**
  * @typedef {object} Route
  * @property {Term[] | null} terms null for the overview
+ * @property {'chart' | 'patterns'} [view] the lines if absent
+ * @property {ChartChoice} [chart]
+ * @property {CompareChoice} [compare]
  * @property {number} [since]
  * @property {number} [from]
  * @property {number} [to]
@@ -20,7 +34,10 @@ import { notATime, parseTime } from './format.js';
  */
 
 export const OVERVIEW_SINCE = 15 * MINUTE;
-const OWN_PARAMETERS = /^(q|since|from|to|line|by|sessions?|tenant|utm_.*)$/;
+const OWN_PARAMETERS =
+  /^(q|since|from|to|line|by|sessions?|tenant|utm_.*|chart\.(show|of|by|top)|compare\.(from|to|with))$/;
+const VIEWS = /** @type {const} */ (['chart', 'patterns']);
+const CHART_PARTS = ['show', 'of', 'by', 'top'];
 
 /** Dispatches `leave` before, and `change` after a navigation. */
 export const routeEvents = new EventTarget();
@@ -39,6 +56,8 @@ export function parseRoute(search) {
     if (parseTime(text) === undefined) problem = notATime(text);
     return parseTime(text);
   };
+  const view = VIEWS.find((name) => name === params.get('view'));
+  if (view) params.delete('view');
   const names = [...new Set(params.keys())].filter((name) => !OWN_PARAMETERS.test(name));
   const labels = names.map((name) =>
     fieldTerm(
@@ -46,9 +65,17 @@ export function parseRoute(search) {
       params.getAll(name).flatMap((value) => value.split(',')),
     ),
   );
+  const terms = [...labels, ...parseFilter(params.get('q') ?? '')];
+  const comparedFrom = time('compare.from');
   /** @type {Route} */
   const route = {
-    terms: params.has('q') || labels.length ? [...labels, ...parseFilter(params.get('q') ?? '')] : null,
+    terms: params.has('q') || labels.length || view ? terms : null,
+    view: metricQueryOf(terms) ? 'chart' : view,
+    chart: Object.fromEntries(CHART_PARTS.map((part) => [part, params.get(`chart.${part}`) ?? undefined])),
+    compare:
+      comparedFrom === undefined
+        ? undefined
+        : { from: comparedFrom, to: time('compare.to'), with: params.get('compare.with') ?? undefined },
     since: parseDuration(params.get('since') ?? '') || undefined,
     from: time('from'),
     to: time('to'),
@@ -63,13 +90,30 @@ export function parseRoute(search) {
   if (route.from !== undefined && route.to !== undefined && route.from >= route.to) {
     [route.from, problem] = [undefined, 'Its range ends before it begins.'];
   }
+  if (route.compare && route.compare.from >= (route.compare.to ?? Infinity)) {
+    route.compare = undefined;
+    problem = 'Its compared span ends before it begins.';
+  }
   return { route, problem: problem && `A part of this link is ignored. ${problem}` };
 }
 
 export const currentRoute = () => parseRoute(location.search).route;
 
 /**
- * The address of the current route with some changes. The line is not carried over.
+ * @param {URLSearchParams} params
+ * @param {Route} route
+ */
+function writeChart(params, { chart = {}, compare }) {
+  for (const [part, value] of Object.entries(chart)) if (value !== undefined) params.set(`chart.${part}`, value);
+  if (!compare) return;
+  params.set('compare.from', new Date(compare.from).toISOString());
+  if (compare.to !== undefined) params.set('compare.to', new Date(compare.to).toISOString());
+  if (compare.with) params.set('compare.with', compare.with);
+}
+
+/**
+ * The address of the current route with some changes. The line is not carried over, nor is a
+ * comparison into another range. A link to a line shows the lines.
  * @param {Partial<Route>} changes
  */
 export function hrefOf(changes) {
@@ -77,7 +121,10 @@ export function hrefOf(changes) {
   // A view that is opened from the overview has its range, so that the counts agree.
   if (!current.terms && changes.terms) current.since ??= OVERVIEW_SINCE;
   if ('terms' in changes) current.session = undefined;
-  const { terms, since, from, to, line, by, session, tenant } = { ...current, line: undefined, ...changes };
+  if ('from' in changes) current.compare = undefined;
+  if (changes.line && !('view' in changes)) current.view = undefined;
+  const route = { ...current, line: undefined, ...changes };
+  const { terms, since, from, to, line, by, session, tenant } = route;
   if (session !== undefined) {
     const rest = tenant && `&${new URLSearchParams({ tenant })}`;
     return new URL(`?${session ? `session=${session}` : 'sessions'}${rest}`, location.href).href;
@@ -85,6 +132,8 @@ export function hrefOf(changes) {
   const params = new URLSearchParams();
   if (terms) params.set('q', writeFilter(terms));
   else if (by) params.set('by', by);
+  if (terms && route.view) params.set('view', route.view);
+  if (terms && route.view === 'chart') writeChart(params, route);
   if (from !== undefined) params.set('from', new Date(from).toISOString());
   else if (since) params.set('since', writeDuration(since));
   if (to !== undefined) params.set('to', new Date(to).toISOString());
@@ -92,6 +141,16 @@ export function hrefOf(changes) {
   if (tenant) params.set('tenant', tenant);
   const search = `${params}`.replace(/%3A|%2C|%3D/g, decodeURIComponent);
   return new URL(search ? `?${search}` : '.', location.href).href;
+}
+
+/**
+ * The address of the chart of a field: its p95 if the value is a measure, else lines by its values.
+ * @param {string} name
+ * @param {string} [value] one of its values
+ */
+export function chartHref(name, value = '') {
+  const chart = isMeasure(name, value) ? { show: 'p95', of: name } : { by: name };
+  return hrefOf({ view: 'chart', chart, compare: undefined });
 }
 
 /**

@@ -1,5 +1,6 @@
 // Dialogs of the viewer: LogQL, going to a time, saving, and help with proxies.
 
+import { isMetricQuery } from '../common/filter.js';
 import { toLogql } from '../common/logql.js';
 import { sum } from '../common/steps.js';
 import { now, toMs, toTs } from '../common/time.js';
@@ -12,6 +13,7 @@ import { explainRefusal } from './refusal.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Format } from '../window/export.js' */
+/** @import { FilterScreen } from './toolbar.js' */
 /** @import { Viewer } from './viewer.js' */
 
 const NGINX = [
@@ -20,9 +22,12 @@ const NGINX = [
   'proxy_set_header Connection "upgrade";',
 ];
 
-/** @param {Viewer} viewer */
-export async function openLogql(viewer) {
-  const query = toLogql(viewer.terms, await viewer.schema);
+/**
+ * @param {FilterScreen & Pick<Viewer, 'copy'>} viewer
+ * @param {string} [shown] the query, if it is not that of the filters
+ */
+export async function openLogql(viewer, shown) {
+  const query = shown ?? toLogql(viewer.terms, await viewer.schema);
   const area = h('textarea', { class: 'input', rows: 5, 'aria-label': 'Query', spellcheck: 'false', autofocus: true });
   const why = h('p', { class: 'why', role: 'alert' });
   area.value = query;
@@ -31,9 +36,10 @@ export async function openLogql(viewer) {
     if (value === query) return dialog.close();
     /** @type {Term[]} */
     const terms = [{ kind: 'logql', value, not: false }];
-    const refusal = value.startsWith('{')
-      ? await explainRefusal(viewer, terms)
-      : ['This page shows log queries. They begin with {.'];
+    const refusal =
+      value.startsWith('{') || isMetricQuery(value)
+        ? await explainRefusal(viewer, terms)
+        : ['A log query begins with {, and a metric query with a function such as sum( or rate(.'];
     if (refusal) fill(why, ...refusal);
     else viewer.setFilter(terms);
   };

@@ -1,24 +1,28 @@
 // Checking a filter with the server, so that the lines of the last good one can stay.
 
 import { ApiError } from '../common/api.js';
+import { metricQueryOf } from '../common/filter.js';
 import { toLogql } from '../common/logql.js';
 import { nextTs, now, toTs } from '../common/time.js';
 import { h } from '../page/dom.js';
 
 /** @import { Term } from '../common/filter.js' */
-/** @import { Viewer } from './viewer.js' */
+/** @import { FilterScreen } from './toolbar.js' */
 
 /**
  * The server's error for a filter, with the place underlined, or null for a valid filter.
- * @param {Viewer} viewer
+ * @param {FilterScreen} viewer
  * @param {Term[]} terms
  */
 export async function explainRefusal(viewer, terms) {
-  const query = toLogql(terms, await viewer.schema);
+  const metric = metricQueryOf(terms);
+  const query = metric || toLogql(terms, await viewer.schema);
   const start = toTs(now());
-  const error = await viewer.screen.api
-    .lines({ query, start, end: nextTs(start), limit: 1, direction: 'forward' })
-    .catch((cause) => cause);
+  const { api } = viewer.screen;
+  const answer = metric
+    ? api.json('format_query', { query })
+    : api.lines({ query, start, end: nextTs(start), limit: 1, direction: 'forward' });
+  const error = await answer.catch((cause) => cause);
   if (!(error instanceof ApiError) || error.status !== 400) return null;
   const [, line, column] = /line (\d+), col (\d+)/.exec(error.message) ?? [];
   const text = query.split('\n')[Number(line) - 1] ?? '';

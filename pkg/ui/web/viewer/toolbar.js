@@ -8,12 +8,22 @@ import { number, rangeName, zoneName } from '../page/format.js';
 import { goBack } from '../page/route.js';
 import { settingsEvents } from '../page/settings.js';
 import { chipsOf, filterTitle } from './chips.js';
-import { openMainMenu } from './commands.js';
 import { explainRefusal } from './refusal.js';
+import { viewTabs } from './tabs.js';
 
-/** @import { TextTerm } from '../common/filter.js' */
+/** @import { Term, TextTerm } from '../common/filter.js' */
+/** @import { MenuItem } from '../page/dialog.js' */
 /** @import { Status } from '../window/log-window.js' */
 /** @import { Viewer } from './viewer.js' */
+
+/**
+ * A screen with this toolbar: the lines, the chart or the patterns. `lineTerms` are the filters of
+ * the other views, if they differ.
+ * @typedef {Pick<Viewer, 'screen' | 'terms' | 'range' | 'schema' | 'setFilter' | 'openMenu' | 'focusContent'> & {
+ *   commands: Record<'resources' | 'display' | 'range' | 'tenant' | 'logql' | 'overview', MenuItem>,
+ *   lineTerms?: Term[],
+ * }} FilterScreen
+ */
 
 export class Toolbar {
   input = textInput({
@@ -27,9 +37,13 @@ export class Toolbar {
   #keep = button({ class: 'link', title: 'Shift-Enter' }, () => this.#filter(), 'Only these');
   #searchFailure = '';
 
-  /** @param {Viewer} viewer */
-  constructor(viewer) {
+  /**
+   * @param {FilterScreen} viewer
+   * @param {Viewer} [finder] finds text among its lines; without one, text is a filter too
+   */
+  constructor(viewer, finder) {
     this.viewer = viewer;
+    this.finder = finder;
     const { commands, terms, range, screen } = viewer;
     const chips = chipsOf(terms).map(({ title, rest }) =>
       h(
@@ -40,8 +54,8 @@ export class Toolbar {
       ),
     );
     this.steps = [
-      iconButton('step', 'up', 'Previous match', commands.previousMatch.run),
-      iconButton('step', 'down', 'Next match', commands.nextMatch.run),
+      iconButton('step', 'up', 'Previous match', () => finder?.commands.previousMatch.run()),
+      iconButton('step', 'down', 'Next match', () => finder?.commands.nextMatch.run()),
     ];
     this.query = h(
       'div',
@@ -68,6 +82,7 @@ export class Toolbar {
       isDetour
         ? iconButton('button', 'back', 'Back', goBack)
         : iconButton('button', 'back', 'All services', commands.overview.run),
+      viewTabs(screen.route, viewer.lineTerms),
       this.folded,
       this.query,
       h(
@@ -79,7 +94,7 @@ export class Toolbar {
         rangeButton,
         zoneButton,
         access.button,
-        iconButton('button', 'more', 'More', (anchor) => openMainMenu(viewer, anchor)),
+        iconButton('button', 'more', 'More', (anchor) => viewer.openMenu(anchor)),
       ),
       this.#why,
     );
@@ -140,14 +155,14 @@ export class Toolbar {
 
   #onInput() {
     const text = this.input.value;
-    const isSearch = searchOf(text) !== null;
+    const isSearch = this.finder !== undefined && searchOf(text) !== null;
     for (const element of [...this.steps, this.#keep]) element.hidden = !isSearch;
     setText(this.#count, !isSearch && text.trim() ? 'Enter adds this filter' : '');
     this.query.classList.remove('wrong');
     this.element.classList.toggle('searching', isSearch);
     this.#searchFailure = '';
     fill(this.#why);
-    this.viewer.call('search', this.search);
+    this.finder?.call('search', this.search);
   }
 
   /** @param {KeyboardEvent} event */
@@ -155,9 +170,9 @@ export class Toolbar {
     if (event.isComposing || (event.key !== 'Enter' && event.key !== 'Escape')) return;
     event.preventDefault();
     if (event.key === 'Escape') this.clear();
-    else if (searchOf(this.input.value) && !event.shiftKey) this.viewer.seek('match', -1);
+    else if (this.finder && searchOf(this.input.value) && !event.shiftKey) this.finder.seek('match', -1);
     else if (this.input.value.trim()) return void this.#filter();
-    this.viewer.scroller.element.focus();
+    this.viewer.focusContent();
   }
 
   async #filter() {

@@ -15,7 +15,7 @@ import { go, hrefOf, lastRange, routeEvents } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
 import { Banners } from './banners.js';
 import { filterTitle } from './chips.js';
-import { viewerCommands } from './commands.js';
+import { openMainMenu, viewerCommands } from './commands.js';
 import { Cursor, placeOf } from './cursor.js';
 import { entryElement } from './entry.js';
 import { Facets } from './facets.js';
@@ -106,7 +106,8 @@ export class Viewer {
       signal,
     );
     this.cursor = new Cursor(this);
-    this.toolbar = new Toolbar(this);
+    /** @type {Toolbar} */
+    this.toolbar = new Toolbar(this, this);
     this.chart = followedId(this.terms) ? new Lanes(this, followedId(this.terms)) : new Histogram(this);
     this.banners = new Banners(this);
     this.facets = new Facets(this);
@@ -260,6 +261,15 @@ export class Viewer {
       hrefOf({ from: Math.min(from, toMs(ts)), to: Math.max(to, toMs(ts) + 1), line: reference }),
       'a link to this line',
     );
+  }
+
+  /** @param {HTMLElement} anchor */
+  openMenu(anchor) {
+    openMainMenu(this, anchor);
+  }
+
+  focusContent() {
+    this.scroller.element.focus();
   }
 
   followLive() {
