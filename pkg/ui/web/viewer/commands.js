@@ -283,7 +283,7 @@ export function viewerCommands(viewer) {
       histogram: command('Into the histogram', 'h', () => viewer.chart.focus()),
       table: command('Histogram as a table', '', () => openChartTable(viewer)),
       read: command('Read the newest 100 lines', '', () => openReader(viewer)),
-      logql: command('LogQL', '', () => openLogql(viewer)),
+      logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(viewer)),
       back: command('Close, or take back a step', 'Esc', () => dismiss(viewer)),
       overview: command('All services', 'q', () => go({ terms: null })),
     },
