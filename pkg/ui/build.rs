@@ -3,6 +3,7 @@
 #[path = "src/link/mod.rs"]
 mod link;
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -11,6 +12,14 @@ use std::{env, fs};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use xxhash_rust::xxh3::Xxh3;
+
+use crate::link::Entries;
+
+const COPIED: [&str; 3] = ["index.html", "start.js", "icon.svg"];
+/// The first screen and the log viewer. Each loads with one request.
+const BASES: [&str; 2] = ["main.js", "viewer.js"];
+/// Entries of other threads, which have their own copies of what they import.
+const WORKERS: [&str; 2] = ["worker.js", "matcher.js"];
 
 fn main() {
     if let Err(error) = build() {
@@ -23,16 +32,39 @@ fn build() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=web");
 
     let read = |path: &str| fs::read_to_string(folder.join(path)).map_err(|why| format!("cannot read {path}: {why}"));
-    let mut files = vec![("page.css", link::style_sheet("page.css", &read)?)];
-    for name in ["index.html", "start.js", "icon.svg"] {
-        files.push((name, read(name)?));
+    let mut names = Vec::new();
+    for entry in fs::read_dir(&folder)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        // Editors keep their own files beside the sources.
+        if !name.starts_with('.') {
+            names.push(name);
+        }
     }
-    for name in ["main.js", "access.js", "sessions.js", "worker.js", "matcher.js"] {
-        files.push((name, link::without_blanks(&link::script(name, &read)?)));
+    names.sort();
+
+    let mut files = BTreeMap::new();
+    let mut parts = Vec::new();
+    for name in names.iter().map(String::as_str) {
+        let extension = name.rsplit_once('.').map(|(_, extension)| extension);
+        if COPIED.contains(&name) {
+            files.insert(name.to_owned(), read(name)?);
+        } else if extension == Some("css") {
+            files.insert(name.to_owned(), link::style_sheet(name, &read)?);
+        } else if extension == Some("js") && !BASES.contains(&name) && !WORKERS.contains(&name) {
+            parts.push(name);
+        }
+    }
+
+    let mut scripts = link::scripts(Entries { bases: &BASES, parts: &parts }, &read)?;
+    for worker in WORKERS {
+        scripts.extend(link::scripts(Entries { bases: &[worker], parts: &[] }, &read)?);
+    }
+    for (name, script) in scripts {
+        files.insert(name, link::without_blanks(&script));
     }
 
     let mut hasher = Xxh3::new();
-    for (_, text) in &files {
+    for text in files.values() {
         hasher.update(text.as_bytes());
         hasher.update(&[0]);
     }

@@ -9,9 +9,12 @@
 //! |---|---|---|
 //! | `common/` | all | the API, the filter language, fields, shapes and styled text; no document |
 //! | `window/` | `worker.js` | one query's lines: tail, paging, eviction, counts, search, export |
-//! | `page/` | `main.js` | parts of both screens: address, settings, dialogs, keys, charts |
-//! | `overview/`, `viewer/` | `main.js` | the two screens |
-//! | `access/`, `sessions/` | main | sign-in and streaming sessions, each loaded on demand |
+//! | `page/` | main | parts of all screens: address, settings, dialogs, keys, charts |
+//! | `overview/` | main | the first screen, in `main.js` |
+//! | other folders | main | the code of the parts that are loaded on demand |
+//!
+//! Every script and style sheet at the top of `web/` is linked. `page/parts.js` loads such a part.
+//! Parts import any module, and share it with `main.js` and with each other.
 //!
 //! The address is the state: each navigation builds a new screen. Under load the worker sends a
 //! status at most five times a second, and the main thread then asks for the rows it needs. A new
@@ -143,6 +146,33 @@ mod tests {
             for path in paths {
                 assert!(files.get(path, true).is_some(), "{path}");
             }
+        }
+    }
+
+    #[test]
+    fn every_entry_is_embedded() {
+        let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/web")).unwrap();
+        let names: Vec<_> = folder.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        assert!(names.iter().any(|name| name == "viewer.js"));
+
+        for name in names.iter().filter(|name| !name.starts_with('.') && content_type(name).is_some()) {
+            assert!(FILES.iter().any(|(known, _)| known == name), "{name}");
+        }
+    }
+
+    /// A debug build serves the sources, so the tests in the browser do not see the linked files.
+    #[test]
+    fn linked_scripts_are_valid_and_complete() {
+        let checked = std::process::Command::new("node")
+            .args(["--experimental-vm-modules", "--no-warnings"])
+            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/check-linked.js"))
+            .arg(env!("OUT_DIR"))
+            .args(FILES.iter().map(|(name, _)| name))
+            .output();
+
+        match checked {
+            Ok(output) => assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr)),
+            Err(error) => assert!(std::env::var_os("TAILWATER_TEST_REQUIRE_ALL").is_none(), "node: {error}"),
         }
     }
 

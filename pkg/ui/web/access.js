@@ -1,8 +1,5 @@
 // Entry of the code for access control: signing in and out, the role, the choice of a tenant.
 //
-// This entry is linked apart from `main.js`, with copies of what it imports. It therefore imports
-// only modules without state, and gets the rest as its `Host`.
-//
 // A document holds the data of one identity. It is replaced when that changes or signs out.
 
 import {

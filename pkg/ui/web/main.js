@@ -1,20 +1,19 @@
 // Entry of the page: shows the screen that the address names.
 
 import { Api } from './common/api.js';
-import { MINUTE } from './common/time.js';
+import { MINUTE, SECOND } from './common/time.js';
 import { Overview } from './overview/overview.js';
 import { access, accessEvents } from './page/access.js';
 import { Alerts } from './page/alerts.js';
 import { closeDialog } from './page/dialog.js';
 import { closest, fill, h } from './page/dom.js';
 import { dateTime } from './page/format.js';
-import { host } from './page/host.js';
 import { resolveIdLink } from './page/line-view.js';
 import { watchLoading } from './page/loading.js';
+import { loadPart } from './page/parts.js';
 import { currentRoute, go, hrefOf, parseRoute, routeEvents, visit } from './page/route.js';
 import { changeSettings, loadSettings } from './page/settings.js';
 import { WorkerClient } from './page/worker-client.js';
-import { Viewer } from './viewer/viewer.js';
 
 /** @import { Route } from './page/route.js' */
 
@@ -24,11 +23,16 @@ import { Viewer } from './viewer/viewer.js';
  * @typedef {{ route: Route, problem: string, api: Api, worker: WorkerClient, alerts: Alerts, signal: AbortSignal }} Screen
  */
 
+/** By then the first screen has what it needs, and the viewer is fetched ahead of its use. */
+const IDLE_AFTER = SECOND;
+
 const worker = new WorkerClient(new URL('worker.js', import.meta.url), onLoadError);
 const alerts = new Alerts(worker);
 let lifetime = new AbortController();
 /** @type {Promise<void> | undefined} */
 let accessLoaded;
+/** @type {typeof import('./viewer.js') | undefined} */
+let viewer;
 
 function onLoadError() {
   lifetime.abort();
@@ -85,20 +89,30 @@ function show() {
   api.onLoading = watchLoading;
   lifetime.signal.addEventListener('abort', () => api.close());
   const context = { route, problem, api, worker, alerts, signal: lifetime.signal };
-  if (route.session === undefined && route.view) {
-    const href = new URL('explore.css', import.meta.url).href;
-    if (!document.querySelector(`link[href="${href}"]`)) document.head.append(h('link', { rel: 'stylesheet', href }));
-    import('./explore.js').then(
+  if (route.session !== undefined) {
+    loadPart('sessions').then(
+      ({ sessionScreen }) => context.signal.aborted || mount(sessionScreen(context)),
+      onLoadError,
+    );
+  } else if (route.view) {
+    loadPart('explore', { styles: true }).then(
       ({ exploreScreen }) => context.signal.aborted || mount(exploreScreen(context)),
       onLoadError,
     );
-    return;
+  } else if (!route.terms) {
+    mount(new Overview(context));
+    // A failure is reported when the viewer is needed.
+    setTimeout(() => loadViewer().catch(() => {}), IDLE_AFTER);
+  } else if (viewer) {
+    mount(viewer.viewerScreen(context));
+  } else {
+    loadViewer().then(({ viewerScreen }) => context.signal.aborted || mount(viewerScreen(context)), onLoadError);
   }
-  if (route.session === undefined) return mount(new (route.terms ? Viewer : Overview)(context));
-  import('./sessions.js').then(
-    ({ sessionScreen }) => context.signal.aborted || mount(sessionScreen(context, host)),
-    onLoadError,
-  );
+}
+
+async function loadViewer() {
+  viewer = await import('./viewer.js');
+  return viewer;
 }
 
 /** @param {{ element: HTMLElement, start: () => unknown }} screen */

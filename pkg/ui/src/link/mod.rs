@@ -2,15 +2,21 @@
 //! loads with few requests. It reads lines, not a grammar, and refuses forms that it does not know.
 
 mod blanks;
+mod module;
 mod script;
 mod style;
 
 pub(crate) use self::blanks::without_blanks;
-pub(crate) use self::script::script;
+pub(crate) use self::script::{Entries, scripts};
 pub(crate) use self::style::style_sheet;
 
 /// Returns the text at a path relative to the source folder, or an error that names the path.
 pub(crate) type ReadSource<'a> = &'a dyn Fn(&str) -> Result<String, String>;
+
+/// Tells whether a file is at the top of the source folder, so that it is served under its name.
+fn is_entry(path: &str) -> bool {
+    !path.contains('/')
+}
 
 /// Resolves `target` relative to the file `from`. Returns `None` if it leaves the source folder.
 fn resolve(from: &str, target: &str) -> Option<String> {

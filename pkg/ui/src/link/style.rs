@@ -3,7 +3,7 @@
 
 use super::{ReadSource, resolve};
 
-const IMPORT_FORM: &str = "the only form of import is `@import \"path.css\";` in the main style sheet";
+const IMPORT_FORM: &str = "the only form of import is `@import \"path.css\";` in a style sheet at the top";
 
 /// Inlines the imports of a style sheet, and removes comments, indentation and blank lines.
 ///

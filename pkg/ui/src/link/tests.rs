@@ -1,13 +1,23 @@
 use super::*;
 
+fn read_from(files: &[(&str, &str)], path: &str) -> Result<String, String> {
+    let file = files.iter().find(|(name, _)| *name == path);
+    file.map(|(_, text)| (*text).to_owned()).ok_or(format!("cannot read {path}"))
+}
+
 /// Links the first file.
 fn link(files: &[(&str, &str)]) -> Result<String, String> {
-    let read = |path: &str| {
-        let file = files.iter().find(|(name, _)| *name == path);
-        file.map(|(_, text)| (*text).to_owned()).ok_or(format!("cannot read {path}"))
-    };
+    let read = |path: &str| read_from(files, path);
     let entry = files[0].0;
-    if entry.ends_with(".css") { style_sheet(entry, &read) } else { script(entry, &read) }
+    if entry.ends_with(".css") {
+        return style_sheet(entry, &read);
+    }
+    Ok(scripts(Entries { bases: &[entry], parts: &[] }, &read)?[entry].clone())
+}
+
+/// Returns the linked form of the only module.
+fn alone(body: &str) -> String {
+    format!("const $module0 = (() => {{\n{body}\nreturn {{  }};\n}})();\n")
 }
 
 #[test]
@@ -19,22 +29,52 @@ fn modules_run_once_after_their_dependencies() {
     ]);
     let expected = "const $module0 = (() => {\nclass B {}\nconst c = 1; // one\nreturn { B, c };\n})();\n\
         const $module1 = (() => {\nconst { c } = $module0;\nasync function* f() {\nyield c;\n}\nreturn { f };\n})();\n\
-        {\nconst { f } = $module1;\nconst { B, c } = $module0;\nawait f(B, c);\n}\n";
+        const $module2 = await (async () => {\nconst { f } = $module1;\nconst { B, c } = $module0;\n\
+        await f(B, c);\nreturn {  };\n})();\n";
     assert_eq!(linked.unwrap(), expected);
 }
 
 #[test]
-fn entries_export_and_import_other_entries() {
-    let linked = link(&[("main.js", "export const a = await import('./b.js');")]);
-    let expected = "export const { a } = await (async () => {\n\
-        const a = await import('./b.js');\nreturn { a };\n})();\n";
-    assert_eq!(linked.unwrap(), expected);
+fn each_module_is_in_one_file() {
+    let files = [
+        ("main.js", "import { first } from './x/first.js';"),
+        ("viewer.js", "import { first } from './x/first.js';\nimport { row } from './x/row.js';"),
+        ("a.js", "import { row } from './x/row.js';\nimport { both } from './x/both.js';\nexport const a = 'A';"),
+        ("b.js", "import { both } from './x/both.js';\nexport const b = 'B';"),
+        ("c.js", "import { b } from './b.js';"),
+        ("x/first.js", "export const first = 'FIRST';"),
+        ("x/row.js", "export const row = 'ROW';"),
+        ("x/both.js", "import { first } from './first.js';\nexport const both = 'BOTH';"),
+    ];
+    let entries = Entries { bases: &["main.js", "viewer.js"], parts: &["a.js", "b.js", "c.js"] };
+    let linked = scripts(entries, &|path| read_from(&files, path)).unwrap();
+
+    for (value, home) in [
+        ("'FIRST'", "main.js"),
+        ("'ROW'", "viewer.js"),
+        ("'BOTH'", "shared.a.b.c.js"),
+        ("'A'", "a.js"),
+        ("'B'", "shared.b.c.js"),
+    ] {
+        let homes: Vec<_> = linked.iter().filter(|(_, text)| text.contains(value)).map(|(name, _)| name).collect();
+        assert_eq!(homes, [home], "{value}");
+    }
+    assert!(linked["main.js"].ends_with("export { $module0 };\n"));
+    assert!(linked["a.js"].starts_with("import { $module4 } from './shared.a.b.c.js';\nimport { $module2 } from './v"));
+    assert_eq!(linked["b.js"], "import { $module6 } from './shared.b.c.js';\nexport const { b } = $module6;\n");
+}
+
+#[test]
+fn lazy_imports_are_relative_to_the_top() {
+    let module = "export const f = (name) => [import('../b.js'), import(`../${name}.js`)];";
+    let linked = link(&[("main.js", "import { f } from './x/a.js';"), ("x/a.js", module)]).unwrap();
+    assert!(linked.contains("[import('./b.js'), import(`./${name}.js`)];"), "{linked}");
 }
 
 #[test]
 fn comment_lines_are_removed() {
     let text = "// a /* b\n\n/**\nimport x from 'y';\n */\nf();\n  /* c */\n  // d\n";
-    assert_eq!(link(&[("main.js", text)]).unwrap(), "{\nf();\n}\n");
+    assert_eq!(link(&[("main.js", text)]).unwrap(), alone("f();"));
 }
 
 #[test]
@@ -47,7 +87,7 @@ fn code_that_resembles_comments_or_imports_stays() {
         "important(x.import(), import.meta.url);",
         "export: 1,",
     ] {
-        assert_eq!(link(&[("main.js", line)]).unwrap(), format!("{{\n{line}\n}}\n"));
+        assert_eq!(link(&[("main.js", line)]).unwrap(), alone(line));
     }
 }
 
@@ -72,25 +112,27 @@ fn script_errors_name_file_and_line() {
         ("import './b.js';", "form of import"),
         ("import {", "form of import"),
         ("  import { b } from './b.js';", "form of import"),
-        ("f(import('./b.js'));", "form of import"),
+        ("f(import('./b.js'));", "target of import()"),
+        ("f(import(name));", "target of import()"),
         ("export default 1;", "form of export"),
         ("export let x;", "form of export"),
         ("export const { x } = y;", "form of export"),
         ("export { b } from './b.js';", "form of export"),
         ("/** x */ export const x = 1;", "form of export"),
         ("import { c } from './b.js';", "b.js does not export c"),
-        ("import { c } from './c.js';", "cannot read c.js"),
-        ("import { b } from '../b.js';", "leaves the source folder"),
-        ("import { m } from './main.js';", "cycle: main.js -> a.js -> main.js"),
+        ("import { c } from './c.js';", "cannot read x/c.js"),
+        ("import { b } from '../../b.js';", "leaves the source folder"),
+        ("import { m } from '../main.js';", "cycle: main.js -> x/a.js -> main.js"),
         ("f(import.meta.url);", "only an entry"),
         ("export const x = await f();", "only an entry"),
         ("const x = `a\nb`;", "must not span lines"),
         ("/* open", "no end"),
     ] {
         let text = format!("/*\n */\n{line}\n");
-        let files = [("main.js", "import { a } from './a.js';"), ("a.js", &text), ("b.js", "export const b = 1;")];
+        let files =
+            [("main.js", "import { a } from './x/a.js';"), ("x/a.js", &text), ("x/b.js", "export const b = 1;")];
         let error = link(&files).unwrap_err();
-        assert!(error.starts_with("a.js:3: ") && error.contains(reason), "{line}: {error}");
+        assert!(error.starts_with("x/a.js:3: ") && error.contains(reason), "{line}: {error}");
     }
 }
 

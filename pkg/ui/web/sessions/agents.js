@@ -1,8 +1,9 @@
 // The table of agents. There may be 10,000, so it has the first rows of what a search finds.
 
 import { ERROR, rankOf, WARN } from '../common/levels.js';
+import { access } from '../page/access.js';
 import { arrange, button, form, h, icon, setText, textInput, update } from '../page/dom.js';
-import { bytes, counted, number, rate } from '../page/format.js';
+import { bytes, counted, moment, number, rate } from '../page/format.js';
 import { sourceStyle } from '../page/line-view.js';
 import { serverFlags } from '../page/server-flags.js';
 import { openStart } from './dialogs.js';
@@ -96,7 +97,7 @@ class Row {
     update(this.#name, { title: agent.id });
     update(this.start, { title: `Start a session on ${oneLine(agent.name)}` });
     redraw(this.#name, oneLine(agent.name), isAmbiguous && h('p', 'hint', agent.id));
-    const since = this.context.host.moment(Date.parse(agent.last_seen), undefined, 5);
+    const since = moment(Date.parse(agent.last_seen), undefined, 5);
     update(this.#status, { class: `presence ${agent.status}` });
     setText(this.#status, isOnline ? 'online' : `offline since ${since}`);
     setText(this.#mode, agent.on_demand ? 'on demand' : 'always');
@@ -181,10 +182,10 @@ export class Agents {
   }
 
   #explain() {
-    const { api, host } = this.context;
+    const { api } = this.context;
     redraw(
       this.#empty,
-      h('h3', '', host.access.control?.limits ? 'No agent that your role may see' : 'No agent has connected yet'),
+      h('h3', '', access.control?.limits ? 'No agent that your role may see' : 'No agent has connected yet'),
       h('p', '', 'An on-demand agent sends only counts until somebody starts a session. Run it where the logs are:'),
       h('pre', '', `tailwater agent --on-demand${serverFlags(api)} '/var/log/*.log'`),
       api.hasAccessControl &&

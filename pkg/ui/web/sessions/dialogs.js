@@ -4,6 +4,7 @@ import { HOUR, MINUTE, SECOND } from '../common/time.js';
 import { closeDialog, openDialog, openMenu } from '../page/dialog.js';
 import { button, form, h, setText, textInput } from '../page/dom.js';
 import { counted, duration } from '../page/format.js';
+import { go } from '../page/route.js';
 import { problemOf } from './client.js';
 import { FilterFields } from './filter-fields.js';
 import { oneLine, subjectOf } from './words.js';
@@ -47,7 +48,7 @@ const timeChoice = (label, first, times) =>
  * @param {Context} context
  * @param {Draft} draft
  */
-export function openStart({ client, host }, { agent, selector: given, filters, reason: givenReason }) {
+export function openStart({ client }, { agent, selector: given, filters, reason: givenReason }) {
   const fields = new FilterFields(filters ?? {});
   for (const source of agent?.sources ?? []) fields.suggest(source);
   fields.level.autofocus = Boolean(agent);
@@ -71,7 +72,7 @@ export function openStart({ client, host }, { agent, selector: given, filters, r
         history_seconds: Number(history.value) || undefined,
         reason: reason.value.trim() || undefined,
       });
-      host.go({ session: id });
+      go({ session: id });
     } catch (error) {
       setText(why, oneLine(problemOf(error).text));
     }

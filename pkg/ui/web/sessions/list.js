@@ -1,8 +1,12 @@
 // The screen Sessions: who looks at what and at which cost, and the agents that can be asked.
 
-import { SECOND } from '../common/time.js';
+import { now, SECOND } from '../common/time.js';
+import { access, accessEvents } from '../page/access.js';
+import { bindKeys, withCommonCommands } from '../page/commands.js';
 import { arrange, button, h, icon, moveFocus, setText, update } from '../page/dom.js';
-import { bytes, counted, number } from '../page/format.js';
+import { bytes, counted, moment, number } from '../page/format.js';
+import { openTenant, signIn } from '../page/pickers.js';
+import { go, hrefOf } from '../page/route.js';
 import { Agents } from './agents.js';
 import { isRunning, problemOf } from './client.js';
 import { confirmStop, openExtend, openStart } from './dialogs.js';
@@ -29,10 +33,8 @@ class Row {
    * @param {Session} session
    */
   constructor(list, session) {
-    const { host } = list.context;
-    this.host = host;
     this.session = session;
-    this.join = h('a', { class: 'button edged', href: host.hrefOf({ session: session.id }), 'data-stop': true });
+    this.join = h('a', { class: 'button edged', href: hrefOf({ session: session.id }), 'data-stop': true });
     /** @param {number} seconds */
     const extend = (seconds) => list.change('extend', this.session, seconds);
     const stop = () => confirmStop(this.session, this.session.viewers, () => list.change('stop', this.session));
@@ -45,7 +47,7 @@ class Row {
   }
 
   #timeLeft() {
-    return Date.parse(this.session.expires_at) - this.host.now();
+    return Date.parse(this.session.expires_at) - now();
   }
 
   /** @param {Session} session */
@@ -81,7 +83,7 @@ class Row {
   tick() {
     const { status, ended_at: end } = this.session;
     const left = this.#timeLeft();
-    setText(this.#left, end ? `${status} ${this.host.moment(Date.parse(end), undefined, 5)}` : countdown(left));
+    setText(this.#left, end ? `${status} ${moment(Date.parse(end), undefined, 5)}` : countdown(left));
     update(this.#left, { 'data-unit': !end && 'left' });
     this.#left.classList.toggle('bad', !end && left <= 30 * SECOND);
   }
@@ -121,27 +123,27 @@ export class SessionList {
 
   /** @param {Context} context */
   constructor(context) {
-    const { host, api, alerts, signal } = context;
+    const { api, alerts, signal } = context;
     this.context = context;
     this.agents = new Agents(context);
     this.#refreshSessions = repeat(signal, (isCurrent) => this.#load('sessions', isCurrent));
     this.#refreshAgents = repeat(signal, (isCurrent) => this.#load('agents', isCurrent));
     const main = h('main');
-    const commands = host.withCommonCommands(
+    const commands = withCommonCommands(
       {
         search: { name: 'Find an agent', keys: ['/'], run: () => this.agents.input.focus() },
         down: { name: 'Next session or agent', keys: ['j', '↓'], run: () => moveFocus(main, '[data-stop]', 1) },
         up: { name: 'Previous session or agent', keys: ['k', '↑'], run: () => moveFocus(main, '[data-stop]', -1) },
         ended: { name: 'Show or hide ended sessions', keys: ['e'], run: () => this.#withEnded.click() },
         selector: { name: 'Start a session on a selector', keys: ['n'], run: () => openStart(context, {}) },
-        overview: { name: 'All services', keys: ['q', 'Esc'], run: () => host.go({ terms: null }) },
+        overview: { name: 'All services', keys: ['q', 'Esc'], run: () => go({ terms: null }) },
       },
       api,
       null,
     );
-    host.bindKeys(Object.values(commands), signal);
+    bindKeys(Object.values(commands), signal);
     this.#withEnded.addEventListener('change', this.#refreshSessions);
-    host.accessEvents.addEventListener('resume', () => this.start(), { signal });
+    accessEvents.addEventListener('resume', () => this.start(), { signal });
     const timer = setInterval(() => {
       for (const row of this.#rows.values()) row.tick();
     }, SECOND);
@@ -153,11 +155,11 @@ export class SessionList {
     );
     const header = h('header', '', this.#title, this.#summary, this.#controls);
     const sessions = h('section', { 'aria-label': 'Sessions' }, header, this.#why, this.#table, this.#note);
-    main.append(this.#banner, host.access.banner, sessions, this.agents.element);
-    const home = h('a', { class: 'brand', href: host.hrefOf({ terms: null }) }, icon('mark'), 'Tailwater');
-    const overview = h('a', { class: 'button', href: host.hrefOf({ terms: null }) }, 'Overview');
+    main.append(this.#banner, access.banner, sessions, this.agents.element);
+    const home = h('a', { class: 'brand', href: hrefOf({ terms: null }) }, icon('mark'), 'Tailwater');
+    const overview = h('a', { class: 'button', href: hrefOf({ terms: null }) }, 'Overview');
     const help = button({ class: 'button', 'aria-label': 'Keys' }, commands.help.run, '?');
-    const toolbar = h('header', 'toolbar', home, overview, tools(context, host.access.button, help));
+    const toolbar = h('header', 'toolbar', home, overview, tools(context, access.button, help));
     this.element = h('div', 'first sessions', toolbar, main);
     alerts.setTitle('sessions');
   }
@@ -235,15 +237,14 @@ export class SessionList {
   }
 
   #drawBanner() {
-    const { host } = this.context;
     const problem = this.#problems.sessions ?? this.#problems.agents;
     this.#banner.hidden = !problem;
     redraw(
       this.#banner,
       problem && oneLine(problem.text),
       problem?.kind === 'lost' && ' Trying again; the figures may be old.',
-      problem?.kind === 'signed-out' && button('', host.signIn, 'Sign in'),
-      problem?.kind === 'no-tenant' && button('', host.openTenant, 'Choose a tenant'),
+      problem?.kind === 'signed-out' && button('', signIn, 'Sign in'),
+      problem?.kind === 'no-tenant' && button('', openTenant, 'Choose a tenant'),
     );
   }
 }

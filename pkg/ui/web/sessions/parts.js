@@ -1,6 +1,7 @@
 // Small parts that the list and the view of a session share.
 
 import { button, fill, h, icon } from '../page/dom.js';
+import { openTenant } from '../page/pickers.js';
 
 /** @import { Child } from '../page/dom.js' */
 /** @import { Context } from '../sessions.js' */
@@ -41,12 +42,12 @@ export function table(style, label, columns, body) {
  * @param {Context} context
  * @param {Child[]} children
  */
-export const tools = ({ alerts, route, host }, ...children) =>
+export const tools = ({ alerts, route }, ...children) =>
   h(
     'div',
     'tools',
     alerts.element,
-    route.tenant && button('button tenant', host.openTenant, route.tenant, icon('down')),
+    route.tenant && button('button tenant', openTenant, route.tenant, icon('down')),
     ...children,
   );
 

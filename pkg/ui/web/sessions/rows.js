@@ -7,8 +7,9 @@ import { Line } from '../common/line.js';
 import { present } from '../common/runs.js';
 import { toTs } from '../common/time.js';
 import { button, h, setText } from '../page/dom.js';
-import { counted, number } from '../page/format.js';
+import { clock, counted, number } from '../page/format.js';
 import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
+import { settings, settingsEvents } from '../page/settings.js';
 import { oneLine } from './words.js';
 
 /** @import { Context } from '../sessions.js' */
@@ -54,8 +55,7 @@ export class Rows {
    * @param {() => void} onChange
    */
   constructor(context, placeholder, onChange) {
-    const { host, signal } = context;
-    this.host = host;
+    const { signal } = context;
     this.onChange = onChange;
     this.storedLink = h('a', { class: 'link', hidden: true }, 'Stored lines');
     this.#droppedSeam.append(this.storedLink);
@@ -65,7 +65,7 @@ export class Rows {
     const resizes = new ResizeObserver(() => this.isPaused || this.#toEnd());
     resizes.observe(this.element);
     signal.addEventListener('abort', () => resizes.disconnect());
-    host.settingsEvents.addEventListener('change', () => this.#drawAgain(), { signal });
+    settingsEvents.addEventListener('change', () => this.#drawAgain(), { signal });
   }
 
   /** Lines that wait for the end of a pause. */
@@ -169,14 +169,14 @@ export class Rows {
     if ('seam' in item) return h('li', `seam ${item.style}`, h('span', '', item.seam));
     const { ms, level, source, text, cut } = item;
     const { runs, hiddenLines, hiddenLength } = present([new Line(toTs(ms), text, NO_STREAM, level, null)], {
-      layout: this.host.settings.layout,
+      layout: settings.layout,
       maxLines: isUnfolded ? MAX_KEPT_LENGTH : MAX_SHOWN_LINES,
       maxLength: isUnfolded ? Infinity : MAX_SHOWN_LENGTH,
     });
     const view = new LineView();
     const { element } = view;
     element.className = `line ${levelStyle(level)}`;
-    setText(view.time, this.host.clock(ms, 12));
+    setText(view.time, clock(ms, 12));
     view.draw({ level, source, runs });
     if (hiddenLines || hiddenLength) {
       const unfold = () => {

@@ -1,11 +1,15 @@
 // The screen of one session: its lines, its filter, and its end.
 
 import { fieldTerm, parseFilter } from '../common/filter.js';
-import { MINUTE, SECOND } from '../common/time.js';
+import { MINUTE, now, SECOND } from '../common/time.js';
+import { access, accessEvents } from '../page/access.js';
 import { copyText } from '../page/clipboard.js';
+import { bindKeys, withCommonCommands } from '../page/commands.js';
 import { openMenu } from '../page/dialog.js';
 import { button, fill, form, h, icon, iconButton, setText, update } from '../page/dom.js';
-import { bytes, number } from '../page/format.js';
+import { bytes, moment, number } from '../page/format.js';
+import { openTenant, signIn } from '../page/pickers.js';
+import { go, hrefOf } from '../page/route.js';
 import { isRunning, problemOf, sentence } from './client.js';
 import { confirmStop, openExtend, openStart } from './dialogs.js';
 import { FilterFields } from './filter-fields.js';
@@ -68,7 +72,7 @@ export class SessionView {
    * @param {string} id
    */
   constructor(context, id) {
-    const { host, client, signal } = context;
+    const { client, signal } = context;
     this.context = context;
     this.id = id;
     /** @type {Rows} */
@@ -85,7 +89,7 @@ export class SessionView {
       onChange: () => this.#onSocketChange(),
     });
     const commands = this.#commands();
-    host.bindKeys(Object.values(commands), signal);
+    bindKeys(Object.values(commands), signal);
 
     this.extend = button('button optional', commands.extend.run, 'Extend');
     this.stop = button('button edged optional', commands.stop.run, icon('stop'), 'Stop');
@@ -96,7 +100,7 @@ export class SessionView {
       openMenu(anchor, [[...items, commands.role].filter((item) => item.isOffered?.() ?? true)]),
     );
     const copy = button('button optional', commands.link.run, 'Copy link');
-    const back = { class: 'button', href: host.hrefOf({ session: '' }), 'aria-label': 'All sessions' };
+    const back = { class: 'button', href: hrefOf({ session: '' }), 'aria-label': 'All sessions' };
     const { level, source, suggestions, pattern, regex } = this.#fields;
     const apply = h('button', 'button edged', 'Apply');
     this.filter = form(() => this.#applyFilter(), level, source, suggestions, pattern, regex, apply);
@@ -107,7 +111,7 @@ export class SessionView {
       'toolbar',
       h('a', back, icon('back')),
       h('div', 'subject', this.#name, this.#about),
-      tools(context, this.fold, this.#stored, copy, this.extend, this.stop, host.access.button, this.more),
+      tools(context, this.fold, this.#stored, copy, this.extend, this.stop, access.button, this.more),
       this.filter,
       this.#why,
     );
@@ -119,8 +123,8 @@ export class SessionView {
       Pause: () => this.rows.pause(),
       Resume: () => this.rows.resume(),
       'Try now': () => this.socket.start(),
-      'Sign in': host.signIn,
-      'Choose a tenant': host.openTenant,
+      'Sign in': signIn,
+      'Choose a tenant': openTenant,
       'Start again': () => this.#startAgain(),
     };
     this.button = button({ hidden: true }, () => this.#action && actions[this.#action]());
@@ -133,7 +137,7 @@ export class SessionView {
       clearInterval(timer);
       this.socket.close();
     });
-    host.accessEvents.addEventListener('resume', () => this.socket.start(), { signal });
+    accessEvents.addEventListener('resume', () => this.socket.start(), { signal });
     addEventListener('online', () => this.socket.start(), { signal });
     this.poll = repeat(signal, async (isCurrent) => {
       const session = this.socket.state.kind === 'open' && (await client.session(id).catch(() => null));
@@ -160,11 +164,11 @@ export class SessionView {
   /** The server's warning is more exact than the record, which has whole seconds. */
   get #timeLeft() {
     if (this.#ending?.reason === 'timeout') return this.#ending.at - Date.now();
-    return Date.parse(this.session?.expires_at ?? '') - this.context.host.now();
+    return Date.parse(this.session?.expires_at ?? '') - now();
   }
 
   #commands() {
-    const { host, api } = this.context;
+    const { api } = this.context;
     const { rows } = this;
     const mayChange = () => this.#mayChange;
     const extend = () => {
@@ -174,7 +178,7 @@ export class SessionView {
     /** @param {Session} session */
     const stop = (session) => confirmStop(session, session.viewers - 1, () => this.#change('stop'));
     const copyLink = async () => {
-      const isCopied = await copyText(host.hrefOf({ session: this.id }));
+      const isCopied = await copyText(hrefOf({ session: this.id }));
       this.#say(isCopied ? 'Copied the link to this session' : 'The browser does not allow copying');
     };
     const filter = () => {
@@ -182,7 +186,7 @@ export class SessionView {
       this.#fields.pattern.focus();
     };
     const toggle = () => (rows.isPaused ? rows.resume() : rows.pause());
-    return host.withCommonCommands(
+    return withCommonCommands(
       {
         pause: { name: 'Pause, resume', keys: ['Space', 'f'], run: toggle },
         newest: { name: 'Newest line', keys: ['G', 'End'], run: () => rows.resume() },
@@ -191,7 +195,7 @@ export class SessionView {
         stored: { name: 'Stored lines', isOffered: () => !this.#stored.hidden, run: () => this.#stored.click() },
         extend: { name: 'Extend', keys: ['+'], isOffered: mayChange, run: () => mayChange() && extend() },
         stop: { name: 'Stop the session', isOffered: mayChange, run: () => this.session && stop(this.session) },
-        list: { name: 'All sessions', keys: ['q'], run: () => host.go({ session: '' }) },
+        list: { name: 'All sessions', keys: ['q'], run: () => go({ session: '' }) },
       },
       api,
       null,
@@ -247,7 +251,7 @@ export class SessionView {
     if (!this.#wasOpen) this.isAgentOffline = session.status === 'waiting';
     this.session = session;
     // It was extended, perhaps while the socket was down.
-    const left = Date.parse(session.expires_at) - this.context.host.now();
+    const left = Date.parse(session.expires_at) - now();
     if (this.#ending?.reason === 'timeout' && left > this.#timeLeft + 5 * SECOND) this.#ending = null;
     const { owner, reason } = session;
     const about = oneLine([owner && `Started by ${owner}`, reason].filter(Boolean).join(': '));
@@ -289,7 +293,6 @@ export class SessionView {
   }
 
   #markEnd() {
-    const { moment, now } = this.context.host;
     const time = moment(Date.parse(this.session?.ended_at ?? '') || now());
     this.#isEndMarked = true;
     this.rows.addSeam('', `The session ended at ${time}. ${END_REASONS.get(this.session?.status ?? '') ?? ''}`);
@@ -298,7 +301,6 @@ export class SessionView {
   /** @param {Control} control */
   #onControl({ event, reason = '', ...fields }) {
     const { rows, session } = this;
-    const { moment, now } = this.context.host;
     if (!session) return;
     switch (event) {
       case 'session_ending':
@@ -412,7 +414,7 @@ export class SessionView {
     const { agent_id: agent, selector, started_at: start = '', ended_at: end } = this.session ?? {};
     const terms = agent ? [fieldTerm('agent_id', [agent])] : selector && parseFilter(selector);
     const from = Math.min(Date.parse(start) - (this.rows.received ? 0 : MAX_HISTORY), this.rows.oldest);
-    const href = terms && this.context.host.hrefOf({ terms, from, to: end ? Date.parse(end) + SECOND : undefined });
+    const href = terms && hrefOf({ terms, from, to: end ? Date.parse(end) + SECOND : undefined });
     for (const link of [this.#stored, this.rows.storedLink]) update(link, { href, hidden: !href });
   }
 
@@ -421,11 +423,11 @@ export class SessionView {
     const { kind } = socket.state;
     this.#empty.hidden = this.rows.received > 0;
     if (kind === 'unknown') {
-      const list = h('a', { href: this.context.host.hrefOf({ session: '' }) }, 'All sessions');
+      const list = h('a', { href: hrefOf({ session: '' }) }, 'All sessions');
       const text = 'It ended more than an hour ago, belongs to another tenant or role, or the link is cut off.';
       redraw(this.#empty, h('h2', '', 'There is no such session'), h('p', '', text), h('p', '', list));
     } else if (kind === 'ended' && !this.#wasOpen && session) {
-      const time = this.context.host.moment(Date.parse(session.ended_at ?? session.expires_at));
+      const time = moment(Date.parse(session.ended_at ?? session.expires_at));
       const { href, hidden } = this.#stored;
       redraw(
         this.#empty,
