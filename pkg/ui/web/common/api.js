@@ -6,7 +6,7 @@ import { adjustClock, toMs } from './time.js';
 /** @import { Labels, Line } from './line.js' */
 /** @import { Ts } from './time.js' */
 
-/** @typedef {Record<string, string | number>} Params */
+/** @typedef {Record<string, string | number | string[]>} Params */
 /** @typedef {{ labels: Labels, count: number }} Count */
 /** @typedef {{ query: string, start: Ts, end: Ts, limit: number, direction: 'forward' | 'backward' }} LinesRequest */
 
@@ -91,7 +91,9 @@ export class Api {
    */
   url(endpoint, params) {
     const url = new URL(`../loki/api/v1/${endpoint}`, this.page);
-    for (const [name, value] of Object.entries(params)) url.searchParams.set(name, String(value));
+    for (const [name, values] of Object.entries(params)) {
+      for (const value of [values].flat()) url.searchParams.append(name, String(value));
+    }
     return url;
   }
 

@@ -14,6 +14,7 @@ import { filterTitle } from '../viewer/chips.js';
 import { openLogql } from '../viewer/dialogs.js';
 import { Toolbar } from '../viewer/toolbar.js';
 import { comparison } from './compare.js';
+import { baselineOf } from './compare-baselines.js';
 import { patterns } from './patterns.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -53,7 +54,13 @@ export class Explorer {
       const part =
         route.view === 'patterns'
           ? patterns(this.screen, { query, range })
-          : span && comparison(this.screen, { query, range: span, baseline: range, exclude: [] });
+          : span &&
+            comparison(this.screen, {
+              query,
+              range: span,
+              baseline: baselineOf(route.compare?.with).spanOf(span, range),
+              exclude: [],
+            });
       if (!part) return;
       fill(this.#main, part.element);
       this.#status.replaceWith(part.status);

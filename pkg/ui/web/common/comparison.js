@@ -1,0 +1,82 @@
+// The server's comparison of two spans of time. docs/api.md describes the response.
+
+import { SECOND, toTs } from './time.js';
+
+/** @import { Api } from './api.js' */
+
+/**
+ * The milliseconds from `from` to before `to`.
+ * @typedef {{ from: number, to: number }} Span
+ */
+/** @typedef {{ name: string, op: '=' | '>=' | '<', value: string }} Condition */
+/** @typedef {{ lines: number, baseline_lines: number, query: string }} Counted */
+/** @typedef {Counted & { conditions: Condition[] }} FieldRow */
+/**
+ * @typedef {Counted & {
+ *   shape: string,
+ *   level: string,
+ *   change: 'new' | 'more' | 'fewer' | 'gone' | 'same',
+ *   first: string | null,
+ *   samples?: [seconds: number, lines: number][],
+ * }} MessageRow
+ */
+/** @typedef {FieldRow | MessageRow} Row */
+
+/**
+ * @typedef {object} Comparison
+ * @property {{ seconds: number, lines: number }} range
+ * @property {{ seconds: number, lines: number }} baseline
+ * @property {{ list: 'fields' | 'messages', index: number } | null} best
+ * @property {FieldRow[]} fields
+ * @property {string[]} same_fields
+ * @property {string[]} skipped_fields
+ * @property {MessageRow[]} messages
+ * @property {number} messages_total
+ * @property {{ range: number, baseline: number }} other_lines
+ * @property {string | null} sample
+ * @property {string[]} warnings
+ */
+
+/**
+ * @typedef {object} ComparisonRequest
+ * @property {string} query
+ * @property {Span} range
+ * @property {Span} [baseline] by default the equally long span before the range
+ * @property {Span[]} [exclude]
+ * @property {number} [limit]
+ * @property {number} [step]
+ * @property {'fields' | 'messages'} [only]
+ */
+
+/**
+ * @param {Api} api
+ * @param {ComparisonRequest} request
+ * @returns {Promise<Comparison>}
+ */
+export async function compare(api, { range, baseline, exclude = [], step, ...rest }) {
+  const params = {
+    ...rest,
+    start: toTs(range.from),
+    end: toTs(range.to),
+    ...(baseline && { baseline_start: toTs(baseline.from), baseline_end: toTs(baseline.to) }),
+    ...(step && { step: step / SECOND }),
+    exclude: exclude.map(({ from, to }) => `${toTs(from)},${toTs(to)}`),
+  };
+  const { data, warnings = [] } = await api.json('../../../api/v1/compare', params, () => {});
+  return { ...data, warnings };
+}
+
+/**
+ * The best explanation.
+ * @param {Comparison} comparison
+ * @returns {Row | undefined}
+ */
+export const bestOf = (comparison) =>
+  comparison.best ? comparison[comparison.best.list][comparison.best.index] : undefined;
+
+/** @param {Condition} condition */
+export const fieldName = ({ name }) => (name === 'detected_level' ? 'level' : name);
+
+/** @param {FieldRow} row */
+export const conditionsTitle = ({ conditions }) =>
+  conditions.map((condition) => fieldName(condition) + condition.op + condition.value).join(' and ');
