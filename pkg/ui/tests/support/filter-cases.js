@@ -2,5 +2,6 @@
 
 import { readFileSync } from 'node:fs';
 
-/** @type {{ schema: import('../../web/common/logql.js').Schema, cases: { input: string, accessLog?: boolean, logql: string }[] }} */
+// `typed` has texts of the query field, and the filters that they add.
+/** @type {{ schema: import('../../web/common/logql.js').Schema, cases: { input: string, accessLog?: boolean, logql: string }[], typed: { input: string, filter: string }[] }} */
 export const FILTER_CASES = JSON.parse(readFileSync(new URL('../filter-cases.json', import.meta.url), 'utf8'));

@@ -1,8 +1,9 @@
 // The filter language, links and times.
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { fieldTerm, filterOf, parseFilter, searchOf, writeFilter } from '../../web/common/filter.js';
+import { fieldTerm, filterOf, parseFilter, searchOf, withoutColons, writeFilter } from '../../web/common/filter.js';
 import { LEVELS } from '../../web/common/levels.js';
 import { toLogql } from '../../web/common/logql.js';
 import { clock, parseTime } from '../../web/page/format.js';
@@ -11,13 +12,30 @@ import { settings } from '../../web/page/settings.js';
 import { FILTER_CASES } from '../support/filter-cases.js';
 import { randomText, seeded } from '../support/random.js';
 
-const PIECES = [...'"\\/ -!=<>~,{}:i5ü\n', 'app', 'level', 'warn', 'id:', 'like:'];
+const PIECES = [
+  ...'"\\/ -!=<>~,{}:i5ü\n*',
+  ' OR ',
+  ' AND ',
+  ' NOT ',
+  ' or ',
+  'app=',
+  'app',
+  'level',
+  'warn',
+  'id:',
+  'like:',
+];
 
 test('filters translate to LogQL', () => {
   for (const { input, accessLog, logql } of FILTER_CASES.cases) {
     const schema = { ...FILTER_CASES.schema, accessLines: accessLog ? /** @type {const} */ ('detected') : undefined };
     assert.equal(toLogql(parseFilter(input), schema), logql, input);
   }
+});
+
+test('typed text becomes a filter', () => {
+  for (const { input, filter } of FILTER_CASES.typed)
+    assert.equal(writeFilter(filterOf(withoutColons(input, FILTER_CASES.schema.labels))), filter, input);
 });
 
 test('every choice of levels reads back the same', () => {
@@ -71,4 +89,14 @@ test('times are read and written in the chosen zone', () => {
     ['00:59:59', '01:00:00'].map((time) => clock(Date.parse(`2020-03-29T${time}Z`))),
     ['01:59:59', '03:00:00'],
   );
+});
+
+test('times are read as the shared cases say', (t) => {
+  const { cases } = JSON.parse(readFileSync(new URL('../time-cases.json', import.meta.url), 'utf8'));
+  t.mock.timers.enable({ apis: ['Date'] });
+  for (const { text, now, zone, time } of cases) {
+    t.mock.timers.setTime(Date.parse(now));
+    settings.zone = zone;
+    assert.equal(parseTime(text), time ? Date.parse(time) : undefined, `${text} at ${now} in ${zone}`);
+  }
 });

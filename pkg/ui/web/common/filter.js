@@ -3,15 +3,26 @@
 import { labelName, unquote } from './fields.js';
 import { INFO, LEVELS, rankOf, UNKNOWN } from './levels.js';
 
-/** @typedef {{ kind: 'text' | 'regex', value: string, anyCase: boolean, not: boolean }} TextTerm */
-/** @typedef {{ kind: 'field', name: string, op: string, values: string[] }} FieldTerm */
+/**
+ * Texts that OR joins are one regular expression, and `anyOf` has them as they were written.
+ * @typedef {{ kind: 'text' | 'regex', value: string, anyCase: boolean, not: boolean, anyOf?: TextTerm[] }} TextTerm
+ */
+/**
+ * Values with `*` are one regular expression, and `wildcards` has them as they were written.
+ * @typedef {{ kind: 'field', name: string, op: string, values: string[], wildcards?: string[] }} FieldTerm
+ */
 /**
  * @typedef {TextTerm | FieldTerm
  *   | { kind: 'level', ranks: number[] }
  *   | { kind: 'id' | 'like' | 'logql', value: string, not: boolean }} Term
  */
 
-const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`;
+/**
+ * A term with its text and its place. A word is text without quotes and sign.
+ * @typedef {{ term: Term, text: string, index: number, isWord: boolean }} Token
+ */
+
+export const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`;
 const VALUE = String.raw`(?:${QUOTED}|[^\s,"]+)`;
 const FORMS = [
   `(?<prefix>id|like|logql):(?<operand>${VALUE})`,
@@ -20,6 +31,8 @@ const FORMS = [
   String.raw`\S+`,
 ];
 const TERM = new RegExp(String.raw`(?<not>[-!](?=[^\s-]))?(?:${FORMS.join('|')})(?!\S)`, 'g');
+const OPERATOR = /^(OR|AND|NOT)$/i;
+const NAME_AND_COLON = new RegExp(String.raw`${QUOTED}|(?<=(?:^|\s)[-!=]?)(\w[\w.-]*):(?=[^\s/:=<>])`, 'g');
 const METRIC_FUNCTIONS = String.raw`sum|avg|min|max|count|std(?:dev|var)|topk|bottomk|sort(?:_desc)?|vector|label_replace|\w*rate\w*|\w+_over_time`;
 const METRIC_START = new RegExp(
   String.raw`^(?:#.*\n|[\s\d.(*/%^+-])*(?:${METRIC_FUNCTIONS})\s*(?:\(|(?:by|without)\s*\()`,
@@ -36,6 +49,44 @@ const ALL_RANKS = [...LEVELS.keys()];
  * @returns {FieldTerm}
  */
 export const fieldTerm = (name, values, op = '=') => ({ kind: 'field', name, op, values });
+
+/** @param {string} text */
+export const escapeRegex = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
+
+/** @param {string} written */
+const isWildcard = (written) => written[0] !== '"' && written.includes('*');
+
+/**
+ * A star alone stands for any value, so the field must have one.
+ * @param {string} written
+ */
+function valuePattern(written) {
+  if (!isWildcard(written)) return escapeRegex(unquote(written));
+  return /^\*+$/.test(written) ? '.+' : written.split(/\*+/).map(escapeRegex).join('.*');
+}
+
+/**
+ * The term of `=` or `!=` with values as they were written.
+ * @param {string} name
+ * @param {string[]} written
+ * @param {string} op
+ * @returns {FieldTerm}
+ */
+export function listTerm(name, written, op) {
+  if (!written.some(isWildcard)) return fieldTerm(name, written.map(unquote), op);
+  const wildcards = written.map((value) => (isWildcard(value) ? value : writeValue(unquote(value))));
+  return { ...fieldTerm(name, [written.map(valuePattern).join('|')], `${op[0]}~`), wildcards };
+}
+
+/**
+ * The operator as it was written.
+ * @param {FieldTerm} term
+ */
+export const writtenOp = ({ op, wildcards }) => (wildcards ? (op === '=~' ? '=' : '!=') : op);
+
+/** @param {FieldTerm} term */
+export const writtenValues = ({ op, values, wildcards }) =>
+  wildcards ?? values.map(/[<>]/.test(op) ? String : writeValue);
 
 /**
  * The rank by which filters compare a level. Lines without a level count as info.
@@ -93,17 +144,116 @@ function readTerm({ 0: whole, groups = {} }) {
   if (groups.name) {
     const written = groups.op.replace('==', '=');
     const op = not ? OPPOSITES[written] : written;
-    const values = (op.includes('~') ? [groups.values] : (groups.values.match(new RegExp(VALUE, 'g')) ?? [])).map(
-      unquote,
-    );
+    const list = op.includes('~') ? [groups.values] : (groups.values.match(new RegExp(VALUE, 'g')) ?? []);
+    const values = list.map(unquote);
     const level = groups.name === 'level' && levelTerm(op, values);
     if (level) return level;
+    if (/^!?=$/.test(op)) return listTerm(labelName(groups.name), list, op);
     // Only numbers, durations and sizes have an order: `List<String>` is a word.
     if (!/[<>]/.test(op) || /^-?\d[\w.µ]*$/.test(groups.values)) return fieldTerm(labelName(groups.name), values, op);
   }
   if (groups.quoted) return { kind: 'text', value: unquote(groups.quoted), anyCase, not };
   if (groups.regex) return { kind: 'regex', value: groups.regex, anyCase, not };
   return { kind: 'text', value: whole.slice(Number(not)), anyCase: true, not };
+}
+
+/**
+ * @param {string} text
+ * @returns {Token[]}
+ */
+export const tokensOf = (text) =>
+  [...text.matchAll(TERM)].map((match) => {
+    const term = readTerm(match);
+    return { term, text: match[0], index: match.index, isWord: term.kind === 'text' && term.value === match[0] };
+  });
+
+/** @param {Token | undefined} token */
+const isCondition = (token) => token?.term.kind === 'field' || token?.term.kind === 'level';
+
+/**
+ * `OR`, `AND`, `NOT` or ''. In lower case they are words, except among conditions on fields.
+ * @param {Token[]} tokens
+ * @param {number} at
+ */
+export function operatorAt(tokens, at) {
+  const text = tokens[at]?.text ?? '';
+  if (!OPERATOR.test(text)) return '';
+  const isAmongConditions = tokens.every((token) => isCondition(token) || OPERATOR.test(token.text));
+  return isAmongConditions || text === text.toUpperCase() ? text.toUpperCase() : '';
+}
+
+/**
+ * Words beside an OR are one phrase, as they are when they stand alone in the query field.
+ * @param {Token[]} tokens
+ */
+function withPhrases(tokens) {
+  const isPlain = (/** @type {number} */ at) => tokens[at]?.isWord && !operatorAt(tokens, at);
+  /** @type {Token[]} */
+  const joined = [];
+  for (let start = 0, end = 1; start < tokens.length; start = end++) {
+    while (isPlain(start) && isPlain(end)) end++;
+    const run = tokens.slice(start, end);
+    if (run.length > 1 && [start - 1, end].some((at) => operatorAt(tokens, at) === 'OR')) {
+      const text = run.map((token) => token.text).join(' ');
+      joined.push({ ...run[0], text, term: { kind: 'text', value: text, anyCase: true, not: false } });
+    } else {
+      joined.push(...run);
+    }
+  }
+  return joined;
+}
+
+/**
+ * The term that keeps the lines of both, or null if the language has none.
+ * @param {Term} a
+ * @param {Term} b
+ * @returns {Term | null}
+ */
+function either(a, b) {
+  if (a.kind === 'level' && b.kind === 'level')
+    return { kind: 'level', ranks: ALL_RANKS.filter((rank) => a.ranks.includes(rank) || b.ranks.includes(rank)) };
+  if (a.kind === 'field' && b.kind === 'field') {
+    const areLists = a.name === b.name && writtenOp(a) === '=' && writtenOp(b) === '=';
+    return areLists ? listTerm(a.name, [...writtenValues(a), ...writtenValues(b)], '=') : null;
+  }
+  if (!('anyCase' in a && 'anyCase' in b) || a.not || b.not) return null;
+
+  const anyOf = [...(a.anyOf ?? [a]), b];
+  const anyCase = anyOf.every((term) => term.anyCase);
+  const patterns = anyOf.map((term) => {
+    const pattern = term.kind === 'regex' ? term.value : escapeRegex(term.value);
+    return term.anyCase && !anyCase ? `(?i:${pattern})` : pattern;
+  });
+  return { kind: 'regex', value: patterns.join('|'), anyCase, not: false, anyOf };
+}
+
+/**
+ * Applies the operators. One that cannot be applied stays a word. So does NOT before text, unless
+ * it follows AND, because logs say `404 NOT FOUND`.
+ * @param {Token[]} tokens
+ */
+function combine(tokens) {
+  /** @type {Term[]} */
+  const terms = [];
+  for (let at = 0; at < tokens.length; at++) {
+    const operator = operatorAt(tokens, at);
+    const next = tokens[at + 1];
+    const last = terms.at(-1);
+    const hasOperand = next && !operatorAt(tokens, at + 1);
+    const isNegation = operator === 'NOT' && (isCondition(next) || (at > 1 && operatorAt(tokens, at - 1) === 'AND'));
+    const joined = operator === 'OR' && hasOperand && last && either(last, next.term);
+
+    if (joined) {
+      terms[terms.length - 1] = joined;
+      at++;
+    } else if (isNegation && hasOperand && !/^[-!]/.test(next.text)) {
+      terms.push(...tokensOf(`-${next.text}`).map((token) => token.term));
+      at++;
+    } else if (!(operator === 'AND' && last && next)) {
+      terms.push(tokens[at].term);
+    }
+  }
+  return terms;
 }
 
 /**
@@ -119,6 +269,9 @@ export const isMetricQuery = (text) => METRIC_START.test(text) && /\(\s*\{\s*\w+
 export const metricQueryOf = (terms) =>
   terms.flatMap((term) => (term.kind === 'logql' && isMetricQuery(term.value) ? term.value : []))[0] ?? '';
 
+/** @param {string} text */
+export const isLogql = (text) => text.trimStart().startsWith('{') || isMetricQuery(text);
+
 /**
  * Every text is a valid filter.
  * @param {string} text
@@ -126,12 +279,15 @@ export const metricQueryOf = (terms) =>
  */
 export function parseFilter(text) {
   const trimmed = text.trim();
-  if (trimmed.startsWith('{') || isMetricQuery(trimmed)) return [{ kind: 'logql', value: trimmed, not: false }];
-  return [...trimmed.matchAll(TERM)].map(readTerm);
+  if (isLogql(trimmed)) return [{ kind: 'logql', value: trimmed, not: false }];
+  return combine(withPhrases(tokensOf(trimmed)));
 }
 
 /** @param {string} value */
-const writeValue = (value) => (/^[\p{L}\d_][\p{L}\d_.-]*$/u.test(value) ? value : JSON.stringify(value));
+export const writeValue = (value) => (/^[\p{L}\d_][\p{L}\d_.-]*$/u.test(value) ? value : JSON.stringify(value));
+
+/** @param {string} text */
+const isBare = (text) => writeValue(text) === text && !OPERATOR.test(text);
 
 /** @param {number[]} ranks */
 function writeLevels(ranks) {
@@ -149,11 +305,13 @@ function writeLevels(ranks) {
  * @returns {string}
  */
 export function writeTerm(term) {
-  if (term.kind === 'field') return term.name + term.op + term.values.map(/[<>]/.test(term.op) ? String : writeValue);
+  if (term.kind === 'field') return term.name + writtenOp(term) + writtenValues(term);
   if (term.kind === 'level') return writeLevels(term.ranks);
   const sign = term.not ? '-' : '';
   if (!('anyCase' in term)) return `${sign}${term.kind}:${writeValue(term.value)}`;
-  if (term.kind === 'text' && term.anyCase && writeValue(term.value) === term.value) return sign + term.value;
+  if (term.anyOf && !term.not) return term.anyOf.map(writeTerm).join(' OR ');
+  if (term.anyOf) return term.anyOf.map((one) => writeTerm({ ...one, not: true })).join(' ');
+  if (term.kind === 'text' && term.anyCase && isBare(term.value)) return sign + term.value;
   return sign + (term.kind === 'regex' ? `/${term.value}/` : JSON.stringify(term.value)) + (term.anyCase ? 'i' : '');
 }
 
@@ -162,7 +320,14 @@ export function writeTerm(term) {
  * @param {Term[]} terms
  */
 export function writeFilter(terms) {
-  return terms.length === 1 && terms[0].kind === 'logql' ? terms[0].value : terms.map(writeTerm).join(' ');
+  if (terms.length === 1 && terms[0].kind === 'logql') return terms[0].value;
+  const texts = terms.map(writeTerm);
+  // A word beside a word with OR would become a part of its phrase.
+  const needsAnd = (/** @type {number} */ at) =>
+    terms.slice(at - 1, at + 1).some((term) => 'anyOf' in term) &&
+    tokensOf(texts[at - 1]).at(-1)?.isWord &&
+    tokensOf(texts[at])[0].isWord;
+  return texts.map((text, at) => (at > 0 && needsAnd(at) ? `AND ${text}` : text)).join(' ');
 }
 
 /**
@@ -173,7 +338,7 @@ export function writeFilter(terms) {
 export function addTerms(terms, added) {
   /** @param {Term} term */
   const slot = (term) => {
-    if (term.kind === 'field' && term.op === '=') return `${term.name}=`;
+    if (term.kind === 'field' && writtenOp(term) === '=') return `${term.name}=`;
     return term.kind === 'level' ? '=' : writeTerm(term);
   };
   const slots = added.map(slot);
@@ -190,6 +355,7 @@ export function searchOf(text) {
   const terms = parseFilter(text);
   const [first] = terms;
   if (!first || /^\s*=/.test(text) || !('anyCase' in first) || first.not) return null;
+  if (terms.length !== tokensOf(text).length) return null;
   if (terms.length === 1) return first.value ? first : null;
   const isPhrase = terms.every((term) => term.kind === 'text' && term.anyCase && !term.not);
   return isPhrase ? { kind: 'text', value: text.trim(), anyCase: true, not: false } : null;
@@ -204,4 +370,19 @@ export function filterOf(text) {
   const [, sign, rest] = /^\s*([=!]?)(.*)$/s.exec(text) ?? [];
   const search = searchOf(rest);
   return search ? [{ ...search, not: sign === '!' }] : parseFilter(sign === '=' ? rest : text);
+}
+
+/**
+ * Reads `name:value` in the query field as `name=value`, if the name is that of a label. After a
+ * word it stays text, as in `cannot reach host:8080`.
+ * @param {string} text
+ * @param {string[]} labels
+ */
+export function withoutColons(text, labels) {
+  if (isLogql(text)) return text;
+  const names = ['level', ...labels];
+  const read = text.replace(NAME_AND_COLON, (whole, name) =>
+    name && names.includes(labelName(name)) ? `${name}=` : whole,
+  );
+  return tokensOf(read)[0]?.isWord ? text : read;
 }

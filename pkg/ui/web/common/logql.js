@@ -1,6 +1,6 @@
 // Translation of filters to LogQL. Values enter a query only as quoted strings.
 
-import { ranksOf } from './filter.js';
+import { escapeRegex, ranksOf } from './filter.js';
 import { DETECTED_LEVELS, LEVELS, UNKNOWN } from './levels.js';
 import { REQUEST_FIELDS } from './request.js';
 
@@ -33,9 +33,6 @@ const PARSERS = '| json | logfmt | drop __error__, __error_details__';
 
 /** @param {string} text */
 const quote = (text) => JSON.stringify(text);
-
-/** @param {string} text */
-export const escapeRegex = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
 
 /** @param {string} id */
 export const metadataHas = (id) => ID_LABELS.map((name) => `${name}=${quote(id)}`).join(' or ');

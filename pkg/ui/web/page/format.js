@@ -6,8 +6,13 @@ import { settings } from './settings.js';
 /** @import { TimeRange } from '../common/range.js' */
 
 const MONTHS = 'January February March April May June July August September October November December'.split(' ');
-const WRITTEN_TIME =
-  /^(?:(\d{4})[-/](\d\d)[-/](\d\d))?[T ]*(?:(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)? ?(Z|UTC|[-+ ]\d\d(?::?\d\d)?)?$/i;
+const WEEKDAYS = 'sunday monday tuesday wednesday thursday friday saturday'.split(' ');
+const WRITTEN_DAY = String.raw`(?<date>\d{4}[-/]\d\d[-/]\d\d)|(?<last>last )?(?<name>[a-z]{3,9})`;
+const WRITTEN_CLOCK = String.raw`(?<hour>\d\d?)(?::(?<minute>\d\d)(?::(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?|(?= ?[ap]m))(?: ?(?<half>[ap])m)?`;
+const WRITTEN_TIME = new RegExp(
+  String.raw`^(?:${WRITTEN_DAY})?(?:,? at |, |[t ]*)(?:${WRITTEN_CLOCK})? ?(?<zone>z|utc|[-+ ]\d\d(?::?\d\d)?)?$`,
+);
+const UNIT_NAMES = /(?<=\d) ?(?:(s)ec(?:ond)?s?|(m)in(?:ute)?s?|(h)(?:ou)?rs?|(d)ays?|(w)eeks?|([smhdw])) ?/g;
 /** Nanoseconds in 63 bits end in 2262. */
 const MAX_TIME = 9e12;
 
@@ -136,38 +141,83 @@ export function rangeName({ since, from, to }) {
 }
 
 /**
- * @param {string} text
+ * The instant at which the clocks of the chosen zone show a time. Of a time that they show twice it
+ * is the first, and a time that they skip is read by the clock before the change.
+ * @param {number} wall
+ */
+export function fromWallClock(wall) {
+  const before = wall - zoneOffset(wall - DAY);
+  const after = wall - zoneOffset(wall + DAY);
+  return [before, after].find((ms) => ms + zoneOffset(ms) === wall) ?? before;
+}
+
+/**
+ * Milliseconds since midnight, or NaN.
+ * @param {Record<string, string | undefined>} parts
+ */
+function timeOfDay({ hour = '0', minute = '00', second = '00', fraction = '', half }) {
+  if (half && (Number(hour) < 1 || Number(hour) > 12)) return Number.NaN;
+  const hours = half ? (Number(hour) % 12) + (half === 'p' ? 12 : 0) : Number(hour);
+  const millis = fraction.padEnd(3, '0').slice(0, 3);
+  return Date.parse(`1970-01-01T${String(hours).padStart(2, '0')}:${minute}:${second}.${millis}Z`);
+}
+
+/**
+ * @param {string} text in lower case
  * @param {number} reference
  */
 function readTime(text, reference) {
   if (text === 'now') return now();
-  if (/^(now)?-/.test(text)) return now() - parseDuration(text.replace(/^(now)?-/, ''));
+  const [, back, ago] = /^(?:now ?)?- ?(.+)$|^(.+) ago$/.exec(text) ?? [];
+  if (back || ago) return now() - parseDuration((back ?? ago).replace(UNIT_NAMES, '$1$2$3$4$5$6'));
   if (/^\d{10}(\d{3}){0,3}$/.test(text)) return Number(text.padEnd(13, '0').slice(0, 13));
-  const [, year, month, day, hour, minute = '00', second = '00', fraction = '', zone] = WRITTEN_TIME.exec(text) ?? [];
-  if (!year && !hour) return Number.NaN;
-  const date = year ? `${year}-${month}-${day}` : dateTime(reference).slice(0, 10);
-  const wall = Date.parse(
-    `${date}T${(hour ?? '').padStart(2, '0')}:${minute}:${second}.${fraction.padEnd(3, '0').slice(0, 3)}Z`,
-  );
-  // Date.parse takes 30 February for a day of March.
-  if (Number.isNaN(wall) || !new Date(wall).toISOString().startsWith(date)) return Number.NaN;
-  /** @param {number} time */
-  const toUtc = (time) => time - (zone ? parseOffset(zone) : zoneOffset(time - zoneOffset(time)));
-  return toUtc(!year && toUtc(wall) > now() + HOUR ? wall - DAY : wall);
+
+  const dayFirst = text.replace(/^(\d[\d:.]*(?: ?[ap]m)?) ((?:last )?(?!utc)[a-z]{3,9})$/, '$2 $1');
+  const parts = WRITTEN_TIME.exec(dayFirst)?.groups ?? {};
+  const { date, last, name, hour, zone } = parts;
+  /** @param {number} day */
+  const on = (day) => {
+    const wall = day * DAY + timeOfDay(parts);
+    return zone || Number.isNaN(wall) ? wall - parseOffset(zone ?? '') : fromWallClock(wall);
+  };
+  /** @param {number} ms */
+  const dayAt = (ms) => (zone ? Math.floor((ms + parseOffset(zone)) / DAY) : dayOf(ms));
+
+  // A blank is the + of a link that was not encoded. It follows a clock.
+  if (zone?.[0] === ' ' && !hour) return Number.NaN;
+  if (date) {
+    const iso = date.replaceAll('/', '-');
+    const midnight = Date.parse(iso);
+    // Date.parse takes 30 February for a day of March.
+    return Number.isNaN(midnight) || !new Date(midnight).toISOString().startsWith(iso)
+      ? Number.NaN
+      : on(midnight / DAY);
+  }
+  if (!name) {
+    const day = hour ? dayAt(reference) : Number.NaN;
+    return on(day) > now() + HOUR ? on(day - 1) : on(day);
+  }
+
+  const today = dayAt(now());
+  if (name === 'today' || name === 'yesterday') return last ? Number.NaN : on(today - Number(name === 'yesterday'));
+  const weekday = WEEKDAYS.findIndex((known) => known.startsWith(name));
+  if (weekday < 0) return Number.NaN;
+  const day = today - ((new Date(today * DAY).getUTCDay() - weekday + 7) % 7);
+  return day === today && (last || on(day) > now() + HOUR) ? on(day - 7) : on(day);
 }
 
 /**
- * Reads `now`, `-10m`, `14:32`, a date with or without time and zone, or Unix time.
+ * Reads the times that docs/web-page.md lists, and `tests/time-cases.json` pins down.
  * @param {string} text
  * @param {number} reference gives its day to a time without one
  */
 export function parseTime(text, reference = now()) {
-  const ms = readTime(text.trim(), reference);
+  const ms = readTime(text.trim().toLowerCase().replace(/\s+/g, ' '), reference);
   return ms >= 0 && ms < MAX_TIME ? ms : undefined;
 }
 
 /** @param {string} text */
-export const notATime = (text) => `“${text}” is no time. Write 14:32, -10m or 2026-01-31 14:32:00.`;
+export const notATime = (text) => `“${text}” is no time. Write 14:32, yesterday 14:00, 2h ago or 2026-01-31 14:32:00.`;
 
 /**
  * Says which logs do not answer.

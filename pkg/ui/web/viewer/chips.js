@@ -1,6 +1,7 @@
 // Filters as people read them: one chip for each part that can be removed.
 
-import { writeTerm } from '../common/filter.js';
+import { unquote } from '../common/fields.js';
+import { listTerm, writeTerm, writtenOp, writtenValues } from '../common/filter.js';
 import { INFO, UNKNOWN } from '../common/levels.js';
 import { SERVICE_NAME } from '../common/logql.js';
 import { SHAPE, shapeTitle } from '../common/shapes.js';
@@ -23,17 +24,20 @@ function levelTitle(ranks) {
   return written.replace(/[>!]=|[=>]/, (op) => ` ${SIGNS[op] ?? op} `).replaceAll(',', ', ');
 }
 
-/** @param {Term} term */
+/**
+ * @param {Term} term
+ * @returns {string}
+ */
 export function termTitle(term) {
   if (term.kind === 'level') return levelTitle(term.ranks);
   if (term.kind === 'field' && term.name === SHAPE && /^!?=$/.test(term.op))
     return `${term.op === '=' ? '' : 'not '}like “${term.values.map(shapeTitle).join('”, “')}”`;
   if (term.kind === 'field') {
-    const values = term.values.map((value) => value || 'none').join(', ');
-    return term.name === SERVICE_NAME && term.op === '='
-      ? values
-      : `${labelTitle(term.name)} ${SIGNS[term.op] ?? term.op} ${values}`;
+    const op = writtenOp(term);
+    const values = (term.wildcards?.map(unquote) ?? term.values).map((value) => value || 'none').join(', ');
+    return term.name === SERVICE_NAME && op === '=' ? values : `${labelTitle(term.name)} ${SIGNS[op] ?? op} ${values}`;
   }
+  if ('anyOf' in term && term.anyOf) return (term.not ? 'not ' : '') + term.anyOf.map(termTitle).join(' or ');
   const { value } = term;
   const titles = {
     text: `“${value}”`,
@@ -49,19 +53,20 @@ export function termTitle(term) {
 export const filterTitle = (terms) => terms.map(termTitle).join(', ') || 'everything';
 
 /**
- * Each chip, with the terms that remain without it.
+ * Each chip, with its term, and the terms that remain without it.
  * @param {Term[]} terms
- * @returns {{ title: string, rest: Term[] }[]}
+ * @returns {{ title: string, term: Term, rest: Term[] }[]}
  */
 export function chipsOf(terms) {
   return terms.flatMap((term) => {
-    if (term.kind !== 'field' || term.values.length === 1)
-      return { title: termTitle(term), rest: terms.filter((other) => other !== term) };
-    return term.values.map((value) => ({
-      title: termTitle({ ...term, values: [value] }),
-      rest: terms.map((other) =>
-        other === term ? { ...term, values: term.values.filter((kept) => kept !== value) } : other,
-      ),
+    const values = term.kind === 'field' ? writtenValues(term) : [];
+    if (term.kind !== 'field' || values.length === 1)
+      return { title: termTitle(term), term, rest: terms.filter((other) => other !== term) };
+    const only = (/** @type {string[]} */ kept) => listTerm(term.name, kept, writtenOp(term));
+    return values.map((value, at) => ({
+      title: termTitle(only([value])),
+      term,
+      rest: terms.map((other) => (other === term ? only(values.toSpliced(at, 1)) : other)),
     }));
   });
 }

@@ -1,7 +1,7 @@
 // Searching the loaded lines, newest first and in slices, so that rows and frames go on meanwhile.
 
+import { escapeRegex } from '../common/filter.js';
 import { Line } from '../common/line.js';
-import { escapeRegex } from '../common/logql.js';
 import { matchTexts } from '../common/match.js';
 import { SECOND, sleep } from '../common/time.js';
 
@@ -44,9 +44,11 @@ export class Search {
     this.store = store;
     this.onChange = onChange;
     try {
+      // Not every browser can ignore the case of a part of an expression.
+      const parts = term.anyOf ?? [term];
       this.#pattern = new RegExp(
-        term.kind === 'regex' ? term.value : escapeRegex(term.value),
-        term.anyCase ? 'gi' : 'g',
+        parts.map(({ kind, value }) => (kind === 'regex' ? value : escapeRegex(value))).join('|'),
+        parts.some((part) => part.anyCase) ? 'gi' : 'g',
       );
     } catch (error) {
       this.failure = /** @type {SyntaxError} */ (error).message;
