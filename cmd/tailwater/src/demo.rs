@@ -185,6 +185,7 @@ async fn start_server(listen: Option<&ListenAddr>) -> Result<StartedServer, Erro
     let allowed = tailwater_net::browser::AllowLists::from_environment();
     config.server.allowed_hosts = allowed.hosts;
     config.server.allowed_origins = allowed.origins;
+    config.server.load_page_settings(tailwater_config::environment())?;
 
     match Server::start(config.clone()).await {
         Ok(server) => Ok(StartedServer { server, port_taken: false }),

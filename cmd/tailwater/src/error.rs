@@ -39,6 +39,12 @@ impl From<tailwater_source::Error> for Error {
     }
 }
 
+impl From<tailwater_config::ConfigErrors> for Error {
+    fn from(errors: tailwater_config::ConfigErrors) -> Self {
+        Self::Usage(errors.to_string())
+    }
+}
+
 impl From<tailwater_client::Error> for Error {
     fn from(error: tailwater_client::Error) -> Self {
         match error {

@@ -14,6 +14,7 @@ use super::formats::{
 };
 use super::hosts::Hosts;
 use super::origins::Origins;
+use super::page::{FrameOrigins, TraceUrl};
 use super::retention::RetentionRules;
 use super::storage::{OptionalBlockVersion, Secret};
 
@@ -112,6 +113,8 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
     "server.otlp_grpc_listen_port" => server.otlp_grpc_listen_port: OptionalPort,
     "server.allowed_origins" => server.allowed_origins: Origins,
     "server.allowed_hosts" => server.allowed_hosts: Hosts,
+    "server.allowed_frame_origins" => server.allowed_frame_origins: FrameOrigins,
+    "server.trace_url" => server.trace_url: TraceUrl,
     "server.public_url" => server.public_url: Text,
     "server.http_listen_conn_limit" => server.http_listen_conn_limit: Integer<usize>,
     "server.http_server_read_timeout" => server.http_server_read_timeout: TimeSpan,

@@ -19,6 +19,7 @@ mod loader;
 mod loki;
 mod origins;
 mod overrides;
+mod page;
 mod print;
 #[cfg(test)]
 mod reference_tests;
@@ -132,6 +133,11 @@ pub struct ServerConfig {
     /// Names that the header `Host` may have besides loopback names and IP addresses, in lower
     /// case. `None` refuses only browsers that rebind a name to a loopback listener.
     pub allowed_hosts: Option<Vec<String>>,
+    /// Origins of web pages that may show `/ui/?embed=1` in a frame, written as
+    /// [`ServerConfig::allowed_origins`] are, but never `*`.
+    pub allowed_frame_origins: Vec<String>,
+    /// Address of a trace in a trace viewer, with the placeholder `{trace_id}`. Empty: no link.
+    pub trace_url: String,
     /// The address of the server for links. Empty: that of the request.
     pub public_url: String,
     /// Largest number of open HTTP connections. 0 means no limit.
@@ -249,6 +255,8 @@ impl Default for Config {
                 otlp_grpc_listen_port: None,
                 allowed_origins: Vec::new(),
                 allowed_hosts: None,
+                allowed_frame_origins: Vec::new(),
+                trace_url: String::new(),
                 public_url: String::new(),
                 http_listen_conn_limit: 0,
                 http_server_read_timeout: Duration::from_secs(30),

@@ -19,14 +19,14 @@ fn unit(path: &str, format: &str) -> &'static str {
         "Integer" if !path.ends_with("_port") => "number",
         "Integer" | "GrpcPort" | "OptionalPort" => "port",
         "Flag" | "OptionalFlag" => "boolean",
-        "Text" | "Secret" => "text",
+        "Text" | "TraceUrl" | "Secret" => "text",
         "FilePath" => "path",
         "TimeSpan" => "duration",
         "Size" => "size",
         "Choice" | "Keyword" | "LogLevel" | "Targets" | "OptionalBlockVersion" => "choice",
         "RoleConfigs" => "map",
-        "TextList" | "Choices" | "Networks" | "Origins" | "Hosts" | "Issuers" | "RoleMap" | "OwnPatterns"
-        | "RetentionRules" => "list",
+        "TextList" | "Choices" | "Networks" | "Origins" | "FrameOrigins" | "Hosts" | "Issuers" | "RoleMap"
+        | "OwnPatterns" | "RetentionRules" => "list",
         other => panic!("{path}: the format {other} has no unit"),
     }
 }

@@ -1,6 +1,8 @@
 //! The web page at `/ui/`. Its files need no tenant.
 //!
 //! Redirects are relative, so the page works under any prefix that a proxy strips.
+//!
+//! Other origins may frame only the page with `embed=1`, which shows nothing but the log.
 
 use std::sync::Arc;
 
@@ -10,9 +12,9 @@ use axum::http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOCATION,
     REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use tailwater_ui::{Caching, Files, HASH};
+use tailwater_ui::{Caching, File, Files, HASH};
 
 use crate::LoadState;
 use crate::api_error::ApiError;
@@ -25,6 +27,8 @@ pub(crate) const PASS_PATH: &str = "/ui/pass";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     worker-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'self'; \
     require-trusted-types-for 'script'; trusted-types worker";
+
+const OWN_FRAMES: &str = "frame-ancestors 'self'";
 
 /// Scripts have these headers too, because a worker takes its policy from its own response.
 const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
@@ -53,7 +57,40 @@ pub(crate) async fn file(State(app): State<Arc<App>>, uri: Uri, headers: HeaderM
         return (StatusCode::FOUND, [(LOCATION, format!("./?{view}").as_str()), (CACHE_CONTROL, "no-store")])
             .into_response();
     }
-    (SECURITY_HEADERS, file_response(Files::of_build(), path, &headers)).into_response()
+
+    let server = &app.config.server;
+    let files = Files::of_build();
+    let is_index = matches!(path, "" | "index.html");
+    let file = if is_index && !server.trace_url.is_empty() {
+        files.index_with_trace_url(&server.trace_url)
+    } else {
+        files.get(path, response::accepts_gzip(&headers))
+    };
+
+    let mut response = (SECURITY_HEADERS, file_response(file, &headers)).into_response();
+    if is_index
+        && is_embedded(&query_string(&uri, &headers))
+        && let Some(policy) = policy_for_frames(&server.allowed_frame_origins)
+    {
+        response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
+    }
+    response
+}
+
+/// Returns true if the page reads the query as `embed=1`. It takes the first value of a name, and
+/// decodes names, so an encoded name before the parameter counts as another value.
+fn is_embedded(query: &str) -> bool {
+    let may_be_embed = |pair: &&str| pair.split('=').next().is_some_and(|name| name == "embed" || name.contains('%'));
+    query.split('&').find(may_be_embed) == Some("embed=1")
+}
+
+fn policy_for_frames(origins: &[String]) -> Option<HeaderValue> {
+    if origins.is_empty() {
+        return None;
+    }
+
+    let ancestors = format!("{OWN_FRAMES} {}", origins.join(" "));
+    HeaderValue::try_from(POLICY.replace(OWN_FRAMES, &ancestors)).ok()
 }
 
 /// `/ui/pass`; see [`crate::pass`].
@@ -75,8 +112,8 @@ pub(crate) fn is_browser_at_root(method: &Method, uri: &Uri, headers: &HeaderMap
     matches!(*method, Method::GET | Method::HEAD) && uri.path() == "/" && list_items(headers, ACCEPT).any(is_html)
 }
 
-fn file_response(files: Files<'_>, path: &str, headers: &HeaderMap) -> Response {
-    let Some(file) = files.get(path, response::accepts_gzip(headers)) else {
+fn file_response(file: Option<File>, headers: &HeaderMap) -> Response {
+    let Some(file) = file else {
         // During a rolling upgrade another node has the file, so no cache may keep this response.
         return ([(CACHE_CONTROL, "no-store")], ApiError::not_found()).into_response();
     };
@@ -108,7 +145,8 @@ mod tests {
     use super::*;
 
     fn get(path: &str, name: HeaderName, value: &str) -> Response {
-        file_response(Files::Embedded, path, &HeaderMap::from_iter([(name, value.parse().unwrap())]))
+        let headers = HeaderMap::from_iter([(name, value.parse().unwrap())]);
+        file_response(Files::Embedded.get(path, response::accepts_gzip(&headers)), &headers)
     }
 
     #[test]

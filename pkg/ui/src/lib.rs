@@ -55,7 +55,7 @@ pub enum Caching {
     Immutable,
     /// The content is the same while [`HASH`] is.
     Revalidate,
-    /// The file may be edited at any time.
+    /// The content may change at any time.
     Never,
 }
 
@@ -101,6 +101,18 @@ impl Files<'_> {
         let (_, gzip) = *FILES.iter().find(|(known, _)| *known == name)?;
         let content = if accepts_gzip { gzip.into() } else { decompress(gzip)?.into() };
         Some(File { content_type, caching, is_gzip: accepts_gzip, content })
+    }
+
+    /// Returns `index.html` with the address of traces, so that the page needs no request for it.
+    #[must_use]
+    pub fn index_with_trace_url(self, template: &str) -> Option<File> {
+        let index = self.get(INDEX, false)?;
+
+        let escaped = template.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;");
+        let tag = format!(r#"<meta name="trace-url" content="{escaped}" /></head>"#);
+        let text = String::from_utf8_lossy(&index.content).replacen("</head>", &tag, 1);
+
+        Some(File { caching: Caching::Never, content: text.into_bytes().into(), ..index })
     }
 }
 

@@ -126,7 +126,9 @@ pub(crate) async fn run(args: OpenArgs) -> Result<(), Error> {
     })?;
 
     tailwater_server::raise_open_file_limit();
-    let server = Server::start(config(data.path(), &args.http_listen)).await?;
+    let mut config = config(data.path(), &args.http_listen);
+    config.server.load_page_settings(tailwater_config::environment())?;
+    let server = Server::start(config).await?;
     let address = server.addrs().http;
     if !address.ip().to_canonical().is_loopback() {
         print_status(&format!("warning: anybody who reaches {address} can read the files"));

@@ -33,6 +33,40 @@ async fn page_files_need_no_tenant() {
 }
 
 #[tokio::test]
+async fn listed_origins_frame_only_the_embedded_page() {
+    const OWN: &str = "frame-ancestors 'self';";
+    const LISTED: &str = "frame-ancestors 'self' https://a.example http://b.example:8080;";
+    let default = TestServer::start("").await;
+    let listing =
+        TestServer::start("server: {allowed_frame_origins: ['https://a.example', 'http://b.example:8080']}").await;
+
+    for (server, target, ancestors) in [
+        (&default, "/ui/?embed=1", OWN),
+        (&listing, "/ui/?embed=1", LISTED),
+        (&listing, "/ui/?q=%7B&embed=1&since=1h", LISTED),
+        (&listing, "/ui/", OWN),
+        (&listing, "/ui/?embed=10", OWN),
+        (&listing, "/ui/?embed=0&embed=1", OWN),
+        (&listing, "/ui/?%65mbed=0&embed=1", OWN),
+    ] {
+        let page = server.get(target).await;
+        let policy = page.header("content-security-policy").unwrap();
+        assert!(policy.contains(ancestors), "{target}: {policy}");
+    }
+}
+
+#[tokio::test]
+async fn index_carries_the_escaped_trace_url() {
+    let server = TestServer::start(r#"server: {trace_url: 'https://t.example/?a="<b>"&id={trace_id}'}"#).await;
+
+    let index = server.get("/ui/").await;
+
+    let tag = r#"<meta name="trace-url" content="https://t.example/?a=&quot;&lt;b>&quot;&amp;id={trace_id}" />"#;
+    assert_eq!(index.header("etag"), None);
+    assert!(index.text().contains(tag));
+}
+
+#[tokio::test]
 async fn redirects_are_relative_and_keep_the_query() {
     let server = TestServer::start("").await;
     let html = [("Accept", "text/html,application/xml;q=0.9,*/*;q=0.8")];
