@@ -63,9 +63,9 @@ async function logqlOf(tab) {
 
 test('one error is one group in any format, and leads to its lines', async (t) => {
   const tab = await (await Tab.create(browser, t)).overview(server);
-  await tab.sees('.shapes li', /^3\w+ \+1charge … failed: db down\n/);
-  await tab.sees('.shapes li', /^1paycharge … failed: card declined$/m);
-  await tab.sees('.shapes li', /^1mailemail not sent: SMTP busy$/m);
+  await tab.sees('.shapes li', /^3\w+ \+1charge … failed: db downfrom .*\n/);
+  await tab.sees('.shapes li', /^1paycharge … failed: card declinedfrom /m);
+  await tab.sees('.shapes li', /^1mailemail not sent: SMTP busyfrom /m);
   await tab.sees('.services .newest', /ERROR GET \/cart 502$/m);
   await tab.page.locator('.shapes li a').first().click();
   await tab.shows(3);

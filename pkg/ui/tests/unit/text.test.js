@@ -7,7 +7,6 @@ import { escapeControls, safeJson } from '../../web/common/controls.js';
 import { idsOf } from '../../web/common/ids.js';
 import { decodeLines, hashOf, Line } from '../../web/common/line.js';
 import { present, textOf } from '../../web/common/runs.js';
-import { findRise } from '../../web/common/steps.js';
 import { csvCell } from '../../web/window/export.js';
 import { randomText, seeded } from '../support/random.js';
 
@@ -74,13 +73,6 @@ test('control characters have the escapes of the commands', () => {
   const text = 'a\x1b\x7f\x9b\u202e';
   assert.equal(escapeControls(text), 'a\\x1b\\x7f\\x9b\\u{202e}');
   assert.equal(safeJson(text), '"a\\u001b\\u007f\\u009b\\u202e"');
-});
-
-test('a rise begins where errors leave their usual level', () => {
-  assert.equal(findRise([0, 1, 0, 0, 0, 2, 0, 0, 9, 12, 0, 11]), 8);
-  assert.equal(findRise([30, 30, 30, 30, 0, 0, 1, 0, 0, 0, 0, 25, 30]), 11);
-  assert.equal(findRise([10, 12, 9, 14, 8, 11, 13, 10]), -1);
-  assert.equal(findRise([0, 0, 1, 0, 0, 2, 0, 0]), -1);
 });
 
 test('packed lines keep their text', () => {

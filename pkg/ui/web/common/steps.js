@@ -14,8 +14,6 @@ import { DAY, HOUR, MINUTE, SECOND, toTs } from './time.js';
  */
 
 export const HISTOGRAM_STEPS = 120;
-/** A rise is over after this many calm steps. */
-const CALM_STEPS = 6;
 
 const SIZES = [
   ...[10, 20, 50, 100, 200, 500],
@@ -76,23 +74,4 @@ export async function countSteps(api, query, by, { from, to, size }) {
     );
   };
   return (await Promise.all([one(from, wholeFrom), whole(), one(wholeTo, to)])).flat();
-}
-
-/**
- * The first step of the newest stretch that clearly exceeds the usual count. It is -1 if there is
- * none, or if it began before the range.
- * @param {number[]} counts
- */
-export function findRise(counts) {
-  // The last step may have just begun.
-  const usual = counts.slice(0, -1).sort((a, b) => a - b)[Math.floor(counts.length / 10)];
-  const threshold = Math.max(2 * usual + 2 * Math.sqrt(usual), Math.max(...counts) / 5, 1.5);
-  let [rise, start, excess, lastHigh] = [-1, 0, 0, 0];
-  counts.forEach((count, step) => {
-    if (excess <= 0 || step - lastHigh > CALM_STEPS) [start, excess] = [step, 0];
-    excess += count - threshold;
-    if (count > threshold) lastHigh = step;
-    if (excess > Math.max(4, threshold / 2)) rise = start;
-  });
-  return rise > 0 ? rise : -1;
 }

@@ -1,27 +1,46 @@
 // The top of the overview: how many errors, since when, what they say, and the mix of levels.
 
+import { conditionsTitle } from '../common/comparison.js';
 import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, LEVEL_TITLES, LEVELS, rankOf } from '../common/levels.js';
 import { present, textOf } from '../common/runs.js';
-import { groupLines, NO_SHAPES, shapeTerm, shapeTitle } from '../common/shapes.js';
+import { NO_SHAPES, shapeTerm, shapeTitle } from '../common/shapes.js';
 import { errorsOf, sum } from '../common/steps.js';
 import { toMs } from '../common/time.js';
 import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
 import { button, fill, h, setText, svg, update } from '../page/dom.js';
-import { counted, moment, number } from '../page/format.js';
+import { counted, moment, number, percent, rate } from '../page/format.js';
 import { MAX_SOURCE_LENGTH, shorten, sourceStyle } from '../page/line-view.js';
 import { go, hrefOf } from '../page/route.js';
 
 /** @import { Line } from '../common/line.js' */
 /** @import { Chart } from '../common/steps.js' */
-/** @import { ErrorSample } from './survey.js' */
+/** @import { DatedRise, Explanation } from './rises.js' */
+/** @import { ErrorGroup, ErrorGroups, Group } from './survey.js' */
 
 const TOP_SHAPES = 5;
 const FATAL_SHAPES = 2;
+const FAILING_SERVICES = 3;
+
+/** @param {ErrorGroup} group */
+const isFatal = (group) => rankOf(group.level) < ERROR;
+
+/**
+ * Fatal lines are rare and matter most, so they are listed whatever their number.
+ * @param {ErrorGroup[]} groups the largest first
+ */
+export function chooseListed(groups) {
+  const listed = [...new Set([...groups.filter(isFatal).slice(0, FATAL_SHAPES), ...groups])].slice(0, TOP_SHAPES);
+  return groups.filter((group) => listed.includes(group));
+}
 
 export class Errors {
   #heading = h('h1', '', 'Counting …');
-  #since = h('p');
+  #since = h('p', 'since');
+  #explanation = h('p', { class: 'explanation', hidden: true });
+  #failing = h('p', { class: 'failing-now', hidden: true });
+  /** The start of the rise that is explained. */
+  #explained = 0;
   #bars = new Bars();
   #axis = new Axis();
   #caption = h('h2', '', 'What they say');
@@ -42,7 +61,16 @@ export class Errors {
   element = h(
     'section',
     { class: 'errors', 'aria-label': 'Errors' },
-    h('div', 'trend', this.#heading, this.#since, this.#bars.element, this.#axis.element),
+    h(
+      'div',
+      'trend',
+      this.#heading,
+      this.#since,
+      this.#bars.element,
+      this.#axis.element,
+      this.#failing,
+      this.#explanation,
+    ),
     this.#shapes,
   );
 
@@ -61,77 +89,138 @@ export class Errors {
   }
 
   /**
-   * @param {Chart} chart
-   * @param {Line | undefined} first of the rise
-   * @param {Line | undefined} last
+   * Names the services that had errors within the last minute or so.
+   * @param {Group[]} groups the worst first; none for a past range
    * @param {string} label
    */
-  drawRise(chart, first, last, label) {
-    const at = first ? (toMs(first.ts) - chart.start) / (chart.size * chart.counts.length) : 2;
-    const ticks = timeTicks(chart).filter((tick) => Math.abs(tick.at - at) > (at > 0.9 ? 0.3 : 0.16));
-    this.#axis.draw(first ? [...ticks, { at, text: moment(toMs(first.ts)), style: 'since' }] : ticks);
-    const line = first ?? last;
-    if (this.#since.matches(':focus-within')) return;
-    if (!line) return void fill(this.#since, 'in this range');
-    const name = line.stream.labels[label];
-    const link = name && h('a', { href: hrefOf({ terms: [fieldTerm(label, [name])], line: line.ts }) }, name);
-    fill(
-      this.#since,
-      first ? 'a rise since ' : 'the last at ',
-      h('b', '', moment(toMs(line.ts))),
-      link && (first ? ', first in ' : ', in '),
-      link,
-    );
+  drawFailing(groups, label) {
+    if (this.#failing.matches(':focus-within')) return;
+    const failing = groups.filter((group) => group.errorRate > 0);
+    const named = failing
+      .slice(0, FAILING_SERVICES)
+      .flatMap(({ name, errorRate }, index) => [
+        index > 0 && ', ',
+        h(
+          'a',
+          { href: hrefOf({ terms: [fieldTerm(label, [name]), minimumLevel(ERROR)] }) },
+          name || `without ${label}`,
+        ),
+        ` ${rate(errorRate)}/min`,
+      ]);
+    const others = failing.length - FAILING_SERVICES;
+    this.#failing.hidden = !groups.some((group) => group.errors);
+    if (failing.length) fill(this.#failing, 'Errors now: ', ...named, others > 0 && ` and ${number(others)} more`);
+    else fill(this.#failing, 'No errors now');
   }
 
   /**
-   * Lists the newest errors by shape. Without shapes, it lists the newest error of each service.
-   * @param {ErrorSample} sample
-   * @param {boolean} isSample
+   * @param {Chart} chart
+   * @param {DatedRise | undefined} rise
+   * @param {Line | undefined} last
    * @param {string} label
    */
-  drawGroups({ lines, hasShapes }, isSample, label) {
-    if (this.#list.matches(':focus-within')) return;
-    const subject = isSample ? `the newest ${number(lines.length)}` : 'they';
-    setText(this.#caption, hasShapes ? `What ${subject} say` : `Where ${subject} are`);
-    let width = 0;
-    const groups = groupLines(lines, (line) => (hasShapes ? line.text : (line.stream.labels[label] ?? '')));
-    /** @param {Line[]} group */
-    const isFatal = (group) => hasShapes && rankOf(group[0].level) < ERROR;
-    // Fatal lines are rare and matter most, so they are listed whatever their number.
-    const listed = [
-      ...new Set([...groups.filter(([, group]) => isFatal(group)).slice(0, FATAL_SHAPES), ...groups]),
-    ].slice(0, TOP_SHAPES);
-    const others = lines.length - sum(listed.map(([, group]) => group.length));
-    const notes = [others > 0 && `and ${counted(others, 'other error')}`, !hasShapes && NO_SHAPES];
-    setText(this.#others, notes.filter(Boolean).join('. '));
-    const items = listed
-      .sort((a, b) => b[1].length - a[1].length)
-      .map(([key, group]) => {
-        const [name, ...more] = new Set(group.map((line) => line.stream.labels[label] ?? ''));
-        const source = shorten(name, MAX_SOURCE_LENGTH) + (more.length ? ` +${more.length}` : '');
-        width = Math.max(width, source.length);
-        const href = hrefOf({
-          terms: [minimumLevel(ERROR), hasShapes ? shapeTerm(key, false) : fieldTerm(label, [key])],
-        });
-        const title = hasShapes
-          ? shapeTitle(key)
-          : `newest: ${textOf(present(group.slice(-1), { layout: true, maxLines: 1, maxLength: 200 }).runs)}`;
-        return h(
-          'li',
-          '',
-          h(
-            'a',
-            { href },
-            h('b', '', number(group.length)),
-            h('i', sourceStyle(name), source),
-            h('span', isFatal(group) ? 'fatal' : '', isFatal(group) && h('b', 'level', 'FATAL'), title),
-          ),
-        );
-      });
-    fill(this.#list, ...items).style.setProperty('--source', `${width}ch`);
-    this.#list.style.setProperty('--count', `${number(lines.length).length}ch`);
+  drawRise(chart, rise, last, label) {
+    const at = rise ? (rise.from - chart.start) / (chart.size * chart.counts.length) : -1;
+    const ticks = timeTicks(chart).filter((tick) => at < 0 || Math.abs(tick.at - at) > (at > 0.9 ? 0.3 : 0.16));
+    this.#axis.draw(rise && at >= 0 ? [...ticks, { at, text: moment(rise.from), style: 'since' }] : ticks);
+    if (rise?.from !== this.#explained) this.#explanation.hidden = true;
+    if (this.#since.matches(':focus-within')) return;
+
+    const line = rise?.first ?? last;
+    if (!line) return void fill(this.#since, 'in this range');
+    const name = line.stream.labels[label];
+    const isEarlier = toMs(line.ts) < chart.start;
+    const place = { terms: [fieldTerm(label, [name])], line: line.ts, ...(isEarlier && { from: rise?.range.from }) };
+    const link = name && h('a', { href: hrefOf(place) }, name);
+    const time = moment(toMs(line.ts));
+    if (!rise) {
+      fill(this.#since, 'the last at ', h('b', '', time), link && ', in ', link);
+    } else if (rise.to === undefined) {
+      fill(this.#since, h('b', 'bad', `a rise since ${time}`), link && ', first in ', link);
+    } else {
+      const period = `${time} to about ${moment(rise.to, rise.from)}`;
+      fill(this.#since, `a rise from ${period} `, h('b', '', 'is over'), link && '; it began in ', link);
+    }
   }
+
+  /**
+   * Without an explanation, the link to the comparison is still offered.
+   * @param {DatedRise | undefined} rise
+   * @param {Explanation | undefined} explanation
+   */
+  drawExplanation(rise, explanation) {
+    if (!rise || this.#explanation.matches(':focus-within')) return;
+    const { from, to, range } = rise;
+    const href = hrefOf({ terms: [], view: 'chart', from: range.from, compare: { from, to } });
+    fill(
+      this.#explanation,
+      ...(explanation ? describe(explanation) : []),
+      h('a', { href }, explanation ? 'Compare' : 'What is different in the rise'),
+    );
+    this.#explanation.hidden = false;
+    this.#explained = from;
+  }
+
+  /**
+   * Lists errors by shape. Without shapes, it lists the newest error of each service.
+   * @param {ErrorGroups} errors
+   * @param {string} label
+   */
+  drawGroups({ groups, total, isSample, hasShapes }, label) {
+    if (this.#shapes.matches(':focus-within')) return;
+    const subject = isSample ? `the newest ${number(total)}` : 'they';
+    setText(this.#caption, hasShapes ? `What ${subject} say` : `Where ${subject} are`);
+
+    const listed = hasShapes ? chooseListed(groups) : groups.slice(0, TOP_SHAPES);
+    const others = total - sum(listed.map((group) => group.lines));
+    const othersText = others > 0 && `and ${counted(others, 'other error')}`;
+    const patterns = hrefOf({ terms: [minimumLevel(ERROR)], view: 'patterns' });
+    if (hasShapes) fill(this.#others, othersText && h('a', { href: patterns }, othersText));
+    else fill(this.#others, othersText && `${othersText}. `, NO_SHAPES);
+
+    let width = 0;
+    const items = listed.map((group) => {
+      const { key, lines, sources, first, newest } = group;
+      const [name = '', ...more] = sources;
+      const source = shorten(name, MAX_SOURCE_LENGTH) + (more.length ? ` +${more.length}` : '');
+      width = Math.max(width, source.length);
+      const href = hrefOf({
+        terms: [minimumLevel(ERROR), hasShapes ? shapeTerm(key, false) : fieldTerm(label, [key])],
+      });
+      const title =
+        hasShapes || !newest
+          ? shapeTitle(key)
+          : `newest: ${textOf(present([newest], { layout: true, maxLines: 1, maxLength: 200 }).runs)}`;
+      const isMarked = hasShapes && isFatal(group);
+      return h(
+        'li',
+        '',
+        h(
+          'a',
+          { href },
+          h('b', '', number(lines)),
+          h('i', sourceStyle(name), source),
+          h('span', isMarked ? 'fatal' : '', isMarked && h('b', 'level', 'FATAL'), title),
+          first !== undefined && h('time', { title: 'The first one in this range' }, `from ${moment(first)}`),
+        ),
+      );
+    });
+    fill(this.#list, ...items).style.setProperty('--source', `${width}ch`);
+    this.#list.style.setProperty('--count', `${number(total).length}ch`);
+  }
+}
+
+/** @param {Explanation} explanation */
+function describe({ row, comparison: { range, baseline, sample } }) {
+  const share = (/** @type {number} */ part, /** @type {number} */ whole) =>
+    part ? `${percent(part, whole)} %` : 'none';
+  const title = 'shape' in row ? `“${shapeTitle(row.shape)}”` : conditionsTitle(row);
+  return [
+    'What is different: ',
+    h('b', '', shorten(title, 80)),
+    `, in ${share(row.lines, range.lines)} of the lines of the rise and ${share(row.baseline_lines, baseline.lines)} of the rest`,
+    sample ? ', by a sample. ' : '. ',
+  ];
 }
 
 export class LevelMix {

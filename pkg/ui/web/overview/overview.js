@@ -17,16 +17,16 @@ import { explainNoLogs } from '../page/no-logs.js';
 import { openTenant, signIn } from '../page/pickers.js';
 import { go, hrefOf, OVERVIEW_SINCE } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
-import { Errors, LevelMix } from './errors.js';
+import { chooseListed, Errors, LevelMix } from './errors.js';
 import { Services } from './services.js';
 import { Survey } from './survey.js';
 
 /** @import { Failure } from '../common/api.js' */
+/** @import { Chart } from '../common/steps.js' */
 /** @import { Screen } from '../main.js' */
 
 const COUNT_INTERVAL = 15 * SECOND;
 const NEWEST_LINES = 11;
-const ERROR_SAMPLE = 1000;
 
 export class Overview {
   #errors = new Errors();
@@ -44,6 +44,9 @@ export class Overview {
   #failure = null;
   #countedAt = 0;
   #nextCountAt = 0;
+  /** Numbers the counts, so that a late answer for an earlier one is dropped. */
+  #turn = 0;
+  #hasAllErrors = false;
   /**
    * Names of the groups that the last count found.
    * @type {Set<string>}
@@ -195,18 +198,40 @@ export class Overview {
     const errors = this.#errors.drawCounts(chart);
     if (!api.closed) alerts.setTitle(errors ? counted(errors, 'error') : 'no errors');
     this.#mix.draw(chart);
-    const drawErrors = async () => {
-      const [first, sample] = await Promise.all([
-        survey.firstOfRise(chart),
-        errors ? survey.countedErrors(ERROR_SAMPLE) : { lines: [], hasShapes: true },
-      ]);
-      this.#errors.drawRise(chart, first, sample.lines.at(-1), survey.label);
-      this.#errors.drawGroups(sample, sample.lines.length < errors, survey.label);
-    };
-    await Promise.all([drawErrors(), this.services.draw(survey, groups)]);
+    this.#errors.drawFailing(route.to ? [] : groups, survey.label);
+    await Promise.all([this.#drawErrors(survey, chart, errors), this.services.draw(survey, groups)]);
     [this.#failure, this.#countedAt] = [null, begin];
     if (!route.to && this.#nextCountAt) this.#nextCountAt = now() + Math.max(COUNT_INTERVAL, 4 * (now() - begin));
     this.#drawBanner();
+  }
+
+  /**
+   * Answers that take a pass over all lines come last, and the next count does not wait for them.
+   * @param {Survey} survey
+   * @param {Chart} chart
+   * @param {number} errors
+   */
+  async #drawErrors(survey, chart, errors) {
+    const turn = ++this.#turn;
+    const finding = errors ? survey.rises.find(chart) : undefined;
+    const sampling = survey.groupNewestErrors(errors).then((sample) => {
+      // Exact counts stay until the next ones arrive.
+      if (!(sample.isSample && this.#hasAllErrors)) this.#errors.drawGroups(sample, survey.label);
+      return sample;
+    });
+    const [rise, sample] = await Promise.all([finding, sampling]);
+    this.#errors.drawRise(chart, rise, sample.newest, survey.label);
+
+    const refine = async () => {
+      const all = sample.isSample && sample.hasShapes ? await survey.groupAllErrors(sample, chooseListed) : undefined;
+      if (turn !== this.#turn) return;
+      this.#hasAllErrors = all !== undefined;
+      this.#errors.drawGroups(all ?? sample, survey.label);
+
+      const explanation = rise && (await survey.rises.explain(rise));
+      if (turn === this.#turn) this.#errors.drawExplanation(rise, explanation);
+    };
+    refine();
   }
 
   /** @param {unknown} error */

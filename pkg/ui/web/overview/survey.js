@@ -1,12 +1,15 @@
 // The figures of the overview. After the first time, only the newest steps are counted.
 
+import { compare } from '../common/comparison.js';
 import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { alignedStart, boundsOf, spanOf, startOf } from '../common/range.js';
 import { detectLines, groupLines, loadShapes } from '../common/shapes.js';
-import { countSteps, errorsOf, findRise, stepSize, sum } from '../common/steps.js';
+import { countSteps, errorsOf, stepSize, sum } from '../common/steps.js';
 import { MINUTE, now, SECOND, toMs, toTs } from '../common/time.js';
+import { Paced } from './paced.js';
+import { Rises } from './rises.js';
 
 /** @import { Api, Count, LinesRequest } from '../common/api.js' */
 /** @import { Term } from '../common/filter.js' */
@@ -25,14 +28,22 @@ import { MINUTE, now, SECOND, toMs, toTs } from '../common/time.js';
  * @typedef {{ lines: Line[], hasShapes: boolean }} ErrorSample
  */
 
+/**
+ * Errors that are alike. `sources` are those that are known of, the first one first.
+ * @typedef {{ key: string, lines: number, level: string, sources: string[], first?: number, newest?: Line }} ErrorGroup
+ */
+
+/**
+ * The groups of `total` errors, the largest first. Without shapes, each group is a service.
+ * @typedef {{ groups: ErrorGroup[], total: number, isSample: boolean, hasShapes: boolean }} ErrorGroups
+ */
+
 const STEPS = 60;
+const ERROR_SAMPLE = 1000;
 /** Lines may arrive with any old timestamp, so every so often all steps are counted. */
 const FULL_COUNT_INTERVAL = 2 * MINUTE;
-/** A rise may begin this many steps before its counts stand out. */
-const LEAD_STEPS = 3;
-const RISE_SAMPLE = 300;
-/** An error belongs to a rise if fewer stray errors than this are expected so shortly before it. */
-const MAX_CHANCE = 0.05;
+/** The listed errors are chosen from this many, so that rare fatal ones are among them. */
+const COUNTED_SHAPES = 200;
 const GROUPS_PER_QUERY = 50;
 const MAX_GROUPS = 2000;
 
@@ -44,6 +55,9 @@ export class Survey {
   #newestTime = 0;
   /** The period of the rates: the last minute or so, or all of a past range. */
   #recent = { from: 0, to: 0 };
+  /** @type {Paced<ErrorGroups | undefined>} */
+  #allErrors = new Paced(10 * SECOND);
+  rises = new Rises(this);
 
   /**
    * @param {Api} api
@@ -57,6 +71,15 @@ export class Survey {
     this.range = range;
     this.schema = schema;
     this.label = label;
+  }
+
+  /** The span of the last count. */
+  get counted() {
+    return { from: this.#from, to: this.#recent.to };
+  }
+
+  get fullCountAt() {
+    return this.#last.fullAt;
   }
 
   get lacksLevels() {
@@ -152,11 +175,64 @@ export class Survey {
   }
 
   /**
-   * The newest of the errors that were counted, so that both agree.
-   * @param {number} limit
+   * Groups the newest of the errors that were counted.
+   * @param {number} errors the number of all
+   * @returns {Promise<ErrorGroups & { newest?: Line }>}
    */
-  countedErrors(limit) {
-    return this.#errors(this.#from, this.#recent.to, limit, 'backward');
+  async groupNewestErrors(errors) {
+    if (!errors) return { groups: [], total: 0, isSample: false, hasShapes: true };
+    const { lines, hasShapes } = await this.errors(this.#from, this.#recent.to, ERROR_SAMPLE, 'backward');
+    const isSample = lines.length < errors;
+    const sourceOf = (/** @type {Line} */ line) => line.stream.labels[this.label] ?? '';
+    const groups = groupLines(lines, hasShapes ? undefined : sourceOf).map(([key, group]) => ({
+      key,
+      lines: group.length,
+      level: group[0].level,
+      sources: [...new Set(group.map(sourceOf))],
+      first: isSample ? undefined : toMs(group[0].ts),
+      newest: group.at(-1),
+    }));
+    return { groups, total: lines.length, isSample, hasShapes, newest: lines.at(-1) };
+  }
+
+  /**
+   * Groups all errors that were counted. The result is undefined if the server cannot do that.
+   * @param {ErrorGroups} sample tells the sources
+   * @param {(groups: ErrorGroup[]) => ErrorGroup[]} choose the groups that will be listed
+   */
+  groupAllErrors(sample, choose) {
+    return this.#allErrors.get('', async () => {
+      const range = this.counted;
+      const query = toLogql([minimumLevel(ERROR)], this.schema);
+      // A baseline within the range is empty, so the server reads the range alone.
+      const answer = await compare(this.api, {
+        query,
+        range,
+        baseline: range,
+        only: 'messages',
+        limit: COUNTED_SHAPES,
+      });
+      if (answer.sample || answer.warnings.length) return undefined;
+
+      const sampled = new Map(sample.groups.map((group) => [group.key, group]));
+      const all = answer.messages.map(({ shape, lines, level, first }) => ({
+        key: shape,
+        lines,
+        level,
+        sources: sampled.get(shape)?.sources ?? [],
+        first: toMs(first ?? ''),
+      }));
+      const groups = choose(all);
+      for (const group of groups.filter(({ sources }) => !sources.length)) {
+        const first = group.first ?? 0;
+        const { lines } = await this.errors(first, first + 1, ERROR_SAMPLE, 'forward');
+        group.sources = lines
+          .filter((line) => line.text === group.key)
+          .slice(0, 1)
+          .map((line) => line.stream.labels[this.label] ?? '');
+      }
+      return { groups, total: answer.range.lines, isSample: false, hasShapes: true };
+    });
   }
 
   /**
@@ -166,39 +242,10 @@ export class Survey {
    * @param {'forward' | 'backward'} direction
    * @returns {Promise<ErrorSample>}
    */
-  async #errors(from, to, limit, direction) {
+  async errors(from, to, limit, direction) {
     const query = toLogql([minimumLevel(ERROR)], this.schema);
     const request = { query, start: toTs(from), end: toTs(to), limit, direction };
     const shapes = await loadShapes(this.api, request, this.label);
     return { lines: shapes ?? (await this.api.lines(request)).lines, hasShapes: shapes !== null };
-  }
-
-  /**
-   * The first error of the rise, if there is one. Stray errors do not count.
-   * @param {Chart} chart
-   */
-  async firstOfRise({ start, size, counts }) {
-    const step = findRise(counts.map(errorsOf));
-    if (step < 0) return undefined;
-    const begin = start + step * size;
-    const samples = await Promise.all([
-      this.#errors(begin - 2 * LEAD_STEPS * size, begin, RISE_SAMPLE, 'backward'),
-      this.#errors(begin, begin + LEAD_STEPS * size, RISE_SAMPLE, 'forward'),
-    ]);
-    const [before, during] = samples.map((sample) => sample.lines);
-    if (!samples.every((sample) => sample.hasShapes)) return during[0];
-    const shapes = new Set(
-      groupLines(during).flatMap(([shape, lines]) => (lines.length * 10 >= during.length ? shape : [])),
-    );
-    // A shape that occurred well before the rise does not tell when that began.
-    for (const line of before) if (line.ts < toTs(begin - LEAD_STEPS * size)) shapes.delete(line.text);
-    const lines = [...(before.length < RISE_SAMPLE ? before : []), ...during];
-    const frequent = lines.find((line) => shapes.has(line.text)) ?? during[0];
-    // A cause is often logged once. It counts if it is new, and too close to them to be chance.
-    const calm = counts.slice(0, Math.max(1, step - 1));
-    const strayRate = sum(calm.map(errorsOf)) / (calm.length * size);
-    const earliest = Math.max(begin - size, frequent ? toMs(frequent.ts) - MAX_CHANCE / strayRate : Infinity);
-    const known = new Set(before.filter((line) => toMs(line.ts) < earliest).map((line) => line.text));
-    return lines.find((line) => line === frequent || (toMs(line.ts) >= earliest && !known.has(line.text)));
   }
 }

@@ -3,7 +3,8 @@
 
 import { ranksOf } from '../common/filter.js';
 import { DEBUG, ERROR, INFO, LEVEL_TITLES, LEVELS, UNKNOWN, WARN } from '../common/levels.js';
-import { errorsOf, findRise, sum } from '../common/steps.js';
+import { findRise } from '../common/rise.js';
+import { errorsOf, sum } from '../common/steps.js';
 import { toTs } from '../common/time.js';
 import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
 import { button, h, setText, svg, update } from '../page/dom.js';
@@ -21,6 +22,9 @@ const MIN_DRAG = 4;
 /** @param {number} n */
 const compact = (n) =>
   n >= 1e6 ? `${(n / 1e6).toFixed(1)} M` : n >= 1e4 ? `${number(n / 1000)} k` : n ? number(n) : '';
+
+/** @param {Chart} chart */
+const riseOf = ({ counts }) => findRise(counts.map(errorsOf), counts.map(sum));
 
 export class Histogram {
   #bars = new Bars();
@@ -121,8 +125,8 @@ export class Histogram {
     this.#axis.draw(timeTicks(chart));
     setText(this.#errors, counted(sum(counts.map(errorsOf)), 'error'));
     for (const [rank, total] of levelTotals(counts).entries()) setText(this.#totals[rank], number(total));
-    const rise = findRise(counts.map(errorsOf));
-    const summary = rise < 0 ? 'Errors do not rise' : `Errors rise at ${moment(start + rise * size)}`;
+    const rise = riseOf(chart);
+    const summary = rise ? `Errors rise at ${moment(start + rise.start * size)}` : 'Errors do not rise';
     update(this.#plot, {
       'aria-label': `${summary}. Arrows move, Shift extends, Enter zooms`,
       'aria-valuemax': counts.length,
@@ -133,8 +137,7 @@ export class Histogram {
 
   #startAtRise() {
     if (this.#selection || !this.#chart) return;
-    const rise = findRise(this.#chart.counts.map(errorsOf));
-    this.#select(rise < 0 ? Infinity : rise, false);
+    this.#select(riseOf(this.#chart)?.start ?? Infinity, false);
   }
 
   /** @param {PointerEvent} event */

@@ -1,0 +1,176 @@
+// The rise of errors in the overview: its first line, its end, and its best explanation.
+
+import { bestOf, compare } from '../common/comparison.js';
+import { ERROR, rankOf } from '../common/levels.js';
+import { toLogql } from '../common/logql.js';
+import { findRise, HISTORY_STEPS } from '../common/rise.js';
+import { groupLines } from '../common/shapes.js';
+import { countSteps, errorsOf, sum } from '../common/steps.js';
+import { MINUTE, toMs, toTs } from '../common/time.js';
+import { Paced } from './paced.js';
+
+/** @import { Comparison, Row, Span } from '../common/comparison.js' */
+/** @import { Line } from '../common/line.js' */
+/** @import { Chart } from '../common/steps.js' */
+/** @import { Survey } from './survey.js' */
+
+/**
+ * `to` is absent while the rise lasts. `range` surrounds the rise, and the rest of it is the baseline.
+ * @typedef {{ first: Line, from: number, to?: number, range: Span }} DatedRise
+ */
+/** @typedef {{ row: Row, comparison: Comparison }} Explanation */
+
+/** A rise may begin this many steps before its counts stand out. */
+const LEAD_STEPS = 3;
+const RISE_SAMPLE = 300;
+/** An error belongs to a rise if fewer stray errors than this are expected so shortly before it. */
+const MAX_CHANCE = 0.05;
+
+export class Rises {
+  /**
+   * Errors and lines by the start of their step, for the steps before the range.
+   * @type {Map<number, { errors: number, lines: number }>}
+   */
+  #history = new Map();
+  #historyKey = '';
+  /** @type {Paced<Explanation | undefined>} */
+  #explanation = new Paced(MINUTE);
+
+  /** @param {Survey} survey */
+  constructor(survey) {
+    this.survey = survey;
+  }
+
+  /**
+   * The steps before the range, and then those of the chart. Without the former, a rise would move
+   * as its calm steps leave the range.
+   * @param {Chart} chart
+   */
+  async #steps({ start, size, counts }) {
+    const { api, schema, counted, fullCountAt } = this.survey;
+    const key = `${size} ${fullCountAt}`;
+    const history = key === this.#historyKey ? this.#history : new Map();
+    const own = counts.map((step) => ({ errors: errorsOf(step), lines: sum(step) }));
+    const times = Array.from({ length: HISTORY_STEPS }, (_, index) => start - (HISTORY_STEPS - index) * size);
+    // The chart may have only a part of its first step.
+    if (counted.from > start) times.push(start);
+
+    const missing = times.filter((time) => !history.has(time));
+    if (missing.length) {
+      const to = Math.min(missing[missing.length - 1] + size, counted.to);
+      const range = { from: Math.max(0, missing[0]), to, size };
+      // The server may refuse to look so far back, and the rule can do without.
+      const found = await countSteps(api, toLogql([], schema), ['detected_level'], range).catch(() => []);
+      for (const time of missing) {
+        const step = found.filter((count) => count.step * size === time);
+        const errors = step.filter(({ labels }) => rankOf(labels.detected_level) <= ERROR);
+        history.set(time, {
+          errors: sum(errors.map(({ count }) => count)),
+          lines: sum(step.map(({ count }) => count)),
+        });
+      }
+    }
+
+    const steps = [...times.map((time) => history.get(time)), ...own.slice(times.length - HISTORY_STEPS)];
+    this.#history = new Map(steps.map((step, index) => [times[0] + index * size, step]));
+    this.#historyKey = key;
+    return steps;
+  }
+
+  /**
+   * @param {Chart} chart
+   * @returns {Promise<DatedRise | undefined>}
+   */
+  async find(chart) {
+    const { start, size } = chart;
+    const steps = await this.#steps(chart);
+    const rise = findRise(
+      steps.map((step) => step.errors),
+      steps.map((step) => step.lines),
+      HISTORY_STEPS,
+    );
+    if (!rise) return undefined;
+
+    const timeOf = (/** @type {number} */ step) => start + (step - HISTORY_STEPS) * size;
+    const first = await this.#firstLine(timeOf(rise.start), size, rise.usual);
+    if (!first) return undefined;
+
+    const { counted } = this.survey;
+    const from = toMs(first.ts);
+    const to = rise.isOver ? timeOf(rise.end) : undefined;
+    // The baseline is at least as long as the rise.
+    const length = (to ?? counted.to) - from;
+    return { first, from, to, range: { from: Math.min(counted.from, counted.to - 2 * length), to: counted.to } };
+  }
+
+  /**
+   * The first error of a rise whose counts stand out from `begin` on. Stray errors do not count.
+   * @param {number} begin
+   * @param {number} size
+   * @param {number} usual errors per step before the rise
+   */
+  async #firstLine(begin, size, usual) {
+    const { survey } = this;
+    const lead = LEAD_STEPS * size;
+    const samples = await Promise.all([
+      survey.errors(begin - 2 * lead, begin, RISE_SAMPLE, 'backward'),
+      survey.errors(begin, begin + lead, RISE_SAMPLE, 'forward'),
+    ]);
+    const [before, during] = samples.map((sample) => sample.lines);
+    if (!during.length || !samples.every((sample) => sample.hasShapes)) return during.at(0);
+
+    const isCut = before.length === RISE_SAMPLE;
+    const shapes = new Set(
+      groupLines(during).flatMap(([shape, lines]) => (lines.length * 10 >= during.length ? shape : [])),
+    );
+    // A shape that occurred well before the rise does not tell when that began.
+    for (const line of before) if (isCut || line.ts < toTs(begin - lead)) shapes.delete(line.text);
+    const lines = [...(isCut ? [] : before), ...during];
+    const frequent = lines.find((line) => shapes.has(line.text)) ?? this.#firstOfGrown(before, during);
+
+    // A cause is often logged once. It counts if it is new, and too close to them to be chance.
+    const earliest = Math.max(begin - size, toMs(frequent.ts) - (MAX_CHANCE * size) / usual);
+    const known = new Set(before.filter((line) => toMs(line.ts) < earliest).map((line) => line.text));
+    return lines.find((line) => line === frequent || (toMs(line.ts) >= earliest && !known.has(line.text)));
+  }
+
+  /**
+   * The first line of the service whose share of the errors has grown most.
+   * @param {Line[]} before
+   * @param {Line[]} during
+   */
+  #firstOfGrown(before, during) {
+    const serviceOf = (/** @type {Line} */ line) => line.stream.labels[this.survey.label] ?? '';
+    const earlier = new Map(groupLines(before, serviceOf));
+    const growth = (/** @type {[string, Line[]]} */ [name, lines]) =>
+      lines.length / during.length - (earlier.get(name)?.length ?? 0) / (before.length || 1);
+    return groupLines(during, serviceOf).sort((a, b) => growth(b) - growth(a))[0][1][0];
+  }
+
+  /**
+   * The best explanation of a rise. It is undefined if nothing differs, or the server cannot tell.
+   * @param {DatedRise} rise
+   */
+  explain({ from, to, range }) {
+    const { api, schema } = this.survey;
+    return this.#explanation.get(`${from} ${to}`, async () => {
+      const span = { from, to: to ?? range.to };
+      const comparison = await compare(api, { query: toLogql([], schema), range: span, baseline: range, limit: 5 });
+      if (comparison.warnings.length) return undefined;
+
+      const rows = [bestOf(comparison), ...comparison.fields, ...comparison.messages];
+      const row = rows.find((candidate) => candidate && explains(candidate, comparison));
+      return row && { row, comparison };
+    });
+  }
+}
+
+/**
+ * False for what has become rarer, and for the level, since more errors are what is to be explained.
+ * @param {Row} row
+ * @param {Comparison} comparison
+ */
+function explains(row, { range, baseline }) {
+  if ('shape' in row) return row.change === 'new' || row.change === 'more';
+  return row.conditions[0].name !== 'detected_level' && row.lines * baseline.lines > row.baseline_lines * range.lines;
+}
