@@ -1,0 +1,169 @@
+// Parts that the comparison and the patterns have in common: rows, their filters, and notes.
+
+import { ApiError, failureOf } from '../common/api.js';
+import { addTerms, fieldTerm, metricQueryOf, parseFilter, writeFilter, writeTerm } from '../common/filter.js';
+import { ERROR, LEVELS, WARN } from '../common/levels.js';
+import { REQUEST_FIELDS } from '../common/request.js';
+import { shapeTerm, shapeTitle } from '../common/shapes.js';
+import { bindKeys } from '../page/commands.js';
+import { button, closest, h, moveFocus } from '../page/dom.js';
+import { counted } from '../page/format.js';
+import { go, hrefOf } from '../page/route.js';
+
+/** @import { Comparison, Condition, MessageRow, Row, Span } from '../common/comparison.js' */
+/** @import { Term } from '../common/filter.js' */
+/** @import { Screen } from '../main.js' */
+
+const MAX_TITLE_LENGTH = 300;
+const OPPOSITES = { '=': '!=', '>=': '<', '<': '>=' };
+
+/**
+ * @param {Condition} condition
+ * @param {boolean} not
+ * @returns {Term}
+ */
+function conditionTerm({ name, op, value }, not) {
+  // The filter of any other level covers more than one value of `detected_level`.
+  const rank = [ERROR, WARN].find((candidate) => LEVELS[candidate] === value);
+  if (name === 'detected_level' && rank !== undefined && !not) return { kind: 'level', ranks: [rank] };
+  return fieldTerm(name, [value], not ? OPPOSITES[op] : op);
+}
+
+/**
+ * The filters that keep or hide the lines of a row. Of two conditions, the first one hides.
+ * @param {Row} row
+ * @param {boolean} not
+ */
+export function termsOf(row, not) {
+  if ('shape' in row) return [shapeTerm(row.shape, not)];
+  return row.conditions.slice(0, not ? 1 : undefined).map((condition) => conditionTerm(condition, not));
+}
+
+/**
+ * True if the address can hold these filters. A field named `level`, for one, is read as the level.
+ * @param {Term[]} terms
+ */
+const areWritable = (terms) =>
+  terms.every((term) => {
+    const [read, ...more] = parseFilter(writeFilter([term]));
+    return !more.length && read?.kind === term.kind && writeTerm(read) === writeTerm(term);
+  });
+
+/** The links from the rows of one answer. */
+export class Links {
+  /**
+   * @param {Screen} context
+   * @param {string} query that of the filters
+   * @param {Span} range
+   */
+  constructor({ route }, query, range) {
+    const terms = route.terms ?? [];
+    this.isTyped = Boolean(metricQueryOf(terms));
+    /** @type {Term[]} */
+    this.terms = this.isTyped ? [{ kind: 'logql', value: query, not: false }] : terms;
+    this.range = range;
+  }
+
+  /**
+   * The lines that a row counts, or all. Filters stand for the server's query where they say the same.
+   * @param {Row} [row]
+   */
+  lines(row) {
+    /** @type {Term[]} */
+    let terms = this.terms;
+    if (row) {
+      const own = termsOf(row, false);
+      // The page guesses from a sample whether these fields need `| detect`.
+      const isGuessed = 'conditions' in row && row.conditions.some(({ name }) => REQUEST_FIELDS.includes(name));
+      const isExact = areWritable(own) && !(isGuessed && row.query.includes('| detect'));
+      terms = isExact ? addTerms(terms, own) : [{ kind: 'logql', value: row.query, not: false }];
+    }
+    return hrefOf({ terms, view: undefined, ...this.range });
+  }
+
+  /**
+   * A button that adds the filter of a row, or nothing if no filter says it.
+   * @param {Row} row
+   * @param {string} text
+   * @param {{ not?: boolean, showsLines?: boolean }} options
+   */
+  offer(row, text, { not = false, showsLines = false } = {}) {
+    const added = termsOf(row, not);
+    if (!areWritable(added)) return undefined;
+    const add = () => go({ terms: addTerms(this.terms, added), ...(showsLines && { view: undefined }) });
+    return button({ class: 'offer', title: `Add the filter ${writeFilter(added)}` }, add, text);
+  }
+}
+
+/**
+ * The text of a shape, with its blanks muted.
+ * @param {MessageRow} row
+ */
+export const shapeParts = ({ shape }) =>
+  shapeTitle(shape)
+    .slice(0, MAX_TITLE_LENGTH)
+    .split(/(…)/)
+    .map((part) => (part === '…' ? h('span', 'blank', part) : part));
+
+/**
+ * A word, or the factor by which the rate of a message has grown.
+ * @param {MessageRow} row
+ * @param {Comparison} comparison
+ */
+export function changeOf({ change, lines, baseline_lines: before }, { range, baseline }) {
+  if (change === 'new') return h('b', '', 'new');
+  if (change !== 'more') return change === 'same' ? '' : change;
+  const factor = lines / range.seconds / (before / baseline.seconds);
+  if (!(factor >= 1.05 && factor < 999.5)) return 'more';
+  return `${factor < 9.95 ? Number(factor.toFixed(1)) : Math.round(factor)} ×`;
+}
+
+/**
+ * Lets `j` and `k` move between the rows of an element, and the arrows once one has the focus.
+ * @param {HTMLElement} element
+ * @param {AbortSignal} signal
+ */
+export function bindRowKeys(element, signal) {
+  /** @param {number} step */
+  const move = (step) => {
+    /** @type {HTMLElement | null} */ (element.querySelector('tbody tr:focus-within th a'))?.focus();
+    moveFocus(element, 'tbody th a', step);
+  };
+  const commands = [
+    { name: 'Next row', keys: ['j'], run: () => move(1) },
+    { name: 'Previous row', keys: ['k'], run: () => move(-1) },
+  ];
+  bindKeys(commands, signal);
+  element.addEventListener('keydown', (event) => {
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (!step || !closest(event, 'tbody')) return;
+    event.preventDefault();
+    move(step);
+  });
+}
+
+/**
+ * All that makes the numbers of an answer less than the whole truth.
+ * @param {Comparison} comparison
+ */
+export function notesOf({ sample, warnings, other_lines: other }) {
+  const notes = [
+    ...warnings.map((warning) => `Lines may be missing. The server says: ${warning}`),
+    sample && `This is a sample. ${sample}`,
+    other.range > 0 && `There are too many different messages, so ${counted(other.range, 'line')} are in no row.`,
+  ];
+  return notes.flatMap((note) => (note ? h('p', 'banner warn', note) : []));
+}
+
+/**
+ * @param {unknown} error
+ * @param {string} task what the server was asked to do
+ */
+export function failureText(error, task) {
+  if (error instanceof ApiError && error.status === 404) {
+    return `This server cannot ${task}: it does not know /api/v1/compare. Upgrade it, or let its proxy pass that path.`;
+  }
+  const { kind, text } = failureOf(error);
+  if (kind === 'lost') return 'The server does not answer.';
+  return kind === 'signed-out' ? 'You are signed out.' : `The server says: ${text}`;
+}
