@@ -35,7 +35,7 @@ pub use merge::{MergedSeries, memory_of_labels};
 pub use sample::{SampleQuery, SampleRunner, SeriesNumber};
 pub use series::{MAX_STEPS, Series, Steps};
 pub use vector::{
-    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, Leaf, check, evaluate, leaves,
-    merge_equal_series,
+    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, Leaf, Partition, check, evaluate, leaves,
+    merge_equal_series, retain_largest,
 };
 pub use window::{PipelineError, series, series_at};

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tailwater_golang::duration;
 use tailwater_logql::ast::{MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
-    Column, ColumnFull, Evaluated, EvaluationLimits, Grid, MergedSeries, SampleQuery, Series, Steps, check, evaluate,
-    leaves, series, series_at,
+    Column, ColumnFull, Evaluated, EvaluationLimits, Grid, MergedSeries, Partition, SampleQuery, Series, Steps, check,
+    evaluate, leaves, retain_largest, series, series_at,
 };
 use tailwater_model::{Labels, Limits, Seq, SeqRange, TenantId, TenantIds, Timestamp};
 use tailwater_visibility::Views;
@@ -22,6 +22,16 @@ use tailwater_wire::log::{LogError, LogReader, SamplesRequest, ScanStats, add_wa
 use crate::blocking::run_blocking;
 use crate::query::logs::{stream_with_tenant, tenants_of, visible_stats};
 use crate::{Error, Querier};
+
+/// Factor by which the series of one part of an evaluation are smaller than the memory limit.
+const PARTS_PER_MEMORY: usize = 4;
+
+/// Response to a result with more series than allowed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnTooManySeries {
+    Refuse,
+    KeepLargest,
+}
 
 /// A metric query at the steps of a range, or at one instant.
 #[derive(Clone)]
@@ -146,6 +156,41 @@ impl MergedAggregates {
         Ok(series(query, grid, self.series.into_vec())?)
     }
 
+    /// Evaluates a query of one range aggregation in parts, so that only the series of one part are
+    /// in memory. Returns the largest series, and one more than the limit if there are more.
+    fn largest_in_parts(
+        self,
+        request: &MetricRequest,
+        query: &SampleQuery,
+        partition: &Partition<'_>,
+        memory: usize,
+    ) -> Result<Vec<Series>, Error> {
+        let grid = query.grid(request.steps);
+        let count = self.memory_of_series(&grid).div_ceil((memory / PARTS_PER_MEMORY).max(1));
+        let count = count.min(self.series.as_slice().len()).max(1);
+        let mut parts: Vec<Vec<_>> = std::iter::repeat_with(Vec::new).take(count).collect();
+        for (labels, column) in self.series.into_vec() {
+            parts[(partition.key(&labels) % count as u64) as usize].push((labels, column));
+        }
+
+        let series_bytes = request.steps.count as usize * size_of::<f64>();
+        let mut largest = Vec::new();
+        for part in parts {
+            if (largest.len() + part.len()).saturating_mul(series_bytes) > memory {
+                return Err(LogError::TooLarge { limit: memory }.into());
+            }
+
+            let leaves = vec![series(query, &grid, part)?];
+            let unlimited = EvaluationLimits { max_query_series: 0 };
+            if let Evaluated::Series(found) = evaluate(&request.expr, request.steps, leaves, unlimited)? {
+                largest.extend(found);
+            }
+            largest.sort_by(|a, b| a.labels.cmp(&b.labels));
+            retain_largest(&mut largest, request.steps, request.max_series.saturating_add(1));
+        }
+        Ok(largest)
+    }
+
     /// Returns the series at one step of a grid and keeps the aggregates.
     pub(crate) fn series_at(&self, query: &SampleQuery, grid: &Grid, step: u32) -> Result<Vec<Series>, Error> {
         let columns = self.series.as_slice().iter().map(|(labels, column)| (labels, column));
@@ -171,8 +216,34 @@ impl Querier {
     /// not compile, lines have a pipeline error, series do not match, or an ingester is
     /// unavailable.
     pub async fn evaluate(&self, request: &MetricRequest) -> Result<MetricAnswer, Error> {
+        self.evaluate_with(request, OnTooManySeries::Refuse).await
+    }
+
+    /// Like [`Querier::evaluate`], but a result with too many series is reduced to the largest
+    /// ones, with a warning.
+    ///
+    /// # Errors
+    /// The others of [`Querier::evaluate`].
+    pub async fn evaluate_largest(&self, request: &MetricRequest) -> Result<MetricAnswer, Error> {
+        let limit = request.max_series;
+        if limit == 0 {
+            return self.evaluate(request).await;
+        }
+
+        let mut answer = self.evaluate_with(request, OnTooManySeries::KeepLargest).await?;
+        if let Evaluated::Series(series) = &mut answer.value
+            && run_blocking(|| retain_largest(series, request.steps, limit))
+        {
+            answer.warnings.push(format!(
+                "maximum number of series ({limit}) reached for a single query; only the {limit} largest are returned"
+            ));
+        }
+        Ok(answer)
+    }
+
+    async fn evaluate_with(&self, request: &MetricRequest, on_many: OnTooManySeries) -> Result<MetricAnswer, Error> {
         let timeout = self.strictest_timeout(request.views.tenants());
-        let answer = match tokio::time::timeout(timeout, self.evaluate_in_time(request)).await {
+        let answer = match tokio::time::timeout(timeout, self.evaluate_in_time(request, on_many)).await {
             Ok(answer) => answer,
             Err(_elapsed) => Err(Error::Timeout),
         };
@@ -186,7 +257,7 @@ impl Querier {
         answer.map(|answer| MetricAnswer { scanned: visible_stats(answer.scanned, &request.views), ..answer })
     }
 
-    async fn evaluate_in_time(&self, request: &MetricRequest) -> Result<MetricAnswer, Error> {
+    async fn evaluate_in_time(&self, request: &MetricRequest, on_many: OnTooManySeries) -> Result<MetricAnswer, Error> {
         let MetricRequest { views, expr, steps, max_series } = request;
         let tenants = views.tenants();
         let compiled = run_blocking(|| compile(expr, tenants))?;
@@ -232,10 +303,21 @@ impl Querier {
             // The series of a leaf that occurs several times are copied.
             let places = compiled.order.iter().filter(|of| **of == leaf_index).count();
             let needed = aggregates.memory_of_series(&grid).saturating_mul(places);
+            if needed > memory
+                && on_many == OnTooManySeries::KeepLargest
+                && let Some(partition) = Partition::of(expr)
+            {
+                let largest = run_blocking(|| aggregates.largest_in_parts(request, &leaf.query, &partition, memory))?;
+                return Ok(MetricAnswer { value: Evaluated::Series(largest), warnings, scanned, logs: log_count });
+            }
             series_memory_left = series_memory_left.checked_sub(needed).ok_or(too_large.clone())?;
             found.push(run_blocking(|| aggregates.series(&leaf.query, &grid))?);
         }
-        let limits = EvaluationLimits { max_query_series: u32::try_from(*max_series).unwrap_or(u32::MAX) };
+        let max_query_series = match on_many {
+            OnTooManySeries::Refuse => u32::try_from(*max_series).unwrap_or(u32::MAX),
+            OnTooManySeries::KeepLargest => 0,
+        };
+        let limits = EvaluationLimits { max_query_series };
         let value = run_blocking(|| evaluate(expr, *steps, in_order(found, &compiled.order), limits))?;
         Ok(MetricAnswer { value, warnings, scanned, logs: log_count })
     }

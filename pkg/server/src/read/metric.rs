@@ -1,5 +1,6 @@
 //! Metric queries at `query_range` and `query`.
 
+use axum::http::HeaderMap;
 use tailwater_logql::ast::MetricExpr;
 use tailwater_logql::metric::{Evaluated, Steps, leaves, merge_equal_series};
 use tailwater_model::{Labels, Timestamp};
@@ -11,6 +12,12 @@ use super::logs::{allowed_range, check_bytes};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::RangeParams;
+
+/// Header with tags of a query, such as `Source=app,Feature=beta`.
+const QUERY_TAGS: &str = "x-query-tags";
+
+/// Value of the tag `Source` in the queries of Grafana's Logs Drilldown.
+const DRILLDOWN: &str = "grafana-lokiexplore-app";
 
 /// Evaluates a metric query at one instant.
 pub(super) async fn instant(
@@ -80,7 +87,20 @@ async fn run(
 
     let request =
         MetricRequest { views: context.views.clone(), expr, steps, max_series: context.limits.max_query_series };
+    if is_from_drilldown(&context.headers) {
+        return Ok(Some(app.querier.evaluate_largest(&request).await?));
+    }
     Ok(Some(app.querier.evaluate(&request).await?))
+}
+
+/// Reads the tags as Loki does: only the first header counts, case is ignored, and spaces are not.
+fn is_from_drilldown(headers: &HeaderMap) -> bool {
+    let Some(tags) = headers.get(QUERY_TAGS) else { return false };
+
+    String::from_utf8_lossy(tags.as_bytes()).split(',').any(|tag| {
+        let parts: Vec<_> = tag.split('=').filter(|part| !part.is_empty()).collect();
+        matches!(parts[..], [name, value] if name.eq_ignore_ascii_case("source") && value.eq_ignore_ascii_case(DRILLDOWN))
+    })
 }
 
 fn stats(context: &QueryContext, found: Option<&MetricAnswer>, returned: usize) -> QueryStats {

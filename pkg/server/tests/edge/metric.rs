@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{TestServer, form};
+use crate::client::{TestResponse, TestServer, form};
 
 const INSTANT: &str = "/loki/api/v1/query";
 const RANGE: &str = "/loki/api/v1/query_range";
@@ -202,4 +202,56 @@ async fn pipeline_error_names_the_first_series() {
     }
     let text = server.ask(INSTANT, &[("query", r#"sum(rate({app=~".+"} | logfmt | unwrap n [1h]))"#)]).await.text();
     assert!(text.contains(r#"app="a", detected_level="warn""#), "{text}");
+}
+
+const DRILLDOWN: &str = "Source=grafana-lokiexplore-app";
+
+async fn ask_with_tags(server: &TestServer, path: &str, params: &[(&str, &str)], tags: &str) -> TestResponse {
+    server.send("GET", &format!("{path}?{}", form(params)), &[("X-Query-Tags", tags)], b"").await
+}
+
+/// The label `id` of each series in a response.
+fn ids(answer: &Value) -> Vec<&str> {
+    let series = answer["data"]["result"].as_array().unwrap_or_else(|| panic!("{answer}"));
+    series.iter().map(|series| series["metric"]["id"].as_str().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn drilldown_gets_the_largest_series() {
+    let server = TestServer::start("limits_config: {max_query_series: 2}").await;
+    server.push(&json!({"app": "a"}), &["id=a", "id=b", "id=c", "id=c", "id=d", "id=d", "id=e", "id=e", "id=e"]).await;
+    let query = [("query", r#"sum by (id) (count_over_time({app="a"} | logfmt [5m]))"#), ("step", "60")];
+    let warning = "maximum number of series (2) reached for a single query; only the 2 largest are returned";
+
+    for path in [INSTANT, RANGE] {
+        for tags in [DRILLDOWN, "a=b,broken,SOURCE==Grafana-LokiExplore-App"] {
+            let answer = ask_with_tags(&server, path, &query, tags).await.json();
+            assert_eq!(ids(&answer), ["c", "e"]);
+            assert_eq!(answer["warnings"], json!([warning]));
+        }
+        for tags in ["Source=logvolhist", "Feature=grafana-lokiexplore-app", "Source=grafana-lokiexplore-app=x"] {
+            assert_eq!(ask_with_tags(&server, path, &query, tags).await.status, 400, "{tags}");
+        }
+    }
+
+    let few = [("query", r#"sum by (id) (count_over_time({app="a"} | logfmt | id=~"a|b" [5m]))"#)];
+    let answer = ask_with_tags(&server, INSTANT, &few, DRILLDOWN).await.json();
+    assert_eq!(ids(&answer), ["a", "b"]);
+    assert_eq!(answer["warnings"], Value::Null);
+}
+
+#[tokio::test]
+async fn drilldown_gets_series_that_exceed_the_memory_together() {
+    let server = TestServer::start("limits_config: {max_query_series: 2}\nquerier: {query_memory_mb: 1}").await;
+    let lines: Vec<_> = (0..300).map(|id| format!("id={id}")).collect();
+    server.push(&json!({"app": "a"}), &lines.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    server.push(&json!({"app": "b"}), &["id=7", "id=250"]).await;
+    let query = [("query", r#"sum by (id) (count_over_time({app=~".+"} | logfmt [1s]))"#), ("step", "1")];
+
+    let refused = server.ask(RANGE, &query).await;
+    assert!(refused.text().contains("bytes of memory"), "{}", refused.text());
+
+    let answer = ask_with_tags(&server, RANGE, &query, DRILLDOWN).await.json();
+    assert_eq!(ids(&answer), ["250", "7"]);
+    assert!(answer["warnings"][0].as_str().unwrap().starts_with("maximum number of series (2)"));
 }

@@ -55,7 +55,7 @@ pub(super) fn keeps_labels(grouping: Option<&Grouping>, labels: &Labels) -> bool
     labels.iter().all(|(name, value)| distinguishes(grouping, name) && !(grouping.without && value.is_empty()))
 }
 
-fn distinguishes(grouping: &Grouping, name: &str) -> bool {
+pub(super) fn distinguishes(grouping: &Grouping, name: &str) -> bool {
     let is_listed = grouping.labels.iter().any(|label| label == name);
     if grouping.without { !is_listed && name != "__name__" } else { is_listed }
 }

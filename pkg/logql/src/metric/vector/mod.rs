@@ -9,6 +9,7 @@
 mod aggregate;
 mod binary;
 mod error;
+mod largest;
 mod leaves;
 mod matching;
 mod rank;
@@ -18,6 +19,7 @@ mod rows;
 use super::{Series, Steps};
 use crate::ast::{MetricExpr, VectorOp};
 pub use error::{EvaluationError, EvaluationErrorKind};
+pub use largest::{Partition, retain_largest};
 pub use leaves::{Leaf, leaves};
 use rows::{is_instant, normalize, sorted_by_labels};
 use tailwater_model::Labels;

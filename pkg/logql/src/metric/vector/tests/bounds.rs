@@ -93,3 +93,19 @@ fn missing_leaves_have_no_series() {
     let Ok(Evaluated::Series(series)) = evaluate(&parsed("X or Y"), steps, Vec::new(), limits) else { panic!() };
     assert!(series.is_empty());
 }
+
+#[test]
+fn largest_series_are_chosen_over_all_steps() {
+    let steps = Steps { start: Timestamp(0), step: 1, count: 3 };
+    let all = ["n=a: NaN NaN _", "n=b: 1 _ _", "n=b: 4 _ _", "n=c: _ _ 4", "n=d: 2 2 2", "n=e: 4 NaN _", "n=f: -9 _ _"];
+    let largest = |limit| {
+        let mut kept: Vec<_> = all.into_iter().map(super::series).collect();
+        let is_cut = crate::metric::retain_largest(&mut kept, steps, limit);
+        (kept.iter().map(|series| series.labels.get("n").unwrap()).collect::<String>(), is_cut)
+    };
+
+    assert_eq!(largest(1), ("d".to_owned(), true));
+    assert_eq!(largest(3), ("bbcd".to_owned(), true));
+    assert_eq!(largest(5), ("bbcdef".to_owned(), true));
+    assert_eq!(largest(6), ("abbcdef".to_owned(), false));
+}
