@@ -105,6 +105,8 @@ pub enum Stage {
     Keep(Vec<NameOrMatcher>),
     /// `| level="error" and status >= 500`
     Label(LabelFilter),
+    /// `| context 3`, with at most [`crate::context::MAX_CONTEXT_LINES`]
+    Context(u16),
 }
 
 /// Comparison of a line filter.

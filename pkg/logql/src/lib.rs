@@ -6,6 +6,7 @@
 pub mod ast;
 mod codec;
 pub mod columnar;
+pub mod context;
 mod error;
 pub mod fields;
 pub mod matchers;

@@ -30,7 +30,7 @@ impl LogQuery {
     ///
     /// # Errors Returns [`Error::Stage`] for errors that Loki also finds only when it builds the
     /// pipeline: invalid regular expressions of line filters, patterns, `ip()`s, templates and
-    /// expressions.
+    /// expressions. Also for the stage [`crate::context`].
     pub fn compile(expr: &ast::LogExpr) -> Result<Self, Error> {
         let canonical = expr.to_string();
         let (matchers, pipeline) = (Matchers::new(&expr.selector)?, Pipeline::new(&expr.stages)?);

@@ -76,6 +76,9 @@ impl SampleQuery {
     /// # Errors Returns [`Error::Stage`] for errors found only when the pipeline is built, as for
     /// log queries.
     pub fn compile(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -> Result<Self, Error> {
+        // Only matches are counted.
+        let aggregation = &RangeAggregation { log: aggregation.log.without_context(), ..aggregation.clone() };
+
         let ExtractionHints { labelling, required, preserve_error, stages, sees_level } = hints(aggregation, pushed);
         if stages != aggregation.log.stages {
             // Stages without effect must be valid nevertheless.

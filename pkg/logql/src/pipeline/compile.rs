@@ -188,6 +188,7 @@ fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result
         }
         ast::Stage::Pattern(pattern) => CompiledStage::Pattern(PatternParser::new(pattern.as_bytes(), intern)?),
         ast::Stage::Detect => CompiledStage::Detect(Detect::new(intern)),
+        ast::Stage::Context(_) => return Err(crate::context::NOT_HERE.to_owned()),
         ast::Stage::Unpack => CompiledStage::Unpack,
         ast::Stage::Decolorize => CompiledStage::Decolorize,
         ast::Stage::Drop(items) => CompiledStage::Drop(drop_keep::compile(items, intern)?),

@@ -125,6 +125,7 @@ fn may_set(stage: &Stage, name: &str) -> bool {
         | Stage::Label(_)
         | Stage::LineFormat(_)
         | Stage::Decolorize
+        | Stage::Context(_)
         | Stage::Drop(_)
         | Stage::Keep(_) => false,
         Stage::Json(extractions) | Stage::Logfmt { extractions, .. } => {

@@ -6,6 +6,7 @@ use tailwater_golang::{number, regex};
 
 use super::advice;
 use super::pattern_expr::PatternExpr;
+use crate::context::MAX_CONTEXT_LINES;
 
 /// Checks a regular expression.
 pub(crate) fn regex(pattern: &[u8]) -> Result<(), String> {
@@ -34,4 +35,12 @@ pub(crate) fn pattern_parser(pattern: &[u8]) -> Result<(), String> {
 /// Parses a number.
 pub(crate) fn literal(text: &str) -> Result<f64, String> {
     number::parse_float(text).map_err(|e| format!("unable to parse literal as a float: {e}"))
+}
+
+/// Parses the number of `| context`.
+pub(crate) fn context_lines(text: &str) -> Result<u16, String> {
+    match text.parse() {
+        Ok(lines @ ..=MAX_CONTEXT_LINES) => Ok(lines),
+        _ => Err(format!("context needs a whole number of lines from 0 to {MAX_CONTEXT_LINES}, as in | context 3")),
+    }
 }

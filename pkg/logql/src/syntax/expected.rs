@@ -72,6 +72,7 @@ fn run(check: Check, token: &Token<'_>) -> Result<(), Error> {
         Check::Regex => checks::regex(token.bytes()),
         Check::Regexp => checks::regexp_parser(token.bytes()),
         Check::Pattern => checks::pattern_parser(token.bytes()),
+        Check::Context => checks::context_lines(token.text).map(|_| ()),
         Check::Number => checks::literal(token.text).map(|_| ()),
     }
     .map_err(Error::Invalid)

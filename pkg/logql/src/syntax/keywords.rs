@@ -3,10 +3,11 @@
 //! Invariant: a keyword becomes a name only between tokens where no valid query has the keyword.
 //! `| json != "x"` therefore is a parser and a line filter; the label filter needs parentheses.
 //! `detect` is no keyword in Loki, so `| detect != "x"` stays the label filter that it is there.
+//! `context` is a name everywhere but between `|` and a number, where Loki has no valid query.
 
 use super::token::{self, Token, TokenKind};
 
-/// Turns the keywords that stand for names into identifiers.
+/// Turns the keywords that stand for names into identifiers, and finds the stage `context`.
 pub(super) fn mark_names(tokens: &mut [Token<'_>]) {
     use TokenKind::*;
     let (mut in_label_format, mut after_unwrap) = (false, false);
@@ -19,6 +20,11 @@ pub(super) fn mark_names(tokens: &mut [Token<'_>]) {
             Unwrap => after_unwrap = true,
             OpenBrace => (in_label_format, after_unwrap) = (false, false),
             _ => {}
+        }
+        let is_before_count = (before, word, after) == (Pipe, Identifier, Number) && !after_unwrap;
+        if is_before_count && tokens[at].text.eq_ignore_ascii_case(Context.name()) {
+            tokens[at].kind = Context;
+            continue;
         }
         if token::keyword(word.name()).is_none() {
             continue;
@@ -62,7 +68,7 @@ mod tests {
     #[test]
     fn every_keyword_is_a_name_in_every_position() {
         let keywords = TokenKind::ALL.iter().map(|kind| kind.name()).filter(|name| token::keyword(name).is_some());
-        for word in keywords.chain(["Offset", "JSON"]) {
+        for word in keywords.chain(["Offset", "JSON", "context"]) {
             for query in [
                 r#"{NAME="1", NAME!~"2"} | NAME="3" or NAME > 4 and (NAME!="5", NAME<6s) | NAME != 7"#,
                 r#"{a="b"} | json NAME | logfmt --strict NAME, NAME="x" | logfmt NAME != "y" | json NAME"#,

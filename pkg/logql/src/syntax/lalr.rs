@@ -57,6 +57,8 @@ pub(crate) enum Check {
     Pattern,
     /// The last token is a valid number.
     Number,
+    /// The number of `| context`.
+    Context,
 }
 
 /// Production of `head` from `body`.
@@ -196,6 +198,7 @@ impl Grammar {
             "regexp" => Some(Check::Regexp),
             "pattern" => Some(Check::Pattern),
             "number" => Some(Check::Number),
+            "context" => Some(Check::Context),
             other => unreachable!("no such check in the grammar: {other}"),
         };
         let mut bodies: Vec<Vec<Symbol>> = vec![Vec::new()];

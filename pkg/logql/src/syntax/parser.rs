@@ -154,6 +154,10 @@ impl Builder<'_> {
                 Stage::Pattern(pattern)
             }
             Rule::detect => Stage::Detect,
+            Rule::context => {
+                let number = self.token(&next(&mut inner)?)?;
+                Stage::Context(checks::context_lines(number.text).map_err(wrong)?)
+            }
             Rule::unpack => Stage::Unpack,
             Rule::decolorize => Stage::Decolorize,
             Rule::line_format => {

@@ -99,6 +99,7 @@ kinds! {
     GroupRight = "group_right",
     Decolorize = "decolorize",
     Detect = "detect",
+    Context = "context",
     Drop = "drop",
     Keep = "keep",
     Or = "or",
