@@ -56,6 +56,31 @@ export const VIEWS = {
     await tab.enter('/', '{app="checkout"} |= timeout');
     await tab.sees('.why', /The server says/);
   },
+  async chart(tab, server) {
+    await tab.page.goto(`${server.url}/ui/?view=chart&since=15m`);
+    await tab.sees('.legend tbody', /error/);
+    await tab.sees('.asked', /5xx by path/);
+  },
+  async 'chart-blank'(tab) {
+    await tab.page.getByTitle('Split by').click();
+    await tab.sees('.blanks', /path/);
+  },
+  async 'chart-ranking'(tab) {
+    await tab.press('Escape');
+    await tab.page.getByText('5xx by path').click();
+    await tab.sees('.legend tbody', /checkout/);
+  },
+  async 'chart-point'(tab) {
+    await tab.page.getByText('p95 of ms by path').click();
+    await tab.sees('.legend tbody', /\d ms/);
+    await tab.press('h', 'ArrowLeft', 'PageUp');
+    await tab.sees('.tip', /Show th/);
+  },
+  async 'chart-query'(tab) {
+    await tab.enter('/', 'sum by (service_name) (rate({env="demo"}[1m]))');
+    await tab.sees('.slot.typed', /rate/);
+    await tab.sees('.legend tbody', /gateway/);
+  },
 };
 
 /**

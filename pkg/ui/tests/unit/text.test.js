@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { escapeControls, safeJson } from '../../web/common/controls.js';
+import { csvCell } from '../../web/common/csv.js';
 import { idsOf } from '../../web/common/ids.js';
 import { decodeLines, hashOf, Line } from '../../web/common/line.js';
 import { present, textOf } from '../../web/common/runs.js';
-import { csvCell } from '../../web/window/export.js';
 import { randomText, seeded } from '../support/random.js';
 
 /** @param {string} text */

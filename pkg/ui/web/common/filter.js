@@ -33,7 +33,7 @@ const FORMS = [
 const TERM = new RegExp(String.raw`(?<not>[-!](?=[^\s-]))?(?:${FORMS.join('|')})(?!\S)`, 'g');
 const OPERATOR = /^(OR|AND|NOT)$/i;
 const NAME_AND_COLON = new RegExp(String.raw`${QUOTED}|(?<=(?:^|\s)[-!=]?)(\w[\w.-]*):(?=[^\s/:=<>])`, 'g');
-const METRIC_FUNCTIONS = String.raw`sum|avg|min|max|count|std(?:dev|var)|topk|bottomk|sort(?:_desc)?|vector|label_replace|\w*rate\w*|\w+_over_time`;
+const METRIC_FUNCTIONS = String.raw`sum|avg|min|max|count|std(?:dev|var)|topk|bottomk|sort(?:_desc)?|vector|label_replace|(?:bytes_)?rate|rate_counter|\w+_over_time`;
 const METRIC_START = new RegExp(
   String.raw`^(?:#.*\n|[\s\d.(*/%^+-])*(?:${METRIC_FUNCTIONS})\s*(?:\(|(?:by|without)\s*\()`,
   'i',
@@ -257,10 +257,10 @@ function combine(tokens) {
 }
 
 /**
- * True for LogQL that calculates numbers. A selector tells it from text such as `count(*)`.
+ * True for LogQL that calculates numbers. A selector or a range tells it from text such as `count(*)`.
  * @param {string} text
  */
-export const isMetricQuery = (text) => METRIC_START.test(text) && /\(\s*\{\s*\w+\s*[=!]/.test(text);
+export const isMetricQuery = (text) => METRIC_START.test(text) && /\{\s*(\w+\s*[=!]|\})|\[\d+[a-z]+\]/.test(text);
 
 /**
  * The metric query among the terms, or ''.

@@ -2,7 +2,7 @@
 
 /** Last words of the names of numbers that are neither added nor averaged. */
 const NAMING_WORD =
-  /^(\w*id|status|code|port|version|level|severity|line|lineno|ts|timestamp|at|date|year|user|order|thread|partition|shard|zip)$/;
+  /^([pt]?id|uid|gid|rid|(req|user|order|trace|span|thread|process|session)id|status|code|port|version|level|severity|line|lineno|ts|timestamp|at|date|year|user|order|thread|partition|shard|zip)$/;
 
 /**
  * The words of a name in lower case: `upstreamTime_ms` has three.
@@ -25,3 +25,15 @@ export function isMeasure(name, value) {
   const last = wordsOf(name).at(-1) ?? '';
   return /^-?\d{1,9}(\.\d+)?(e-?\d+)?$/.test(value) && !NAMING_WORD.test(last);
 }
+
+/** @typedef {keyof typeof VALUE_FORMS} ValueForm */
+
+/**
+ * The values that `unwrap` can read, as regular expressions of LogQL and JavaScript. Unlike a
+ * comparison, such a filter has an exact opposite.
+ */
+export const VALUE_FORMS = {
+  number: String.raw`[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d\d?)?`,
+  duration: String.raw`-?(\d+(\.\d+)?([nuµμm]?s|m|h))+|0`,
+  size: String.raw`\d+(\.\d+)?( ?([kKmMgGtT]i?)?[bB])?`,
+};

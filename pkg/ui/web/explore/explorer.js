@@ -2,71 +2,139 @@
 
 import { failureOf } from '../common/api.js';
 import { toLogql } from '../common/logql.js';
-import { boundsOf, startOf } from '../common/range.js';
+import { alignedStart, boundsOf, startOf } from '../common/range.js';
 import { loadSchema } from '../common/schema.js';
-import { HOUR, now } from '../common/time.js';
+import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
+import { HOUR, now, SECOND } from '../common/time.js';
+import { accessEvents } from '../page/access.js';
 import { copyText } from '../page/clipboard.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';
 import { openMenu } from '../page/dialog.js';
-import { fill, h } from '../page/dom.js';
-import { go, goBack } from '../page/route.js';
+import { h } from '../page/dom.js';
+import { go, goBack, hrefOf } from '../page/route.js';
 import { filterTitle } from '../viewer/chips.js';
 import { openLogql } from '../viewer/dialogs.js';
 import { Toolbar } from '../viewer/toolbar.js';
-import { comparison } from './compare.js';
-import { baselineOf } from './compare-baselines.js';
+import { ChartView } from './chart.js';
 import { patterns } from './patterns.js';
+import { lineTermsOf } from './query-source.js';
+import { COUNTING, ExploreStatus, failedState } from './status.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Screen } from '../main.js' */
+/** @import { Span } from './plot.js' */
+
+const RETRY_DELAY = 5 * SECOND;
+
+/** @param {Explorer} explorer */
+function explorerCommands(explorer) {
+  /**
+   * @param {string} name
+   * @param {string} key
+   * @param {() => unknown} run
+   */
+  const command = (name, key, run) => ({ name, keys: key ? [key] : undefined, run });
+  /**
+   * @param {string} name
+   * @param {string} key
+   * @param {(chart: ChartView) => unknown} run
+   */
+  const onChart = (name, key, run) => ({
+    ...command(name, key, () => explorer.chart && run(explorer.chart)),
+    isOffered: /** @returns {boolean} */ () => explorer.chart !== null,
+  });
+  const own = {
+    find: command('Filter', '/', /** @returns {unknown} */ () => explorer.toolbar.focus()),
+    graph: onChart('Into the chart; arrows move, Shift selects, Enter opens', 'h', (chart) => chart.graph.area.focus()),
+    around: onChart('Compare before and after a time', 'b', (chart) => chart.cursor.compareAround() || chart.askTime()),
+    points: onChart('Save the points as CSV', 's', (chart) => chart.save('points')),
+    table: onChart('Save the table as CSV', '', (chart) => chart.save('table')),
+    link: command('Copy link to this view', 'Y', /** @returns {unknown} */ () => explorer.copyLink()),
+    logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(explorer, explorer.chart?.logql)),
+    back: command('Take back a step', 'Esc', goBack),
+    overview: command('All services', 'q', () => go({ terms: null })),
+  };
+  return withCommonCommands(own, explorer.screen.api, explorer.range);
+}
 
 export class Explorer {
   #main = h('main', { tabindex: -1 });
-  #status = h('footer', 'status');
+  status = new ExploreStatus();
 
   /** @param {Screen} screen */
   constructor(screen) {
     const { route, api } = screen;
     this.screen = screen;
     this.terms = route.terms ?? [];
+    /** The filters of the lines, which differ from those of a typed metric query. */
+    this.lineTerms = lineTermsOf(this.terms);
     this.range = { since: route.since ?? HOUR, from: route.from, to: route.to };
-    const { start, end } = boundsOf(this.range);
-    this.schema = loadSchema(api, start, end, this.terms);
-    const own = {
-      find: { name: 'Filter', keys: ['/'], run: () => void this.toolbar.focus() },
-      logql: { name: 'LogQL', run: () => void openLogql(this) },
-      back: { name: 'Take back a step', keys: ['Esc'], run: goBack },
-      overview: { name: 'All services', keys: ['q'], run: () => go({ terms: null }) },
-    };
-    this.commands = withCommonCommands(own, api, this.range);
+    api.keepsParsed = this.terms.some((term) => term.kind === 'logql');
+    this.status.drawState(COUNTING);
+    this.schema = this.loadSchema(this.lineTerms);
+
+    this.commands = explorerCommands(this);
+    /** @type {Toolbar} */
     this.toolbar = new Toolbar(this);
-    this.element = h('div', 'screen', this.toolbar.element, this.#main, this.#status);
+    /** @type {ChartView | null} */
+    this.chart = route.view === 'chart' ? new ChartView(this) : null;
+    const problems = [screen.problem, this.chart?.problem].filter(Boolean);
+    this.#main.append(...problems.map((problem) => h('p', 'banner', problem)), this.chart?.element ?? '');
+    this.element = h('div', 'screen', this.toolbar.element, this.#main, this.status.element);
   }
 
   async start() {
-    const { route, alerts, signal } = this.screen;
-    alerts.setTitle(filterTitle(this.terms));
+    const { alerts, signal } = this.screen;
+    alerts.setTitle(`${this.chart?.title ?? 'Patterns'}: ${filterTitle(this.terms)}`);
     bindKeys(Object.values(this.commands), signal);
-    try {
-      const query = toLogql(this.terms, await this.schema);
-      const range = { from: startOf(this.range), to: this.range.to ?? now() };
-      const span = route.compare && { from: route.compare.from, to: route.compare.to ?? range.to };
-      const part =
-        route.view === 'patterns'
-          ? patterns(this.screen, { query, range })
-          : span &&
-            comparison(this.screen, {
-              query,
-              range: span,
-              baseline: baselineOf(route.compare?.with).spanOf(span, range),
-              exclude: [],
-            });
-      if (!part) return;
-      fill(this.#main, part.element);
-      this.#status.replaceWith(part.status);
-    } catch (error) {
-      fill(this.#status, failureOf(error).text);
+    accessEvents.addEventListener('resume', () => this.chart?.reload(), { signal });
+    if (this.chart) return this.chart.start();
+
+    this.focusContent();
+    const query = toLogql(this.terms, await this.schema);
+    const { element, status } = patterns(this.screen, { query, range: this.fixedRange() });
+    this.#main.append(element);
+    this.status.giveWay(status);
+  }
+
+  /**
+   * Repeats a request until it succeeds, and shows its failures meanwhile.
+   * @template T
+   * @param {() => Promise<T>} request
+   * @returns {Promise<T>}
+   */
+  async persist(request) {
+    while (!this.screen.api.closed) {
+      try {
+        return await request();
+      } catch (error) {
+        await new Promise((retry) => {
+          setTimeout(retry, RETRY_DELAY);
+          this.status.drawState(failedState(failureOf(error), () => retry(null)));
+        });
+      }
     }
+    return new Promise(() => {});
+  }
+
+  /** @param {Term[]} terms */
+  loadSchema(terms) {
+    return this.persist(() => {
+      const { start, end } = boundsOf(this.range);
+      return loadSchema(this.screen.api, start, end, terms);
+    });
+  }
+
+  /**
+   * The range with absolute ends. A live one begins with a whole step, as that of the lines does.
+   * @returns {Span}
+   */
+  fixedRange() {
+    const { range } = this;
+    if (range.to !== undefined) return { from: startOf(range), to: range.to };
+
+    const to = Math.ceil(now() / SECOND) * SECOND;
+    return { from: Math.min(alignedStart(range, stepSize(range.since, HISTOGRAM_STEPS)), to - SECOND), to };
   }
 
   /** @param {Term[]} terms */
@@ -76,22 +144,25 @@ export class Explorer {
 
   /** @param {HTMLElement} anchor */
   openMenu(anchor) {
-    const { range, logql, display, palette, help } = this.commands;
-    openMenu(anchor, [
-      [range, logql],
-      [display, palette, help],
-    ]);
+    const all = this.commands;
+    const chart = this.chart ? [[all.around, all.points, all.table]] : [];
+    openMenu(anchor, [[all.range, all.logql, all.link], ...chart, [all.display, all.palette, all.help]]);
   }
 
   focusContent() {
-    this.#main.focus();
+    this.#main.focus({ preventScroll: true });
+  }
+
+  copyLink() {
+    const { compare } = this.screen.route;
+    return this.copy(hrefOf({ ...(this.chart?.drawnSpan ?? this.fixedRange()), compare }), 'a link to this view');
   }
 
   /**
    * @param {string} text
-   * @param {string} _what
+   * @param {string} what
    */
-  async copy(text, _what) {
-    await copyText(text);
+  async copy(text, what) {
+    this.status.say((await copyText(text)) ? `Copied ${what}` : 'The browser does not allow copying');
   }
 }

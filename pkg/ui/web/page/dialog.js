@@ -60,20 +60,31 @@ export function itemButton({ name, keys, run }, role) {
 }
 
 /**
- * Opens a menu below an element, or as near as it fits.
+ * Opens something below an element, or as near as it fits.
+ * @param {HTMLElement} anchor
+ * @param {HTMLDialogElement} popup
+ * @param {'left' | 'right'} edge the one that it shares with the element
+ */
+export function showBelow(anchor, popup, edge) {
+  const { bottom, left, right } = anchor.getBoundingClientRect();
+  show(popup);
+  const x = edge === 'left' ? Math.min(left, innerWidth - popup.offsetWidth - 4) : right - popup.offsetWidth;
+  popup.style.top = `${Math.max(4, Math.min(bottom, innerHeight - popup.offsetHeight - 4))}px`;
+  popup.style.left = `${Math.max(4, x)}px`;
+  return popup;
+}
+
+/**
  * @param {HTMLElement} anchor
  * @param {MenuItem[][]} groups
  */
 export function openMenu(anchor, groups) {
-  const { bottom, right } = anchor.getBoundingClientRect();
   const items = groups.flatMap((group, index) => [
     index > 0 && h('hr'),
     ...group.map((item) => itemButton(item, 'menuitem')),
   ]);
-  const menu = show(h('dialog', { class: 'menu', 'aria-label': 'Menu' }, h('div', { role: 'menu' }, ...items)));
-  menu.style.top = `${Math.max(4, Math.min(bottom, innerHeight - menu.offsetHeight - 4))}px`;
-  menu.style.left = `${Math.max(4, right - menu.offsetWidth)}px`;
-  return menu;
+  const menu = h('dialog', { class: 'menu', 'aria-label': 'Menu' }, h('div', { role: 'menu' }, ...items));
+  return showBelow(anchor, menu, 'right');
 }
 
 /**

@@ -4,6 +4,7 @@ import { unquote } from '../common/fields.js';
 import { listTerm, writeTerm, writtenOp, writtenValues } from '../common/filter.js';
 import { INFO, UNKNOWN } from '../common/levels.js';
 import { SERVICE_NAME } from '../common/logql.js';
+import { VALUE_FORMS } from '../common/measures.js';
 import { SHAPE, shapeTitle } from '../common/shapes.js';
 import { labelTitle } from '../page/resources.js';
 
@@ -32,6 +33,10 @@ export function termTitle(term) {
   if (term.kind === 'level') return levelTitle(term.ranks);
   if (term.kind === 'field' && term.name === SHAPE && /^!?=$/.test(term.op))
     return `${term.op === '=' ? '' : 'not '}like “${term.values.map(shapeTitle).join('”, “')}”`;
+  if (term.kind === 'field' && term.op.includes('~')) {
+    const form = Object.entries(VALUE_FORMS).find(([, pattern]) => pattern === term.values[0])?.[0];
+    if (form) return `${term.name} is ${term.op === '=~' ? 'a' : 'no'} ${form}`;
+  }
   if (term.kind === 'field') {
     const op = writtenOp(term);
     const values = (term.wildcards?.map(unquote) ?? term.values).map((value) => value || 'none').join(', ');

@@ -71,7 +71,7 @@ export function openGoTo(viewer) {
  * @param {Blob[]} parts
  * @param {string} name
  */
-function download(parts, name) {
+export function download(parts, name) {
   const href = URL.createObjectURL(new Blob(parts, { type: 'application/octet-stream' }));
   h('a', { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);

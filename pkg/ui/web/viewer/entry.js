@@ -5,6 +5,7 @@ import { toMs } from '../common/time.js';
 import { button, h } from '../page/dom.js';
 import { dateTime, duration, zoneName } from '../page/format.js';
 import { requestHref } from '../page/line-view.js';
+import { chartHref, visit } from '../page/route.js';
 import { toggleColumn } from '../page/settings.js';
 import { openCountBy } from './reports.js';
 
@@ -35,6 +36,7 @@ export function entryElement(viewer, { ts, text, fields, delay, id, reference })
     button('link', () => viewer.addFilter([fieldTerm(name, [value])]), 'only this'),
     button('link', () => viewer.addFilter([fieldTerm(name, [value], '!=')]), 'not this'),
     button('link', () => openCountBy(viewer, name), 'count by'),
+    button('link', () => visit(chartHref(name, value)), 'chart'),
     button('link', () => toggleColumn(name), 'column'),
   );
   const rows = fields.map((field, index) => {

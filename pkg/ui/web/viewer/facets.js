@@ -5,6 +5,7 @@ import { LEVEL_TITLES, LEVELS } from '../common/levels.js';
 import { SECOND } from '../common/time.js';
 import { arrange, button, h, iconButton, moveFocus, setText, svg, update } from '../page/dom.js';
 import { counted, percent } from '../page/format.js';
+import { chartHref, visit } from '../page/route.js';
 import { changeSettings, settings, toggleColumn } from '../page/settings.js';
 import { openCountBy } from './reports.js';
 
@@ -85,6 +86,7 @@ class Facet {
       this.#list = element.appendChild(h('ul'));
       const offers = [
         button('link', () => openCountBy(viewer, name), 'count by'),
+        button('link', () => visit(chartHref(name, this.field.values[0]?.[0])), 'chart'),
         button('link', () => toggleColumn(name), 'column'),
       ];
       if (name !== 'level') element.append(h('p', 'offers', ...offers));

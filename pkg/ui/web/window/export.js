@@ -2,6 +2,7 @@
 
 import { failureOf } from '../common/api.js';
 import { escapeControls, safeJson } from '../common/controls.js';
+import { csvCell } from '../common/csv.js';
 import { fieldsOf, stripColours } from '../common/fields.js';
 import { levelWord } from '../common/levels.js';
 import { earlier, later, nextTs, now, toMs, toTs } from '../common/time.js';
@@ -23,19 +24,6 @@ const PAGE_LINES = 5000;
  * @param {Line} line
  */
 const timeOf = ({ ts }) => `${new Date(toMs(ts)).toISOString().slice(0, -1)}${ts.slice(13)}Z`;
-
-const FORMULA = /^([\t\r]|[\s\p{Cc}]*[=+\-@＝＋－＠])/u;
-const NEEDS_QUOTES = /^[\s\p{Cc}]|[,;\t"\n\r]/u;
-
-/**
- * Spreadsheets run a cell that begins like a formula. An apostrophe makes it text.
- * The commands write the same cells; both pass pkg/text/csv-cells.json.
- * @param {string} value
- */
-export function csvCell(value) {
-  const text = FORMULA.test(value) ? `'${value}` : value;
-  return NEEDS_QUOTES.test(value) ? `"${text.replaceAll('"', '""')}"` : text;
-}
 
 /** @param {string[]} cells */
 const csvRow = (cells) => `${cells.map(csvCell)}\r\n`;

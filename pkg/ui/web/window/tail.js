@@ -3,7 +3,7 @@
 import { ApiError, failureOf } from '../common/api.js';
 import { now, SECOND, toMs } from '../common/time.js';
 
-/** @import { Api, Failure } from '../common/api.js' */
+/** @import { Api, Failure, Params } from '../common/api.js' */
 /** @import { ApiStream, Labels } from '../common/line.js' */
 
 /**
@@ -61,11 +61,13 @@ export class Tail {
    * @param {Api} api
    * @param {string} query
    * @param {TailListener} listener
+   * @param {Params} [params] those of a metric tail, in place of those for lines
    */
-  constructor(api, query, listener) {
+  constructor(api, query, listener, params) {
     this.api = api;
     this.query = query;
     this.listener = listener;
+    this.params = params;
   }
 
   /** Milliseconds by which lines arrive later than the server accepted them. */
@@ -116,8 +118,7 @@ export class Tail {
       return;
     }
     if (!isCurrent()) return;
-    const url = api.url('tail', {
-      query,
+    const params = this.params ?? {
       // Queries load the history.
       start: 'now',
       limit: 1,
@@ -126,9 +127,8 @@ export class Tail {
       ledger: 'true',
       notices: 'true',
       heartbeat: 1,
-      pass,
-      ...(api.tenant && { tenant: api.tenant }),
-    });
+    };
+    const url = api.url('tail', { query, ...params, pass, ...(api.tenant && { tenant: api.tenant }) });
     const socket = new WebSocket(url.href.replace(/^http/, 'ws') + (ticket && `&${new URLSearchParams({ ticket })}`));
     const openedAt = performance.now();
     this.#socket = socket;

@@ -1,0 +1,326 @@
+// The screen Chart: the sentence, its graph and its table, or the graph above a comparison.
+
+import { fieldsOf } from '../common/fields.js';
+import { addTerms, metricQueryOf, writeTerm } from '../common/filter.js';
+import { toLogql } from '../common/logql.js';
+import { startOf } from '../common/range.js';
+import { DAY, HOUR, now, SECOND, toTs } from '../common/time.js';
+import { button, fill, h } from '../page/dom.js';
+import { counted, dateTime, duration, notATime, parseTime, period } from '../page/format.js';
+import { ask } from '../page/pickers.js';
+import { go, hrefOf, lastRange } from '../page/route.js';
+import { settingsEvents } from '../page/settings.js';
+import { download } from '../viewer/dialogs.js';
+import { comparison } from './compare.js';
+import { baselineOf } from './compare-baselines.js';
+import { pointsCsv, tableCsv } from './csv.js';
+import { ChartCursor, comparing } from './cursor.js';
+import { Feed } from './feed.js';
+import { questionsOf, sampleFields } from './fields.js';
+import { Graph } from './graph.js';
+import { Legend } from './legend.js';
+import { linesHref, spanOfPlot } from './links.js';
+import { highest } from './plot.js';
+import { QuerySource } from './query-source.js';
+import { LEVEL, measureOf, readSentence, sentenceTitle } from './sentence.js';
+import { SentenceSource, withFields } from './sentence-source.js';
+import { Slots } from './slots.js';
+import { rangeAround } from './spans.js';
+import { chartState, figuresOf } from './status.js';
+import { formOf } from './units.js';
+
+/** @import { Term } from '../common/filter.js' */
+/** @import { Schema } from '../common/logql.js' */
+/** @import { Explorer } from './explorer.js' */
+/** @import { Fields, Question } from './fields.js' */
+/** @import { Plot, Source, Span } from './plot.js' */
+
+const QUESTIONS = 3;
+const PROBE_LINES = 100;
+const WIDER_RANGES = [HOUR, DAY, 7 * DAY];
+const RANGE_NAMES = new Map([
+  [HOUR, 'hour'],
+  [DAY, 'day'],
+  [7 * DAY, 'week'],
+]);
+
+export class ChartView {
+  /** @type {Feed | null} */
+  #feed = null;
+  /** @type {Schema | null} */
+  #schema = null;
+  #questions = h('div', 'asked');
+  #empty = h('div', { class: 'empty', hidden: true });
+  #isCompared = false;
+
+  /** @param {Explorer} explorer */
+  constructor(explorer) {
+    const { terms, range, screen } = explorer;
+    const { compare } = screen.route;
+    const { sentence, problem } = readSentence(screen.route.chart);
+    this.explorer = explorer;
+    this.sentence = sentence;
+    this.problem = problem;
+    this.metric = metricQueryOf(terms);
+    this.title = this.metric ? 'Chart' : sentenceTitle(sentence);
+
+    // A comparison holds for fixed times, so its chart does not move.
+    const current = explorer.fixedRange();
+    this.span = compare ? rangeAround(current, compare) : current;
+    this.range = compare ? { ...range, ...this.span } : range;
+    this.compared = compare ? { from: compare.from, to: compare.to ?? this.span.to } : null;
+
+    /** @type {Promise<Fields[]>} */
+    this.sample = this.metric ? Promise.resolve([]) : this.#loadSample();
+    this.slots = new Slots(sentence, this.sample);
+    const isRanking = !this.metric && sentence.show === 'count' && sentence.by !== LEVEL && sentence.by !== '';
+    this.graph = new Graph(compare ? 'half' : isRanking ? 'low' : '');
+    this.cursor = new ChartCursor(this.graph, this.compared, () => this.#markLegend());
+    const rangeName = range.from === undefined && RANGE_NAMES.get(range.since);
+    this.legend = new Legend(`whole ${rangeName || 'range'}`, (key) => this.cursor.point(key));
+    this.element = h('div', 'chart', this.#lead(), this.graph.element, this.#empty);
+    if (!compare) this.element.append(this.legend.element, this.#after());
+  }
+
+  /** Without a sample, the blanks still take any name. */
+  async #loadSample() {
+    const { screen, terms, schema } = this.explorer;
+    return sampleFields(screen.api, toLogql(terms, await schema), this.span).catch(() => []);
+  }
+
+  #tools() {
+    return h(
+      'div',
+      'tools',
+      button('button', () => this.explorer.commands.link.run(), 'Copy link'),
+      button({ class: 'button', title: 'Save the points as CSV' }, () => this.save('points'), 'CSV'),
+      button('button edged', () => this.askTime(), 'Before and after'),
+    );
+  }
+
+  #lead() {
+    const { metric, compared } = this;
+    const edit = () => this.explorer.commands.logql.run();
+    const words = metric
+      ? [
+          'Show ',
+          button({ class: 'slot typed', title: 'Edit the query' }, edit, h('span', '', metric)),
+          ' ',
+          this.slots.top(),
+        ]
+      : this.slots.words();
+    if (compared) return h('header', 'lead', h('p', 'sentence', ...words));
+
+    const { hint, call } = measureOf(this.sentence);
+    const meaning =
+      !metric && call?.startsWith('quantile') && hint?.includes('100') && hint.replace('100', '100 lines');
+    const help = `${meaning ? `${meaning} the curve. ` : ''}Click a point for its lines; drag to compare.`;
+    return h(
+      'header',
+      'lead',
+      h('h1', 'sentence', ...words),
+      this.#tools(),
+      h('div', 'questions', h('p', 'optional', help), this.#questions),
+    );
+  }
+
+  #after() {
+    const table = button('offer', () => this.save('table'), 'This table as CSV');
+    return h('div', 'after', table, h('div', 'when-narrow', this.#tools()));
+  }
+
+  async start() {
+    const { screen, status, terms, lineTerms } = this.explorer;
+    const { sentence, metric } = this;
+    if (!this.slots.restoreFocus()) this.explorer.focusContent();
+    this.sample.then((sample) => this.#drawQuestions(questionsOf(sample)));
+    if (!metric && !sentence.of && measureOf(sentence).reads !== 'lines') {
+      status.drawState({ style: '', title: 'No field is chosen' });
+      return this.#showEmpty('Choose a field in the sentence above.');
+    }
+
+    const named = metric ? lineTerms : withFields(terms, sentence.of, sentence.by);
+    const schema = await (named.length > lineTerms.length ? this.explorer.loadSchema(named) : this.explorer.schema);
+    const source = await this.explorer.persist(() => this.#loadSource(schema));
+    this.#schema = schema;
+    this.#feed = new Feed(screen.api, source, this.range, () => this.#draw());
+
+    const { signal } = screen;
+    addEventListener('resize', () => this.#draw(), { signal });
+    document.addEventListener('visibilitychange', () => this.#draw(), { signal });
+    settingsEvents.addEventListener('change', () => this.#draw(), { signal });
+    await this.#feed.run(signal);
+  }
+
+  /**
+   * The newest lines tell how to read the values of a field, and how exact the times are.
+   * @param {Schema} schema
+   * @returns {Promise<Source>}
+   */
+  async #loadSource(schema) {
+    const { screen, terms, lineTerms } = this.explorer;
+    const { sentence, span } = this;
+    /** @param {Term[]} selected */
+    const newest = async (selected) => {
+      const request = {
+        query: toLogql(selected, schema),
+        start: toTs(span.from),
+        end: toTs(span.to),
+        limit: PROBE_LINES,
+      };
+      // The chart's own query reports what is wrong with it.
+      const page = await screen.api
+        .lines({ ...request, direction: 'backward' })
+        .catch((error) => (error.status === 400 ? null : Promise.reject(error)));
+      return page?.lines ?? [];
+    };
+
+    if (this.metric) {
+      const lines = await newest(lineTerms);
+      const hasWholeMilliseconds = 2 * lines.filter(({ ts }) => ts.endsWith('000000')).length > lines.length;
+      return new QuerySource({ terms, schema, top: sentence.top, hasWholeMilliseconds });
+    }
+
+    const lines = measureOf(sentence).reads === 'numbers' ? await newest(withFields(terms, sentence.of)) : [];
+    const form = formOf(lines.map((line) => fieldsOf(line).get(sentence.of) ?? '')) ?? 'number';
+    return new SentenceSource({ terms, schema, sentence, form });
+  }
+
+  /**
+   * The filter of the question that is shown is not carried into the next one.
+   * @param {Question[]} questions
+   */
+  #drawQuestions(questions) {
+    const { terms } = this.explorer;
+    const written = terms.map(writeTerm);
+    const current = questions.find(
+      ({ chart, filter }) =>
+        sentenceTitle(readSentence(chart).sentence) === this.title &&
+        filter.every((term) => written.includes(writeTerm(term))),
+    );
+    const own = current?.filter.map(writeTerm) ?? [];
+    const kept = terms.filter((term) => !own.includes(writeTerm(term)));
+
+    const links = questions
+      .filter((question) => question !== current)
+      .slice(0, QUESTIONS)
+      .map(({ title, chart, filter }) =>
+        h('a', { class: 'offer', href: hrefOf({ terms: addTerms(kept, filter), chart }) }, title),
+      );
+    fill(this.#questions, links.length > 0 && h('span', '', 'Or show'), ...links);
+  }
+
+  #draw() {
+    const feed = this.#feed;
+    if (!feed || !this.#schema || (document.hidden && this.element.classList.contains('drawn'))) return;
+
+    const { plot, size, isLive, incomplete } = feed;
+    this.explorer.status.drawState(chartState(feed, this.#schema));
+    if (!plot) return;
+
+    this.element.classList.add('drawn');
+    this.explorer.status.drawFigures(figuresOf(plot, size));
+    if (this.compared && !this.#isCompared) this.#compare(this.compared, incomplete);
+    const hasValues = plot.series.some(({ points, lines }) => (lines ? lines.some(Boolean) : highest(points) !== null));
+    if (!hasValues) return this.#explainEmpty(plot);
+
+    this.#empty.hidden = true;
+    this.graph.element.hidden = false;
+    this.graph.draw({ plot, size, isLive, incomplete });
+    this.legend.draw(plot, isLive);
+    this.cursor.draw(plot);
+  }
+
+  #markLegend() {
+    const plot = this.#feed?.plot;
+    if (plot) this.legend.mark(plot, this.cursor.step, this.cursor.series);
+  }
+
+  /**
+   * @param {string} text
+   * @param {HTMLElement[]} offers
+   */
+  #showEmpty(text, ...offers) {
+    this.graph.element.hidden = true;
+    this.legend.element.hidden = true;
+    if (this.#empty.hidden || this.#empty.firstChild?.textContent !== text) {
+      fill(this.#empty, h('p', '', text), h('p', '', ...offers));
+    }
+    this.#empty.hidden = false;
+  }
+
+  /** @param {Plot} plot */
+  #explainEmpty(plot) {
+    const [lacking] = plot.without.toReversed();
+    if (lacking) {
+      const isNumber = lacking.name === this.sentence.of && measureOf(this.sentence).reads === 'numbers';
+      const text = `None of the ${counted(lacking.lines, 'line')} has ${isNumber ? 'a number in ' : ''}${lacking.name}.`;
+      return this.#showEmpty(text, h('a', { href: linesHref(plot, this.explorer.terms) }, 'Show these lines'));
+    }
+
+    const wider = WIDER_RANGES.filter((since) => since > now() - startOf(this.range) + SECOND);
+    const offers = wider.map((since) =>
+      h('a', { class: 'offer', href: hrefOf(lastRange(since)) }, `Last ${duration(since)}`),
+    );
+    this.#showEmpty(
+      this.metric ? 'The query has no values in this range.' : 'No line of this range matches.',
+      ...offers,
+    );
+  }
+
+  /**
+   * Incomplete spans are left out, unless nothing would remain of one side.
+   * @param {Span} range
+   * @param {Span[]} incomplete
+   */
+  async #compare(range, incomplete) {
+    this.#isCompared = true;
+    const { explorer } = this;
+    const query = toLogql(explorer.lineTerms, await explorer.schema);
+    const baseline = baselineOf(explorer.screen.route.compare?.with).spanOf(range, this.span);
+    /** @param {Span} span */
+    const isCovered = (span) => incomplete.some(({ from, to }) => from <= span.from && to >= span.to);
+    const exclude = isCovered(range) || isCovered(baseline) ? [] : incomplete;
+
+    const { element, status } = comparison(explorer.screen, { query, range, baseline, exclude });
+    this.element.append(element);
+    explorer.status.giveWay(status);
+  }
+
+  /** The query of the chart, or undefined until it is known. */
+  get logql() {
+    const feed = this.#feed;
+    return this.metric || (feed?.size ? feed.source.logql(feed.size) : undefined);
+  }
+
+  /** The range that is drawn. */
+  get drawnSpan() {
+    return this.#feed?.plot ? spanOfPlot(this.#feed.plot) : this.span;
+  }
+
+  reload() {
+    this.#feed?.reload();
+  }
+
+  /** @param {'points' | 'table'} what */
+  save(what) {
+    const plot = this.#feed?.plot;
+    if (!plot) return this.explorer.status.say('There is no chart to save yet');
+
+    const time = dateTime(now()).slice(0, 19).replace(/\D/g, '-');
+    const text = what === 'points' ? pointsCsv(plot) : tableCsv(plot);
+    download([new Blob([text])], `tailwater-${what}-${time}.csv`);
+  }
+
+  /** Asks for the time whose before and after are compared. */
+  askTime() {
+    const { from, to } = this.drawnSpan;
+    ask({ title: 'Before and after a time', label: 'Time', hint: period(from, to) }, (text) => {
+      const time = parseTime(text, to);
+      if (time === undefined) return notATime(text);
+      if (time >= now()) return 'That time has not come yet.';
+      go(comparing({ from: time }));
+      return undefined;
+    });
+  }
+}

@@ -1,0 +1,178 @@
+// The fields at hand: a sample of the lines, what it says of each field, and the ready questions.
+
+import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
+import { fieldTerm, minimumLevel } from '../common/filter.js';
+import { ERROR } from '../common/levels.js';
+import { isMeasure, wordsOf } from '../common/measures.js';
+import { toTs } from '../common/time.js';
+import { fieldTitle } from './sentence.js';
+import { formOf, unitOf } from './units.js';
+
+/** @import { Api } from '../common/api.js' */
+/** @import { Term } from '../common/filter.js' */
+/** @import { ChartChoice } from '../page/route.js' */
+/** @import { Span } from './plot.js' */
+/** @import { Unit } from './units.js' */
+
+/** @typedef {Map<string, string>} Fields The fields of one line. */
+
+/**
+ * @typedef {object} FieldInfo
+ * @property {string} name
+ * @property {number} lines
+ * @property {string[]} values the different ones, most frequent first
+ * @property {Unit | null} unit null unless most values are numbers, durations or sizes
+ * @property {boolean} isMeasure
+ */
+
+/** @typedef {{ title: string, chart: ChartChoice, filter: Term[] }} Question */
+
+/** The newest lines may all be of one kind, so each part of the range gives some. */
+const SAMPLE_PARTS = 4;
+const LINES_PER_PART = 250;
+const MAX_FIELDS = 500;
+
+/** Names with `_` between their words, the most fitting first. */
+const ROUTE_NAMES = [/(^|_)route$/, /(^|_)(endpoint|handler|operation)$/, /(^|_)(path|url|uri|target)$/];
+const URL_NAMES = [/^path$/, /(^|_)(url|uri|path|target)$/, ...ROUTE_NAMES];
+const STATUS_NAMES = [/^status$/, /(^|_)status(_code)?$/, /(^|_)code$/];
+const PLACE_NAMES = [/(^|_)pod(_name)?$/, /^(host|hostname|host_name|instance|container)$/, /^service_name$/];
+const SERVICE_NAMES = [/^service_name$/];
+const PERSON_NAMES = [/^(user|customer|account|client)(_id|_name|_ip)?$/, /^(remote_addr|ip)$/];
+const DURATION_NAME = /(^|_)(duration|latency|elapsed|took|time)(_|$)/;
+
+/**
+ * @param {Api} api
+ * @param {string} query
+ * @param {Span} span
+ */
+export async function sampleLines(api, query, { from, to }) {
+  const edge = (/** @type {number} */ part) => toTs(from + ((to - from) * part) / SAMPLE_PARTS);
+  const parts = Array.from({ length: SAMPLE_PARTS }, (_, part) => ({ start: edge(part), end: edge(part + 1) }));
+  const pages = await Promise.all(
+    parts
+      .filter(({ start, end }) => start < end)
+      .map((part) => api.lines({ query, ...part, limit: LINES_PER_PART, direction: 'backward' })),
+  );
+  return pages.flatMap((page) => page.lines);
+}
+
+/**
+ * @param {Api} api
+ * @param {string} query
+ * @param {Span} span
+ */
+export const sampleFields = async (api, query, span) => (await sampleLines(api, query, span)).map(fieldsOf);
+
+/**
+ * The fields of a sample, the most frequent first.
+ * @param {Fields[]} sample
+ * @returns {FieldInfo[]}
+ */
+export function describeFields(sample) {
+  /** @type {Map<string, string[]>} */
+  const found = new Map();
+  for (const fields of sample) {
+    for (const [name, value] of fields) {
+      // The server's parser leaves out arrays, and the level has a name of its own.
+      if (!value || /^(\[.*\]|\{\})$/s.test(value) || LEVEL_NAMES.test(name)) continue;
+      if (!found.has(name) && found.size < MAX_FIELDS) found.set(name, []);
+      found.get(name)?.push(value);
+    }
+  }
+  return [...found].map(([name, values]) => describeField(name, values)).sort((a, b) => b.lines - a.lines);
+}
+
+/**
+ * @param {string} name
+ * @param {string[]} all
+ * @returns {FieldInfo}
+ */
+function describeField(name, all) {
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const value of all) counts.set(value, (counts.get(value) ?? 0) + 1);
+
+  const values = [...counts].sort((a, b) => b[1] - a[1]).map(([value]) => value);
+  const form = formOf(all);
+  const measures = form ? all.filter((value) => isMeasure(name, value)).length : 0;
+  const unit = form && (measures || formOf(values.slice(0, 1))) ? unitOf(name, form) : null;
+  return { name, lines: all.length, values, unit, isMeasure: 2 * measures >= all.length };
+}
+
+/** @param {string} name */
+const spelling = (name) => wordsOf(name).join('_');
+
+/**
+ * @param {FieldInfo[]} fields
+ * @param {RegExp[]} names
+ */
+const named = (fields, names) => names.flatMap((name) => fields.filter((field) => name.test(spelling(field.name))))[0];
+
+/** @param {FieldInfo} field */
+const isDuration = ({ name, unit }) => unit?.kind === 'time' || DURATION_NAME.test(spelling(name));
+
+/**
+ * The fields with numbers: durations, other measures, and then numbers such as IDs.
+ * @param {FieldInfo[]} fields
+ */
+export function numericFields(fields) {
+  /** @param {FieldInfo} field */
+  const rank = (field) => (field.isMeasure ? Number(!isDuration(field)) : 2);
+  return fields.filter((field) => field.unit).sort((a, b) => rank(a) - rank(b));
+}
+
+/**
+ * True if nearly every line has a value of its own.
+ * @param {FieldInfo} field
+ */
+export const isUnique = ({ lines, values }) => lines >= 20 && values.length > 0.8 * lines;
+
+/**
+ * The questions that the fields of a sample can answer, the most common first.
+ * @param {Fields[]} sample
+ * @returns {Question[]}
+ */
+export function questionsOf(sample) {
+  const fields = describeFields(sample);
+  const measures = numericFields(fields).filter((field) => field.isMeasure);
+  /** @param {FieldInfo} field */
+  const beside = ({ name }) => describeFields(sample.filter((line) => line.has(name)));
+  /** @param {FieldInfo[]} all */
+  const varying = (all) => all.filter((field) => field.values.length > 1);
+  /** @type {Question[]} */
+  const questions = [];
+
+  const durations = measures.filter(isDuration).slice(0, 5);
+  const duration = durations.find((field) => named(beside(field), ROUTE_NAMES)) ?? durations[0];
+  if (duration) {
+    const others = beside(duration);
+    const by = (named(others, ROUTE_NAMES) ?? named(varying(others), SERVICE_NAMES))?.name;
+    const title = `p95 of ${duration.name}${by ? ` by ${fieldTitle(by)}` : ''}`;
+    questions.push({ title, chart: { show: 'p95', of: duration.name, by }, filter: [] });
+  }
+
+  const statuses = fields.filter(({ values }) => /^[1-5]\d\d$/.test(values[0]));
+  const status = named(statuses, STATUS_NAMES);
+  const url = status && named(beside(status), URL_NAMES);
+  if (url) {
+    const filter = [fieldTerm(status.name, ['500'], '>=')];
+    questions.push({ title: `5xx by ${url.name}`, chart: { by: url.name, top: '10' }, filter });
+  }
+
+  const place = named(varying(fields), PLACE_NAMES) ?? named(fields, PLACE_NAMES);
+  if (place) {
+    const filter = [minimumLevel(ERROR)];
+    questions.push({ title: `errors by ${fieldTitle(place.name)}`, chart: { by: place.name }, filter });
+  }
+
+  const amount = measures.find((field) => !isDuration(field) && field.unit?.kind !== 'percent');
+  if (amount) questions.push({ title: `sum of ${amount.name}`, chart: { show: 'sum', of: amount.name }, filter: [] });
+
+  const person = named(varying(fields), PERSON_NAMES);
+  if (person) {
+    const chart = { show: 'distinct', of: person.name };
+    questions.push({ title: `different values of ${person.name}`, chart, filter: [] });
+  }
+  return questions;
+}
