@@ -8,7 +8,7 @@ import { Alerts } from './page/alerts.js';
 import { closeDialog } from './page/dialog.js';
 import { closest, fill, h } from './page/dom.js';
 import { dateTime } from './page/format.js';
-import { resolveIdLink } from './page/line-view.js';
+import { copyRows, resolveIdLink } from './page/line-view.js';
 import { watchLoading } from './page/loading.js';
 import { loadPart } from './page/parts.js';
 import { currentRoute, go, hrefOf, parseRoute, routeEvents, visit } from './page/route.js';
@@ -55,7 +55,8 @@ async function loadAccess() {
     endAlert: () => alerts.end(),
     forget() {
       alerts.end();
-      changeSettings({ columns: [] });
+      // Earlier releases stored the names of columns, which this overwrites.
+      changeSettings({});
     },
   });
 }
@@ -71,6 +72,12 @@ function onAccess(isDenied) {
   return isDenied && checked;
 }
 
+/** A frame in a page of another site gets no cookie, and identity providers refuse frames. */
+function frameHint() {
+  const link = h('a', { href: hrefOf({ embed: false }), target: '_blank' }, 'open it in its own tab');
+  return h('p', 'hint', 'If signing in fails in this frame, ', link, '. A frame within another site cannot sign in.');
+}
+
 function show() {
   closeDialog();
   lifetime.abort();
@@ -80,6 +87,7 @@ function show() {
   if (gate) {
     alerts.setTitle(gate.querySelector('h1')?.textContent ?? '');
     fill(document.body, gate);
+    if (window !== window.top) (gate.querySelector('main') ?? gate).append(frameHint());
     /** @type {HTMLElement | null} */ (gate.querySelector('[autofocus]'))?.focus();
     return;
   }
@@ -111,8 +119,9 @@ function show() {
 }
 
 async function loadViewer() {
-  viewer = await import('./viewer.js');
-  return viewer;
+  const part = await loadPart('viewer', { styles: true });
+  viewer = part;
+  return part;
 }
 
 /** @param {{ element: HTMLElement, start: () => unknown }} screen */
@@ -128,6 +137,7 @@ document.addEventListener('click', (event) => {
   event.preventDefault();
   visit(href);
 });
+document.addEventListener('copy', copyRows);
 addEventListener('popstate', show);
 routeEvents.addEventListener('change', show);
 loadSettings();

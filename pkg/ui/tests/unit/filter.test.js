@@ -33,6 +33,11 @@ test('filters translate to LogQL', () => {
   }
 });
 
+test('text filters search the attributes of the schema', () => {
+  for (const { input, attributes, logql } of FILTER_CASES.withAttributes)
+    assert.equal(toLogql(parseFilter(input), { ...FILTER_CASES.schema, attributes }), logql, input);
+});
+
 test('typed text becomes a filter', () => {
   for (const { input, filter } of FILTER_CASES.typed)
     assert.equal(writeFilter(filterOf(withoutColons(input, FILTER_CASES.schema.labels))), filter, input);

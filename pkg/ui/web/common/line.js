@@ -53,6 +53,11 @@ export class Line {
     this.metadata = metadata;
   }
 
+  /** The stage `context` has added the line, which is no match itself. */
+  get isContext() {
+    return this.metadata?.__context__ !== undefined;
+  }
+
   get text() {
     return typeof this.#text === 'string' ? this.#text : decoder.decode(this.#text.subarray(this.#start, this.#end));
   }

@@ -4,13 +4,15 @@ import { escapeRegex, ranksOf } from './filter.js';
 import { DETECTED_LEVELS, LEVELS, UNKNOWN } from './levels.js';
 import { REQUEST_FIELDS } from './request.js';
 
-/** @import { FieldTerm, Term } from './filter.js' */
+/** @import { FieldTerm, Term, TextTerm } from './filter.js' */
 
 /**
  * Properties of the stored lines that the translation depends on.
  * @typedef {object} Schema
  * @property {string[]} labels names of stream labels
  * @property {string} service the label that names a service
+ * @property {string[]} [attributes] names of structured metadata in which text filters search too
+ * @property {string[]} [checkedAttributes] names that are left out, since no stored line matches there
  * @property {boolean} [idInMetadata] some lines have the followed id only as structured metadata
  * @property {'detected' | 'unread'} [accessLines] some lines have a field of the filter only as a
  *   part of their request; `unread` if the server cannot run `| detect`
@@ -57,12 +59,56 @@ function levelStage(ranks) {
 }
 
 /**
+ * A match of no characters cannot be told from a missing label, so such terms search only the text.
+ * @param {Term} term
+ * @returns {term is TextTerm}
+ */
+export function searchesAttributes(term) {
+  if (term.kind !== 'regex') return term.kind === 'text' && term.value !== '';
+  try {
+    return !new RegExp(term.value.replace(/^\(\?[imsU]+\)/, '')).test('');
+  } catch {
+    return false;
+  }
+}
+
+/** @param {TextTerm} term */
+const patternOf = ({ kind, value, anyCase }) =>
+  `(?${anyCase ? 'i' : ''}:${kind === 'regex' ? value : escapeRegex(value)})`;
+
+/**
+ * The label filter that keeps lines with the term in one of the labels, or in none of them.
+ * @param {TextTerm} term
+ * @param {string[]} names
+ */
+export function attributesMatch(term, names, inNone = false) {
+  const pattern = quote(`(?s:.*)${patternOf(term)}(?s:.*)`);
+  return names.map((name) => `${name}${inNone ? '!' : '='}~${pattern}`).join(inNone ? ' and ' : ' or ');
+}
+
+/**
+ * LogQL has no `or` between a line filter and a label filter, so a match in the text becomes a label.
+ * @param {Term[]} terms
+ * @param {Schema} schema
+ */
+function attributeStages(terms, { attributes }) {
+  if (!attributes) return [];
+  return terms.filter(searchesAttributes).map((term, index) => {
+    if (term.not) return `| ${attributesMatch(term, attributes, true)}`;
+    const label = `in_text_${index + 1}`;
+    const capture = quote(`(?P<${label}>${patternOf(term)})`);
+    return `| regexp ${capture} | ${label}!="" or ${attributesMatch(term, attributes)} | drop ${label}`;
+  });
+}
+
+/**
  * @param {Term} term
  * @param {Schema} schema
  * @returns {string | never[]}
  */
 function lineStage(term, schema) {
   if (!('value' in term) || term.kind === 'logql') return [];
+  if (schema.attributes && !term.not && searchesAttributes(/** @type {Term} */ (term))) return [];
   const sign = term.not ? '!' : '|';
   if (term.kind === 'like') return `${sign}> ${quote(term.value)}`;
   if (term.kind === 'id' && !term.not && schema.idInMetadata) {
@@ -82,7 +128,7 @@ const fieldStage = (term) =>
   /[<>]/.test(term.op) ? `| ${term.name} ${term.op} ${term.values[0]} | __error__=""` : `| ${matcher(term)}`;
 
 /**
- * Orders the stages by their cost: text, levels, fields of parsers, and those of `| detect`.
+ * Orders the stages by their cost: text, levels, attributes, fields of parsers, and those of `| detect`.
  * @param {Term[]} terms
  * @param {Schema} schema
  */
@@ -95,6 +141,7 @@ export function toLogql(terms, schema) {
     matchers.unshift(`${schema.service}=~".+"`);
 
   const stages = [...terms.flatMap((term) => lineStage(term, schema)), ...levelStage(ranksOf(terms))];
+  stages.push(...attributeStages(terms, schema));
   const parsed = fields.filter(({ name }) => !schema.labels.includes(name));
   const detected = parsed.filter(
     ({ name }) => DETECTED_LABEL.test(name) || (schema.accessLines === 'detected' && REQUEST_FIELDS.includes(name)),

@@ -1,5 +1,6 @@
 // The displayed text of a line as runs: pieces of text with one style each.
 
+import { originOf } from './attributes.js';
 import { CONTROL, escapeControls } from './controls.js';
 import { jsonFields, LEVEL_NAMES, logfmtFields } from './fields.js';
 import { idsOf } from './ids.js';
@@ -16,6 +17,7 @@ import { errorOfMetadata, readFields } from './reading.js';
 const MAX_STYLED_RUNS = 16;
 const MAX_LINKS = 4;
 const MAX_REDACTED = 8;
+const MAX_ATTRIBUTE_LENGTH = 200;
 
 const SPECIAL = new RegExp(String.raw`\x1b\[([\d;:]*)m|${CONTROL.source}`, 'g');
 const URL_PATTERN = /\bhttps?:\/\/[^\s"'<>\\]*[^\s"'<>\\.,;:!?)\]}]/g;
@@ -114,8 +116,8 @@ export function overlay(runs, [start, end], properties) {
   });
 }
 
-/** @param {Field} field */
-const writeField = ([name, value]) => `${name}=${/^$|^[^[{].*\s/.test(value) ? JSON.stringify(value) : value}`;
+/** @param {Field | [name: string, value: string]} field */
+export const writeField = ([name, value]) => `${name}=${/^$|^[^[{].*\s/.test(value) ? JSON.stringify(value) : value}`;
 
 /**
  * @param {string} message
@@ -131,9 +133,10 @@ export function withError(message, error) {
  * and time have their columns.
  * @param {Line} line
  * @param {string} text
+ * @param {boolean} [isBrief] a record without a message does not take its fields for one
  * @returns {[message: string, rest: string]}
  */
-function layOut(line, text) {
+function layOut(line, text, isBrief) {
   const word = levelWord(line.level);
   let fields = jsonFields(text);
   let below = '';
@@ -159,19 +162,49 @@ function layOut(line, text) {
     .join(' ');
   const blocks =
     others.map(([name, value]) => (value.includes('\n') ? `\n${name}: ${value.trimEnd()}` : '')).join('') + below;
+  if (!message && isBrief) return ['', ''];
   if (!message) return inline ? [inline, blocks] : [text, ''];
   const [title] = message.split(/\r?\n/, 1);
   return [withError(title, error), (inline && ` ${inline}`) + message.slice(title.length).trimEnd() + blocks];
 }
 
 /**
+ * Adds the attributes of the record to the first line of its row. Those that the message has told
+ * and stack traces are left to the opened line.
+ * @param {Line} line
+ * @param {[message: string, rest: string]} parts
+ * @returns {[message: string, rest: string]}
+ */
+function withAttributes({ metadata }, [message, rest]) {
+  if (!metadata) return [message, rest];
+  const error = errorOfMetadata(metadata);
+  const attributes = Object.entries(metadata)
+    .filter(([name, value]) => originOf(name) === 'line' && !value.trim().includes('\n') && value.trim() !== error)
+    .filter(([name]) => !(error && /^exception_(type|escaped)$/.test(name)) && !LEVEL_NAMES.test(name))
+    .map(([name, value]) => [name, value.trim()])
+    .map(([name, value]) => [
+      name,
+      value.length > MAX_ATTRIBUTE_LENGTH ? `${value.slice(0, MAX_ATTRIBUTE_LENGTH)}…` : value,
+    ])
+    .map(([name, value]) => ` ${writeField([name, value])}`);
+  if (!attributes.length) return [message, rest];
+
+  const whole = message + rest;
+  const [first] = whole.split(/\r?\n/, 1);
+  const end = Math.min(message.length, first.length);
+  return [message.slice(0, end), first.slice(end) + attributes.join('') + whole.slice(first.length)];
+}
+
+/**
  * The runs of an entry, and how much of it they leave out.
  * @param {Line[]} entry a line and those that continue it
- * @param {{ layout: boolean, maxLines: number, maxLength: number }} options
+ * @param {{ layout: boolean, isBrief?: boolean, maxLines: number, maxLength: number }} options
+ *   a brief row has only the message and the error
  */
-export function present([line, ...following], { layout, maxLines, maxLength }) {
+export function present([line, ...following], { layout, isBrief, maxLines, maxLength }) {
   const source = line.text.replace(/\r?\n$|\r$/, '');
-  const [message, rest] = layout ? layOut(line, source) : [source, ''];
+  const parts = layout ? layOut(line, source, isBrief) : null;
+  const [message, rest] = !parts ? [source, ''] : isBrief ? [parts[0], ''] : withAttributes(line, parts);
   const lines = [message + rest, ...following.map((next) => next.text.trimEnd())].join('\n').split(/\r?\n/);
   // The button that unfolds takes a row, so a single further line is shown instead.
   const hiddenLines = lines.length > maxLines + 1 ? lines.length - maxLines : 0;

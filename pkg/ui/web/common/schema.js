@@ -1,5 +1,6 @@
 // Asking the server for the properties of the stored lines that a filter's LogQL depends on.
 
+import { chooseAttributes, selectionOf } from './attribute-search.js';
 import { isOnlyDetected } from './fields.js';
 import { fieldTerm } from './filter.js';
 import { followedId, metadataHas, SERVICE_NAME, toLogql } from './logql.js';
@@ -33,9 +34,7 @@ async function mayHaveAccessLines(api, newest, terms, schema) {
   const fields = terms.filter((term) => term.kind === 'field');
   const names = REQUEST_FIELDS.filter((name) => !schema.labels.includes(name) && fields.some((f) => f.name === name));
   if (!names.length) return false;
-  const selection = terms.filter((term) =>
-    term.kind === 'field' ? schema.labels.includes(term.name) : term.kind === 'logql',
-  );
+  const selection = selectionOf(terms, schema);
   for (let sample = 0; sample < MAX_SAMPLES; sample++) {
     const { lines, cursor } = await api.lines({ ...newest, query: toLogql(selection, schema), limit: SAMPLE_LINES });
     if (lines.some((line) => names.some((name) => isOnlyDetected(line, name)))) return true;
@@ -76,5 +75,5 @@ export async function loadSchema(api, start, end, terms) {
     const canDetect = await detectLines(api, { ...newest, query: `${all} | detect`, limit: 1 });
     schema.accessLines = canDetect ? 'detected' : 'unread';
   }
-  return schema;
+  return { ...schema, ...(await chooseAttributes(api, newest, terms, schema).catch(isInvalid)) };
 }

@@ -7,6 +7,7 @@ import { SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { present } from '../common/runs.js';
 import { loadSchema } from '../common/schema.js';
+import { Sources } from '../common/sources.js';
 import { now, SECOND, sleep, toMs } from '../common/time.js';
 import { access, accessEvents } from '../page/access.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';
@@ -57,6 +58,8 @@ export class Overview {
    * @type {string[]}
    */
   #sources = [];
+  /** @type {Sources | undefined} */
+  #naming;
 
   /** @param {Screen} screen */
   constructor(screen) {
@@ -170,7 +173,11 @@ export class Overview {
     // The lines hold still while they are read.
     const isRead = this.#lines.matches(':hover') && matchMedia('(hover)').matches;
     if (isRead || (getSelection()?.type === 'Range' && getSelection()?.containsNode(this.#lines, true))) return;
-    const width = Math.max(...[...this.#names, ...sources].map((source) => source.length));
+    if (this.#naming?.labels[0] !== survey.label) this.#naming = new Sources([survey.label]);
+    const naming = this.#naming;
+    naming.notice(lines);
+    const names = lines.map((line) => naming.nameOf(line));
+    const width = Math.max(...[...this.#names, ...names].map((source) => source.length));
     this.#lines.style.setProperty('--source', `${Math.min(MAX_SOURCE_LENGTH, width)}ch`);
     arrange(
       this.#lines,
@@ -179,7 +186,7 @@ export class Overview {
         const { runs } = present([line], { layout: settings.layout, maxLines: 1, maxLength: 300 });
         view.element.className = `line ${levelStyle(line.level)}`;
         setText(view.time, clock(toMs(line.ts), 12));
-        view.draw({ level: line.level, source: sources[index], runs });
+        view.draw({ level: line.level, source: names[index], runs });
         return view.element;
       }),
     );

@@ -11,7 +11,7 @@ import { Bars } from '../page/chart.js';
 import { arrange, button, closest, fill, h, setText, update } from '../page/dom.js';
 import { bytes, moment, number, rate } from '../page/format.js';
 import { drawRuns, levelStyle } from '../page/line-view.js';
-import { labelTitle, resourceLabels } from '../page/resources.js';
+import { labelTitle, podTreeButton, resourceLabels } from '../page/resources.js';
 import { go, hrefOf } from '../page/route.js';
 
 /** @import { Group, Survey } from './survey.js' */
@@ -206,7 +206,8 @@ export class Services {
     const { label, schema } = survey;
     this.#drawn = { survey, groups };
     const labels = resourceLabels(schema);
-    if (this.#tabs.children.length !== labels.length) {
+    const tree = podTreeButton(survey.api, survey.range, schema);
+    if (this.#tabs.children.length !== labels.length + (tree ? 1 : 0)) {
       fill(
         this.#tabs,
         ...labels.map((by) =>
@@ -216,6 +217,7 @@ export class Services {
             by === 'app' && labels.includes('pod') ? 'workloads' : `${labelTitle(by)}s`,
           ),
         ),
+        tree,
       );
     }
     setText(this.#name, labelTitle(label));

@@ -4,8 +4,8 @@ import { access, hasTenantChoice, mayStream } from './access.js';
 import { itemButton, openDialog } from './dialog.js';
 import { button, closest, fill, form, h, textInput } from './dom.js';
 import { openDisplay, openRange, openTenant } from './pickers.js';
-import { openResources } from './resources.js';
-import { go, OVERVIEW_SINCE } from './route.js';
+import { openPodTree, openResources } from './resources.js';
+import { currentRoute, go, OVERVIEW_SINCE } from './route.js';
 import { settings } from './settings.js';
 
 /** @import { Api } from '../common/api.js' */
@@ -136,6 +136,8 @@ function openHelp(commands, hasQueryField) {
   openDialog('Keys', 'wide', table(keys), ...filters, footer);
 }
 
+const hasSessions = () => mayStream() && !currentRoute().embed;
+
 /**
  * Adds the commands that every screen has.
  * @template {Record<string, Command>} T
@@ -153,11 +155,16 @@ export function withCommonCommands(own, api, range) {
       keys: ['l'],
       run: () => openResources(api, range ?? { since: OVERVIEW_SINCE }),
     },
+    pods: {
+      name: 'Kubernetes tree',
+      keys: ['K'],
+      run: () => openPodTree(api, range ?? { since: OVERVIEW_SINCE }),
+    },
     sessions: {
       name: 'Sessions and agents',
       keys: ['a'],
-      isOffered: mayStream,
-      run: () => mayStream() && go({ session: '' }),
+      isOffered: hasSessions,
+      run: () => hasSessions() && go({ session: '' }),
     },
     range: { name: 'Time range', isOffered: () => range !== null, run: () => range && openRange(range) },
     display: { name: 'Display: theme, time zone', run: openDisplay },

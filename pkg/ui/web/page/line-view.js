@@ -51,6 +51,42 @@ export function resolveIdLink(event) {
 }
 
 /**
+ * The part of an element's text that a range covers.
+ * @param {Range} range
+ * @param {Element} element
+ */
+function textWithin(range, element) {
+  if (!range.intersectsNode(element)) return '';
+  const part = new Range();
+  part.selectNodeContents(element);
+  if (element.contains(range.startContainer)) part.setStart(range.startContainer, range.startOffset);
+  if (element.contains(range.endContainer)) part.setEnd(range.endContainer, range.endOffset);
+  return `${part}`.trimEnd();
+}
+
+/**
+ * Copies selected rows as one line each. The browser would give each of their columns a line.
+ * @param {ClipboardEvent} event
+ */
+export function copyRows(event) {
+  const selection = getSelection();
+  if (selection?.type !== 'Range' || closest(event, 'input, textarea, dialog')) return;
+  const range = selection.getRangeAt(0);
+  const { commonAncestorContainer: around } = range;
+  if ((around instanceof Element ? around : around.parentElement)?.closest('.text, .entry')) return;
+
+  const rows = [...document.querySelectorAll('.log .line')].map((row) =>
+    [...row.querySelectorAll(':scope > :is(time, .level, .source, .cells, .text)')]
+      .map((part) => textWithin(range, part))
+      .filter(Boolean)
+      .join(' '),
+  );
+  if (!rows.some(Boolean)) return;
+  event.clipboardData?.setData('text/plain', rows.filter(Boolean).join('\n'));
+  event.preventDefault();
+}
+
+/**
  * @param {Element} parent
  * @param {Run[]} runs
  */

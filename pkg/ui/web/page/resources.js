@@ -2,12 +2,14 @@
 
 import { failureOf } from '../common/api.js';
 import { fieldTerm } from '../common/filter.js';
+import { hasKubernetes } from '../common/kubernetes.js';
 import { SERVICE_NAME, toLogql } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
 import { loadSchema } from '../common/schema.js';
 import { openDialog } from './dialog.js';
 import { button, fill, form, h, setText, textInput, update } from './dom.js';
 import { number } from './format.js';
+import { loadPart } from './parts.js';
 import { currentRoute, go } from './route.js';
 
 /** @import { Api } from '../common/api.js' */
@@ -16,6 +18,9 @@ import { currentRoute, go } from './route.js';
 
 const MAX_OPTIONS = 100;
 
+/** @type {typeof import('../pods.js') | undefined} */
+let podTree;
+
 /**
  * The labels that name resources, from the whole to its parts.
  * @param {Schema} schema
@@ -23,11 +28,37 @@ const MAX_OPTIONS = 100;
 export function resourceLabels({ service, labels }) {
   // Outside Kubernetes, `app` only repeats the service.
   const parts = ['namespace', ...(labels.includes('pod') ? ['app'] : []), 'pod', 'container', 'host'];
+  // In Kubernetes, a file only repeats its container.
+  if (!labels.includes('pod')) parts.push('filename');
   return [...new Set([service, ...parts.filter((name) => labels.includes(name))])];
 }
 
 /** @param {string} label */
 export const labelTitle = (label) => (label === SERVICE_NAME ? 'service' : label);
+
+/**
+ * @param {Api} api
+ * @param {TimeRange} range
+ */
+export async function openPodTree(api, range) {
+  if (!podTree) {
+    // Meanwhile, this dialog keeps typed letters from acting as commands.
+    const notice = h('p', 'hint', 'Loading …');
+    const dialog = openDialog('Kubernetes', '', notice);
+    podTree = await loadPart('pods', { styles: true }).catch(() => setText(notice, 'It could not be loaded.'));
+    if (!dialog.open) return;
+  }
+  podTree?.openPods(api, range);
+}
+
+/**
+ * The button that opens the tree, if there are labels for one.
+ * @param {Api} api
+ * @param {TimeRange} range
+ * @param {Schema} schema
+ */
+export const podTreeButton = (api, range, { labels }) =>
+  hasKubernetes(labels) && button('button edged', () => openPodTree(api, range), 'Kubernetes tree');
 
 /**
  * @param {Api} api
@@ -90,7 +121,8 @@ export async function openResources(api, range) {
    */
   const showLabel = async (schema, name) => {
     label = name;
-    for (const tab of tabs.querySelectorAll('button')) update(tab, { 'aria-pressed': String(tab.value === name) });
+    for (const tab of tabs.querySelectorAll('button[value]'))
+      update(tab, { 'aria-pressed': String(tab.getAttribute('value') === name) });
     const query = toLogql(
       chosen().filter((term) => term.name !== name && schema.labels.includes(term.name)),
       schema,
@@ -123,6 +155,7 @@ export async function openResources(api, range) {
         ...names.map((name) =>
           button({ class: 'button', value: name }, () => showLabel(schema, name).catch(fail), labelTitle(name)),
         ),
+        podTreeButton(api, range, schema),
       );
       return showLabel(schema, chosen().find((term) => names.includes(term.name))?.name ?? schema.service);
     })

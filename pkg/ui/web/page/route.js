@@ -24,6 +24,10 @@ import { notATime, parseTime } from './format.js';
  * @property {'chart' | 'patterns'} [view] the lines if absent
  * @property {ChartChoice} [chart]
  * @property {CompareChoice} [compare]
+ * @property {string[]} [columns] fields that the lines show as columns
+ * @property {boolean} [wholeLines] rows keep their other fields beside the columns
+ * @property {boolean} [newestFirst]
+ * @property {boolean} [embed] only the log is shown
  * @property {number} [since]
  * @property {number} [from]
  * @property {number} [to]
@@ -35,7 +39,10 @@ import { notATime, parseTime } from './format.js';
 
 export const OVERVIEW_SINCE = 15 * MINUTE;
 const OWN_PARAMETERS =
-  /^(q|since|from|to|line|by|sessions?|tenant|utm_.*|chart\.(show|of|by|top)|compare\.(from|to|with))$/;
+  /^(q|since|from|to|line|by|sessions?|tenant|utm_.*|chart\.(show|of|by|top)|compare\.(from|to|with)|lines\.(columns|text|order))$/;
+export const MAX_COLUMNS = 20;
+/** The labels by which another value means other lines, with other fields. */
+const SERVICE_LABELS = ['service_name', 'service', 'app', 'job', 'container'];
 const VIEWS = /** @type {const} */ (['chart', 'patterns']);
 const CHART_PARTS = ['show', 'of', 'by', 'top'];
 
@@ -56,8 +63,11 @@ export function parseRoute(search) {
     if (parseTime(text) === undefined) problem = notATime(text);
     return parseTime(text);
   };
+  const embed = params.get('embed') === '1';
   const view = VIEWS.find((name) => name === params.get('view'));
   if (view) params.delete('view');
+  if (embed) for (const name of ['embed', 'session', 'sessions']) params.delete(name);
+  const columns = params.get('lines.columns')?.split(',').filter(Boolean).map(labelName) ?? [];
   const names = [...new Set(params.keys())].filter((name) => !OWN_PARAMETERS.test(name));
   const labels = names.map((name) =>
     fieldTerm(
@@ -69,13 +79,17 @@ export function parseRoute(search) {
   const comparedFrom = time('compare.from');
   /** @type {Route} */
   const route = {
-    terms: params.has('q') || labels.length || view ? terms : null,
-    view: metricQueryOf(terms) ? 'chart' : view,
+    terms: params.has('q') || labels.length || view || embed ? terms : null,
+    view: metricQueryOf(terms) ? 'chart' : embed ? undefined : view,
     chart: Object.fromEntries(CHART_PARTS.map((part) => [part, params.get(`chart.${part}`) ?? undefined])),
     compare:
       comparedFrom === undefined
         ? undefined
         : { from: comparedFrom, to: time('compare.to'), with: params.get('compare.with') ?? undefined },
+    columns: [...new Set(columns)].slice(0, MAX_COLUMNS),
+    wholeLines: params.get('lines.text') === 'whole',
+    newestFirst: params.get('lines.order') === 'newest',
+    embed,
     since: parseDuration(params.get('since') ?? '') || undefined,
     from: time('from'),
     to: time('to'),
@@ -86,6 +100,8 @@ export function parseRoute(search) {
     tenant: params.get('tenant') ?? '',
   };
   if (params.get('since') && !route.since) problem = 'Write since as 30m, 6h or 7d.';
+  if (!/^(newest|oldest|)$/.test(params.get('lines.order') ?? '')) problem = 'Write lines.order as newest or oldest.';
+  if (new Set(columns).size > MAX_COLUMNS) problem = `A view has at most ${MAX_COLUMNS} columns.`;
   if (params.get('line') && !route.line) problem = 'Its reference to a line is cut off or damaged.';
   if (route.from !== undefined && route.to !== undefined && route.from >= route.to) {
     [route.from, problem] = [undefined, 'Its range ends before it begins.'];
@@ -112,6 +128,34 @@ function writeChart(params, { chart = {}, compare }) {
 }
 
 /**
+ * True if new filters lead away from the lines for which columns were chosen.
+ * @param {Term[]} old
+ * @param {Term[]} terms
+ */
+function leavesService(old, terms) {
+  /** @param {Term[]} some */
+  const services = (some) =>
+    some.flatMap((term) => {
+      if (term.kind === 'id' && !term.not) return term.value;
+      return term.kind === 'field' && term.op === '=' && SERVICE_LABELS.includes(term.name) ? term.values : [];
+    });
+  const before = services(old);
+  const after = services(terms);
+  return before.length > 0 && after.length > 0 && !after.some((name) => before.includes(name));
+}
+
+/**
+ * @param {URLSearchParams} params
+ * @param {Route} route
+ */
+function writeLayout(params, { terms, columns, wholeLines, newestFirst, embed }) {
+  if (terms && columns?.length) params.set('lines.columns', columns.join(','));
+  if (terms && columns?.length && wholeLines) params.set('lines.text', 'whole');
+  if (newestFirst) params.set('lines.order', 'newest');
+  if (embed) params.set('embed', '1');
+}
+
+/**
  * The address of the current route with some changes. The line is not carried over, nor is a
  * comparison into another range. A link to a line shows the lines.
  * @param {Partial<Route>} changes
@@ -121,11 +165,12 @@ export function hrefOf(changes) {
   // A view that is opened from the overview has its range, so that the counts agree.
   if (!current.terms && changes.terms) current.since ??= OVERVIEW_SINCE;
   if ('terms' in changes) current.session = undefined;
+  if (leavesService(current.terms ?? [], changes.terms ?? [])) current.columns = [];
   if ('from' in changes) current.compare = undefined;
   if (changes.line && !('view' in changes)) current.view = undefined;
   const route = { ...current, line: undefined, ...changes };
   const { terms, since, from, to, line, by, session, tenant } = route;
-  if (session !== undefined) {
+  if (session !== undefined && !route.embed) {
     const rest = tenant && `&${new URLSearchParams({ tenant })}`;
     return new URL(`?${session ? `session=${session}` : 'sessions'}${rest}`, location.href).href;
   }
@@ -139,6 +184,7 @@ export function hrefOf(changes) {
   if (to !== undefined) params.set('to', new Date(to).toISOString());
   if (line) params.set('line', line);
   if (tenant) params.set('tenant', tenant);
+  writeLayout(params, route);
   const search = `${params}`.replace(/%3A|%2C|%3D/g, decodeURIComponent);
   return new URL(search ? `?${search}` : '.', location.href).href;
 }
@@ -169,7 +215,9 @@ export const go = (changes) => visit(hrefOf(changes));
 /** Takes back the last step. In a link that was just opened, this removes the last filter. */
 export function goBack() {
   if (history.state?.canGoBack) return history.back();
-  const { terms } = currentRoute();
+  const { terms, embed } = currentRoute();
+  // The filters of an embedded log are those of the console around it.
+  if (embed) return;
   history.replaceState(null, '', hrefOf({ terms: terms?.length ? terms.slice(0, -1) : null }));
   routeEvents.dispatchEvent(new Event('change'));
 }

@@ -14,8 +14,6 @@ export const settings = {
   layout: true,
   fields: false,
   keys: true,
-  /** @type {string[]} */
-  columns: [],
 };
 
 /** Dispatches `change`. */
@@ -49,10 +47,4 @@ export function changeSettings(changes) {
   }
   applyToDocument();
   settingsEvents.dispatchEvent(new Event('change'));
-}
-
-/** @param {string} name */
-export function toggleColumn(name) {
-  const { columns } = settings;
-  changeSettings({ columns: columns.includes(name) ? columns.filter((other) => other !== name) : [...columns, name] });
 }

@@ -15,6 +15,7 @@ import { filterTitle } from './chips.js';
 import { placeOf } from './cursor.js';
 import { openGoTo, openLogql, openSave } from './dialogs.js';
 import { openChartTable, openReader, openShapes } from './reports.js';
+import { hasTraceViewer, traceLink } from './trace-link.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Details } from '../window/navigation.js' */
@@ -116,6 +117,16 @@ function cycleTime(viewer) {
 }
 
 /**
+ * @param {Viewer} viewer
+ * @param {Details} line
+ */
+function openTrace(viewer, { traceId, ts }) {
+  const link = traceLink(traceId, toMs(ts));
+  if (link) link.click();
+  else viewer.statusLine.say(hasTraceViewer ? 'This line has no trace id' : 'The server has no server.trace_url');
+}
+
+/**
  * Closes the top thing, or takes back the last step.
  * @param {Viewer} viewer
  */
@@ -139,7 +150,11 @@ function openLineMenu(viewer, line) {
   if (!cursor.origin) cursor.choose(placeOf(target));
   openMenu(target.element.querySelector('button.more') ?? target.element, [
     [all.open, all.copy, all.link],
-    [all.context, ...(line.id ? [{ ...all.follow, name: `Follow ${line.id}` }] : [])],
+    [
+      all.context,
+      ...(line.id ? [{ ...all.follow, name: `Follow ${line.id}` }] : []),
+      ...(line.traceId && hasTraceViewer ? [all.trace] : []),
+    ],
     [all.hideAlike, all.onlyAlike, all.alertAlike],
   ]);
 }
@@ -153,10 +168,10 @@ export function openMainMenu({ commands: all, isLive, toolbar, scroller }, ancho
   // The focus returns to the log, where Space pauses.
   scroller.element.focus();
   openMenu(anchor, [
-    [...(isNarrow ? [all.range, all.logql] : []), all.errorsOnly, all.fields, all.shapes, all.goTo],
+    [...(isNarrow ? [all.range, all.logql] : []), all.errorsOnly, all.fields, all.columns, all.shapes, all.goTo],
     [all.viewLink, all.copyAll, all.save, all.capture],
     [all.alert, ...(isLive ? [all.clear, all.stop] : [])],
-    [all.wrap, all.display, all.palette, all.help],
+    [all.order, all.wrap, all.display, all.palette, all.help],
   ]);
 }
 
@@ -193,6 +208,10 @@ export function viewerCommands(viewer) {
     const { element } = viewer.scroller;
     element.scrollBy(right * element.clientWidth, down * element.clientHeight);
   };
+  const { newestFirst } = viewer;
+  /** The step in time that leads down the screen. */
+  const downwards = newestFirst ? -1 : 1;
+  const upwards = newestFirst ? 1 : -1;
   let clearedAt = 0;
   const clear = () => {
     if (!viewer.isLive) return say('Only a live view can be cleared');
@@ -227,8 +246,8 @@ export function viewerCommands(viewer) {
       pageUp: command('Page up', 'PgUp', () => scroll(-0.9, 0)),
       left: command('Half a screen left', '←', () => scroll(0, -0.5)),
       right: command('Half a screen right', '→', () => scroll(0, 0.5)),
-      end: command('Newest line', 'G End', () => viewer.resume()),
-      start: command('Start of the range', 'gg Home', () => viewer.goTo('')),
+      end: command('Newest line', newestFirst ? 'gg Home' : 'G End', () => viewer.resume()),
+      start: command('Start of the range', newestFirst ? 'G End' : 'gg Home', () => viewer.goTo('')),
       goTo: command('Go to a time', 't', () => openGoTo(viewer)),
       late: command(
         'Go to the last late line',
@@ -238,10 +257,10 @@ export function viewerCommands(viewer) {
       mark: { name: 'Set a mark', keys: ['m'], takesLetter: true, run: setMark },
       goToMark: { name: 'Go to a mark', keys: ["'"], takesLetter: true, run: goToMark },
       find: command('Find or filter', '/ Ctrl-F', () => viewer.toolbar.focus()),
-      nextMatch: command('Next match', 'n', () => viewer.seek('match', 1)),
-      previousMatch: command('Previous match', 'N', () => viewer.seek('match', -1)),
-      nextError: command('Next error', 'e', () => viewer.seek('error', 1)),
-      previousError: command('Previous error', 'E', () => viewer.seek('error', -1)),
+      nextMatch: command('Next match', 'n', () => viewer.seek('match', downwards)),
+      previousMatch: command('Previous match', 'N', () => viewer.seek('match', upwards)),
+      nextError: command('Next error', 'e', () => viewer.seek('error', downwards)),
+      previousError: command('Previous error', 'E', () => viewer.seek('error', upwards)),
       errorsOnly: level('Errors only', '1', ERROR),
       warnings: level('Warnings and worse', '2', WARN),
       info: level('Info and worse', '3', INFO),
@@ -252,6 +271,7 @@ export function viewerCommands(viewer) {
       follow: onLine('Follow its id', 'r', (line) =>
         line.id ? visit(requestHref(line.id)) : say('This line has no request id'),
       ),
+      trace: { ...onLine('Open the trace', 'R', (line) => openTrace(viewer, line)), isOffered: () => hasTraceViewer },
       hideAlike: onLine('Hide lines alike', 'x', (line) =>
         withShape(viewer, line, true, (term) => viewer.addFilter([term])),
       ),
@@ -267,7 +287,7 @@ export function viewerCommands(viewer) {
       copy: onLine('Copy line or selection', 'y', () => copyLines(viewer, false)),
       link: onLine('Copy link to the line', 'Y', (line) => viewer.copyLink(line.ts, line.reference)),
       viewLink: command('Copy link to this view', '', () =>
-        viewer.copy(hrefOf(viewer.fixedRange()), 'a link to this view'),
+        viewer.copy(hrefOf({ ...viewer.fixedRange(), embed: false }), 'a link to this view'),
       ),
       copyAll: command('Copy all loaded lines', '', () => copyLines(viewer, true)),
       save: command('Save as a file', 's', () => openSave(viewer)),
@@ -277,6 +297,9 @@ export function viewerCommands(viewer) {
         withShape(viewer, line, false, (term) => toggleAlert(viewer, term)),
       ),
       wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),
+      order: command(newestFirst ? 'Oldest first' : 'Newest first', 'o', () => viewer.reverse()),
+      columns: command('Choose columns', '', () => viewer.columns.choose()),
+      brief: command('Only the columns, whole lines', 'P', () => viewer.columns.toggleWholeLines()),
       layout: command('Lay out JSON and logfmt', 'p', () => changeSettings({ layout: !settings.layout })),
       time: command('Local, UTC, ago, since last', 'T', () => cycleTime(viewer)),
       fields: command('Field list, columns', 'F', () => viewer.facets.toggle()),
@@ -285,7 +308,10 @@ export function viewerCommands(viewer) {
       read: command('Read the newest 100 lines', '', () => openReader(viewer)),
       logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(viewer)),
       back: command('Close, or take back a step', 'Esc', () => dismiss(viewer)),
-      overview: command('All services', 'q', () => go({ terms: null })),
+      overview: {
+        ...command('All services', 'q', () => viewer.screen.route.embed || go({ terms: null })),
+        isOffered: () => !viewer.screen.route.embed,
+      },
     },
     viewer.screen.api,
     viewer.range,

@@ -43,9 +43,13 @@ export class Cursor {
     element.addEventListener('pointermove', (event) => {
       if (event.pointerType === 'mouse' && !event.buttons) this.#offerMenu(this.#lineOf(event.target));
     });
-    element.addEventListener('pointerdown', (event) => {
-      this.#pressed = placeOf(this.#lineOf(event.target));
-    });
+    document.addEventListener(
+      'pointerdown',
+      (event) => {
+        this.#pressed = placeOf(this.#lineOf(event.target));
+      },
+      { signal },
+    );
     // Shift-click selects lines, not text.
     element.addEventListener('mousedown', (event) => event.shiftKey && event.preventDefault());
     element.addEventListener('click', (event) => this.#onClick(event));
@@ -75,14 +79,14 @@ export class Cursor {
   }
 
   /**
-   * The line that a command acts on: the chosen one, the one pointed at, or the last visible one.
+   * The line that a command acts on: the chosen one, the one pointed at, or the newest visible one.
    */
   target() {
     const visible = this.viewer.scroller.visibleLines();
     return (
       visible.find(({ row }) => row.id === this.place?.id) ??
       visible.find(({ element }) => element.matches(':hover')) ??
-      visible.at(-1)
+      this.viewer.scroller.byTime(visible).at(-1)
     );
   }
 
@@ -109,7 +113,9 @@ export class Cursor {
     const current = visible.find(({ row }) => row.id === this.place?.id);
     const next = current
       ? scroller.lines[scroller.lines.indexOf(current) + step]
-      : visible.at(step > 0 && !scroller.atEnd ? 0 : -1);
+      : scroller.atEnd
+        ? scroller.byTime(visible).at(-1)
+        : visible.at(step > 0 ? 0 : -1);
     if (!next) return;
     this.choose(placeOf(next), extend || this.origin !== null);
     scroller.reveal(next.element);
@@ -151,7 +157,9 @@ export class Cursor {
     if (selection?.type !== 'Range' || !place) return;
     this.viewer.pause();
     this.place = place;
-    this.origin = this.#pressed?.id === place.id ? null : this.#pressed;
+    // A drag may begin beside the rows, and its first row may have left the document.
+    const start = this.#pressed ?? placeOf(this.#lineOf(selection.anchorNode));
+    this.origin = start?.id === place.id ? null : start;
     this.viewer.painter.decorate(this.viewer.scroller.lines);
   }
 }

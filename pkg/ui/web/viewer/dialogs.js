@@ -8,7 +8,6 @@ import { openDialog, radioGroup } from '../page/dialog.js';
 import { button, fill, form, h, setText } from '../page/dom.js';
 import { bytes, counted, dateTime, notATime, number, parseTime } from '../page/format.js';
 import { ask } from '../page/pickers.js';
-import { settings } from '../page/settings.js';
 import { explainRefusal } from './refusal.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -86,7 +85,7 @@ export function openSave(viewer, asCapture) {
   const options = {
     format: /** @type {Format} */ (asCapture ? 'tar.zst' : 'txt'),
     whole: true,
-    columns: settings.columns,
+    columns: viewer.columns.names,
   };
   const progress = h('span', { role: 'status' });
   const action = h('button', { class: 'button main', autofocus: true }, 'Save');

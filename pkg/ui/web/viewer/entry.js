@@ -1,21 +1,29 @@
-// An opened entry: its fields, each with what can be done with it, and its raw text.
+// An opened entry: its stack traces, its fields by where they come from, and its raw text.
 
 import { fieldTerm } from '../common/filter.js';
 import { toMs } from '../common/time.js';
 import { button, h } from '../page/dom.js';
-import { dateTime, duration, zoneName } from '../page/format.js';
+import { counted, dateTime, duration, number, zoneName } from '../page/format.js';
 import { requestHref } from '../page/line-view.js';
 import { chartHref, visit } from '../page/route.js';
-import { toggleColumn } from '../page/settings.js';
 import { openCountBy } from './reports.js';
+import { traceLink } from './trace-link.js';
 
+/** @import { Child } from '../page/dom.js' */
 /** @import { Details } from '../window/navigation.js' */
 /** @import { Viewer } from './viewer.js' */
+
+/** @typedef {Details['fields'][number]} Field */
 
 const MAX_RAW_LENGTH = 16_384;
 const MAX_VALUE_LENGTH = 500;
 /** A value with several lines is a stack trace, which is read whole. */
-const MAX_TRACE_LENGTH = 16_384;
+const MAX_TRACE_LENGTH = 65_536;
+/** In a trace with more lines, the long runs of library frames are folded. */
+const MAX_UNFOLDED_LINES = 40;
+const MIN_FOLDED_LINES = 4;
+const LIBRARY_FRAME =
+  /^\s.*((site|dist)-packages|node_modules|node:|\/usr\/(local\/)?(lib|go)\/|\/pkg\/mod\/|\/vendor\/|\/gems\/|\/\.cargo\/|\/rustc\/)|^\s*at (java|javax|jakarta|jdk|sun|kotlin|scala|System|Microsoft|org\.(apache|springframework|eclipse)|io\.netty|reactor)\./;
 
 /**
  * @param {string} text
@@ -23,35 +31,112 @@ const MAX_TRACE_LENGTH = 16_384;
  */
 const cut = (text, length) => (text.length > length ? `${text.slice(0, length)}…` : text);
 
+/** @param {Field} field */
+const isTrace = ({ value }) => value.trim().includes('\n');
+
+/**
+ * A stack trace in which the frames of libraries are quiet.
+ * @param {string} text
+ */
+function traceParts(text) {
+  const lines = cut(text.trimEnd(), MAX_TRACE_LENGTH).split(/\r?\n/);
+  /** @type {{ isLibrary: boolean, lines: string[] }[]} */
+  const runs = [];
+  for (const [index, line] of lines.entries()) {
+    const last = runs.at(-1);
+    // Python quotes the code below its frame.
+    const isCode = /^ {2}File /.test(lines[index - 1] ?? '') && line.startsWith('    ');
+    const isLibrary = isCode && last ? last.isLibrary : LIBRARY_FRAME.test(line.slice(0, MAX_VALUE_LENGTH));
+    if (last?.isLibrary === isLibrary) last.lines.push(line);
+    else runs.push({ isLibrary, lines: [line] });
+  }
+
+  return runs.flatMap((run, index) => {
+    const part = h('span', { class: run.isLibrary && 'rest', tabindex: -1 }, run.lines.join('\n'));
+    const isFolded = run.isLibrary && lines.length > MAX_UNFOLDED_LINES && run.lines.length >= MIN_FOLDED_LINES;
+    const label = `  ${counted(run.lines.length, 'line')} of libraries`;
+    return [index > 0 && '\n', isFolded ? unfolding('folded-frames', label, part) : part];
+  });
+}
+
+/**
+ * A button that gives its place to what it stands for.
+ * @param {string} style
+ * @param {string} label
+ * @param {HTMLElement} content
+ */
+const unfolding = (style, label, content) =>
+  button(
+    style,
+    (element) => {
+      element.replaceWith(content);
+      (content.querySelector('tr') ?? content).focus({ preventScroll: true });
+    },
+    label,
+  );
+
+/**
+ * Returns a function that makes tables of fields. One set of buttons moves to the row in use.
+ * @param {Viewer} viewer
+ * @param {Details} details
+ */
+function tableMaker(viewer, { id, traceId }) {
+  let current = { name: '', value: '' };
+  const offers = h(
+    'span',
+    'offers',
+    button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value])]), 'only this'),
+    button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value], '!=')]), 'not this'),
+    button('link', () => openCountBy(viewer, current.name), 'count by'),
+    !viewer.screen.route.embed && button('link', () => visit(chartHref(current.name, current.value)), 'chart'),
+    button('link', () => viewer.columns.toggle(current.name), 'column'),
+  );
+
+  /** @param {Field} field */
+  const rowOf = (field) => {
+    const { name, value } = field;
+    const isId = value !== '' && (value === id || value === traceId);
+    const shown = isId ? h('a', { href: requestHref(value) }, value) : cut(value.trimEnd(), MAX_VALUE_LENGTH);
+    const text = h('span', '', shown);
+    const slot = h('td');
+    const row = h('tr', { tabindex: 0 }, h('th', { scope: 'row' }, name), h('td', '', text), slot);
+    const offer = () => {
+      current = field;
+      if (offers.parentNode !== slot) slot.append(offers);
+      offers.classList.toggle('below', text.getBoundingClientRect().right > offers.getBoundingClientRect().left);
+    };
+    for (const type of ['mouseenter', 'focusin']) row.addEventListener(type, offer);
+    if (!offers.parentNode) offer();
+    return row;
+  };
+  return (/** @type {Field[]} */ fields) => h('table', 'fields', h('tbody', '', ...fields.map(rowOf)));
+}
+
+/**
+ * @param {string} title
+ * @param {Child} action
+ * @param {Child[]} content
+ */
+const group = (title, action, ...content) => h('div', 'group', h('header', '', h('h2', '', title), action), ...content);
+
+/**
+ * @param {Viewer} viewer
+ * @param {Field} field
+ */
+function traceGroup(viewer, { name, value }) {
+  const row = h('tr', '', h('th', { scope: 'row' }, name), h('td', '', ...traceParts(value)));
+  return group(
+    /exception|stack|err|trace|^_x$/i.test(name) ? 'Exception' : 'Text',
+    button('link', () => viewer.copy(value, name), 'copy'),
+    h('table', 'fields stack', h('tbody', '', row)),
+  );
+}
+
 /**
  * @param {Viewer} viewer
  * @param {Details} details
  */
-export function entryElement(viewer, { ts, text, fields, delay, id, reference }) {
-  // One set of buttons moves to the row in use.
-  let [name, value] = ['', ''];
-  const offers = h(
-    'span',
-    'offers',
-    button('link', () => viewer.addFilter([fieldTerm(name, [value])]), 'only this'),
-    button('link', () => viewer.addFilter([fieldTerm(name, [value], '!=')]), 'not this'),
-    button('link', () => openCountBy(viewer, name), 'count by'),
-    button('link', () => visit(chartHref(name, value)), 'chart'),
-    button('link', () => toggleColumn(name), 'column'),
-  );
-  const rows = fields.map((field, index) => {
-    const maxLength = field[1].includes('\n') ? MAX_TRACE_LENGTH : MAX_VALUE_LENGTH;
-    const shown = id && field[1] === id ? h('a', { href: requestHref(id) }, id) : cut(field[1].trimEnd(), maxLength);
-    const slot = h('td');
-    const row = h('tr', { tabindex: 0 }, h('th', { scope: 'row' }, field[0]), h('td', '', shown), slot);
-    const offer = () => {
-      [name, value] = field;
-      if (offers.parentNode !== slot) slot.append(offers);
-    };
-    for (const type of ['mouseenter', 'focusin']) row.addEventListener(type, offer);
-    if (index === 0) offer();
-    return row;
-  });
+function rawGroup(viewer, { ts, text, delay, reference }) {
   const arrival = delay === null ? '' : `; arrived ${duration(Math.abs(delay))} ${delay < 0 ? 'earlier' : 'later'}`;
   const time = `${dateTime(toMs(ts)).slice(0, 19)}.${ts.slice(10)}, ${zoneName()}${arrival}`;
   const raw = h(
@@ -62,10 +147,35 @@ export function entryElement(viewer, { ts, text, fields, delay, id, reference })
   );
   const link = button('link', () => viewer.copyLink(ts, reference), 'Copy link');
   const copy = button('link', () => viewer.copy(text, 'the raw text'), 'Copy raw text');
-  return h(
-    'div',
-    'entry',
-    h('table', 'fields', h('tbody', '', ...rows)),
-    h('div', 'raw', h('p', '', time), raw, h('div', 'offers', copy, link)),
-  );
+  return h('div', 'raw', h('p', '', time), raw, h('div', 'offers', copy, link));
+}
+
+/**
+ * @param {Viewer} viewer
+ * @param {Details} details
+ */
+export function entryElement(viewer, details) {
+  const table = tableMaker(viewer, details);
+  /** @param {Field['origin']} origin */
+  const from = (origin) => details.fields.filter((field) => field.origin === origin && !isTrace(field));
+
+  const own = from('line');
+  const sender = from('sender');
+  const technical = from('technical');
+  const more = `${number(technical.length)} more, of host, runtime and SDK`;
+  const fields = [
+    own.length > 0 && group('This line', null, table(own)),
+    group('Its sender', null, table(sender), technical.length > 0 && unfolding('link', more, table(technical))),
+  ];
+
+  const ids = from('trace');
+  const link = traceLink(details.traceId, toMs(details.ts));
+  const story = [
+    ...details.fields.filter(isTrace).map((field) => traceGroup(viewer, field)),
+    (ids.length > 0 || link !== false) && group('Trace', link, ids.length > 0 && table(ids)),
+    rawGroup(viewer, details),
+  ];
+
+  const halves = [h('div', 'half', ...story), h('div', 'half', ...fields)];
+  return h('div', 'entry', ...(details.fields.some(isTrace) ? halves : halves.reverse()));
 }

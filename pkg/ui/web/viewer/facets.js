@@ -1,12 +1,13 @@
-// The field list: which fields the lines have, and their most frequent values.
+// The field list: which fields the lines have, and their most frequent values or their spread.
 
 import { fieldTerm } from '../common/filter.js';
 import { LEVEL_TITLES, LEVELS } from '../common/levels.js';
+import { operandOf } from '../common/magnitude.js';
 import { SECOND } from '../common/time.js';
-import { arrange, button, h, iconButton, moveFocus, setText, svg, update } from '../page/dom.js';
+import { arrange, button, fill, h, iconButton, moveFocus, setText, svg, update } from '../page/dom.js';
 import { counted, percent } from '../page/format.js';
 import { chartHref, visit } from '../page/route.js';
-import { changeSettings, settings, toggleColumn } from '../page/settings.js';
+import { changeSettings, settings } from '../page/settings.js';
 import { openCountBy } from './reports.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -80,16 +81,25 @@ class Facet {
 
   drawValues() {
     const { viewer, element } = this;
-    const { name, values, lines } = this.field;
+    const { name, values, spread, lines } = this.field;
     if (!element.open) return;
     if (!this.#list) {
       this.#list = element.appendChild(h('ul'));
       const offers = [
         button('link', () => openCountBy(viewer, name), 'count by'),
-        button('link', () => visit(chartHref(name, this.field.values[0]?.[0])), 'chart'),
-        button('link', () => toggleColumn(name), 'column'),
+        !viewer.screen.route.embed && button('link', () => visit(chartHref(name, this.field.values[0][0])), 'chart'),
+        button('link', () => viewer.columns.toggle(name), 'column'),
       ];
       if (name !== 'level') element.append(h('p', 'offers', ...offers));
+    }
+    if (spread) {
+      const figures = spread.map(([title, value]) => {
+        const filter = () => viewer.addFilter([fieldTerm(name, [operandOf(value)], '>=')]);
+        const label = { title: `Only lines with at least ${value}` };
+        return h('li', 'spread', button(label, filter, h('i', '', title), h('span', '', value)));
+      });
+      fill(this.#list, ...figures);
+      return;
     }
     arrange(
       this.#list,
@@ -150,13 +160,14 @@ export class Facets {
   }
 
   /** @param {Status} status */
-  async draw({ revision }) {
+  async draw({ revision, shown, gaps }) {
     // Values do not change places under the pointer.
     const rests = Date.now() - this.#drawn.at < REFRESH_INTERVAL || this.#list.matches(':hover, :focus-within');
     if (!settings.fields || revision === this.#drawn.revision || (rests && this.#facets.size)) return;
     this.#drawn = { revision, at: Date.now() };
     const { lines, fields } = await this.viewer.call('summarizeFields');
-    setText(this.#basis, `of ${counted(lines, 'line')}`);
+    const isSample = gaps > 0 || lines < shown;
+    setText(this.#basis, `of ${isSample ? 'a sample of ' : ''}${counted(lines, 'line')}`);
     const known = [...this.#facets.keys()].reverse();
     fields.sort((a, b) => known.indexOf(b.name) - known.indexOf(a.name));
     this.#facets = new Map(

@@ -8,6 +8,7 @@ import { fill, h, svg } from '../page/dom.js';
 import { counted, moment, seconds } from '../page/format.js';
 import { MAX_SOURCE_LENGTH, shorten, sourceStyle } from '../page/line-view.js';
 import { settings } from '../page/settings.js';
+import { traceLink } from './trace-link.js';
 
 /** @import { Status } from '../window/log-window.js' */
 /** @import { Viewer } from './viewer.js' */
@@ -53,7 +54,8 @@ export class Lanes {
     fill(
       this.#summary,
       h('b', errors ? 'bad' : '', errors ? counted(errors, 'error') : 'No error'),
-      ` in ${extent}, ${seconds(duration)} from ${moment(start, now(), 12)}`,
+      ` in ${extent}, ${seconds(duration)} from ${moment(start, now(), 12)} `,
+      traceLink(request.traceId, start),
     );
     fill(
       this.#list,

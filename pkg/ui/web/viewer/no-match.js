@@ -9,6 +9,7 @@ import { duration, number } from '../page/format.js';
 import { explainNoLogs } from '../page/no-logs.js';
 import { go, lastRange } from '../page/route.js';
 import { termTitle } from './chips.js';
+import { searchAllAttributes, wantedTexts } from './searched.js';
 
 /** @import { Viewer } from './viewer.js' */
 
@@ -44,10 +45,13 @@ export async function explainNoMatch(viewer, element) {
   const wider = [DAY, 7 * DAY].find((since) => since > spanOf(range));
   const period =
     !isLive || range.from ? 'this range' : `the last ${range.since === HOUR ? 'hour' : duration(range.since)}`;
+  const attributes = wantedTexts(viewer).length > 0 && h('p', 'hint');
+  if (attributes) searchAllAttributes(viewer, attributes, false);
   return fill(
     element,
     h('h2', '', `No line of ${period} matches`),
     isLive && h('p', '', 'The next one will appear here.'),
+    attributes,
     access.control?.limits && h('p', 'hint', `${access.control.limits} No filter finds what is hidden.`),
     field &&
       h(

@@ -1,18 +1,17 @@
 // The elements of the rows: lines, and the seams between them.
 
 import { now, SECOND, toMs } from '../common/time.js';
-import { button, fill, h, setText, update } from '../page/dom.js';
+import { button, h, setText, update } from '../page/dom.js';
 import { clock, counted, dayName, dayOf, duration, moment, seconds } from '../page/format.js';
-import { LineView, levelStyle, MAX_SOURCE_LENGTH, shorten } from '../page/line-view.js';
-import { settings, toggleColumn } from '../page/settings.js';
+import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
+import { settings } from '../page/settings.js';
+import { SOURCE_TITLE } from './columns.js';
 
 /** @import { LineRow, Row } from '../window/rows.js' */
 /** @import { DrawnLine, Frame } from './scroller.js' */
 /** @import { Viewer } from './viewer.js' */
 
 /** @typedef {{ style?: string, text: string, action?: [label: string, run: () => unknown] }} Seam */
-
-const MAX_CELL_LENGTH = 28;
 
 /** @type {Record<string, string>} */
 const LOSS_REASONS = {
@@ -49,18 +48,12 @@ function foldText({ hiddenLines, hiddenLength, hiddenMatch }) {
 }
 
 export class RowPainter {
-  /** Names of the columns. */
-  heading = h('div', { class: 'line heading', hidden: true });
   /** @type {Map<number, RowView>} */
   #views = new Map();
   /** @type {Map<string, HTMLElement>} */
   #seams = new Map();
-  /**
-   * Widths only grow, so that the text does not move to and fro.
-   * @type {Map<string, number>}
-   */
-  #widths = new Map();
-  #columns = '';
+  /** It only grows, so that the text does not move to and fro. */
+  #sourceWidth = -1;
 
   /** @param {Viewer} viewer */
   constructor(viewer) {
@@ -83,7 +76,7 @@ export class RowPainter {
     }
     // An element that changes its place leaves first, or all others would be moved around it.
     if (this.#views.size) for (const view of spare) view.element.remove();
-    const widths = this.#fitColumns(lineRows);
+    this.#fitColumns(lineRows);
     this.viewer.element.classList.toggle('with-entry', this.viewer.entries.size > 0);
 
     const [oldSeams, { request }] = [this.#seams, this.viewer];
@@ -106,13 +99,13 @@ export class RowPainter {
       const seam = this.#seamOf(row);
       if (seam) addSeam(row.id, seam);
       if (row.kind !== 'line') continue;
-      const element = this.#drawLine(row, count, widths);
+      const element = this.#drawLine(row, count);
       elements.push(element);
       lines.push({ row, element });
     }
     if (request && end === items && !request.partial) {
       addSeam(0, {
-        text: `${counted(request.lines, 'line')}, ${seconds(request.duration)}${this.viewer.isLive ? '. New ones appear here' : ''}`,
+        text: `${counted(request.lines, 'line')}, ${seconds(request.duration)}${this.viewer.isLive && !this.viewer.newestFirst ? '. New ones appear here' : ''}`,
       });
     }
     this.decorate(lines);
@@ -127,7 +120,7 @@ export class RowPainter {
     const { cursor, entries } = this.viewer;
     for (const { row, element } of lines) {
       const isCurrent = cursor.place?.id === row.id;
-      const style = `line ${levelStyle(row.level)}${cursor.covers(row) ? ' chosen' : ''}${entries.has(row.id) ? ' open' : ''}`;
+      const style = `line ${levelStyle(row.level)}${row.isContext ? ' context' : ''}${cursor.covers(row) ? ' chosen' : ''}${entries.has(row.id) ? ' open' : ''}`;
       update(element, { class: style, 'aria-current': isCurrent && 'true' });
       setText(element.children[0], this.#timeOf(row));
     }
@@ -149,66 +142,38 @@ export class RowPainter {
 
   /** @param {LineRow[]} rows */
   #fitColumns(rows) {
-    /**
-     * @param {string} name
-     * @param {string[]} values
-     * @param {number} limit
-     */
-    const fit = (name, values, limit) => {
-      const width = Math.min(
-        limit,
-        Math.max(this.#widths.get(name) ?? name.length, ...values.map((value) => value.length)),
-      );
-      this.#widths.set(name, width);
-      return width;
-    };
-    const source = fit(
-      '',
-      rows.map((row) => row.source),
-      MAX_SOURCE_LENGTH,
-    );
-    const widths = settings.columns.map((name, index) =>
-      fit(
-        name,
-        rows.map((row) => row.cells[index] ?? ''),
-        MAX_CELL_LENGTH,
-      ),
-    );
-    const columns = `${[source, settings.columns, widths]}`;
-    if (columns !== this.#columns) {
-      this.#columns = columns;
-      this.viewer.element.style.setProperty('--source', `${source}ch`);
-      const names = settings.columns.map((name, index) =>
-        button(
-          { title: 'Remove this column' },
-          () => toggleColumn(name),
-          shorten(name, MAX_CELL_LENGTH).padEnd(widths[index] + 2),
-        ),
-      );
-      fill(this.heading, h('span', 'cells', ...names)).hidden = !names.length;
+    const { columns, element } = this.viewer;
+    const longest = Math.max(columns.names.length ? SOURCE_TITLE.length : 0, ...rows.map((row) => row.source.length));
+    const width = Math.min(MAX_SOURCE_LENGTH, longest);
+    if (width > this.#sourceWidth) {
+      this.#sourceWidth = width;
+      element.style.setProperty('--source', `${width}ch`);
     }
-    return widths;
+    element.classList.toggle('with-columns', columns.names.length > 0);
+    columns.fit(rows);
   }
 
   /**
    * @param {LineRow} row
    * @param {number} count
-   * @param {number[]} widths
    */
-  #drawLine(row, count, widths) {
+  #drawLine(row, count) {
+    const { columns } = this.viewer;
     const view = this.#views.get(row.id) ?? spare.pop() ?? new RowView();
     const { element } = view;
     this.#views.set(row.id, view);
     update(element, { 'aria-posinset': row.position, 'aria-setsize': count });
-    const key = `${row.id} ${row.revision} ${widths}`;
+    const key = `${row.id} ${row.revision} ${columns.key}`;
     if (view.key !== key) {
       view.key = key;
       view.draw(row);
-      const cells = row.cells
-        .map((cell, index) => shorten(cell.replace(/\s/g, ' '), MAX_CELL_LENGTH).padEnd(widths[index] + 2))
-        .join('');
-      if (cells) view.cells ??= element.insertBefore(h('span', 'cells'), element.children[3]);
-      if (view.cells) setText(view.cells, cells);
+      if (columns.names.length) {
+        view.cells ??= element.insertBefore(h('span', 'cells'), element.children[3]);
+        columns.drawCells(view.cells, row);
+      } else {
+        view.cells?.remove();
+        view.cells = null;
+      }
       const folded = foldText(row);
       if (folded) view.unfold ??= element.appendChild(h('button', { class: 'unfold', tabindex: -1 }));
       if (view.unfold) {
@@ -256,10 +221,12 @@ export class RowPainter {
         return { text: `${subject} not loaded`, action: ['Load', () => viewer.call('loadBefore', row.end)] };
       }
       default: {
-        const [ms, before] = [toMs(row.ts), row.previous ? toMs(row.previous) : now()];
-        if (dayOf(ms) !== dayOf(before)) return { text: (row.previous ? 'New day, ' : '') + dayName(ms) };
-        const isSilence = request && row.previous && ms - before >= Math.max(100, request.duration / 4);
-        return isSilence ? { text: `${seconds(ms - before)} without a line` } : null;
+        const ms = toMs(row.ts);
+        const above = row.above ? toMs(row.above) : now();
+        if (dayOf(ms) !== dayOf(above)) return { text: (row.above && ms > above ? 'New day, ' : '') + dayName(ms) };
+        const silence = Math.abs(ms - above);
+        const isSilence = request && row.above && silence >= Math.max(100, request.duration / 4);
+        return isSilence ? { text: `${seconds(silence)} without a line` } : null;
       }
     }
   }

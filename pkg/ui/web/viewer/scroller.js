@@ -3,6 +3,7 @@
 //
 // The browser lays the rows out, so no height is computed. The spacer is an estimate that only
 // serves the scroll bar. Whatever changes, a visible line keeps its position on the screen.
+// The end of the log is its newest line, which is at the top if `newestFirst` is set.
 
 import { arrange, h } from '../page/dom.js';
 import { settings } from '../page/settings.js';
@@ -16,6 +17,7 @@ import { settings } from '../page/settings.js';
 
 /**
  * @typedef {object} RowSource
+ * @property {boolean} newestFirst
  * @property {(extent: Extent) => Promise<Frame>} fetch
  * @property {(frame: Frame) => { elements: HTMLElement[], lines: DrawnLine[] }} draw
  * @property {() => void} onLeaveEnd the user has scrolled away from the newest line
@@ -76,8 +78,9 @@ export class Scroller {
       'wheel',
       ({ deltaX, deltaY, ctrlKey, shiftKey }) => {
         if (ctrlKey || shiftKey || Math.abs(deltaX) > Math.abs(deltaY)) return;
-        if (deltaY < 0 && this.atEnd && element.scrollTop > 0) source.onLeaveEnd();
-        else if (deltaY > 0 && this.#showsEnd) source.onReachEnd();
+        const towardsEnd = source.newestFirst ? -deltaY : deltaY;
+        if (towardsEnd < 0 && this.atEnd && element.scrollHeight > element.clientHeight) source.onLeaveEnd();
+        else if (towardsEnd > 0 && this.#showsEnd) source.onReachEnd();
       },
       { passive: true },
     );
@@ -106,6 +109,10 @@ export class Scroller {
   }
 
   get #showsEnd() {
+    return this.source.newestFirst ? !this.#frame?.first && this.element.scrollTop < 2 : this.#showsBottom;
+  }
+
+  get #showsBottom() {
     const { scrollTop, scrollHeight, clientHeight } = this.element;
     return this.#frame?.end === this.#frame?.items && scrollHeight - scrollTop - clientHeight < 2;
   }
@@ -116,6 +123,14 @@ export class Scroller {
    */
   #offsetOf(row) {
     return this.#top + row.offsetTop - this.element.scrollTop;
+  }
+
+  /**
+   * Some drawn lines, oldest first.
+   * @param {DrawnLine[]} lines
+   */
+  byTime(lines) {
+    return this.source.newestFirst ? [...lines].reverse() : lines;
   }
 
   visibleLines() {
@@ -237,7 +252,10 @@ export class Scroller {
       below: at === 'end' ? 0 : (height * (1 + OVERSCAN) - offset) / this.#metrics.row,
       width: settings.wrap ? Math.max(1, clientWidth / this.#metrics.letter) : Infinity,
     });
-    if (this.#needsEnd) return around('end', height * (1.1 - OVERSCAN));
+    if (this.#needsEnd) {
+      const extent = around('end', height * (1.1 - OVERSCAN));
+      return this.source.newestFirst ? { ...extent, above: 0, below: extent.above } : extent;
+    }
     if (this.#target) return around(this.#target.place, height / 2);
     const [frame, line] = [this.#frame, this.#topOf(this.lines)];
     if (!frame) return null;
@@ -280,7 +298,7 @@ export class Scroller {
     this.#top = above;
     this.#list.style.top = `${above}px`;
     this.#spacer.style.height = `${above + height + below}px`;
-    this.#scrollTo(row ? wanted : above + height + below);
+    this.#scrollTo(row ? wanted : this.source.newestFirst ? 0 : above + height + below);
   }
 
   /** @param {number} scrollTop */
@@ -295,11 +313,13 @@ export class Scroller {
     const { scrollTop, scrollHeight, clientHeight } = this.element;
     const moved = scrollTop - this.#scrollTop;
     // A view that grows moves up by itself.
-    if (Math.abs(moved) < 1 || (moved < 0 && this.#showsEnd)) return;
+    if (Math.abs(moved) < 1 || (moved < 0 && this.#showsBottom && !this.source.newestFirst)) return;
     this.#scrolledAt = performance.now();
     this.#scrollTo(scrollTop);
-    if (moved < 0 && this.atEnd) this.source.onLeaveEnd();
-    else if (moved > 0 && scrollHeight - scrollTop - clientHeight < 2) this.source.onReachEnd();
+    const towardsEnd = this.source.newestFirst ? -moved : moved;
+    const distanceToEnd = this.source.newestFirst ? scrollTop : scrollHeight - scrollTop - clientHeight;
+    if (towardsEnd < 0 && this.atEnd) this.source.onLeaveEnd();
+    else if (towardsEnd > 0 && distanceToEnd < 2) this.source.onReachEnd();
     const reserve = Math.min(scrollTop - this.#top, this.#top + this.#list.offsetHeight - scrollTop - clientHeight);
     if (reserve < clientHeight * OVERSCAN * 0.6) this.refresh();
     clearTimeout(this.#resting);

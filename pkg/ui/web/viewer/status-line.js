@@ -1,10 +1,13 @@
 // The status line, and what screen readers hear.
 
+import { searchesAttributes } from '../common/logql.js';
 import { SECOND } from '../common/time.js';
 import { button, fill, h, icon, setText, update } from '../page/dom.js';
 import { bytes, counted, number } from '../page/format.js';
 import { openTenant, signIn } from '../page/pickers.js';
+import { goBack, hrefOf } from '../page/route.js';
 import { openProxyHelp } from './dialogs.js';
+import { openSearched, searchedTitle } from './searched.js';
 import { stateOf } from './states.js';
 
 /** @import { Status } from '../window/log-window.js' */
@@ -14,11 +17,20 @@ import { stateOf } from './states.js';
 const MESSAGE_TIME = 3 * SECOND;
 const SUMMARY_INTERVAL = 10 * SECOND;
 
+/** An embedded log has no toolbar, so its status line leads back and out. */
+function frameTools() {
+  const link = h('a', { class: 'button', href: hrefOf({ embed: false }), target: '_blank' }, 'Open in Tailwater');
+  // Columns change the address without a new screen.
+  link.addEventListener('click', () => update(link, { href: hrefOf({ embed: false }) }));
+  return [history.state?.canGoBack && button('button', goBack, 'Back'), link];
+}
+
 export class StatusLine {
   #title = h('b');
   #detail = h('span');
   #shown = h('dd');
   #missing = h('dd');
+  #context = h('dd');
   #voice = h('p', { class: 'unseen', role: 'status' });
   /** @type {State} */
   #state = { style: '', title: '', detail: '' };
@@ -61,19 +73,23 @@ export class StatusLine {
      * @param {HTMLElement} value
      */
     const count = (name, value) => h('div', '', h('dt', '', name), value);
+    const searched = button({ title: 'Where text is searched' }, () => openSearched(viewer), 'text');
+    viewer.schema.then((schema) => setText(searched, searchedTitle(schema)));
+    this.context = count('context', this.#context);
     this.counts = h(
       'dl',
       { class: 'counts', hidden: true },
       count('shown', this.#shown),
       viewer.isLive && count('late', h('dd', '', this.late)),
       viewer.isLive && count('missing', this.#missing),
+      viewer.terms.some(searchesAttributes) && count('searched', h('dd', '', searched)),
     );
     this.element = h(
       'footer',
       'status',
       h('p', 'state', this.#title, ' ', this.#detail),
       this.counts,
-      h('div', 'tools', this.#offer, this.action, this.stop),
+      h('div', 'tools', this.#offer, ...(viewer.screen.route.embed ? frameTools() : []), this.action, this.stop),
       this.#voice,
     );
   }
@@ -135,12 +151,14 @@ export class StatusLine {
 
   /** @param {Status} status */
   draw(status) {
-    const { shown, total, late, missing, feed, received } = status;
+    const { shown, contextLines, total, late, missing, feed, received } = status;
     this.drawState(stateOf(status, this.viewer.range, this.viewer.paused));
     update(this.#detail, { title: feed ? `${bytes(feed.rates.bytes)}/s` : undefined });
     update(this.stop, { hidden: !feed || feed.stoppedAt > 0 });
     update(this.counts, { hidden: false });
     setText(this.#shown, number(shown) + (total === null ? '' : ` of ${number(total)}`));
+    if (contextLines && !this.context.parentNode) this.counts.firstElementChild?.after(this.context);
+    setText(this.#context, number(contextLines));
     setText(this.late, number(late.lines));
     update(this.late, { disabled: !late.lines });
     setText(

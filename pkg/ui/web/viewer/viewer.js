@@ -15,6 +15,7 @@ import { go, hrefOf, lastRange, routeEvents } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
 import { Banners } from './banners.js';
 import { filterTitle } from './chips.js';
+import { Columns } from './columns.js';
 import { openMainMenu, viewerCommands } from './commands.js';
 import { Cursor, placeOf } from './cursor.js';
 import { entryElement } from './entry.js';
@@ -82,21 +83,31 @@ export class Viewer {
     this.terms = route.terms ?? [];
     this.range = route.line ? including(range, toMs(route.line.split('.')[0].padStart(19, '0'))) : range;
     this.isLive = this.range.to === undefined;
+    this.newestFirst = Boolean(route.newestFirst);
     if (this.range !== range) history.replaceState(history.state, '', hrefOf({ ...this.range, line: route.line }));
     this.schema = this.#loadSchema();
     const phone = matchMedia('(pointer: coarse)').matches;
-    const options = this.schema.then((schema) => ({ terms: this.terms, schema, range: this.range, phone }));
+    const options = this.schema.then((schema) => ({
+      terms: this.terms,
+      schema,
+      range: this.range,
+      phone,
+      newestFirst: this.newestFirst,
+    }));
     this.call = worker.open(api, options, (status) => this.#onStatus(status));
 
     this.commands = viewerCommands(this);
+    this.columns = new Columns(this);
     this.painter = new RowPainter(this);
     this.scroller = new Scroller(
       {
+        newestFirst: this.newestFirst,
         fetch: (extent) =>
           this.call('rows', {
             ...extent,
             layout: settings.layout,
-            columns: settings.columns,
+            columns: this.columns.names,
+            isBrief: this.columns.isBrief,
             open: [...this.entries.keys()],
           }),
         draw: (frame) => this.painter.draw(frame),
@@ -105,6 +116,9 @@ export class Viewer {
       },
       signal,
     );
+    this.scroller.element.addEventListener('scroll', () => {
+      this.columns.heading.scrollLeft = this.scroller.element.scrollLeft;
+    });
     this.cursor = new Cursor(this);
     /** @type {Toolbar} */
     this.toolbar = new Toolbar(this, this);
@@ -112,10 +126,10 @@ export class Viewer {
     this.banners = new Banners(this);
     this.facets = new Facets(this);
     this.statusLine = new StatusLine(this);
-    const lines = h('div', 'lines', this.banners.element, this.painter.heading, this.#empty, this.scroller.element);
+    const lines = h('div', 'lines', this.banners.element, this.columns.heading, this.#empty, this.scroller.element);
     this.element = h(
       'div',
-      'view',
+      route.embed ? 'view embedded' : 'view',
       this.toolbar.element,
       h(
         'main',
@@ -160,11 +174,12 @@ export class Viewer {
     setTimeout(() => this.statusLine.isBlank && this.statusLine.drawState(CONNECTING), CONNECT_GRACE);
 
     const line = history.state?.line ?? route.line;
-    if (line || !this.isLive) this.goTo(line ?? '', line === route.line);
+    if (line || (!this.isLive && !this.newestFirst)) this.goTo(line ?? '', line === route.line);
     if (line && history.state?.isOpen) this.#queue(() => this.toggleEntry(this.cursor.place));
     this.#applySettings();
     this.#onVisibility();
-    this.scroller.element.focus();
+    // A frame does not take the focus from the page around it.
+    if (!route.embed || document.hasFocus()) this.scroller.element.focus();
   }
 
   /** @returns {Promise<Schema>} */
@@ -258,7 +273,7 @@ export class Viewer {
   copyLink(ts, reference) {
     const { from, to } = this.fixedRange();
     this.copy(
-      hrefOf({ from: Math.min(from, toMs(ts)), to: Math.max(to, toMs(ts) + 1), line: reference }),
+      hrefOf({ from: Math.min(from, toMs(ts)), to: Math.max(to, toMs(ts) + 1), line: reference, embed: false }),
       'a link to this line',
     );
   }
@@ -272,6 +287,11 @@ export class Viewer {
     this.scroller.element.focus();
   }
 
+  /** A paused view stays at its time. */
+  reverse() {
+    go({ newestFirst: !this.newestFirst, line: this.paused ? this.#viewedTime() : undefined });
+  }
+
   followLive() {
     go(lastRange(this.screen.route.since));
   }
@@ -280,7 +300,7 @@ export class Viewer {
     this.#pausedByScroll = byScroll && this.isLive;
     if (this.paused) return;
     this.scroller.atEnd = false;
-    this.call('pause', placeOf(this.scroller.lines.at(-1)));
+    this.call('pause', placeOf(this.scroller.byTime(this.scroller.lines).at(-1)));
     this.scroller.refresh();
     this.#draw();
   }
@@ -365,7 +385,7 @@ export class Viewer {
   }
 
   /**
-   * Goes to the next or previous match or error of the whole range.
+   * Goes to the next later or earlier match or error of the whole range.
    * @param {'match' | 'error'} wanted
    * @param {1 | -1} step
    */
@@ -374,7 +394,7 @@ export class Viewer {
     const wasFollowing = !this.paused;
     this.pause();
     this.#queue(async () => {
-      const visible = this.scroller.visibleLines();
+      const visible = this.scroller.byTime(this.scroller.visibleLines());
       const chosen = placeOf(visible.find(({ row }) => row.id === this.cursor.place?.id));
       // Without a chosen line, the visible ones are candidates too.
       const from = wasFollowing ? null : (chosen ?? placeOf(visible.at(step > 0 ? 0 : -1)));

@@ -1,10 +1,12 @@
 // Lines as text, JSON lines or CSV, for the clipboard and for files.
 
 import { failureOf } from '../common/api.js';
+import { attributesOf } from '../common/attributes.js';
 import { escapeControls, safeJson } from '../common/controls.js';
 import { csvCell } from '../common/csv.js';
 import { fieldsOf, stripColours } from '../common/fields.js';
 import { levelWord } from '../common/levels.js';
+import { writeField } from '../common/runs.js';
 import { earlier, later, nextTs, now, toMs, toTs } from '../common/time.js';
 import { entryAt, entryStartTest } from './entries.js';
 import { Gap } from './store.js';
@@ -29,12 +31,19 @@ const timeOf = ({ ts }) => `${new Date(toMs(ts)).toISOString().slice(0, -1)}${ts
 const csvRow = (cells) => `${cells.map(csvCell)}\r\n`;
 
 /**
- * Text ends up in terminals, so it has no control characters.
+ * Text ends up in terminals, so it has no control characters. The attributes of the record follow
+ * it, and those with several lines stand below.
  * @param {LogWindow} log
  * @param {Line} line
  */
 function asText(log, line) {
-  const text = stripColours(line.text).replace(/\r?\n$|\r(?=\n|$)/g, '');
+  const attributes = attributesOf(line.metadata);
+  const inline = attributes.filter(([, value]) => !value.includes('\n')).map((pair) => ` ${writeField(pair)}`);
+  const below = attributes
+    .filter(([, value]) => value.includes('\n'))
+    .map(([name, value]) => `\n${name}: ${value.trimEnd()}`);
+  const whole = [line.text.replace(/\r?\n$|\r$/, ''), ...inline, ...below].join('');
+  const text = stripColours(whole).replace(/\r(?=\n|$)/g, '');
   return escapeControls(
     `${timeOf(line).slice(0, 23)}Z ${levelWord(line.level).padEnd(5)} ${log.sourceOf(line)} ${text}\n`,
   );
@@ -60,8 +69,8 @@ const WRITERS = {
 };
 
 /**
- * The entries from one place to another, or all loaded ones. A gap between them is a line of its
- * own.
+ * The entries from one place to another, or all loaded ones, in the order on the screen. A gap
+ * between them is a line of its own.
  * @param {LogWindow} log
  * @param {[Place, Place] | null} selection
  */
@@ -72,19 +81,23 @@ export function copyLines(log, selection) {
     0,
     items.length - 1,
   ];
+  const { newestFirst } = log.options;
+  // A stack trace is never reversed.
+  const byEntry = selection !== null || newestFirst;
   const startsEntry = entryStartTest(items);
-  let [text, lines] = ['', 0];
+  const texts = [];
+  let lines = 0;
   for (let index = first; index <= last; index++) {
     const item = items[index];
     if (item instanceof Gap) {
-      if (index > first && index < last) text += '[lines that were not loaded]\n';
-    } else if (item && (!selection || startsEntry(index))) {
-      const entry = selection ? (log.wholeEntries.get(item) ?? entryAt(items, index)) : [item];
-      text += entry.map((line) => asText(log, line)).join('');
+      if (index > first && index < last) texts.push('[lines that were not loaded]\n');
+    } else if (item && (!byEntry || startsEntry(index))) {
+      const entry = byEntry ? (log.wholeEntries.get(item) ?? entryAt(items, index)) : [item];
+      texts.push(entry.map((line) => asText(log, line)).join(''));
       lines += entry.length;
     }
   }
-  return { text, lines };
+  return { text: (newestFirst ? texts.reverse() : texts).join(''), lines };
 }
 
 /**
@@ -131,6 +144,7 @@ export async function* exportLines(log, { format, whole, columns }) {
         incomplete = 'a file holds a million lines or 1 GB; tailwater query --limit 0 saves more';
         break;
       }
+      log.sources.notice(page);
       const part = new Blob([page.map((line) => WRITERS[format](log, line, columns)).join('')]);
       lines += page.length;
       bytes += part.size;

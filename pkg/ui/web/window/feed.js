@@ -198,7 +198,7 @@ export class Feed {
       line.delay = Math.round(time - ms);
       if (ms < this.#back.at) this.#back.lines++;
       if (line.ts > this.#newest) this.#newest = line.ts;
-      this.log.counts.add(ms, line.level);
+      if (!line.isContext) this.log.counts.add(ms, line.level);
       this.#waitingSize += sizeOf(line);
       // A line of the future would outlive its neighbours, and keep their slab.
       if (ms < time + SECOND) line.pack();
@@ -263,7 +263,8 @@ export class Feed {
       if (added.length) this.#lastLineAt = now();
       this.#newest = later(this.#newest, end);
       if (cursor || expected > store.countBetween(countedFrom, countedTo)) {
-        store.reset(bounds.start, cursor && lines.length ? nextTs(lines[0].ts) : start);
+        const oldest = lines.find((line) => !line.isContext);
+        store.reset(bounds.start, cursor && oldest ? nextTs(oldest.ts) : start);
         store.add(lines);
       }
     } catch (error) {

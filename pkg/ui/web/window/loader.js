@@ -1,14 +1,22 @@
 // Loading the lines of gaps, one page at a time.
+//
+// Pages end at a time. The lines of the stage `context` reach across such an end, so the next page of
+// such a query continues its cursor.
 
 import { failureOf } from '../common/api.js';
-import { sizeOf } from '../common/line.js';
+import { byTime, sizeOf } from '../common/line.js';
 import { sum } from '../common/steps.js';
 import { nextTs, SECOND } from '../common/time.js';
 
-/** @import { Api, Failure } from '../common/api.js' */
+/** @import { Api, Failure, LinesRequest } from '../common/api.js' */
 /** @import { Line } from '../common/line.js' */
 /** @import { Ts } from '../common/time.js' */
 /** @import { Gap, Store } from './store.js' */
+
+/**
+ * The way on into a gap. `overhang` are the lines of earlier pages that lie within it.
+ * @typedef {{ request: LinesRequest, cursor: string, overhang: Line[] }} Continuation
+ */
 
 const PAGE_LINES = 1000;
 /** The first page is short, so that it appears soon. */
@@ -24,6 +32,8 @@ export class Loader {
   #queue = Promise.resolve();
   #pending = 0;
   #retryAt = 0;
+  /** @type {WeakMap<Gap, Continuation>} */
+  #continuations = new WeakMap();
 
   /**
    * @param {Api} api
@@ -81,13 +91,31 @@ export class Loader {
     // Long lines get short pages, so that a page does not evict the one before it.
     const fitting = Math.ceil((store.capacity.size / 8 / (store.size + 1)) * store.count);
     const limit = store.count ? Math.min(PAGE_LINES, fitting) : FIRST_PAGE_LINES;
-    const { lines, cursor } = await api.lines({ query, start, end, limit, direction });
-    const edge = lines.at(forward ? -1 : 0)?.ts;
+    const known = this.#continuations.get(gap);
+    const continued = known?.request.direction === direction && start === gap.ts && end === gap.end ? known : null;
+    const request = continued?.request ?? { query, start, end, limit, direction };
+    const { lines: page, cursor } = await api.lines(request, continued?.cursor);
+    const lines = continued ? [...continued.overhang, ...page].sort(byTime) : page;
+
+    const edge = lines.filter((line) => !line.isContext).at(forward ? -1 : 0)?.ts;
     if (!cursor || !edge) return store.fill(gap, start, end, lines);
+
     // The last timestamp of a full page may have more lines, so it stays in the gap.
-    const whole = lines.filter((line) => line.ts !== edge);
-    if (whole.length) return store.fill(gap, forward ? start : nextTs(edge), forward ? edge : end, whole);
-    store.fill(gap, forward ? start : edge, forward ? nextTs(edge) : end, await this.#linesAt(edge));
+    /** @param {Line} line */
+    const isWhole = (line) => (forward ? line.ts < edge : line.ts > edge);
+    const whole = lines.filter(isWhole);
+    if (whole.every((line) => line.isContext)) {
+      const atEdge = await this.#linesAt(edge);
+      const all = forward ? [...whole, ...atEdge] : [...atEdge, ...whole];
+      return store.fill(gap, forward ? start : edge, forward ? nextTs(edge) : end, all);
+    }
+
+    const isCurrent = store.gaps.includes(gap);
+    store.fill(gap, forward ? start : nextTs(edge), forward ? edge : end, whole);
+    const rest = store.gapAt(edge);
+    if (isCurrent && rest && (continued || lines.some((line) => line.isContext))) {
+      this.#continuations.set(rest, { request, cursor, overhang: lines.filter((line) => !isWhole(line)) });
+    }
   }
 
   /** @param {Ts} ts */

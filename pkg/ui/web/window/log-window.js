@@ -1,9 +1,11 @@
 // A window over the stored lines of one query and range: its state, and the parts that fill it.
 
 import { ranksOf } from '../common/filter.js';
+import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
+import { Sources } from '../common/sources.js';
 import { sum } from '../common/steps.js';
 import { earlier, later, nextTs, now, SECOND, toTs } from '../common/time.js';
 import { Counts } from './counts.js';
@@ -20,7 +22,7 @@ import { Gap, Store } from './store.js';
 /** @import { Search } from './search.js' */
 /** @import { Place } from './store.js' */
 
-/** @typedef {{ terms: Term[], schema: Schema, range: TimeRange, phone: boolean }} WindowOptions */
+/** @typedef {{ terms: Term[], schema: Schema, range: TimeRange, phone: boolean, newestFirst?: boolean }} WindowOptions */
 /** @typedef {ReturnType<LogWindow['status']>} Status */
 
 /**
@@ -104,10 +106,13 @@ export class LogWindow {
     const isNarrow = terms.some(
       (term) =>
         term.kind === 'field' &&
-        term.op === '=' &&
-        (term.name === 'pod' || (term.values.length === 1 && [schema.service, 'app'].includes(term.name))),
+        term.op[0] === '=' &&
+        (SPELLINGS.pod.includes(term.name) ||
+          (term.op === '=' &&
+            term.values.length === 1 &&
+            [schema.service, ...WORKLOAD_LABELS, 'app'].includes(term.name))),
     );
-    this.sourceLabel = isNarrow ? 'pod' : schema.service;
+    this.sources = new Sources([...(isNarrow ? SPELLINGS.pod : []), schema.service]);
     this.reload();
     this.ready = this.#start();
   }
@@ -149,8 +154,8 @@ export class LogWindow {
   }
 
   /** @param {Line} line */
-  sourceOf({ stream: { labels } }) {
-    return labels[this.sourceLabel] ?? labels[this.options.schema.service] ?? '';
+  sourceOf(line) {
+    return this.sources.nameOf(line);
   }
 
   /** Forgets all lines. They are loaded again when they come into view. */
@@ -181,8 +186,9 @@ export class LogWindow {
    */
   addLive(lines) {
     const added = this.store.add(lines);
-    this.#received.lines += added.length;
     for (const line of added) {
+      if (line.isContext) continue;
+      this.#received.lines++;
       if (rankOf(line.level) <= ERROR) this.#received.errors++;
       if (line.ts >= this.#drawn) continue;
       this.#late.lines++;
@@ -277,12 +283,14 @@ export class LogWindow {
     const chart = counts.chart();
     const feed = this.feed?.status() ?? null;
     const ranks = ranksOf(this.options.terms);
-    const outside = store.count - store.countBetween(toTs(counts.from), toTs(counts.to));
+    const shown = store.count - store.contextLines;
+    const outside = shown - store.countBetween(toTs(counts.from), toTs(counts.to));
     const counted = chart && sum(chart.counts.map((step) => sum(ranks.map((rank) => step[rank])))) + outside;
     return {
       revision: this.#revision + store.version,
-      shown: store.count,
-      total: counted === null ? null : Math.max(counted, store.count),
+      shown,
+      contextLines: store.contextLines,
+      total: counted === null ? null : Math.max(counted, shown),
       gaps: store.gaps.length,
       late: this.#late,
       missing: this.#missing,
@@ -295,7 +303,7 @@ export class LogWindow {
       failure: this.loader.failure,
       warnings: [...this.api.warnings],
       lacksRequests: this.options.schema.accessLines === 'unread',
-      search: this.search?.status(found ? store.indexOf(found.ts, found.id) : -1) ?? null,
+      search: this.search?.status(found ? store.indexOf(found.ts, found.id) : -1, this.options.newestFirst) ?? null,
     };
   }
 }

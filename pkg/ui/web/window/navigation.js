@@ -1,15 +1,17 @@
 // Finding places in the log. What is not loaded is looked up on the server.
 
+import { attributeNames, originOf } from '../common/attributes.js';
 import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
 import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { idsOf } from '../common/ids.js';
 import { ERROR, rankOf } from '../common/levels.js';
 import { hashOf, identityOf, Line } from '../common/line.js';
-import { toLogql } from '../common/logql.js';
+import { searchesAttributes, toLogql } from '../common/logql.js';
 import { detectLines, SHAPE } from '../common/shapes.js';
 import { nextTs, SECOND, toMs, toTs } from '../common/time.js';
 import { entryAt, entryStart } from './entries.js';
 import { Gap } from './store.js';
+import { traceIdOf } from './trace-id.js';
 
 /** @import { Ts } from '../common/time.js' */
 /** @import { LogWindow } from './log-window.js' */
@@ -22,6 +24,8 @@ const MAX_FIELDS = 200;
 const MAX_EQUAL_LINES = 5000;
 /** Bounds a seek whose matches on the server are none here. */
 const MAX_LOOKUPS = 20;
+/** On the server, a search looks into some attributes of the newest loaded lines. */
+const SEARCHED = { lines: 2000, attributes: 60 };
 
 /**
  * The place of the entry that an item belongs to.
@@ -82,7 +86,10 @@ export async function seek(log, wanted, from, step, inclusive) {
   const { store, search, api, options } = log;
   const term = wanted === 'error' ? minimumLevel(ERROR) : search?.term;
   if (!term) return null;
-  const query = toLogql([...options.terms, term], options.schema);
+  // Further attributes would widen a text filter too.
+  const names = options.terms.some(searchesAttributes) ? [] : attributeNames(store.lines(-SEARCHED.lines));
+  const attributes = names.length ? names.slice(0, SEARCHED.attributes) : options.schema.attributes;
+  const query = toLogql([...options.terms, term], { ...options.schema, attributes });
   /** @param {Line} line */
   const isWanted = (line) => (wanted === 'error' ? rankOf(line.level) <= ERROR : search?.matches(line));
   /** @type {Set<Gap>} */
@@ -108,7 +115,8 @@ export async function seek(log, wanted, from, step, inclusive) {
     searched.add(item);
     const direction = step > 0 ? 'forward' : 'backward';
     const { lines } = await api.lines({ query, start: item.ts, end: item.end, limit: 1, direction });
-    if (lines.length) await loadAround(log, lines[0].ts);
+    const match = lines.find((line) => !line.isContext);
+    if (match) await loadAround(log, match.ts);
   }
   return null;
 }
@@ -121,6 +129,21 @@ const streamTerms = (line) =>
   Object.entries(line.stream.labels)
     .filter(([name]) => !LEVEL_NAMES.test(name))
     .map(([name, value]) => fieldTerm(name, [value]));
+
+/**
+ * The fields of a line with their origins. Names tell the origin only among metadata and IDs.
+ * @param {Line} line
+ */
+function describeFields(line) {
+  const fields = [...fieldsOf(line)].slice(0, MAX_FIELDS);
+  return fields.map(([name, value]) => {
+    const named = originOf(name);
+    const isSent = line.metadata?.[name] !== undefined || named === 'trace';
+    /** @type {typeof named} */
+    const origin = Object.hasOwn(line.stream.labels, name) ? 'sender' : isSent ? named : 'line';
+    return { name, value, origin };
+  });
+}
 
 /**
  * All that the actions on a line need.
@@ -138,7 +161,8 @@ export function describe(log, place) {
     delay: line.delay,
     reference: `${line.ts}.${hash}.${equalLines(store, line.ts, hash).indexOf(line)}`,
     stream: streamTerms(line),
-    fields: [...fieldsOf(line)].slice(0, MAX_FIELDS),
+    fields: describeFields(line),
+    traceId: traceIdOf(line),
     id: idsOf(line)[0] ?? '',
     identity: identityOf(line),
   };

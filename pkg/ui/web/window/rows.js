@@ -1,4 +1,6 @@
 // The rows around a place: all that the main thread knows of the lines.
+//
+// Requests and results follow the order on the screen, which may be the reverse of the store's.
 
 import { fieldsOf } from '../common/fields.js';
 import { Line } from '../common/line.js';
@@ -13,12 +15,13 @@ import { Gap } from './store.js';
 
 /**
  * @typedef {object} RowsRequest
- * @property {'end' | Place | number} at the anchor; a number is the index of an item
+ * @property {'end' | Place | number} at the anchor: the newest line, a place, or the index of an item
  * @property {number} above text rows to fill above the anchor
  * @property {number} below text rows to fill from the anchor on
  * @property {number} width characters per text row
  * @property {boolean} layout
  * @property {string[]} columns
+ * @property {boolean} isBrief rows that are not open have only their message
  * @property {number[]} open ids of unfolded entries
  */
 
@@ -28,10 +31,12 @@ import { Gap } from './store.js';
  * @property {number} id
  * @property {Ts} ts
  * @property {Ts} previous time of the entry before it, or ''
+ * @property {Ts} above time of the entry above it, or ''
  * @property {number} position among the loaded lines, from 1
  * @property {string} level
  * @property {string} source
- * @property {string[]} cells values of the columns
+ * @property {boolean} isContext
+ * @property {Map<string, string>} cells values of the columns
  * @property {Run[]} runs
  * @property {number} hiddenLines
  * @property {number} hiddenLength
@@ -43,6 +48,9 @@ import { Gap } from './store.js';
 
 /** Pages are loaded this many lines before a gap comes into view. */
 const PREFETCH_LINES = 100;
+const MAX_CELL_LENGTH = 200;
+/** The streams of this many lines around the anchor decide how those without a service are named. */
+const NAMED_LINES = 300;
 const FOLDED = { maxLines: 2, maxLength: 2000 };
 const UNFOLDED = { maxLines: Infinity, maxLength: 1 << 20 };
 
@@ -69,9 +77,11 @@ function heightOf(row, width) {
  * @param {LogWindow} log
  * @param {RowsRequest['at']} at
  */
-function anchorIndex({ store }, at) {
+function anchorIndex({ store, options }, at) {
   const { items } = store;
-  const wanted = at === 'end' ? Infinity : typeof at === 'number' ? at : store.indexOf(at.ts, at.id);
+  /** @param {number} index */
+  const stored = (index) => (options.newestFirst ? items.length - 1 - index : index);
+  const wanted = at === 'end' ? Infinity : typeof at === 'number' ? stored(at) : store.indexOf(at.ts, at.id);
   const index = Math.max(0, Math.min(wanted, items.length - 1));
   if (at === 'end') return index;
   return entryStart(items, [index, index + 1, index - 1].find((near) => items[near] instanceof Line) ?? index);
@@ -83,30 +93,37 @@ function anchorIndex({ store }, at) {
  * @param {number} index
  * @returns {Row}
  */
-function rowAt(log, { layout, columns, open }, index) {
+function rowAt(log, { layout, columns, isBrief, open }, index) {
   const { store, search } = log;
   const line = store.items[index];
   if (line instanceof Gap) return { kind: 'gap', id: line.id, ts: line.ts, end: line.end };
   const isOpen = open.includes(line.id);
   const entry = (isOpen && log.wholeEntries.get(line)) || entryAt(store.items, index);
   const matches = entry.some((part) => search?.matches(part));
-  const revision = `${[entry.length, layout, isOpen, search?.number, matches, columns]}`;
+  const source = log.sourceOf(line);
+  const revision = `${[entry.length, layout, isBrief, isOpen, search?.number, matches, source, columns]}`;
   const before = store.items[index - 1];
   const previous = before instanceof Line ? before.ts : '';
-  const position = index + 1 - store.gaps.filter((gap) => gap.ts < line.ts).length;
+  const { newestFirst } = log.options;
+  const neighbour = newestFirst ? store.items[index + 1] : before;
+  const above = neighbour instanceof Line ? neighbour.ts : '';
+  const older = index - store.gaps.filter((gap) => gap.ts < line.ts).length;
+  const position = newestFirst ? store.count - older : older + 1;
   const cached = cache.get(line.id);
-  if (cached?.revision === revision) return Object.assign(cached, { previous, position });
+  if (cached?.revision === revision) return Object.assign(cached, { previous, above, position });
   const fields = columns.length ? fieldsOf(line) : null;
   return {
     kind: 'line',
     id: line.id,
     ts: line.ts,
     previous,
+    above,
     position,
     level: line.level,
-    source: log.sourceOf(line),
-    cells: columns.map((name) => fields?.get(name)?.slice(0, 100) ?? ''),
-    ...present(entry, { layout, ...(isOpen ? UNFOLDED : FOLDED) }),
+    source,
+    isContext: line.isContext,
+    cells: new Map(columns.map((name) => [name, fields?.get(name)?.slice(0, MAX_CELL_LENGTH) ?? ''])),
+    ...present(entry, { layout, ...(isOpen ? UNFOLDED : { ...FOLDED, isBrief }) }),
     hiddenMatch: matches,
     revision,
   };
@@ -138,6 +155,7 @@ export async function rowsAround(log, request) {
   const { items } = store;
   const anchor = anchorIndex(log, request.at);
   const startsEntry = entryStartTest(items);
+  log.sources.notice(store.lines(Math.max(0, anchor - NAMED_LINES), anchor + NAMED_LINES));
   /**
    * @param {number} from
    * @param {1 | -1} step
@@ -157,9 +175,15 @@ export async function rowsAround(log, request) {
     return { rows, index, unfilled: Math.max(0, height - filled) };
   };
   // At either end of the log, the other side fills the screen.
-  const below = collect(anchor, 1, request.below + Math.max(0, request.above - anchor));
-  const above = collect(anchor - 1, -1, request.above + below.unfilled);
-  const [first, end] = [above.index + 1, below.index];
+  const { newestFirst } = log.options;
+  const down = newestFirst ? -1 : 1;
+  const itemsAbove = newestFirst ? items.length - 1 - anchor : anchor;
+  const below = collect(anchor, down, request.below + Math.max(0, request.above - itemsAbove));
+  const above = collect(anchor - down, newestFirst ? 1 : -1, request.above + below.unfilled);
+  const older = newestFirst ? below : above;
+  const newer = newestFirst ? above : below;
+  const first = older.index + 1;
+  const end = newer.index;
 
   const reach = request.at === 'end' ? 0 : PREFETCH_LINES;
   const gap = items.slice(Math.max(0, first - reach), end + reach).find((item) => item instanceof Gap);
@@ -169,14 +193,17 @@ export async function rowsAround(log, request) {
   }
   log.viewed = items[anchor]?.ts ?? '';
 
-  const rows = [...above.rows.reverse(), ...below.rows];
+  const rows = [...older.rows.reverse(), ...newer.rows];
   for (const marker of log.markers) {
     const index = store.indexOf(marker.ts, marker.after + 1);
     if (index < first || index > end) continue;
     const next = rows.findIndex((row) => !('after' in row) && store.indexOf(row.ts, row.id) >= index);
     rows.splice(next < 0 ? rows.length : next, 0, marker);
   }
-  const result = { rows, first, end, items: items.length, lines: store.count, anchor: items[anchor]?.id ?? 0 };
+  const shown = newestFirst
+    ? { rows: rows.reverse(), first: items.length - end, end: items.length - first }
+    : { rows, first, end };
+  const result = { ...shown, items: items.length, lines: store.count, anchor: items[anchor]?.id ?? 0 };
   await highlight(
     log,
     rows.filter((row) => row.kind === 'line'),

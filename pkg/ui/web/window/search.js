@@ -1,5 +1,6 @@
 // Searching the loaded lines, newest first and in slices, so that rows and frames go on meanwhile.
 
+import { attributesOf } from '../common/attributes.js';
 import { escapeRegex } from '../common/filter.js';
 import { Line } from '../common/line.js';
 import { matchTexts } from '../common/match.js';
@@ -71,10 +72,11 @@ export class Search {
   }
 
   /**
-   * Numbers of all matches, and of those up to an index.
+   * Numbers of all matches, and of those from the top of the log to an index.
    * @param {number} current
+   * @param {boolean} [newestFirst]
    */
-  status(current) {
+  status(current, newestFirst) {
     const { items } = this.store;
     let [count, position] = [0, 0];
     for (let index = 0; index < items.length; index++) {
@@ -82,6 +84,7 @@ export class Search {
       count++;
       if (index === current) position = count;
     }
+    if (position && newestFirst) position = count + 1 - position;
     return { count, position, done: this.#scannedVersion >= 0, failure: this.failure };
   }
 
@@ -109,9 +112,13 @@ export class Search {
         .splice(-BATCH_LINES)
         .filter((item) => item instanceof Line)
         .filter((line) => Math.abs(line.match) !== this.number);
-      const found = await this.#match(Line.textsOf(lines), 0);
+      const attributes = lines
+        .filter((line) => line.metadata)
+        .flatMap((line) => attributesOf(line.metadata).map(([, value]) => ({ line, value })));
+      const found = await this.#match([...Line.textsOf(lines), ...attributes.map(({ value }) => value)], 0);
       if (!this.#pattern) break;
       for (let index = 0; index < lines.length; index++) lines[index].match = found[index] ? this.number : -this.number;
+      for (const [index, { line }] of attributes.entries()) if (found[lines.length + index]) line.match = this.number;
       if (performance.now() < sliceEnd) continue;
       this.onChange();
       await sleep(0);

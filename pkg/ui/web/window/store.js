@@ -42,6 +42,8 @@ export class Store {
   gaps = [];
   /** Characters of all lines. */
   size = 0;
+  /** Lines that only stand near a match. */
+  contextLines = 0;
   /** Changes whenever the items do. */
   version = 0;
   /** Live lines after this time cannot be here already. */
@@ -69,6 +71,7 @@ export class Store {
     this.gaps = start < end ? [new Gap(start, end)] : [];
     this.items = [...this.gaps];
     this.size = 0;
+    this.contextLines = 0;
     this.version++;
   }
 
@@ -88,12 +91,15 @@ export class Store {
   }
 
   /**
-   * Number of loaded lines from `start` to before `end`.
+   * Number of loaded matches from `start` to before `end`.
    * @param {Ts} start
    * @param {Ts} end
    */
   countBetween(start, end) {
-    return this.indexOf(end) - this.indexOf(start) - this.gaps.filter((gap) => gap.ts >= start && gap.ts < end).length;
+    const from = this.indexOf(start);
+    const to = this.indexOf(end);
+    if (this.contextLines) return this.lines(from, to).filter((line) => !line.isContext).length;
+    return to - from - this.gaps.filter((gap) => gap.ts >= start && gap.ts < end).length;
   }
 
   /** @param {Ts} ts */
@@ -181,8 +187,12 @@ export class Store {
    */
   #replace(from, to, gaps) {
     for (const item of this.items.splice(from, to - from, ...gaps)) {
-      if (item instanceof Line) this.size -= sizeOf(item);
-      else this.gaps.splice(this.gaps.indexOf(item), 1);
+      if (item instanceof Gap) {
+        this.gaps.splice(this.gaps.indexOf(item), 1);
+      } else {
+        this.size -= sizeOf(item);
+        if (item.isContext) this.contextLines--;
+      }
     }
     this.gaps = [...this.gaps, ...gaps].sort(byTime);
     this.version++;
@@ -197,6 +207,7 @@ export class Store {
       while (next < younger.length && younger[next].ts <= line.ts) this.items.push(younger[next++]);
       line.id = ++lastId;
       this.size += sizeOf(line);
+      if (line.isContext) this.contextLines++;
       this.items.push(line);
     }
     while (next < younger.length) this.items.push(younger[next++]);

@@ -2,8 +2,11 @@
 
 import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
+import { magnitudeOf } from '../common/magnitude.js';
+import { isMeasure } from '../common/measures.js';
 import { groupLines, loadShapes } from '../common/shapes.js';
 import { nextTs, toMs } from '../common/time.js';
+import { traceIdOf } from './trace-id.js';
 
 /** @import { LogWindow } from './log-window.js' */
 
@@ -11,6 +14,8 @@ import { nextTs, toMs } from '../common/time.js';
 const SAMPLE_LINES = 2000;
 const MAX_FIELDS = 50;
 const TOP_VALUES = 5;
+/** A field is a measure if this share of its lines has one; logs write `-` or `null` in the others. */
+const MIN_MEASURED = 0.8;
 const MAX_SHAPES = 30;
 const MAX_LANES = 12;
 const MAX_REQUEST_LINES = 10_000;
@@ -21,9 +26,36 @@ function sample({ store, viewed }) {
   return store.lines(start, start + SAMPLE_LINES);
 }
 
-/** @param {LogWindow} log */
-export function summarizeFields(log) {
-  const lines = sample(log);
+/**
+ * Median, p95 and maximum of a measure with too many values to list, as its lines write them.
+ * @param {string} name
+ * @param {{ lines: number, values: Map<string, number> }} field
+ * @returns {[title: string, value: string][] | null}
+ */
+function spreadOf(name, { lines, values }) {
+  if (values.size <= TOP_VALUES) return null;
+  const sorted = [...values]
+    .filter(([value]) => isMeasure(name, value))
+    .map(([value, count]) => ({ value, count, magnitude: magnitudeOf(value) }))
+    .sort((a, b) => a.magnitude - b.magnitude)
+    .flatMap(({ value, count }) => Array(count).fill(value));
+  if (sorted.length < MIN_MEASURED * lines) return null;
+
+  /** @param {number} percent */
+  const percentile = (percent) => sorted[Math.ceil((percent * sorted.length) / 100) - 1];
+  return [
+    ['p50', percentile(50)],
+    ['p95', percentile(95)],
+    ['max', percentile(100)],
+  ];
+}
+
+/**
+ * @param {LogWindow} log
+ * @param {number} [maxFields]
+ */
+export function summarizeFields(log, maxFields = MAX_FIELDS) {
+  const lines = sample(log).filter((line) => !line.isContext);
   /** @type {Map<string, { lines: number, values: Map<string, number> }>} */
   const fields = new Map();
   /**
@@ -40,12 +72,13 @@ export function summarizeFields(log) {
     count('level', LEVELS[rankOf(line.level)]);
     for (const [name, value] of fieldsOf(line)) if (value && !LEVEL_NAMES.test(name)) count(name, value);
   }
-  const common = [...fields].sort((a, b) => b[1].lines - a[1].lines).slice(0, MAX_FIELDS);
+  const common = [...fields].sort((a, b) => b[1].lines - a[1].lines).slice(0, maxFields);
   return {
     lines: lines.length,
     fields: common.map(([name, field]) => ({
       name,
       lines: field.lines,
+      spread: spreadOf(name, field),
       values: [...field.values].sort((a, b) => b[1] - a[1]).slice(0, TOP_VALUES),
     })),
   };
@@ -98,6 +131,7 @@ export async function summarizeRequest(log) {
     lines: lines.length,
     errors: lines.filter((line) => rankOf(line.level) <= ERROR).length,
     partial: lines.length < store.items.length,
+    traceId: lines.slice(0, SAMPLE_LINES).map(traceIdOf).find(Boolean) ?? '',
     services: lanes.size,
     lanes: [...lanes].slice(0, MAX_LANES),
   };

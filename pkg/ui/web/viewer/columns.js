@@ -1,0 +1,200 @@
+// The chosen columns: their heading, their widths and their menus. They stand in the address.
+
+import { NUMBER } from '../common/magnitude.js';
+import { openMenu } from '../page/dialog.js';
+import { button, fill, h, setText, update } from '../page/dom.js';
+import { shorten } from '../page/line-view.js';
+import { loadPart } from '../page/parts.js';
+import { chartHref, currentRoute, hrefOf, MAX_COLUMNS, visit } from '../page/route.js';
+import { openCountBy } from './reports.js';
+
+/** @import { LineRow } from '../window/rows.js' */
+/** @import { Viewer } from './viewer.js' */
+
+/**
+ * What the values so far tell of a column. Widths only grow, so that the text does not move to and
+ * fro.
+ * @typedef {{ width: number, hasText: boolean, example: string }} Fit
+ */
+
+export const SOURCE_TITLE = 'source';
+const MAX_CELL_LENGTH = 36;
+const GAP = 2;
+const ABSENT = '–';
+
+export class Columns {
+  heading = h('div', { class: 'line heading', hidden: true });
+  /** Changes whenever the cells of a row must be drawn again. */
+  key = '';
+  /** @type {Map<string, Fit>} */
+  #fits = new Map();
+
+  /** @param {Viewer} viewer */
+  constructor(viewer) {
+    this.viewer = viewer;
+    this.names = viewer.screen.route.columns ?? [];
+    /** The rows have all their other fields too. */
+    this.wholeLines = Boolean(viewer.screen.route.wholeLines);
+  }
+
+  /** Rows show only the columns and the message. */
+  get isBrief() {
+    return this.names.length > 0 && !this.wholeLines;
+  }
+
+  /** @param {string} name */
+  toggle(name) {
+    const others = this.names.filter((other) => other !== name);
+    if (others.length >= MAX_COLUMNS) return this.viewer.statusLine.say(`A view has at most ${MAX_COLUMNS} columns`);
+    this.#change(this.names.includes(name) ? others : [...others, name], this.wholeLines);
+  }
+
+  toggleWholeLines() {
+    if (this.names.length) this.#change(this.names, !this.wholeLines);
+    else this.choose();
+  }
+
+  choose() {
+    this.#openDialog('openColumnChoice');
+  }
+
+  /**
+   * The screen stays, with its lines, its place and its search.
+   * @param {string[]} columns
+   * @param {boolean} wholeLines
+   */
+  #change(columns, wholeLines) {
+    this.names = columns;
+    this.wholeLines = wholeLines;
+    history.replaceState(history.state, '', hrefOf({ columns, wholeLines, line: currentRoute().line }));
+    this.viewer.scroller.relayout();
+  }
+
+  /**
+   * @param {'openColumnChoice' | 'openLargest'} dialog
+   * @param {string} [name]
+   */
+  #openDialog(dialog, name) {
+    loadPart('column-dialogs').then(
+      (part) => this.viewer.screen.signal.aborted || part[dialog](this.viewer, name),
+      () => this.viewer.statusLine.say('This part of the page could not be loaded'),
+    );
+  }
+
+  /**
+   * @param {string} name
+   * @param {HTMLElement} anchor
+   */
+  #openMenu(name, anchor) {
+    const { viewer, names } = this;
+    const { example } = this.#fitOf(name);
+    const index = names.indexOf(name);
+    /** @param {number} step */
+    const move = (step) => {
+      const moved = names.filter((other) => other !== name);
+      moved.splice(index + step, 0, name);
+      this.#change(moved, this.wholeLines);
+    };
+
+    const questions = [
+      ...(viewer.screen.route.embed ? [] : [{ name: 'Chart', run: () => visit(chartHref(name, example)) }]),
+      { name: 'Count by', run: () => openCountBy(viewer, name) },
+      ...(/^-?\d/.test(example) ? [{ name: 'Largest first', run: () => this.#openDialog('openLargest', name) }] : []),
+    ];
+    const changes = [
+      ...(index > 0 ? [{ name: 'Move left', run: () => move(-1) }] : []),
+      ...(index < names.length - 1 ? [{ name: 'Move right', run: () => move(1) }] : []),
+      { name: 'Remove', run: () => this.toggle(name) },
+    ];
+    openMenu(anchor, [questions, changes]);
+  }
+
+  /** @param {string} name */
+  #fitOf(name) {
+    const fit = this.#fits.get(name) ?? { width: Math.min(name.length, MAX_CELL_LENGTH), hasText: false, example: '' };
+    this.#fits.set(name, fit);
+    return fit;
+  }
+
+  /**
+   * Fits the columns to the rows, and draws the heading.
+   * @param {LineRow[]} rows
+   */
+  fit(rows) {
+    const fits = this.names.map((name) => {
+      const fit = this.#fitOf(name);
+      for (const value of rows.flatMap((row) => row.cells.get(name) ?? [])) {
+        fit.width = Math.min(MAX_CELL_LENGTH, Math.max(fit.width, value.length));
+        fit.hasText ||= value !== '' && !NUMBER.test(value.replace(/ ?[a-zµμ]{1,3}$/i, ''));
+        fit.example ||= value;
+      }
+      return fit;
+    });
+
+    const key = JSON.stringify([this.names, this.wholeLines, fits]);
+    if (key === this.key) return;
+    this.key = key;
+    this.#drawHeading();
+  }
+
+  #drawHeading() {
+    const { heading } = this;
+    const focused = heading.querySelector(':focus')?.getAttribute('data-name');
+    const names = this.names.map((name) => {
+      const label = shorten(name, MAX_CELL_LENGTH);
+      const element = button({ 'aria-haspopup': 'menu' }, (anchor) => this.#openMenu(name, anchor), `${label} `);
+      this.#shape(element, name);
+      return element;
+    });
+    const tools = h(
+      'span',
+      'offers',
+      button({ class: 'link', 'data-name': '+' }, () => this.choose(), 'Add a column'),
+      button(
+        { class: 'link', 'data-name': '=' },
+        () => this.toggleWholeLines(),
+        this.wholeLines ? 'Only these fields' : 'Whole lines',
+      ),
+    );
+
+    fill(
+      heading,
+      h('span', 'optional', 'time'),
+      h('span', 'optional', 'level'),
+      h('span', 'optional', SOURCE_TITLE),
+      h('span', 'cells', ...names),
+      h('span', 'last', h('span', 'optional', this.wholeLines ? 'line' : 'message'), tools),
+    );
+    heading.hidden = !names.length;
+
+    if (!focused) return;
+    const successor = [...heading.querySelectorAll('button')].find((other) => other.dataset.name === focused);
+    (names.length && successor ? successor : this.viewer.scroller.element).focus();
+  }
+
+  /**
+   * @param {HTMLElement} cell
+   * @param {string} name
+   */
+  #shape(cell, name) {
+    const { width, hasText, example } = this.#fitOf(name);
+    update(cell, { 'data-name': name, class: !hasText && example !== '' && 'number' });
+    cell.style.setProperty('--width', `${width + GAP}ch`);
+  }
+
+  /**
+   * @param {HTMLElement} parent
+   * @param {LineRow} row
+   */
+  drawCells(parent, row) {
+    while (parent.children.length > this.names.length) parent.lastElementChild?.remove();
+    for (const [index, name] of this.names.entries()) {
+      const cell = /** @type {HTMLElement} */ (parent.children[index] ?? parent.appendChild(h('span')));
+      const value = row.cells.get(name)?.replace(/\s/g, ' ') ?? '';
+      this.#shape(cell, name);
+      cell.classList.toggle('absent', !value);
+      update(cell, { title: value.length > MAX_CELL_LENGTH && value });
+      setText(cell, `${shorten(value, MAX_CELL_LENGTH) || ABSENT} `);
+    }
+  }
+}
