@@ -100,7 +100,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     let pushing = tokio::spawn(source.push_live(stop.clone()));
 
     let outcome = if args.view && tailwater_viewer::is_available() {
-        let terms = if args.query == ALL_LINES { None } else { Some(tailwater_viewer::filter::parse(&args.query)) };
+        let terms = if args.query == ALL_LINES { None } else { Some(tailwater_filter::language::parse(&args.query)) };
         let options = tailwater_viewer::Options {
             no_color: args.output.no_color,
             ..tailwater_viewer::Options::new(Route { terms, ..Route::default() })

@@ -1,13 +1,19 @@
 //! Flags that several commands share.
 
+use std::ops::Range;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use jiff::tz::TimeZone;
 use tailwater_client::{DEFAULT_URL, Endpoint, EndpointOptions, SettingNames, TlsOptions};
+use tailwater_model::Timestamp;
+use tailwater_model::parse::parse_duration;
 use tailwater_terminal::OutputFormat;
 use tailwater_terminal::render::RenderOptions;
+use tailwater_terminal::time::parse_time;
 
+use crate::collect::reading::parse_zone;
 use crate::error::Error;
 
 /// The server to connect to. The environment variables are those of logcli.
@@ -97,16 +103,72 @@ pub(crate) struct TlsArgs {
     pub(crate) tls_key: Option<PathBuf>,
 }
 
-/// Time zone of printed times.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum DisplayZone {
-    /// Time zone of this machine
-    #[default]
-    #[value(alias = "Local")]
-    Local,
-    /// Coordinated universal time
-    #[value(alias = "UTC")]
-    Utc,
+/// The range of the commands that read the past.
+#[derive(Args, Debug)]
+pub(crate) struct RangeArgs {
+    /// Length of the range before its end [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) since: Option<Duration>,
+    /// Start of the range, inclusive: 14:00, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "since")]
+    pub(crate) from: Option<String>,
+    /// End of the range, exclusive [default: now]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) to: Option<String>,
+}
+
+impl RangeArgs {
+    pub(crate) const DEFAULT_SINCE: Duration = Duration::from_hours(1);
+
+    pub(crate) fn resolve(&self, zone: &TimeZone) -> Result<Range<Timestamp>, Error> {
+        let now = Timestamp::now();
+        let end = match &self.to {
+            Some(text) => time_of_flag("--to", text, now, zone)?,
+            None => now,
+        };
+        let start = match &self.from {
+            Some(text) => time_of_flag("--from", text, now, zone)?,
+            None => end.saturating_sub(self.since.unwrap_or(Self::DEFAULT_SINCE)),
+        };
+
+        if end < start {
+            return Err(Error::Usage("the range is invalid: --to is earlier than --from".to_owned()));
+        }
+        Ok(start..end)
+    }
+
+    /// Returns the flag by which the user has chosen the start.
+    pub(crate) fn start_flag(&self) -> Option<&'static str> {
+        self.since.and(Some("--since")).or(self.from.as_ref().and(Some("--from")))
+    }
+
+    /// Returns the end of a sentence such as `0 lines`, which tells how to look further back.
+    pub(crate) fn advice(&self) -> String {
+        if self.from.is_some() {
+            return String::new();
+        }
+
+        let period = jiff::SignedDuration::try_from(self.since.unwrap_or(Self::DEFAULT_SINCE)).unwrap_or_default();
+        format!(" in {period:#}; --since and --from look further back")
+    }
+}
+
+pub(crate) fn time_of_flag(flag: &str, text: &str, now: Timestamp, zone: &TimeZone) -> Result<Timestamp, Error> {
+    parse_time(text, now, zone).map_err(|error| Error::Usage(format!("{flag}: {error}")))
+}
+
+/// The zone of the times that a command reads and prints.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct ZoneArgs {
+    /// Time zone of printed and typed times: Europe/Berlin, +02:00, utc or local [default: local]
+    #[arg(short = 'z', long, value_name = "ZONE", allow_hyphen_values = true, value_parser = parse_zone)]
+    timezone: Option<TimeZone>,
+}
+
+impl ZoneArgs {
+    pub(crate) fn get(&self) -> TimeZone {
+        self.timezone.clone().unwrap_or_else(TimeZone::system)
+    }
 }
 
 /// Flags of all commands that print log entries.
@@ -125,9 +187,8 @@ pub(crate) struct OutputArgs {
     /// Print every label of every line, including those that all lines share
     #[arg(long)]
     pub(crate) include_common_labels: bool,
-    /// Time zone of the printed times
-    #[arg(short = 'z', long, value_enum, default_value_t, value_name = "ZONE")]
-    pub(crate) timezone: DisplayZone,
+    #[command(flatten)]
+    zone: ZoneArgs,
 }
 
 impl OutputArgs {
@@ -141,9 +202,6 @@ impl OutputArgs {
     }
 
     pub(crate) fn zone(&self) -> TimeZone {
-        match self.timezone {
-            DisplayZone::Local => TimeZone::system(),
-            DisplayZone::Utc => TimeZone::UTC,
-        }
+        self.zone.get()
     }
 }

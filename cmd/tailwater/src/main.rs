@@ -7,6 +7,7 @@ mod bench;
 mod capture;
 mod cluster;
 mod collect;
+mod compare;
 mod config;
 mod demo;
 mod error;
@@ -15,6 +16,7 @@ mod flags;
 mod forwarder;
 mod help;
 mod huge_pages;
+mod listing;
 mod login;
 mod manual;
 mod open;
@@ -25,6 +27,7 @@ mod push;
 mod query;
 mod request;
 mod runtime;
+mod selection;
 mod serve;
 mod sessions;
 mod storage;
@@ -51,6 +54,8 @@ Examples:
   tailwater view                                     errors, services and lines, in the terminal
   tailwater tail '{app=\"web\"} |= \"error\"'            lines with a word, as they arrive
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
+  tailwater labels app                               the values of a label
+  tailwater compare app=web --at 11:41               what is different since then
   some-program | tailwater push --label app=web      send lines to a server
   tailwater sessions start edge-01 --level error     the errors of an agent, for 5 minutes
   tailwater capture record '{app=\"web\"}' --for 5m    a folder of lines to share and open anywhere
@@ -80,6 +85,10 @@ enum Command {
     View(view::ViewArgs),
     Tail(tail::TailArgs),
     Query(query::QueryArgs),
+    Compare(compare::CompareArgs),
+    Labels(listing::LabelsArgs),
+    Series(listing::SeriesArgs),
+    Fields(listing::FieldsArgs),
     Push(push::PushArgs),
     Bench(bench::BenchArgs),
     Storage(storage::StorageArgs),
@@ -127,8 +136,12 @@ fn main() -> ExitCode {
             Command::Serve(args) => serve::run(args).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
             Command::View(args) => Box::pin(view::run(args, &mut project)).await,
-            Command::Tail(args) => tail::run(args, &mut project).await,
-            Command::Query(args) => query::run(args, &mut project).await,
+            Command::Tail(args) => Box::pin(tail::run(args, &mut project)).await,
+            Command::Query(args) => Box::pin(query::run(args, &mut project)).await,
+            Command::Compare(args) => Box::pin(compare::run(args, &mut project)).await,
+            Command::Labels(args) => Box::pin(listing::list_labels(args, &mut project)).await,
+            Command::Series(args) => Box::pin(listing::list_series(args, &mut project)).await,
+            Command::Fields(args) => Box::pin(listing::list_fields(args, &mut project)).await,
             Command::Push(args) => push::run(args).await,
             Command::Bench(args) => bench::run(args).await,
             Command::Storage(args) => storage::run(args).await,

@@ -1,22 +1,33 @@
 //! `tailwater view`: the flags of the terminal viewer.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use jiff::tz::TimeZone;
+use tailwater_client::HttpClient;
+use tailwater_client::query::pages::Warnings;
+use tailwater_filter::language;
 use tailwater_model::Timestamp;
-use tailwater_model::parse::{parse_duration, parse_instant};
-use tailwater_viewer::{DEFAULT_KEPT_LINES, Link, Options, Route, filter, is_available, print_plain, show};
+use tailwater_model::parse::parse_duration;
+use tailwater_terminal::Screen;
+use tailwater_terminal::lookup::Lookup;
+use tailwater_terminal::metric::{Grid, into_series};
+use tailwater_terminal::report::printed_warnings;
+use tailwater_viewer::{DEFAULT_KEPT_LINES, Link, Options, Route, is_available, print_plain, show};
 
 use crate::error::Error;
-use crate::flags::ServerArgs;
+use crate::flags::{RangeArgs, ServerArgs, time_of_flag};
 use crate::project::{self, ProjectServer};
+use crate::query::write_table;
 
 const EXAMPLES: &str = "\
 Examples:
   tailwater view                              errors and services of the last 15 minutes
   tailwater view 'app=api level>=warn'        a filter, as in the web page
   tailwater view '{app=\"api\"} |= \"timeout\"'   or a query of LogQL
+  tailwater view 'sum by (app) (rate({app=~\".+\"}[1m]))'   a live chart
   tailwater view 'http://logs:3100/ui/?q=…'   a link of the web page
 
 ? lists the keys, q quits. Without a terminal, or with --plain, it prints lines as `tail` does.";
@@ -25,13 +36,13 @@ Examples:
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ViewArgs {
-    /// A filter, a log query, or a link of the web page
+    /// A filter, a log or metric query, or a link of the web page
     #[arg(value_name = "QUERY|LINK")]
     query: Option<String>,
     /// Show this much of the past [default: 1h, on the first screen 15m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "from")]
     since: Option<Duration>,
-    /// Start of the range: RFC 3339, -30m, Unix seconds …
+    /// Start of the range: 14:00, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     from: Option<String>,
     /// End of the range; without it the view is live
@@ -56,8 +67,8 @@ pub(crate) struct ViewArgs {
 /// The arguments are invalid, or the terminal cannot be used.
 pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let mut route = match args.query.as_deref() {
-        Some(link) if link.starts_with("http://") || link.starts_with("https://") => open_link(link, &mut args.server)?,
-        query => Route { terms: query.map(filter::parse), ..Route::default() },
+        Some(link) if is_link(link) => open_link(link, &mut args.server)?,
+        query => Route { terms: query.map(language::parse), ..Route::default() },
     };
 
     if args.since.is_some() {
@@ -65,26 +76,51 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
         route.from = None;
     }
     if let Some(from) = &args.from {
-        route.from = Some(parse_time("--from", from)?);
+        route.from = Some(time_of_flag("--from", from, Timestamp::now(), &TimeZone::system())?);
     }
     if let Some(to) = &args.to {
-        route.to = Some(parse_time("--to", to)?);
+        route.to = Some(time_of_flag("--to", to, Timestamp::now(), &TimeZone::system())?);
     }
     if route.since == Some(Duration::ZERO) || route.from.zip(route.to).is_some_and(|(from, to)| from >= to) {
         return Err(Error::Usage("the range ends before it begins".to_owned()));
     }
 
     let endpoint = project::endpoint_for_reading(&args.server, false, server).await?;
+    let end = route.to.unwrap_or_else(Timestamp::now);
+    let start = route.from.unwrap_or(end.saturating_sub(route.since.unwrap_or(RangeArgs::DEFAULT_SINCE)));
+    let http = HttpClient::new(Arc::clone(&endpoint));
+    let mut lookup = Lookup { http, range: start..end, warnings: Warnings::new(|_text| {}) };
+
+    if let Some(text) = args.query.as_deref().filter(|text| text.contains(':') && !is_link(text)) {
+        // The viewer reports a server that does not answer.
+        let labels = lookup.label_names(None).await.unwrap_or_default();
+        route.terms = Some(language::parse(&language::without_colons(text, &labels)));
+    }
+
     if args.plain || !is_available() {
+        if let Some(query) = route.terms.as_deref().and_then(language::metric_query) {
+            let grid = Grid::fitting(&lookup.range);
+            let screen = Screen::detect(args.no_color);
+            let result = grid.evaluate(&mut lookup.http, query, &mut printed_warnings(screen)).await?;
+            return Ok(write_table(
+                into_series(result),
+                Some(grid),
+                screen.out,
+                &TimeZone::system(),
+                &mut io::stdout(),
+            )?);
+        }
         return Ok(Box::pin(print_plain(endpoint, route, args.no_color)).await?);
     }
+
+    drop(lookup);
 
     let options = Options { max_lines: args.keep as usize, no_color: args.no_color, ..Options::new(route) };
     Ok(show(endpoint, options).await?)
 }
 
-fn parse_time(flag: &str, text: &str) -> Result<Timestamp, Error> {
-    parse_instant(text, Timestamp::now(), &TimeZone::system()).map_err(|error| Error::Usage(format!("{flag}: {error}")))
+fn is_link(text: &str) -> bool {
+    text.starts_with("http://") || text.starts_with("https://")
 }
 
 /// Returns the view of a link, and takes the server from it unless the user has named one.

@@ -1,7 +1,8 @@
 //! Conditions on log lines, and their translation into LogQL (docs/adr/0029-filter.md).
 //!
-//! The viewer, sessions, `stream` and captures each have a syntax for filters. Their parsers build
-//! a [`Filter`], and this crate writes the query.
+//! The [`language`] of the web page, the viewer and the reading commands is here. Sessions,
+//! `stream` and captures each have a syntax of their own. All parsers build a [`Filter`], which
+//! writes the query.
 //!
 //! Invariants:
 //! * A value enters a query only as a quoted string, so it cannot change the query's structure.
@@ -9,6 +10,9 @@
 //!   The caller checks the first two.
 
 mod condition;
+pub mod language;
+pub mod query_text;
+pub mod ranks;
 mod stage;
 #[cfg(test)]
 mod tests;

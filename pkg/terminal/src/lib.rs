@@ -1,13 +1,20 @@
 //! Output to people and programs: colours on a terminal, plain text in a pipe, foreign control
-//! characters escaped.
+//! characters escaped. The reading commands and the viewer also share their input here: times, and
+//! the look-ups that turn a filter into a query.
 
+pub mod csv;
+pub mod fields;
 pub mod level;
+pub mod lookup;
+pub mod metric;
+pub mod pretty;
 pub mod progress;
 pub mod render;
 pub mod report;
 pub mod signals;
 pub mod style;
 pub mod table;
+pub mod time;
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -26,10 +33,14 @@ pub enum OutputFormat {
     /// Time, level, source and line in aligned columns
     #[default]
     Default,
+    /// Like default, with the message first, then the error, then the other fields
+    Pretty,
     /// The line alone
     Raw,
     /// One JSON object per line: labels, line, timestamp
     Jsonl,
+    /// Comma-separated values with a header: time, level, source, line, labels
+    Csv,
 }
 
 /// Capabilities of standard output and standard error.
@@ -57,6 +68,20 @@ impl Screen {
         let err_is_terminal = io::stderr().is_terminal();
         Self { out_is_terminal, out: palette(out_is_terminal), err: palette(err_is_terminal), err_is_terminal }
     }
+}
+
+/// Returns the columns of standard output, or `None` if it is no terminal or does not tell.
+pub fn terminal_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    (size.ws_col > 0).then_some(size.ws_col.into())
+}
+
+/// Returns true if the locale names another encoding than UTF-8.
+pub fn is_ascii_locale() -> bool {
+    let mut values = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().filter_map(|name| std::env::var(name).ok());
+    values
+        .find(|value| !value.is_empty())
+        .is_some_and(|locale| !locale.to_lowercase().replace('-', "").contains("utf8"))
 }
 
 /// The messages that wait while a viewer has the screen.

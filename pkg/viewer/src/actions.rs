@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use tailwater_client::tail::feed::{Feed, Item};
 use tailwater_filter::MatchOp;
+use tailwater_filter::language::{self, Kind, Schema, Term};
 use tailwater_model::format::capture::count;
 use tailwater_model::{Timestamp, selector_text};
 use tailwater_terminal::print_status;
@@ -14,11 +15,10 @@ use crate::backend::Event;
 use crate::commands::Command;
 use crate::dialog::Purpose;
 use crate::draw::{Brush, Chart, Clock};
-use crate::filter::{self, Kind, Schema, Term};
 use crate::line::{Line, LineBuilder};
 use crate::log::{Log, Replay};
 use crate::pickers;
-use crate::route::{Focus, Link, Route};
+use crate::route::{DEFAULT_SINCE, Focus, Link, Route};
 use crate::save::as_text;
 use crate::time::{MILLISECOND, SECOND, TimeRange, end_of, now, round_down};
 
@@ -45,7 +45,9 @@ impl App {
             Command::Time => self.ask(Purpose::Time, String::new()),
             Command::Labels if self.is_logtap => self.ask(Purpose::Label, String::new()),
             Command::Labels => self.list_labels(),
-            Command::Levels(rank) => self.narrow(vec![Term::minimum_level(rank)]),
+            Command::Levels(rank) if !matches!(self.screen, Screen::Metric(_)) => {
+                self.narrow(vec![Term::minimum_level(rank)])
+            }
             Command::Mouse => {
                 self.takes_clicks = !self.takes_clicks;
                 self.effects.push(Effect::TakeClicks(self.takes_clicks));
@@ -58,6 +60,7 @@ impl App {
             _ => match self.screen {
                 Screen::Overview(_) => self.run_in_overview(command),
                 Screen::Log(_) => self.run_in_log(command),
+                Screen::Metric(_) => self.run_in_metric(command),
             },
         }
     }
@@ -82,6 +85,31 @@ impl App {
             Command::Newest => self.narrow(Vec::new()),
             Command::Back => self.go_back(),
             _ => self.say("That key needs lines: Enter opens some, G all"),
+        }
+    }
+
+    fn run_in_metric(&mut self, command: Command) {
+        let half_page = self.half_page();
+        let Screen::Metric(metric) = &mut self.screen else { return };
+
+        match command {
+            Command::Move(rows) => metric.move_cursor(rows),
+            Command::Page(halves) => metric.move_cursor(halves * half_page),
+            Command::Oldest => metric.move_cursor(isize::MIN),
+            Command::Newest => metric.move_cursor(isize::MAX),
+            Command::Pause => metric.toggle_pause(),
+            Command::Open | Command::ShowLogql => {
+                let query = metric.query.replace('\n', " ");
+                self.ask(Purpose::Find, query);
+            }
+            Command::CopyLink => {
+                let range = metric.route.range(DEFAULT_SINCE);
+                let from = Some(round_down(range.start, MILLISECOND));
+                let to = Some(round_down(range.end, MILLISECOND));
+                self.copy_link(Route { from, to, ..self.route() });
+            }
+            Command::Back => self.go_back(),
+            _ => self.say("That key needs lines: / and a filter opens some"),
         }
     }
 
@@ -226,17 +254,18 @@ impl App {
         let route = self.route();
         let start = match &self.screen {
             Screen::Log(log) => log.start,
+            Screen::Metric(_) => route.range(DEFAULT_SINCE).start,
             Screen::Overview(overview) => route.from.unwrap_or(now().saturating_sub(overview.since())),
         };
         let range = TimeRange::new(start, end_of(route.to));
 
         self.mode = Mode::Picker(pickers::labels());
         self.listing = Some(self.backend.spawn(|backend| async move {
-            let Schema { mut labels, service, .. } = backend.schema(range).await?;
+            let Schema { mut labels, service, .. } = backend.lookup(range).schema().await?;
             labels.sort_by_key(|name| *name != service);
 
             for name in labels.into_iter().take(MAX_LABELS) {
-                let mut values = backend.label_values(&name, range).await?;
+                let mut values = backend.lookup(range).label_values(&name, None).await?;
                 values.truncate(MAX_LABEL_VALUES);
                 backend.send(Event::LabelValues { name, values }).await;
             }
@@ -257,7 +286,7 @@ impl App {
         if let Some(search) = &log.search {
             terms.push(Term::Pattern(search.pattern.clone()));
         }
-        let query = filter::to_logql(&terms, &log.schema);
+        let query = language::to_logql(&terms, &log.schema);
 
         self.alert = Some(self.backend.spawn(|backend| async move {
             let mut feed = Feed::open(&backend.endpoint, &query, Timestamp::now()).await?;

@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use tailwater_filter::language::{self, Term};
+
 use crate::backend::{Backend, Event, Task, TaskEvent};
 use crate::dialog::{Choice, Field, Item, Picker, Prompt, Purpose};
 use crate::draw::{Brush, Charset, Settings};
-use crate::filter::{self, Term};
 use crate::import::PendingImport;
 use crate::line::Line;
 use crate::log::{Log, Replay};
+use crate::metric::Metric;
 use crate::overview::Overview;
 use crate::route::{Focus, Route};
 use crate::tty::Size;
@@ -25,14 +27,26 @@ const HIT_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum Screen {
     Overview(Box<Overview>),
     Log(Box<Log>),
+    Metric(Box<Metric>),
 }
 
 impl Screen {
     fn open(backend: &Backend, route: Route, max_lines: usize) -> Self {
-        if route.terms.is_some() {
+        if let Some(query) = route.terms.as_deref().and_then(language::metric_query) {
+            Self::Metric(Box::new(Metric::open(backend, query.to_owned(), route)))
+        } else if route.terms.is_some() {
             Self::Log(Box::new(Log::open(backend, route, max_lines)))
         } else {
             Self::Overview(Box::new(Overview::open(backend, route)))
+        }
+    }
+
+    /// Returns the names of stream labels, as far as this screen knows them.
+    pub(crate) fn labels(&self) -> &[String] {
+        match self {
+            Self::Overview(overview) => overview.summary.as_ref().map_or(&[], |summary| &summary.labels),
+            Self::Log(log) => &log.schema.labels,
+            Self::Metric(_) => &[],
         }
     }
 }
@@ -112,7 +126,8 @@ impl App {
             backend,
             screen,
             mode: Mode::Normal,
-            settings: Settings::new(),
+            // logtap shows lines as they are written.
+            settings: Settings::new(!is_logtap),
             charset: Charset::detect(no_color),
             panel,
             import,
@@ -146,7 +161,7 @@ impl App {
     pub(crate) fn log(&mut self) -> Option<&mut Log> {
         match &mut self.screen {
             Screen::Log(log) => Some(log),
-            Screen::Overview(_) => None,
+            Screen::Overview(_) | Screen::Metric(_) => None,
         }
     }
 
@@ -155,6 +170,7 @@ impl App {
         match &self.screen {
             // A view that is opened from the first screen has its range, so that the counts agree.
             Screen::Overview(overview) => Route { since: Some(overview.since()), ..overview.route.clone() },
+            Screen::Metric(metric) => metric.route.clone(),
             Screen::Log(log) => {
                 let focus = if log.viewport.is_paused() { log.focus_on_target() } else { Focus::Newest };
                 Route { focus, ..log.route.clone() }
@@ -184,7 +200,9 @@ impl App {
     /// Adds terms to the filter. A paused view stays at its time.
     pub(crate) fn narrow(&mut self, added: Vec<Term>) {
         let route = self.route();
-        let terms = Some(filter::add(route.terms.as_deref().unwrap_or_default(), added));
+        // A filter takes the place of a metric query.
+        let kept = route.terms.as_deref().filter(|terms| language::metric_query(terms).is_none());
+        let terms = Some(language::add(kept.unwrap_or_default(), added));
 
         if terms != route.terms {
             let focus = route.focus.time().map_or(Focus::Newest, Focus::Time);
@@ -255,6 +273,7 @@ impl App {
                 self.leave_invalid_filter();
             }
             Screen::Overview(overview) if overview.task.id() == task => overview.handle(event),
+            Screen::Metric(metric) if metric.task.id() == task => metric.handle(event),
             _ if Task::is_among(task, &[&self.saving, &self.listing, &self.alert]) => self.handle_own(event),
             _ => {}
         }

@@ -105,7 +105,7 @@ const COMMANDS: &[Binding] = &[
     bind(&[], "Save as capture", Command::SaveCapture),
     bind(&[Key::Char('A')], "Alert on this filter, or end the alert", Command::Alert),
     bind(&[Key::Char('w')], "Wrap lines", Command::Wrap),
-    bind(&[Key::Char('p')], "Lay out JSON and logfmt", Command::LayOut),
+    bind(&[Key::Char('p')], "Raw lines, or the message first", Command::LayOut),
     bind(&[Key::Right], "Scroll right", Command::Sideways(1)),
     bind(&[Key::Left], "Scroll left", Command::Sideways(-1)),
     bind(&[Key::Char('T')], "Time: local, UTC, ago, since the last line", Command::Clock),

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use tailwater_filter::ranks::{ERROR, LEVELS};
 use tailwater_model::Timestamp;
 
-use crate::line::{ERROR, LEVELS};
 use crate::time::{MAX_STEPS, TimeRange, multiple, step_end, whole_steps};
 
 /// The bound of the search for a rise of errors.

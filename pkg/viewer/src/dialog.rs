@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
+use tailwater_filter::language::Term;
+
 use crate::commands::Command;
-use crate::filter::Term;
 use crate::tty::Key;
 
 const MAX_TYPED_BYTES: usize = 16 << 10;

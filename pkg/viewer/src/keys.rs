@@ -1,10 +1,11 @@
 //! The effect of a key in each mode: among the lines, in a prompt, in a list and in the histogram.
 
+use tailwater_filter::language::{self, Term};
+
 use crate::app::{App, MAX_HISTORY, Mode};
 use crate::commands::{self, Command, DOUBLED_KEY};
 use crate::dialog::{Choice, Field, Picker, Prompt, Purpose};
 use crate::draw::{Brush, Chart};
-use crate::filter::{self, Term};
 use crate::log::Alignment;
 use crate::route::{Focus, Route};
 use crate::tty::Key;
@@ -111,7 +112,7 @@ impl App {
                 self.narrow(if collected.is_empty() { vec![term] } else { collected });
             }
             (Key::Char('x'), Some(Choice::Filter(term))) if has_letter_keys => {
-                self.narrow(filter::parse(&format!("-{term}")));
+                self.narrow(language::parse(&format!("-{term}")));
             }
             (Key::Char('c'), Some(Choice::Filter(Term::Field { name, .. }))) if has_letter_keys => {
                 self.settings.toggle_column(name);

@@ -1,7 +1,7 @@
 //! The viewer of logs: the web page's twin in a terminal.
 //!
 //! ```text
-//! server ─▶ backend (tasks) ─▶ app: log or overview ─▶ draw ─▶ tty ─▶ terminal ─▶ keys ─▶ app
+//! server ─▶ backend (tasks) ─▶ app: log, metric or overview ─▶ draw ─▶ tty ─▶ terminal ─▶ keys ─▶ app
 //! ```
 //!
 //! Invariants:
@@ -15,12 +15,11 @@ mod commands;
 mod counts;
 mod dialog;
 mod draw;
-mod fields;
-pub mod filter;
 mod import;
 mod keys;
 mod line;
 mod log;
+mod metric;
 mod overview;
 mod pickers;
 mod plain;
@@ -188,7 +187,7 @@ fn frame_delay(app: &mut App, event: &Event) -> Duration {
 
     match event {
         // The user waits for these.
-        Event::Pages(_) | Event::Summary(_) => Duration::ZERO,
+        Event::Pages(_) | Event::Summary(_) | Event::Plot(_) => Duration::ZERO,
         _ if is_busy => 2 * FRAME_INTERVAL,
         _ => FRAME_INTERVAL,
     }

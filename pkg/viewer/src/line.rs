@@ -5,32 +5,17 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use tailwater_client::response::LogEntry;
+use tailwater_filter::ranks::{ERROR, rank_of};
 use tailwater_meaning::{Level, Reading, id, level};
 use tailwater_model::{Category, LabelSet, Timestamp};
+use tailwater_terminal::fields::{self, Field};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// The levels, worst first, and then that of lines without one. An index into this list is a rank.
-pub(crate) const LEVELS: [Level; 6] =
-    [Level::Fatal, Level::Error, Level::Warn, Level::Info, Level::Debug, Level::Unknown];
-pub(crate) const ERROR: usize = 1;
-pub(crate) const WARN: usize = 2;
-pub(crate) const INFO: usize = 3;
-pub(crate) const UNKNOWN: usize = 5;
-/// The levels that each rank but the last stands for.
-pub(crate) const DETECTED_LEVELS: [&[Level]; UNKNOWN] =
-    [&[Level::Fatal, Level::Critical], &[Level::Error], &[Level::Warn], &[Level::Info], &[Level::Debug, Level::Trace]];
 
 const MAX_SHARED_LABEL_SETS: usize = 10_000;
 /// The longest time between two lines of one stack trace.
 const MAX_CONTINUATION_GAP: Duration = Duration::from_millis(10);
 const FNV_OFFSET: u32 = 0x811c_9dc5;
 const FNV_PRIME: u32 = 0x0100_0193;
-
-/// Returns the rank of a value of `detected_level`.
-pub(crate) fn rank_of(name: &str) -> usize {
-    let level = Level::of_detected(name);
-    DETECTED_LEVELS.iter().position(|levels| levels.contains(&level)).unwrap_or(UNKNOWN)
-}
 
 /// The position of a line, which stays valid while other lines are loaded or forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +124,12 @@ impl Line {
     }
 
     pub(crate) fn metadata(&self) -> Vec<(&str, &str)> {
-        self.labels.in_category(Category::Metadata).map(|pair| (&*pair.name, &*pair.value)).collect()
+        fields::metadata(&self.labels)
+    }
+
+    /// Returns the labels, metadata and fields, by their names in LogQL.
+    pub(crate) fn fields(&self) -> Vec<Field> {
+        fields::of_entry(&self.labels, &self.text)
     }
 
     /// Reads the line as the server's `| detect` does.

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tailwater_client::Error;
+use tailwater_filter::language::{Term, to_logql};
+use tailwater_filter::ranks::ERROR;
 use tailwater_model::Timestamp;
 
 use crate::backend::{Backend, Event, RequestError, Task};
 use crate::counts::{Counts, Steps, errors_of, lines_of, ranked, rise_of, sum_counts, sum_steps};
-use crate::filter::{Term, to_logql};
-use crate::line::{ERROR, Line};
+use crate::line::Line;
 use crate::route::Route;
 use crate::time::{MINUTE, NANOSECOND, SECOND, TimeRange, step_end};
 use crate::window::Side;
@@ -44,6 +45,7 @@ pub(crate) struct Rise {
 pub(crate) struct Summary {
     /// The label that names a service.
     pub(crate) label: String,
+    pub(crate) labels: Vec<String>,
     pub(crate) range: TimeRange,
     pub(crate) step: Duration,
     pub(crate) steps: Steps,
@@ -70,7 +72,7 @@ pub(crate) struct Overview {
 async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
     let range = route.range(DEFAULT_SINCE);
     let step = range.step();
-    let schema = backend.schema(range).await?;
+    let schema = backend.lookup(range).schema().await?;
 
     let all_query = to_logql(&[], &schema);
     let error_query = to_logql(&[Term::minimum_level(ERROR)], &schema);
@@ -130,7 +132,18 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
 
     let total = sum_counts(steps.values());
     let sample = (errors_of(&total) > errors.lines.len() as u64).then_some(errors.lines.len());
-    Ok(Summary { label: schema.service, range, step, steps, total, rise, shapes, sample, services })
+    Ok(Summary {
+        label: schema.service,
+        labels: schema.labels,
+        range,
+        step,
+        steps,
+        total,
+        rise,
+        shapes,
+        sample,
+        services,
+    })
 }
 
 fn shape_of(line: &Line) -> String {

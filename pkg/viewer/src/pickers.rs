@@ -1,13 +1,12 @@
 //! The lists that commands open: keys, shapes and fields.
 
 use tailwater_filter::MatchOp;
+use tailwater_filter::language::Term;
 use tailwater_model::format::capture::{count, number};
 
 use crate::commands;
 use crate::counts::ranked;
 use crate::dialog::{Choice, Item, Picker};
-use crate::fields::fields_of;
-use crate::filter::Term;
 use crate::line::Line;
 use crate::log::Log;
 
@@ -45,9 +44,9 @@ pub(crate) fn shapes(log: &Log) -> Picker {
 /// Lists the fields of the opened line, or else the most frequent values of all.
 pub(crate) fn fields(log: &Log) -> Picker {
     let lines: Vec<_> = if log.viewport.opened.is_some() {
-        log.target_line().into_iter().map(fields_of).collect()
+        log.target_line().into_iter().map(Line::fields).collect()
     } else {
-        sample(log).map(fields_of).collect()
+        sample(log).map(Line::fields).collect()
     };
     let names = ranked(lines.iter().flatten().map(|(name, _)| name.clone()));
 

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use tailwater_filter::language::{self, Kind, Pattern, Term};
 use tailwater_model::Timestamp;
-use tailwater_model::parse::parse_instant;
+use tailwater_terminal::time::parse_time;
 
 use crate::app::App;
 use crate::dialog::Purpose;
-use crate::filter::{self, Kind, Pattern, Term};
 use crate::log::{Alignment, Search, Sought};
 use crate::route::{Focus, Route};
 use crate::save::save;
@@ -24,14 +24,15 @@ impl App {
                 Err(message) => self.say(message),
             },
             Purpose::Save => self.submit_path(text),
-            Purpose::Find => self.submit_search_or_filter(text),
+            Purpose::Find if self.is_logtap => self.submit_search_or_filter(text),
+            Purpose::Find => self.submit_search_or_filter(&language::without_colons(text, self.screen.labels())),
         }
     }
 
     /// Returns `None` if the text is a filter. In logtap every pattern is a regular expression.
     pub(crate) fn search_of(&self, text: &str) -> Option<Result<Search, String>> {
         if !self.is_logtap_pattern(text) {
-            return filter::search_of(text).map(Search::new);
+            return language::search_of(text).map(Search::new);
         }
         if text.is_empty() || text.starts_with(['!', '=']) {
             return None;
@@ -67,9 +68,11 @@ impl App {
             text.to_owned()
         };
 
-        let end = self.route().to.unwrap_or_else(now);
-        let time = parse_instant(&whole, end, &self.settings.shown_zone())
-            .map_err(|_| format!("{text} is no time; write 14:32, -10m or 2026-03-01 14:32"))?;
+        // An offset counts from the end of a past range, and `yesterday` from today.
+        let is_offset = text.starts_with('-') || text.starts_with("now");
+        let reference = if is_offset { self.route().to.unwrap_or_else(now) } else { now() };
+        let time = parse_time(&whole, reference, &self.settings.shown_zone())
+            .map_err(|_| format!("{text} is no time; write 14:32, yesterday 14:00, -10m or 2026-03-01 14:32"))?;
 
         Ok(if is_time_of_day && time > now() { time.saturating_sub(DAY) } else { time })
     }
@@ -101,7 +104,7 @@ impl App {
                 };
                 self.narrow(vec![term]);
             }
-            _ => self.narrow(filter::filter_of(text)),
+            _ => self.narrow(language::filter_of(text)),
         }
     }
 

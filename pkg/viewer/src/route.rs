@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use tailwater_filter::language::{self, Term};
 use tailwater_model::Timestamp;
-use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_model::parse::parse_duration;
+use tailwater_terminal::time::parse_time;
 
-use crate::filter::{self, Term};
 use crate::time::{TimeRange, now};
 
 pub(crate) const DEFAULT_SINCE: Duration = Duration::from_hours(1);
+/// The starts of parameters that track a link, or that choose displays which only the page has.
+const IGNORED_PREFIXES: [&str; 4] = ["utm_", "chart.", "compare.", "lines."];
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b',');
 
 /// The position at which a view begins.
@@ -107,10 +110,10 @@ impl Link {
 
     fn set(&mut self, name: &str, value: String) -> Result<(), String> {
         let route = &mut self.route;
-        let time = || parse_instant(&value, Timestamp::now(), &TimeZone::system());
+        let time = || parse_time(&value, Timestamp::now(), &TimeZone::system());
 
         match name {
-            "q" => route.terms.get_or_insert_default().extend(filter::parse(&value)),
+            "q" => route.terms.get_or_insert_default().extend(language::parse(&value)),
             "since" | "from" | "to" | "line" | "tenant" if value.is_empty() => {}
             "since" => route.since = Some(parse_duration(&value)?),
             "from" => route.from = Some(time()?),
@@ -121,7 +124,9 @@ impl Link {
             "session" | "sessions" => {
                 return Err("it is that of a session; `tailwater sessions` shows those".to_owned());
             }
-            _ if name == "by" || name.starts_with("utm_") => {}
+            "view" if ["chart", "patterns"].contains(&value.as_str()) => {}
+            "embed" if value == "1" => {}
+            _ if name == "by" || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {}
             _ => {
                 let values = value.split(',').map(str::to_owned).collect();
                 route.terms.get_or_insert_default().push(Term::field(name, values));
@@ -138,7 +143,7 @@ impl Link {
         let rfc3339 = |time: Timestamp| tailwater_capture::Time::utc(time.nanos()).to_string();
 
         if let Some(terms) = &self.route.terms {
-            add("q", &filter::write(terms));
+            add("q", &language::write(terms));
         }
         if let Some(from) = self.route.from {
             add("from", &rfc3339(from));
@@ -167,12 +172,12 @@ mod tests {
 
     #[test]
     fn links_of_the_page_are_read_and_written() {
-        let text = "https://logs.example/a/ui/?pod=web-1,web-2&q=level%3E=warn+%22a%26b%22&from=2026-03-01T10:00:00.000Z&line=1772359200000000001.00c0ffee.2&tenant=shop&utm_x=1";
+        let text = "https://logs.example/a/ui/?pod=web-1,web-2&q=level%3E=warn+%22a%26b%22&from=2026-03-01T10:00:00.000Z&line=1772359200000000001.00c0ffee.2&tenant=shop&utm_x=1&view=chart&chart.by=pod&lines.order=newest&embed=1";
         let focus = Focus::Line { time: Timestamp(1_772_359_200_000_000_001), hash: 0x00c0_ffee, number: 2 };
 
         let link = Link::parse(text).unwrap();
         assert_eq!(link.server, "https://logs.example/a");
-        assert_eq!(filter::write(link.route.terms.as_ref().unwrap()), r#"pod=web-1,web-2 level>=warn "a&b""#);
+        assert_eq!(language::write(link.route.terms.as_ref().unwrap()), r#"pod=web-1,web-2 level>=warn "a&b""#);
         assert_eq!(link.route.focus, focus);
 
         let again = Link::parse(&link.write()).unwrap();

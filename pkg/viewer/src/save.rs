@@ -1,6 +1,5 @@
 //! Lines as text, JSON lines, CSV or a capture. The first three are those of the web page.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -9,9 +8,8 @@ use tailwater_capture::{Batch, Converter, Recorder, RecorderOptions, Time};
 use tailwater_client::Error;
 use tailwater_meaning::level;
 use tailwater_model::format::capture::count;
-use tailwater_terminal::escape;
 use tailwater_terminal::render::source_name;
-use tailwater_text::csv;
+use tailwater_terminal::{csv, escape};
 use tokio::task::block_in_place;
 
 use crate::backend::{Backend, Event};
@@ -19,8 +17,8 @@ use crate::line::{Line, LineBuilder};
 use crate::time::{TimeRange, to_jiff};
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// The first row of CSV, after a byte order mark, without which Excel does not read UTF-8.
-const CSV_HEAD: &str = "\u{feff}time,level,source,line,labels\r\n";
+/// Without it, Excel does not read UTF-8.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Formats a line without control characters, because text ends up in terminals.
 pub(crate) fn as_text(line: &Line) -> String {
@@ -29,26 +27,17 @@ pub(crate) fn as_text(line: &Line) -> String {
     text + "\n"
 }
 
-fn labels_of(line: &Line) -> BTreeMap<&str, &str> {
-    let pairs = line.labels.pairs().iter().map(|pair| (&*pair.name, &*pair.value));
-    pairs.filter(|(name, _)| *name != level::LABEL).collect()
-}
-
 fn as_json(line: &Line) -> String {
     let time = Time::utc(line.time.nanos());
-    let object = serde_json::json!({"labels": labels_of(line), "line": line.text, "timestamp": time});
+    let object =
+        serde_json::json!({"labels": csv::labels_without_level(&line.labels), "line": line.text, "timestamp": time});
     escape::json_document(&format!("{object}\n"))
 }
 
 fn as_csv(line: &Line) -> String {
-    let cells = [
-        csv::cell(&Time::utc(line.time.nanos()).to_string()),
-        csv::cell(line.labels.get(level::LABEL).unwrap_or("unknown")),
-        csv::cell(&source_name(&line.labels)),
-        csv::cell(&line.text),
-        csv::cell(&serde_json::json!(labels_of(line)).to_string()),
-    ];
-    cells.join(",") + "\r\n"
+    let time = Time::utc(line.time.nanos()).to_string();
+    let level = line.labels.get(level::LABEL).unwrap_or("unknown");
+    csv::entry_row(&time, level, &line.labels, &line.text) + "\r\n"
 }
 
 type Format = fn(&Line) -> String;
@@ -65,7 +54,7 @@ impl Target {
         let file = match ending.as_deref() {
             Some("txt" | "log") => Self::create_file(path, "", as_text),
             Some("jsonl" | "ndjson" | "json") => Self::create_file(path, "", as_json),
-            Some("csv") => Self::create_file(path, CSV_HEAD, as_csv),
+            Some("csv") => Self::create_file(path, &format!("{BYTE_ORDER_MARK}{}\r\n", csv::ENTRY_HEADER), as_csv),
             _ => return Self::create_capture(path, query),
         };
         file.map_err(|error| format!("{}: {error}", path.display()))

@@ -13,13 +13,14 @@ use tailwater_capture::{Stats, check_free, selector_of};
 use tailwater_model::Timestamp;
 use tailwater_model::format::capture::size;
 use tailwater_model::format::format_count;
-use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_model::parse::parse_duration;
 use tailwater_recorder::{Elapsed, Plan, Recording, TailReporter, Trigger};
 use tailwater_terminal::Screen;
 use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::report::{event_text, print_event, printed_warnings};
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::style::Palette;
+use tailwater_terminal::time::parse_time;
 
 use super::error::CommandError;
 use super::flags::{JsonArgs, parse_size};
@@ -164,7 +165,7 @@ fn show_progress(stats: Stats, elapsed: Option<Elapsed>) {
 fn plan(args: &RecordArgs) -> Result<Plan, CommandError> {
     let now = Timestamp::now();
     let parse = |flag: &str, text: &str| {
-        parse_instant(text, now, &TimeZone::system()).map_err(|error| CommandError::usage(format!("{flag}: {error}")))
+        parse_time(text, now, &TimeZone::system()).map_err(|error| CommandError::usage(format!("{flag}: {error}")))
     };
 
     let from = match &args.from {

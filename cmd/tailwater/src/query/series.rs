@@ -1,23 +1,26 @@
-//! Results of metric queries as tables or JSON.
+//! Results of metric queries with their exact values, for programs.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use jiff::tz::TimeZone;
 use serde_json::json;
 use tailwater_client::response::{MetricSample, MetricSeries, QueryResult};
-use tailwater_model::LabelSet;
-use tailwater_terminal::render::LabelsAsJson;
+use tailwater_model::Timestamp;
+use tailwater_terminal::metric::value_of;
+use tailwater_terminal::render::{LabelsAsJson, TimeFormat, TimeFormatter};
 use tailwater_terminal::style::Palette;
-use tailwater_terminal::{OutputFormat, escape};
+use tailwater_terminal::{OutputFormat, csv, escape};
 
 /// Sorts the table of a `topk` or `bottomk` by value, as its reader expects. Servers sort by
 /// labels, and output for programs keeps that order.
-pub(crate) fn rank(result: &mut QueryResult, query: &str, output: OutputFormat) {
-    if output != OutputFormat::Default {
+pub(super) fn rank(result: &mut QueryResult, query: &str, output: OutputFormat) {
+    if !matches!(output, OutputFormat::Default | OutputFormat::Pretty) {
         return;
     }
     let QueryResult::Vector(series) = result else { return };
 
-    let value = |series: &MetricSeries| series.samples.first().and_then(|s| s.value.parse().ok()).unwrap_or(f64::NAN);
+    let value = |series: &MetricSeries| series.samples.first().map_or(f64::NAN, value_of);
     match query.trim_start().split(|c: char| !c.is_alphabetic()).next() {
         Some("topk") => series.sort_by(|a, b| value(b).total_cmp(&value(a))),
         Some("bottomk") => series.sort_by(|a, b| value(a).total_cmp(&value(b))),
@@ -25,38 +28,34 @@ pub(crate) fn rank(result: &mut QueryResult, query: &str, output: OutputFormat) 
     }
 }
 
-/// Writes the result of a metric query. Returns the number of series.
-///
-/// # Errors
-/// `out` cannot be written.
-pub(crate) fn write_result(
-    result: &QueryResult,
-    output: OutputFormat,
-    palette: Palette,
-    zone: &jiff::tz::TimeZone,
+/// Writes one row per sample: its time, a column for each label, and the exact value.
+pub(super) fn write_csv(
+    all: &[MetricSeries],
+    zone: TimeZone,
+    to_terminal: bool,
     out: &mut impl Write,
-) -> io::Result<u64> {
-    let scalar;
-    let series: &[MetricSeries] = match result {
-        QueryResult::Vector(series) | QueryResult::Matrix(series) => series,
-        QueryResult::Scalar(sample) => {
-            scalar = [MetricSeries { labels: LabelSet::from_pairs(Vec::new()), samples: vec![sample.clone()] }];
-            &scalar
-        }
-        QueryResult::Streams(_) => &[],
-    };
+) -> io::Result<()> {
+    let names: BTreeSet<_> = all.iter().flat_map(|series| series.labels.pairs()).map(|pair| &*pair.name).collect();
+    let heading =
+        |name: &&str| if ["time", "value"].contains(name) { format!("label_{name}") } else { (*name).to_owned() };
+    let headings: Vec<_> = names.iter().map(heading).collect();
+    let header = csv::row(["time"].into_iter().chain(headings.iter().map(String::as_str)).chain(["value"]));
+    csv::write_row(out, &header, to_terminal)?;
 
-    let is_matrix = matches!(result, QueryResult::Matrix(_));
-    match output {
-        OutputFormat::Jsonl => write_json(series, is_matrix, out)?,
-        OutputFormat::Raw => write_values(series, out)?,
-        OutputFormat::Default if is_matrix => write_matrix(series, palette, zone, out)?,
-        OutputFormat::Default => write_vector(series, palette, out)?,
+    let times = TimeFormatter::new(zone, TimeFormat::DateAndTime);
+    for series in all {
+        for sample in &series.samples {
+            let time = times.rfc3339_nano(Timestamp(((sample.seconds * 1e3).round() as i64).saturating_mul(1_000_000)));
+            let labels = names.iter().map(|name| series.labels.get(name).unwrap_or_default());
+            // A negative number is no formula, and a spreadsheet must be able to add it.
+            let value = if value_of(sample).is_finite() { sample.value.clone() } else { csv::row([&*sample.value]) };
+            csv::write_row(out, &format!("{},{value}", csv::row([&*time].into_iter().chain(labels))), to_terminal)?;
+        }
     }
-    Ok(series.len() as u64)
+    Ok(())
 }
 
-fn write_json(all: &[MetricSeries], is_matrix: bool, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn write_json(all: &[MetricSeries], is_matrix: bool, out: &mut impl Write) -> io::Result<()> {
     for series in all {
         let samples: Vec<_> = series.samples.iter().map(|sample| json!([sample.seconds, sample.value])).collect();
         let labels = serde_json::to_value(LabelsAsJson(&series.labels))?;
@@ -71,14 +70,14 @@ fn write_json(all: &[MetricSeries], is_matrix: bool, out: &mut impl Write) -> io
     Ok(())
 }
 
-fn write_values(all: &[MetricSeries], out: &mut impl Write) -> io::Result<()> {
+pub(super) fn write_values(all: &[MetricSeries], out: &mut impl Write) -> io::Result<()> {
     for sample in all.iter().flat_map(|series| &series.samples) {
         writeln!(out, "{}", escaped(&sample.value))?;
     }
     Ok(())
 }
 
-fn write_vector(all: &[MetricSeries], palette: Palette, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn write_vector(all: &[MetricSeries], palette: Palette, out: &mut impl Write) -> io::Result<()> {
     let width = all.iter().map(value_width).max().unwrap_or(0);
 
     for series in all {
@@ -90,10 +89,10 @@ fn write_vector(all: &[MetricSeries], palette: Palette, out: &mut impl Write) ->
     Ok(())
 }
 
-fn write_matrix(
+pub(super) fn write_matrix(
     all: &[MetricSeries],
     palette: Palette,
-    zone: &jiff::tz::TimeZone,
+    zone: &TimeZone,
     out: &mut impl Write,
 ) -> io::Result<()> {
     for series in all {
@@ -121,7 +120,7 @@ fn escaped(text: &str) -> String {
     safe
 }
 
-fn format_time(sample: &MetricSample, zone: &jiff::tz::TimeZone) -> String {
+fn format_time(sample: &MetricSample, zone: &TimeZone) -> String {
     match jiff::Timestamp::from_millisecond((sample.seconds * 1000.0) as i64) {
         Ok(at) => at.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string(),
         Err(_) => sample.seconds.to_string(),
@@ -131,6 +130,8 @@ fn format_time(sample: &MetricSample, zone: &jiff::tz::TimeZone) -> String {
 #[cfg(test)]
 mod tests {
     use tailwater_client::response::decode_query_response;
+    use tailwater_model::LabelSet;
+    use tailwater_terminal::metric::into_series;
 
     use super::*;
 
@@ -138,7 +139,15 @@ mod tests {
         let body = format!(r#"{{"data":{{"resultType":"{kind}","result":{result}}}}}"#);
         let (answer, _) = decode_query_response(body.as_bytes()).unwrap();
         let mut out = Vec::new();
-        write_result(&answer, output, Palette::new(false), &jiff::tz::TimeZone::UTC, &mut out).unwrap();
+        let all = into_series(answer);
+        let written = match output {
+            OutputFormat::Jsonl => write_json(&all, kind == "matrix", &mut out),
+            OutputFormat::Raw => write_values(&all, &mut out),
+            OutputFormat::Csv => write_csv(&all, TimeZone::UTC, false, &mut out),
+            _ if kind == "matrix" => write_matrix(&all, Palette::new(false), &TimeZone::UTC, &mut out),
+            _ => write_vector(&all, Palette::new(false), &mut out),
+        };
+        written.unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -167,6 +176,16 @@ mod tests {
         assert_eq!(
             printed(result, "vector", OutputFormat::Jsonl),
             "{\"metric\":{\"app\":\"a\"},\"value\":[1.0,\"12\"]}\n{\"metric\":{},\"value\":[1.0,\"3.5\"]}\n"
+        );
+    }
+
+    #[test]
+    fn csv_has_a_column_per_label() {
+        let result =
+            r#"[{"metric":{"app":"=a"},"values":[[1.5,"-0.25"]]},{"metric":{"value":"b,c"},"values":[[2,"+Inf"]]}]"#;
+        assert_eq!(
+            printed(result, "matrix", OutputFormat::Csv),
+            "time,app,label_value,value\n1970-01-01T00:00:01.5Z,'=a,,-0.25\n1970-01-01T00:00:02Z,,\"b,c\",'+Inf\n"
         );
     }
 

@@ -5,6 +5,7 @@ mod timeline;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,11 +24,12 @@ use tailwater_model::parse::parse_duration;
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::report::event_text;
 use tailwater_terminal::signals::stop_on_signal;
+use tailwater_terminal::time::format_range;
 use tailwater_terminal::{OutputFormat, Screen, escape, print_status};
 
 use self::timeline::Timeline;
 use crate::error::Error;
-use crate::flags::{OutputArgs, ServerArgs};
+use crate::flags::{OutputArgs, RangeArgs, ServerArgs};
 use crate::partial::PartialArgs;
 use crate::project::{self, ProjectServer};
 
@@ -35,6 +37,7 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater request req-abc-123            its lines from all services, in order of time
   tailwater request abc-123 --since 24h    a part of the ID is enough if only one matches
+  tailwater request abc-123 --from 'yesterday 14:00' --to 'yesterday 15:00'
   tailwater request req-abc-123 -f         and the lines that are still to come
 
 A line belongs to the request if it has the ID in its text, or as the structured metadata
@@ -44,7 +47,6 @@ correlation_id or trace_id. In a project of `tailwater stream`, its lines are re
 const ID_LABELS: [&str; 2] = [CORRELATION_ID, "trace_id"];
 /// A shorter text, such as `123`, is taken for a part even if it occurs as a word of its own.
 const MIN_ID_BYTES: usize = 6;
-const DEFAULT_SINCE: Duration = Duration::from_hours(1);
 const MAX_LINES: u64 = 20_000;
 const PAGE_LINES: u64 = 5000;
 const MAX_LISTED_IDS: usize = 20;
@@ -63,6 +65,12 @@ pub(crate) struct RequestArgs {
     /// Search this far back [default: 1h; in a project, further if that finds nothing]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     since: Option<Duration>,
+    /// Search from this time: 14:00, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "since")]
+    from: Option<String>,
+    /// Search until this time, exclusive [default: now]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "follow")]
+    to: Option<String>,
     /// Also print new lines of the request as they arrive
     #[arg(short, long, conflicts_with = "fail_on_partial")]
     follow: bool,
@@ -164,23 +172,19 @@ struct Search<'a> {
     args: &'a RequestArgs,
     endpoint: Arc<Endpoint>,
     screen: Screen,
-    now: Timestamp,
-    since: Duration,
+    range: Range<Timestamp>,
 }
 
 impl Search<'_> {
-    fn start(&self) -> Timestamp {
-        self.now.saturating_sub(self.since)
-    }
-
     /// The first entries that pass one of several disjoint pipelines, sorted by time.
     async fn entries(&self, pipelines: &[String]) -> Result<Vec<LogEntry>, Error> {
-        let end = self.now.saturating_add(CLOCK_MARGIN);
+        let margin = if self.args.to.is_some() { Duration::ZERO } else { CLOCK_MARGIN };
+        let end = self.range.end.saturating_add(margin);
 
         let mut entries = Vec::new();
         for stages in pipelines {
             let query = format!("{} {stages}", self.args.selector);
-            let batches = QueryBatches::new(self.start(), end, MAX_LINES, PAGE_LINES, Direction::Forward);
+            let batches = QueryBatches::new(self.range.start, end, MAX_LINES, PAGE_LINES, Direction::Forward);
             let http = HttpClient::new(Arc::clone(&self.endpoint));
 
             let mut pages = Pages::new(http, &query, batches, self.args.partial.warnings(self.screen));
@@ -269,7 +273,7 @@ impl Search<'_> {
                 self.args.selector
             ),
             // Its history has the lines that arrived since the query, however old they are.
-            start: self.start(),
+            start: self.range.start,
             limit: PAGE_LINES as u32,
             delay_for: 0,
             reconnect: true,
@@ -321,19 +325,27 @@ pub(crate) async fn run(args: RequestArgs, server: &mut Option<ProjectServer>) -
 async fn print_request(args: &RequestArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
     let screen = Screen::detect(args.output.no_color);
-    let since = args.since.unwrap_or(DEFAULT_SINCE);
-    let mut search = Search { args, endpoint, screen, now: Timestamp::now(), since };
+    let zone = args.output.zone();
+    let flags = RangeArgs { since: args.since, from: args.from.clone(), to: args.to.clone() };
+    let mut search = Search { args, endpoint, screen, range: flags.resolve(&zone)? };
 
     let (mut id, mut entries) = search.find().await?;
     // A project is small, and may hold old files at their own times.
-    if entries.is_empty() && server.is_some() && args.since.is_none() && !args.follow {
-        search.since = search.now.since(Timestamp(0));
+    if entries.is_empty() && server.is_some() && flags.start_flag().is_none() && !args.follow {
+        search.range.start = Timestamp(0);
         (id, entries) = search.find().await?;
     }
 
     if entries.is_empty() && !args.follow {
         let hint = if server.is_some() { ", and `tailwater stream --since 1h` collects older lines" } else { "" };
-        let period = jiff::SignedDuration::try_from(since).unwrap_or_default();
+        if args.from.is_some() || args.to.is_some() {
+            return Err(Error::Failed(format!(
+                "no lines found for {id:?} from {}",
+                format_range(&search.range, &zone)
+            )));
+        }
+
+        let period = jiff::SignedDuration::try_from(args.since.unwrap_or(RangeArgs::DEFAULT_SINCE)).unwrap_or_default();
         return Err(Error::Failed(format!(
             "no lines found for {id:?} in the last {period:#}; --since looks further back{hint}"
         )));

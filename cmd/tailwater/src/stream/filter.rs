@@ -6,11 +6,11 @@ use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 use tailwater_agent::{Enricher, Stages};
 use tailwater_client::response::LogEntry;
+use tailwater_filter::language::{Kind, Operator, Term};
 use tailwater_filter::{MatchOp, Stage, matcher};
 use tailwater_model::Timestamp;
 use tailwater_source::{Entry, Stream};
 use tailwater_terminal::level::{self, Level};
-use tailwater_viewer::filter::{Kind, Operator, Term};
 
 use crate::error::Error;
 
@@ -85,7 +85,7 @@ impl FilterArgs {
         terms.extend(services_term(MatchOp::Neq, &hidden));
 
         if let Some(level) = self.level {
-            terms.extend(tailwater_viewer::filter::parse(&format!("level>={}", level::tag(level))));
+            terms.extend(tailwater_filter::language::parse(&format!("level>={}", level::tag(level))));
         }
 
         if !self.pattern.is_empty() {

@@ -158,7 +158,7 @@ pub(crate) async fn run(args: StreamArgs, given: &ArgMatches, joined: &mut Optio
         hints.push("? lists keys".to_owned());
     }
     let status = StatusLine {
-        is_enabled: is_interactive && args.output.output != OutputFormat::Jsonl,
+        is_enabled: is_interactive && !matches!(args.output.output, OutputFormat::Jsonl | OutputFormat::Csv),
         palette: screen.out,
         fanout,
         filters: args.filter.summary(),

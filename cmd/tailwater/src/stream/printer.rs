@@ -140,6 +140,9 @@ impl Printer {
     }
 
     fn print_all(&mut self, output: &mut Output) -> io::Result<()> {
+        // The first entry may go into a merge, and come out after others.
+        self.renderer.write_header(&mut output.out)?;
+
         let mut has_merged = false;
         loop {
             self.status.draw(&mut output.out, output.paused.as_ref().map(|paused| paused.lines))?;

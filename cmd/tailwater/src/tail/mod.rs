@@ -2,25 +2,31 @@
 
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use tailwater_client::HttpClient;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_model::Timestamp;
-use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_model::parse::parse_duration;
+use tailwater_terminal::level::{self, Level};
+use tailwater_terminal::lookup::Lookup;
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
-use tailwater_terminal::report::{event_text, ledger_summary};
+use tailwater_terminal::report::{event_text, ledger_summary, printed_warnings};
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{Screen, print_status};
 use tailwater_wire::frame::Notice;
 
 use crate::error::Error;
-use crate::flags::{OutputArgs, ServerArgs};
+use crate::flags::{OutputArgs, RangeArgs, ServerArgs, time_of_flag};
 use crate::project::{self, ProjectServer};
+use crate::selection::{Selection, Wording};
 
 const EXAMPLES: &str = "\
 Examples:
+  tailwater tail -o pretty 'app=web level>=warn'        a filter, as in the web page
   tailwater tail '{app=\"web\"}'                          every line of app web, as it arrives
   tailwater tail '{app=~\"web|api\"} |= \"timeout\"'        only lines with a word
   tailwater tail '{app=\"web\"} | json | status >= 500'   only lines with a status
@@ -43,13 +49,16 @@ const MAX_DELAY_FOR: i64 = 5;
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TailArgs {
-    /// Log query: a selector and stages, for example '{app="web"} |= "error"'
+    /// A filter such as 'app=web level>=warn', or a log query such as '{app="web"} |= "error"'
     #[arg(value_name = "QUERY")]
     query: String,
+    /// Print this level and above, by the label detected_level; lines without one count as info
+    #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
+    level: Option<Level>,
     /// Start with the newest lines of this period
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     since: Duration,
-    /// Start with the newest lines since this time: RFC 3339, -30m, Unix seconds …
+    /// Start with the newest lines since this time: 14:00, -30m, RFC 3339, Unix seconds …
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "since")]
     from: Option<String>,
     /// Number of lines of history to start with; 0 = only new lines
@@ -80,18 +89,27 @@ pub(crate) struct TailArgs {
 /// `--no-reconnect`.
 pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
-    let stop = stop_on_signal()?;
+    let screen = Screen::detect(args.output.no_color);
 
     let now = Timestamp::now();
     let start = match &args.from {
-        Some(text) => {
-            parse_instant(text, now, &args.output.zone()).map_err(|e| Error::Usage(format!("--from: {e}")))?
-        }
+        Some(text) => time_of_flag("--from", text, now, &args.output.zone())?,
         None if args.limit == 0 => now,
         None => now.saturating_sub(args.since),
     };
+
+    // A short history would tell little about the labels of the streams to come.
+    let range = start.min(now.saturating_sub(RangeArgs::DEFAULT_SINCE))..now;
+    let mut lookup = Lookup { http: HttpClient::new(Arc::clone(&endpoint)), range, warnings: printed_warnings(screen) };
+    let wording = if args.resume_file.is_some() { Wording::Stable } else { Wording::Fastest };
+    let mut selection = Selection::of(&args.query, &mut lookup, wording).await?;
+    selection.keep_level(args.level)?;
+    drop(lookup);
+
+    let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly);
+    renderer.hides_parsed_labels = selection.hides_parsed_labels();
     let options = TailOptions {
-        query: args.query,
+        query: selection.logql,
         start,
         limit: args.limit.max(1),
         delay_for: args.delay_for,
@@ -99,7 +117,6 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
         resume_file: args.resume_file,
     };
 
-    let screen = Screen::detect(args.output.no_color);
     let mut follows_gap = false;
     let mut on_event = |event: TailEvent| {
         let is_after_gap = std::mem::replace(&mut follows_gap, event.is_lasting_gap());
@@ -115,8 +132,7 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
         }
     };
 
-    let renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly);
-    let mut tail = ReconnectingTail::new(endpoint, options, stop, renderer);
+    let mut tail = ReconnectingTail::new(endpoint, options, stop_on_signal()?, renderer);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     let outcome = tail.run(&mut out, &mut on_event).await.map_err(Error::from);
 

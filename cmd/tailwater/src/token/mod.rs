@@ -12,8 +12,9 @@ use tailwater_access::{Roles, Tenants, TokenEntry, TokenState};
 use tailwater_config::{Config, environment};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_time;
-use tailwater_model::parse::{parse_duration, parse_instant};
+use tailwater_model::parse::parse_duration;
 use tailwater_terminal::table::{Align, TextTable};
+use tailwater_terminal::time::parse_time;
 use tailwater_terminal::{escape, print_status};
 
 use self::file::IfMissing;
@@ -190,7 +191,7 @@ fn parse_expiry(text: &str, now: Timestamp) -> Result<Option<Timestamp>, Error> 
 
     let time = match parse_duration(text) {
         Ok(length) => Ok(now.saturating_add(length)),
-        Err(_) => parse_instant(text, now, &TimeZone::UTC),
+        Err(_) => parse_time(text, now, &TimeZone::UTC),
     };
     match time {
         Ok(time) if time > now => Ok(Some(time)),

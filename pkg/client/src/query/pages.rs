@@ -103,7 +103,8 @@ impl Warnings {
         Self { report: Box::new(report), reported: Vec::new() }
     }
 
-    fn add(&mut self, text: String) {
+    /// Reports a warning, unless it has been reported.
+    pub fn add(&mut self, text: String) {
         if self.reported.contains(&text) {
             return;
         }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tailwater_client::Error;
 use tailwater_client::query::pages::decode_response;
 use tailwater_client::response::{MetricSeries, QueryResult};
+use tailwater_filter::ranks::rank_of;
 use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 
 use super::Backend;
 use crate::counts::{Counts, Steps, add_counts};
-use crate::line::rank_of;
 use crate::time::{MILLISECOND, NANOSECOND, TimeRange, step_end};
 
 /// One count in the answer to [`counting_query`].

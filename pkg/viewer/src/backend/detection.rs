@@ -2,14 +2,13 @@
 //!
 //! Invariant: the web page decides by the same sample (pkg/ui/web/common/schema.js).
 
-use hyper::StatusCode;
-use tailwater_client::{ClientError, Error};
-use tailwater_filter::{MatchOp, Stage};
+use tailwater_client::Error;
+use tailwater_filter::MatchOp;
+use tailwater_filter::language::{Detection, Kind, Operator, REQUEST_FIELDS, Schema, Term, is_detected, to_logql};
+use tailwater_terminal::fields::is_only_detected;
 
 use super::Backend;
 use crate::counts::ranked;
-use crate::fields::{REQUEST_FIELDS, is_only_detected};
-use crate::filter::{Detection, Kind, Operator, Schema, Term, is_detected, to_filter, to_logql};
 use crate::time::TimeRange;
 use crate::window::Side;
 
@@ -17,12 +16,11 @@ const SAMPLE_LINES: usize = 300;
 /// The lines by which a service is judged. It is left out of the next sample.
 const LINES_PER_SERVICE: u64 = 5;
 const MAX_SAMPLES: usize = 6;
-const REFUSED_BY_MEMBER: &str = "the query is refused";
 
 impl Backend {
     /// Returns the schema with the use of `| detect` that these terms need.
     pub(crate) async fn schema_for(&self, terms: &[Term], range: TimeRange) -> Result<Schema, Error> {
-        let mut schema = self.schema(range).await?;
+        let mut schema = self.lookup(range).schema().await?;
 
         let mut selection = Vec::new();
         let mut names = Vec::new();
@@ -42,7 +40,7 @@ impl Backend {
         }
 
         let needs_detect = has_detected_label || schema.detection == Detection::OfRequests;
-        if needs_detect && !Box::pin(self.knows_detect(&schema, range)).await? {
+        if needs_detect && !Box::pin(self.lookup(range).knows_detect(&schema)).await? {
             schema.detection = Detection::Refused;
         }
         Ok(schema)
@@ -59,7 +57,7 @@ impl Backend {
     ) -> Result<bool, Error> {
         for sample in 0..MAX_SAMPLES {
             let page = self.page(&to_logql(&selection, schema), range, SAMPLE_LINES, Side::Older).await?;
-            if page.lines.iter().any(|line| names.iter().any(|name| is_only_detected(line, name))) {
+            if page.lines.iter().any(|line| names.iter().any(|name| is_only_detected(&line.labels, &line.text, name))) {
                 return Ok(true);
             }
             // Without any line, nothing is known of those that will come.
@@ -77,28 +75,5 @@ impl Backend {
             selection.push(Term::Field { name: schema.service.clone(), op: Operator::Match(MatchOp::Neq), values });
         }
         Ok(true)
-    }
-
-    /// A cluster answers with a warning or an error if one of its members lacks the stage.
-    async fn knows_detect(&self, schema: &Schema, range: TimeRange) -> Result<bool, Error> {
-        let mut filter = to_filter(&[], schema);
-        filter.push(Stage::Detect);
-        let query = filter.to_logql();
-        let start = range.start.nanos().to_string();
-        let end = range.end.nanos().to_string();
-        let parameters = [("query", query.as_str()), ("start", &start), ("end", &end), ("limit", "1")];
-
-        match self.http().get("/loki/api/v1/query_range", &parameters).await.map_err(Error::from) {
-            Ok(body) => {
-                let answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-                Ok(!answer["warnings"].to_string().contains(REFUSED_BY_MEMBER))
-            }
-            Err(Error::Client(ClientError::Refused { status, text }))
-                if status == StatusCode::BAD_REQUEST || text.contains(REFUSED_BY_MEMBER) =>
-            {
-                Ok(false)
-            }
-            Err(error) => Err(error),
-        }
     }
 }

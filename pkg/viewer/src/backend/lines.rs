@@ -8,37 +8,16 @@ use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
 use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::feed::{Feed, Item};
-use tailwater_filter::{Condition, MatchOp, Stage, TextMatch, escape_regex, label_name};
+use tailwater_filter::language::{Kind, Schema, Term, id_in_metadata, to_filter, to_logql};
+use tailwater_filter::{Stage, TextMatch};
 use tailwater_model::Timestamp;
+use tailwater_terminal::lookup::Lookup;
 
 use super::{Backend, Event};
-use crate::filter::{Kind, Schema, Term, to_filter, to_logql};
 use crate::line::{Line, LineBuilder};
 use crate::time::{NANOSECOND, TimeRange, end_of, now};
 use crate::window::Side;
 
-/// The spellings of metadata with an ID. LogQL compares names exactly, so a query lists them.
-const ID_LABELS: [&str; 19] = [
-    "request_id",
-    "requestId",
-    "requestID",
-    "RequestId",
-    "req_id",
-    "reqId",
-    "rid",
-    "correlation_id",
-    "correlationId",
-    "CorrelationId",
-    "trace_id",
-    "traceId",
-    "traceID",
-    "TraceId",
-    "x_request_id",
-    "x_correlation_id",
-    "http_x_request_id",
-    "aws_request_id",
-    "otelTraceID",
-];
 const LINES_PER_REQUEST: u64 = 5000;
 /// The time in which a frame's lines gather, so that they are merged at once.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
@@ -54,23 +33,8 @@ pub(crate) struct Page {
 }
 
 impl Backend {
-    pub(crate) async fn schema(&self, range: TimeRange) -> Result<Schema, Error> {
-        Ok(Schema::new(self.list("labels", range).await?))
-    }
-
-    pub(crate) async fn label_values(&self, name: &str, range: TimeRange) -> Result<Vec<String>, Error> {
-        self.list(&format!("label/{}/values", label_name(name)), range).await
-    }
-
-    async fn list(&self, path: &str, range: TimeRange) -> Result<Vec<String>, Error> {
-        let path = format!("/loki/api/v1/{path}");
-        let start = range.start.nanos().to_string();
-        let end = range.end.nanos().to_string();
-        let body = self.http().get(&path, &[("start", &start), ("end", &end)]).await?;
-
-        let mut answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-        let names = answer.get_mut("data").and_then(|data| serde_json::from_value(data.take()).ok());
-        Ok(names.unwrap_or_default())
+    pub(crate) fn lookup(&self, range: TimeRange) -> Lookup {
+        Lookup { http: self.http(), range: range.start..range.end, warnings: self.warnings() }
     }
 
     /// Returns the query of a filter. An ID that some lines have only as metadata needs a slower
@@ -80,20 +44,13 @@ impl Backend {
             return Ok(to_logql(terms, schema));
         };
         let other_terms: Vec<_> = terms.iter().filter(|term| term.value_of(Kind::Id) != Some(id)).cloned().collect();
-        let mut filter = to_filter(&other_terms, schema);
-        let has_id = |name: &&str| Condition::label(name, MatchOp::Eq, id);
-        let in_metadata = Condition::Any(ID_LABELS.iter().map(has_id).collect());
 
-        let mut only_in_metadata = filter.clone();
+        let mut only_in_metadata = to_filter(&other_terms, schema);
         only_in_metadata.push(Stage::Drop(TextMatch::Contains(id.to_owned())));
-        only_in_metadata.push(Stage::Labels(in_metadata.clone()));
+        only_in_metadata.push(Stage::Labels(id_in_metadata(id)));
         let sample = self.page(&only_in_metadata.to_logql(), range, 1, Side::Older).await?;
-        if sample.lines.is_empty() {
-            return Ok(to_logql(terms, schema));
-        }
 
-        filter.push(Stage::LineOr { regex: escape_regex(id), labels: in_metadata });
-        Ok(filter.to_logql())
+        Ok(to_logql(terms, &Schema { has_ids_in_metadata: !sample.lines.is_empty(), ..schema.clone() }))
     }
 
     /// Returns all lines of a range, oldest first.

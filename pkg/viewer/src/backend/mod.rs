@@ -10,14 +10,15 @@ use hyper::StatusCode;
 use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::{ClientError, Endpoint, Error, HttpClient};
+use tailwater_filter::language::Schema;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, Id};
 
 pub(crate) use self::lines::Page;
 use crate::counts::{Counts, Steps};
-use crate::filter::Schema;
 use crate::import::ImportState;
 use crate::line::Line;
+use crate::metric::Plot;
 use crate::overview::Summary;
 
 /// A failed request, in words for the status line.
@@ -71,6 +72,7 @@ pub(crate) enum Event {
     /// The next match beyond the loaded lines.
     Found(Option<Line>),
     Summary(Box<Summary>),
+    Plot(Box<Plot>),
     LabelValues {
         name: String,
         values: Vec<String>,
@@ -143,7 +145,7 @@ impl Backend {
         }
     }
 
-    fn http(&self) -> HttpClient {
+    pub(crate) fn http(&self) -> HttpClient {
         HttpClient::new(Arc::clone(&self.endpoint))
     }
 }

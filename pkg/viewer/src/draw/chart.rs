@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anstyle::AnsiColor;
+use tailwater_filter::ranks::{LEVELS, UNKNOWN, WARN};
 use tailwater_model::Timestamp;
 use tailwater_model::format::capture::number;
 
 use super::LEVEL_STYLES;
 use super::row::{DIM, PLAIN, REVERSE, Row, coloured};
 use crate::counts::{Counts, Steps, add_counts, errors_of, lines_of, rise_of};
-use crate::line::{LEVELS, UNKNOWN, WARN};
 use crate::log::Log;
 use crate::time::{NANOSECOND, TimeRange, multiple, round_down, step_end, whole_steps};
 use crate::window::Side;

@@ -11,7 +11,6 @@ use tailwater_terminal::style::SourceColour;
 use super::pretty::laid_out;
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Clock, LEVEL_STYLES, Settings};
-use crate::fields::fields_of;
 use crate::line::{Line, Place};
 use crate::log::{Alignment, Log};
 use crate::time::{SECOND, now, round_down};
@@ -296,7 +295,7 @@ impl<'a> Layout<'a> {
             return row;
         }
 
-        let fields = fields_of(line);
+        let fields = line.fields();
         for column in &self.settings.columns {
             let value = fields.iter().find(|(name, _)| name == column).map_or("", |(_, value)| value);
             let cell = Row::of(prefix(value, MAX_COLUMN_BYTES), coloured(AnsiColor::Cyan)).fitted(COLUMN_CELLS);
@@ -307,7 +306,7 @@ impl<'a> Layout<'a> {
 
     /// Lists the time and the fields of an opened line.
     fn details(&self, line: &Line) -> Vec<Row> {
-        let mut fields = fields_of(line);
+        let mut fields = line.fields();
         fields.insert(0, ("time".to_owned(), self.settings.format(line.time, "%F %T%.9f %:z")));
         let longest_name = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         let name_cells = longest_name.min((self.width / 3).max(4));

@@ -3,6 +3,7 @@
 mod chart;
 mod dialog;
 mod lines;
+mod metric;
 mod overview;
 mod pretty;
 mod row;
@@ -13,6 +14,8 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_filter::MatchOp;
+use tailwater_filter::language::{self, Kind, Operator, SHAPE, Term};
+use tailwater_filter::ranks::LEVELS;
 use tailwater_model::format::capture::number;
 
 pub(crate) use self::chart::{Brush, Chart};
@@ -20,8 +23,6 @@ pub(crate) use self::row::Charset;
 use self::row::{BOLD, DIM, PLAIN, Row, coloured};
 pub(crate) use self::settings::{Clock, Settings};
 use crate::app::{App, Mode, Screen};
-use crate::filter::{self, Kind, Operator, SHAPE, Term};
-use crate::line::LEVELS;
 use crate::log::Log;
 use crate::route::DEFAULT_SINCE;
 use crate::tty::Size;
@@ -58,6 +59,9 @@ pub(crate) fn draw(app: &mut App) -> Vec<String> {
         (Mode::Picker(picker), _) => rows = dialog::picker(picker, width, body_height),
         (_, Screen::Overview(overview)) => {
             rows.extend(overview::draw(overview, &app.settings, width, body_height - rows.len()));
+        }
+        (_, Screen::Metric(metric)) => {
+            rows.extend(metric::draw(metric, &app.settings, width, body_height - rows.len()));
         }
         (mode, Screen::Log(log)) => {
             if height >= TITLE_AND_FOOTER_HEIGHT {
@@ -125,7 +129,7 @@ fn term_text(term: &Term, service_label: &str) -> String {
         Term::Pattern(pattern) if pattern.kind == Kind::Anywhere => {
             format!("{}: /{}", if pattern.is_negated { "HIDE" } else { "GREP" }, pattern.value)
         }
-        other => filter::write(std::slice::from_ref(other)),
+        other => language::write(std::slice::from_ref(other)),
     }
 }
 

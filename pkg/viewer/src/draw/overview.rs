@@ -1,14 +1,14 @@
 //! The rows of the first screen.
 
+use tailwater_filter::ranks::ERROR;
 use tailwater_model::format::capture::{count, number};
+use tailwater_terminal::pretty::statement;
 
 use super::chart::{Chart, legend};
 use super::dialog::marks;
-use super::pretty::statement;
 use super::row::{BOLD, DIM, PLAIN, Row};
 use super::{LEVEL_STYLES, Settings, length_text};
 use crate::counts::{errors_of, lines_of};
-use crate::line::ERROR;
 use crate::overview::{Overview, Service, Summary};
 
 const MAX_NAME_CELLS: usize = 24;

@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 
 use anstyle::{AnsiColor, Color, Effects, Style};
 use regex::Regex;
-use tailwater_terminal::escape;
+use tailwater_terminal::metric::{ASCII_BARS, BARS};
+use tailwater_terminal::{escape, is_ascii_locale};
 use unicode_width::UnicodeWidthChar as _;
 
 use crate::line::Place;
@@ -18,8 +19,6 @@ pub(super) const REVERSE: Style = Style::new().invert();
 const RESET: &str = "\x1b[m";
 const JOINER: char = '\u{200d}';
 const TAB_CELLS: usize = 4;
-const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-const ASCII_BARS: [char; 8] = ['.', '.', ':', '-', '=', '+', '*', '#'];
 const COLOURS: [AnsiColor; 6] =
     [AnsiColor::Red, AnsiColor::Green, AnsiColor::Yellow, AnsiColor::Blue, AnsiColor::Magenta, AnsiColor::Cyan];
 
@@ -39,13 +38,9 @@ impl Charset {
     pub(super) const MONOCHROME: Self = Self { has_colours: false, is_ascii: false };
 
     pub(crate) fn detect(no_color: bool) -> Self {
-        let locale = ["LC_ALL", "LC_CTYPE", "LANG"]
-            .into_iter()
-            .find_map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()));
-        let is_ascii = locale.is_some_and(|locale| !locale.to_lowercase().replace('-', "").contains("utf8"));
         let has_colours = !no_color && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
 
-        Self { has_colours, is_ascii }
+        Self { has_colours, is_ascii: is_ascii_locale() }
     }
 }
 

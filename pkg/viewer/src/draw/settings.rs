@@ -43,15 +43,8 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new() -> Self {
-        Self {
-            clock: Clock::Local,
-            zone: TimeZone::system(),
-            wraps: false,
-            lays_out: false,
-            scroll: 0,
-            columns: Vec::new(),
-        }
+    pub(crate) fn new(lays_out: bool) -> Self {
+        Self { clock: Clock::Local, zone: TimeZone::system(), wraps: false, lays_out, scroll: 0, columns: Vec::new() }
     }
 
     pub(crate) fn toggle_column(&mut self, name: String) {

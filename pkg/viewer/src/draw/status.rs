@@ -12,6 +12,7 @@ use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Settings, dialog};
 use crate::app::{App, Mode, Screen};
 use crate::log::{ConnectionState, Log, Replay};
+use crate::metric::Metric;
 use crate::overview::Overview;
 use crate::time::NANOSECOND;
 use crate::window::Side;
@@ -40,7 +41,17 @@ pub(super) fn footer(app: &App, width: usize) -> Row {
                 Some(message) => Row::of(&message.text, BOLD),
                 None => log_status(app, log, width),
             };
-            with_hints(left, hints(log), width)
+            let layout = if app.settings.lays_out { "p raw" } else { "p pretty" };
+            let mut hints = hints(log).to_vec();
+            if log.connection.error().is_none() {
+                hints.insert(1, layout);
+            }
+            with_hints(left, &hints, width)
+        }
+        (_, Screen::Metric(metric)) => {
+            let left =
+                app.message.as_ref().map_or_else(|| metric_status(metric), |message| Row::of(&message.text, BOLD));
+            with_hints(left, &["j k series", "Enter edit", "t time", "Esc back"], width)
         }
         (_, Screen::Overview(overview)) => overview_footer(app, overview),
     }
@@ -56,6 +67,20 @@ fn overview_footer(app: &App, overview: &Overview) -> Row {
     } else {
         Row::of("Enter open   Space collect   / narrow   G follow everything   ? keys", DIM)
     }
+}
+
+fn metric_status(metric: &Metric) -> Row {
+    let Some(plot) = &metric.plot else {
+        return if metric.error.is_some() { Row::of("No chart", BAD) } else { Row::of("Loading …", PLAIN) };
+    };
+
+    let state = match &metric.error {
+        Some(error) => Row::of(&format!("Not up to date. {}   ", error.text), BAD),
+        None if metric.route.to.is_some() => Row::default(),
+        None if metric.is_paused => Row::of("Paused   ", NOTABLE),
+        None => Row::of("Live   ", GOOD),
+    };
+    state.with(&format!("{} series", number(plot.curves.len() as u64)), PLAIN)
 }
 
 fn log_status(app: &App, log: &Log, width: usize) -> Row {

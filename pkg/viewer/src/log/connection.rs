@@ -7,11 +7,11 @@ use tailwater_client::Error;
 use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::feed::Feed;
+use tailwater_filter::language::Term;
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_wire::frame::Notice;
 
 use crate::backend::{Backend, Event, RequestError, Task};
-use crate::filter::Term;
 use crate::time::{TimeRange, now};
 
 /// Maximum number of unavailable logs that are remembered. The status row has no room for more.

@@ -14,6 +14,7 @@ mod viewport;
 use std::collections::BTreeMap;
 
 use tailwater_client::tail::event::TailEvent;
+use tailwater_filter::language::{Kind, Schema, Term, to_logql};
 use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 use tailwater_terminal::report::event_text;
@@ -30,7 +31,6 @@ pub(crate) use self::viewport::Alignment;
 use self::viewport::Viewport;
 use crate::backend::{Alternative, Backend, Event, Task};
 use crate::counts::{lines_of, sum_counts, sum_steps};
-use crate::filter::{Kind, Schema, Term, to_logql};
 use crate::line::Line;
 use crate::route::{DEFAULT_SINCE, Focus, Route};
 use crate::time::{TimeRange, end_of, now};

@@ -1,11 +1,12 @@
 //! The search for a text or an error, in the loaded lines and then on the server.
 
 use regex::{Regex, RegexBuilder};
+use tailwater_filter::language::{Kind, Pattern, Term, to_logql};
+use tailwater_filter::ranks::ERROR;
 
 use super::{Alignment, Log};
 use crate::backend::Event;
-use crate::filter::{Kind, Pattern, Term, to_logql};
-use crate::line::{ERROR, Line};
+use crate::line::Line;
 use crate::time::{NANOSECOND, TimeRange};
 use crate::window::Side;
 

@@ -1,20 +1,21 @@
 //! The filter language of the web page (docs/web-page.md): its terms, and how typed text adds them.
 //!
-//! Invariant: both viewers translate the cases of pkg/ui/tests/filter-cases.json alike.
+//! Invariant: this module and the page translate the cases of pkg/ui/tests/filter-cases.json alike.
 
 mod logql;
+mod operators;
 mod syntax;
 
 use regex::Regex;
-use tailwater_filter::{Comparison, MatchOp, label_name};
 
-pub(crate) use self::logql::{Detection, SHAPE, Schema, is_detected, to_filter, to_logql};
-pub use self::syntax::parse;
-pub(crate) use self::syntax::{unquote, write};
-use crate::line::{INFO, LEVELS, UNKNOWN};
+pub use self::logql::{Detection, REQUEST_FIELDS, SHAPE, Schema, id_in_metadata, is_detected, to_filter, to_logql};
+pub use self::syntax::{parse, unquote, without_colons, write};
+use crate::query_text::QueryKind;
+use crate::ranks::{INFO, LEVELS, UNKNOWN};
+use crate::{Comparison, MatchOp, label_name};
 
 /// Compiles an expression of this program. No input reaches it.
-pub(crate) fn fixed(pattern: &str) -> Regex {
+pub fn fixed(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the tests compile every fixed expression")
 }
 
@@ -38,16 +39,22 @@ pub enum Kind {
 /// A condition on the text of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern {
-    pub(crate) kind: Kind,
-    pub(crate) value: String,
-    pub(crate) ignores_case: bool,
+    /// The way of comparing.
+    pub kind: Kind,
+    /// The text, expression, ID or query.
+    pub value: String,
+    /// True if upper and lower case are equal.
+    pub ignores_case: bool,
     /// True if matching lines are left out.
-    pub(crate) is_negated: bool,
+    pub is_negated: bool,
+    /// The texts that `OR` has joined into this expression, as they were written.
+    any_of: Vec<Self>,
 }
 
 impl Pattern {
-    pub(crate) fn new(kind: Kind, value: impl Into<String>) -> Self {
-        Self { kind, value: value.into(), ignores_case: false, is_negated: false }
+    /// Creates a pattern that keeps matching lines and respects case.
+    pub fn new(kind: Kind, value: impl Into<String>) -> Self {
+        Self { kind, value: value.into(), ignores_case: false, is_negated: false, any_of: Vec::new() }
     }
 }
 
@@ -56,12 +63,20 @@ impl Pattern {
 pub enum Operator {
     /// A comparison as text.
     Match(MatchOp),
+    /// `=` or `!=` with values of which some have a `*`. They keep their quotes, within which a `*`
+    /// is text.
+    Wildcard(MatchOp),
     /// A comparison as a number, duration or size.
     Order(Comparison),
 }
 
 impl Operator {
-    pub(crate) const EQUAL: Self = Self::Match(MatchOp::Eq);
+    /// `=`
+    pub const EQUAL: Self = Self::Match(MatchOp::Eq);
+
+    fn is_equality(self) -> bool {
+        matches!(self, Self::Match(MatchOp::Eq) | Self::Wildcard(MatchOp::Eq))
+    }
 }
 
 /// Returns the rank by which filters compare a level. Lines without a level count as info.
@@ -130,22 +145,23 @@ impl Term {
         Self::Pattern(Pattern { is_negated: true, ..Pattern::new(kind, value) })
     }
 
-    pub(crate) fn field(name: &str, values: Vec<String>) -> Self {
+    /// Keeps the lines in which a label or field has one of the values.
+    pub fn field(name: &str, values: Vec<String>) -> Self {
         Self::Field { name: label_name(name), op: Operator::EQUAL, values }
     }
 
     /// Keeps the lines of a shape with [`MatchOp::Eq`], and leaves them out with [`MatchOp::Neq`].
-    pub(crate) fn shape(op: MatchOp, shape: String) -> Self {
+    pub fn shape(op: MatchOp, shape: String) -> Self {
         Self::Field { name: SHAPE.to_owned(), op: Operator::Match(op), values: vec![shape] }
     }
 
     /// Keeps the level of this rank and worse ones.
-    pub(crate) fn minimum_level(rank: usize) -> Self {
+    pub fn minimum_level(rank: usize) -> Self {
         Self::Levels(LevelSet::down_to(rank))
     }
 
     /// Returns the value of a pattern of this kind that is not negated.
-    pub(crate) fn value_of(&self, kind: Kind) -> Option<&str> {
+    pub fn value_of(&self, kind: Kind) -> Option<&str> {
         match self {
             Self::Pattern(pattern) if pattern.kind == kind && !pattern.is_negated => Some(&pattern.value),
             _ => None,
@@ -156,7 +172,9 @@ impl Term {
     fn replaces(&self, earlier: &Self) -> bool {
         match (self, earlier) {
             (Self::Levels(_), Self::Levels(_)) => true,
-            (Self::Field { name, op: Operator::EQUAL, .. }, Self::Field { name: other, op: Operator::EQUAL, .. }) => {
+            (Self::Field { name, op, .. }, Self::Field { name: other, op: other_op, .. })
+                if op.is_equality() && other_op.is_equality() =>
+            {
                 name == other
             }
             _ => self.to_string() == earlier.to_string(),
@@ -165,7 +183,7 @@ impl Term {
 }
 
 /// Adds terms. Each replaces those that it would contradict or repeat, and a query replaces all.
-pub(crate) fn add(terms: &[Term], added: Vec<Term>) -> Vec<Term> {
+pub fn add(terms: &[Term], added: Vec<Term>) -> Vec<Term> {
     let is_query = added.first().is_some_and(|term| term.value_of(Kind::Logql).is_some());
     let mut all = if is_query { Vec::new() } else { terms.to_vec() };
 
@@ -175,14 +193,25 @@ pub(crate) fn add(terms: &[Term], added: Vec<Term>) -> Vec<Term> {
     all
 }
 
+/// Returns the metric query that stands in place of a filter.
+pub fn metric_query(terms: &[Term]) -> Option<&str> {
+    terms.iter().find_map(|term| term.value_of(Kind::Logql)).filter(|query| QueryKind::of(query) == QueryKind::Metric)
+}
+
 /// Returns the search of a typed text, or `None` if the text is a filter.
-pub(crate) fn search_of(text: &str) -> Option<Pattern> {
+pub fn search_of(text: &str) -> Option<Pattern> {
     if text.trim_start().starts_with('=') {
         return None;
     }
 
+    // A text in which an operator has joined terms is a filter.
+    let terms = parse(text);
+    if terms.len() != syntax::tokens_of(text).len() {
+        return None;
+    }
+
     let mut patterns = Vec::new();
-    for term in parse(text) {
+    for term in terms {
         match term {
             Term::Pattern(pattern) if !pattern.is_negated => patterns.push(pattern),
             _ => return None,
@@ -200,7 +229,7 @@ pub(crate) fn search_of(text: &str) -> Option<Pattern> {
 }
 
 /// Returns the terms that a typed text adds: `=text` keeps, `!text` hides.
-pub(crate) fn filter_of(text: &str) -> Vec<Term> {
+pub fn filter_of(text: &str) -> Vec<Term> {
     let text = text.trim_start();
     let rest = text.strip_prefix(['=', '!']).unwrap_or(text);
 
@@ -226,6 +255,20 @@ mod tests {
             schema.detection = if case["accessLog"] == true { Detection::OfRequests } else { Detection::OnDemand };
             assert_eq!(to_logql(&terms, &schema), case["logql"], "{case}");
             assert_eq!(parse(&write(&terms)), terms, "{case}");
+        }
+        for case in file["typed"].as_array().unwrap() {
+            let text = without_colons(case["input"].as_str().unwrap(), &schema.labels);
+            assert_eq!(write(&filter_of(&text)), case["filter"], "{case}");
+        }
+    }
+
+    #[test]
+    fn every_filter_reads_back_the_same() {
+        let pieces = ["a", "b c", "OR", "or", "AND", "NOT", "-d", "\"e\"", "/f/i", "app=g*", "app=h", "level>=warn"];
+        for number in 0..pieces.len().pow(4) {
+            let text = [0, 1, 2, 3].map(|place| pieces[number / pieces.len().pow(place) % pieces.len()]).join(" ");
+            let terms = parse(&text);
+            assert_eq!(parse(&write(&terms)), terms, "{text}");
         }
     }
 

@@ -6,18 +6,16 @@ use regex::Regex;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use tailwater_filter::label_name;
+use tailwater_filter::language::{REQUEST_FIELDS, fixed, unquote};
 use tailwater_meaning::Request;
+use tailwater_model::{Category, LabelSet};
 
-use crate::filter::{fixed, unquote};
-use crate::line::Line;
-
-/// The fields that the server's `| detect` gives the line of an access log.
-pub(crate) const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 /// Longer lines are plain text.
 const MAX_PARSED_BYTES: usize = 64 << 10;
 const MAX_PREFIX_BYTES: usize = 100;
 
-pub(crate) type Field = (String, String);
+/// A name and its value.
+pub type Field = (String, String);
 
 /// The members of a JSON object in their order, with values as they are written.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
@@ -85,31 +83,42 @@ pub(crate) fn parse(text: &str) -> Parsed {
 }
 
 /// Returns the labels, metadata and fields of a line, by their names in LogQL.
-pub(crate) fn fields_of(line: &Line) -> Vec<Field> {
-    let mut all = written_fields(line);
+pub fn of_entry(labels: &LabelSet, line: &str) -> Vec<Field> {
+    let mut all = written_fields(labels, line);
     all.extend(missing_request_fields(line, &all));
     all
 }
 
 /// Returns true if the line has the field only as a part of its request, where no parser finds it.
-pub(crate) fn is_only_detected(line: &Line, name: &str) -> bool {
-    missing_request_fields(line, &written_fields(line)).iter().any(|(own, _)| own == name)
+pub fn is_only_detected(labels: &LabelSet, line: &str, name: &str) -> bool {
+    missing_request_fields(line, &written_fields(labels, line)).iter().any(|(own, _)| own == name)
 }
 
-fn missing_request_fields(line: &Line, written: &[Field]) -> Vec<Field> {
-    let Some(Request { method, path, status }) = Request::find(line.text.as_bytes()) else { return Vec::new() };
+/// Returns the structured metadata of an entry.
+pub fn metadata(labels: &LabelSet) -> Vec<(&str, &str)> {
+    labels.in_category(Category::Metadata).map(|pair| (&*pair.name, &*pair.value)).collect()
+}
+
+/// Removes the labels that the parsers of a query have made. Marks such as `__error__` stay.
+pub fn without_parsed(labels: &LabelSet) -> LabelSet {
+    let kept = labels.pairs().iter().filter(|pair| pair.category != Category::Parsed || pair.name.starts_with("__"));
+    LabelSet::from_pairs(kept.cloned().collect())
+}
+
+fn missing_request_fields(line: &str, written: &[Field]) -> Vec<Field> {
+    let Some(Request { method, path, status }) = Request::find(line.as_bytes()) else { return Vec::new() };
 
     let fields = REQUEST_FIELDS.into_iter().map(str::to_owned).zip([method, path, status.to_string()]);
     fields.filter(|(name, value)| !value.is_empty() && written.iter().all(|(own, _)| own != name)).collect()
 }
 
-fn written_fields(line: &Line) -> Vec<Field> {
+fn written_fields(labels: &LabelSet, line: &str) -> Vec<Field> {
     let mut all: Vec<Field> =
-        line.labels.pairs().iter().map(|pair| (pair.name.to_string(), pair.value.to_string())).collect();
+        labels.pairs().iter().map(|pair| (pair.name.to_string(), pair.value.to_string())).collect();
 
-    for (name, value) in parse(&line.text).fields {
+    for (name, value) in parse(line).fields {
         let name = label_name(&name);
-        match line.labels.get(&name) {
+        match labels.get(&name) {
             Some(same) if same == value => {}
             Some(_) => all.push((name + "_extracted", value)),
             None => all.push((name, value)),
@@ -140,10 +149,14 @@ mod tests {
 
     #[test]
     fn access_lines_have_the_fields_of_their_request() {
-        let nginx = Line::of(0, r#"10.0.0.1 - - [01/Mar/2026:10:00:00 +0000] "GET /a HTTP/1.1" 502 13"#);
-        assert_eq!(joined(&Parsed { fields: fields_of(&nginx), is_whole: false }), "method:GET path:/a status:502");
+        let nginx = r#"10.0.0.1 - - [01/Mar/2026:10:00:00 +0000] "GET /a HTTP/1.1" 502 13"#;
+        let labels = LabelSet::default();
+        assert_eq!(
+            joined(&Parsed { fields: of_entry(&labels, nginx), is_whole: false }),
+            "method:GET path:/a status:502"
+        );
 
-        let caddy = Line::of(0, r#"{"request":{"method":"GET","uri":"/a"},"status":502}"#);
-        assert_eq!(REQUEST_FIELDS.map(|name| is_only_detected(&caddy, name)), [true, true, false]);
+        let caddy = r#"{"request":{"method":"GET","uri":"/a"},"status":502}"#;
+        assert_eq!(REQUEST_FIELDS.map(|name| is_only_detected(&labels, caddy, name)), [true, true, false]);
     }
 }

@@ -1,23 +1,47 @@
-//! Translation of the viewer's terms into a [`Filter`].
+//! Translation of terms into a [`Filter`].
 
-use tailwater_filter::{Condition, Filter, MatchOp, Matcher, Stage, TextMatch, matcher, one_of};
 use tailwater_meaning::level;
 use tailwater_meaning::shape::BLANK;
 
+use super::syntax::{is_wildcard, unquote};
 use super::{Kind, LevelSet, Operator, Pattern, Term};
-use crate::fields::REQUEST_FIELDS;
-use crate::line::{DETECTED_LEVELS, UNKNOWN};
+use crate::ranks::{DETECTED_LEVELS, UNKNOWN};
+use crate::{Condition, Filter, MatchOp, Matcher, Stage, TextMatch, escape_regex, matcher, one_of};
 
 const SERVICE_LABELS: [&str; 6] = ["service_name", "app", "service", "job", "container", "namespace"];
 
+/// The spellings of metadata with an ID. LogQL compares names exactly, so a query lists them.
+const ID_LABELS: [&str; 19] = [
+    "request_id",
+    "requestId",
+    "requestID",
+    "RequestId",
+    "req_id",
+    "reqId",
+    "rid",
+    "correlation_id",
+    "correlationId",
+    "CorrelationId",
+    "trace_id",
+    "traceId",
+    "traceID",
+    "TraceId",
+    "x_request_id",
+    "x_correlation_id",
+    "http_x_request_id",
+    "aws_request_id",
+    "otelTraceID",
+];
+/// The fields that `| detect` gives the line of an access log.
+pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 /// The label in which `| detect` gives the shape of a line.
-pub(crate) const SHAPE: &str = "detected_shape";
+pub const SHAPE: &str = "detected_shape";
 /// The labels that only `| detect` makes.
 const DETECTED_LABELS: [&str; 4] = [SHAPE, "detected_message", "detected_error", "detected_id"];
 
 /// The use of the stage `| detect`, which is slower than the parsers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Detection {
+pub enum Detection {
     /// Only the labels that nothing else makes need it.
     OnDemand,
     /// The fields of requests need it too, because some lines are those of access logs.
@@ -28,16 +52,20 @@ pub(crate) enum Detection {
 
 /// Properties of the stored lines that the translation depends on.
 #[derive(Clone, Debug)]
-pub(crate) struct Schema {
+pub struct Schema {
     /// The names of stream labels. There is at least one.
-    pub(crate) labels: Vec<String>,
+    pub labels: Vec<String>,
     /// The label that names a service.
-    pub(crate) service: String,
-    pub(crate) detection: Detection,
+    pub service: String,
+    /// The use of `| detect`.
+    pub detection: Detection,
+    /// True if a line may have its ID only as metadata, which needs a slower query.
+    pub has_ids_in_metadata: bool,
 }
 
 impl Schema {
-    pub(crate) fn new(mut labels: Vec<String>) -> Self {
+    /// Creates the schema of streams with these names of labels.
+    pub fn new(mut labels: Vec<String>) -> Self {
         labels.retain(|name| !name.starts_with("__"));
         if labels.is_empty() {
             labels.push(SERVICE_LABELS[0].to_owned());
@@ -45,28 +73,34 @@ impl Schema {
 
         let known = SERVICE_LABELS.into_iter().find(|name| labels.iter().any(|label| label == name));
         let service = known.unwrap_or(&labels[0]).to_owned();
-        Self { labels, service, detection: Detection::OnDemand }
+        Self { labels, service, detection: Detection::OnDemand, has_ids_in_metadata: false }
     }
 
     /// Returns the sentence that tells the user of a filter that cannot be run exactly.
-    pub(crate) fn note(&self) -> Option<&'static str> {
+    pub fn note(&self) -> Option<&'static str> {
         let note = "No | detect on this server: shapes match by their words, and no field of an access log matches";
         (self.detection == Detection::Refused).then_some(note)
     }
 }
 
 /// Returns true for the labels that only `| detect` makes.
-pub(crate) fn is_detected(name: &str) -> bool {
+pub fn is_detected(name: &str) -> bool {
     DETECTED_LABELS.contains(&name)
 }
 
-pub(crate) fn to_logql(terms: &[Term], schema: &Schema) -> String {
+/// Returns the condition that some metadata of a line is this ID.
+pub fn id_in_metadata(id: &str) -> Condition {
+    Condition::Any(ID_LABELS.iter().map(|name| Condition::label(name, MatchOp::Eq, id)).collect())
+}
+
+/// Returns the query of [`to_filter`].
+pub fn to_logql(terms: &[Term], schema: &Schema) -> String {
     to_filter(terms, schema).to_logql()
 }
 
 /// Orders the stages by their cost: text, then levels, then fields that need a parser, then
 /// those that need `| detect`.
-pub(crate) fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
+pub fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
     let written = terms.iter().find_map(|term| term.value_of(Kind::Logql));
     let mut selector = Vec::new();
     let mut is_selective = false;
@@ -94,17 +128,20 @@ pub(crate) fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
                     schema.detection == Detection::OfRequests && REQUEST_FIELDS.contains(&name.as_str());
                 let needs_detect = !is_label && (is_detected(name) || is_of_request);
                 let stages = if needs_detect { &mut detected_stages } else { &mut field_stages };
-                match *op {
+                let matcher = match *op {
                     Operator::Order(comparison) => {
                         stages.push(Stage::Compare { name: name.clone(), comparison, operand: values.concat() });
+                        continue;
                     }
-                    Operator::Match(op) if is_label && written.is_none() => {
-                        is_selective |= op == MatchOp::Eq && !values.iter().any(String::is_empty);
-                        selector.push(values_matcher(name, op, values));
-                    }
-                    Operator::Match(op) => {
-                        stages.push(Stage::Labels(Condition::Label(values_matcher(name, op, values))));
-                    }
+                    Operator::Match(op) => values_matcher(name, op, values),
+                    Operator::Wildcard(op) => wildcard_matcher(name, op, values),
+                };
+
+                if is_label && written.is_none() {
+                    is_selective |= *op == Operator::EQUAL && !values.iter().any(String::is_empty);
+                    selector.push(matcher);
+                } else {
+                    stages.push(Stage::Labels(Condition::Label(matcher)));
                 }
             }
         }
@@ -149,6 +186,23 @@ fn values_matcher(name: &str, op: MatchOp, values: &[String]) -> Matcher {
     }
 }
 
+fn wildcard_matcher(name: &str, op: MatchOp, written: &[String]) -> Matcher {
+    let regex_of = |value: &String| {
+        if !is_wildcard(value) {
+            return escape_regex(&unquote(value));
+        }
+
+        // A star alone stands for any value, so the field must have one.
+        let parts: Vec<_> = value.split('*').filter(|part| !part.is_empty()).map(escape_regex).collect();
+        let before = if value.starts_with('*') { ".*" } else { "" };
+        let after = if value.ends_with('*') { ".*" } else { "" };
+        if parts.is_empty() { ".+".to_owned() } else { format!("{before}{}{after}", parts.join(".*")) }
+    };
+
+    let regex = written.iter().map(regex_of).collect::<Vec<_>>().join("|");
+    matcher(name, if op == MatchOp::Eq { MatchOp::Re } else { MatchOp::NotRe }, &regex)
+}
+
 fn level_stage(levels: LevelSet) -> Option<Stage> {
     if levels == LevelSet::ALL {
         return None;
@@ -172,6 +226,9 @@ fn pattern_stages(pattern: &Pattern, schema: &Schema) -> Vec<Stage> {
     let text = match pattern.kind {
         Kind::Logql => return Vec::new(),
         Kind::Anywhere => return anywhere_stages(pattern, schema),
+        Kind::Id if schema.has_ids_in_metadata && !pattern.is_negated => {
+            return vec![Stage::LineOr { regex: escape_regex(&value), labels: id_in_metadata(&value) }];
+        }
         Kind::Like => TextMatch::Pattern(value),
         Kind::Regex => TextMatch::Regex(value),
         Kind::Text | Kind::Id => TextMatch::Contains(value),

@@ -6,11 +6,13 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
-use tailwater_filter::{Comparison, MatchOp, label_name};
 use tailwater_meaning::Level;
 
-use super::{Kind, LevelSet, Operator, Pattern, Term, fixed, severity_of};
-use crate::line::{INFO, LEVELS, UNKNOWN, rank_of};
+use super::operators::Keyword;
+use super::{Kind, LevelSet, Operator, Pattern, Term, fixed, operators, severity_of};
+use crate::query_text::QueryKind;
+use crate::ranks::{INFO, LEVELS, UNKNOWN, rank_of};
+use crate::{Comparison, MatchOp, label_name};
 
 const QUOTED: &str = r#""(?:[^"\\]|\\.)*""#;
 
@@ -45,6 +47,8 @@ impl Operator {
             Self::Match(MatchOp::Neq) => Self::Match(MatchOp::Eq),
             Self::Match(MatchOp::Re) => Self::Match(MatchOp::NotRe),
             Self::Match(MatchOp::NotRe) => Self::Match(MatchOp::Re),
+            Self::Wildcard(MatchOp::Eq) => Self::Wildcard(MatchOp::Neq),
+            Self::Wildcard(_) => Self::Wildcard(MatchOp::Eq),
             Self::Order(Comparison::Less) => Self::Order(Comparison::AtLeast),
             Self::Order(Comparison::AtLeast) => Self::Order(Comparison::Less),
             Self::Order(Comparison::Greater) => Self::Order(Comparison::AtMost),
@@ -57,25 +61,68 @@ impl Operator {
     }
 }
 
+/// A term with its text, before operators are applied.
+#[derive(Clone)]
+pub(super) struct Token {
+    pub(super) term: Term,
+    pub(super) text: String,
+}
+
+impl Token {
+    /// Returns true for text without quotes and sign.
+    pub(super) fn is_word(&self) -> bool {
+        self.term.value_of(Kind::Text) == Some(&self.text)
+    }
+}
+
+/// Without a selector, `500` and `count(*)` are texts to find.
+fn is_logql(text: &str) -> bool {
+    text.trim_start().starts_with('{') || (text.contains('{') && QueryKind::of(text) == QueryKind::Metric)
+}
+
 /// Reads a filter. Every text is a valid one.
 pub fn parse(text: &str) -> Vec<Term> {
-    let mut rest = text.trim();
-    if rest.starts_with('{') {
-        return vec![Term::pattern(Kind::Logql, rest)];
+    if is_logql(text) {
+        return vec![Term::pattern(Kind::Logql, text.trim())];
     }
+    operators::apply(&tokens_of(text))
+}
 
-    let mut terms = Vec::new();
+pub(super) fn tokens_of(text: &str) -> Vec<Token> {
+    let mut rest = text.trim();
+    let mut tokens = Vec::new();
     loop {
         let after_sign =
             rest.strip_prefix(['-', '!']).filter(|after| after.starts_with(|c: char| c != '-' && !c.is_whitespace()));
         let is_negated = after_sign.is_some();
-        rest = after_sign.unwrap_or(rest);
 
-        let Some(found) = TERM.captures(rest) else { return terms };
+        let Some(found) = TERM.captures(after_sign.unwrap_or(rest)) else { return tokens };
         let field = read_field(&found, is_negated);
-        terms.push(field.unwrap_or_else(|| Term::Pattern(Pattern { is_negated, ..read_pattern(&found) })));
-        rest = rest[found[0].len()..].trim_start();
+        let term = field.unwrap_or_else(|| Term::Pattern(Pattern { is_negated, ..read_pattern(&found) }));
+
+        let (text, after) = rest.split_at(usize::from(is_negated) + found["whole"].len());
+        tokens.push(Token { term, text: text.to_owned() });
+        rest = after.trim_start();
     }
+}
+
+/// Reads a typed `name:value` as `name=value`, if the name is that of a label. After a word it
+/// stays text, as in `cannot reach host:8080`.
+pub fn without_colons(text: &str, labels: &[String]) -> String {
+    static NAME: LazyLock<Regex> =
+        LazyLock::new(|| fixed(&format!(r"{QUOTED}|(?:^|\s)[-!=]?(?<name>[A-Za-z0-9_][A-Za-z0-9_.-]*):")));
+
+    let mut read = text.to_owned();
+    for name in NAME.captures_iter(text).filter_map(|found| found.name("name")) {
+        let label = label_name(name.as_str());
+        let has_value = text[name.end() + 1..].starts_with(|c: char| !c.is_whitespace() && !"/:=<>".contains(c));
+        if has_value && (label == "level" || labels.contains(&label)) {
+            read.replace_range(name.end()..=name.end(), "=");
+        }
+    }
+
+    let stays = is_logql(text) || tokens_of(&read).first().is_some_and(Token::is_word);
+    if stays { text.to_owned() } else { read }
 }
 
 fn read_pattern(found: &Captures<'_>) -> Pattern {
@@ -104,22 +151,45 @@ fn read_field(found: &Captures<'_>, is_negated: bool) -> Option<Term> {
     let op = if is_negated { written.opposite() } else { written };
 
     let text = &found["values"];
-    let values = if op.takes_regex() {
-        vec![unquote(text)]
-    } else {
-        VALUE.find_iter(text).map(|value| unquote(value.as_str())).collect()
-    };
+    let list = if op.takes_regex() { vec![text] } else { VALUE.find_iter(text).map(|value| value.as_str()).collect() };
+    let values: Vec<_> = list.iter().map(|value| unquote(value)).collect();
 
     if name == "level"
         && let Some(levels) = read_levels(op, &values)
     {
         return Some(Term::Levels(levels));
     }
+    if let Operator::Match(op @ (MatchOp::Eq | MatchOp::Neq)) = op {
+        return Some(list_term(label_name(name), op, &list));
+    }
     // Only numbers, durations and sizes have an order: `List<String>` is a word.
     if matches!(op, Operator::Order(_)) && !NUMBER.is_match(text) {
         return None;
     }
     Some(Term::Field { name: label_name(name), op, values })
+}
+
+/// Returns the term of `=` or `!=` with values as they were written.
+pub(super) fn list_term(name: String, op: MatchOp, written: &[&str]) -> Term {
+    if !written.iter().any(|value| is_wildcard(value)) {
+        let values = written.iter().map(|value| unquote(value)).collect();
+        return Term::Field { name, op: Operator::Match(op), values };
+    }
+
+    let normal = |value: &&str| if is_wildcard(value) { (*value).to_owned() } else { written_value(&unquote(value)) };
+    Term::Field { name, op: Operator::Wildcard(op), values: written.iter().map(normal).collect() }
+}
+
+pub(super) fn is_wildcard(written: &str) -> bool {
+    !written.starts_with('"') && written.contains('*')
+}
+
+/// Returns the values of a field as [`parse`] reads them.
+pub(super) fn written_values(op: Operator, values: &[String]) -> Vec<String> {
+    match op {
+        Operator::Match(_) => values.iter().map(|value| written_value(value)).collect(),
+        Operator::Wildcard(_) | Operator::Order(_) => values.to_vec(),
+    }
 }
 
 /// Returns `None` unless all values are names of levels.
@@ -142,8 +212,7 @@ fn read_levels(op: Operator, values: &[String]) -> Option<LevelSet> {
         let is_named = named.contains(rank) || named.contains(&severity);
         let is_as_severe = is_named || severity == first;
         match op {
-            Operator::Match(MatchOp::Eq | MatchOp::Re) => is_named,
-            Operator::Match(MatchOp::Neq | MatchOp::NotRe) => !is_named,
+            Operator::Match(op) | Operator::Wildcard(op) => is_named == (op == MatchOp::Eq),
             Operator::Order(Comparison::Greater) => !is_as_severe && severity < first,
             Operator::Order(Comparison::AtLeast) => is_as_severe || severity < first,
             Operator::Order(Comparison::AtMost) => is_as_severe || severity > first,
@@ -154,7 +223,7 @@ fn read_levels(op: Operator, values: &[String]) -> Option<LevelSet> {
 }
 
 /// Returns the text of a value that may be a string of JSON. An invalid escape stays as written.
-pub(crate) fn unquote(token: &str) -> String {
+pub fn unquote(token: &str) -> String {
     let Some(inner) = token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
         return token.to_owned();
     };
@@ -175,15 +244,24 @@ fn written_value(value: &str) -> String {
 }
 
 /// Writes terms in the form that [`parse`] reads.
-pub(crate) fn write(terms: &[Term]) -> String {
+pub fn write(terms: &[Term]) -> String {
     if let [only] = terms
         && let Some(query) = only.value_of(Kind::Logql)
     {
         return query.to_owned();
     }
 
-    let written: Vec<_> = terms.iter().map(Term::to_string).collect();
-    written.join(" ")
+    let has_or = |term: &Term| matches!(term, Term::Pattern(pattern) if !pattern.any_of.is_empty());
+    let mut text = terms.first().map(Term::to_string).unwrap_or_default();
+    for pair in terms.windows(2) {
+        // A word beside a word with OR would become a part of its phrase.
+        let written = pair[1].to_string();
+        let needs_and = pair.iter().any(has_or)
+            && tokens_of(&pair[0].to_string()).last().is_some_and(Token::is_word)
+            && tokens_of(&written).first().is_some_and(Token::is_word);
+        text.extend([if needs_and { " AND " } else { " " }, &written]);
+    }
+    text
 }
 
 impl fmt::Display for Term {
@@ -192,9 +270,8 @@ impl fmt::Display for Term {
             Self::Field { name, op: Operator::Order(comparison), values } => {
                 write!(f, "{name}{}{}", comparison.symbol(), values.join(","))
             }
-            Self::Field { name, op: Operator::Match(op), values } => {
-                let values: Vec<_> = values.iter().map(|value| written_value(value)).collect();
-                write!(f, "{name}{op}{}", values.join(","))
+            Self::Field { name, op: operator @ (Operator::Match(op) | Operator::Wildcard(op)), values } => {
+                write!(f, "{name}{op}{}", written_values(*operator, values).join(","))
             }
             Self::Levels(levels) => write!(f, "{levels}"),
             Self::Pattern(pattern) => write!(f, "{pattern}"),
@@ -226,6 +303,11 @@ impl fmt::Display for Pattern {
         let sign = if self.is_negated { "-" } else { "" };
         let case = if self.ignores_case { "i" } else { "" };
 
+        if !self.any_of.is_empty() {
+            let parts: Vec<_> = self.any_of.iter().map(|part| format!("{sign}{part}")).collect();
+            return f.write_str(&parts.join(if self.is_negated { " " } else { " OR " }));
+        }
+
         match self.kind {
             Kind::Id => write!(f, "{sign}id:{}", written_value(value)),
             Kind::Like => write!(f, "{sign}like:{}", written_value(value)),
@@ -234,7 +316,9 @@ impl fmt::Display for Pattern {
                 let escaped = value.replace(r"\/", "/").replace('/', r"\/");
                 write!(f, "{sign}/{escaped}/{case}")
             }
-            Kind::Text if self.ignores_case && is_plain(value) => write!(f, "{sign}{value}"),
+            Kind::Text if self.ignores_case && is_plain(value) && Keyword::of(value).is_none() => {
+                write!(f, "{sign}{value}")
+            }
             Kind::Text => write!(f, "{sign}{}{case}", quote(value)),
         }
     }

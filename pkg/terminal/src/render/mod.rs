@@ -1,4 +1,4 @@
-//! Log entries as text: aligned columns for people, raw lines or JSON for programs.
+//! Log entries as text: aligned columns for people, raw lines, JSON or CSV for programs.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -7,12 +7,14 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::writer::EntryWriter;
-use tailwater_model::{Category, LabelSet, Timestamp};
+use tailwater_filter::label_name;
+use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-use super::level;
+use super::level::{self, Level};
+use super::pretty::{Layout, is_attribute, lay_out};
 use super::style::{Palette, SourceColour, SourceColours};
-use super::{OutputFormat, Screen, escape};
+use super::{OutputFormat, Screen, csv, escape, fields};
 
 /// The width up to which the column of sources grows with the longest name seen.
 const MAX_SOURCE_CELLS: usize = 24;
@@ -23,6 +25,10 @@ const LEVEL_CELLS: usize = 5;
 /// Labels that may name the source, in order of preference.
 const SOURCE_LABELS: [&str; 9] =
     ["service_name", "service", "app", "container", "component", "job", "pod", "filename", "host"];
+/// Labels that tell the instances of a service apart, in order of preference.
+const INSTANCE_LABELS: [&str; 7] = ["pod", "k8s_pod_name", "instance", "host", "hostname", "host_name", "filename"];
+/// The indentation of a field with several lines, such as a stack trace.
+const BLOCK_INDENT: usize = 4;
 /// Loki's name for services that it does not know.
 const NO_SERVICE: &str = "unknown_service";
 /// Tenant of a line in queries of several tenants. It is shown after the name of the source.
@@ -44,7 +50,7 @@ pub enum TimeFormat {
 /// The user's choices for printed entries.
 #[derive(Clone, Debug)]
 pub struct RenderOptions {
-    /// Columns, the line alone, or JSON.
+    /// Columns, the line alone, JSON or CSV.
     pub format: OutputFormat,
     /// Omits all labels, also from JSON.
     pub no_labels: bool,
@@ -104,6 +110,9 @@ pub struct EntryRenderer {
     pub times: TimeFormatter,
     /// False hides the time column.
     pub shows_time: bool,
+    /// True leaves out the labels of parsers, for a query whose parsers only serve a filter.
+    pub hides_parsed_labels: bool,
+    needs_header: bool,
     source_cells: usize,
     source_colours: SourceColours,
     text: String,
@@ -129,6 +138,8 @@ impl EntryRenderer {
             to_terminal: screen.out_is_terminal,
             times: TimeFormatter::new(options.zone, clock),
             shows_time: true,
+            hides_parsed_labels: false,
+            needs_header: options.format == OutputFormat::Csv,
             source_cells: MIN_SOURCE_CELLS,
             source_colours: SourceColours::default(),
             text: String::new(),
@@ -149,11 +160,26 @@ impl EntryRenderer {
             if matches!(self.label_display, LabelDisplay::None) { LabelDisplay::Source } else { LabelDisplay::None };
     }
 
-    /// Writes an entry. Only the format with columns shows the annotations.
+    /// Writes the header of CSV, once. The first entry does so too.
+    pub fn write_header(&mut self, out: &mut impl Write) -> io::Result<()> {
+        if std::mem::take(&mut self.needs_header) {
+            writeln!(out, "{}", csv::ENTRY_HEADER)?;
+        }
+        Ok(())
+    }
+
+    /// Writes an entry. Only the formats with columns show the annotations.
     pub fn write_as(&mut self, out: &mut impl Write, entry: &LogEntry, notes: Annotations<'_>) -> io::Result<()> {
+        self.write_header(out)?;
+
+        let unparsed = self
+            .hides_parsed_labels
+            .then(|| LogEntry { labels: fields::without_parsed(&entry.labels), ..entry.clone() });
+        let entry = unparsed.as_ref().unwrap_or(entry);
+
         self.text.clear();
         match self.output {
-            OutputFormat::Default => self.columns(entry, notes),
+            OutputFormat::Default | OutputFormat::Pretty => self.columns(entry, notes),
             OutputFormat::Raw if !self.to_terminal => {
                 // Raw output in a pipe is exact, so nothing is escaped.
                 out.write_all(entry.line.strip_suffix('\n').unwrap_or(&entry.line).as_bytes())?;
@@ -161,6 +187,15 @@ impl EntryRenderer {
             }
             OutputFormat::Raw => escape::display(entry.line.trim_end_matches('\n'), 0, &mut self.text),
             OutputFormat::Jsonl => self.json(entry)?,
+            OutputFormat::Csv => {
+                let time = self.times.rfc3339_nano(entry.timestamp);
+                let level = level::of_entry(&entry.labels, &entry.line).name();
+                return csv::write_row(
+                    out,
+                    &csv::entry_row(&time, level, &entry.labels, &entry.line),
+                    self.to_terminal,
+                );
+            }
         }
         self.text.push('\n');
         out.write_all(self.text.as_bytes())
@@ -187,6 +222,18 @@ impl EntryRenderer {
             indent += self.source_cells + 1;
         }
 
+        if self.output == OutputFormat::Pretty {
+            self.pretty_text(entry, level, indent);
+        } else {
+            self.written_text(entry, level, indent);
+        }
+        if let Some(id) = notes.id {
+            let _infallible = write!(self.text, "  {}", palette.source(SourceColour::of(id), escape::one_line(id)));
+        }
+    }
+
+    /// Appends the labels, and the line as it is.
+    fn written_text(&mut self, entry: &LogEntry, level: Level, indent: usize) {
         let labels = match &self.label_display {
             LabelDisplay::SourceAndVarying(common) => differing_labels(&entry.labels, common),
             LabelDisplay::All => entry.labels.to_string(),
@@ -201,9 +248,57 @@ impl EntryRenderer {
         self.scratch.clear();
         escape::display(entry.line.trim_end(), indent, &mut self.scratch);
         let _infallible = write!(self.text, "{}", self.palette.line(level, &self.scratch));
-        if let Some(id) = notes.id {
-            let _infallible = write!(self.text, "  {}", palette.source(SourceColour::of(id), escape::one_line(id)));
+    }
+
+    /// Appends message and error, then fields and labels. Texts with several lines follow below.
+    fn pretty_text(&mut self, entry: &LogEntry, level: Level, indent: usize) {
+        let palette = self.palette;
+        let displayed = |text: &str, indent| {
+            let mut shown = String::new();
+            escape::display(text.trim_end(), indent, &mut shown);
+            shown
+        };
+
+        let line = entry.line.trim_end();
+        let layout = lay_out(line, &fields::metadata(&entry.labels));
+        let Layout { statement, mut fields } =
+            layout.unwrap_or_else(|| Layout { statement: line.to_owned(), fields: Vec::new() });
+        for pair in self.pretty_labels(&entry.labels) {
+            let is_shown = fields.iter().any(|(name, value)| *value == *pair.value && label_name(name) == *pair.name);
+            if !is_shown && !statement.ends_with(&format!(": {}", pair.value)) {
+                fields.push((pair.name.to_string(), pair.value.to_string()));
+            }
         }
+        let (blocks, fields): (Vec<_>, Vec<_>) = fields.iter().partition(|(_, value)| value.trim_end().contains('\n'));
+
+        let statement = displayed(&statement, indent);
+        let (first, rest) = statement.split_at(statement.find('\n').unwrap_or(statement.len()));
+        let _infallible = write!(self.text, "{}", palette.line(level, first));
+        for (index, (name, value)) in fields.into_iter().enumerate() {
+            let gap = if index == 0 && first.is_empty() { "" } else { "  " };
+            let name = palette.dim(escape::one_line(name) + "=");
+            let _infallible = write!(self.text, "{gap}{name}{}", displayed(value, 0));
+        }
+
+        if !rest.is_empty() {
+            let _infallible = write!(self.text, "{}", palette.line(level, rest));
+        }
+        for (name, value) in blocks {
+            let name = palette.dim(escape::one_line(name) + "=");
+            let _infallible = write!(self.text, "\n{:BLOCK_INDENT$}{name}{}", "", displayed(value, BLOCK_INDENT));
+        }
+    }
+
+    /// Returns the labels that follow the fields: those of the entry itself, and its instance.
+    fn pretty_labels<'a>(&self, labels: &'a LabelSet) -> Vec<&'a LabelPair> {
+        let instance = INSTANCE_LABELS.into_iter().find(|name| labels.get(name).is_some());
+        let is_shown = |pair: &&LabelPair| match self.label_display {
+            LabelDisplay::None => false,
+            LabelDisplay::All => true,
+            _ if Some(&*pair.name) == instance => *pair.value != source_name(labels),
+            _ => pair.category != Category::Stream && is_attribute(&pair.name),
+        };
+        labels.pairs().iter().filter(is_shown).collect()
     }
 
     fn source_column(&mut self, entry: &LogEntry, given_name: Option<&str>) {
@@ -315,7 +410,7 @@ pub fn cut_to_cells(text: &str, cells: usize) -> String {
 }
 
 /// Shortens `text` in the middle, because the names of pods and files differ at their ends.
-fn cut_middle(text: &str, cells: usize) -> String {
+pub fn cut_middle(text: &str, cells: usize) -> String {
     if text.width() <= cells {
         return text.to_owned();
     }
@@ -334,7 +429,8 @@ pub struct TimeFormatter {
 }
 
 impl TimeFormatter {
-    fn new(zone: TimeZone, clock: TimeFormat) -> Self {
+    /// Creates a formatter for a zone.
+    pub fn new(zone: TimeZone, clock: TimeFormat) -> Self {
         Self { zone, clock, second: None, second_text: String::new() }
     }
 
@@ -358,7 +454,7 @@ impl TimeFormatter {
     }
 
     /// Formats a time in RFC 3339 without trailing zeros, like Go's `RFC3339Nano`.
-    fn rfc3339_nano(&self, at: Timestamp) -> String {
+    pub fn rfc3339_nano(&self, at: Timestamp) -> String {
         let zoned = self.zoned(at);
         if zoned.offset().is_zero() {
             zoned.timestamp().to_string()
@@ -368,111 +464,9 @@ impl TimeFormatter {
     }
 
     fn zoned(&self, at: Timestamp) -> jiff::Zoned {
-        // Every `i64` of nanoseconds is in jiff's range.
-        jiff::Timestamp::from_nanosecond(at.nanos().into()).unwrap_or_default().to_zoned(self.zone.clone())
+        crate::time::zoned(at, &self.zone)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use tailwater_model::LabelPair;
-
-    use super::*;
-
-    fn entry(labels: &[(&str, &str)], line: &str) -> LogEntry {
-        let pair =
-            |(n, v): &(&str, &str)| LabelPair { name: (*n).into(), value: (*v).into(), category: Category::Stream };
-        LogEntry {
-            timestamp: Timestamp(1_500_000_000),
-            line: line.to_owned(),
-            labels: LabelSet::from_pairs(labels.iter().map(pair).collect()),
-        }
-    }
-
-    fn renderer(output: OutputFormat, terminal: bool) -> EntryRenderer {
-        let palette = Palette::new(terminal);
-        let screen = Screen { out_is_terminal: terminal, out: palette, err: palette, err_is_terminal: terminal };
-        let options = RenderOptions { format: output, zone: TimeZone::UTC, ..RenderOptions::default() };
-        EntryRenderer::new(options, screen, TimeFormat::TimeOnly)
-    }
-
-    fn text(renderer: &mut EntryRenderer, entry: &LogEntry) -> String {
-        let mut out = Vec::new();
-        renderer.write(&mut out, entry).unwrap();
-        String::from_utf8(out).unwrap()
-    }
-
-    #[test]
-    fn columns_stay_aligned_for_multiline_entries() {
-        let mut plain = renderer(OutputFormat::Default, false);
-        assert_eq!(
-            text(&mut plain, &entry(&[("service_name", "web"), ("level", "info")], "started  \n")),
-            "00:00:01.500 INFO  web        started\n"
-        );
-        assert_eq!(
-            text(&mut plain, &entry(&[("app", "a-very-long-service-name-indeed"), ("level", "fatal")], "x\ny")),
-            "00:00:01.500 FATAL a-very-long-service-nam… x\n                                            y\n"
-        );
-        assert_eq!(
-            text(&mut plain, &entry(&[("service_name", "unknown_service"), ("a", "漢字")], "x")),
-            "00:00:01.500       漢字                     x\n"
-        );
-    }
-
-    #[test]
-    fn terminal_output_escapes_foreign_codes() {
-        let evil = entry(&[("app", "w\u{1b}eb"), ("level", "error")], "bo\u{1b}[2Jom");
-        let coloured = text(&mut renderer(OutputFormat::Default, true), &evil);
-        assert!(coloured.contains("\u{1b}[31mbo\\x1b[2Jom\u{1b}[0m"), "{coloured:?}");
-        assert!(coloured.contains("w\\x1beb"), "{coloured:?}");
-        assert_eq!(text(&mut renderer(OutputFormat::Raw, true), &evil), "bo\\x1b[2Jom\n");
-        assert!(!text(&mut renderer(OutputFormat::Jsonl, true), &evil).contains('\u{1b}'));
-    }
-
-    #[test]
-    fn raw_output_in_pipe_is_byte_exact() {
-        assert_eq!(text(&mut renderer(OutputFormat::Raw, false), &entry(&[], "a\u{1b}[0m\r\n")), "a\u{1b}[0m\r\n");
-        assert_eq!(text(&mut renderer(OutputFormat::Raw, false), &entry(&[], "  a\t ")), "  a\t \n");
-    }
-
-    #[test]
-    fn json_output_matches_logcli() {
-        assert_eq!(
-            text(&mut renderer(OutputFormat::Jsonl, false), &entry(&[("b", "2"), ("a", "1")], "q\"")),
-            "{\"labels\":{\"a\":\"1\",\"b\":\"2\"},\"line\":\"q\\\"\",\"timestamp\":\"1970-01-01T00:00:01.5Z\"}\n"
-        );
-    }
-
-    #[test]
-    fn varying_labels_are_shown_after_source() {
-        let entries = [
-            entry(&[("app", "a"), ("env", "x"), ("pod", "1"), ("level", "info")], "m"),
-            entry(&[("app", "a"), ("env", "x"), ("pod", "2"), ("level", "warn")], "n"),
-        ];
-        let common = common_labels(&entries);
-        assert_eq!(common.to_string(), r#"{app="a", env="x"}"#);
-        let mut plain = renderer(OutputFormat::Default, false);
-        plain.hide_common(common);
-        assert_eq!(text(&mut plain, &entries[1]), "00:00:01.500 WARN  a          {pod=\"2\"} n\n");
-    }
-
-    #[test]
-    fn tenant_is_shown_after_source() {
-        let mut plain = renderer(OutputFormat::Default, false);
-        plain.hide_common(LabelSet::default());
-        let of_both = entry(&[("__tenant_id__", "blue"), ("app", "a")], "m");
-        assert_eq!(text(&mut plain, &of_both), "00:00:01.500       a@blue     m\n");
-        let nameless = entry(&[("__tenant_id__", "blue")], "m");
-        assert_eq!(text(&mut plain, &nameless), "00:00:01.500       -@blue     m\n");
-    }
-
-    #[test]
-    fn times_use_the_given_zone() {
-        let zone = TimeZone::fixed(jiff::tz::offset(2));
-        let mut times = TimeFormatter::new(zone, TimeFormat::DateAndTime);
-        assert_eq!(times.short(Timestamp(0)), "1970-01-01 02:00:00.000");
-        assert_eq!(times.short(Timestamp(-1)), "1970-01-01 01:59:59.999");
-        assert_eq!(times.rfc3339_nano(Timestamp(1)), "1970-01-01T02:00:00.000000001+02:00");
-        assert_eq!(times.rfc3339_nano(Timestamp(i64::MIN)).len(), "1677-09-21T02:12:43.145224192+02:00".len());
-    }
-}
+mod tests;

@@ -1,0 +1,244 @@
+//! `tailwater compare`: what is different in the lines after a time, against those before it.
+
+mod answer;
+mod report;
+
+use std::io::{BufWriter, Write as _};
+use std::ops::Range;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use hyper::StatusCode;
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+use tailwater_client::{ClientError, HttpClient};
+use tailwater_model::Timestamp;
+use tailwater_model::parse::parse_duration;
+use tailwater_private::url::{hide_secrets, without_user};
+use tailwater_terminal::lookup::Lookup;
+use tailwater_terminal::progress::{self, ProgressLine};
+use tailwater_terminal::render::{TimeFormat, TimeFormatter};
+use tailwater_terminal::{Screen, escape, print_status};
+
+use self::answer::Comparison;
+use self::report::Report;
+use crate::error::Error;
+use crate::flags::{ServerArgs, ZoneArgs, time_of_flag};
+use crate::partial::PartialArgs;
+use crate::project::{self, ProjectServer};
+use crate::query::print_hints;
+use crate::selection::Selection;
+
+const EXAMPLES: &str = "\
+Examples:
+  tailwater compare app=checkout --at 11:41            15 minutes after that, against 15 before
+  tailwater compare 'level>=error' --at 'yesterday 14:00' --before 2h --after 5m
+  tailwater compare '{app=\"web\"}' --at -10m -o json    for programs
+
+It lists the values of labels and fields whose share of the lines has changed most, and the messages
+that are new, more or less frequent, or gone. The best explanation comes first, with the command
+that prints its lines. The server must be Tailwater 0.3.0 or later.";
+
+const COMPARE_PATH: &str = "/api/v1/compare";
+const SECOND_NANOS: i64 = 1_000_000_000;
+
+/// Print what is different in the lines after a time
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct CompareArgs {
+    /// A filter or a log query that chooses the lines [default: all]
+    #[arg(value_name = "QUERY")]
+    query: Option<String>,
+    /// The time of the change: 11:41, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    at: String,
+    /// Length of the span before that time
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_span)]
+    before: Duration,
+    /// Length of the span after that time; it ends now at the latest
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_span)]
+    after: Duration,
+    /// Maximum number of rows for fields, and for messages
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    limit: u16,
+    /// Print the command for the lines of every row, and not only of the best
+    #[arg(long)]
+    commands: bool,
+    /// Format of the result
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
+    output: CompareFormat,
+    #[command(flatten)]
+    zone: ZoneArgs,
+    /// Print no colours (as with NO_COLOR set, or when standard output is not a terminal)
+    #[arg(long)]
+    no_color: bool,
+    /// Print only errors and warnings to standard error
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    partial: PartialArgs,
+    #[command(flatten)]
+    server: ServerArgs,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum CompareFormat {
+    /// Sentences and tables
+    #[default]
+    #[value(alias = "pretty")]
+    Default,
+    /// One JSON object: the server's data, with the spans, the warnings and a command for each row
+    #[value(alias = "jsonl")]
+    Json,
+}
+
+fn parse_span(text: &str) -> Result<Duration, String> {
+    let length = parse_duration(text)?;
+    if length.is_zero() { Err("a span must be longer than 0".to_owned()) } else { Ok(length) }
+}
+
+/// The two spans, and the way to print lines of them.
+struct Spans {
+    before: Range<Timestamp>,
+    after: Range<Timestamp>,
+    zone: TimeZone,
+    /// The start of a command that asks the same server. It has no secret.
+    command: String,
+}
+
+impl Spans {
+    fn of(args: &CompareArgs) -> Result<Self, Error> {
+        // Whole seconds keep the printed commands short.
+        let now = Timestamp(Timestamp::now().nanos() / SECOND_NANOS * SECOND_NANOS);
+        let zone = args.zone.get();
+        let at = time_of_flag("--at", &args.at, now, &zone)?;
+
+        let end = at.saturating_add(args.after).min(now.saturating_add(Duration::from_secs(1)));
+        if end <= at || args.at.trim() == "now" {
+            return Err(Error::Usage(format!("--at: {:?} is not in the past, so no line is after it", args.at)));
+        }
+
+        let mut command = "tailwater query".to_owned();
+        if let Some(addr) = &args.server.addr {
+            command += &format!(" --addr {}", shell_word(&hide_secrets(&without_user(addr))));
+        }
+        if let Some(tenant) = &args.server.org_id {
+            command += &format!(" --org-id {}", shell_word(tenant));
+        }
+        Ok(Self { before: at.saturating_sub(args.before)..at, after: at..end, zone, command })
+    }
+
+    fn rfc3339(&self, time: Timestamp) -> String {
+        TimeFormatter::new(self.zone.clone(), TimeFormat::DateAndTime).rfc3339_nano(time)
+    }
+
+    /// Returns the command for the lines of a row: those after the time, or else those before it.
+    fn command_for(&self, query: &str, lines_after: u64) -> String {
+        let span = if lines_after > 0 { &self.after } else { &self.before };
+        format!(
+            "{} --from {} --to {} {}",
+            self.command,
+            self.rfc3339(span.start),
+            self.rfc3339(span.end),
+            shell_word(query)
+        )
+    }
+}
+
+/// Quotes a text for a POSIX shell.
+fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:/".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// The arguments are invalid, or the server refuses the query or cannot compare.
+pub(crate) async fn run(args: CompareArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    args.partial.judge(print_comparison(&args, server).await)
+}
+
+async fn print_comparison(args: &CompareArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    let spans = Spans::of(args)?;
+    let screen = Screen::detect(args.no_color);
+    let http = HttpClient::new(project::endpoint_for_reading(&args.server, args.quiet, server).await?);
+    let mut lookup =
+        Lookup { http, range: spans.before.start..spans.after.end, warnings: args.partial.warnings(screen) };
+    let selection = Selection::of_lines(args.query.as_deref(), &mut lookup).await?;
+
+    let line = ProgressLine::start("comparing", args.quiet);
+    let mut answer = ask(&mut lookup.http, &selection.logql, &spans, args.limit).await?;
+    drop(line);
+
+    let data = answer.get_mut("data").map(Value::take).unwrap_or_default();
+    let comparison: Comparison = serde_json::from_value(data.clone()).map_err(|error| invalid(&lookup.http, &error))?;
+    let warnings: Vec<String> = serde_json::from_value(answer["warnings"].clone()).unwrap_or_default();
+    for text in &warnings {
+        lookup.warnings.add(text.clone());
+    }
+
+    let mut out = BufWriter::new(progress::stdout());
+    if args.output == CompareFormat::Json {
+        writeln!(out, "{}", escape::json_document(&as_json(data, &spans, &warnings).to_string()))?;
+        if let Some(sample) = &comparison.sample {
+            print_status(&escape::one_line(&format!("sample: {sample}")));
+        }
+    } else {
+        Report { comparison: &comparison, spans: &spans, palette: screen.out, has_all_commands: args.commands }
+            .write(&mut out)?;
+    }
+    out.flush()?;
+
+    if comparison.range.lines == 0 && comparison.baseline.lines == 0 && !args.quiet {
+        Box::pin(print_hints(lookup, &selection, server.is_some(), screen)).await;
+    }
+    Ok(())
+}
+
+async fn ask(http: &mut HttpClient, query: &str, spans: &Spans, limit: u16) -> Result<Value, Error> {
+    let nanos = |time: Timestamp| time.nanos().to_string();
+    let parameters = [
+        ("query", query),
+        ("start", &nanos(spans.after.start)),
+        ("end", &nanos(spans.after.end)),
+        ("baseline_start", &nanos(spans.before.start)),
+        ("baseline_end", &nanos(spans.before.end)),
+        ("limit", &limit.to_string()),
+    ];
+
+    let response = http.get_response(COMPARE_PATH, &parameters).await?;
+    if response.status == StatusCode::NOT_FOUND {
+        return Err(Error::Failed(format!(
+            "{} has no {COMPARE_PATH}; comparing needs Tailwater 0.3.0 or later, and a proxy must pass that path",
+            http.endpoint().address()
+        )));
+    }
+    Ok(serde_json::from_slice(&response.success_body()?).map_err(|error| invalid(http, &error))?)
+}
+
+fn invalid(http: &HttpClient, error: &serde_json::Error) -> ClientError {
+    ClientError::InvalidResponse { address: http.endpoint().address(), reason: error.to_string() }
+}
+
+/// Adds to the server's data what only the command knows.
+fn as_json(mut data: Value, spans: &Spans, warnings: &[String]) -> Value {
+    let Value::Object(object) = &mut data else { return data };
+
+    for (name, span) in [("range", &spans.after), ("baseline", &spans.before)] {
+        if let Some(Value::Object(counts)) = object.get_mut(name) {
+            counts.insert("from".to_owned(), spans.rfc3339(span.start).into());
+            counts.insert("to".to_owned(), spans.rfc3339(span.end).into());
+        }
+    }
+    for list in ["fields", "messages"] {
+        let rows = object.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for row in rows.filter_map(Value::as_object_mut) {
+            let lines = row.get("lines").and_then(Value::as_u64).unwrap_or(0);
+            let command = row.get("query").and_then(Value::as_str).map(|query| spans.command_for(query, lines));
+            row.insert("command".to_owned(), command.into());
+        }
+    }
+    object.insert("warnings".to_owned(), json!(warnings));
+    data
+}

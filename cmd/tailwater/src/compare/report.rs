@@ -1,0 +1,228 @@
+//! A comparison for people: the best explanation, then its list, then the other list.
+
+use std::io::{self, Write};
+
+use tailwater_filter::language::Term;
+use tailwater_model::format::{format_count, format_number};
+use tailwater_terminal::metric::{format_share, format_value};
+use tailwater_terminal::render::cut_middle;
+use tailwater_terminal::style::Palette;
+use tailwater_terminal::table::{Align, TextTable};
+use tailwater_terminal::time::format_range;
+use tailwater_terminal::{escape, terminal_width};
+
+use super::Spans;
+use super::answer::{Comparison, Condition, FieldRow, MessageRow, Span};
+
+const MAX_LISTED_NAMES: usize = 12;
+
+pub(super) struct Report<'a> {
+    pub(super) comparison: &'a Comparison,
+    pub(super) spans: &'a Spans,
+    pub(super) palette: Palette,
+    pub(super) has_all_commands: bool,
+}
+
+/// The best row in words.
+struct Explanation {
+    subject: String,
+    figures: String,
+    command: String,
+}
+
+impl Report<'_> {
+    pub(super) fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        let Comparison { range, baseline, best, sample, .. } = self.comparison;
+
+        match self.explanation() {
+            Some(Explanation { subject, figures, command }) => {
+                writeln!(out, "Best explanation: {}\n  {figures}", self.palette.bold(escape::one_line(&subject)))?;
+                self.write_command(out, &command)?;
+            }
+            None if baseline.lines == 0 && range.lines == 0 => writeln!(out, "No line matches in either span.")?,
+            None if baseline.lines == 0 => writeln!(out, "No line is before that time; --before looks further back.")?,
+            None if range.lines == 0 => writeln!(out, "No line is after that time; --after looks further ahead.")?,
+            None => writeln!(out, "No field and no message differs notably.")?,
+        }
+
+        let mut table = TextTable::new(&[
+            ("", Align::Whole),
+            ("span", Align::Whole),
+            ("lines", Align::Right),
+            ("per minute", Align::Right),
+        ]);
+        for (name, times, span) in [("before", &self.spans.before, baseline), ("after", &self.spans.after, range)] {
+            let times = format_range(times, &self.spans.zone);
+            table.push_row(vec![name.to_owned(), times, format_number(span.lines), per_minute(span.lines, span)]);
+        }
+        self.write_table(out, table, &[])?;
+        if let Some(sample) = sample {
+            writeln!(out, "{} {}", self.palette.warning("sample:"), escape::one_line(sample))?;
+        }
+
+        if best.as_ref().is_some_and(|best| best.list == "messages") {
+            self.write_messages(out)?;
+            self.write_fields(out)?;
+        } else {
+            self.write_fields(out)?;
+            self.write_messages(out)?;
+        }
+        self.write_notes(out)
+    }
+
+    fn explanation(&self) -> Option<Explanation> {
+        let Comparison { range, baseline, best, fields, messages, .. } = self.comparison;
+        let best = best.as_ref()?;
+
+        if best.list == "fields" {
+            let row = fields.get(best.index)?;
+            let after = format_share(row.lines, range.lines);
+            let before = format_share(row.baseline_lines, baseline.lines);
+            return Some(Explanation {
+                subject: conditions(row),
+                figures: format!(
+                    "{after} of the lines after ({}), {before} before ({})",
+                    format_number(row.lines),
+                    format_number(row.baseline_lines)
+                ),
+                command: self.spans.command_for(&row.query, row.lines),
+            });
+        }
+
+        let row = messages.get(best.index)?;
+        let change = match row.change.as_str() {
+            "more" => "more frequent",
+            "fewer" => "less frequent",
+            "gone" => "missing",
+            other => other,
+        };
+        let after = per_minute(row.lines, range);
+        let before = per_minute(row.baseline_lines, baseline);
+        Some(Explanation {
+            subject: format!("{change} message \"{}\"", row.shape),
+            figures: format!(
+                "{after} per minute after ({}), {before} before ({})",
+                format_count(row.lines, "line"),
+                format_number(row.baseline_lines)
+            ),
+            command: self.spans.command_for(&row.query, row.lines),
+        })
+    }
+
+    fn write_fields(&self, out: &mut impl Write) -> io::Result<()> {
+        let Comparison { range, baseline, fields, .. } = self.comparison;
+        if fields.is_empty() {
+            return Ok(());
+        }
+
+        let mut table = TextTable::new(&[
+            ("before", Align::Right),
+            ("after", Align::Right),
+            ("lines after", Align::Right),
+            ("field", Align::Whole),
+        ]);
+        let mut commands = Vec::new();
+        for row in fields {
+            let before = format_share(row.baseline_lines, baseline.lines);
+            table.push_row(vec![
+                before,
+                format_share(row.lines, range.lines),
+                format_number(row.lines),
+                conditions(row),
+            ]);
+            commands.push(self.spans.command_for(&row.query, row.lines));
+        }
+        self.write_table(out, table, &commands)
+    }
+
+    /// Shows rates, because the spans may differ in length.
+    fn write_messages(&self, out: &mut impl Write) -> io::Result<()> {
+        let Comparison { range, baseline, messages, .. } = self.comparison;
+        let changed: Vec<&MessageRow> = messages.iter().filter(|row| row.change != "same").collect();
+        if changed.is_empty() {
+            return Ok(());
+        }
+
+        let mut table = TextTable::new(&[
+            ("before/min", Align::Right),
+            ("after/min", Align::Right),
+            ("change", Align::Whole),
+            ("level", Align::Whole),
+            ("message", Align::Left),
+        ]);
+        let mut commands = Vec::new();
+        for row in changed {
+            let level = row.level.clone().filter(|level| level != "unknown").unwrap_or_default();
+            let before = per_minute(row.baseline_lines, baseline);
+            table.push_row(vec![before, per_minute(row.lines, range), row.change.clone(), level, row.shape.clone()]);
+            commands.push(self.spans.command_for(&row.query, row.lines));
+        }
+        self.write_table(out, table, &commands)
+    }
+
+    fn write_table(&self, out: &mut impl Write, mut table: TextTable, commands: &[String]) -> io::Result<()> {
+        if let Some(width) = terminal_width() {
+            table.fit(width, cut_middle);
+        }
+
+        let mut rows = table.aligned().into_iter();
+        writeln!(out, "\n{}", self.palette.bold(rows.next().unwrap_or_default().trim_end()))?;
+        for (index, row) in rows.enumerate() {
+            writeln!(out, "{}", row.trim_end())?;
+            if self.has_all_commands
+                && let Some(command) = commands.get(index)
+            {
+                self.write_command(out, command)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps line breaks, which end the comments of a query.
+    fn write_command(&self, out: &mut impl Write, command: &str) -> io::Result<()> {
+        writeln!(out, "  {}", self.palette.dim(escape::message(command)))
+    }
+
+    fn write_notes(&self, out: &mut impl Write) -> io::Result<()> {
+        let Comparison { same_fields, skipped_fields, other_lines, best, .. } = self.comparison;
+
+        let mut notes = Vec::new();
+        for (heading, names) in [("about the same", same_fields), ("too many values to compare", skipped_fields)] {
+            let more = if names.len() > MAX_LISTED_NAMES { ", …" } else { "" };
+            if !names.is_empty() {
+                notes.push(format!("{heading}: {}{more}", names[..names.len().min(MAX_LISTED_NAMES)].join(", ")));
+            }
+        }
+        let uncounted = other_lines.range.saturating_add(other_lines.baseline);
+        if uncounted > 0 {
+            notes.push(format!(
+                "too many different messages: those of {} are not counted",
+                format_count(uncounted, "line")
+            ));
+        }
+        if best.is_some() && !self.has_all_commands {
+            notes.push("--commands prints the command for the lines of each row".to_owned());
+        }
+
+        if !notes.is_empty() {
+            writeln!(out)?;
+        }
+        for note in notes {
+            writeln!(out, "{}", self.palette.dim(escape::one_line(&note)))?;
+        }
+        Ok(())
+    }
+}
+
+fn per_minute(lines: u64, span: &Span) -> String {
+    format_value(if lines == 0 { 0.0 } else { lines as f64 * 60.0 / span.seconds })
+}
+
+/// Writes the conditions of a row as a filter.
+fn conditions(row: &FieldRow) -> String {
+    let written = |Condition { name, op, value }: &Condition| match op.as_str() {
+        "=" => Term::field(name, vec![value.clone()]).to_string(),
+        _ => format!("{name}{op}{value}"),
+    };
+    row.conditions.iter().map(written).collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,215 @@
+//! `tailwater fields`. It reads the newest lines itself, so it works with any server and finds the
+//! fields of access logs too.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use clap::Args;
+use serde_json::json;
+use tailwater_client::HttpClient;
+use tailwater_client::query::batches::{Direction, QueryBatches};
+use tailwater_client::query::pages::{Pages, Warnings};
+use tailwater_client::response::LogEntry;
+use tailwater_model::Category;
+use tailwater_model::format::{format_count, format_number};
+use tailwater_terminal::fields;
+use tailwater_terminal::lookup::Lookup;
+use tailwater_terminal::metric::format_share;
+use tailwater_terminal::table::{Align, TextTable};
+
+use super::{Item, ListArgs, examples, most_frequent};
+use crate::error::Error;
+use crate::project::ProjectServer;
+use crate::query::print_hints;
+use crate::selection::Selection;
+
+const EXAMPLES: &str = "\
+Examples:
+  tailwater fields app=web                   the fields of a service, with frequent values
+  tailwater fields 'level>=error' -o json    those of errors, for programs
+  tailwater fields '{app=\"web\"} | pattern \"<ip> <_>\"'   also those that a parser makes
+
+Fields come from JSON, logfmt, access logs and structured metadata. They are named as filters and
+LogQL need them: http.status is http_status. The counts are those of a sample, the newest lines of
+the range. A pipe gets one name per line.";
+
+const PAGE_LINES: u64 = 1000;
+const MAX_SAMPLE_LINES: u64 = 100_000;
+/// The memory for names and values. The sample ends with the line that fills it.
+const MAX_SAMPLE_BYTES: usize = 256 << 20;
+/// An estimate of what a counted name or value needs besides its text.
+const ENTRY_BYTES: usize = 64;
+const MAX_JSON_VALUES: usize = 10;
+
+/// List the fields of lines, with their most frequent values
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct FieldsArgs {
+    /// A filter or a log query that chooses the lines [default: all]
+    #[arg(value_name = "QUERY")]
+    query: Option<String>,
+    /// Number of lines to read, newest first
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=MAX_SAMPLE_LINES))]
+    limit: u64,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+/// The occurrences of one field.
+#[derive(Default)]
+pub(crate) struct FieldCounts {
+    lines: u64,
+    /// The lines by value.
+    pub(crate) values: HashMap<String, u64>,
+}
+
+impl FieldCounts {
+    /// Returns the kind that all values have, which tells whether `>` can compare them.
+    fn kind(&self) -> &'static str {
+        let all = |test: fn(&str) -> bool| self.values.keys().all(|value| test(value));
+
+        if all(|value| value.parse::<f64>().is_ok_and(f64::is_finite)) {
+            "number"
+        } else if all(|value| value.ends_with(['s', 'm', 'h']) && value.parse::<jiff::SignedDuration>().is_ok()) {
+            "duration"
+        } else if all(|value| value == "true" || value == "false") {
+            "boolean"
+        } else {
+            "text"
+        }
+    }
+}
+
+/// The fields of the newest lines of a query, without the labels of their streams.
+#[derive(Default)]
+pub(crate) struct FieldSample {
+    pub(crate) lines: u64,
+    pub(crate) fields: BTreeMap<String, FieldCounts>,
+    bytes: usize,
+}
+
+impl FieldSample {
+    pub(crate) async fn take(lookup: &Lookup, query: &str, limit: u64, warnings: Warnings) -> Result<Self, Error> {
+        let http = HttpClient::new(Arc::clone(lookup.http.endpoint()));
+        let batches = QueryBatches::new(lookup.range.start, lookup.range.end, limit, PAGE_LINES, Direction::Backward);
+        let mut pages = Pages::new(http, query, batches, warnings);
+
+        let mut sample = Self::default();
+        while let Some(entries) = pages.next().await? {
+            for entry in &entries {
+                if sample.bytes >= MAX_SAMPLE_BYTES {
+                    return Ok(sample);
+                }
+                sample.add(entry);
+            }
+        }
+        Ok(sample)
+    }
+
+    fn add(&mut self, entry: &LogEntry) {
+        let is_of_stream = |name: &str| entry.labels.in_category(Category::Stream).any(|pair| &*pair.name == name);
+        // A parser's label and the field that it was made of are one.
+        let stored = fields::without_parsed(&entry.labels);
+        let parsed = entry.labels.in_category(Category::Parsed);
+        let mut own: BTreeMap<_, _> = fields::of_entry(&stored, &entry.line).into_iter().collect();
+        own.extend(parsed.map(|pair| (pair.name.to_string(), pair.value.to_string())));
+        own.retain(|name, value| !value.is_empty() && !name.starts_with("__") && !is_of_stream(name));
+
+        self.lines += 1;
+        for (name, value) in own {
+            let bytes = name.len() + value.len() + ENTRY_BYTES;
+            let field = self.fields.entry(name).or_default();
+            let lines = field.values.entry(value).or_default();
+            if *lines == 0 {
+                self.bytes += bytes;
+            }
+            *lines += 1;
+            field.lines += 1;
+        }
+    }
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// The arguments are invalid, or the server refuses the query.
+pub(crate) async fn list_fields(args: FieldsArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    args.list.partial.judge(print_fields(&args, server).await)
+}
+
+async fn print_fields(args: &FieldsArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
+    let list = &args.list;
+    let mut lookup = list.lookup(server).await?;
+    let selection = Selection::of_lines(args.query.as_deref(), &mut lookup).await?;
+    let sample = FieldSample::take(&lookup, &selection.logql, args.limit, list.partial.warnings(list.screen())).await?;
+
+    let mut ranked: Vec<_> = sample.fields.iter().collect();
+    ranked.sort_by_key(|(_, field)| std::cmp::Reverse(field.lines));
+    if list.shows_table() {
+        list.print_table(table(&ranked, sample.lines))?;
+    } else {
+        let items = ranked.iter().map(|(name, field)| item(name, field, sample.lines));
+        list.print_items(&["field", "type", "lines", "sampled_lines", "distinct_values"], items.collect())?;
+    }
+
+    let found = format_count(ranked.len() as u64, "field");
+    let lines = format_count(sample.lines, "line");
+    if sample.lines == 0 && !list.quiet {
+        list.note(&format!("0 lines{}", list.range.advice()));
+        Box::pin(print_hints(lookup, &selection, false, list.screen())).await;
+    } else if sample.bytes >= MAX_SAMPLE_BYTES {
+        list.note(&format!("{found} in a sample, the newest {lines}; the values of more would need too much memory"));
+    } else if sample.lines == args.limit {
+        list.note(&format!("{found} in a sample, the newest {lines}; --limit reads more"));
+    } else {
+        list.note(&format!("{found} in {lines}"));
+    }
+    Ok(())
+}
+
+fn table(ranked: &[(&String, &FieldCounts)], lines: u64) -> TextTable {
+    let mut table = TextTable::new(&[
+        ("field", Align::Whole),
+        ("type", Align::Left),
+        ("lines", Align::Right),
+        ("values", Align::Right),
+        ("most frequent", Align::Left),
+    ]);
+
+    for (name, field) in ranked {
+        table.push_row(vec![
+            (*name).clone(),
+            field.kind().to_owned(),
+            format_share(field.lines, lines),
+            format_number(field.values.len() as u64),
+            examples(&most_frequent(&field.values)),
+        ]);
+    }
+    table
+}
+
+fn item(name: &str, field: &FieldCounts, sampled_lines: u64) -> Item {
+    let frequent = most_frequent(&field.values).into_iter().take(MAX_JSON_VALUES);
+    let values: Vec<_> = frequent.map(|(value, lines)| json!({"value": value, "lines": lines})).collect();
+    let kind = field.kind();
+    let distinct = field.values.len();
+
+    Item {
+        raw: name.to_owned(),
+        json: json!({
+            "field": name,
+            "type": kind,
+            "lines": field.lines,
+            "sampled_lines": sampled_lines,
+            "distinct_values": distinct,
+            "values": values,
+        }),
+        cells: vec![
+            name.to_owned(),
+            kind.to_owned(),
+            field.lines.to_string(),
+            sampled_lines.to_string(),
+            distinct.to_string(),
+        ],
+    }
+}

@@ -1,0 +1,170 @@
+//! Advice after an empty result: the name or value that does not exist, and the nearest that does.
+
+use std::time::Duration;
+
+use tailwater_client::query::pages::Warnings;
+use tailwater_filter::language::{Kind, Operator, Schema, Term, is_detected, to_logql};
+use tailwater_filter::query_text::{QueryKind, first_selector};
+use tailwater_filter::{MatchOp, Matcher};
+use tailwater_model::format::format_count;
+use tailwater_terminal::lookup::Lookup;
+use tailwater_terminal::{Screen, escape, print_status};
+
+use crate::error::Error;
+use crate::listing::FieldSample;
+use crate::selection::Selection;
+
+/// Advice is not worth a longer wait.
+const TIMEOUT: Duration = Duration::from_secs(5);
+const SAMPLE_LINES: u64 = 500;
+const MAX_LISTED: usize = 8;
+const MAX_SERVICES: usize = 30;
+/// Longer texts are not compared, because the cost grows with the product of the lengths.
+const MAX_COMPARED_BYTES: usize = 200;
+/// A shorter text is part of too many others.
+const MIN_PART_BYTES: usize = 3;
+const GENERAL_HINT: &str = "`tailwater labels` and `tailwater fields` list what there is to filter by";
+
+/// Prints advice to standard error. Its requests change neither the exit code nor the warnings.
+pub(crate) async fn print_hints(lookup: Lookup, selection: &Selection, is_project: bool, screen: Screen) {
+    let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
+    let Ok(Ok(hints)) = tokio::time::timeout(TIMEOUT, Box::pin(hints(&mut lookup, selection, is_project))).await else {
+        return;
+    };
+
+    for hint in hints {
+        print_status(&screen.err.dim(escape::one_line(&hint)).to_string());
+    }
+}
+
+async fn hints(lookup: &mut Lookup, selection: &Selection, is_project: bool) -> Result<Vec<String>, Error> {
+    let labels = lookup.label_names(None).await?;
+    if labels.is_empty() {
+        return Ok(vec!["the server has no line at all in this range".to_owned()]);
+    }
+
+    let mut hints = Vec::new();
+    for matcher in first_selector(&selection.logql) {
+        hints.extend(judge_matcher(lookup, &matcher, &labels).await?);
+    }
+    if hints.is_empty() && selection.kind == QueryKind::Filter {
+        hints = judge_terms(lookup, &selection.terms, labels).await?;
+    }
+    if hints.is_empty() {
+        hints.push(GENERAL_HINT.to_owned());
+    }
+
+    // `stream` shows the names of files and containers, not those of services.
+    if is_project {
+        let names = lookup.label_values("service_name", None).await?;
+        if (1..=MAX_SERVICES).contains(&names.len()) {
+            hints.push(format!("values of service_name: {}", names.join(", ")));
+        }
+    }
+    Ok(hints)
+}
+
+async fn judge_matcher(lookup: &mut Lookup, matcher: &Matcher, labels: &[String]) -> Result<Option<String>, Error> {
+    let name = &matcher.name;
+    let value = matcher.value.to_str_lossy();
+    if !matches!(matcher.op, MatchOp::Eq | MatchOp::Re) || value.is_empty() || value == ".*" {
+        return Ok(None);
+    }
+    if !labels.contains(name) {
+        return Ok(Some(format!("no stream has the label {name}; {}", advice(name, labels, "tailwater labels"))));
+    }
+
+    let values = lookup.label_values(name, Some(&format!("{{{matcher}}}"))).await?;
+    if !values.is_empty() {
+        return Ok(None);
+    }
+
+    let values = lookup.label_values(name, None).await?;
+    let wanted = if matcher.op == MatchOp::Re { value.trim_matches(['.', '*', '+']) } else { &value };
+    Ok(Some(format!("no stream has {matcher}; {}", advice(wanted, &values, &format!("tailwater labels {name}")))))
+}
+
+/// Looks for the fields of a filter in the newest lines of its streams.
+async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -> Result<Vec<String>, Error> {
+    let is_stage = |term: &Term| term.value_of(Kind::Text).is_some_and(|text| text.starts_with(['|', '~']));
+    if terms.iter().any(is_stage) {
+        return Ok(vec![r#"this was read as a filter; LogQL begins with a selector such as {app="web"}"#.to_owned()]);
+    }
+
+    if terms.iter().any(|term| term.value_of(Kind::Text) == Some("OR")) {
+        return Ok(vec!["OR was searched as a word; it joins only texts, or values of one name".to_owned()]);
+    }
+    if let Some((name, value)) = terms.iter().find_map(|term| term.value_of(Kind::Text)?.split_once(':'))
+        && !name.is_empty()
+        && value.starts_with(char::is_alphanumeric)
+    {
+        let name_meant = nearest(name, &labels).unwrap_or(name);
+        return Ok(vec![format!("{name}:{value} was searched as text; did you mean {name_meant}={value}?")]);
+    }
+
+    let fields = terms.iter().filter(|term| matches!(term, Term::Field { name, .. } if !is_detected(name)));
+    let (of_streams, of_lines): (Vec<_>, Vec<_>) =
+        fields.cloned().partition(|term| matches!(term, Term::Field { name, .. } if labels.contains(name)));
+    if of_lines.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let query = to_logql(&of_streams, &Schema::new(labels.clone()));
+    let sample = FieldSample::take(lookup, &query, SAMPLE_LINES, Warnings::new(|_text| {})).await?;
+    let subject = format!("none of the newest {} has", format_count(sample.lines, "line"));
+    let names: Vec<_> = labels.into_iter().chain(sample.fields.keys().cloned()).collect();
+
+    let mut hints = Vec::new();
+    for term in &of_lines {
+        let Term::Field { name, op, values } = term else { continue };
+        match sample.fields.get(name) {
+            None if sample.lines > 0 => {
+                hints.push(format!("{subject} a label or field {name}; {}", advice(name, &names, "tailwater fields")));
+            }
+            Some(field) if *op == Operator::EQUAL && !values.iter().any(|value| field.values.contains_key(value)) => {
+                let known: Vec<_> = field.values.keys().cloned().collect();
+                hints.push(format!("{subject} {term}; {}", advice(&values.concat(), &known, "tailwater fields")));
+            }
+            _ => {}
+        }
+    }
+    Ok(hints)
+}
+
+/// Names the nearest text, or all of a few, or the command that lists them.
+fn advice(wanted: &str, known: &[String], command: &str) -> String {
+    match nearest(wanted, known) {
+        Some(near) => format!("did you mean {near}?"),
+        None if (1..=MAX_LISTED).contains(&known.len()) => format!("there are: {}", known.join(", ")),
+        None => format!("`{command}` lists what there is"),
+    }
+}
+
+/// Returns the text that differs by a typing error, or else the shortest that contains `wanted`.
+pub(crate) fn nearest<'a>(wanted: &str, known: &'a [String]) -> Option<&'a str> {
+    // One number is no misspelling of another.
+    if wanted.len() > MAX_COMPARED_BYTES || wanted.parse::<f64>().is_ok() {
+        return None;
+    }
+
+    let wanted = wanted.to_lowercase();
+    let candidates = known.iter().map(String::as_str).filter(|text| text.len() <= MAX_COMPARED_BYTES);
+    let distance = |text: &&str| strsim::osa_distance(&wanted, &text.to_lowercase());
+    let is_part = |text: &&str| wanted.len() >= MIN_PART_BYTES && text.to_lowercase().contains(&wanted);
+
+    let misspelt = candidates.clone().min_by_key(distance).filter(|text| distance(text) <= 1 + wanted.len() / 6);
+    misspelt.or_else(|| candidates.filter(is_part).min_by_key(|text| text.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nearest_text_is_a_misspelling_or_a_longer_name() {
+        let known = ["checkout", "cart", "service_name", "500"].map(str::to_owned);
+        let found = ["chekout", "CART", "crat", "service", "mail", "501"].map(|wanted| nearest(wanted, &known));
+
+        assert_eq!(found, [Some("checkout"), Some("cart"), Some("cart"), Some("service_name"), None, None]);
+    }
+}
