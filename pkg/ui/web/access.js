@@ -16,6 +16,7 @@ import { askSession, isSame, limitsOf, mayRead } from './access/identity.js';
 import { findProvider, finishSignIn, goToProvider, SIGN_IN_HASH } from './access/provider.js';
 import { closeDialog, openDialog } from './page/dialog.js';
 import { button, fill, h, icon, setText, update } from './page/dom.js';
+import { claimViews } from './page/views.js';
 
 /** @import { Answer, Identity } from './access/identity.js' */
 /** @import { Provider } from './access/provider.js' */
@@ -149,6 +150,7 @@ export class Access {
       return this.#leave(identity.name === former.name || !mayRead(former) || this.#host.needsStream());
     }
     this.#identity = identity ?? former;
+    if (identity) claimViews(identity.name);
     this.#refusal = identity ? null : answer;
     if (!this.#identity) this.#host.endAlert();
     this.#draw();

@@ -13,6 +13,7 @@ import { watchLoading } from './page/loading.js';
 import { loadPart } from './page/parts.js';
 import { currentRoute, go, hrefOf, parseRoute, routeEvents, visit } from './page/route.js';
 import { changeSettings, loadSettings } from './page/settings.js';
+import { forgetViews } from './page/views.js';
 import { WorkerClient } from './page/worker-client.js';
 
 /** @import { Route } from './page/route.js' */
@@ -57,6 +58,7 @@ async function loadAccess() {
       alerts.end();
       // Earlier releases stored the names of columns, which this overwrites.
       changeSettings({});
+      forgetViews();
     },
   });
 }

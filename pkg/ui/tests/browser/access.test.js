@@ -116,6 +116,8 @@ test('behind a proxy the cookie opens tails and long queries, and signing out em
   await eventually(() => assert.equal(proxy.sockets.size, 1));
   await tab.page.evaluate(() => localStorage.setItem('tailwater.settings', '{"columns":["order"],"theme":"dark"}'));
   const other = await new Tab(await tab.page.context().newPage()).follow(proxy, 'refund');
+  await other.enter('b', 'orders');
+  assert.match(await other.page.evaluate(() => localStorage.getItem('tailwater.views') ?? ''), /refund.*orders/);
   await other.press('A');
   await other.click(/^Role support/);
   await other.click('Sign out');

@@ -256,6 +256,9 @@ function combine(tokens) {
   return terms;
 }
 
+/** @param {string} text */
+export const startsLikeMetricQuery = (text) => METRIC_START.test(text);
+
 /**
  * True for LogQL that calculates numbers. A selector or a range tells it from text such as `count(*)`.
  * @param {string} text

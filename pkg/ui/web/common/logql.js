@@ -31,7 +31,7 @@ const ID_LABELS = [
 export const DETECTED_LABEL = /^detected_(shape|message|error|id)$/;
 
 /** Both parsers, because one field may be JSON in one service and logfmt in the next. */
-const PARSERS = '| json | logfmt | drop __error__, __error_details__';
+export const PARSERS = '| json | logfmt | drop __error__, __error_details__';
 
 /** @param {string} text */
 const quote = (text) => JSON.stringify(text);
@@ -44,13 +44,13 @@ export const followedId = (terms) =>
   terms.flatMap((term) => (term.kind === 'id' && !term.not ? term.value : []))[0] ?? '';
 
 /** @param {FieldTerm} term */
-function matcher({ name, op, values }) {
+export function matcher({ name, op, values }) {
   if (values.length === 1) return name + op + quote(values[0]);
   return `${name}${op[0]}~${quote(values.map(escapeRegex).join('|'))}`;
 }
 
 /** @param {number[]} ranks */
-function levelStage(ranks) {
+export function levelStage(ranks) {
   if (ranks.length === LEVELS.length) return [];
   // The last rank stands for all other values, so with it the stage names what to leave out.
   const hasUnknown = ranks.includes(UNKNOWN);

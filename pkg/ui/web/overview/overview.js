@@ -1,7 +1,7 @@
 // The first screen: what is wrong, where and since when, without a query.
 
 import { failureOf } from '../common/api.js';
-import { filterOf, minimumLevel } from '../common/filter.js';
+import { filterOf, minimumLevel, withoutColons } from '../common/filter.js';
 import { ERROR } from '../common/levels.js';
 import { SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
@@ -16,6 +16,7 @@ import { clock, counted, duration, moment, rangeName, zoneName } from '../page/f
 import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
 import { explainNoLogs } from '../page/no-logs.js';
 import { openTenant, signIn } from '../page/pickers.js';
+import { suggestIn } from '../page/query-field.js';
 import { go, hrefOf, OVERVIEW_SINCE } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
 import { chooseListed, Errors, LevelMix } from './errors.js';
@@ -88,7 +89,8 @@ export class Overview {
     /** @type {Services} */
     this.services = new Services(duration(spanOf(this.range)), commands.resources.run);
 
-    const query = form(() => go({ terms: filterOf(input.value) }), icon('search'), input, h('kbd', 'optional', '/'));
+    const submit = () => go({ terms: filterOf(withoutColons(input.value, this.#survey?.schema.labels ?? [])) });
+    const query = form(submit, icon('search'), input, h('kbd', 'optional', '/'));
     query.className = 'query';
     input.addEventListener('keydown', ({ key }) => key === 'Escape' && input.blur());
     const zone = button('button', commands.display.run, zoneName(), icon('down'));
@@ -113,12 +115,9 @@ export class Overview {
     this.sections = [this.#errors.element, this.#mix.element, this.services.element, newest];
     arrange(this.#main, [this.#banner, access.banner, ...this.sections]);
     const sessions = h('a', { class: 'button to-sessions', href: hrefOf({ session: '' }) }, 'Sessions');
-    this.element = h(
-      'div',
-      'first',
-      h('header', 'toolbar', h('span', 'brand', icon('mark'), 'Tailwater'), sessions, query, tools),
-      this.#main,
-    );
+    const toolbar = h('header', 'toolbar', h('span', 'brand', icon('mark'), 'Tailwater'), sessions, query, tools);
+    this.element = h('div', 'first', toolbar, this.#main);
+    suggestIn({ input, parent: toolbar, screen, range: this.range, terms: [], submit });
 
     settingsEvents.addEventListener(
       'change',

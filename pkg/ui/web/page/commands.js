@@ -1,9 +1,10 @@
 // Commands: one list per screen serves its keys, its menus, the palette and the list of keys.
 
+import { shifted, zoomedOut } from '../common/range.js';
 import { access, hasTenantChoice, mayStream } from './access.js';
 import { itemButton, openDialog } from './dialog.js';
 import { button, closest, fill, form, h, textInput } from './dom.js';
-import { openDisplay, openRange, openTenant } from './pickers.js';
+import { openDisplay, openRange, openSaveView, openTenant } from './pickers.js';
 import { openPodTree, openResources } from './resources.js';
 import { currentRoute, go, OVERVIEW_SINCE } from './route.js';
 import { settings } from './settings.js';
@@ -108,8 +109,10 @@ const FILTER_EXAMPLES = [
   ['/5\\d\\d/', 'Find a regular expression'],
   ['=word', 'Only lines with it'],
   ['-word', 'Hide lines with it'],
+  ['a OR b', 'Lines with either'],
   ['level>=warn', 'Warnings and worse'],
   ['app=api,db', 'A label or field'],
+  ['pod=web-*', 'Values that begin so'],
   ['status>=500', 'A number or duration'],
   ['id:d2c0499a', 'One request'],
   ['{app="api"}', 'LogQL'],
@@ -148,6 +151,8 @@ const hasSessions = () => mayStream() && !currentRoute().embed;
 export function withCommonCommands(own, api, range) {
   /** @type {Command[]} */
   const all = [];
+  const hasRange = () => range !== null;
+  const isView = () => hasRange() && currentRoute().terms !== null;
   const commands = {
     ...own,
     resources: {
@@ -166,7 +171,11 @@ export function withCommonCommands(own, api, range) {
       isOffered: hasSessions,
       run: () => hasSessions() && go({ session: '' }),
     },
-    range: { name: 'Time range', isOffered: () => range !== null, run: () => range && openRange(range) },
+    range: { name: 'Time range', isOffered: hasRange, run: () => range && openRange(range) },
+    earlier: { name: 'Earlier range', keys: ['['], isOffered: hasRange, run: () => range && go(shifted(range, -1)) },
+    later: { name: 'Later range', keys: [']'], isOffered: hasRange, run: () => range?.to && go(shifted(range, 1)) },
+    zoomOut: { name: 'Zoom out', keys: ['-'], isOffered: hasRange, run: () => range && go(zoomedOut(range)) },
+    saveView: { name: 'Save this view', keys: ['b'], isOffered: isView, run: () => isView() && openSaveView() },
     display: { name: 'Display: theme, time zone', run: openDisplay },
     tenant: { name: 'Tenant', isOffered: hasTenantChoice, run: openTenant },
     role: { name: 'Role, sign out', isOffered: () => !access.button.hidden, run: () => access.button.click() },

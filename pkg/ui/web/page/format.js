@@ -5,7 +5,9 @@ import { settings } from './settings.js';
 
 /** @import { TimeRange } from '../common/range.js' */
 
-const MONTHS = 'January February March April May June July August September October November December'.split(' ');
+export const MONTHS = 'January February March April May June July August September October November December'.split(
+  ' ',
+);
 const WEEKDAYS = 'sunday monday tuesday wednesday thursday friday saturday'.split(' ');
 const WRITTEN_DAY = String.raw`(?<date>\d{4}[-/]\d\d[-/]\d\d)|(?<last>last )?(?<name>[a-z]{3,9})`;
 const WRITTEN_CLOCK = String.raw`(?<hour>\d\d?)(?::(?<minute>\d\d)(?::(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?|(?= ?[ap]m))(?: ?(?<half>[ap])m)?`;

@@ -1,30 +1,29 @@
-// Dialogs of every screen: time range, display and tenant.
+// Dialogs of every screen: time range, saving a view, display and tenant.
 
-import { startOf } from '../common/range.js';
-import { DAY, HOUR, MINUTE, now, SECOND } from '../common/time.js';
 import { access } from './access.js';
 import { openDialog, radioGroup } from './dialog.js';
 import { button, form, h, setText, textInput } from './dom.js';
-import { dateTime, duration, notATime, parseTime, zoneName } from './format.js';
-import { currentRoute, go, lastRange } from './route.js';
+import { loadPart } from './parts.js';
+import { currentRoute, go } from './route.js';
 import { changeSettings, settings } from './settings.js';
+import { keepView, MAX_SAVED } from './views.js';
 
 /** @import { TimeRange } from '../common/range.js' */
 
-const RANGES = [5 * MINUTE, 15 * MINUTE, HOUR, 6 * HOUR, DAY, 7 * DAY];
+const MAX_NAME_LENGTH = 100;
 
 /**
  * @param {string} label
  * @param {HTMLElement} control
  */
-const field = (label, control) => h('label', 'field', label, control);
+export const field = (label, control) => h('label', 'field', label, control);
 
 /**
  * Asks for one text.
- * @param {{ title: string, label: string, hint: string, value?: string }} texts
+ * @param {{ title: string, label: string, hint: string, value?: string, action?: string }} texts
  * @param {(text: string) => string | undefined} accept returns what is wrong
  */
-export function ask({ title, label, hint, value }, accept) {
+export function ask({ title, label, hint, value, action = 'Show' }, accept) {
   const input = textInput({ class: 'input', value, autofocus: true });
   const why = h('p', { class: 'why', role: 'alert' });
   const submit = () => {
@@ -35,41 +34,26 @@ export function ask({ title, label, hint, value }, accept) {
   const dialog = openDialog(
     title,
     '',
-    form(submit, field(label, input), why, h('footer', '', hint, h('button', 'button main', 'Show'))),
+    form(submit, field(label, input), why, h('footer', '', hint, h('button', 'button main', action))),
   );
 }
 
 /** @param {TimeRange} range */
 export function openRange(range) {
-  const isRelative = range.from === undefined && range.to === undefined;
-  const choices = RANGES.map((since) =>
-    button(
-      { class: 'button', 'aria-pressed': String(isRelative && since === range.since) },
-      () => go(lastRange(since)),
-      duration(since),
-    ),
+  const { href } = location;
+  loadPart('time-range', { styles: true }).then(
+    (part) => href === location.href && part.openRange(range),
+    () => openDialog('Time range', '', h('p', 'why', 'This part of the page could not be loaded. Reload the page.')),
   );
-  const start = textInput({
-    class: 'input',
-    value: dateTime(range.from ?? Math.floor(startOf(range) / SECOND) * SECOND),
+}
+
+export function openSaveView() {
+  const hint = 'In this browser. The empty search field lists it.';
+  ask({ title: 'Save this view', label: 'Name', hint, action: 'Save' }, (name) => {
+    if (!name) return 'Give the view a name.';
+    if (keepView(name.slice(0, MAX_NAME_LENGTH))) return undefined;
+    return `The browser has no room for it, or already keeps ${MAX_SAVED} views. Forget one, or bookmark the address.`;
   });
-  const end = textInput({ class: 'input', value: range.to === undefined ? 'now' : dateTime(range.to) });
-  const why = h('p', { class: 'why', role: 'alert' });
-  const submit = () => {
-    const from = parseTime(start.value);
-    const isLive = /^\s*(now)?\s*$/.test(end.value);
-    const to = isLive ? now() : parseTime(end.value, from);
-    if (from === undefined || to === undefined) setText(why, notATime((from === undefined ? start : end).value));
-    else if (from >= to) setText(why, 'The range ends before it begins.');
-    else go({ from, to: isLive ? undefined : to });
-  };
-  const footer = h('footer', '', zoneName(), h('button', 'button main', 'Show'));
-  openDialog(
-    'Time range',
-    '',
-    h('div', 'choices', ...choices),
-    form(submit, field('From', start), field('To', end), why, footer),
-  );
 }
 
 export function openDisplay() {

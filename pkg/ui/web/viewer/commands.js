@@ -169,7 +169,7 @@ export function openMainMenu({ commands: all, isLive, toolbar, scroller }, ancho
   scroller.element.focus();
   openMenu(anchor, [
     [...(isNarrow ? [all.range, all.logql] : []), all.errorsOnly, all.fields, all.columns, all.shapes, all.goTo],
-    [all.viewLink, all.copyAll, all.save, all.capture],
+    [all.viewLink, all.saveView, all.copyAll, all.save, all.capture],
     [all.alert, ...(isLive ? [all.clear, all.stop] : [])],
     [all.order, all.wrap, all.display, all.palette, all.help],
   ]);

@@ -8,6 +8,7 @@ import { openDialog, radioGroup } from '../page/dialog.js';
 import { button, fill, form, h, setText } from '../page/dom.js';
 import { bytes, counted, dateTime, notATime, number, parseTime } from '../page/format.js';
 import { ask } from '../page/pickers.js';
+import { suggestIn } from '../page/query-field.js';
 import { explainRefusal } from './refusal.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -29,7 +30,7 @@ export async function openLogql(viewer, shown) {
   const query = shown ?? toLogql(viewer.terms, await viewer.schema);
   const area = h('textarea', { class: 'input', rows: 5, 'aria-label': 'Query', spellcheck: 'false', autofocus: true });
   const why = h('p', { class: 'why', role: 'alert' });
-  area.value = query;
+  area.defaultValue = query;
   const submit = async () => {
     const value = area.value.trim();
     if (value === query) return dialog.close();
@@ -39,9 +40,13 @@ export async function openLogql(viewer, shown) {
       value.startsWith('{') || isMetricQuery(value)
         ? await explainRefusal(viewer, terms)
         : ['A log query begins with {, and a metric query with a function such as sum( or rate(.'];
-    if (refusal) fill(why, ...refusal);
-    else viewer.setFilter(terms);
+    if (!refusal) return viewer.setFilter(terms);
+    fill(why, ...refusal);
+    area.dispatchEvent(new Event('refused'));
   };
+  const suggestions = h('div');
+  suggestIn({ input: area, parent: suggestions, screen: viewer.screen, range: viewer.range, terms: [], submit });
+  area.addEventListener('input', () => fill(why));
   area.addEventListener('keydown', (event) => {
     if (event.key !== 'Enter' || event.shiftKey) return;
     event.preventDefault();
@@ -51,14 +56,14 @@ export async function openLogql(viewer, shown) {
   const dialog = openDialog(
     'LogQL',
     'broad',
-    form(submit, area, why, h('footer', '', copy, h('button', 'button main', 'Show'))),
+    form(submit, area, why, suggestions, h('footer', '', copy, h('button', 'button main', 'Show'))),
   );
 }
 
 /** @param {Viewer} viewer */
 export function openGoTo(viewer) {
   const viewed = viewer.cursor.target()?.row.ts;
-  ask({ title: 'Go to a time', label: 'Time', hint: '14:32, -10m or a date' }, (text) => {
+  ask({ title: 'Go to a time', label: 'Time', hint: '14:32, yesterday 14:00, 2h ago' }, (text) => {
     const ms = parseTime(text, viewed ? toMs(viewed) : now());
     if (ms === undefined) return notATime(text);
     viewer.goToAnyTime(toTs(Math.min(ms, now())));

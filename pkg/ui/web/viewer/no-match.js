@@ -5,15 +5,45 @@ import { boundsOf, spanOf } from '../common/range.js';
 import { DAY, HOUR } from '../common/time.js';
 import { access } from '../page/access.js';
 import { button, fill, h, setText } from '../page/dom.js';
-import { duration, number } from '../page/format.js';
+import { counted, duration, number } from '../page/format.js';
 import { explainNoLogs } from '../page/no-logs.js';
+import { loadSuggestions } from '../page/query-field.js';
 import { go, lastRange } from '../page/route.js';
 import { termTitle } from './chips.js';
 import { searchAllAttributes, wantedTexts } from './searched.js';
 
+/** @import { Term } from '../common/filter.js' */
+/** @import { FilterScreen } from './toolbar.js' */
 /** @import { Viewer } from './viewer.js' */
 
 const MAX_COUNTED_FILTERS = 4;
+
+/** @param {Term} term */
+const isPhrase = (term) => term.kind === 'text' && term.anyCase && !term.not && /\S\s+\S/.test(term.value);
+
+/**
+ * A list that gets the filters which the user may have meant, as soon as they are known.
+ * @param {Pick<FilterScreen, 'screen' | 'range' | 'terms'>} view
+ */
+export function correctionList({ screen, range, terms }) {
+  const list = h('ul', { class: 'corrections', 'aria-live': 'polite' });
+  const load = async () => {
+    const { didYouMean } = await loadSuggestions();
+    const items = (await didYouMean(screen, range, terms)).map(({ terms: meant, text, why, lines }) => {
+      const label = why ? [`Lines ${why}`] : ['Did you mean ', h('code', '', text)];
+      return h(
+        'li',
+        '',
+        button('', () => go({ terms: meant }), ...label),
+        h('span', '', counted(lines, 'line')),
+      );
+    });
+    fill(list, ...items);
+  };
+  // The other ways out remain.
+  load().catch(() => {});
+  return list;
+}
 
 /**
  * @param {Viewer} viewer
@@ -51,6 +81,8 @@ export async function explainNoMatch(viewer, element) {
     element,
     h('h2', '', `No line of ${period} matches`),
     isLive && h('p', '', 'The next one will appear here.'),
+    terms.some(isPhrase) && h('p', 'hint', 'Several words are one phrase: they must follow each other in a line.'),
+    correctionList(viewer),
     attributes,
     access.control?.limits && h('p', 'hint', `${access.control.limits} No filter finds what is hidden.`),
     field &&

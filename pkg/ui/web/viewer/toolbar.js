@@ -1,13 +1,16 @@
 // The toolbar of the viewer. Its one field finds text as it is typed, and adds filters on Enter.
 
-import { addTerms, filterOf, searchOf } from '../common/filter.js';
+import { addTerms, filterOf, metricQueryOf, searchOf, withoutColons } from '../common/filter.js';
 import { followedId } from '../common/logql.js';
 import { access } from '../page/access.js';
 import { button, fill, h, icon, iconButton, setText, textInput, update } from '../page/dom.js';
 import { number, rangeName, zoneName } from '../page/format.js';
+import { suggestIn } from '../page/query-field.js';
 import { goBack } from '../page/route.js';
 import { settingsEvents } from '../page/settings.js';
-import { chipsOf, filterTitle } from './chips.js';
+import { keepView } from '../page/views.js';
+import { ChipList } from './chip-list.js';
+import { filterTitle } from './chips.js';
 import { explainRefusal } from './refusal.js';
 import { viewTabs } from './tabs.js';
 
@@ -20,7 +23,7 @@ import { viewTabs } from './tabs.js';
  * A screen with this toolbar: the lines, the chart or the patterns. `lineTerms` are the filters of
  * the other views, if they differ.
  * @typedef {Pick<Viewer, 'screen' | 'terms' | 'range' | 'schema' | 'setFilter' | 'openMenu' | 'focusContent'> & {
- *   commands: Record<'resources' | 'display' | 'range' | 'tenant' | 'logql' | 'overview', MenuItem>,
+ *   commands: Record<'resources' | 'display' | 'range' | 'tenant' | 'logql' | 'overview' | 'earlier' | 'later', MenuItem>,
  *   lineTerms?: Term[],
  * }} FilterScreen
  */
@@ -36,6 +39,8 @@ export class Toolbar {
   #why = h('p', { class: 'why', role: 'alert' });
   #keep = button({ class: 'link', title: 'Shift-Enter' }, () => this.#filter(), 'Only these');
   #searchFailure = '';
+  /** @type {string[]} */
+  #labels = [];
 
   /**
    * @param {FilterScreen} viewer
@@ -45,22 +50,21 @@ export class Toolbar {
     this.viewer = viewer;
     this.finder = finder;
     const { commands, terms, range, screen } = viewer;
-    const chips = chipsOf(terms).map(({ title, rest }) =>
-      h(
-        'li',
-        { class: 'chip', title },
-        h('span', '', title),
-        iconButton('', 'close', `Remove ${title}`, () => viewer.setFilter(rest)),
-      ),
-    );
+    this.chips = new ChipList(terms, {
+      remove: (rest) => viewer.setFilter(rest),
+      submit: (input, termsOf) => this.#apply(input, termsOf),
+      suggest: (input, others, submit) => this.#suggest(input, others, submit),
+      onChange: () => this.#clearRefusal(),
+    });
     this.steps = [
       iconButton('step', 'up', 'Previous match', () => finder?.commands.previousMatch.run()),
       iconButton('step', 'down', 'Next match', () => finder?.commands.nextMatch.run()),
     ];
+    /** @type {HTMLElement} */
     this.query = h(
       'div',
       { class: 'query', role: 'search' },
-      chips.length > 0 && h('ul', { class: 'chips', 'aria-label': 'Filters' }, ...chips),
+      terms.length > 0 && this.chips.element,
       iconButton('step', 'plus', commands.resources.name, commands.resources.run),
       this.input,
       h('div', 'matches', this.#count, ...this.steps, this.#keep),
@@ -91,7 +95,9 @@ export class Toolbar {
         screen.alerts.element,
         screen.route.tenant && button('button optional tenant', commands.tenant.run, screen.route.tenant, icon('down')),
         button('button optional', commands.logql.run, 'LogQL'),
+        range.to !== undefined && iconButton('button optional', 'back', commands.earlier.name, commands.earlier.run),
         rangeButton,
+        range.to !== undefined && iconButton('button optional later', 'back', commands.later.name, commands.later.run),
         zoneButton,
         access.button,
         iconButton('button', 'more', 'More', (anchor) => viewer.openMenu(anchor)),
@@ -108,7 +114,24 @@ export class Toolbar {
     );
     this.input.addEventListener('input', () => this.#onInput());
     this.input.addEventListener('keydown', (event) => this.#onKey(event));
+    this.input.addEventListener('focus', () => this.chips.endEdit());
+    this.#suggest(this.input, viewer.lineTerms ?? terms, () => this.#enter(false));
     this.#onInput();
+
+    viewer.schema.then(
+      ({ labels }) => {
+        this.#labels = labels;
+      },
+      // The screen reports it.
+      () => {},
+    );
+    // A panel in another console is no place where the user has been.
+    if (terms.length && window === top) keepView();
+  }
+
+  /** The search term of the text in the field, or null if that is a filter. */
+  get #typed() {
+    return searchOf(withoutColons(this.input.value, this.#labels));
   }
 
   /**
@@ -116,11 +139,7 @@ export class Toolbar {
    * @returns {TextTerm | null}
    */
   get search() {
-    return (
-      searchOf(this.input.value) ??
-      this.viewer.terms.filter((term) => 'anyCase' in term).findLast((term) => !term.not) ??
-      null
-    );
+    return this.#typed ?? this.viewer.terms.filter((term) => 'anyCase' in term).findLast((term) => !term.not) ?? null;
   }
 
   focus() {
@@ -136,7 +155,7 @@ export class Toolbar {
 
   /** @param {Status} status */
   draw({ search, gaps }) {
-    if (!search || !searchOf(this.input.value)) return;
+    if (!search || !this.#typed) return;
     const { position, count, done, failure } = search;
     const found = position ? `${number(position)} of ${number(count)}` : `${number(count)} found`;
     setText(this.#count, failure ? '' : !done ? `${found} …` : gaps ? `${found} in loaded lines` : found);
@@ -155,35 +174,72 @@ export class Toolbar {
 
   #onInput() {
     const text = this.input.value;
-    const isSearch = this.finder !== undefined && searchOf(text) !== null;
+    const isSearch = this.finder !== undefined && this.#typed !== null;
     for (const element of [...this.steps, this.#keep]) element.hidden = !isSearch;
     setText(this.#count, !isSearch && text.trim() ? 'Enter adds this filter' : '');
-    this.query.classList.remove('wrong');
     this.element.classList.toggle('searching', isSearch);
+    this.#clearRefusal();
+    this.finder?.call('search', this.search);
+  }
+
+  #clearRefusal() {
+    this.query.classList.remove('wrong');
     this.#searchFailure = '';
     fill(this.#why);
-    this.finder?.call('search', this.search);
+  }
+
+  /**
+   * @param {HTMLInputElement} input
+   * @param {Term[]} others
+   * @param {() => unknown} submit
+   */
+  #suggest(input, others, submit) {
+    const { screen, range } = this.viewer;
+    const edits = input !== this.input;
+    const terms = metricQueryOf(others) ? [] : others;
+    suggestIn({ input, parent: this.element, screen, range, terms, submit, edits, finds: !edits && !!this.finder });
   }
 
   /** @param {KeyboardEvent} event */
   #onKey(event) {
-    if (event.isComposing || (event.key !== 'Enter' && event.key !== 'Escape')) return;
+    const { key, isComposing, repeat, shiftKey } = event;
+    // A key that is held down stops at the end of the text.
+    const editsChip = key === 'Backspace' && !this.input.value && !repeat;
+    if (isComposing || (key !== 'Enter' && key !== 'Escape' && !editsChip)) return;
     event.preventDefault();
-    if (event.key === 'Escape') this.clear();
-    else if (this.finder && searchOf(this.input.value) && !event.shiftKey) this.finder.seek('match', -1);
+    if (editsChip) return this.chips.editLast();
+    if (key === 'Enter') return this.#enter(shiftKey);
+    this.clear();
+    this.viewer.focusContent();
+  }
+
+  /** @param {boolean} filters also by plain text */
+  #enter(filters) {
+    if (this.finder && this.#typed && !filters) this.finder.seek('match', -1);
     else if (this.input.value.trim()) return void this.#filter();
     this.viewer.focusContent();
   }
 
-  async #filter() {
-    const terms = addTerms(this.viewer.terms, filterOf(this.input.value));
+  #filter() {
+    return this.#apply(this.input, (text) => addTerms(this.viewer.terms, filterOf(text)));
+  }
+
+  /**
+   * Shows the filters that the text of a field leads to, or why the server refuses them.
+   * @param {HTMLInputElement} input
+   * @param {(text: string) => Term[]} termsOf
+   */
+  async #apply(input, termsOf) {
+    const text = input.value;
+    const terms = termsOf(withoutColons(text, (await this.viewer.schema).labels));
     const refusal = await explainRefusal(this.viewer, terms);
-    if (refusal) {
-      this.query.classList.add('wrong');
-      setText(this.#count, '');
-      fill(this.#why, ...refusal);
-    } else if (!this.viewer.screen.signal.aborted) {
-      this.viewer.setFilter(terms);
-    }
+    if (this.viewer.screen.signal.aborted) return;
+    if (!refusal) return this.viewer.setFilter(terms);
+    if (input.value !== text) return;
+
+    this.query.classList.add('wrong');
+    setText(this.#count, '');
+    fill(this.#why, ...refusal);
+    input.dispatchEvent(new Event('refused'));
   }
 }
