@@ -175,6 +175,18 @@ test('a search of all logs finds text in attributes, and says where it searched'
   assert.equal(await tab.page.getByLabel('Query', { exact: true }).inputValue(), '{app="api"} |~ "(?i)served"');
 });
 
+test('among many lines, a filter reads attributes only if one has its text', async (t) => {
+  const tab = await Tab.create(browser, t);
+  await tab.page.route('**/index/stats?*', (route) => route.fulfill({ json: { entries: 5_000_000 } }));
+  await tab.follow(server, '"try later"');
+  await tab.sees('.log .text', /^email send failed[^\n]*$/);
+  await tab.follow(server, 'upstream');
+  await tab.click('text only');
+  await tab.sees('dialog', /no line had the text in these attributes:exception_message/);
+  await tab.click('Search all attributes');
+  await tab.sees('dialog', /No other attribute of this range has the text/);
+});
+
 test('an empty result searches the attributes that the sample lacks', async (t) => {
   const tab = await (await Tab.create(browser, t)).follow(server, 'umbrella');
   await tab.sees('.log .text', /^job done customer="Umbrella Corp"$/);
