@@ -96,6 +96,7 @@ test('columns stay in the link, replace the other fields, and belong to their se
   await tab.page.getByRole('checkbox', { name: /^took/ }).check();
   await assertAccessible(tab);
   await tab.click('Done');
+  assert.match((await tab.page.getByRole('link', { name: 'Chart' }).getAttribute('href')) ?? '', /columns=route,took/);
   assert.equal(paramsOf(tab).get('lines.columns'), 'route,took');
 
   await tab.page.reload();
@@ -213,6 +214,25 @@ for (const [name, options] of Object.entries({ desktop: {}, phone: PHONE })) {
     await assertAccessible(tab);
   });
 }
+
+test('the trace of a JSON line is shown once, with its line breaks', async (t) => {
+  await server.pushTexts('pino', [JSON.stringify({ level: 'error', msg: 'failed', stack: STACK })]);
+  const tab = await (await Tab.create(browser, t)).follow(server, 'app=pino');
+  await tab.press('Enter');
+  await tab.sees('.entry tr', /^stackTraceback \(most recent call last\): …/m);
+  assert((await tab.text('.log .text')).endsWith(`\nstack: ${STACK}`));
+  assert.equal(await tab.page.locator('.stack').count(), 0);
+});
+
+test('an alert on found text sees it in attributes', async (t) => {
+  await server.push('alerted', [[nanos(Date.now()), 'sent', { answer: 'accepted' }]]);
+  const tab = await (await Tab.create(browser, t)).follow(server, 'app=alerted');
+  await tab.enter('/', 'mailbox full');
+  await tab.press('A');
+  await eventually(async () => assert.match(await server.tails(), /answer=~/));
+  await server.push('alerted', [[nanos(Date.now()), 'sent', { answer: 'Mailbox full' }]]);
+  await eventually(async () => assert.match(await tab.page.title(), /^\(1\)/));
+});
 
 test('a trace ID leads to the trace viewer, and its value is escaped', async (t) => {
   const tab = await (await Tab.create(browser, t)).follow(server, 'service_name=mailer');

@@ -9,7 +9,7 @@
 const dialog = (key, command) => async (/** @type {Tab} */ tab) => {
   if (await tab.text('dialog[open]')) await tab.press('Escape');
   await (command ? tab.enter(key, command) : tab.press(key));
-  await tab.sees('dialog[open]', key === 'l' ? /postgres/ : /\w/);
+  await tab.sees('dialog[open]', { l: /postgres/, K: /errors/ }[key] ?? /\w/);
 };
 
 /**
@@ -37,6 +37,8 @@ export const VIEWS = {
   keys: dialog('?'),
   commands: dialog(':'),
   resources: dialog('l'),
+  pods: dialog('K'),
+  columns: dialog(':', 'choose columns'),
   shapes: dialog('z'),
   save: dialog('s'),
   capture: dialog(':', 'save as capture'),

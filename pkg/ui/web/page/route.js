@@ -2,6 +2,7 @@
 
 import { labelName } from '../common/fields.js';
 import { fieldTerm, metricQueryOf, parseFilter, writeFilter } from '../common/filter.js';
+import { followedId } from '../common/logql.js';
 import { isMeasure } from '../common/measures.js';
 import { MINUTE, now, parseDuration, writeDuration } from '../common/time.js';
 import { notATime, parseTime } from './format.js';
@@ -135,10 +136,11 @@ function writeChart(params, { chart = {}, compare }) {
 function leavesService(old, terms) {
   /** @param {Term[]} some */
   const services = (some) =>
-    some.flatMap((term) => {
-      if (term.kind === 'id' && !term.not) return term.value;
-      return term.kind === 'field' && term.op === '=' && SERVICE_LABELS.includes(term.name) ? term.values : [];
-    });
+    some.flatMap((term) =>
+      term.kind === 'field' && term.op === '=' && SERVICE_LABELS.includes(term.name) ? term.values : [],
+    );
+  if (followedId(terms) && !followedId(old)) return true;
+
   const before = services(old);
   const after = services(terms);
   return before.length > 0 && after.length > 0 && !after.some((name) => before.includes(name));

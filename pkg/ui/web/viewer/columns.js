@@ -7,6 +7,7 @@ import { shorten } from '../page/line-view.js';
 import { loadPart } from '../page/parts.js';
 import { chartHref, currentRoute, hrefOf, MAX_COLUMNS, visit } from '../page/route.js';
 import { openCountBy } from './reports.js';
+import { viewTabs } from './tabs.js';
 
 /** @import { LineRow } from '../window/rows.js' */
 /** @import { Viewer } from './viewer.js' */
@@ -67,6 +68,8 @@ export class Columns {
     this.names = columns;
     this.wholeLines = wholeLines;
     history.replaceState(history.state, '', hrefOf({ columns, wholeLines, line: currentRoute().line }));
+    // The links of the tabs carry the columns.
+    this.viewer.toolbar.element.querySelector('.views')?.replaceWith(viewTabs(currentRoute()));
     this.viewer.scroller.relayout();
   }
 

@@ -3,6 +3,9 @@
 import { failureOf } from '../common/api.js';
 import { addTerms, minimumLevel, searchOf, writeFilter } from '../common/filter.js';
 import { DEBUG, ERROR, INFO, WARN } from '../common/levels.js';
+import { searchesAttributes } from '../common/logql.js';
+import { boundsOf } from '../common/range.js';
+import { loadSchema } from '../common/schema.js';
 import { NO_SHAPES, shapeTerm } from '../common/shapes.js';
 import { MINUTE, SECOND, toMs } from '../common/time.js';
 import { withCommonCommands } from '../page/commands.js';
@@ -102,7 +105,12 @@ async function copyLines(viewer, all) {
 async function toggleAlert(viewer, added) {
   const { alerts, api } = viewer.screen;
   const terms = addTerms(viewer.terms, added ? [added] : []);
-  viewer.statusLine.say(alerts.toggle(api, terms, await viewer.schema, filterTitle(terms)));
+  const { start, end } = boundsOf(viewer.range);
+  const isText = added !== null && searchesAttributes(added);
+  const schema = await (isText ? loadSchema(api, start, end, terms).catch(() => viewer.schema) : viewer.schema);
+  // An alert reads only new lines, so attributes cost it little.
+  const attributes = schema.attributes ?? schema.checkedAttributes;
+  viewer.statusLine.say(alerts.toggle(api, terms, { ...schema, attributes }, filterTitle(terms)));
 }
 
 /** @param {Viewer} viewer */

@@ -6,6 +6,7 @@ import { button, h } from '../page/dom.js';
 import { counted, dateTime, duration, number, zoneName } from '../page/format.js';
 import { requestHref } from '../page/line-view.js';
 import { chartHref, visit } from '../page/route.js';
+import { settings } from '../page/settings.js';
 import { openCountBy } from './reports.js';
 import { traceLink } from './trace-link.js';
 
@@ -31,8 +32,11 @@ const LIBRARY_FRAME =
  */
 const cut = (text, length) => (text.length > length ? `${text.slice(0, length)}…` : text);
 
-/** @param {Field} field */
-const isTrace = ({ value }) => value.trim().includes('\n');
+/**
+ * The opened row has unfolded the traces of its own text, unless it shows that as it is written.
+ * @param {Field} field
+ */
+const isTrace = ({ value, isInText }) => value.trim().includes('\n') && !(isInText && settings.layout);
 
 /**
  * A stack trace in which the frames of libraries are quiet.
@@ -96,7 +100,9 @@ function tableMaker(viewer, { id, traceId }) {
   const rowOf = (field) => {
     const { name, value } = field;
     const isId = value !== '' && (value === id || value === traceId);
-    const shown = isId ? h('a', { href: requestHref(value) }, value) : cut(value.trimEnd(), MAX_VALUE_LENGTH);
+    const shown = isId
+      ? h('a', { href: requestHref(value) }, value)
+      : cut(value.trimEnd().replace(/\r?\n.*/s, ' …'), MAX_VALUE_LENGTH);
     const text = h('span', '', shown);
     const slot = h('td');
     const row = h('tr', { tabindex: 0 }, h('th', { scope: 'row' }, name), h('td', '', text), slot);

@@ -141,7 +141,7 @@ function describeFields(line) {
     const isSent = line.metadata?.[name] !== undefined || named === 'trace';
     /** @type {typeof named} */
     const origin = Object.hasOwn(line.stream.labels, name) ? 'sender' : isSent ? named : 'line';
-    return { name, value, origin };
+    return { name, value, origin, isInText: origin === 'line' && !isSent && line.parsed?.[name] === undefined };
   });
 }
 
