@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { eventually, launch, Tab } from '../support/browser.js';
+import { assertAccessible, eventually, launch, Tab } from '../support/browser.js';
 import { leadsTo, legend, savedRows, seesRows } from '../support/charts.js';
 import { ReverseProxy } from '../support/proxy.js';
 import { BINARY, Server } from '../support/server.js';
@@ -142,6 +142,30 @@ test('a warning hatches the time for which the server gives it', async (t) => {
   damage = { from: 0, to: 0 };
   await tab.click('Try again');
   await eventually(async () => assert.equal(await hatch.count(), 0));
+});
+
+test('a damaged block marks its own time, and no other', async (t) => {
+  const stored = await new Server().start();
+  t.after(() => stored.close());
+  const from = Math.floor(Date.now() / 60_000 - 20) * 60_000;
+  const blocks = () =>
+    readdirSync(stored.dataFolder, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.blk'));
+  for (const [flushed, second] of [1, 301, 541].entries()) {
+    for (const later of [0, 58]) await stored.pushTexts('stored', ['level=info'], from + (second + later) * 1000);
+    await fetch(`${stored.url}/flush`, { method: 'POST' });
+    await eventually(() => assert.equal(blocks().length, flushed + 1));
+  }
+  await stored.stop();
+  truncateSync(join(stored.dataFolder, blocks().sort()[1]), 20);
+  await stored.start();
+
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${stored.url}/ui/?view=chart&from=${from}&to=${from + 600_000}`);
+  await seesRows(tab, ['info 4']);
+  await tab.sees('.state', /is incomplete/);
+  const hatch = tab.page.locator('.hatched');
+  assert.deepEqual([await hatch.getAttribute('x'), await hatch.getAttribute('width')], ['50.00%', '10.00%']);
+  await assertAccessible(tab);
 });
 
 test('under open, a chart is incomplete until the files are loaded', async (t) => {

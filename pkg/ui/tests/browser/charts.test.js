@@ -97,6 +97,24 @@ test('two clicks find the ten URLs with most 5xx among over 500', async (t) => {
   await assertAccessible(tab);
 });
 
+test('a low limit of series leaves the ranking whole', async (t) => {
+  const strict = await new Server({ limits: { max_query_series: 12 } }).start();
+  t.after(() => strict.close());
+  await strict.push('few', [at(1, 'user=u7'), ...times(30, (n) => at(2, `user=u${n}`))]);
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${strict.url}/ui/?view=chart&chart.by=user&chart.top=1`);
+  await seesRows(tab, ['u7 2', 'other 29']);
+});
+
+test('a label and a parsed field of one name are not mixed', async (t) => {
+  await server.push({ app: 'mixed', zone: 'a' }, [at(1, 'n=1'), at(2, 'n=1 zone=b')]);
+  await server.push('mixed', [at(3, 'n=1 zone=a')]);
+  const tab = await open(t, { q: 'app=mixed n=1', view: 'chart', 'chart.by': 'zone' });
+  await seesRows(tab, ['a 2']);
+  await leadsTo(tab, clickLink(tab, 'a'), 2);
+  await leadsTo(tab, () => tab.page.locator('.counts a[href]').click(), 1);
+});
+
 test('two clicks chart p95 by route, and lines without a number or a route are counted apart', async (t) => {
   const tab = await open(t, { q: 'app=api' });
   await clickLink(tab, 'Chart')();
@@ -256,15 +274,12 @@ test('keys alone fill the sentence, open a point, and compare', async (t) => {
   await leadsTo(tab, () => tab.press('Enter'), 5);
 
   await tab.press('h', 'Home', 'PageDown', 'Shift+ArrowRight', 'Shift+ArrowRight', 'Enter');
-  const params = () => new URL(tab.page.url()).searchParams;
-  assert.deepEqual(
-    [params().get('compare.from'), params().get('compare.to')],
-    [iso(FROM + 50_000), iso(FROM + 65_000)],
-  );
-
+  const compared = () => ['from', 'to'].map((end) => new URL(tab.page.url()).searchParams.get(`compare.${end}`));
   await tab.sees('.graph.half .ends', /checkout/);
-  await tab.press('h', 'End', 'PageUp', 'b');
-  assert.deepEqual([params().get('compare.from'), params().get('compare.to')], [iso(FROM + 545_000), null]);
+  assert.deepEqual(compared(), [iso(FROM + 50_000), iso(FROM + 65_000)]);
+
+  await tab.press('h', 'End', 'PageUp', 'c');
+  await eventually(() => assert.deepEqual(compared(), [iso(FROM + 545_000), null]));
 });
 
 test('dragging compares a span, its edge can be moved, and a time splits the range', async (t) => {

@@ -88,6 +88,10 @@ export class Server {
     writeFileSync(join(this.#folder, name), text, { mode: 0o600 });
   }
 
+  get dataFolder() {
+    return join(this.#folder, 'data');
+  }
+
   /** @param {string} address */
   async start(address = '127.0.0.1:0') {
     const child = spawn(BINARY, [...this.#args, '--http-listen', address], {

@@ -92,6 +92,7 @@ export class ChartView {
     return h(
       'div',
       'tools',
+      button('button', () => this.explorer.commands.saveView.run(), 'Save'),
       button('button', () => this.explorer.commands.link.run(), 'Copy link'),
       button({ class: 'button', title: 'Save the points as CSV' }, () => this.save('points'), 'CSV'),
       button('button edged', () => this.askTime(), 'Before and after'),

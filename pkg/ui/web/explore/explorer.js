@@ -46,7 +46,7 @@ function explorerCommands(explorer) {
   const own = {
     find: command('Filter', '/', /** @returns {unknown} */ () => explorer.toolbar.focus()),
     graph: onChart('Into the chart; arrows move, Shift selects, Enter opens', 'h', (chart) => chart.graph.area.focus()),
-    around: onChart('Compare before and after a time', 'b', (chart) => chart.cursor.compareAround() || chart.askTime()),
+    around: onChart('Compare before and after a time', 'c', (chart) => chart.cursor.compareAround() || chart.askTime()),
     points: onChart('Save the points as CSV', 's', (chart) => chart.save('points')),
     table: onChart('Save the table as CSV', '', (chart) => chart.save('table')),
     link: command('Copy link to this view', 'Y', /** @returns {unknown} */ () => explorer.copyLink()),
@@ -146,7 +146,7 @@ export class Explorer {
   openMenu(anchor) {
     const all = this.commands;
     const chart = this.chart ? [[all.around, all.points, all.table]] : [];
-    openMenu(anchor, [[all.range, all.logql, all.link], ...chart, [all.display, all.palette, all.help]]);
+    openMenu(anchor, [[all.range, all.logql, all.link, all.saveView], ...chart, [all.display, all.palette, all.help]]);
   }
 
   focusContent() {

@@ -55,6 +55,9 @@ export class Feed {
   #isLoading = false;
   #nextLoadAt = 0;
   #nextReloadAt = 0;
+  /** The time from which the whole range may be read again. */
+  #restedAt = 0;
+  #isRangeStale = false;
 
   /**
    * @param {Api} api
@@ -89,7 +92,8 @@ export class Feed {
     if (now() < this.#nextLoadAt || (document.hidden && this.plot)) return false;
     if (!this.isLive) return this.#staleFrom < Infinity;
 
-    if (now() >= this.#nextReloadAt) this.#staleFrom = 0;
+    if (now() >= Math.max(this.#nextReloadAt, this.#restedAt)) this.#staleFrom = 0;
+    if (this.#isRangeStale && now() >= this.#restedAt) this.#markStale(this.to);
     if (this.tail?.state.kind !== 'open') this.#markStale(this.to - LATENESS);
     return this.#staleFrom < Infinity;
   }
@@ -162,18 +166,20 @@ export class Feed {
     this.#staleFrom = Infinity;
     this.#isLoading = true;
     try {
-      const wasWhole = await this.#query(staleFrom);
+      const scope = await this.#query(staleFrom);
+      const rest = REST_FACTOR * (now() - begin);
       this.failure = null;
-      if (wasWhole) this.#nextReloadAt = now() + Math.max(RELOAD_INTERVAL, 2 * REST_FACTOR * (now() - begin));
-      // A slow query of the whole range says nothing about the cost of the next one.
-      this.#nextLoadAt = now() + Math.max(MIN_REST, wasWhole && !this.tail ? 0 : REST_FACTOR * (now() - begin));
+      // A slow query of the whole range says nothing about the cost of the newest steps.
+      this.#nextLoadAt = now() + Math.max(MIN_REST, scope === 'steps' ? rest : 0);
+      if (scope !== 'steps') this.#restedAt = now() + rest;
+      if (scope === 'all') this.#nextReloadAt = now() + Math.max(RELOAD_INTERVAL, 2 * rest);
     } catch (error) {
       this.failure = failureOf(error);
-      this.#markStale(staleFrom);
-      // A refused query is repeated only where the next answer may differ.
-      const isFinal = this.failure.kind === 'refused' && !this.isLive;
-      const rest = this.failure.kind === 'refused' ? RELOAD_INTERVAL / 3 : MIN_REST;
-      this.#nextLoadAt = isFinal ? Infinity : now() + Math.max(rest, REST_FACTOR * (now() - begin));
+      // A field may have outgrown its ranking. Only a live range can change a refusal.
+      const isRefused = this.failure.kind === 'refused';
+      const rest = Math.max(isRefused ? RELOAD_INTERVAL / 3 : MIN_REST, REST_FACTOR * (now() - begin));
+      this.#markStale(isRefused ? 0 : staleFrom);
+      this.#nextLoadAt = isRefused && !this.isLive ? Infinity : now() + rest;
     }
     this.#isLoading = false;
     if (this.api.closed) return;
@@ -183,8 +189,9 @@ export class Feed {
   }
 
   /**
-   * Queries the steps from a time on. Returns whether that was the whole range.
+   * Queries the steps from a time on, and the values of the range if they are due.
    * @param {number} staleFrom
+   * @returns {Promise<'all' | 'steps and range' | 'steps'>}
    */
   async #query(staleFrom) {
     const { from: fixedFrom, to: fixedTo, since } = this.range;
@@ -204,11 +211,12 @@ export class Feed {
     const rangeWarnings = [];
     /** @param {(window: number) => string} query */
     const askRange = (query) => this.#instant(query(to - start), to, (warning) => rangeWarnings.push(warning));
-    const source = isWhole ? await this.source.ranked(askRange) : this.source;
+    const { source, known } = isWhole ? await this.source.ranked(askRange) : { source: this.source, known: [] };
+    const asksRange = isWhole || (!source.isTailEnough && now() >= this.#restedAt);
     const span = { from: isWhole && source.isAtEnds ? from - 1 : from, to };
     const [samples, whole] = await Promise.all([
       this.#querySteps(source, span, size, (warning) => stepWarnings.push(warning)),
-      isWhole || !source.isTailEnough ? askRange((window) => source.rangeQuery(window)) : this.#whole,
+      asksRange ? askRange((window) => source.rangeQuery(window, known)) : this.#whole,
     ]);
 
     /** @param {Span} part */
@@ -224,13 +232,22 @@ export class Feed {
     this.warning = stepWarnings[0] ?? rangeWarnings[0] ?? this.warning;
 
     this.#samples.remove(isWhole ? -Infinity : Math.floor(from / size), Infinity);
-    for (const sample of samples) this.#samples.add(sample.step, sample);
-    if (!isWhole && source.needsRanking(samples)) this.#markStale(0);
-    this.#whole = whole;
     this.source = source;
+    this.#add(samples);
+    this.#whole = [...known, ...whole];
+    this.#isRangeStale = !asksRange && !source.isTailEnough;
     this.size = size;
     this.to = to;
-    return isWhole;
+    if (isWhole) return 'all';
+    return asksRange ? 'steps and range' : 'steps';
+  }
+
+  /** @param {(Sample & { step: number })[]} samples */
+  #add(samples) {
+    const { regroup = (labels) => labels, merge, needsRanking } = this.source;
+    const regrouped = samples.map((sample) => ({ ...sample, labels: regroup(sample.labels) }));
+    for (const sample of regrouped) this.#samples.add(sample.step, sample, merge);
+    if (needsRanking(regrouped)) this.#nextReloadAt = 0;
   }
 
   /** Opens the tail, or another one if the series have changed. */
@@ -283,8 +300,7 @@ export class Feed {
 
     const step = Math.floor(start / size);
     if (!source.merge) this.#samples.remove(step, step + 1);
-    for (const sample of samples) this.#samples.add(step, sample, source.merge);
-    if (source.needsRanking(samples)) this.#markStale(0);
+    this.#add(samples.map((sample) => ({ ...sample, step })));
     this.to = end;
   }
 

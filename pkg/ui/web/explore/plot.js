@@ -48,10 +48,13 @@
  * @typedef {object} Source
  * @property {(size: number, span: number) => number} stepSize adapts the usual size
  * @property {(size: number) => number} tick the time between frames of the tail; it divides `size`
- * @property {(ask: AskRange) => Promise<Source>} ranked the source with the series of the range
+ * @property {(ask: AskRange) => Promise<{ source: Source, known: Sample[] }>} ranked the source with
+ *   the series of the range, and those answers to `rangeQuery` that it has learnt on the way
  * @property {(window: number) => string} stepQuery
  * @property {(tick: number) => string} tailQuery
- * @property {(window: number) => string} rangeQuery values that no steps add up to, or ''
+ * @property {(window: number, known: Sample[]) => string} rangeQuery values that no steps add up to,
+ *   or ''
+ * @property {(labels: Labels) => Labels} [regroup] the series to which a sample is added
  * @property {(labels: Labels, before: number, added: number) => number} [merge] adds a frame to its
  *   step; without it, a frame replaces its step
  * @property {boolean} [isAtEnds] true if values are those at the ends of the steps; the start of the

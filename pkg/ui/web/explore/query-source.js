@@ -69,8 +69,8 @@ export class QuerySource {
   /** @param {number} size */
   tick = (size) => (size > SLOW_TICK && size % SLOW_TICK === 0 ? SLOW_TICK : SECOND);
 
-  /** @returns {Promise<Source>} */
-  ranked = async () => this;
+  /** @type {Source['ranked']} */
+  ranked = async () => ({ source: this, known: [] });
 
   stepQuery = () => this.query;
 

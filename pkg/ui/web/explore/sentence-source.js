@@ -4,7 +4,8 @@
 // * Every number is counted with the filters that its link has, so the lines there agree with it.
 // * `offset 1ns` makes a window include its start and not its end, as a range of lines does.
 // * The series are chosen by one `topk` over the range, and then asked for by name. No answer thus
-//   reaches the server's limit of series.
+//   reaches the server's limit of series. Each part of a query reads all lines, so a field with few
+//   values has its lines counted in one part, which is regrouped here.
 // * "Other" is computed from its lines. Lines that lack a field are counted apart.
 
 import { addTerms, fieldTerm } from '../common/filter.js';
@@ -29,11 +30,18 @@ import { COUNT, PLAIN, unitOf } from './units.js';
 /** @import { Sentence } from './sentence.js' */
 
 /** @typedef {{ terms: Term[], schema: Schema, sentence: Sentence, form: ValueForm }} Subject */
+/**
+ * `values` are those of `by` that have a series. `isFew` if one answer can hold all values.
+ * @typedef {{ values: string[], isFew: boolean, hasOther: boolean }} Ranking
+ */
 /** @typedef {{ name: 'top' | 'other', terms: Term[], by: string }} Group */
 /** @typedef {{ samples: Samples, steps: Step[], whole: Sample[] }} Answers */
 
 /** The label that tells the parts of a query apart. */
 const PART = '__part__';
+/** Both are well below the server's usual limit of series, which leaves room for new values. */
+const RANKED_VALUES = 250;
+const FEW_VALUES = 200;
 const CONVERSIONS = { number: '', duration: 'duration', size: 'bytes' };
 
 /** @param {string} name */
@@ -65,12 +73,14 @@ export class SentenceSource {
 
   /**
    * @param {Subject} subject
-   * @param {string[]} values those of `by` that have a series
+   * @param {Ranking} ranking
    */
-  constructor(subject, values = []) {
+  constructor(subject, { values, isFew, hasOther } = { values: [], isFew: false, hasOther: false }) {
     const { terms, sentence, form } = subject;
     this.subject = subject;
     this.values = values;
+    this.isFew = isFew;
+    this.hasOther = hasOther;
     this.measure = measureOf(sentence);
     /** @type {boolean} */
     this.isTailEnough = this.measure.merge !== undefined;
@@ -147,23 +157,49 @@ export class SentenceSource {
   }
 
   /**
+   * The largest values of `by` with their numbers, and whether those are all.
+   * @param {AskRange} ask
+   */
+  async #largest(ask) {
+    const { by, top } = this.subject.sentence;
+    const terms = withFields(this.measured, by);
+    /** @param {number} count */
+    const largest = (count) => ask((window) => `topk(${count}, ${this.#value(terms, by, exactWindow(window))})`);
+    try {
+      const best = await largest(RANKED_VALUES);
+      return { best, isAll: best.length <= FEW_VALUES };
+    } catch (error) {
+      if (!String(error).includes('maximum number of series')) throw error;
+      return { best: await largest(top), isAll: false };
+    }
+  }
+
+  /**
    * Series keep their places, and new ones take those that are free.
    * @param {AskRange} ask
-   * @returns {Promise<Source>}
+   * @returns {ReturnType<Source['ranked']>}
    */
   async ranked(ask) {
     const { by, top } = this.subject.sentence;
-    if (!this.isRanked || this.values.length >= top) return this;
+    if (!this.isRanked) return { source: this, known: [] };
 
-    const terms = withFields(this.measured, by);
-    const best = await ask((window) => `topk(${top}, ${this.#value(terms, by, exactWindow(window))})`);
-    const ranking = inPlaces(
-      best.map(({ labels, value }) => ({ key: labels[by], whole: value })),
-      [],
-      top,
-    );
-    const values = new Set([...this.values, ...ranking.map(({ key }) => key)]);
-    return new SentenceSource(this.subject, [...values].slice(0, top));
+    const { best, isAll } = await this.#largest(ask);
+    const ranking = best.map(({ labels, value }) => ({ key: labels[by], whole: value }));
+    const sorted = inPlaces(ranking, [], top).map(({ key }) => key);
+    const values = [...new Set([...this.values, ...sorted])].slice(0, top);
+    const placed = best.filter(({ labels }) => values.includes(labels[by]));
+    const others = best.length - placed.length;
+
+    /** @type {Sample[]} */
+    const known = [];
+    if (isAll) known.push({ labels: { [PART]: 'other values' }, value: others });
+    if (isAll || placed.length === values.length) {
+      known.push(...placed.map(({ labels, value }) => ({ labels: { ...labels, [PART]: 'top value' }, value })));
+    }
+    return {
+      source: new SentenceSource(this.subject, { values, isFew: isAll, hasOther: !isAll || others > 0 }),
+      known,
+    };
   }
 
   /**
@@ -171,16 +207,38 @@ export class SentenceSource {
    * @param {boolean} withValues
    */
   #partsQuery(ms, withValues) {
+    const { schema, sentence } = this.subject;
     const window = exactWindow(ms);
     /** @type {Record<string, string>} */
     const parts = {};
     for (const { name, terms, by } of this.#groups) {
-      parts[`${name} lines`] = this.#lines(terms, by, window);
-      if (withValues && this.measure.reads !== 'lines') parts[`${name} value`] = this.#value(terms, by, window);
+      const hasValue = withValues && this.measure.reads !== 'lines' && (name === 'top' || this.hasOther);
+      if (hasValue) parts[`${name} value`] = this.#value(terms, by, window);
+      if (!this.isFew) parts[`${name} lines`] = this.#lines(terms, by, window);
     }
-    for (const { name, terms } of this.lacking) parts[`without ${name} lines`] = this.#lines(terms, '', window);
+
+    // A filter by a stream label does not see a parsed field of that name, but a grouping would.
+    const isLabel = schema.labels.includes(sentence.by);
+    if (this.isFew) {
+      // The term that every line passes brings the parsers of its field.
+      const term = isLabel ? fieldTerm(sentence.by, [''], '!=') : fieldTerm(sentence.by, ['(?s).*'], '=~');
+      parts['all lines'] = this.#lines([...this.measured, term], sentence.by, window);
+    }
+    for (const { name, terms } of this.lacking) {
+      const isCounted = this.isFew && name === sentence.by && !isLabel;
+      if (!isCounted) parts[`without ${name} lines`] = this.#lines(terms, '', window);
+    }
     return joined(parts);
   }
+
+  /** @type {NonNullable<Source['regroup']>} */
+  regroup = (labels) => {
+    if (labels[PART] !== 'all lines') return labels;
+
+    const { by } = this.subject.sentence;
+    if (this.values.includes(labels[by])) return { [by]: labels[by], [PART]: 'top lines' };
+    return { [PART]: labels[by] ? 'other lines' : `without ${by} lines` };
+  };
 
   /** @param {number} window */
   stepQuery = (window) => this.#partsQuery(window, true);
@@ -188,18 +246,21 @@ export class SentenceSource {
   /** @param {number} tick */
   tailQuery = (tick) => this.#partsQuery(tick, this.isTailEnough);
 
-  /** @param {number} ms */
-  rangeQuery(ms) {
-    const { by: field, top } = this.subject.sentence;
+  /**
+   * @param {number} ms
+   * @param {Sample[]} known
+   */
+  rangeQuery(ms, known) {
     const window = exactWindow(ms);
     /** @type {Record<string, string>} */
     const parts = {};
     for (const { name, terms, by } of this.#groups) {
       const isOther = name === 'other';
-      if (isOther && this.values.length < top) continue;
+      if (isOther && !this.hasOther) continue;
       if (!this.isTailEnough) parts[`${name} value`] = this.#value(terms, by, window);
-      if (isOther) parts['other values'] = `count(${this.#lines(terms, field, window)})`;
+      if (isOther) parts['other values'] = `count(${this.#lines(terms, this.subject.sentence.by, window)})`;
     }
+    for (const { labels } of known) delete parts[labels[PART]];
     return joined(parts);
   }
 
@@ -208,8 +269,7 @@ export class SentenceSource {
     (labels[PART].endsWith('lines') ? add : (this.measure.merge ?? add))(before, added);
 
   /** @param {Sample[]} samples */
-  needsRanking = (samples) =>
-    this.values.length < this.subject.sentence.top && samples.some(({ labels }) => labels[PART] === 'other lines');
+  needsRanking = (samples) => !this.hasOther && samples.some(({ labels }) => labels[PART] === 'other lines');
 
   /**
    * @param {Answers} answers
@@ -328,6 +388,6 @@ export class SentenceSource {
     const window = `[${size % SECOND ? `${size}ms` : writeDuration(size)}]`;
     const query =
       sentence.show === 'rate' ? this.#lines(selected, by, window, 'rate') : this.#value(selected, by, window);
-    return this.values.length < sentence.top ? query : `topk(${sentence.top}, ${query})`;
+    return this.hasOther ? `topk(${sentence.top}, ${query})` : query;
   }
 }

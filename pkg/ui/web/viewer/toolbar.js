@@ -49,6 +49,7 @@ export class Toolbar {
   constructor(viewer, finder) {
     this.viewer = viewer;
     this.finder = finder;
+    if (!finder) this.input.placeholder = 'Filter, or type a metric query';
     const { commands, terms, range, screen } = viewer;
     this.chips = new ChipList(terms, {
       remove: (rest) => viewer.setFilter(rest),
