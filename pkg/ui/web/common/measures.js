@@ -2,7 +2,7 @@
 
 /** Last words of the names of numbers that are neither added nor averaged. */
 const NAMING_WORD =
-  /^([pt]?id|uid|gid|rid|(req|user|order|trace|span|thread|process|session)id|status|code|port|version|level|severity|line|lineno|ts|timestamp|at|date|year|user|order|thread|partition|shard|zip)$/;
+  /^([pt]?id|uid|gid|rid|(req|msg|user|order|trace|span|thread|process|session)id|status|code|port|version|level|severity|line|lineno|ts|timestamp|at|date|year|user|order|thread|partition|shard|zip)$/;
 
 /**
  * The words of a name in lower case: `upstreamTime_ms` has three.

@@ -1,4 +1,5 @@
-// The picture of a plot. Curves are stretched; text and dots are placed in percent and keep their size.
+// The picture of a plot. Curves are stretched; text and dots are placed in percent and keep their
+// size.
 
 import { MINUTE, now, SECOND } from '../common/time.js';
 import { timeTicks } from '../page/chart.js';
@@ -131,11 +132,12 @@ export class Graph {
       ];
     });
     const { to } = this.#range;
+    const hasRoomAbove = width > (0.6 * plot.caption.length + LABEL_WIDTH) * fontSize;
     fill(
       this.#ground,
       ...hatches,
       isLive && svg('rect', { class: 'newest-step', ...this.#band({ from: to - size, to }) }),
-      isLive && svg('text', { x: '100%', y: -8, 'text-anchor': 'end' }, 'still filling'),
+      isLive && hasRoomAbove && svg('text', { x: '100%', y: -8, 'text-anchor': 'end' }, 'still filling'),
       svg('rect', { class: 'time-axis', y: '100%', width: '100%', height: '2.2em' }),
       svg('text', { y: -8 }, plot.caption),
       svg('g', { class: 'grid' }, ...grid),

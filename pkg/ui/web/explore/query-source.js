@@ -13,7 +13,7 @@ import { highest, inPlaces, placeStyle } from './plot.js';
 /** @import { Plot, Source, Step } from './plot.js' */
 /** @import { Samples } from './samples.js' */
 
-/** Steps become as short as the query's window, up to this many, so that no line lies between them. */
+/** Up to this many steps, they are as short as the window, so that no line lies between them. */
 const MAX_STEPS = 1000;
 const SLOW_TICK = 5 * SECOND;
 
@@ -84,7 +84,7 @@ export class QuerySource {
 
   /**
    * A window includes its end and not its start, and a range of lines does the reverse. That
-   * matters only for lines whose times are whole milliseconds, and for those a shift by one is exact.
+   * matters only for lines whose times are whole milliseconds, where a shift by one is exact.
    * @param {Step} first
    * @param {Step} last
    */
