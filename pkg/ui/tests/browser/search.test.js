@@ -75,8 +75,6 @@ const lists = (tab, ...rows) =>
         .join('\n'),
     );
     assert(`\n${shown}\n`.includes(`\n${rows.join('\n')}\n`), `${rows.join('\n')}\nis not in\n${shown}`);
-    if (process.env.SHOTS)
-      await tab.page.screenshot({ path: `${process.env.SHOTS}/${rows[0].replace(/\W+/g, '_')}.png` }); // SHOT
   }, 20_000);
 
 /**
@@ -234,9 +232,29 @@ test('an empty result names what may have been meant', async (t) => {
     await eventually(async () => assert.equal(await tab.text('.corrections li:first-child'), offer), 20_000);
   }
   await assertAccessible(tab);
-  if (process.env.SHOTS) await tab.page.screenshot({ path: `${process.env.SHOTS}/empty.png` }); // SHOT
   await tab.click(/^Did you mean/);
   await matches(tab, 21);
+});
+
+test('a chart and the patterns suggest values, and what may have been meant', async (t) => {
+  const tab = await Tab.create(browser, t);
+  for (const [search, offer] of [
+    ['app=chekout&view=patterns', 'app=checkout'],
+    [encodeURIComponent('sum(rate({app="chekout"}[5m]))'), 'sum(rate({app="checkout"}[5m]))'],
+    ['app=chekout&view=chart', 'app=checkout'],
+  ]) {
+    await tab.page.goto(`${server.url}/ui/?q=${search}`);
+    await eventually(async () => assert.equal(await tab.text('.corrections li'), `Did you mean ${offer}630 lines`));
+    await assertAccessible(tab);
+  }
+  await tab.click(/^Did you mean/);
+  await tab.sees('.chip', /^app = checkout$/);
+  await tab.press('/');
+  await type(tab, 'method=P');
+  await lists(tab, '1 of 2 values of method|lines', 'POST|210');
+  await tab.press('Enter');
+  await hasFilter(tab, 'app=checkout method=POST');
+  assert.match(tab.page.url(), /view=chart/);
 });
 
 test('LogQL is completed in the field, and repaired', async (t) => {
@@ -371,7 +389,6 @@ test('the range is typed, picked in a calendar, shifted and widened', async (t) 
   await tab.click('29 March 2025');
   await tab.press('ArrowRight', 'Enter');
   await assertAccessible(tab);
-  if (process.env.SHOTS) await tab.page.screenshot({ path: `${process.env.SHOTS}/range.png` }); // SHOT
   await tab.click('Show');
   await hasRange('2025-03-28T23:00', '2025-03-30T22:00');
 

@@ -11,6 +11,7 @@ import { ask } from '../page/pickers.js';
 import { go, hrefOf, lastRange } from '../page/route.js';
 import { settingsEvents } from '../page/settings.js';
 import { download } from '../viewer/dialogs.js';
+import { correctionList } from '../viewer/no-match.js';
 import { comparison } from './compare.js';
 import { baselineOf } from './compare-baselines.js';
 import { pointsCsv, tableCsv } from './csv.js';
@@ -263,10 +264,12 @@ export class ChartView {
     const offers = wider.map((since) =>
       h('a', { class: 'offer', href: hrefOf(lastRange(since)) }, `Last ${duration(since)}`),
     );
+    const isNew = this.#empty.hidden;
     this.#showEmpty(
       this.metric ? 'The query has no values in this range.' : 'No line of this range matches.',
       ...offers,
     );
+    if (isNew) this.#empty.append(correctionList(this.explorer));
   }
 
   /**

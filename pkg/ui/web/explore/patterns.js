@@ -9,6 +9,7 @@ import { arrange, button, fill, h, icon, svg, update } from '../page/dom.js';
 import { counted, duration, moment, number, percent, period } from '../page/format.js';
 import { levelStyle } from '../page/line-view.js';
 import { settingsEvents } from '../page/settings.js';
+import { correctionList } from '../viewer/no-match.js';
 import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from './compare-rows.js';
 
 /** @import { Comparison, MessageRow, Span } from '../common/comparison.js' */
@@ -100,6 +101,8 @@ class Patterns {
   #order = 'lines';
   /** Numbers the requests, so that a late answer to an earlier one is dropped. */
   #turn = 0;
+  /** @type {HTMLElement | undefined} */
+  #meant;
 
   #heading = h('h1', '', 'Counting …');
   #summary = h('p', 'headline');
@@ -234,7 +237,7 @@ class Patterns {
     const { lines } = answer.range;
     const total = answer.messages_total - this.#goneCount(answer);
     fill(this.#heading, lines ? `${counted(total, 'pattern')} in ${counted(lines, 'line')}` : 'No lines');
-    fill(this.#notes, ...notesOf(answer));
+    fill(this.#notes, ...notesOf(answer), !lines && this.#corrections());
     fill(this.#curveTitle, `per ${duration(step)}`);
     if (!this.#summary.matches(':focus-within')) fill(this.#summary, ...this.#describe(this.#counted));
     // Rows do not change places under the pointer or the cursor.
@@ -245,6 +248,17 @@ class Patterns {
     const span = period(range.from - (this.isLive ? range.from % SECOND : 0), range.to);
     this.status.className = this.isLive ? 'status live' : 'status';
     fill(this.#state, this.isLive && h('b', '', 'Live '), `${answer.sample ? 'A sample of' : 'All lines of'} ${span}`);
+  }
+
+  #corrections() {
+    const { from, to } = this.range;
+    const range = { since: to - from, from, to: this.isLive ? undefined : to };
+    this.#meant ??= h(
+      'div',
+      'empty',
+      correctionList({ screen: this.context, range, terms: this.context.route.terms ?? [] }),
+    );
+    return this.#meant;
   }
 
   /** @param {Comparison} answer */

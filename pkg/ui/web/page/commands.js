@@ -152,7 +152,7 @@ export function withCommonCommands(own, api, range) {
   /** @type {Command[]} */
   const all = [];
   const hasRange = () => range !== null;
-  const isView = () => hasRange() && currentRoute().terms !== null;
+  const isView = () => hasRange() && currentRoute().terms !== null && !currentRoute().embed;
   const commands = {
     ...own,
     resources: {

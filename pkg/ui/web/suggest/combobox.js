@@ -85,6 +85,10 @@ export class Combobox {
     if (document.activeElement === input && (isTyped || this.#opensAtOnce)) this.#ask();
   }
 
+  get #hasViews() {
+    return !this.isInDialog && !this.#field.edits && !this.#field.screen.route.embed;
+  }
+
   get #opensAtOnce() {
     return !this.isInDialog && (this.#field.edits || !this.#field.input.value);
   }
@@ -96,9 +100,9 @@ export class Combobox {
 
   /** @param {Question} question */
   #listsFor(question) {
-    const { text, field } = question;
+    const { text } = question;
     if (this.#isLogql(text)) return logqlLists(question);
-    return text.trim() || field.edits ? filterLists(question) : viewLists(question);
+    return text.trim() || !this.#hasViews ? filterLists(question) : viewLists(question);
   }
 
   async #ask(isRefused = false) {
@@ -117,7 +121,7 @@ export class Combobox {
       const slow = setTimeout(() => signal.aborted || this.#isCurrent || this.#hide(), STALE_TIME);
       for await (const list of lists) {
         if (signal.aborted) return;
-        const saved = this.isInDialog || this.#field.edits ? [] : [namedViews(text)];
+        const saved = this.#hasViews ? [namedViews(text)] : [];
         this.#draw({ ...list, groups: [...list.groups, ...saved] });
         this.#count(signal);
       }

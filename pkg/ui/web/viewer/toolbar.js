@@ -127,7 +127,7 @@ export class Toolbar {
       () => {},
     );
     // A panel in another console is no place where the user has been.
-    if (terms.length && window === top) keepView();
+    if (terms.length && !screen.route.embed) keepView();
   }
 
   /** The search term of the text in the field, or null if that is a filter. */
