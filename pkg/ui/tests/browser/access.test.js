@@ -108,6 +108,19 @@ test('a revoked token keeps the lines, and a new one of the same person continue
   await tab.shows(2);
 });
 
+test('views of a person who did not sign out are hidden from the next one', async (t) => {
+  const tab = await open(t, `${server.url}/ui/?q=refund`, tokens.support);
+  const stored = () => tab.page.evaluate(() => localStorage.getItem('tailwater.views') ?? '');
+  await eventually(async () => assert.match(await stored(), /"owner":"ada".*refund/));
+
+  await tab.page.evaluate(
+    (text) => localStorage.setItem('tailwater.views', text),
+    (await stored()).replace('ada', 'bo'),
+  );
+  await tab.overview(server);
+  await eventually(async () => assert.equal(await stored(), '{"owner":"ada","views":[]}'));
+});
+
 test('behind a proxy the cookie opens tails and long queries, and signing out empties all tabs', async (t) => {
   const proxy = await startProxy(t);
   const filter = `-${'x'.repeat(4100)}`;

@@ -35,7 +35,11 @@ before(async () => {
     await server.pushTexts({ namespace: 'shop', app: 'checkout', pod: `checkout-7d9f6-${pod}` }, lines, time);
   }
   for (let pod = 0; pod < 293; pod++)
-    await server.pushTexts({ namespace: 'jobs', app: 'worker', pod: `worker-${pod}` }, ['msg=done queue=mail'], time);
+    await server.pushTexts(
+      { namespace: 'jobs', app: 'worker', pod: `worker-${pod}` },
+      [`msg=done queue=mail took=${pod < 200 ? '900ms' : '2s'}`],
+      time,
+    );
   const requests = Array.from(
     { length: 20 },
     (_, n) => `10.0.0.1 - - [01/Jan/2026:00:00:00 +0000] "GET /cart HTTP/1.1" ${n < 5 ? 502 : 200} 12 "-" "curl"`,
@@ -144,6 +148,15 @@ test('counts hold for the other filters, and are those of the view', async (t) =
   await lists(tab, 'status>=500|server errors|5');
   await type(tab, 'app=checkout level>=');
   await lists(tab, 'level>=error|63', 'level>=warn|63', 'level>=info|630');
+  await type(tab, 'ordr=');
+  await lists(tab, 'Did you mean|lines', 'order|630');
+  await type(tab, 'namespace=jobs took>=');
+  await lists(
+    tab,
+    'took, from 900ms to 2s in a sample|lines',
+    'took>=900ms|p50 of the sample|293',
+    'took>=2s|p99 of the sample|93',
+  );
   // There are more orders than one answer holds.
   await type(tab, 'order=o6-17');
   await lists(tab, 'o6-17|1', 'All 11 that start with|o6-17|11');
@@ -223,6 +236,7 @@ test('an empty result names what may have been meant', async (t) => {
     ['app=jobs', 'Did you mean namespace=jobs293 lines'],
     ['app=checkout method=post', 'Did you mean method=POST210 lines'],
     ['stauts>=500', 'Did you mean status>=50068 lines'],
+    ['ordr=o6-99', 'Did you mean order=o6-991 line'],
     ['status=5xx', 'Did you mean status=5*68 lines'],
     ['queue:mail', 'Did you mean queue=mail293 lines'],
     ['"card timeout"i', 'Lines with each word, anywhere42 lines'],
@@ -291,7 +305,7 @@ test('the LogQL dialog completes functions, stages and groups', async (t) => {
   await lists(tab, 'Stages', 'logfmt|fields of name=value');
   await tab.press('Tab');
   await tab.page.keyboard.type(' [5m])) by (');
-  await lists(tab, 'msg|text|293', 'queue|text|293');
+  await lists(tab, 'msg|text|293', 'queue|text|293', 'took|duration|293');
   await assertAccessible(tab);
   await tab.page.getByRole('option', { name: /^queue/ }).click();
   assert.equal(await typed(tab), 'sum(count_over_time({app="worker"} | logfmt [5m])) by (queue');

@@ -67,6 +67,19 @@ const hasMatch = (term, values) =>
     : term.values.some((value) => value === '' || values.includes(value));
 
 /**
+ * The most frequent values of a field. If it has more, also those that contain a written value.
+ * @param {Catalog} catalog
+ * @param {Term[]} lines
+ * @param {string} name
+ * @param {string} written
+ */
+async function fieldValues(catalog, lines, name, written) {
+  const frequent = await catalog.values(lines, name);
+  const containing = frequent.isComplete ? null : await catalog.values(lines, name, unquote(written).split('*')[0]);
+  return [...new Set([...frequent.values, ...(containing?.values ?? [])].map(({ value }) => value))];
+}
+
+/**
  * Terms with a known name and a known value in place of one that lacks either, best first.
  * @param {FieldTerm} term
  * @param {Term[]} scope selects the lines whose fields are known
@@ -83,7 +96,11 @@ export async function nearTerms(term, scope, catalog) {
 
   const fields = labels.has(term.name) ? [] : [...(await catalog.sample(scope)).fields.keys()];
   const known = [...new Set([...labels.keys(), 'level', ...fields])];
-  const names = known.includes(term.name) ? [term.name] : nearNames(term.name, known).slice(0, MAX_CORRECTIONS);
+  /** @param {string} name */
+  const having = (name) => [...scope, fieldTerm(name, [''], '!=')];
+  // A sample misses a rare field.
+  const exists = known.includes(term.name) || (await catalog.count(having(term.name))) > 0;
+  const names = exists ? [term.name] : nearNames(term.name, known).slice(0, MAX_CORRECTIONS);
   /** @type {Term[]} */
   const found = [];
   for (const name of names) {
@@ -93,8 +110,7 @@ export async function nearTerms(term, scope, catalog) {
       continue;
     }
 
-    const counted = labels.has(name) ? null : await catalog.values([...scope, fieldTerm(name, [''], '!=')], name);
-    const values = labels.get(name) ?? counted?.values.map(({ value }) => value) ?? [];
+    const values = labels.get(name) ?? (await fieldValues(catalog, having(name), name, written[0]));
     if (hasMatch(renamed, values)) {
       if (name === term.name) return [];
       found.push(renamed);

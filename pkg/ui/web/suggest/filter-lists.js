@@ -25,7 +25,7 @@ import { nearTerms } from './corrections.js';
 import { alternativesOf, anyOfLogql, hasStrayOr, rewritesOf } from './habits.js';
 import { countOf, findValues, kindOf, linesOf, marked, NO_SAMPLE, replaced, soon, valuesHeading } from './list.js';
 import { FUNCTIONS, stringValue } from './logql-text.js';
-import { containing } from './near.js';
+import { containing, nearNames } from './near.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Sample } from './catalog.js' */
@@ -41,6 +41,13 @@ const CONDITION = new RegExp(
   String.raw`(?<!\S)(?<lead>(?<sign>[-!]?)(?<name>[A-Za-z_][\w.-]*) ?(?<op>=~|!~|!=|>=|<=|==?|>|<)(?:(?<= \S+) )?(?:(?:${QUOTED}|[^\s,"]+),)*)(?<part>"(?:[^"\\]|\\.)*"?|[^\s,"]*)$`,
 );
 const WORD = /(?<!\S)(?<sign>[-!=]?)(?<part>[^\s"]*)$/;
+/** A number, a duration or a size. */
+const BOUND = /^-?\d[\w.µ]*$/;
+/**
+ * Units in seconds or bytes. They only order values, so binary ones count as decimal.
+ * @type {Record<string, number>}
+ */
+const UNITS = { ns: 1e-9, us: 1e-6, µs: 1e-6, ms: 1e-3, m: 60, h: 3600, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12 };
 const MAX_NAMES = 6;
 const MAX_WORD_VALUES = 5;
 const MAX_VALUES = 50;
@@ -162,6 +169,17 @@ async function levelList(question, spot, others) {
   return { groups: [{ title: 'Levels', unit: 'lines', options }] };
 }
 
+/** @param {string} value */
+function magnitudeOf(value) {
+  const parts = [
+    ...value
+      .toLowerCase()
+      .replace('ib', 'b')
+      .matchAll(/(-?[\d.]+)([a-zµ]{0,2})/g),
+  ];
+  return sum(parts.map(([, amount, unit]) => Number(amount) * (UNITS[unit] ?? 1)));
+}
+
 /**
  * The typed bound, and others that part the values of a sample.
  * @param {Question} question
@@ -171,19 +189,20 @@ async function levelList(question, spot, others) {
  */
 async function boundList(question, spot, others) {
   const { name, lead, part } = spot;
-  const sample = await question.catalog.sample(others);
+  const sample = await question.catalog.sample([...others, fieldTerm(name, [''], '!=')]);
   const values = sampledValues(sample, name);
-  const isNumber = values.length > 0 && kindOf(name, sample.fields.get(name)) === 'number';
-  const numbers = isNumber
-    ? values.flatMap(({ value, lines }) => Array(lines).fill(Number(value))).sort((a, b) => a - b)
-    : [];
-  const isStatus = isNumber && /status|code/i.test(name) && numbers.every((n) => n >= 100 && n < 600);
+  const ordered = values
+    .filter(({ value }) => BOUND.test(value))
+    .flatMap(({ value, lines }) => Array(lines).fill(value))
+    .sort((a, b) => magnitudeOf(a) - magnitudeOf(b));
+  const isStatus =
+    /status|code/i.test(name) && ordered.length > 0 && ordered.every((value) => /^[1-5]\d\d$/.test(value));
 
   /** @type {Map<string, string>} */
-  const bounds = new Map(/^-?\d[\w.µ]*$/.test(part) ? [[lead + part, '']] : []);
+  const bounds = new Map(BOUND.test(part) ? [[lead + part, '']] : []);
   if (isStatus) bounds.set(`${name}>=500`, 'server errors').set(`${name}>=400`, 'all errors');
-  for (const percent of isNumber && !isStatus ? [50, 90, 99] : [])
-    bounds.set(lead + numbers[Math.floor((numbers.length * percent) / 100)], `p${percent} of the sample`);
+  for (const percent of ordered.length && !isStatus ? [50, 90, 99] : [])
+    bounds.set(lead + ordered[Math.floor((ordered.length * percent) / 100)], `p${percent} of the sample`);
   for (const { value } of isStatus ? values.filter(({ value }) => Number(value) >= 400).slice(0, 4) : [])
     bounds.set(`${name}=${value}`, '');
 
@@ -192,7 +211,7 @@ async function boundList(question, spot, others) {
     note,
     isGuess: part !== '',
   }));
-  const title = isNumber ? `${name}, from ${numbers[0]} to ${numbers.at(-1)} in a sample` : name;
+  const title = ordered.length ? `${name}, from ${ordered[0]} to ${ordered.at(-1)} in a sample` : name;
   return {
     groups: [{ title, unit: 'lines', options }, ...(values.length ? [] : await guesses(question, spot, others))],
   };
@@ -211,7 +230,18 @@ async function guesses(question, spot, others) {
   const options = near
     .slice(0, MAX_GUESSES)
     .map((meant) => ({ ...filterOption(question, spot, writeTerm(meant)), isGuess: true }));
-  return [{ title: 'Did you mean', unit: 'lines', options }];
+  if (options.length) return [{ title: 'Did you mean', unit: 'lines', options }];
+
+  // The value may be unfinished, and the name wrong.
+  const known = [...(await catalog.schema()).labels, ...(await catalog.sample(others)).fields.keys()];
+  const names = known.includes(spot.name) ? [] : nearNames(spot.name, known).slice(0, MAX_GUESSES);
+  const rest = text.slice(spot.start + spot.sign.length, spot.end).replace(/^[\w.-]+/, '');
+  const renamed = names.map((name) => ({
+    label: [marked(name, '')],
+    edit: replaced(text, spot, spot.sign + name + rest),
+    count: countOf(catalog, [...others, fieldTerm(name, [''], '!=')]),
+  }));
+  return [{ title: 'Did you mean', unit: 'lines', options: renamed }];
 }
 
 /**
@@ -268,14 +298,17 @@ async function* valueLists(question, spot, others) {
           ? 'Type more to narrow the list.'
           : '',
       keys: [
-        ['Enter', 'filter'],
+        spot.part ? ['Enter', 'filter'] : ['↑ ↓', 'choose'],
         ['Tab', 'complete'],
         ['Comma', 'one more value'],
         ['!=', 'all but'],
       ],
     };
     const isMissing = isComplete && !values.length && !part.includes('*') && !isRegex;
-    const none = part ? `No value of ${name} in these lines contains “${part}”.` : `None of these lines has ${name}.`;
+    const none =
+      part && found.total !== 0
+        ? `No value of ${name} in these lines contains “${part}”.`
+        : `None of these lines has ${name}.`;
     yield isMissing ? { groups: [list.groups[1]], note: none } : list;
     if (isMissing) yield { groups: [list.groups[1], ...(await guesses(question, spot, rest))], note: none };
   }
