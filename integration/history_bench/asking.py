@@ -60,6 +60,8 @@ class Request:
 
 
 def can_answer(product: Product, question: Question) -> bool:
+    if product is Product.LOKI and question.shape is Shape.COMPARISON:
+        return False
     return product is Product.TAILWATER or question.logsql is not None
 
 
@@ -68,6 +70,9 @@ def logql_request(question: Question, period: Period) -> Request:
     match question.shape:
         case Shape.TOTAL:
             return Request("/loki/api/v1/query", parameters | {"time": period.end})
+        case Shape.COMPARISON:
+            middle = (period.start + period.end) // 2
+            return Request("/api/v1/compare", parameters | {"start": middle, "end": period.end})
         case Shape.LINES:
             parameters |= {"start": period.start, "end": period.end, "limit": LINE_LIMIT}
         case Shape.CHART:
@@ -82,8 +87,11 @@ def logsql_request(question: Question, period: Period) -> Request:
     return Request("/select/logsql/query", parameters)
 
 
-def logql_answer(result: list[dict[str, Any]], shape: Shape, period: Period) -> Answer:
+def logql_answer(data: dict[str, Any], shape: Shape, period: Period) -> Answer:
+    result = data.get("result", [])
     match shape:
+        case Shape.COMPARISON:
+            return Answer.of_values([data["range"]["lines"] + data["baseline"]["lines"]])
         case Shape.TOTAL:
             return Answer.of_values(series["value"][1] for series in result)
         case Shape.CHART:
@@ -120,5 +128,5 @@ def ask(server: Server, question: Question, period: Period) -> Run:
     response = json.loads(body)
     if response.get("warnings"):
         raise RequestError(f"{server.contender.name} warns: {response['warnings']}")
-    answer = logql_answer(response["data"]["result"], question.shape, period)
+    answer = logql_answer(response["data"], question.shape, period)
     return Run(wall_seconds, cpu_seconds, answer, column_share(response["data"].get("stats", {})))

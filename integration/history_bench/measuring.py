@@ -16,7 +16,7 @@ from .bucket import serving
 from .corpus import Corpus
 from .loading import Load, settle_seconds
 from .questions import Question
-from .servers import Contender, RequestError, Server, running, store_folder
+from .servers import Contender, RequestError, Server, UnknownRouteError, running, store_folder
 
 # A server is not asked a question again once its runs have taken this long.
 MAX_SECONDS_PER_QUESTION = 30
@@ -73,6 +73,9 @@ def ask_in_turn(question: Question, entrants: list[tuple[Results, Asker]], runs:
                 continue
             try:
                 outcome.runs.append(asker(question))
+            except UnknownRouteError:
+                # An earlier release cannot be asked everything.
+                del results.outcomes[question.name]
             except RequestError as error:
                 outcome.error = str(error)
 

@@ -26,6 +26,8 @@ class Shape(Enum):
     """Values in steps of 5 minutes."""
     TOTAL = auto()
     """Values for the whole period."""
+    COMPARISON = auto()
+    """The second half of the period against the first. Its answer is the number of lines in both."""
 
 
 @dataclass(frozen=True)
@@ -160,4 +162,12 @@ def page_filter_questions(corpus: Description) -> list[Question]:
     return [
         Question("page: field filter", Shape.LINES, lines, f'{PAGE_SELECTOR} user_id:="{user}"', in_mean=False),
         Question("page: its histogram", Shape.CHART, histogram, None, in_mean=False),
+        # The nearest in LogsQL lists frequent values of one range, without messages or parsers.
+        Question(
+            "page: what is different",
+            Shape.COMPARISON,
+            PAGE_SELECTOR,
+            f"{PAGE_SELECTOR} | facets | filter field_name:=form | stats sum(hits) v",
+            in_mean=False,
+        ),
     ]

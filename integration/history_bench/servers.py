@@ -70,6 +70,10 @@ class RequestError(Exception):
     """A server has refused a request, or has not answered it completely."""
 
 
+class UnknownRouteError(RequestError):
+    """A server does not have the route of a request."""
+
+
 class Product(Enum):
     TAILWATER = "tailwater"
     VICTORIALOGS = "victorialogs"
@@ -99,7 +103,8 @@ class Server:
             except (OSError, http.client.HTTPException) as error:
                 raise RequestError(f"{self.contender.name}: {error!r}") from error
         if response.status >= 300:
-            raise RequestError(f"{self.contender.name}: {response.status} {content[:200].decode(errors='replace')}")
+            kind = UnknownRouteError if response.status == http.HTTPStatus.NOT_FOUND else RequestError
+            raise kind(f"{self.contender.name}: {response.status} {content[:200].decode(errors='replace')}")
         return content
 
     def cpu_seconds(self) -> float:

@@ -42,7 +42,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("store", "bucket logql meaning model private visibility wire"),
     ("capture", "bucket filter golang logql meaning model private text visibility wire"),
     ("ingester", "golang logql model private store visibility wire"),
-    ("querier", "golang logql model visibility wire"),
+    ("querier", "golang logql meaning model visibility wire"),
     ("config", "access golang ingester logql model private store visibility wire yaml"),
     (
         "server",

@@ -19,6 +19,7 @@ mod print;
 mod query;
 pub mod shape;
 pub mod syntax;
+pub mod tally;
 
 pub use codec::DecodeError;
 pub use error::Error;

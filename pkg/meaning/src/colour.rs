@@ -28,15 +28,6 @@ pub fn strip(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(plain)
 }
 
-/// [`strip`] for a string.
-#[must_use]
-pub fn strip_str(text: &str) -> Cow<'_, str> {
-    match strip(text.as_bytes()) {
-        Cow::Borrowed(_) => Cow::Borrowed(text),
-        Cow::Owned(plain) => Cow::Owned(String::from_utf8_lossy(&plain).into_owned()),
-    }
-}
-
 /// Skips the rest of a sequence. `text` follows the escape.
 fn after_sequence(text: &[u8]) -> Option<&[u8]> {
     let (_, rest) = split_while(text.strip_prefix(b"[")?, |byte| matches!(byte, b'0'..=b'?'));
@@ -50,7 +41,7 @@ mod tests {
 
     #[test]
     fn only_whole_sequences_are_removed() {
-        assert_eq!(strip_str("\x1b[1;31mrot\x1b[m \x1b[38:5:3mgrün\x1b[K"), "rot grün");
-        assert_eq!(strip_str("a \x1b[ b \x1b"), "a \x1b[ b \x1b");
+        assert_eq!(strip("\x1b[1;31mrot\x1b[m \x1b[38:5:3mgrün\x1b[K".as_bytes()), "rot grün".as_bytes());
+        assert_eq!(*strip(b"a \x1b[ b \x1b"), *b"a \x1b[ b \x1b");
     }
 }

@@ -9,6 +9,7 @@
 //! | Which request does it belong to? | [`id`] |
 //! | What does it say, and which entries say the same? | [`Reading`] |
 //! | Is it a line of an access log? | [`Request`] |
+//! | Which of its fields does that depend on? | [`FieldRole`] |
 //!
 //! Invariants:
 //! * The rules describe forms of text, such as "a header, then a message". A few forms belong to
@@ -26,6 +27,7 @@ pub mod level;
 mod reading;
 mod record;
 mod request;
+mod role;
 mod scan;
 pub mod shape;
 mod time;
@@ -34,5 +36,6 @@ mod trace;
 pub use self::boundary::{Section, is_json};
 pub use self::level::Level;
 pub use self::reading::Reading;
-pub use self::request::Request;
-pub use self::time::{TimeReader, zone_offset};
+pub use self::request::{Request, RequestText};
+pub use self::role::{FieldRole, RecordValue, record_values};
+pub use self::time::{TimeReader, is_time, zone_offset};

@@ -1,34 +1,15 @@
 //! The message and the error of an entry, wherever they stand.
 
 use crate::record::{Best, ERROR_FIELDS, Field, Record, split_pair};
-use crate::request::{self, Request};
+use crate::request::{self, Request, RequestText};
+use crate::role::{
+    ERROR_KIND_FIELDS, ERROR_MESSAGE_FIELDS, MESSAGE_FIELDS, REASON_FIELDS, TEMPLATE_FIELDS, TRACE_FIELDS,
+};
 use crate::scan::{find, first_line, lines, split_once, split_while, split_word, start_of};
 use crate::shape::{self, Placeholders};
 use crate::trace::{self, Headline};
 use crate::{colour, header, level};
 
-/// Names of the message, in order of preference.
-const MESSAGE_FIELDS: [&str; 11] = [
-    "msg",
-    "message",
-    "m",
-    "renderedmessage",
-    "shortmessage",
-    "event",
-    "body",
-    "textpayload",
-    "log",
-    "text",
-    "summary",
-];
-/// Names of a message with holes such as `{OrderId}`, which other fields fill.
-const TEMPLATE_FIELDS: [&str; 2] = ["mt", "messagetemplate"];
-const ERROR_MESSAGE_FIELDS: [&str; 5] = ["errormessage", "errmessage", "exceptionmessage", "errmsg", "errormsg"];
-const ERROR_KIND_FIELDS: [&str; 4] = ["errortype", "errorkind", "exceptiontype", "exceptionclass"];
-const TRACE_FIELDS: [&str; 7] =
-    ["stack", "stacktrace", "traceback", "backtrace", "errorstack", "errorstacktrace", "exceptionstacktrace"];
-/// Names of a reason, which tells events apart but need not be an error.
-const REASON_FIELDS: [&str; 2] = ["reason", "cause"];
 /// A message of at most this many words needs the name before it: `Orders.create failed`.
 const MAX_TERSE_WORDS: usize = 2;
 /// Words after which `: ` introduces the cause.
@@ -66,18 +47,36 @@ impl Reading {
     /// Reads an entry. Its structured metadata may have the error, as OTLP's attributes do.
     #[must_use]
     pub fn of(entry: &[u8], metadata: &[(&str, &str)]) -> Self {
+        if let Some(request) = RequestText::of_access_line(entry).map(Request::from) {
+            let reading = Self { message: message_of(&request), request: Some(request), ..Self::default() };
+            return reading.with_metadata(metadata);
+        }
+
         let plain = colour::strip(entry);
         let of_fields = Record::of(&plain).and_then(|record| of_record(record, 0));
-        let mut reading = of_fields.unwrap_or_else(|| of_text(&plain, 0));
+        of_fields.unwrap_or_else(|| of_text(&plain, 0)).with_metadata(metadata)
+    }
 
-        let mut attributes = ErrorFields::default();
-        for (name, value) in metadata {
-            attributes.offer(&Field::new(name.as_bytes(), value.as_bytes(), false));
+    /// Same as [`Reading::of`], if the entry is a record whose reading depends only on the fields
+    /// that have a [`FieldRole`](crate::FieldRole). The values of the others may then be anything.
+    #[must_use]
+    pub fn of_fields_with_roles(entry: &[u8], metadata: &[(&str, &str)]) -> Option<Self> {
+        let plain = colour::strip(entry);
+        let reading = of_record(Record::of(&plain)?, 0)?;
+        reading.template.is_none().then(|| reading.with_metadata(metadata))
+    }
+
+    fn with_metadata(mut self, metadata: &[(&str, &str)]) -> Self {
+        if !metadata.is_empty() {
+            let mut attributes = ErrorFields::default();
+            for (name, value) in metadata {
+                attributes.offer(&Field::new(name.as_bytes(), value.as_bytes(), false));
+            }
+            attributes.apply(&mut self);
         }
-        attributes.apply(&mut reading);
 
-        reading.remove_repeated_error();
-        reading
+        self.remove_repeated_error();
+        self
     }
 
     /// Returns message and error with `<_>` for the parts that vary. Entries with equal shapes are

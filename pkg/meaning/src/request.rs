@@ -1,37 +1,13 @@
 //! The HTTP request that a line of an access log reports.
 
 use crate::record::{Best, Field, Record};
-use crate::scan::{contains, find, first_line, is_any, split_while, split_word, start_of};
+use crate::role::{FieldRole, METHOD_FIELDS, PATH_FIELDS, REQUEST_LINE_FIELDS, STATUS_FIELDS};
+use crate::scan::{contains, find, first_line, is_any, split_once, split_while, split_word, start_of};
 use crate::{Level, Reading, colour};
 
 const METHODS: [&str; 14] = [
     "GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "CONNECT", "TRACE", "PROPFIND", "MKCOL", "COPY",
     "MOVE", "PRI",
-];
-const METHOD_FIELDS: [&str; 6] = ["method", "requestmethod", "httpmethod", "httprequestmethod", "reqmethod", "verb"];
-const PATH_FIELDS: [&str; 12] = [
-    "path",
-    "uri",
-    "url",
-    "requestpath",
-    "requesturi",
-    "requesturl",
-    "originalurl",
-    "urlpath",
-    "urloriginal",
-    "httptarget",
-    "httpurl",
-    "httppath",
-];
-const STATUS_FIELDS: [&str; 8] = [
-    "status",
-    "statuscode",
-    "responsecode",
-    "downstreamstatus",
-    "responsestatus",
-    "httpstatus",
-    "httpstatuscode",
-    "httpresponsestatuscode",
 ];
 /// Words that may stand between a request and its status.
 const FILLERS: [&str; 9] = ["-", "->", "=>", "-->", "|", "status", "status:", "responded", "returned"];
@@ -54,6 +30,10 @@ impl Request {
     /// Finds the request in a line of text, or in the fields of a record.
     #[must_use]
     pub fn find(line: &[u8]) -> Option<Self> {
+        if let Some(request) = RequestText::of_access_line(line) {
+            return Some(request.into());
+        }
+
         let plain = colour::strip(line);
         if contains(&plain, b"tatus") || contains(&plain, b"esponse") {
             // Fields may stand after a header, or within other fields.
@@ -64,12 +44,51 @@ impl Request {
 }
 
 /// A [`Request`] within its line.
-pub(crate) struct RequestText<'a> {
-    method: &'a [u8],
-    path: &'a [u8],
-    pub(crate) status: u16,
+#[derive(Clone, Copy, Debug)]
+pub struct RequestText<'a> {
+    /// See [`Request::method`].
+    pub method: &'a [u8],
+    /// See [`Request::path`].
+    pub path: &'a [u8],
+    /// See [`Request::status`].
+    pub status: u16,
     /// The position of the method in the line.
     pub(crate) start: usize,
+}
+
+impl<'a> RequestText<'a> {
+    /// Reads a line that begins in the Common Log Format, and reports nothing but its request. This
+    /// is several times quicker than a [`Reading`], which then has only this request.
+    #[must_use]
+    pub fn of_access_line(line: &'a [u8]) -> Option<Self> {
+        let start = memchr::memchr(b'"', start_of(line, MAX_METHOD_OFFSET))? + 1;
+        let (client, _time) = split_once(line[..start].strip_suffix(b"] \"")?, b" [")?;
+        let blanks = client.iter().filter(|byte| **byte == b' ').count();
+        if blanks != 2 || client.contains(&b'=') {
+            return None;
+        }
+
+        let (method, rest) = split_once(&line[start..], b" ")?;
+        let (path, rest) = split_once(rest, b" ")?;
+        let (protocol, rest) = split_once(rest, b"\" ")?;
+        let (status, tail) = rest.split_at_checked("200".len())?;
+        let is_request = is_any(method, &METHODS) && path.starts_with(b"/") && protocol.starts_with(b"HTTP/");
+        if !is_request || !tail.starts_with(b" ") || memchr::memchr2(b'"', b'\t', path).is_some() {
+            return None;
+        }
+
+        let has_more = memchr::memchr3(b'\n', b'{', colour::ESCAPE, line).is_some() || has_error_field(tail);
+        (!has_more).then_some(Self { method, path, status: parse_status(status)?, start })
+    }
+}
+
+fn has_error_field(text: &[u8]) -> bool {
+    let mut start = 0;
+    memchr::memchr_iter(b'=', text).any(|end| {
+        let before = &text[std::mem::replace(&mut start, end)..end];
+        let name = before.rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
+        FieldRole::of(name) == Some(FieldRole::Error)
+    })
 }
 
 impl From<RequestText<'_>> for Request {
@@ -96,7 +115,7 @@ pub(crate) fn in_record(record: Record<'_>) -> Option<Request> {
         method.offer(field.rank(&METHOD_FIELDS), || is_any(field.raw, &METHODS).then_some(*field));
         path.offer(field.rank(&PATH_FIELDS), || Some(*field));
         status.offer(field.rank(&STATUS_FIELDS), || parse_status(field.raw));
-        if field.is(&["request"]) {
+        if field.is(&REQUEST_LINE_FIELDS) {
             request_line = Some(*field);
         }
     });

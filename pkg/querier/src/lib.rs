@@ -29,6 +29,10 @@ pub use error::{Error, ErrorKind};
 pub use log_set::{LogCoverage, LogSet, StaticLogSet};
 pub use metric_tail::{MetricSession, MetricTailRequest};
 pub use querier::Querier;
+pub use query::compare::{
+    Best, Change, CompareRequest, Comparison, Condition, Coverage, FieldFinding, MAX_COMPARED_LINES, MessageFinding,
+    Span, Test,
+};
 pub use query::detected::DetectedLabel;
 pub use query::logs::{LogsAnswer, LogsRequest, TENANT_LABEL};
 pub use query::meta::MetaRequest;

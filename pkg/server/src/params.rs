@@ -261,7 +261,7 @@ fn parse_limit(form: &Form) -> Result<u32, String> {
 }
 
 /// Parses a number of at least 1.
-fn parse_positive(text: &str, default: u32) -> Result<u32, String> {
+pub(crate) fn parse_positive(text: &str, default: u32) -> Result<u32, String> {
     let limit = match text {
         "" => return Ok(default),
         text => number::atoi(text)?,

@@ -133,6 +133,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/loki/api/v1/detected_fields", READ, endpoint(read::detected_fields)),
         Route("/loki/api/v1/detected_field/{name}/values", READ, endpoint(read::field_values)),
         Route("/loki/api/v1/patterns", READ, endpoint(read::patterns)),
+        Route("/api/v1/compare", READ, endpoint(read::compare)),
         Route("/loki/api/v1/tail", TAIL, tail()),
         Route("/loki/api/v1/format_query", Need::Any, get(admin::format_query).post(admin::format_query)),
         Route("/loki/api/v1/drilldown-limits", READ, get(admin::drilldown_limits)),

@@ -322,11 +322,7 @@ impl Entries {
     #[must_use]
     #[inline]
     pub fn metadata(&self, entry: &EntrySpan) -> Pairs<'_> {
-        if entry.metadata_len == 0 {
-            return Pairs::new();
-        }
-        let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
-        self.push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect()
+        metadata_of(&self.push, entry)
     }
 
     /// Returns the size of line and metadata of an entry in bytes.
@@ -376,4 +372,14 @@ impl Run {
     pub fn within(&self, start: i64, end: i64) -> bool {
         start <= self.min && self.max <= end
     }
+}
+
+/// Returns the structured metadata of an entry of a push.
+#[inline]
+pub(crate) fn metadata_of<'a>(push: &'a Push, entry: &EntrySpan) -> Pairs<'a> {
+    if entry.metadata_len == 0 {
+        return Pairs::new();
+    }
+    let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
+    push.metadata(entry).map(|(name, value)| (text(name), text(value))).collect()
 }

@@ -26,6 +26,7 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::{Column, Grid, SampleQuery};
 use tailwater_logql::patterns::Pattern;
+use tailwater_logql::tally::Tally;
 use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, Timestamp};
 use tailwater_visibility::View;
 
@@ -406,6 +407,8 @@ pub struct SampledSeries {
     /// Partial aggregates of every series with a sample in a window. Entries that are equal in
     /// stream, timestamp, line and metadata count once.
     pub series: Vec<(Labels, Column)>,
+    /// The result in place of `series`, if the query asks for a [tally](SampleQuery::tally).
+    pub tally: Tally,
     /// All batches up to this one have been scanned.
     pub through: Seq,
     /// The log's clock then: later batches are accepted at or after this time.

@@ -7,7 +7,7 @@ use super::entries::{SECRETS, SPAN, pick, secret};
 use crate::support::SECOND;
 
 /// Requests of one round: how many, path, parameters.
-const READS: [(usize, &str, &str); 22] = [
+const READS: [(usize, &str, &str); 24] = [
     (6, "/loki/api/v1/query_range", "query=$LOG&limit=$LIMIT&direction=$DIRECTION"),
     (1, "/loki/api/v1/query_range", "query=$WIDE&limit=5000&direction=$DIRECTION"),
     (1, "/loki/api/v1/query_range", "query=$WIDE $FILTER&limit=7&direction=$DIRECTION&$PAGING"),
@@ -30,6 +30,8 @@ const READS: [(usize, &str, &str); 22] = [
     (1, "/loki/api/v1/detected_fields", "query=$SELECTOR $FILTER&line_limit=$LIMIT"),
     (1, "/loki/api/v1/detected_field/$FIELD/values", "query=$SELECTOR $FILTER&line_limit=$LIMIT"),
     (1, "/loki/api/v1/patterns", "query=$SELECTOR&step=$STEP"),
+    (1, "/api/v1/compare", "query=$LOG&limit=1000"),
+    (1, "/api/v1/compare", "query=$WIDE&limit=$LIMIT&step=$STEP"),
 ];
 
 /// Symbols and their alternatives. No symbol is the beginning of another.

@@ -244,7 +244,7 @@ pub struct Piece {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
-    #[prost(oneof = "record::What", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "record::What", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub what: ::core::option::Option<record::What>,
 }
 pub mod record {
@@ -266,6 +266,8 @@ pub mod record {
         Stats(super::StatsRecord),
         #[prost(message, tag = "8")]
         End(super::End),
+        #[prost(bytes, tag = "9")]
+        Tally(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

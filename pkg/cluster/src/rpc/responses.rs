@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tailwater_logql::metric::Column;
 use tailwater_logql::patterns::Pattern;
+use tailwater_logql::tally::Tally;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{
     BlockScanStats, FollowEvent, Gap, LateLines, MatchedBatch, MatchedLine, Partial, ReadChunk, SampledSeries,
@@ -191,7 +192,7 @@ pub(super) fn encode_selected(selected: SelectedLines) -> ResponseRecords {
 }
 
 pub(super) fn encode_sampled(sampled: SampledSeries) -> ResponseRecords {
-    let SampledSeries { series, through, watermark, gap, late, warnings, scanned } = sampled;
+    let SampledSeries { series, tally, through, watermark, gap, late, warnings, scanned } = sampled;
     let end = What::End(proto::End {
         warnings,
         scanned: Some(encode_scanned(scanned)),
@@ -206,7 +207,9 @@ pub(super) fn encode_sampled(sampled: SampledSeries) -> ResponseRecords {
         column.encode(&mut bytes);
         What::Column(proto::ColumnRecord { labels: encode_pairs(&labels), column: bytes.into() })
     });
-    with_end(records, end)
+    // Only a member that has asked for a tally knows this record.
+    let tally = (tally.lines > 0).then(|| What::Tally(tally.encode().into()));
+    with_end(records.chain(tally), end)
 }
 
 pub(super) fn encode_names(names: Partial<Vec<String>>) -> ResponseRecords {
@@ -319,6 +322,7 @@ impl ResponseBuilder for SelectBuilder {
 #[derive(Default)]
 pub(super) struct SamplesBuilder {
     series: Vec<(Labels, Column)>,
+    tally: Tally,
     memory: usize,
 }
 
@@ -326,6 +330,11 @@ impl ResponseBuilder for SamplesBuilder {
     type Response = SampledSeries;
 
     fn add(&mut self, record: What) -> Result<(), DecodeError> {
+        if let What::Tally(bytes) = &record {
+            self.tally = Tally::decode(bytes).map_err(|_| DecodeError("a bad tally"))?;
+            return Ok(());
+        }
+
         let What::Column(record) = record else { return Err(UNEXPECTED_RECORD) };
         let column = Column::decode(&record.column).map_err(|_| DecodeError("a bad column"))?;
         self.memory = self.memory.saturating_add(column.memory());
@@ -336,6 +345,7 @@ impl ResponseBuilder for SamplesBuilder {
     fn finish(self, end: proto::End) -> Result<SampledSeries, DecodeError> {
         Ok(SampledSeries {
             series: self.series,
+            tally: self.tally,
             through: Seq::new(end.through),
             watermark: Timestamp(end.watermark),
             gap: end.gap.map(decode_gap),

@@ -4,6 +4,8 @@
 //! proofs use the roles of the slots and those bytes of their alphabets that [`significant_bytes`]
 //! names.
 
+use tailwater_meaning::{colour, record_values};
+
 use super::plan::Decoding;
 use super::planner::{Piece, Template};
 use super::probe::MARKER_LEAD;
@@ -19,9 +21,12 @@ pub(super) const NON_ASCII: ByteSet = ByteSet::range(0x80, 0xff);
 /// Stands for a value while the tokens of logfmt are examined.
 const PLACEHOLDER: u8 = b'x';
 
+/// Stands for a value of a record that is not read. It is valid in place of any value of JSON.
+pub(super) const RECORD_PLACEHOLDER: u8 = b'0';
+
 /// Returns the bytes whose presence in a column can change a plan.
 pub(super) fn significant_bytes(stages: &[CompiledStage]) -> ByteSet {
-    let mut bytes = SEPARATORS.union(&NON_ASCII).union(&ByteSet::of(b"{[\"=`\\"));
+    let mut bytes = SEPARATORS.union(&NON_ASCII).union(&ByteSet::of(b"{[\"'=`\\"));
     for stage in stages {
         if let CompiledStage::Pattern(pattern) = stage {
             bytes = bytes.union(&ByteSet::of(pattern.start()));
@@ -69,6 +74,40 @@ fn reads_arrays(template: &Template<'_>, extractions: &[PathExtraction]) -> bool
     let mut elements = extractions.iter().flat_map(|extraction| &extraction.path);
     elements.any(|element| matches!(element, PathElement::Index(_)))
         && template.pieces.iter().any(|piece| piece.role == Role::JsonArray)
+}
+
+/// For the [reading](tailwater_meaning::Reading) of a record. Returns for each slot whether it is
+/// part of a field with a role.
+pub(super) fn record(template: &Template<'_>) -> Option<Vec<bool>> {
+    if template.alphabet().contains(colour::ESCAPE) {
+        return None;
+    }
+
+    let mut line = Vec::new();
+    let mut offsets = Vec::new();
+    for piece in template.pieces {
+        line.extend_from_slice(piece.literal);
+        offsets.push(line.len());
+        line.push(RECORD_PLACEHOLDER);
+    }
+    line.extend_from_slice(template.tail);
+
+    let values = record_values(&line)?;
+    let has_role = |(piece, at): (&Piece<'_>, usize)| {
+        let value = values.iter().find(|value| value.span.contains(&at));
+        let is_inert = match piece.role {
+            Role::JsonString | Role::JsonScalar | Role::JsonArray => true,
+            Role::Quoted => value?.span == (at..at + 1) && line[..at].ends_with(b"=\""),
+            Role::Word => value.is_some() && !piece.alphabet.intersects(&ByteSet::of(b"\"'\\")),
+            Role::Text => false,
+        };
+        is_inert.then_some(value.is_some_and(|value| value.role.is_some()))
+    };
+
+    // Values of logfmt could change where a malformed object ends.
+    let is_json = line.trim_ascii_start().starts_with(b"{");
+    let is_well_formed = template.pieces.iter().all(|piece| piece.role.is_json() == is_json);
+    is_well_formed.then(|| template.pieces.iter().zip(offsets).map(has_role).collect())?
 }
 
 /// For `| logfmt`. `reads_bare_keys` is true if a key without a value can set a label.

@@ -12,6 +12,7 @@ use crate::metric::sample::convert;
 use crate::pipeline::label_filter::{LabelTest, holds};
 use crate::pipeline::logfmt;
 use crate::pipeline::names::push_replacing;
+use crate::tally::RequestFields;
 
 /// Result of a condition for one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +100,26 @@ pub struct SamplePlan<'q> {
     pub conditions: Vec<Condition<'q>>,
     /// Labels of the series, sorted by name.
     pub series: Vec<SeriesLabel>,
+    /// For a tally, the way to the message and the request of the line.
+    pub statement: Option<StatementPlan>,
+}
+
+/// Inputs of the [`Statement`](crate::tally::Statement) of a line.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct StatementPlan {
+    /// The fields that a request adds to the labels.
+    pub request_fields: RequestFields,
+    /// `None` if the whole line must be read.
+    pub record: Option<RecordPlan>,
+}
+
+/// A record in which only the fields with a [role](tailwater_meaning::FieldRole) have their values.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct RecordPlan {
+    /// The line.
+    pub line: LabelValue,
+    /// The structured metadata that has a role.
+    pub metadata: Vec<SeriesLabel>,
 }
 
 /// Label of a series.

@@ -101,12 +101,13 @@ impl<'q> Planner<'q> {
             )
         };
         let has_label_filters = pipeline.stages.iter().any(|stage| matches!(stage, CompiledStage::Label(_)));
+        let parses_lines = (sampling.is_some() || has_label_filters) && !pipeline.stages.iter().all(uses_only_labels);
         Self {
             pipeline,
             sampling,
             detect_level,
             has_label_filters,
-            reads_lines: (sampling.is_some() || has_label_filters) && !pipeline.stages.iter().all(uses_only_labels),
+            reads_lines: parses_lines || sampling.is_some_and(Sampling::reads_statements),
             significant_bytes: inert::significant_bytes(&pipeline.stages),
             labels: LineLabels::new(&pipeline.names, pipeline.projection.as_ref()),
             scratch: Scratch::default(),

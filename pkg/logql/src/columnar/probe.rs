@@ -4,12 +4,12 @@
 //! to any parser. Each parser gets markers of its own, so a marker also tells how its value is
 //! decoded.
 
-use tailwater_meaning::level;
+use tailwater_meaning::{FieldRole, level};
 use tailwater_model::Labels;
 
 use super::inert::{self, NON_ASCII};
 use super::plan::{Condition, Decoding, Input, LabelCheck, LabelValue, Plan, SamplePlan, SampleValue};
-use super::plan::{SeriesLabel, ValuePart};
+use super::plan::{RecordPlan, SeriesLabel, StatementPlan, ValuePart};
 use super::planner::Template;
 use crate::metric::sample::{Extractor, SeriesKey};
 use crate::pipeline::label_filter::LabelTest;
@@ -17,6 +17,7 @@ use crate::pipeline::logfmt::LogfmtFlags;
 use crate::pipeline::names::{DETECTED_LEVEL, EXTRACTED_SUFFIX, NameId};
 use crate::pipeline::{CompiledStage, LineLabels, Pipeline, Scratch, drop_keep, format, json, json_expr, logfmt};
 use crate::shape::{ByteSet, Role};
+use crate::tally::{RequestFields, TallyOptions};
 
 const FIRST_MARKER: u32 = 0xf_0000;
 const MAX_MARKERS: usize = 0xfffe;
@@ -38,6 +39,13 @@ struct Marker {
 pub(crate) struct Sampling<'q> {
     pub(crate) extractor: &'q Extractor,
     pub(crate) series: &'q SeriesKey,
+    pub(crate) tally: Option<TallyOptions>,
+}
+
+impl Sampling<'_> {
+    pub(super) fn reads_statements(self) -> bool {
+        self.tally.is_some_and(TallyOptions::reads_statements)
+    }
 }
 
 /// State of one run. Methods return `None` where the plan must end.
@@ -354,7 +362,39 @@ impl<'a, 'q> Probe<'a, 'q> {
         for (name, text) in labels.iter() {
             series.push(SeriesLabel { name: name.into(), value: self.value(text)? });
         }
-        Some(SamplePlan { value, conditions, series })
+
+        let statement = sampling
+            .reads_statements()
+            .then(|| StatementPlan { request_fields: RequestFields::of(self.labels), record: self.record() });
+        Some(SamplePlan { value, conditions, series, statement })
+    }
+
+    fn record(&mut self) -> Option<RecordPlan> {
+        let template = self.template;
+        let has_role = inert::record(template)?;
+
+        let mut line = Vec::new();
+        let mut text = Vec::new();
+        for (index, piece) in template.pieces.iter().enumerate() {
+            text.extend_from_slice(piece.literal);
+            if has_role[index] {
+                line.push(ValuePart::Text(String::from_utf8(std::mem::take(&mut text)).ok()?.into()));
+                line.push(ValuePart::Input(self.input(Input::Slot(index)), Decoding::Lossy));
+            } else {
+                text.push(inert::RECORD_PLACEHOLDER);
+            }
+        }
+        text.extend_from_slice(template.tail);
+        line.push(ValuePart::Text(String::from_utf8(text).ok()?.into()));
+
+        let mut metadata = Vec::new();
+        for (index, name) in template.metadata_names.iter().enumerate() {
+            if FieldRole::of(name.as_bytes()).is_some() {
+                let value = vec![ValuePart::Input(self.input(Input::Metadata(index)), Decoding::Lossy)];
+                metadata.push(SeriesLabel { name: (*name).into(), value });
+            }
+        }
+        Some(RecordPlan { line, metadata })
     }
 }
 

@@ -253,6 +253,11 @@ impl PipelineRunner {
     pub(crate) fn line<'a>(&'a self, rewritten: bool, line: &'a [u8]) -> &'a [u8] {
         if rewritten { &self.line } else { line }
     }
+
+    /// Same as [`PipelineRunner::line`], with the labels of that line.
+    pub(crate) fn line_and_labels<'a>(&'a mut self, rewritten: bool, line: &'a [u8]) -> (&'a [u8], &'a mut LineLabels) {
+        (if rewritten { &self.line } else { line }, &mut self.labels)
+    }
 }
 
 /// Runs a query over lines. Owns all mutable state.

@@ -13,8 +13,8 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use tailwater_model::Timestamp;
 
 pub(crate) use self::written::Written;
-pub use self::written::zone_offset;
 use self::written::{Day, Days};
+pub use self::written::{is_time, zone_offset};
 use crate::record::{Best, Field, Record};
 use crate::scan::{split_once, start_of};
 use crate::{colour, header};

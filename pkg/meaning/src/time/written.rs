@@ -41,6 +41,14 @@ pub fn zone_offset(name: &[u8]) -> Option<Offset> {
     Offset::from_hours(*hours).ok()
 }
 
+/// Returns true if the value of a field is a time, a date or a time of day.
+#[must_use]
+pub fn is_time(value: &[u8]) -> bool {
+    let is_epoch = Written::parse_epoch(value).is_some_and(|(_, len)| len == value.len());
+    let is_part = has_form(value, b"0000-00-00") || (has_form(value, b"00:00") && value.len() == "00:00".len());
+    is_epoch || is_part || Written::parse(value).is_some()
+}
+
 /// One reading of the numbers of a date. It may name a day that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Day {

@@ -1,6 +1,7 @@
 //! Historic queries: each reads blocks and logs according to a [`read_plan`] and merges their
 //! parts.
 
+pub(crate) mod compare;
 pub(crate) mod detected;
 mod line_budget;
 pub(crate) mod logs;

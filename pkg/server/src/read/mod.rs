@@ -2,6 +2,7 @@
 //! compression.
 
 mod capture;
+mod compare;
 mod cursor;
 mod detected;
 mod logs;
@@ -33,6 +34,7 @@ use crate::connection::LONG_QUERY;
 use crate::form::{Form, unescape};
 use crate::{body, response};
 pub(crate) use capture::capture;
+pub(crate) use compare::compare;
 pub(crate) use detected::{detected_fields, detected_labels, field_values, patterns};
 pub(crate) use logs::{instant, legacy_query, range};
 pub(crate) use meta::{RecentStats, index_shards, index_stats, label_names, label_values, series};

@@ -4,6 +4,7 @@
 
 mod admin;
 mod client;
+mod compare;
 mod cursor;
 mod drilldown;
 mod ledger;

@@ -203,6 +203,17 @@ impl<'a> Column<'a> {
         }
     }
 
+    /// Returns true if a value has no bytes. The body must have been read.
+    #[inline]
+    pub(super) fn is_empty(&self, value: usize) -> bool {
+        let form = self.form(value);
+        match form.style {
+            Style::Literal => form.prefix.is_empty(),
+            Style::Text => self.text(self.reference(value)).is_empty(),
+            _ => false,
+        }
+    }
+
     /// Appends a value. The body must have been read.
     #[inline]
     pub(super) fn write(&self, value: usize, out: &mut Vec<u8>) {

@@ -30,7 +30,7 @@ mod times;
 
 pub(crate) use self::encode::{EncodedGroup, GroupEncoder, Row};
 pub(crate) use self::header::{GroupHeader, Part};
-pub(crate) use self::query::{ColumnQuery, Outcome, RowSeries, Samples, SeriesLookup, SeriesRun};
+pub(crate) use self::query::{ColumnQuery, Outcome, RowSeries, Samples, SeriesRun, Sink};
 pub(crate) use self::reader::{GroupReader, PartSource};
 pub use self::rebuild::LogEntries;
 pub(crate) use self::rebuild::StreamCache;

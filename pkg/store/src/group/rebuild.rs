@@ -63,18 +63,7 @@ impl GroupReader<'_> {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
-        let shapes = self.shapes()?;
-        let mut has_rows = vec![false; self.header.shapes.len()];
-        for row in rows {
-            has_rows[usize::from(shapes[*row as usize])] = true;
-        }
-        let used_shapes = (0..has_rows.len()).filter(|shape| has_rows[*shape]);
-        self.load(self.rebuild_parts(used_shapes.clone()))?;
-
-        let mut columns = vec![None; self.header.columns.len()];
-        for column in used_shapes.flat_map(|shape| self.header.columns_of(&self.header.shapes[shape])) {
-            columns[column as usize] = Some(self.column(column)?);
-        }
+        let columns = self.columns_of_rows(rows)?;
 
         let positions = self.positions()?;
         let mut all = Vec::new();
@@ -87,6 +76,28 @@ impl GroupReader<'_> {
             }
         }
         Ok(all)
+    }
+
+    /// Rebuilds rows, given in ascending order, without their streams and positions.
+    pub(super) fn lines(&self, rows: &[RowNumber]) -> Result<Push, Error> {
+        self.print(rows, &self.columns_of_rows(rows)?)
+    }
+
+    /// Returns the columns by their numbers, as far as the shapes of some rows have them.
+    fn columns_of_rows(&self, rows: &[RowNumber]) -> Result<Vec<Option<&Column<'_>>>, Error> {
+        let shapes = self.shapes()?;
+        let mut has_rows = vec![false; self.header.shapes.len()];
+        for row in rows {
+            has_rows[usize::from(shapes[*row as usize])] = true;
+        }
+        let used_shapes = (0..has_rows.len()).filter(|shape| has_rows[*shape]);
+        self.load(self.rebuild_parts(used_shapes.clone()))?;
+
+        let mut columns = vec![None; self.header.columns.len()];
+        for column in used_shapes.flat_map(|shape| self.header.columns_of(&self.header.shapes[shape])) {
+            columns[column as usize] = Some(self.column(column)?);
+        }
+        Ok(columns)
     }
 
     /// Returns the lines and the metadata of rows. `columns` has all columns of their shapes.

@@ -11,7 +11,7 @@ use super::warnings::Warnings;
 use crate::block_reader::{GroupSelection, OpenGroups, ScanCounters};
 use crate::deletes::Deletion;
 use crate::entries::Entries;
-use crate::group::{ColumnQuery, GroupReader, LogEntries, Outcome, RowNumber, SeriesLookup};
+use crate::group::{ColumnQuery, GroupReader, LogEntries, Outcome, RowNumber, Sink};
 use crate::{Error, Stream};
 
 /// Removes the rows that must be rebuilt from a list, and returns them.
@@ -77,7 +77,7 @@ impl GroupVisit<'_, '_> {
         first: i64,
         last: i64,
         divert: &mut Divert<'_>,
-        series: Option<&mut SeriesLookup<'_>>,
+        sink: Option<Sink<'_>>,
         scanned: &mut ScanStats,
     ) -> Result<Outcome, Error> {
         // No condition is tested on text that a view hides. Its time would tell of that text.
@@ -95,7 +95,7 @@ impl GroupVisit<'_, '_> {
         let diverted = divert(&mut rows)?;
         let count = rows.len();
         let bytes = self.reader.bytes_of(&rows)?;
-        let mut outcome = query.run(self.reader, &lines, rows, series)?;
+        let mut outcome = query.run(self.reader, &lines, rows, sink)?;
 
         let decided = (count - outcome.undecided.len()) as u64;
         let decided_bytes = bytes.saturating_sub(self.reader.bytes_of(&outcome.undecided)?);

@@ -26,7 +26,7 @@ const MAX_COMBINATIONS_PER_ROW: usize = 4;
 
 /// Integers below this are exact as floats, so dividing them by a power of ten rounds as parsing
 /// does.
-const MAX_EXACT: i64 = 1 << f64::MANTISSA_DIGITS;
+pub(super) const MAX_EXACT: i64 = 1 << f64::MANTISSA_DIGITS;
 
 /// Location of a plan's input in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,6 +46,11 @@ impl Source {
             Self::LineLevel => vec![Part::LEVELS],
         }
     }
+}
+
+/// Returns the sources that a label uses.
+pub(super) fn sources_of<'a>(value: &'a LabelValue, sources: &'a [Source]) -> impl Iterator<Item = Source> + 'a {
+    value.iter().filter_map(|part| if let ValuePart::Input(input, _) = part { Some(sources[*input]) } else { None })
 }
 
 /// Decoded source.
@@ -229,7 +234,7 @@ fn is_plain(reader: &GroupReader<'_>, column: u32) -> bool {
 }
 
 /// Returns the column whose values are the text of a label as they are.
-fn plain_column(reader: &GroupReader<'_>, sources: &[Source], value: &LabelValue) -> Option<u32> {
+pub(super) fn plain_column(reader: &GroupReader<'_>, sources: &[Source], value: &LabelValue) -> Option<u32> {
     let [ValuePart::Input(input, decoding)] = value[..] else { return None };
     let Source::Column(column) = sources[input] else { return None };
     (decoding.keeps_plain_text() && is_plain(reader, column)).then_some(column)

@@ -12,6 +12,7 @@ mod labels;
 mod line_search;
 mod needle;
 mod series;
+mod tally;
 
 use std::sync::Arc;
 
@@ -19,12 +20,14 @@ use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use tailwater_logql::columnar::{self, Condition, Input, Plan, Planner, SamplePlan, SampleValue, Template, Verdict};
 use tailwater_logql::shape::Role;
+use tailwater_logql::tally::Counter;
 use tailwater_meaning::level;
 
 use self::labels::Source;
 use self::line_search::{LineSearch, Outlook};
 use self::needle::Needle;
-pub(crate) use self::series::{RowSeries, SeriesLookup, SeriesRun};
+use self::series::SeriesLookup;
+pub(crate) use self::series::{RowSeries, SeriesRun};
 use super::RowNumber;
 use super::header::{Part, Shape};
 use super::reader::GroupReader;
@@ -90,6 +93,13 @@ pub(crate) struct Samples {
     pub(crate) has_values: bool,
 }
 
+/// Receiver of the rows that pass a metric query.
+pub(crate) enum Sink<'a> {
+    /// They become [`Samples`] of the series that this finds.
+    Series(&'a mut SeriesLookup<'a>),
+    Tally(&'a mut Counter),
+}
+
 /// Samples and undecided rows of a group.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
@@ -98,6 +108,8 @@ pub(crate) struct Outcome {
     pub(crate) samples: Vec<Samples>,
     /// The values of samples by row number.
     pub(crate) values: Vec<f64>,
+    /// Number of rows that were added to a tally.
+    pub(crate) tallied: u64,
 }
 
 impl Outcome {
@@ -172,7 +184,7 @@ impl<'q> ColumnQuery<'q> {
 
             // The few rows that pass a label filter are fetched when they are known.
             let is_rebuilt = match &task.plan.sample {
-                Some(_) => !self.lines.is_exact(),
+                Some(sample) => !self.lines.is_exact() || sample.statement.is_some(),
                 None => task.plan.conditions.is_empty() || self.planner.has_samples(),
             };
             if is_rebuilt {
@@ -186,13 +198,13 @@ impl<'q> ColumnQuery<'q> {
     }
 
     /// Runs the query on rows, given in ascending order. `lines` is the result of
-    /// [`ColumnQuery::search_lines`]. Without `series`, the rows that pass stay undecided.
+    /// [`ColumnQuery::search_lines`]. Without a sink, the rows that pass stay undecided.
     pub(crate) fn run(
         &mut self,
         reader: &GroupReader<'_>,
         lines: &Verdicts,
         mut rows: Vec<RowNumber>,
-        mut series: Option<&mut SeriesLookup<'_>>,
+        mut sink: Option<Sink<'_>>,
     ) -> Result<Outcome, Error> {
         if !matches!(lines, Verdicts::Same(Verdict::Pass | Verdict::Undecided)) {
             retain(&mut rows, |_, row| lines.get(row as usize) != Verdict::Fail);
@@ -220,15 +232,20 @@ impl<'q> ColumnQuery<'q> {
             }
             filter(reader, &task.sources, &task.plan.conditions, &mut rows, &mut outcome.undecided)?;
 
-            let (Some(sample), Some(series)) = (&task.plan.sample, &mut series) else {
+            let (Some(sample), Some(sink)) = (&task.plan.sample, &mut sink) else {
                 outcome.undecided.append(&mut rows);
                 continue;
             };
             if !self.lines.is_exact() {
                 set_aside(&mut rows, &mut outcome.undecided, |row| lines.get(row as usize) == Verdict::Undecided);
             }
-            if !rows.is_empty() {
-                add_samples(reader, &task.sources, sample, rows, series, &mut outcome)?;
+            match sink {
+                _ if rows.is_empty() => {}
+                Sink::Series(lookup) => add_samples(reader, &task.sources, sample, rows, lookup, &mut outcome)?,
+                Sink::Tally(counter) => {
+                    tally::count(reader, &task.sources, sample, &rows, counter)?;
+                    outcome.tallied += rows.len() as u64;
+                }
             }
         }
 
@@ -413,7 +430,7 @@ fn add_samples(
     lookup: &mut SeriesLookup<'_>,
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
-    let Outcome { undecided, samples, values } = outcome;
+    let Outcome { undecided, samples, values, .. } = outcome;
     let has_values = plan.value != SampleValue::One;
     if has_values {
         values.resize(reader.info.rows as usize, 0.0);

@@ -1,10 +1,10 @@
 //! The series of samples, from the labels of their rows.
 
 use smallvec::SmallVec;
-use tailwater_logql::columnar::{SamplePlan, ValuePart};
+use tailwater_logql::columnar::SamplePlan;
 use tailwater_logql::metric::SeriesNumber;
 
-use super::labels::{Printer, Source};
+use super::labels::{Printer, Source, sources_of};
 use crate::Error;
 use crate::group::RowNumber;
 use crate::group::reader::GroupReader;
@@ -48,9 +48,7 @@ impl RowSeries {
 
         let values = plan.series.iter().map(|label| &label.value);
         let mut printer = Printer::new(reader, sources, values.clone())?;
-        let source_of =
-            |part: &ValuePart| if let ValuePart::Input(input, _) = part { Some(sources[*input]) } else { None };
-        let used: Vec<Source> = values.flatten().filter_map(source_of).collect();
+        let used: Vec<Source> = values.flat_map(|value| sources_of(value, sources)).collect();
         if !used.iter().all(|source| matches!(source, Source::StreamLabel(_))) {
             return Ok(Self::Each(printer.map(rows, series_of)));
         }
@@ -77,7 +75,10 @@ impl RowSeries {
 }
 
 /// Returns the rows of each stream that has some.
-fn split_by_stream<'r>(reader: &GroupReader<'_>, mut rows: &'r [RowNumber]) -> Result<Vec<&'r [RowNumber]>, Error> {
+pub(super) fn split_by_stream<'r>(
+    reader: &GroupReader<'_>,
+    mut rows: &'r [RowNumber],
+) -> Result<Vec<&'r [RowNumber]>, Error> {
     let mut all = Vec::new();
     for run in reader.runs()? {
         let len = rows[..rows.len().min(run.rows.len())].partition_point(|row| *row < run.rows.end);

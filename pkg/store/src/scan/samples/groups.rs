@@ -8,7 +8,7 @@ use tailwater_model::Seq;
 
 use super::scan::{SampleScan, SampleWorker, Stopped, flow};
 use crate::group::{
-    ColumnQuery, GroupInfo, GroupReader, Part, RowNumber, RowSeries, SECOND, Samples, SeriesRun, second_of,
+    ColumnQuery, GroupInfo, GroupReader, Part, RowNumber, RowSeries, SECOND, Samples, SeriesRun, Sink, second_of,
 };
 use crate::scan::group_visit::GroupVisit;
 use crate::scan::overlaps::OverlapSpans;
@@ -183,10 +183,14 @@ impl SampleScan<'_> {
         };
 
         let (first, last) = self.bounds;
-        let SampleWorker { runner, scanned, .. } = worker;
-        let outcome =
-            group.run(query, first, last, &mut divert, Some(&mut |labels| runner.series_of(labels)), scanned)?;
+        let SampleWorker { runner, counter, scanned, .. } = worker;
+        let sink = match counter {
+            Some(counter) => Sink::Tally(counter),
+            None => Sink::Series(&mut |labels| runner.series_of(labels)),
+        };
+        let outcome = group.run(query, first, last, &mut divert, Some(sink), scanned)?;
 
+        worker.scanned.matched += outcome.tallied;
         for Samples { rows, series, has_values } in outcome.samples {
             worker.scanned.matched += rows.len() as u64;
             let added = match series {

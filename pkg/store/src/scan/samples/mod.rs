@@ -13,6 +13,7 @@
 //! * A scan whose hashes exceed their memory is discarded, and repeated in [`slices`] of its time
 //!   range. Equal entries have equal times, so slices are independent. A slice that cannot be cut
 //!   is scanned once per [`Partition`].
+//! * A query may ask for a [tally](tailwater_logql::tally) of the same lines in place of series.
 //! * Memory: the result, once per worker, within the limit of the request. A scan that exceeds it
 //!   is repeated with one worker. Hashes take another [`SEEN_MEMORY_DIVISOR`]th of the limit.
 
@@ -26,6 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tailwater_logql::metric::{ColumnFull, MergedSeries};
+use tailwater_logql::tally::TallyBuilder;
 use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{LogError, SampledSeries, SamplesRequest, add_warnings};
 
@@ -94,11 +96,12 @@ pub(super) fn samples_within(
         deletions: source.deletions()?,
         has_one_worker: false,
         series: MergedSeries::default(),
+        tally: TallyBuilder::new(request.max_bytes / 2),
         response,
     };
     sampler.scan_all((first, last))?;
 
-    Ok(SampledSeries { series: sampler.series.into_vec(), ..sampler.response })
+    Ok(SampledSeries { series: sampler.series.into_vec(), tally: sampler.tally.finish(), ..sampler.response })
 }
 
 /// The units of a time range.
@@ -148,6 +151,7 @@ struct Sampler<'a> {
     /// Set after the series of several workers exceeded the memory limit.
     has_one_worker: bool,
     series: MergedSeries,
+    tally: TallyBuilder,
     response: SampledSeries,
 }
 
@@ -282,8 +286,9 @@ impl Sampler<'_> {
         self.response.scanned += scanned;
         self.response.scanned += scan.scanned.sum();
         self.response.late += *scan.late.lock();
-        for part in found {
-            self.series.extend(part, request.max_bytes).map_err(|ColumnFull { .. }| self.too_large())?;
+        for (series, tally) in found {
+            self.series.extend(series, request.max_bytes).map_err(|ColumnFull { .. }| self.too_large())?;
+            self.tally.add(tally);
         }
         Ok(Outcome::Counted)
     }

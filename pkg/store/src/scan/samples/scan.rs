@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tailwater_logql::columnar::Planner;
 use tailwater_logql::metric::{self, Column, ColumnFull, Pane, SampleRunner, SeriesNumber, memory_of_labels};
+use tailwater_logql::tally::{Counter, Tally};
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::log::{LateLines, SamplesRequest, ScanStats};
 use tailwater_wire::push::EntrySpan;
@@ -25,7 +26,7 @@ use crate::group::ColumnQuery;
 use crate::scan::dedup::{SeenFull, SeenPartition, find_duplicates, may_have_duplicates};
 use crate::scan::overlaps::OverlapSpans;
 use crate::scan::page_scheduler::{PageScheduler, PageVisit, Visit};
-use crate::scan::{SharedStats, parsed_literals};
+use crate::scan::{MAX_WORKERS, SharedStats, parsed_literals};
 
 /// Maximum memory in bytes that a worker reserves at a time.
 const MAX_RESERVATION: usize = 1 << 20;
@@ -87,6 +88,8 @@ pub(super) struct SampleScan<'a> {
 /// State of one worker.
 pub(super) struct SampleWorker<'a> {
     pub(super) runner: SampleRunner,
+    /// Set if the query asks for a tally. The worker then has no series.
+    pub(super) counter: Option<Counter>,
     matching: StreamSelection<'a>,
     columns: Vec<Column>,
     /// Number of series whose labels are accounted for.
@@ -138,9 +141,12 @@ impl SampleScan<'_> {
         Ok(())
     }
 
-    pub(super) fn work(&self) -> impl Iterator<Item = (Labels, Column)> + use<> {
+    pub(super) fn work(&self) -> (impl Iterator<Item = (Labels, Column)> + use<>, Tally) {
+        // The tallies of all workers take one half of the memory, and their sum the other.
+        let tally_bytes = self.request.max_bytes / 2 / MAX_WORKERS;
         let mut worker = SampleWorker {
             runner: self.request.query.runner(self.request.detect_level),
+            counter: self.request.query.tally().map(|options| Counter::new(options, tally_bytes)),
             matching: StreamSelection::new(self.request),
             columns: Vec::new(),
             charged_series: 0,
@@ -168,7 +174,7 @@ impl SampleScan<'_> {
         });
         self.scanned.add(worker.scanned);
         *self.late.lock() += worker.late;
-        worker.runner.into_series(worker.columns)
+        (worker.runner.into_series(worker.columns), worker.counter.map(Counter::finish).unwrap_or_default())
     }
 
     /// Returns true if the request continues a tail, which no backfill reaches.
@@ -333,6 +339,11 @@ impl SampleScan<'_> {
             }
         }
         let timestamp = Timestamp(entry.timestamp);
+        if let Some(counter) = &mut worker.counter {
+            let passes = worker.runner.tally(counter, timestamp, batch.line(entry), &batch.metadata(entry));
+            worker.scanned.matched += u64::from(passes);
+            return Ok(());
+        }
         let sample = if entry.metadata_len == 0 {
             worker.runner.run(timestamp, batch.line(entry), &[])
         } else {

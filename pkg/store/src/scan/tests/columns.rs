@@ -1,6 +1,8 @@
 //! Queries on columns give what the pipeline gives on the same entries as text.
 
 use fastrand::Rng;
+use tailwater_logql::metric::Grid;
+use tailwater_logql::tally::{self, BOUNDS, Curve, Tally, TallyOptions};
 use tailwater_model::LogId;
 use tailwater_wire::log::{LogError, ScanStats};
 
@@ -323,4 +325,95 @@ fn delete_request_takes_only_its_streams_off_the_columns() {
     assert_eq!(series, sampled(&text, &request).0);
     assert_eq!(series.len(), 3);
     assert_eq!(scanned.column_lines, 75);
+}
+
+fn tallied(source: &OneBlock, query: &str, options: TallyOptions, max_bytes: usize) -> (Tally, ScanStats) {
+    let query = Arc::new(SampleQuery::of_tally(&tailwater_logql::parse_log(query).unwrap(), options).unwrap());
+    let request = SamplesRequest {
+        grid: Grid::new(Steps::instant(Timestamp(START + 25 * SECOND)), 23 * SECOND, 0),
+        query,
+        max_bytes,
+        ..samples_request_with((0, 1, (0, 1, 1), (0, u64::MAX), None))
+    };
+    let response = SampledSeries { through: Seq::MAX, ..SampledSeries::default() };
+    let mut found = samples(source, &request, response, 1, &Cancel::default()).unwrap();
+
+    assert_eq!(found.warnings, Vec::<String>::new());
+    found.tally.messages.sort_by(|a, b| a.shape.cmp(&b.shape));
+    (found.tally, found.scanned)
+}
+
+/// Renames the keys of lines and metadata to names that readings use.
+fn give_roles(entries: &mut [TestEntry], rng: &mut Rng) {
+    let names = ["msg", "err", "status", "method", "path", "reason", "@mt", "message", "stack", "request"];
+    for key in &KEYS[..4] {
+        let name = pick(rng, &names);
+        for entry in &mut *entries {
+            for (before, after) in [("\"", "\":"), (" ", "=")] {
+                let old = format!("{before}{key}{after}");
+                if let Some(at) = memchr::memmem::find(&entry.line, old.as_bytes()) {
+                    entry.line.splice(at..at + old.len(), format!("{before}{name}{after}").bytes());
+                }
+            }
+            let has_name = entry.metadata.iter().any(|(own, _)| own == name);
+            if let Some((own, _)) = entry.metadata.iter_mut().find(|(own, _)| own == key && !has_name) {
+                *own = name.replace('@', "");
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 0, ..ProptestConfig::default() })]
+
+    #[test]
+    fn tallies_on_columns_equal_the_pipeline(seed: u64) {
+        let mut rng = Rng::with_seed(seed);
+        let mut entries = testing::entries(&mut rng);
+        give_roles(&mut entries, &mut rng);
+        let columns = OneBlock::new(&entries, testing::options(&mut rng));
+        let text = OneBlock::new(&entries, BlockOptions::default());
+        let mut queries = Queries { rng, entries: &entries };
+
+        for round in 0..6 {
+            let query = if round < 3 { r#"{app=~".+"}"#.to_owned() } else { queries.logs() };
+            let curve = Some(Curve { start: Timestamp(START), step: 7 * SECOND, steps: 4 });
+            let options = TallyOptions { fields: round % 3 != 1, messages: round % 3 != 2, curve };
+            let [found, want] = [&columns, &text].map(|source| tallied(source, &query, options, 1 << 28).0);
+            prop_assert_eq!(found, want, "{}", query);
+        }
+    }
+}
+
+#[test]
+fn fields_with_many_values_keep_exact_quantities() {
+    let template = testing::entries(&mut Rng::with_seed(0)).remove(0);
+    let mut rng = Rng::with_seed(1);
+    let entry = |n: i64| {
+        let user = if n > 10_000 && n % 2 == 0 { 7 } else { rng.u32(..) };
+        let took = format!("{}.{:03}{}", rng.u16(..3000), rng.u16(..1000), pick(&mut rng, &["ms", "s"]));
+        let line = format!(r#"{{"msg":"done","user":"u{user}","took":"{took}","n":{}.5,"id":"{n:08x}f"}}"#, n - 50);
+        TestEntry {
+            timestamp: START + 3 * SECOND + n,
+            line: line.into_bytes(),
+            metadata: Vec::new(),
+            ..template.clone()
+        }
+    };
+    let entries: Vec<TestEntry> = (0..40_000).map(entry).collect();
+    let options = BlockOptions { version: crate::block::BlockVersion::V2, ..BlockOptions::default() };
+
+    let all = TallyOptions { fields: true, messages: true, curve: None };
+    let (found, scanned) = tallied(&OneBlock::new(&entries, options), r#"{app=~".+"}"#, all, 1 << 28);
+    let (want, _) = tallied(&OneBlock::new(&entries, BlockOptions::default()), r#"{app=~".+"}"#, all, 1 << 28);
+
+    assert_eq!(scanned.column_lines, 40_000);
+    assert_eq!(found.messages, want.messages);
+    for (name, unit) in [("took", tally::Unit::Nanoseconds), ("n", tally::Unit::Plain)] {
+        let [found, want] = [&found, &want].map(|tally| tally.fields[name].numbers(unit).unwrap());
+        assert!((0..BOUNDS.len()).all(|bound| found.below(bound) == want.below(bound)), "{name}");
+        assert_eq!(found.lines(), 40_000);
+    }
+    assert!(["user", "id"].iter().all(|name| !found.fields[*name].is_exact && found.fields[*name].lines == 40_000));
+    assert!(found.fields["user"].values["u7"] > 7000);
 }

@@ -5,6 +5,8 @@
 //!   `__error__`. Only filters, and an `unwrap` of a missing or empty label, skip lines.
 //! * Series have dense numbers in order of first occurrence, stable for the life of the runner.
 
+mod tally;
+
 use std::sync::Arc;
 
 use tailwater_golang::{bytes, duration, number};
@@ -25,6 +27,7 @@ use crate::pipeline::label_filter::LabelTest;
 use crate::pipeline::names::{NameId, Names, PRESERVE_ERROR, WELL_KNOWN};
 use crate::pipeline::{Pipeline, PipelineRunner, Projection};
 use crate::prefilter::Prefilter;
+use crate::tally::{SampleSource, TallyOptions};
 
 /// Value of `__error__` for failed conversions.
 const ERROR: &str = "SampleExtractionErr";
@@ -50,6 +53,7 @@ pub struct SampleQuery {
     series_by_stream: bool,
     /// Set if lines may bypass the pipeline.
     logfmt_fields: Option<LogfmtFields>,
+    tally: Option<TallyOptions>,
 }
 
 /// Source of a line's value.
@@ -120,6 +124,7 @@ impl SampleQuery {
             series,
             sees_level,
             series_by_stream,
+            tally: None,
         })
     }
 
@@ -127,14 +132,15 @@ impl SampleQuery {
     ///
     /// # Errors Returns an error for invalid bytes, and otherwise like [`SampleQuery::compile`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
-        let (aggregation, pushed) = <(RangeAggregation, Option<Grouping>)>::from_bytes(bytes)?;
-        Self::compile(&aggregation, pushed.as_ref())
+        let SampleSource { aggregation: (aggregation, pushed), tally } = SampleSource::from_bytes(bytes)?;
+        let query = Self::compile(&aggregation, pushed.as_ref())?;
+        Ok(if let Some(options) = tally { query.with_tally(options) } else { query })
     }
 
     /// Encodes the query without loss: the decoded query gives the same series and values.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        (self.aggregation.clone(), self.pushed.clone()).to_bytes()
+        SampleSource { aggregation: (self.aggregation.clone(), self.pushed.clone()), tally: self.tally }.to_bytes()
     }
 
     /// Text that identifies the query: equal texts mean equal series.
@@ -187,7 +193,7 @@ impl SampleQuery {
     }
 
     pub(crate) fn sampling(&self) -> Sampling<'_> {
-        Sampling { extractor: &self.extractor, series: &self.series }
+        Sampling { extractor: &self.extractor, series: &self.series, tally: self.tally }
     }
 
     /// Returns true if the query can observe a detected level.

@@ -1,0 +1,58 @@
+//! Sample queries whose result is a [tally](crate::tally) in place of series.
+
+use std::time::Duration;
+
+use tailwater_model::Timestamp;
+
+use super::{SampleQuery, SampleRunner};
+use crate::Error;
+use crate::ast::{LogExpr, RangeAggregation, RangeOp};
+use crate::tally::{Counter, TallyOptions};
+
+impl SampleQuery {
+    /// Compiles the tally of a log query. The grid of a request alone says which times it counts.
+    ///
+    /// # Errors
+    /// As [`SampleQuery::compile`].
+    pub fn of_tally(log: &LogExpr, options: TallyOptions) -> Result<Self, Error> {
+        let mut log = log.clone();
+        log.stages.extend(options.stages());
+
+        // Without a grouping, the pipeline gives a line all its labels.
+        let aggregation = RangeAggregation {
+            op: RangeOp::CountOverTime,
+            param: None,
+            log,
+            range: Duration::ZERO,
+            offset_nanos: 0,
+            unwrap: None,
+            grouping: None,
+        };
+        Ok(Self::compile(&aggregation, None)?.with_tally(options))
+    }
+
+    pub(super) fn with_tally(self, options: TallyOptions) -> Self {
+        Self { canonical: format!("{} {options:?}", self.canonical), tally: Some(options), ..self }
+    }
+
+    /// Returns the options of the tally, if that is the result.
+    #[must_use]
+    pub fn tally(&self) -> Option<TallyOptions> {
+        self.tally
+    }
+}
+
+impl SampleRunner {
+    /// Counts a line of the current stream. Returns false if it does not pass.
+    pub fn tally(&mut self, counter: &mut Counter, time: Timestamp, line: &[u8], metadata: &[(&str, &str)]) -> bool {
+        let pipeline = &self.query.pipeline;
+        if !pipeline.passes_head(line) {
+            return false;
+        }
+        let Some(is_rewritten) = self.pipeline_runner.run(pipeline, time, line, metadata) else { return false };
+
+        let (line, labels) = self.pipeline_runner.line_and_labels(is_rewritten, line);
+        counter.add_line(time, line, metadata, labels);
+        true
+    }
+}

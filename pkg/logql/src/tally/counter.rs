@@ -1,0 +1,229 @@
+//! One worker's way from lines to a tally.
+//!
+//! Reading a line costs far more than counting it. Lines of access logs and records repeat their
+//! statements, so these are read once and remembered.
+
+use hashbrown::HashMap;
+use tailwater_meaning::{FieldRole, Level, Reading, Request, RequestText, level};
+use tailwater_model::Timestamp;
+
+use super::field::FieldCounter;
+use super::{ITEM_MEMORY, Tally, TallyBuilder, TallyOptions};
+use crate::pipeline::LineLabels;
+
+/// The labels that `| detect` takes from a request.
+pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
+
+/// Memory of the remembered statements beyond which they are forgotten, in bytes.
+const MAX_REMEMBERED_BYTES: usize = 4 << 20;
+
+/// Longest key of a remembered statement, in bytes.
+const MAX_KEY_BYTES: usize = 2048;
+
+/// First bytes of the keys of remembered statements, and the byte between their parts.
+const ACCESS_LINE: u8 = 0;
+const RECORD: u8 = 1;
+const SEPARATOR: u8 = 0xff;
+
+/// Tells for each of the [`REQUEST_FIELDS`] whether `| detect` would set it on a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct RequestFields([bool; REQUEST_FIELDS.len()]);
+
+impl RequestFields {
+    pub(crate) fn of(labels: &mut LineLabels) -> Self {
+        Self(REQUEST_FIELDS.map(|name| {
+            labels.names().find(name).is_none_or(|name| !labels.is_taken(name) && !labels.is_extracted(name))
+        }))
+    }
+}
+
+/// The message and the request of a line. It is valid until [`Counter::begin_lines`].
+#[derive(Clone, Copy, Debug)]
+pub struct Statement {
+    message: Option<u32>,
+    request: Option<u32>,
+}
+
+/// A request, and its lines that are not yet in the tally, for each of the [`REQUEST_FIELDS`].
+#[derive(Debug)]
+struct PendingRequest {
+    request: Request,
+    lines: [u64; REQUEST_FIELDS.len()],
+}
+
+/// Counts lines. Every worker has its own.
+#[derive(Debug)]
+pub struct Counter {
+    options: TallyOptions,
+    builder: TallyBuilder,
+    requests: Vec<PendingRequest>,
+    statements: HashMap<Box<[u8]>, Option<Statement>>,
+    remembered_bytes: usize,
+    key: Vec<u8>,
+}
+
+impl Counter {
+    /// Creates a counter whose tally takes at most about `max_bytes`.
+    #[must_use]
+    pub fn new(options: TallyOptions, max_bytes: usize) -> Self {
+        Self {
+            options,
+            builder: TallyBuilder::new(max_bytes),
+            requests: Vec::new(),
+            statements: HashMap::new(),
+            remembered_bytes: 0,
+            key: Vec::new(),
+        }
+    }
+
+    /// Returns the parts that are counted.
+    #[must_use]
+    pub fn options(&self) -> TallyOptions {
+        self.options
+    }
+
+    /// Counts a line that has run through the pipeline.
+    pub(crate) fn add_line(
+        &mut self,
+        time: Timestamp,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+        labels: &mut LineLabels,
+    ) {
+        self.begin_lines(1);
+        if self.options.fields {
+            labels.for_each(|name, value| {
+                if let Some(mut field) = self.builder.field(name) {
+                    field.add(value, 1);
+                }
+            });
+        }
+
+        if self.options.reads_statements() {
+            let level = labels.get_by_name(level::LABEL).map_or(Level::Unknown, Level::of_detected);
+            let statement = self.read_line(line, metadata);
+            self.add_statement(statement, time, level, RequestFields::of(labels));
+        }
+    }
+
+    /// Counts lines. The caller then adds their fields and their statements.
+    pub fn begin_lines(&mut self, lines: u64) {
+        self.builder.tally.lines += lines;
+        if self.remembered_bytes > MAX_REMEMBERED_BYTES {
+            self.forget_statements();
+        }
+    }
+
+    /// Returns the counter of a field, unless the field is not counted.
+    pub fn field(&mut self, name: &str) -> Option<FieldCounter<'_>> {
+        self.builder.field(name)
+    }
+
+    /// Returns the statement of any line.
+    pub fn read_line(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> Statement {
+        let has_error = || metadata.iter().any(|(name, _)| FieldRole::of(name.as_bytes()) == Some(FieldRole::Error));
+        if let Some(request) = RequestText::of_access_line(line)
+            && !has_error()
+        {
+            self.key.clear();
+            self.key.push(ACCESS_LINE);
+            self.key.extend_from_slice(&request.status.to_le_bytes());
+            self.key.extend_from_slice(request.method);
+            self.key.extend_from_slice(request.path);
+            if let Some(statement) = self.remember(|| Some(Reading::of(line, &[]))) {
+                return statement;
+            }
+        }
+
+        if self.options.messages {
+            self.statement_of(Reading::of(line, metadata))
+        } else {
+            Statement { message: None, request: self.add_request(Request::find(line)) }
+        }
+    }
+
+    /// Returns the statement of a record in which only the fields with a role have their values.
+    /// Returns `None` if the whole line must be read.
+    pub fn read_record(&mut self, record: &str, metadata: &[(&str, &str)]) -> Option<Statement> {
+        self.key.clear();
+        self.key.push(RECORD);
+        self.key.extend_from_slice(record.as_bytes());
+        for text in metadata.iter().flat_map(|(name, value)| [name, value]) {
+            self.key.push(SEPARATOR);
+            self.key.extend_from_slice(text.as_bytes());
+        }
+
+        // The character may stand for invalid bytes, which are read differently.
+        let is_original = || !record.contains(char::REPLACEMENT_CHARACTER);
+        self.remember(|| Reading::of_fields_with_roles(record.as_bytes(), metadata).filter(|_reading| is_original()))
+    }
+
+    /// Returns the statement of the current key, which is read if it is not remembered.
+    fn remember(&mut self, read: impl FnOnce() -> Option<Reading>) -> Option<Statement> {
+        if let Some(statement) = self.statements.get(self.key.as_slice()) {
+            return *statement;
+        }
+
+        let statement = read().map(|reading| self.statement_of(reading));
+        if self.key.len() <= MAX_KEY_BYTES && self.remembered_bytes <= MAX_REMEMBERED_BYTES {
+            self.remembered_bytes += self.key.len() + ITEM_MEMORY;
+            self.statements.insert(self.key.as_slice().into(), statement);
+        }
+        statement
+    }
+
+    fn statement_of(&mut self, reading: Reading) -> Statement {
+        let steps = self.options.curve.map_or(0, |curve| curve.steps as usize);
+        let message = if self.options.messages { self.builder.message(&reading.shape(), steps) } else { None };
+        Statement { message, request: self.add_request(reading.request) }
+    }
+
+    fn add_request(&mut self, request: Option<Request>) -> Option<u32> {
+        let request = request.filter(|_request| self.options.fields)?;
+        let number = u32::try_from(self.requests.len()).ok()?;
+
+        self.remembered_bytes += size_of::<PendingRequest>() + request.path.len() + ITEM_MEMORY;
+        self.requests.push(PendingRequest { request, lines: Default::default() });
+        Some(number)
+    }
+
+    /// Counts the statement of a line.
+    #[inline]
+    pub fn add_statement(&mut self, statement: Statement, time: Timestamp, level: Level, fields: RequestFields) {
+        if let Some(pending) = statement.request.and_then(|number| self.requests.get_mut(number as usize)) {
+            for (lines, is_set) in pending.lines.iter_mut().zip(fields.0) {
+                *lines += u64::from(is_set);
+            }
+        }
+
+        let tally = &mut self.builder.tally;
+        match statement.message.and_then(|number| tally.messages.get_mut(number as usize)) {
+            Some(message) => message.add(time, level, self.options.curve.and_then(|curve| curve.step_of(time))),
+            None => tally.other_lines += u64::from(self.options.messages),
+        }
+    }
+
+    fn forget_statements(&mut self) {
+        for PendingRequest { request, lines } in self.requests.drain(..) {
+            let values = [request.method, request.path, request.status.to_string()];
+            for ((name, value), lines) in REQUEST_FIELDS.into_iter().zip(values).zip(lines) {
+                if lines > 0
+                    && let Some(mut field) = self.builder.field(name)
+                {
+                    field.add(&value, lines);
+                    self.builder.tally.has_requests = true;
+                }
+            }
+        }
+
+        self.statements.clear();
+        self.remembered_bytes = 0;
+    }
+
+    /// Returns the tally.
+    #[must_use]
+    pub fn finish(mut self) -> Tally {
+        self.forget_statements();
+        self.builder.finish()
+    }
+}

@@ -1,0 +1,179 @@
+//! Tallies: the number of lines with each value of each field, and with each message. Comparisons
+//! of two time ranges are made from them.
+//!
+//! A tally is the result of a [`SampleQuery`](crate::metric::SampleQuery) in place of its series.
+//! It therefore counts the lines that `count_over_time` counts.
+//!
+//! Invariants:
+//! * The fields of a line are its labels after the pipeline, and those of its request that
+//!   `| detect` would add. Its message is its `detected_shape`.
+//! * A count is exact, unless the tally says that it is not: [`FieldTally::is_exact`],
+//!   [`FieldTally::numbers`], [`Tally::lacks_fields`] and [`Tally::other_lines`].
+//! * The memory of a tally has a limit. Whatever does not fit is left out, and marked in that way.
+
+mod codec;
+mod counter;
+mod field;
+mod message;
+mod quantity;
+#[cfg(test)]
+mod tests;
+
+use hashbrown::HashMap;
+use tailwater_meaning::{FieldRole, level};
+
+pub(crate) use self::codec::SampleSource;
+pub use self::counter::{Counter, REQUEST_FIELDS, RequestFields, Statement};
+pub use self::field::{FieldCounter, FieldTally};
+pub use self::message::{Curve, MAX_CURVE_STEPS, MessageTally};
+pub use self::quantity::{BOUNDS, Histogram, Quantity, Unit};
+use crate::ast::{NameOrMatcher, Stage};
+use crate::pipeline::names::{ERROR, ERROR_DETAILS, WELL_KNOWN};
+
+/// Most fields of a tally.
+const MAX_FIELDS: usize = 1024;
+
+/// Memory of an item of a table besides its text, in bytes.
+const ITEM_MEMORY: usize = 48;
+
+/// The parts of a tally that a query asks for. Without any, it has only the number of lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TallyOptions {
+    /// Counts the values of fields.
+    pub fields: bool,
+    /// Counts messages.
+    pub messages: bool,
+    /// Counts messages per step too.
+    pub curve: Option<Curve>,
+}
+
+impl TallyOptions {
+    /// Returns true if the tally needs the message or the request of each line.
+    pub(crate) fn reads_statements(self) -> bool {
+        self.fields || self.messages
+    }
+
+    /// Returns the stages that follow those of the query. They drop no line, and leave no error.
+    #[must_use]
+    pub fn stages(self) -> Vec<Stage> {
+        let mut stages = Vec::new();
+        if self.fields {
+            // One field may be JSON in one service and logfmt in the next.
+            stages.push(Stage::Json(Vec::new()));
+            stages.push(Stage::Logfmt { strict: false, keep_empty: false, extractions: Vec::new() });
+        }
+
+        let errors = [ERROR, ERROR_DETAILS].map(|name| NameOrMatcher::Name(WELL_KNOWN[name as usize].to_owned()));
+        stages.push(Stage::Drop(errors.into()));
+        stages
+    }
+}
+
+/// Counts of some lines.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Tally {
+    /// Number of lines.
+    pub lines: u64,
+    /// Fields by their names.
+    pub fields: HashMap<Box<str>, FieldTally>,
+    /// True if a field was left out of some lines. One that the tally lacks may then have lines.
+    pub lacks_fields: bool,
+    /// True if some lines have [`REQUEST_FIELDS`] that only `| detect` finds.
+    pub has_requests: bool,
+    /// Messages in no order, each shape once.
+    pub messages: Vec<MessageTally>,
+    /// Lines whose message was left out. With any, the counts of messages are lower bounds.
+    pub other_lines: u64,
+}
+
+/// A tally under construction.
+#[derive(Debug)]
+pub struct TallyBuilder {
+    tally: Tally,
+    message_numbers: HashMap<Box<str>, u32>,
+    /// Bytes that fields may still take.
+    field_memory: usize,
+    /// Bytes that messages may still take.
+    message_memory: usize,
+}
+
+impl TallyBuilder {
+    /// Creates an empty tally that takes at most about `max_bytes`.
+    #[must_use]
+    pub fn new(max_bytes: usize) -> Self {
+        Self {
+            tally: Tally::default(),
+            message_numbers: HashMap::new(),
+            field_memory: max_bytes / 2,
+            message_memory: max_bytes / 2,
+        }
+    }
+
+    /// Returns the counter of a field, unless the field is not counted.
+    pub fn field(&mut self, name: &str) -> Option<FieldCounter<'_>> {
+        if !self.tally.fields.contains_key(name) {
+            let memory_left = self.field_memory.checked_sub(name.len() + FieldTally::MEMORY);
+            let Some(memory_left) = memory_left.filter(|_left| self.tally.fields.len() < MAX_FIELDS) else {
+                self.tally.lacks_fields = true;
+                return None;
+            };
+            self.field_memory = memory_left;
+            self.tally.fields.insert(name.into(), FieldTally::new(is_counted(name)));
+        }
+
+        self.tally.fields.get_mut(name)?.counter(&mut self.field_memory)
+    }
+
+    /// Returns the number of a message, which is added if it is new and fits.
+    fn message(&mut self, shape: &str, steps: usize) -> Option<u32> {
+        if let Some(number) = self.message_numbers.get(shape) {
+            return Some(*number);
+        }
+
+        self.message_memory = self.message_memory.checked_sub(MessageTally::memory(shape, steps) + ITEM_MEMORY)?;
+        let number = u32::try_from(self.tally.messages.len()).ok()?;
+        self.tally.messages.push(MessageTally::new(shape, steps));
+        self.message_numbers.insert(shape.into(), number);
+        Some(number)
+    }
+
+    /// Adds the tally of other lines.
+    pub fn add(&mut self, other: Tally) {
+        let Tally { lines, fields, lacks_fields, has_requests, mut messages, other_lines } = other;
+        self.tally.lines = self.tally.lines.saturating_add(lines);
+        self.tally.other_lines = self.tally.other_lines.saturating_add(other_lines);
+        self.tally.lacks_fields |= lacks_fields;
+        self.tally.has_requests |= has_requests;
+
+        for (name, field) in fields {
+            if let Some(mut counter) = self.field(&name) {
+                counter.merge(field);
+            }
+        }
+
+        // If not all fit, the rare ones are left out.
+        messages.sort_unstable_by_key(|message| std::cmp::Reverse(message.lines));
+        for message in messages {
+            match self.message(&message.shape, message.curve.len()) {
+                Some(number) => self.tally.messages[number as usize].merge(&message),
+                None => self.tally.other_lines = self.tally.other_lines.saturating_add(message.lines),
+            }
+        }
+    }
+
+    /// Returns the tally, without the fields and messages that no line has.
+    #[must_use]
+    pub fn finish(mut self) -> Tally {
+        self.tally.fields.retain(|_, field| field.lines > 0);
+        self.tally.messages.retain(|message| message.lines > 0);
+        self.tally
+    }
+}
+
+/// Returns false for the labels that the messages stand for, and for those of errors of parsers.
+fn is_counted(name: &str) -> bool {
+    let is_detected = name.starts_with("detected_") && name != level::LABEL;
+    // An `event` often stands beside a message, and then names its kind.
+    let is_message = FieldRole::of(name.as_bytes()) == Some(FieldRole::Message) && name != "event";
+    !name.starts_with("__") && !is_detected && !is_message
+}

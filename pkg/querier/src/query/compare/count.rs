@@ -1,0 +1,210 @@
+//! The tallies of the range and of the baseline, from all logs and blocks.
+//!
+//! Invariant: all tallies of one comparison cover the same windows of time, so their counts can be
+//! compared with each other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailwater_logql::ast::{LogExpr, Stage};
+use tailwater_logql::metric::{Grid, SampleQuery, Steps};
+use tailwater_logql::tally::{Tally, TallyBuilder, TallyOptions};
+use tailwater_model::{Seq, SeqRange, TenantId, Timestamp};
+use tailwater_wire::log::{LogReader, SamplesRequest, add_warnings};
+
+use super::{CompareRequest, Coverage};
+use crate::query::logs::tenants_of;
+use crate::{Error, MetaRequest, Querier, run_blocking};
+
+/// Number of windows of a sample per span. It is prime, so that they do not keep step with a clock.
+const SAMPLE_WINDOWS: i64 = 61;
+
+/// The times from `start` until before `end`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    /// The first time.
+    pub start: Timestamp,
+    /// The time after the last.
+    pub end: Timestamp,
+}
+
+impl Span {
+    /// Returns the parts of the span that are in none of the others, in ascending order.
+    #[must_use]
+    pub fn without(self, others: &[Self]) -> Vec<Self> {
+        let mut others: Vec<Self> = others.iter().copied().filter(|other| other.start < other.end).collect();
+        others.sort_by_key(|other| other.start);
+
+        let mut parts = Vec::new();
+        let mut start = self.start;
+        for other in others {
+            parts.push(Self { start, end: other.start.min(self.end) });
+            start = start.max(other.end);
+        }
+        parts.push(Self { start, end: self.end });
+        parts.retain(|part| part.start < part.end);
+        parts
+    }
+
+    fn nanos(self) -> i64 {
+        self.end.nanos().saturating_sub(self.start.nanos())
+    }
+
+    /// Returns windows that cover a fraction of the span, one at the start of each period.
+    fn windows(self, fraction: f64, period: Option<i64>) -> Grid {
+        let period = period.unwrap_or(self.nanos() / SAMPLE_WINDOWS).clamp(1, self.nanos().max(1));
+        let length = if fraction < 1.0 { ((period as f64 * fraction) as i64).max(1) } else { self.nanos() };
+        let count = u32::try_from((self.nanos() - length) / period + 1).unwrap_or(u32::MAX);
+
+        // A window of a grid includes its end, and not its start.
+        let start = Timestamp(self.start.nanos().saturating_add(length - 1));
+        Grid::new(Steps { start, step: period, count }, length, 0)
+    }
+}
+
+/// Something of the range and of the baseline.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Sides<T> {
+    pub(super) range: T,
+    pub(super) baseline: T,
+}
+
+/// The windows of one side that are read.
+#[derive(Default)]
+struct Windows {
+    grids: Vec<Grid>,
+    /// Their share of the time, if they do not cover all of it.
+    sampled_fraction: Option<f64>,
+}
+
+impl Windows {
+    fn new(spans: &[Span], fraction: f64, period: Option<i64>) -> Self {
+        let grids = spans.iter().map(|span| span.windows(fraction, period)).collect();
+        Self { grids, sampled_fraction: (fraction < 1.0).then_some(fraction) }
+    }
+
+    fn coverage(&self, tally: &Tally) -> Coverage {
+        let length = |grid: &Grid| Duration::from_nanos(grid.range().unsigned_abs()).saturating_mul(grid.steps().count);
+        let duration = self.grids.iter().map(length).fold(Duration::ZERO, Duration::saturating_add);
+        Coverage { duration, lines: tally.lines, other_lines: tally.other_lines }
+    }
+}
+
+/// Counts the lines of one comparison.
+pub(super) struct Counting<'a> {
+    querier: &'a Querier,
+    request: &'a CompareRequest,
+    /// The query without its matchers of tenants.
+    expr: LogExpr,
+    tenants: Vec<TenantId>,
+    windows: Sides<Windows>,
+    warnings: Vec<String>,
+}
+
+impl<'a> Counting<'a> {
+    /// Chooses the windows: all of the time, unless it has too many lines.
+    pub(super) async fn new(querier: &'a Querier, request: &'a CompareRequest) -> Result<Self, Error> {
+        let mut expr = request.expr.clone();
+        let mut tenants = request.views.tenants().as_slice().to_vec();
+        if tenants.len() > 1 {
+            let (selector, selected) = tenants_of(&expr.selector, request.views.tenants())?;
+            expr.selector = selector;
+            tenants = selected;
+        }
+
+        let mut counting = Self { querier, request, expr, tenants, windows: Sides::default(), warnings: Vec::new() };
+        let step = request.options.curve.map(|curve| curve.step);
+        counting.windows.range = Windows::new(&request.range, counting.fraction(&request.range).await?, step);
+        counting.windows.baseline = Windows::new(&request.baseline, counting.fraction(&request.baseline).await?, None);
+        Ok(counting)
+    }
+
+    /// Returns the share of some spans that can be read.
+    async fn fraction(&mut self, spans: &[Span]) -> Result<f64, Error> {
+        let mut lines = 0;
+        for Span { start, end } in spans.iter().copied() {
+            let selectors = vec![self.request.expr.selector.clone()];
+            let request = MetaRequest { views: self.request.views.clone(), selectors, start, end };
+            lines += self.querier.stats(&request).await?.value.entries;
+        }
+
+        // Filters may leave few of these lines, and rejecting the others is cheap.
+        if lines > self.request.max_lines && !self.expr.stages.is_empty() {
+            let query = Arc::new(run_blocking(|| SampleQuery::of_tally(&self.expr, TallyOptions::default()))?);
+            lines = self.tally(&query, &Windows::new(spans, 1.0, None).grids).await?.lines;
+        }
+        Ok((self.request.max_lines as f64 / lines.max(1) as f64).min(1.0))
+    }
+
+    /// Counts the lines that pass further stages.
+    pub(super) async fn tallies(&mut self, stages: &[Stage], options: TallyOptions) -> Result<Sides<Tally>, Error> {
+        let mut expr = self.expr.clone();
+        expr.stages.extend_from_slice(stages);
+        let compile = |options| run_blocking(|| SampleQuery::of_tally(&expr, options)).map(Arc::new);
+
+        let range = self.tally(&compile(options)?, &self.windows.range.grids.clone()).await?;
+        let query = compile(TallyOptions { curve: None, ..options })?;
+        let baseline = self.tally(&query, &self.windows.baseline.grids.clone()).await?;
+        Ok(Sides { range, baseline })
+    }
+
+    async fn tally(&mut self, query: &Arc<SampleQuery>, grids: &[Grid]) -> Result<Tally, Error> {
+        // A comparison holds two tallies of all lines, and two of the lines of a symptom.
+        let memory = self.querier.config().query_memory_bytes;
+        let mut sum = TallyBuilder::new(memory / 4);
+
+        let of_tenant = |tenant: &TenantId| grids.iter().map(|grid| (tenant.clone(), *grid)).collect::<Vec<_>>();
+        let reads: Vec<(TenantId, Grid)> = self.tenants.iter().flat_map(of_tenant).collect();
+        for (tenant, grid) in reads {
+            let limits = self.querier.limits().limits(&tenant);
+            let read = |reader: &dyn LogReader, scope| {
+                reader.samples(SamplesRequest {
+                    view: self.request.views.of(&tenant),
+                    scope,
+                    query: Arc::clone(query),
+                    detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+                    range: SeqRange::new(Seq::BEGINNING, Seq::MAX),
+                    grid,
+                    from: Timestamp::MIN,
+                    settled: None,
+                    max_bytes: memory,
+                })
+            };
+
+            let responses = self.querier.query_all(read).await?;
+            add_warnings(&mut self.warnings, responses.warnings);
+            for part in responses.values {
+                self.querier.metrics().scanned(part.scanned);
+                add_warnings(&mut self.warnings, part.warnings);
+                run_blocking(|| sum.add(part.tally));
+            }
+        }
+        Ok(sum.finish())
+    }
+
+    pub(super) fn coverage(&self, tallies: &Sides<Tally>) -> Sides<Coverage> {
+        let Sides { range, baseline } = &self.windows;
+        Sides { range: range.coverage(&tallies.range), baseline: baseline.coverage(&tallies.baseline) }
+    }
+
+    /// Returns a sentence for the user if only a part of the time is read.
+    pub(super) fn describe_sample(&self) -> Option<String> {
+        let percent = |windows: &Windows| match windows.sampled_fraction {
+            None => "all".to_owned(),
+            Some(fraction) if fraction < 0.01 => "less than 1 %".to_owned(),
+            Some(fraction) => format!("{:.0} %", (fraction * 100.0).floor()),
+        };
+
+        let Sides { range, baseline } = &self.windows;
+        range.sampled_fraction.or(baseline.sampled_fraction)?;
+        Some(format!(
+            "This is a sample. It counts the lines in {} of the range and {} of the baseline, spread over their time.",
+            percent(range),
+            percent(baseline)
+        ))
+    }
+
+    pub(super) fn into_warnings(self) -> Vec<String> {
+        self.warnings
+    }
+}

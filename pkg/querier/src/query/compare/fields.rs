@@ -1,0 +1,364 @@
+//! The values and bounds of fields whose share of the lines differs.
+//!
+//! Some fields differ between any two ranges, and explain nothing: times, IDs and counters. They
+//! are known by their names, and by their behaviour: IDs are replaced all the time, and the least
+//! value of a counter moves.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use tailwater_logql::tally::{BOUNDS, FieldTally, Histogram, Quantity, Tally, Unit};
+use tailwater_meaning::{Level, is_time, level};
+
+use super::condition::{Condition, Test};
+use super::count::Sides;
+use super::names::Kind;
+use super::shares::Counts;
+
+/// Most values of one field that are listed.
+const MAX_VALUES_PER_FIELD: usize = 3;
+
+/// Most estimated values that are counted exactly. Each takes another pass over the lines.
+const MAX_GUESSES: usize = 3;
+
+/// Least estimated rise of a share that is worth such a pass.
+const MIN_GUESSED_EXCESS: f64 = 0.02;
+
+/// Share of a field's lines above which one value stands for the presence of the field.
+const DOMINANT_SHARE: f64 = 0.9;
+
+/// A field has turnover if this many values are gone, with this share of its baseline's lines.
+const TURNOVER_VALUES: usize = 8;
+const TURNOVER_SHARE: f64 = 0.25;
+
+/// In such a field, a value counts only if it has this many times the lines of any that is gone.
+const TURNOVER_FACTOR: u64 = 3;
+
+/// Part of the baseline's spread by which the least or greatest value of a counter moves.
+const DRIFT: f64 = 0.1;
+
+/// A bound replaces the values of its field if its score is this many times the best of theirs.
+const BOUND_ADVANTAGE: f64 = 1.25;
+
+/// Weight of a release. Its pods are new too, and it is the better name for them.
+const RELEASE_WEIGHT: f64 = 1.1;
+
+/// Lines whose share differs.
+#[derive(Clone, Debug)]
+pub(super) struct Difference {
+    pub(super) conditions: Vec<Condition>,
+    pub(super) counts: Counts,
+    pub(super) score: f64,
+    /// True for more failures or larger quantities, which have a cause elsewhere.
+    pub(super) is_symptom: bool,
+}
+
+impl Difference {
+    pub(super) fn kind(&self) -> Kind {
+        self.conditions.first().map_or(Kind::Other, |condition| Kind::of(&condition.name))
+    }
+
+    pub(super) fn is_release(&self) -> bool {
+        self.kind() == Kind::Release
+    }
+
+    /// Orders by score, and the rest so that the order is the same in every run.
+    fn rank(&self, other: &Self) -> Ordering {
+        let key = |of: &Self| of.conditions.first().map(|first| (name_order(&first.name), first.test.operand()));
+        other.score.total_cmp(&self.score).then_with(|| key(self).cmp(&key(other)))
+    }
+
+    /// Returns true if two fields only spell the same value differently, such as `pod` and `host`.
+    fn repeats(&self, other: &Self) -> bool {
+        let tests = |of: &Self| of.conditions.iter().map(|condition| condition.test.clone()).collect::<Vec<_>>();
+        self.counts == other.counts && tests(self) == tests(other)
+    }
+}
+
+/// Puts the usual names of a line's source before their synonyms.
+pub(super) fn name_order(name: &str) -> (usize, String) {
+    const USUAL: [&str; 3] = ["service_name", "pod", "namespace"];
+    (USUAL.iter().position(|usual| *usual == name).unwrap_or(USUAL.len()), name.to_owned())
+}
+
+/// The result for all fields.
+#[derive(Debug, Default)]
+pub(super) struct FieldRanking {
+    /// The best first.
+    pub(super) differences: Vec<Difference>,
+    /// Values of fields with too many to count, whose estimated share has risen.
+    pub(super) guesses: Vec<Condition>,
+    pub(super) same: BTreeSet<String>,
+    pub(super) skipped: BTreeSet<String>,
+    totals: Counts,
+    /// Number of values and bounds that are compared.
+    tries: usize,
+}
+
+impl FieldRanking {
+    pub(super) fn new(tallies: &Sides<Tally>) -> Self {
+        let totals = Counts { range: tallies.range.lines, baseline: tallies.baseline.lines };
+        let both = [&tallies.range, &tallies.baseline];
+        let tries = tallies.range.fields.values().map(|field| field.values.len() + 1).sum();
+        let mut ranking = Self { totals, tries, ..Self::default() };
+        if totals.range == 0 || totals.baseline == 0 {
+            return ranking;
+        }
+
+        let has_levels = tallies.range.fields.contains_key(level::LABEL);
+        let names: BTreeSet<&str> = both.iter().flat_map(|tally| tally.fields.keys()).map(|name| &**name).collect();
+        let mut guesses = Vec::new();
+        for name in names {
+            let is_unknown = both.iter().any(|tally| tally.lacks_fields && !tally.fields.contains_key(name));
+            if is_unknown || (has_levels && Kind::of(name) == Kind::WrittenLevel) {
+                continue;
+            }
+
+            let field = Field::new(name, tallies, tries);
+            if !field.is_time() {
+                guesses.extend(field.guesses());
+            }
+            match field.differences() {
+                None => drop(ranking.skipped.insert(name.to_owned())),
+                Some(found) if found.is_empty() => drop(ranking.same.insert(name.to_owned())),
+                Some(found) => ranking.differences.extend(found),
+            }
+        }
+
+        guesses.sort_by(Difference::rank);
+        ranking.guesses = guesses.into_iter().take(MAX_GUESSES).flat_map(|guess| guess.conditions).collect();
+        ranking.sort();
+        ranking
+    }
+
+    /// Adds a guess, if its exact counts bear it out.
+    pub(super) fn add_verified(&mut self, condition: Condition, counts: Counts) {
+        if counts.excess(self.totals) > 0.0 && counts.differs(self.totals, self.tries) {
+            let score = counts.score(self.totals);
+            let is_symptom = is_symptom(&condition);
+            self.add(Difference { conditions: vec![condition], counts, score, is_symptom });
+        }
+    }
+
+    pub(super) fn add(&mut self, difference: Difference) {
+        for condition in &difference.conditions {
+            self.same.remove(&condition.name);
+            self.skipped.remove(&condition.name);
+        }
+
+        self.differences.push(difference);
+        self.sort();
+    }
+
+    fn sort(&mut self) {
+        let mut all = std::mem::take(&mut self.differences);
+        all.sort_by(Difference::rank);
+
+        for difference in all {
+            let mut equals = self.differences.iter().rev().take_while(|known| known.counts == difference.counts);
+            if !equals.any(|known| known.repeats(&difference)) {
+                self.differences.push(difference);
+            }
+        }
+    }
+}
+
+/// Returns true if more lines with the condition are worse.
+fn is_symptom(condition: &Condition) -> bool {
+    match (Kind::of(&condition.name), &condition.test) {
+        (_, Test::AtLeast(_)) | (Kind::Error, _) => true,
+        (Kind::Level | Kind::WrittenLevel, Test::Equal(value)) => {
+            Level::from_name(value.as_bytes()).is_some_and(|level| level.is_at_least(Level::Warn))
+        }
+        (Kind::Status, Test::Equal(value)) => !value.starts_with(['1', '2', '3']) && !value.eq_ignore_ascii_case("ok"),
+        _ => false,
+    }
+}
+
+/// One field in the range and in the baseline.
+pub(super) struct Field<'a> {
+    pub(super) name: &'a str,
+    pub(super) kind: Kind,
+    tallies: Sides<Option<&'a FieldTally>>,
+    totals: Counts,
+    tries: usize,
+}
+
+impl<'a> Field<'a> {
+    pub(super) fn new(name: &'a str, tallies: &'a Sides<Tally>, tries: usize) -> Self {
+        let Sides { range, baseline } = tallies;
+        Self {
+            name,
+            kind: Kind::of(name),
+            tallies: Sides { range: range.fields.get(name), baseline: baseline.fields.get(name) },
+            totals: Counts { range: range.lines, baseline: baseline.lines },
+            tries,
+        }
+    }
+
+    fn both(&self) -> impl Iterator<Item = &'a FieldTally> + use<'a> {
+        self.tallies.range.into_iter().chain(self.tallies.baseline)
+    }
+
+    fn counts(&self, count: impl Fn(&FieldTally) -> u64) -> Counts {
+        Counts { range: self.tallies.range.map_or(0, &count), baseline: self.tallies.baseline.map_or(0, &count) }
+    }
+
+    /// Returns the lines that have the field.
+    pub(super) fn lines(&self) -> Counts {
+        self.counts(|field| field.lines)
+    }
+
+    pub(super) fn lines_of(&self, value: &str) -> Counts {
+        self.counts(|field| field.values.get(value).copied().unwrap_or(0))
+    }
+
+    pub(super) fn values(&self) -> BTreeSet<&'a str> {
+        self.both().flat_map(|field| field.values.keys()).map(|value| &**value).collect()
+    }
+
+    pub(super) fn is_exact(&self) -> bool {
+        self.both().all(|field| field.is_exact)
+    }
+
+    pub(super) fn is_time(&self) -> bool {
+        let values = || self.both().flat_map(|field| field.values.keys());
+        let times = values().filter(|value| is_time(value.as_bytes())).count();
+        let has_durations = self.histograms(Unit::Nanoseconds).is_some();
+
+        // Durations in nanoseconds can look like times since 1970.
+        let has_times = 2 * times > values().count() && self.kind != Kind::Duration;
+        (self.kind == Kind::Time && !has_durations) || (has_times && self.kind != Kind::Release)
+    }
+
+    /// Returns `None` if the field cannot be compared.
+    fn differences(&self) -> Option<Vec<Difference>> {
+        if self.is_time() {
+            return None;
+        }
+
+        let has_order = !matches!(self.kind, Kind::Id | Kind::Release);
+        let quantities = Unit::ALL.into_iter().find_map(|unit| Some((unit, self.histograms(unit)?)));
+        let quantities = quantities.filter(|(unit, histograms)| has_order && !self.drifts(*unit, histograms));
+        let bound = quantities.as_ref().and_then(|(unit, histograms)| self.best_bound(*unit, histograms));
+
+        let floor = self.turnover_floor();
+        let values = if self.is_exact() { self.best_values(floor) } else { Vec::new() };
+        let best_value = values.first().map_or(0.0, |value| value.score);
+        match bound {
+            Some(bound) if bound.score > BOUND_ADVANTAGE * best_value => Some(vec![bound]),
+            _ if values.is_empty() && quantities.is_none() && (floor > 0 || !self.is_exact()) => None,
+            _ => Some(values),
+        }
+    }
+
+    /// Returns the lines that a value needs to stand out in a field with turnover, and otherwise 0.
+    fn turnover_floor(&self) -> u64 {
+        let counts = self.values().into_iter().map(|value| self.lines_of(value));
+        let gone: Vec<u64> = counts.filter(|counts| counts.range == 0).map(|counts| counts.baseline).collect();
+
+        let is_many = gone.len() >= if self.kind == Kind::Id { 1 } else { TURNOVER_VALUES };
+        let is_much = gone.iter().sum::<u64>() as f64 >= TURNOVER_SHARE * self.lines().baseline as f64;
+        let most = gone.into_iter().max().unwrap_or(0);
+        if is_many && is_much && self.lines().range > 0 { TURNOVER_FACTOR.saturating_mul(most) } else { 0 }
+    }
+
+    fn best_values(&self, floor: u64) -> Vec<Difference> {
+        let difference = |value: &str| {
+            let counts = self.lines_of(value);
+            let score = self.score(counts).filter(|_score| counts.range >= floor)?;
+            Some(self.difference(Test::Equal(value.to_owned()), counts, score))
+        };
+        let mut found: Vec<Difference> = self.values().into_iter().filter_map(difference).collect();
+        found.sort_by(Difference::rank);
+
+        // A fall is no news beside the rise that makes up for it.
+        let excess = |difference: &Difference| difference.counts.excess(self.totals);
+        let best_score = found.iter().find(|difference| excess(difference) > 0.0).map_or(0.0, |rise| rise.score);
+        found.retain(|difference| excess(difference) > 0.0 || difference.score > 2.0 * best_score);
+        found.truncate(MAX_VALUES_PER_FIELD);
+        found
+    }
+
+    /// Returns `None` if the share is about the same. That includes a share that only follows the
+    /// share of the lines that have the field at all, as when one service logs more.
+    fn score(&self, counts: Counts) -> Option<f64> {
+        if !counts.differs(self.totals, self.tries) {
+            return None;
+        }
+
+        let score = counts.score(self.totals);
+        let lines = self.lines();
+        let is_dominant = |count: u64, of_field: u64| count as f64 >= DOMINANT_SHARE * of_field as f64;
+        let is_presence = is_dominant(counts.range, lines.range) && is_dominant(counts.baseline, lines.baseline);
+        if lines.range == 0 || lines.baseline == 0 || is_presence {
+            return Some(score);
+        }
+
+        let is_own_change =
+            counts.differs(lines, self.tries) && counts.excess(lines) * counts.excess(self.totals) > 0.0;
+        let presence = lines.range as f64 / self.totals.range as f64;
+        is_own_change.then(|| score.min(counts.score(lines) * presence))
+    }
+
+    fn difference(&self, test: Test, counts: Counts, score: f64) -> Difference {
+        let condition = Condition { name: self.name.to_owned(), test };
+        let is_symptom = counts.excess(self.totals) > 0.0 && is_symptom(&condition);
+        let weight = if self.kind == Kind::Release { RELEASE_WEIGHT } else { 1.0 };
+        Difference { conditions: vec![condition], counts, score: score * weight, is_symptom }
+    }
+
+    fn guesses(&self) -> Vec<Difference> {
+        if self.is_exact() {
+            return Vec::new();
+        }
+
+        let guess = |value: &str| {
+            let counts = self.lines_of(value);
+            let score = counts.score(self.totals);
+            let has_risen = counts.excess(self.totals) > 0.0 && score >= MIN_GUESSED_EXCESS;
+            has_risen.then(|| self.difference(Test::Equal(value.to_owned()), counts, score))
+        };
+        self.values().into_iter().filter_map(guess).collect()
+    }
+
+    /// Returns the quantities of a unit, if most values on both sides are such.
+    fn histograms(&self, unit: Unit) -> Option<Sides<Histogram>> {
+        let of = |field: Option<&FieldTally>| {
+            let field = field?;
+            field.numbers(unit).filter(|numbers| 2 * numbers.lines() > field.lines)
+        };
+        Some(Sides { range: of(self.tallies.range)?, baseline: of(self.tallies.baseline)? })
+    }
+
+    /// Returns true if the values move as a whole, as those of a counter do.
+    fn drifts(&self, unit: Unit, Sides { range, baseline }: &Sides<Histogram>) -> bool {
+        let is_measure = unit == Unit::Nanoseconds || matches!(self.kind, Kind::Duration | Kind::Status);
+        let has_few_values = self.is_exact() && self.values().len() <= 2 * TURNOVER_VALUES;
+        let has_moved = (range.min - baseline.min).abs() > DRIFT * (baseline.max - baseline.min);
+        has_moved && !is_measure && !has_few_values
+    }
+
+    fn best_bound(&self, unit: Unit, Sides { range, baseline }: &Sides<Histogram>) -> Option<Difference> {
+        let numbers = Counts { range: range.lines(), baseline: baseline.lines() };
+        let mut found = Vec::new();
+        for (index, value) in BOUNDS.iter().copied().enumerate() {
+            let below = Counts { range: range.below(index), baseline: baseline.below(index) };
+            let at_least = Counts { range: numbers.range - below.range, baseline: numbers.baseline - below.baseline };
+            let bound = Quantity { value, unit };
+
+            // A filter on durations also keeps the value `0`, which is counted as a plain number.
+            let has_exact_below = unit == Unit::Plain || numbers == self.lines();
+            for (test, counts) in [(Test::AtLeast(bound), at_least), (Test::Below(bound), below)] {
+                let is_valid = has_exact_below || matches!(test, Test::AtLeast(_));
+                let is_rise = counts.excess(self.totals) > 0.0 && counts.differs(numbers, self.tries);
+                if let Some(score) = self.score(counts).filter(|_score| is_valid && is_rise) {
+                    found.push(self.difference(test, counts, score));
+                }
+            }
+        }
+
+        // Of equal scores, this takes the highest bound.
+        found.into_iter().max_by(|a, b| a.score.total_cmp(&b.score))
+    }
+}

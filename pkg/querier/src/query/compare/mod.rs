@@ -1,0 +1,200 @@
+//! Comparisons of a time range with a baseline: the fields and messages that differ.
+//!
+//! 1. Blocks and logs count the lines of both into [tallies](tailwater_logql::tally) ([`count`]).
+//! 2. [`fields`] and [`messages`] rank the differences that chance does not explain.
+//! 3. A difference such as more errors is a *symptom*. Its lines are counted again, to find the
+//!    one value in which it is concentrated ([`cause`]).
+//!
+//! Invariant: the counts of a finding are those of the lines that its stages select, in the spans
+//! that were read. [`Comparison::sample`] says when that does not hold, or not all spans were read.
+
+mod cause;
+mod condition;
+mod count;
+mod fields;
+mod messages;
+mod names;
+mod shares;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use tailwater_logql::ast::{LogExpr, Stage};
+use tailwater_logql::tally::{Tally, TallyOptions};
+use tailwater_visibility::Views;
+use tailwater_wire::log::Partial;
+
+pub use self::condition::{Condition, Test};
+pub use self::count::Span;
+use self::count::{Counting, Sides};
+use self::fields::{Difference, FieldRanking};
+pub use self::messages::{Change, MessageFinding};
+use self::shares::Counts;
+use crate::{Error, Querier, run_blocking};
+
+/// Most lines of the range, and of the baseline, that are read. Of more, a sample is read.
+pub const MAX_COMPARED_LINES: u64 = 10_000_000;
+
+/// A field explains more than a new message only if it has this many times its additional lines.
+const WIDER_THAN_MESSAGE: f64 = 1.25;
+
+/// A comparison of the lines of a query.
+#[derive(Clone)]
+pub struct CompareRequest {
+    /// Tenants whose lines are compared.
+    pub views: Views,
+    /// The lines.
+    pub expr: LogExpr,
+    /// The times in question, in ascending order and apart.
+    pub range: Vec<Span>,
+    /// The times that they are compared with, likewise.
+    pub baseline: Vec<Span>,
+    /// The parts to compare. With a curve, the most frequent messages are returned.
+    pub options: TallyOptions,
+    /// Most findings of each kind.
+    pub limit: usize,
+    /// See [`MAX_COMPARED_LINES`].
+    pub max_lines: u64,
+}
+
+/// The part of the range or of the baseline that was read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    /// Its length.
+    pub duration: Duration,
+    /// Its lines.
+    pub lines: u64,
+    /// The lines whose messages were too many to count.
+    pub other_lines: u64,
+}
+
+/// Lines whose share differs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FieldFinding {
+    /// One condition, or a cause and its symptom.
+    pub conditions: Vec<Condition>,
+    /// Lines of the range.
+    pub lines: u64,
+    /// Lines of the baseline.
+    pub baseline_lines: u64,
+    /// The stages that select these lines after those of the query.
+    pub stages: Vec<Stage>,
+}
+
+/// The finding that explains the most, by its index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Best {
+    /// One of [`Comparison::fields`].
+    Field(usize),
+    /// One of [`Comparison::messages`].
+    Message(usize),
+}
+
+/// Result of a comparison.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Comparison {
+    /// The range.
+    pub range: Coverage,
+    /// The baseline.
+    pub baseline: Coverage,
+    /// `None` if nothing differs.
+    pub best: Option<Best>,
+    /// The best explanation first.
+    pub fields: Vec<FieldFinding>,
+    /// Names of the fields that are about the same, sorted.
+    pub same_fields: Vec<String>,
+    /// Names of the fields that differ in any two ranges, such as times and IDs, sorted.
+    pub skipped_fields: Vec<String>,
+    /// New messages first.
+    pub messages: Vec<MessageFinding>,
+    /// Number of different messages in both.
+    pub messages_total: usize,
+    /// Sentences that say which counts are not those of all lines.
+    pub sample: Option<String>,
+}
+
+impl Querier {
+    /// Compares the lines of a range with those of a baseline. Dropping the future cancels it.
+    ///
+    /// # Errors
+    /// As [`Querier::evaluate`].
+    pub async fn compare(&self, request: &CompareRequest) -> Result<Partial<Comparison>, Error> {
+        let mut counting = Counting::new(self, request).await?;
+        let tallies = counting.tallies(&[], request.options).await?;
+        let totals = Counts { range: tallies.range.lines, baseline: tallies.baseline.lines };
+        let has_requests = tallies.range.has_requests || tallies.baseline.has_requests;
+
+        let mut ranking = run_blocking(|| FieldRanking::new(&tallies));
+        for condition in std::mem::take(&mut ranking.guesses) {
+            let stages = condition::stages(std::slice::from_ref(&condition), has_requests);
+            let exact = counting.tallies(&stages, TallyOptions::default()).await?;
+            ranking.add_verified(condition, Counts { range: exact.range.lines, baseline: exact.baseline.lines });
+        }
+
+        for symptom in cause::symptoms(&ranking.differences, has_requests) {
+            let stages = condition::stages(&symptom.conditions, has_requests);
+            let of_symptom =
+                counting.tallies(&stages, TallyOptions { fields: true, ..TallyOptions::default() }).await?;
+            if let Some(cause) = run_blocking(|| cause::find(&symptom, &tallies, &of_symptom)) {
+                ranking.add(cause);
+            }
+        }
+
+        let coverage = counting.coverage(&tallies);
+        let messages = run_blocking(|| messages::rank(&tallies, &coverage, request.options.curve, request.limit));
+        ranking.differences.truncate(request.limit);
+        let finding = |difference: &Difference| FieldFinding {
+            conditions: difference.conditions.clone(),
+            lines: difference.counts.range,
+            baseline_lines: difference.counts.baseline,
+            stages: condition::stages(&difference.conditions, has_requests),
+        };
+
+        let comparison = Comparison {
+            range: coverage.range,
+            baseline: coverage.baseline,
+            best: best(ranking.differences.first(), &messages.findings, totals),
+            fields: ranking.differences.iter().map(finding).collect(),
+            same_fields: ranking.same.into_iter().collect(),
+            skipped_fields: ranking.skipped.into_iter().collect(),
+            messages: messages.findings,
+            messages_total: messages.total,
+            sample: describe_sample(counting.describe_sample(), &tallies),
+        };
+        Ok(Partial { value: comparison, warnings: counting.into_warnings() })
+    }
+}
+
+/// Chooses between the best field and the messages. A new message says more than a symptom, and
+/// more than the fields that come with it. A message that only grew says less than its source.
+fn best(field: Option<&Difference>, messages: &[MessageFinding], totals: Counts) -> Option<Best> {
+    let scores = messages.iter().enumerate().filter_map(|(index, message)| Some((index, message.score?)));
+    let Some((index, message_score)) = scores.max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.cmp(&a.0))) else {
+        return field.map(|_| Best::Field(0));
+    };
+    let Some(field) = field else { return Some(Best::Message(index)) };
+
+    let message = &messages[index];
+    let new_lines = Counts { range: message.lines, baseline: 0 }.excess(totals);
+    let prefers_field = if field.is_symptom {
+        field.score > 2.0 * message_score
+    } else if message.change == Change::New && !field.is_release() {
+        field.score > message_score && field.counts.excess(totals).abs() > WIDER_THAN_MESSAGE * new_lines
+    } else {
+        2.0 * field.score >= message_score
+    };
+    Some(if prefers_field { Best::Field(0) } else { Best::Message(index) })
+}
+
+fn describe_sample(of_times: Option<String>, tallies: &Sides<Tally>) -> Option<String> {
+    let both = [&tallies.range, &tallies.baseline];
+    let mut sentences: Vec<String> = of_times.into_iter().collect();
+    if both.iter().any(|tally| tally.lacks_fields) {
+        sentences.push("The lines have too many different fields, so only some of them were counted.".to_owned());
+    }
+    if both.iter().any(|tally| tally.other_lines > 0) {
+        sentences.push("The lines have too many different messages, so only some of them were counted.".to_owned());
+    }
+    (!sentences.is_empty()).then(|| sentences.join(" "))
+}

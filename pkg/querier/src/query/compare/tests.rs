@@ -1,0 +1,33 @@
+//! Spans and names. `pkg/server/tests/edge/compare.rs` tests the ranking with planted causes.
+
+use tailwater_model::Timestamp;
+
+use super::Span;
+use super::names::Kind;
+
+fn span(start: i64, end: i64) -> Span {
+    Span { start: Timestamp(start), end: Timestamp(end) }
+}
+
+#[test]
+fn span_loses_the_parts_of_others() {
+    assert_eq!(span(0, 10).without(&[span(6, 7), span(-5, 2), span(1, 3), span(4, 4)]), [span(3, 6), span(7, 10)]);
+    assert_eq!(span(0, 10).without(&[span(20, 30)]), [span(0, 10)]);
+    assert_eq!(span(0, 10).without(&[span(-1, 10)]), []);
+}
+
+#[test]
+fn names_tell_kinds_in_any_spelling() {
+    for (kind, names) in [
+        (Kind::Duration, &["duration_ms", "responseTime", "upstream_response_time", "took", "db_ms"][..]),
+        (Kind::Time, &["time", "_timestamp", "createdAt", "uptime_seconds"]),
+        (Kind::Id, &["request_id", "traceID", "pid", "client_port"]),
+        (Kind::Release, &["version", "app_kubernetes_io_version", "build_id", "imageTag"]),
+        (Kind::Status, &["status", "res_statusCode", "http_status"]),
+        (Kind::Other, &["route", "grid", "valid", "s"]),
+    ] {
+        for name in names {
+            assert_eq!(Kind::of(name), kind, "{name}");
+        }
+    }
+}

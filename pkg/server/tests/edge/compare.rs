@@ -1,0 +1,278 @@
+//! `/api/v1/compare`, with causes that are planted among fields that always differ.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+use crate::client::{TestServer, now};
+
+const ALL: &str = r#"{cluster="prod"}"#;
+const ROUTES: [&str; 8] = ["/", "/cart", "/cart", "/search", "/search", "/search", "/orders", "/checkout"];
+const PODS: u32 = 12;
+const LINES_PER_SECOND: u64 = 10;
+
+/// Seconds of the baseline, and of the range after it.
+const HALF: u64 = 300;
+
+/// A request, before it is written as a line.
+struct Event {
+    pod: u32,
+    version: &'static str,
+    route: &'static str,
+    user: u32,
+    status: u16,
+    took_ms: f64,
+    message: String,
+}
+
+/// A server with the lines of a shop.
+struct Shop {
+    server: TestServer,
+    start: u64,
+}
+
+impl Shop {
+    /// `plant` changes the events of the range.
+    async fn new(seed: u64, plant: impl Fn(&mut Event, &mut Rng)) -> Self {
+        let server = TestServer::start("").await;
+        let start = u64::try_from(now() / 1_000_000_000).unwrap() - 3 * HALF;
+        let mut rng = Rng::with_seed(seed);
+
+        let mut pods: BTreeMap<u32, Vec<Value>> = BTreeMap::new();
+        for number in 0..2 * HALF * LINES_PER_SECOND {
+            let mut event = Event {
+                pod: rng.u32(..PODS),
+                version: "4.18.2",
+                route: ROUTES[rng.usize(..ROUTES.len())],
+                user: rng.u32(..),
+                status: if rng.u8(..100) == 0 { 502 } else { 200 },
+                took_ms: (rng.f64() * 5.0).exp(),
+                message: format!("order {} {}", rng.u16(..), ["paid", "shipped", "shown"][rng.usize(..3)]),
+            };
+            if number >= HALF * LINES_PER_SECOND {
+                plant(&mut event, &mut rng);
+            }
+
+            let millis = start * 1000 + number * 1000 / LINES_PER_SECOND;
+            pods.entry(event.pod).or_default().push(json!([format!("{millis}000000"), line(&event, number, millis)]));
+        }
+
+        let stream = |(pod, values): (u32, Vec<Value>)| {
+            let app = ["api", "cart", "edge"][pod as usize % 3];
+            json!({"stream": {"cluster": "prod", "app": app, "pod": format!("{app}-{pod}")}, "values": values})
+        };
+        let body = json!({"streams": pods.into_iter().map(stream).collect::<Value>()}).to_string();
+        let headers = [("Content-Type", "application/json")];
+        assert_eq!(server.send("POST", "/loki/api/v1/push", &headers, body.as_bytes()).await.status, 204);
+        Self { server, start }
+    }
+
+    fn time(&self, seconds: u64) -> String {
+        (self.start + seconds).to_string()
+    }
+
+    async fn compare(&self, more: &[(&str, &str)]) -> Value {
+        let [start, end] = [HALF, 2 * HALF].map(|seconds| self.time(seconds));
+        let params = [more, &[("query", ALL), ("start", &start), ("end", &end)]].concat();
+        self.server.ask("/api/v1/compare", &params).await.json()["data"].take()
+    }
+
+    /// Returns the best explanation as text, after checking the counts of the first rows.
+    async fn explanation(&self) -> String {
+        let data = self.compare(&[("limit", "2")]).await;
+        for row in ["fields", "messages"].iter().flat_map(|list| data[list].as_array().unwrap()) {
+            let query = row["query"].as_str().unwrap();
+            assert_eq!(row["baseline_lines"], self.count(query, HALF).await, "{query}");
+            assert_eq!(row["lines"], self.count(query, 2 * HALF).await, "{query}");
+        }
+
+        let best = &data[data["best"]["list"].as_str().unwrap()][0];
+        assert_eq!(data["best"]["index"], 0, "{data}");
+        let text = |condition: &Value| ["name", "op", "value"].map(|key| condition[key].as_str().unwrap()).concat();
+        match best["conditions"].as_array() {
+            Some(conditions) => conditions.iter().map(text).collect::<Vec<_>>().join(" "),
+            None => format!("{}: {}", best["change"].as_str().unwrap(), best["shape"].as_str().unwrap()),
+        }
+    }
+
+    /// Counts the lines of a query in the half that ends at a second.
+    async fn count(&self, query: &str, end: u64) -> u64 {
+        let query = format!("sum(count_over_time({query} [{HALF}s] offset 1ns))");
+        let answer =
+            self.server.ask("/loki/api/v1/query", &[("query", &query), ("time", &self.time(end))]).await.json();
+        answer["data"]["result"][0]["value"][1].as_str().map_or(0, |count| count.parse().unwrap())
+    }
+}
+
+/// Writes an event in the format of its service, with IDs, times and counters as decoys.
+fn line(event: &Event, number: u64, millis: u64) -> String {
+    let Event { version, route, user, status, took_ms, message, .. } = event;
+    let level = if *status >= 500 { "error" } else { "info" };
+    let clock = format!("{:02}:{:02}", millis / 3_600_000 % 24, millis / 60_000 % 60);
+    match event.pod % 3 {
+        0 => json!({
+            "level": level, "msg": message, "version": version, "route": route, "status": status,
+            "duration_ms": (took_ms * 10.0).round() / 10.0, "user": format!("u{user}"), "stamp": millis,
+            "bucket": clock, "n": 97_000 + number, "batch": format!("b{}", number / 40), "request_id": number / 600,
+        })
+        .to_string(),
+        1 => format!(
+            "level={level} msg=\"{message}\" version={version} route={route} status={status} duration_ms={took_ms:.1} user=u{user}"
+        ),
+        _ => format!(
+            r#"10.0.{}.{} - - [29/Dec/2026:{clock}:00 +0000] "GET {route} HTTP/1.1" {status} 512"#,
+            user % 200,
+            user % 199
+        ),
+    }
+}
+
+#[tokio::test]
+async fn ids_times_and_counters_explain_nothing() {
+    for seed in 0..3 {
+        let data = Shop::new(seed, |_, _| {}).await.compare(&[]).await;
+
+        assert_eq!([&data["best"], &data["fields"], &data["sample"]], [&Value::Null, &json!([]), &Value::Null]);
+        assert_eq!(data["range"], json!({"seconds": HALF, "lines": HALF * LINES_PER_SECOND}));
+        assert_eq!(data["skipped_fields"], json!(["batch", "bucket", "n", "request_id", "stamp", "user"]));
+        assert!(data["same_fields"].as_array().unwrap().contains(&json!("route")));
+    }
+}
+
+#[tokio::test]
+async fn version_ranks_before_its_errors_and_messages() {
+    let plant = |event: &mut Event, rng: &mut Rng| {
+        if event.pod < PODS / 2 && event.pod % 3 != 2 {
+            event.pod += PODS;
+            event.version = "4.19.0";
+            if rng.u8(..5) == 0 {
+                event.status = 504;
+                event.message = "pool is full".to_owned();
+            }
+        }
+    };
+    assert_eq!(Shop::new(1, plant).await.explanation().await, "version=4.19.0");
+}
+
+#[tokio::test]
+async fn failing_pod_is_found_though_its_share_is_steady() {
+    for (pod, name) in [(4, "cart-4"), (5, "edge-5")] {
+        let plant = |event: &mut Event, rng: &mut Rng| {
+            if event.pod == pod && rng.bool() {
+                event.status = 502;
+            }
+        };
+        let explanation = Shop::new(2, plant).await.explanation().await;
+        assert_eq!(explanation, format!("pod={name} detected_level=error"));
+    }
+}
+
+#[tokio::test]
+async fn flooding_pod_ranks_before_its_service() {
+    let plant = |event: &mut Event, rng: &mut Rng| {
+        if rng.u8(..4) == 0 {
+            event.pod = 3;
+        }
+    };
+    assert_eq!(Shop::new(3, plant).await.explanation().await, "pod=api-3");
+}
+
+#[tokio::test]
+async fn new_message_ranks_before_its_level_and_source() {
+    let plant = |event: &mut Event, rng: &mut Rng| {
+        if event.pod.is_multiple_of(3) && rng.u8(..10) == 0 {
+            event.status = 500;
+            event.message = format!("certificate {} has expired", rng.u32(..));
+        }
+    };
+    assert_eq!(Shop::new(4, plant).await.explanation().await, "new: certificate <_> has expired");
+}
+
+#[tokio::test]
+async fn slow_route_is_named_with_its_duration() {
+    let plant = |event: &mut Event, _: &mut Rng| {
+        if event.route == "/checkout" {
+            event.took_ms += 1100.0;
+        }
+    };
+    assert_eq!(Shop::new(5, plant).await.explanation().await, "route=/checkout duration_ms>=1000");
+}
+
+#[tokio::test]
+async fn one_busy_user_is_found_among_all() {
+    let plant = |event: &mut Event, rng: &mut Rng| {
+        if rng.u8(..5) == 0 {
+            event.user = 7;
+        }
+    };
+    assert_eq!(Shop::new(6, plant).await.explanation().await, "user=u7");
+}
+
+#[tokio::test]
+async fn curves_add_up_and_new_messages_keep_a_place() {
+    let plant = |event: &mut Event, rng: &mut Rng| {
+        if event.pod == 0 && rng.u8(..50) == 0 {
+            event.message = "disk is slow".to_owned();
+        }
+    };
+    let shop = Shop::new(7, plant).await;
+    let data = shop.compare(&[("step", "60"), ("only", "messages"), ("limit", "3")]).await;
+
+    let messages = data["messages"].as_array().unwrap();
+    assert_eq!(messages.iter().map(|row| &row["change"]).collect::<Vec<_>>(), ["same", "same", "new"]);
+    assert_eq!(
+        [&messages[2]["shape"], &messages[2]["level"], &data["fields"]],
+        [&json!("disk is slow"), &json!("info"), &json!([])]
+    );
+    for row in messages {
+        let samples = row["samples"].as_array().unwrap();
+        assert_eq!(row["lines"], samples.iter().map(|sample| sample[1].as_u64().unwrap()).sum::<u64>());
+
+        let first: u64 = row["first"].as_str().unwrap().parse().unwrap();
+        assert!((0..60).contains(&(first / 1_000_000_000 - samples[0][0].as_u64().unwrap())), "{row}");
+    }
+}
+
+#[tokio::test]
+async fn baseline_loses_the_range_and_excluded_spans() {
+    let shop = Shop::new(8, |_, _| {}).await;
+    let exclude = format!("{},{}", shop.time(HALF - 10), shop.time(HALF + 30));
+    let params = [("baseline_start", shop.time(0)), ("baseline_end", shop.time(2 * HALF + 50)), ("exclude", exclude)];
+    let data = shop.compare(&params.each_ref().map(|(name, value)| (*name, value.as_str()))).await;
+
+    assert_eq!(data["range"], json!({"seconds": HALF - 30, "lines": (HALF - 30) * LINES_PER_SECOND}));
+    assert_eq!(data["baseline"], json!({"seconds": HALF + 40, "lines": (HALF - 10) * LINES_PER_SECOND}));
+
+    let data = shop.compare(&[("baseline_end", &shop.time(0))]).await;
+    assert_eq!([&data["best"], &data["messages"][0]["change"]], [&Value::Null, &json!("same")]);
+}
+
+#[tokio::test]
+async fn sample_says_so_and_finds_the_cause() {
+    let shop = Shop::new(9, |event, _| event.version = "4.19.0").await;
+    let data = shop.compare(&[("max_lines", "600")]).await;
+
+    let sentence =
+        "This is a sample. It counts the lines in 20 % of the range and 20 % of the baseline, spread over their time.";
+    assert_eq!(data["sample"], sentence);
+    assert!((550..=650).contains(&data["range"]["lines"].as_u64().unwrap()), "{}", data["range"]);
+    assert_eq!(data["fields"][0]["conditions"], json!([{"name": "version", "op": "=", "value": "4.19.0"}]));
+}
+
+#[tokio::test]
+async fn invalid_requests_say_what_to_write() {
+    let server = TestServer::start("").await;
+    for (name, value, text) in [
+        ("query", r#"rate({a="b"}[1m])"#, r#"compare takes a log query such as {app="api"}, not a metric query"#),
+        ("exclude", "now", r#"exclude has "now"; write START,END"#),
+        ("baseline_start", "noon", r#"baseline_start has "noon", which is no time"#),
+        ("baseline_start", "now", "baseline_end, which is start by default, must not be before baseline_start"),
+        ("only", "labels", r#"only has "labels"; write fields or messages"#),
+        ("step", "1s", "the range has more than 1000 steps; choose a longer step"),
+        ("limit", "1001", "limit must be at most 1000"),
+        ("max_lines", "0", r#"max_lines has "0"; write a number from 1 to 10000000"#),
+    ] {
+        server.ask("/api/v1/compare", &[(name, value), ("query", ALL)]).await.fails(400, text);
+    }
+}
