@@ -3,7 +3,7 @@
 //! A header has no fixed form, but it is no prose. So it ends before the first two plain words in a
 //! row at the latest.
 
-use crate::scan::{first_line, has_form, is_any, is_number, split_while, split_word, start_of};
+use crate::scan::{first_line, has_form, is_any, is_name_byte, is_number, split_while, split_word, start_of};
 use crate::time::Written;
 use crate::{Level, id, level, trace};
 
@@ -100,6 +100,7 @@ fn token_len(text: &[u8]) -> usize {
     let mut depth = 0_usize;
     for (at, byte) in start_of(text, MAX_HEADER_BYTES).iter().enumerate() {
         match byte {
+            _ if is_name_byte(*byte) => {}
             b'[' | b'(' | b'{' => depth += 1,
             b']' | b')' | b'}' => depth = depth.saturating_sub(1),
             b'|' if depth == 0 => return at.max(1),
@@ -196,9 +197,6 @@ fn close_bracket<'a>(before: &[u8], rest: &'a [u8]) -> &'a [u8] {
     split_while(rest, |byte| b":,!>".contains(&byte)).1
 }
 
-fn is_name_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"_.-".contains(&byte)
-}
 
 /// The role of a token after the level or time.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -353,6 +353,10 @@ fn split_fields(line: &[u8]) -> (&[u8], Option<Record<'_>>) {
     }
 
     let head = start_of(line, MAX_TEXT_BYTES);
+    if !line.iter().any(|byte| matches!(byte, b'=' | b'{' | b'[' | b',')) {
+        return (line, None);
+    }
+
     for at in memchr::memchr2_iter(b' ', b'\t', head) {
         let (message, tail) = line.split_at(at);
         let is_json = tail[1..].starts_with(b"{\"") || tail[1..].starts_with(b"[] ") || tail[1..] == *b"[]";

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use tailwater_text::json_scan::{self, Member, ValueKind};
 
 use crate::colour;
-use crate::scan::{is_any, split_while, split_word};
+use crate::scan::{is_any, is_name_byte, split_while, split_word};
 
 /// Depth of the deepest fields that are visited. The record's own fields have depth 1.
 const MAX_DEPTH: usize = 3;
@@ -185,7 +185,7 @@ fn visit_object<'a>(object: &'a [u8], parent: Name, depth: usize, each: &mut imp
 
 /// Splits after the `name=value` at the start of the text.
 pub(crate) fn split_pair(text: &[u8]) -> Option<(Field<'_>, &[u8])> {
-    let (key, rest) = split_while(text, |byte| byte.is_ascii_alphanumeric() || b"_.@-".contains(&byte));
+    let (key, rest) = split_while(text, |byte| is_name_byte(byte) || byte == b'@');
     if !matches!(key.first()?, b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'@') {
         return None;
     }

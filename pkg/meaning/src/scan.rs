@@ -54,6 +54,21 @@ pub(crate) fn is_number(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(u8::is_ascii_digit)
 }
 
+/// Returns true for a letter, a digit, `_`, `.` or `-`.
+#[inline]
+pub(crate) fn is_name_byte(byte: u8) -> bool {
+    const IS_NAME_BYTE: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut byte = 0;
+        while byte < table.len() {
+            table[byte] = matches!(byte as u8, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'.' | b'-');
+            byte += 1;
+        }
+        table
+    };
+    IS_NAME_BYTE[usize::from(byte)]
+}
+
 /// Returns true if the text begins with a form, in which `0` is a digit and `x` a hexadecimal one.
 pub(crate) fn has_form(text: &[u8], form: &[u8]) -> bool {
     let fits = |(byte, wanted): (&u8, &u8)| match wanted {

@@ -5,7 +5,7 @@
 //! * Status and exit codes stay, because they tell errors apart. So do quoted names.
 
 use crate::Request;
-use crate::scan::{UUID, has_form, is_any, is_number, split_while};
+use crate::scan::{UUID, has_form, is_any, is_name_byte, is_number, split_while};
 use crate::time::Written;
 use crate::trace;
 
@@ -169,7 +169,7 @@ fn read_word(before: &[u8], text: &[u8]) -> Word {
         return Word { len, placeholder: Some("<DUR>") };
     }
 
-    let (word, _) = split_while(text, |byte| byte.is_ascii_alphanumeric() || b"_.@+-".contains(&byte));
+    let (word, _) = split_while(text, |byte| is_name_byte(byte) || matches!(byte, b'@' | b'+'));
     let len = word.iter().rposition(u8::is_ascii_alphanumeric).map_or(1, |last| last + 1);
     let (word, after) = text.split_at(len);
     Word { len, placeholder: placeholder_of(before, word, after) }
@@ -178,6 +178,12 @@ fn read_word(before: &[u8], text: &[u8]) -> Word {
 fn placeholder_of(before: &[u8], word: &[u8], after: &[u8]) -> Option<&'static str> {
     let is_hex = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_hexdigit);
     let parts = word.split(|byte| *byte == b'.');
+
+    // Most words are plain ones, which only the bytes around them could make part of an address.
+    let is_plain = word.iter().all(u8::is_ascii_alphabetic) && !is_hex(word);
+    if is_plain && !before.ends_with(b"://") {
+        return None;
+    }
 
     if word.len() == UUID.len() && has_form(word, UUID) {
         return Some("<UUID>");

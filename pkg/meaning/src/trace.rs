@@ -214,6 +214,12 @@ fn of_panic(line: &[u8]) -> Option<Headline<'_>> {
 
 /// Finds the outermost exception of a text with a stack trace.
 pub(crate) fn headline(text: &[u8]) -> Option<Headline<'_>> {
+    // Without any of these signs, only the name of an exception is a headline.
+    let has_signs = memchr::memchr3(b':', b'(', b'\n', text).is_some() || text.contains(&b'\'');
+    if !has_signs && !EXCEPTION_SUFFIXES.iter().any(|suffix| contains(text, suffix.as_bytes())) {
+        return None;
+    }
+
     if lines(text).take(MAX_HEADLINE_LINES).any(is_traceback) {
         return last_of_python(text);
     }
