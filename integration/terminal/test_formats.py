@@ -65,8 +65,8 @@ class Formats(Case):
     def test_errors_are_grouped_by_message_and_error(self) -> None:
         self.view().sees(r"2  charge <_> failed: db down\n[\s\S]*error 4  warn 1  info 1  no level 2")
         pane = self.view("app=pay")
-        pane.sees("shown 3 of 3")
-        pane.press("p").sees(r"ERROR pay +charge 1 failed: card declined  hostname=pay-1  err.stack=")
+        pane.sees(r"ERROR pay +charge 1 failed: card declined  hostname=pay-1  err.stack=[\s\S]*shown 3 of 3.*p raw")
+        pane.press("p").sees(r'ERROR pay +\{"level": 50[\s\S]*p pretty')
         pane.press("z", "Enter").sees(r'like "charge <_> failed: db down"[\s\S]*shown 2 of 2')
         pane.press("Enter").sees(r"err_stack +Error: lost\n +at handle")
 
@@ -75,6 +75,11 @@ class Formats(Case):
         pane.sees("shown 2 of 2")
         pane.press("F").sees(r"path +50%  /cart")
         pane.press("Escape", "r").sees(f"{TRACE_ID}: 3 lines")
+
+    def test_typed_filters_take_colons_and_operators(self) -> None:
+        pane = self.view("app:pay,script")
+        pane.sees("shown 5 of 5")
+        pane.press("/", "app:p* declined OR offers", "Enter").sees(r"^app=p\*  declined OR offers[\s\S]*shown 1 of 1")
 
     def test_lines_without_a_level_count_as_info_in_filters(self) -> None:
         self.view("level=info").sees(r"info 1  no level 2[\s\S]*shown 3 of 3")

@@ -20,8 +20,8 @@ pub(crate) struct Selection {
 /// The freedom in the translation of a filter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wording {
-    /// The selector has all labels that the server knows.
-    Fastest,
+    /// The query uses the labels and attributes that the server has at present.
+    Fitted,
     /// The query is the same in every run, whatever streams there are. A resume token needs that.
     Stable,
 }
@@ -38,9 +38,9 @@ impl Selection {
 
     /// Like [`Self::of`], for a command that needs lines. Without a text, it selects all.
     pub(crate) async fn of_lines(text: Option<&str>, lookup: &mut Lookup) -> Result<Self, Error> {
-        let Some(text) = text else { return Self::of_filter("", lookup, Wording::Fastest).await };
+        let Some(text) = text else { return Self::of_filter("", lookup, Wording::Fitted).await };
 
-        let selection = Self::of(text, lookup, Wording::Fastest).await?;
+        let selection = Self::of(text, lookup, Wording::Fitted).await?;
         if let Err(reason) = tailwater_filter::query_text::check_log_query(&selection.logql)
             && selection.kind == QueryKind::Metric
         {
@@ -56,6 +56,8 @@ impl Selection {
         let terms = language::parse(&language::without_colons(text, &schema.labels));
         if wording == Wording::Stable {
             schema = Schema::new(vec![schema.service]);
+        } else {
+            schema.attributes = lookup.searched_attributes(&terms, &schema).await?;
         }
 
         let schema = lookup.make_thorough(schema, &terms).await?;

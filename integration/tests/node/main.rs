@@ -22,6 +22,7 @@ mod other_sites;
 mod partial_pushes;
 mod push;
 mod queries;
+mod reading_commands;
 mod slow_tails;
 mod tail;
 mod tail_clients;

@@ -6,9 +6,6 @@ use tailwater_logql::ast::{MatchOp, Text};
 
 use crate::{Condition, escape_regex, matcher};
 
-/// The label that holds what [`Stage::LineOr`] has found in the line.
-const FOUND_LABEL: &str = "in_line";
-
 /// One step of a filter.
 #[derive(Clone, Debug)]
 pub enum Stage {
@@ -22,6 +19,8 @@ pub enum Stage {
     LineOr {
         /// A regular expression for a part of the line.
         regex: String,
+        /// The label that holds the match until the stage ends.
+        found: String,
         /// The alternative to a match.
         labels: Condition,
     },
@@ -115,16 +114,16 @@ impl fmt::Display for Stage {
             Self::Keep(text) => text.write('|', f),
             Self::Drop(text) => text.write('!', f),
             Self::Labels(condition) => write!(f, "| {condition}"),
-            Self::LineOr { regex, labels } => {
+            Self::LineOr { regex, found, labels } => {
                 // A line filter cannot be one side of an `or`, so the match becomes a label first.
-                let capture = quoted(&format!("(?P<{FOUND_LABEL}>{regex})"));
-                let is_found = matcher(FOUND_LABEL, MatchOp::Neq, "");
+                let capture = quoted(&format!("(?P<{found}>{regex})"));
+                let is_found = matcher(found, MatchOp::Neq, "");
                 write!(f, "| regexp {capture} | {is_found} or ")?;
                 match labels {
                     Condition::All(_) => write!(f, "({labels})")?,
                     Condition::Label(_) | Condition::Any(_) => write!(f, "{labels}")?,
                 }
-                write!(f, " | drop {FOUND_LABEL}")
+                write!(f, " | drop {found}")
             }
             // Both parsers run, because one field may be JSON in one service and logfmt in another.
             Self::ParseFields => f.write_str("| json | logfmt | drop __error__, __error_details__"),

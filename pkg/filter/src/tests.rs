@@ -76,7 +76,7 @@ fn nested_conditions_keep_their_precedence() {
 #[test]
 fn line_or_labels_needs_one_of_both() {
     let labels = Condition::label("id", MatchOp::Eq, "7");
-    let filter = filter_of([Stage::LineOr { regex: "id.7".to_owned(), labels }]);
+    let filter = filter_of([Stage::LineOr { regex: "id.7".to_owned(), found: "found".to_owned(), labels }]);
 
     assert!(passes(&filter, &[], "id=7"));
     assert!(passes(&filter, &[("id", "7")], "other"));

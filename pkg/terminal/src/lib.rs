@@ -2,6 +2,7 @@
 //! characters escaped. The reading commands and the viewer also share their input here: times, and
 //! the look-ups that turn a filter into a query.
 
+mod attributes;
 pub mod csv;
 pub mod fields;
 pub mod level;

@@ -107,7 +107,11 @@ impl Lookup {
         Ok(items)
     }
 
-    async fn get(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<impl AsRef<[u8]> + use<>, ClientError> {
+    pub(crate) async fn get(
+        &mut self,
+        path: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<impl AsRef<[u8]> + use<>, ClientError> {
         let start = self.range.start.nanos().to_string();
         let end = self.range.end.nanos().to_string();
         self.http.get(path, &[parameters, &[("start", &start), ("end", &end)]].concat()).await

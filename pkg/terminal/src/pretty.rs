@@ -6,11 +6,6 @@ use tailwater_model::Timestamp;
 
 use crate::fields::{self, Field, Parsed};
 
-/// Metadata that repeats the level and the time, or that only OTLP itself needs.
-const RECORD_METADATA: [&str; 5] = [level::LABEL, "severity_text", "severity_number", "observed_timestamp", "flags"];
-/// The starts of OpenTelemetry's names for resources and scopes.
-const RESOURCE_PREFIXES: [&str; 10] =
-    ["telemetry_", "scope_", "service_", "process_", "host_", "os_", "k8s_", "container_", "cloud_", "deployment_"];
 const MIN_TIME_BYTES: usize = 8;
 const MAX_TIME_BYTES: usize = 64;
 
@@ -55,13 +50,6 @@ pub fn lay_out(text: &str, metadata: &[(&str, &str)]) -> Option<Layout> {
 
     let statement = if has_message { statement } else { String::new() };
     (!statement.is_empty() || !fields.is_empty()).then_some(Layout { statement, fields })
-}
-
-/// Returns false for metadata that has a column, or that describes the sender of all its lines.
-pub(crate) fn is_attribute(name: &str) -> bool {
-    !level::LEVEL_LABELS.contains(&name)
-        && !RECORD_METADATA.contains(&name)
-        && !RESOURCE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns true if the text has the field as JSON or logfmt write it.

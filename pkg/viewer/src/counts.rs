@@ -6,7 +6,8 @@ use std::time::Duration;
 use tailwater_filter::ranks::{ERROR, LEVELS};
 use tailwater_model::Timestamp;
 
-use crate::time::{MAX_STEPS, TimeRange, multiple, step_end, whole_steps};
+use crate::rise::Series;
+use crate::time::{MAX_STEPS, TimeRange, multiple, round_down, step_end, whole_steps};
 
 /// The bound of the search for a rise of errors.
 const MAX_SEARCHED_STEPS: u64 = 100 * MAX_STEPS;
@@ -59,42 +60,41 @@ pub(crate) fn ranked(values: impl Iterator<Item = String>) -> Vec<(String, u64)>
     ranked
 }
 
-/// Returns the end of the step in which errors began to rise. That step is the first of those
-/// before their peak that all have more than twice the median, and a tenth of the peak.
-pub(crate) fn rise_of(steps: &Steps, range: TimeRange, step: Duration) -> Option<Timestamp> {
-    let first = step_end(range.start, step);
-    let last = step_end(range.end, step);
-    if first > last {
-        return None;
-    }
+/// The times of a rise of errors.
+pub(crate) struct RiseTimes {
+    /// The start of its first step.
+    pub(crate) begin: Timestamp,
+    /// The end of its last step, once it is over.
+    pub(crate) end: Option<Timestamp>,
+    /// The errors per step before it.
+    pub(crate) usual: f64,
+}
 
-    let count = (whole_steps(last.since(first), step) + 1).min(MAX_SEARCHED_STEPS);
-    let times: Vec<_> = (0..count).map(|index| first.saturating_add(multiple(step, index))).collect();
-    let errors: Vec<_> = times.iter().map(|time| steps.get(time).map_or(0, errors_of)).collect();
+/// Finds the rise of errors in a range. `steps` also has the `lead` steps before the range.
+pub(crate) fn rise_of(steps: &Steps, range: TimeRange, step: Duration, lead: usize) -> Option<RiseTimes> {
+    let start = round_down(range.start, step).saturating_sub(multiple(step, lead as u64));
+    let time_of = |index: usize| start.saturating_add(multiple(step, index as u64));
 
-    let mut sorted = errors.clone();
-    sorted.sort_unstable();
-    let median = sorted[sorted.len() / 2];
-    let highest = *sorted.last()?;
-    let threshold = (2 * median).max(highest / 10);
+    let count = whole_steps(step_end(range.last(), step).since(start), step).min(MAX_SEARCHED_STEPS) as usize;
+    let series = |value: fn(&Counts) -> u64| -> Vec<f64> {
+        (1..=count).map(|index| steps.get(&time_of(index)).map_or(0, value) as f64).collect()
+    };
 
-    let peak = errors.iter().rposition(|count| *count == highest)?;
-    let rise = (0..=peak).rev().take_while(|index| errors[*index] > threshold).last()?;
-    Some(times[rise])
+    let rise = Series { errors: &series(errors_of), lines: &series(lines_of), lead }.rise()?;
+    Some(RiseTimes { begin: time_of(rise.start), end: rise.is_over.then(|| time_of(rise.end)), usual: rise.usual })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn rise(errors: &[u64]) -> Option<Timestamp> {
-        let steps = (1..).zip(errors).map(|(time, errors)| (Timestamp(time), [0, *errors, 0, 5, 0, 0])).collect();
-        rise_of(&steps, TimeRange::new(Timestamp(1), Timestamp(errors.len() as i64)), Duration::from_nanos(1))
-    }
-
     #[test]
-    fn rise_begins_where_errors_leave_their_usual_level() {
-        assert_eq!(rise(&[1, 9, 1, 1, 1, 1, 8, 20, 15]), Some(Timestamp(7)));
-        assert_eq!(rise(&[3, 3, 4, 3]), None);
+    fn rise_has_the_times_of_its_steps() {
+        let errors = [1, 1, 0, 1, 1, 1, 40, 50, 1, 0, 1, 1, 1];
+        let steps = (1..).zip(errors).map(|(step, errors)| (Timestamp(10 * step), [0, errors, 0, 5, 0, 0])).collect();
+        let rise = rise_of(&steps, TimeRange::new(Timestamp(35), Timestamp(128)), Duration::from_nanos(10), 3).unwrap();
+
+        assert_eq!(rise.begin, Timestamp(60));
+        assert_eq!(rise.end, Some(Timestamp(80)));
     }
 }

@@ -24,6 +24,7 @@ mod overview;
 mod pickers;
 mod plain;
 mod prompts;
+mod rise;
 mod route;
 mod save;
 mod time;

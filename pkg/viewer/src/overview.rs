@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tailwater_client::Error;
-use tailwater_filter::language::{Term, to_logql};
+use tailwater_filter::language::{Schema, Term, to_logql};
 use tailwater_filter::ranks::ERROR;
+use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 
 use crate::backend::{Backend, Event, RequestError, Task};
-use crate::counts::{Counts, Steps, errors_of, lines_of, ranked, rise_of, sum_counts, sum_steps};
+use crate::counts::{Counts, RiseTimes, Steps, errors_of, lines_of, ranked, rise_of, sum_counts, sum_steps};
 use crate::line::Line;
+use crate::rise::HISTORY_STEPS;
 use crate::route::Route;
-use crate::time::{MINUTE, NANOSECOND, SECOND, TimeRange, step_end};
+use crate::time::{DAY, MINUTE, NANOSECOND, SECOND, TimeRange, multiple, round_down, step_end};
 use crate::window::Side;
 
 const DEFAULT_SINCE: Duration = Duration::from_mins(15);
@@ -21,6 +23,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SAMPLE_LINES: usize = 1000;
 const RISE_SAMPLE_LINES: usize = 300;
+/// A rise may begin this many steps before its counts stand out.
+const LEAD_STEPS: u32 = 3;
 /// A shape is frequent if one in this many errors has it.
 const FREQUENT_SHARE: usize = 10;
 /// An error belongs to a rise if fewer stray errors than this are expected so shortly before it.
@@ -40,6 +44,8 @@ pub(crate) struct Service {
 pub(crate) struct Rise {
     pub(crate) time: Timestamp,
     pub(crate) service: String,
+    /// The end of its last step, once it is over.
+    pub(crate) end: Option<Timestamp>,
 }
 
 pub(crate) struct Summary {
@@ -108,24 +114,8 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
     }
     services.sort_by(|a, b| b.errors.cmp(&a.errors).then(b.lines_per_second.total_cmp(&a.lines_per_second)));
 
-    let mut rise = None;
-    if let Some(end) = rise_of(&steps, range, step) {
-        let begin = end.saturating_sub(step);
-        let start = begin.saturating_sub(step).max(range.start);
-        let sample = |range, side| Box::pin(backend.page(&error_query, range, RISE_SAMPLE_LINES, side));
-        let (before, during) = tokio::try_join!(
-            sample(TimeRange::new(range.start, start), Side::Older),
-            sample(TimeRange::new(start, range.end), Side::Newer),
-        )?;
-
-        let count: u64 = steps.range(..=start).map(|(_, counts)| errors_of(counts)).sum();
-        let per_second = count as f64 / start.since(range.start).max(SECOND).as_secs_f64();
-        let strays = Strays { shapes: before.lines.iter().map(shape_of).collect(), per_second };
-        rise = first_of_rise(&during.lines, begin, &strays).map(|line| Rise {
-            time: line.time,
-            service: line.labels.get(&schema.service).unwrap_or_default().to_owned(),
-        });
-    }
+    let has_errors = !errors.lines.is_empty();
+    let rise = if has_errors { Box::pin(find_rise(backend, &schema, &steps, range)).await? } else { None };
 
     let mut shapes = ranked(errors.lines.iter().map(shape_of));
     shapes.truncate(SHOWN_SHAPES);
@@ -150,28 +140,74 @@ fn shape_of(line: &Line) -> String {
     line.reading().shape()
 }
 
-/// The errors before a rise.
-struct Strays {
-    shapes: BTreeSet<String>,
-    per_second: f64,
+/// Also counts the steps before the range, or a rise would move as its calm steps leave the range.
+async fn find_rise(backend: &Backend, schema: &Schema, steps: &Steps, range: TimeRange) -> Result<Option<Rise>, Error> {
+    let step = range.step();
+    let first_step = round_down(range.start, step).saturating_add(NANOSECOND);
+    let start = first_step.saturating_sub(multiple(step, HISTORY_STEPS as u64)).max(Timestamp(0));
+    let history = TimeRange::new(start, first_step.saturating_add(step).min(range.end));
+
+    // The server may refuse to look so far back, and the rule can do without.
+    let earlier = backend.count_steps(&to_logql(&[], schema), level::LABEL, history, step).await.unwrap_or_default();
+    let mut steps = steps.clone();
+    steps.extend(sum_steps(earlier.values()));
+    let Some(times) = rise_of(&steps, range, step, HISTORY_STEPS) else { return Ok(None) };
+
+    let query = to_logql(&[Term::minimum_level(ERROR)], schema);
+    let lead = step * LEAD_STEPS;
+    let sample = |range, side| Box::pin(backend.page(&query, range, RISE_SAMPLE_LINES, side));
+    let (before, during) = tokio::try_join!(
+        sample(TimeRange::new(times.begin.saturating_sub(2 * lead), times.begin), Side::Older),
+        sample(TimeRange::new(times.begin, times.begin.saturating_add(lead)), Side::Newer),
+    )?;
+
+    let first = first_of_rise(&before.lines, &during.lines, &times, step, &schema.service);
+    let service_of = |line: &Line| line.labels.get(&schema.service).unwrap_or_default().to_owned();
+    Ok(first.map(|line| Rise { time: line.time, service: service_of(line), end: times.end }))
 }
 
-/// Finds the first error of a rise whose counts stand out from `begin` on. As in the page, that is
-/// the first of a frequent shape, unless a new one precedes it too closely to be chance.
-fn first_of_rise<'a>(errors: &'a [Line], begin: Timestamp, strays: &Strays) -> Option<&'a Line> {
-    let shapes: Vec<_> = errors.iter().map(shape_of).collect();
-    let is_frequent =
-        |shape: &String| shapes.iter().filter(|other| *other == shape).count() * FREQUENT_SHARE >= shapes.len();
+/// Finds the first error of a rise among the errors around its begin. As in the page, that is the
+/// first of a frequent shape, unless a new one precedes it too closely to be chance.
+fn first_of_rise<'a>(
+    before: &'a [Line],
+    during: &'a [Line],
+    times: &RiseTimes,
+    step: Duration,
+    label: &str,
+) -> Option<&'a Line> {
+    let is_cut = before.len() >= RISE_SAMPLE_LINES;
+    let shapes_until =
+        |end: Timestamp| -> BTreeSet<_> { before.iter().filter(|line| line.time < end).map(shape_of).collect() };
 
-    let mut during = errors.iter().zip(&shapes).filter(|(line, _)| line.time > begin);
-    let (frequent, _) = during.clone().find(|(_, shape)| is_frequent(shape)).or_else(|| during.next())?;
+    // A shape that occurred well before the rise does not tell when that began.
+    let old = shapes_until(if is_cut { times.begin } else { times.begin.saturating_sub(step * LEAD_STEPS) });
+    let mut shapes = ranked(during.iter().map(shape_of));
+    shapes.retain(|(shape, lines)| *lines as usize * FREQUENT_SHARE >= during.len() && !old.contains(shape));
 
-    let mut earlier = errors.iter().zip(&shapes).take_while(|(line, _)| line.time < frequent.time);
-    let cause = earlier.find(|(line, shape)| {
-        let chance = frequent.time.since(line.time).as_secs_f64() * strays.per_second;
-        chance < MAX_CHANCE && !strays.shapes.contains(*shape)
-    });
-    Some(cause.map_or(frequent, |(line, _)| line))
+    let lines = (if is_cut { &[] } else { before }).iter().chain(during);
+    let is_frequent = |line: &&Line| {
+        let own = shape_of(line);
+        shapes.iter().any(|(shape, _)| *shape == own)
+    };
+    let frequent = lines.clone().find(is_frequent).or_else(|| first_of_grown(before, during, label))?;
+
+    // A cause is often logged once. It counts if it is new, and too close to be chance.
+    let window = Duration::try_from_secs_f64(MAX_CHANCE * step.as_secs_f64() / times.usual).unwrap_or(DAY);
+    let earliest = times.begin.saturating_sub(step).max(frequent.time.saturating_sub(window));
+    let known = shapes_until(earliest);
+    let mut earlier = lines.take_while(|line| line.time < frequent.time);
+    earlier.find(|line| line.time >= earliest && !known.contains(&shape_of(line))).or(Some(frequent))
+}
+
+/// Returns the first line of the service whose share of the errors has grown most.
+fn first_of_grown<'a>(before: &[Line], during: &'a [Line], label: &str) -> Option<&'a Line> {
+    let share = |lines: &[Line], of: &Line| {
+        let own = lines.iter().filter(|line| line.labels.get(label) == of.labels.get(label));
+        own.count() as f64 / lines.len().max(1) as f64
+    };
+
+    let growth = |line: &Line| share(during, line) - share(before, line);
+    during.iter().min_by(|a, b| growth(b).total_cmp(&growth(a)))
 }
 
 async fn refresh_for_ever(backend: Backend, route: Route) -> Result<Event, Error> {
@@ -268,15 +304,15 @@ mod tests {
     #[test]
     fn a_rare_error_begins_a_rise_only_if_it_is_no_chance() {
         let at = |second: i64, text| Line::of(second * 1_000_000_000, text);
-        let mut errors = vec![at(95, "disk full")];
-        errors.extend((100..130).map(|second| at(second, "bad gateway")));
-        let first = |shape: &str, per_second| {
-            let strays = Strays { shapes: [shape.to_owned()].into(), per_second };
-            &*first_of_rise(&errors, Timestamp(0), &strays).unwrap().text
+        let during: Vec<_> = (100..130).map(|second| at(second, "bad gateway")).collect();
+        let first = |old_shape, usual| {
+            let before = [at(60, old_shape), at(95, "disk full")];
+            let times = RiseTimes { begin: during[0].time, end: None, usual };
+            first_of_rise(&before, &during, &times, 10 * SECOND, "app").unwrap().text.to_string()
         };
 
-        assert_eq!(first("slow query", 0.001), "disk full");
-        assert_eq!(first("slow query", 0.1), "bad gateway");
-        assert_eq!(first("disk full", 0.001), "bad gateway");
+        assert_eq!(first("slow query", 0.01), "disk full");
+        assert_eq!(first("slow query", 1.0), "bad gateway");
+        assert_eq!(first("disk full", 0.01), "bad gateway");
     }
 }

@@ -17,7 +17,7 @@ use tailwater_terminal::lookup::Lookup;
 use tailwater_terminal::metric::format_share;
 use tailwater_terminal::table::{Align, TextTable};
 
-use super::{Item, ListArgs, examples, most_frequent};
+use super::{Item, ListArgs, ListFormat, examples, most_frequent};
 use crate::error::Error;
 use crate::project::ProjectServer;
 use crate::query::print_hints;
@@ -39,6 +39,8 @@ const MAX_SAMPLE_LINES: u64 = 100_000;
 const MAX_SAMPLE_BYTES: usize = 256 << 20;
 /// An estimate of what a counted name or value needs besides its text.
 const ENTRY_BYTES: usize = 64;
+/// The rows that a terminal gets unasked, so that the most frequent fields stay in sight.
+const MAX_ROWS: usize = 40;
 const MAX_JSON_VALUES: usize = 10;
 
 /// List the fields of lines, with their most frequent values
@@ -146,7 +148,11 @@ async fn print_fields(args: &FieldsArgs, server: &mut Option<ProjectServer>) -> 
     let mut ranked: Vec<_> = sample.fields.iter().collect();
     ranked.sort_by_key(|(_, field)| std::cmp::Reverse(field.lines));
     if list.shows_table() {
-        list.print_table(table(&ranked, sample.lines))?;
+        let rows = if list.output == ListFormat::Default { MAX_ROWS.min(ranked.len()) } else { ranked.len() };
+        list.print_table(table(&ranked[..rows], sample.lines))?;
+        if rows < ranked.len() {
+            list.note(&format!("and {} more that are rarer; -o pretty lists all", ranked.len() - rows));
+        }
     } else {
         let items = ranked.iter().map(|(name, field)| item(name, field, sample.lines));
         list.print_items(&["field", "type", "lines", "sampled_lines", "distinct_values"], items.collect())?;

@@ -38,6 +38,11 @@ pub(crate) async fn print_hints(lookup: Lookup, selection: &Selection, is_projec
 }
 
 async fn hints(lookup: &mut Lookup, selection: &Selection, is_project: bool) -> Result<Vec<String>, Error> {
+    let is_stage = |term: &Term| term.value_of(Kind::Text).is_some_and(|text| text.starts_with(['|', '~']));
+    if selection.terms.iter().any(is_stage) {
+        return Ok(vec![r#"this was read as a filter; LogQL begins with a selector such as {app="web"}"#.to_owned()]);
+    }
+
     let labels = lookup.label_names(None).await?;
     if labels.is_empty() {
         return Ok(vec!["the server has no line at all in this range".to_owned()]);
@@ -86,11 +91,6 @@ async fn judge_matcher(lookup: &mut Lookup, matcher: &Matcher, labels: &[String]
 
 /// Looks for the fields of a filter in the newest lines of its streams.
 async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -> Result<Vec<String>, Error> {
-    let is_stage = |term: &Term| term.value_of(Kind::Text).is_some_and(|text| text.starts_with(['|', '~']));
-    if terms.iter().any(is_stage) {
-        return Ok(vec![r#"this was read as a filter; LogQL begins with a selector such as {app="web"}"#.to_owned()]);
-    }
-
     if terms.iter().any(|term| term.value_of(Kind::Text) == Some("OR")) {
         return Ok(vec!["OR was searched as a word; it joins only texts, or values of one name".to_owned()]);
     }

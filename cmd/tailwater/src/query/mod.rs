@@ -105,7 +105,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
 
     let http = HttpClient::new(Arc::clone(&endpoint));
     let mut lookup = Lookup { http, range: range.clone(), warnings: args.partial.warnings(screen) };
-    let mut selection = Selection::of(&args.query, &mut lookup, Wording::Fastest).await?;
+    let mut selection = Selection::of(&args.query, &mut lookup, Wording::Fitted).await?;
     selection.keep_level(args.level)?;
 
     let printed = if selection.kind == QueryKind::Metric {

@@ -101,7 +101,7 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
     // A short history would tell little about the labels of the streams to come.
     let range = start.min(now.saturating_sub(RangeArgs::DEFAULT_SINCE))..now;
     let mut lookup = Lookup { http: HttpClient::new(Arc::clone(&endpoint)), range, warnings: printed_warnings(screen) };
-    let wording = if args.resume_file.is_some() { Wording::Stable } else { Wording::Fastest };
+    let wording = if args.resume_file.is_some() { Wording::Stable } else { Wording::Fitted };
     let mut selection = Selection::of(&args.query, &mut lookup, wording).await?;
     selection.keep_level(args.level)?;
     drop(lookup);

@@ -1,5 +1,6 @@
 //! Translation of terms into a [`Filter`].
 
+use regex::Regex;
 use tailwater_meaning::level;
 use tailwater_meaning::shape::BLANK;
 
@@ -32,6 +33,8 @@ const ID_LABELS: [&str; 19] = [
     "aws_request_id",
     "otelTraceID",
 ];
+/// The label that holds a match in the line while labels are tested too.
+const FOUND_LABEL: &str = "in_line";
 /// The fields that `| detect` gives the line of an access log.
 pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 /// The label in which `| detect` gives the shape of a line.
@@ -61,6 +64,8 @@ pub struct Schema {
     pub detection: Detection,
     /// True if a line may have its ID only as metadata, which needs a slower query.
     pub has_ids_in_metadata: bool,
+    /// The names of structured metadata in which text filters search too.
+    pub attributes: Vec<String>,
 }
 
 impl Schema {
@@ -73,7 +78,7 @@ impl Schema {
 
         let known = SERVICE_LABELS.into_iter().find(|name| labels.iter().any(|label| label == name));
         let service = known.unwrap_or(&labels[0]).to_owned();
-        Self { labels, service, detection: Detection::OnDemand, has_ids_in_metadata: false }
+        Self { labels, service, detection: Detection::OnDemand, has_ids_in_metadata: false, attributes: Vec::new() }
     }
 
     /// Returns the sentence that tells the user of a filter that cannot be run exactly.
@@ -98,8 +103,8 @@ pub fn to_logql(terms: &[Term], schema: &Schema) -> String {
     to_filter(terms, schema).to_logql()
 }
 
-/// Orders the stages by their cost: text, then levels, then fields that need a parser, then
-/// those that need `| detect`.
+/// Orders the stages by their cost: text, then levels, then attributes, then fields that need a
+/// parser, then those that need `| detect`.
 pub fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
     let written = terms.iter().find_map(|term| term.value_of(Kind::Logql));
     let mut selector = Vec::new();
@@ -155,6 +160,7 @@ pub fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
     let mut filter = written.map_or_else(|| Filter::new(selector), Filter::from_logql);
     filter.extend(line_stages);
     filter.extend(level_stage(LevelSet::passing(terms)));
+    filter.extend(attribute_stages(terms, schema));
     if needs_parsers {
         filter.push(Stage::ParseFields);
     }
@@ -227,7 +233,16 @@ fn pattern_stages(pattern: &Pattern, schema: &Schema) -> Vec<Stage> {
         Kind::Logql => return Vec::new(),
         Kind::Anywhere => return anywhere_stages(pattern, schema),
         Kind::Id if schema.has_ids_in_metadata && !pattern.is_negated => {
-            return vec![Stage::LineOr { regex: escape_regex(&value), labels: id_in_metadata(&value) }];
+            return vec![Stage::LineOr {
+                regex: escape_regex(&value),
+                found: FOUND_LABEL.to_owned(),
+                labels: id_in_metadata(&value),
+            }];
+        }
+        Kind::Text | Kind::Regex
+            if !schema.attributes.is_empty() && !pattern.is_negated && pattern.searches_attributes() =>
+        {
+            return Vec::new();
         }
         Kind::Like => TextMatch::Pattern(value),
         Kind::Regex => TextMatch::Regex(value),
@@ -238,14 +253,58 @@ fn pattern_stages(pattern: &Pattern, schema: &Schema) -> Vec<Stage> {
     vec![if pattern.is_negated { Stage::Drop(text) } else { Stage::Keep(text) }]
 }
 
+impl Pattern {
+    /// Returns true for a text that can be found in metadata too. A match of no characters could
+    /// not be told from a missing label.
+    pub fn searches_attributes(&self) -> bool {
+        match self.kind {
+            Kind::Text => !self.value.is_empty(),
+            Kind::Regex => Regex::new(&self.value).is_ok_and(|regex| !regex.is_match("")),
+            _ => false,
+        }
+    }
+
+    /// Returns, for each label, the test that it contains the text, or with `!~` that it does not.
+    pub fn within_labels(&self, names: &[String], op: MatchOp) -> Vec<Condition> {
+        let regex = format!("(?s:.*){}(?s:.*)", self.group());
+        names.iter().map(|name| Condition::label(name, op, &regex)).collect()
+    }
+
+    fn group(&self) -> String {
+        let regex = if self.kind == Kind::Text { escape_regex(&self.value) } else { self.value.clone() };
+        format!("(?{}:{regex})", if self.ignores_case { "i" } else { "" })
+    }
+}
+
+/// Returns the patterns that [`Pattern::searches_attributes`].
+pub fn attribute_patterns(terms: &[Term]) -> Vec<&Pattern> {
+    let patterns = terms.iter().filter_map(|term| if let Term::Pattern(pattern) = term { Some(pattern) } else { None });
+    patterns.filter(|pattern| pattern.searches_attributes()).collect()
+}
+
+fn attribute_stages(terms: &[Term], schema: &Schema) -> Vec<Stage> {
+    if schema.attributes.is_empty() {
+        return Vec::new();
+    }
+
+    let stage = |(index, pattern): (usize, &Pattern)| {
+        if pattern.is_negated {
+            return Stage::Labels(Condition::All(pattern.within_labels(&schema.attributes, MatchOp::NotRe)));
+        }
+
+        let labels = Condition::Any(pattern.within_labels(&schema.attributes, MatchOp::Re));
+        Stage::LineOr { regex: pattern.group(), found: format!("in_text_{}", index + 1), labels }
+    };
+    attribute_patterns(terms).into_iter().enumerate().map(stage).collect()
+}
+
 fn anywhere_stages(pattern: &Pattern, schema: &Schema) -> Vec<Stage> {
     let regex = pattern.value.clone();
-    let within_value = format!("(?s:.*)(?:{regex})(?s:.*)");
-    let each_label = |op| schema.labels.iter().map(|name| Condition::label(name, op, &within_value)).collect();
+    let each_label = |op| pattern.within_labels(&schema.labels, op);
 
     if pattern.is_negated {
         vec![Stage::Drop(TextMatch::Regex(regex)), Stage::Labels(Condition::All(each_label(MatchOp::NotRe)))]
     } else {
-        vec![Stage::LineOr { regex, labels: Condition::Any(each_label(MatchOp::Re)) }]
+        vec![Stage::LineOr { regex, found: FOUND_LABEL.to_owned(), labels: Condition::Any(each_label(MatchOp::Re)) }]
     }
 }

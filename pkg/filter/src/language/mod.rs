@@ -8,7 +8,9 @@ mod syntax;
 
 use regex::Regex;
 
-pub use self::logql::{Detection, REQUEST_FIELDS, SHAPE, Schema, id_in_metadata, is_detected, to_filter, to_logql};
+pub use self::logql::{
+    Detection, REQUEST_FIELDS, SHAPE, Schema, attribute_patterns, id_in_metadata, is_detected, to_filter, to_logql,
+};
 pub use self::syntax::{parse, unquote, without_colons, write};
 use crate::query_text::QueryKind;
 use crate::ranks::{INFO, LEVELS, UNKNOWN};
@@ -255,6 +257,10 @@ mod tests {
             schema.detection = if case["accessLog"] == true { Detection::OfRequests } else { Detection::OnDemand };
             assert_eq!(to_logql(&terms, &schema), case["logql"], "{case}");
             assert_eq!(parse(&write(&terms)), terms, "{case}");
+        }
+        for case in file["withAttributes"].as_array().unwrap() {
+            schema.attributes = serde_json::from_value(case["attributes"].clone()).unwrap();
+            assert_eq!(to_logql(&parse(case["input"].as_str().unwrap()), &schema), case["logql"], "{case}");
         }
         for case in file["typed"].as_array().unwrap() {
             let text = without_colons(case["input"].as_str().unwrap(), &schema.labels);

@@ -75,9 +75,11 @@ impl Token {
     }
 }
 
-/// Without a selector, `500` and `count(*)` are texts to find.
+/// Without a selector or a range, `500` and `count(*)` are texts to find.
 fn is_logql(text: &str) -> bool {
-    text.trim_start().starts_with('{') || (text.contains('{') && QueryKind::of(text) == QueryKind::Metric)
+    static SELECTOR_OR_RANGE: LazyLock<Regex> = LazyLock::new(|| fixed(r"\{|\[[0-9]+[a-z]+\]"));
+
+    text.trim_start().starts_with('{') || (SELECTOR_OR_RANGE.is_match(text) && QueryKind::of(text) == QueryKind::Metric)
 }
 
 /// Reads a filter. Every text is a valid one.

@@ -11,8 +11,9 @@ use tailwater_filter::label_name;
 use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
+use super::attributes::is_attribute;
 use super::level::{self, Level};
-use super::pretty::{Layout, is_attribute, lay_out};
+use super::pretty::{Layout, lay_out};
 use super::style::{Palette, SourceColour, SourceColours};
 use super::{OutputFormat, Screen, csv, escape, fields};
 

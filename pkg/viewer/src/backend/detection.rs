@@ -18,7 +18,7 @@ const LINES_PER_SERVICE: u64 = 5;
 const MAX_SAMPLES: usize = 6;
 
 impl Backend {
-    /// Returns the schema with the use of `| detect` that these terms need.
+    /// Returns the schema with the use of `| detect` and the attributes that these terms need.
     pub(crate) async fn schema_for(&self, terms: &[Term], range: TimeRange) -> Result<Schema, Error> {
         let mut schema = self.lookup(range).schema().await?;
 
@@ -43,6 +43,8 @@ impl Backend {
         if needs_detect && !Box::pin(self.lookup(range).knows_detect(&schema)).await? {
             schema.detection = Detection::Refused;
         }
+
+        schema.attributes = self.lookup(range).searched_attributes(terms, &schema).await?;
         Ok(schema)
     }
 

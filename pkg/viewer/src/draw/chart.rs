@@ -91,7 +91,9 @@ impl Chart {
         let statistics = &log.statistics;
         let end = statistics.newest_step().unwrap_or(statistics.counted_until);
         let chosen = log.viewport.cursor().map(|place| place.time);
-        let rise = || rise_of(&statistics.steps, TimeRange::new(log.start, end), statistics.step);
+        let range = TimeRange::new(log.start, end.saturating_add(NANOSECOND));
+        let rise =
+            || Some(rise_of(&statistics.steps, range, statistics.step, 0)?.begin.saturating_add(statistics.step));
 
         self.start_of(self.bar_of(chosen.or_else(rise).unwrap_or(end)))
     }

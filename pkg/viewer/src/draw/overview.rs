@@ -9,7 +9,7 @@ use super::dialog::marks;
 use super::row::{BOLD, DIM, PLAIN, Row};
 use super::{LEVEL_STYLES, Settings, length_text};
 use crate::counts::{errors_of, lines_of};
-use crate::overview::{Overview, Service, Summary};
+use crate::overview::{Overview, Rise, Service, Summary};
 
 const MAX_NAME_CELLS: usize = 24;
 const CURVE_CELLS: usize = 10;
@@ -69,11 +69,24 @@ fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize)
         let cursor = if is_chosen { "> " } else { "  " };
         let head = Row::of(cursor, BOLD).with(&count(errors, "error"), LEVEL_STYLES[ERROR]);
         let curve = Chart::new(&summary.steps, summary.range, summary.step, width / 4).row(errors_of, None);
-        let since = match &summary.rise {
-            Some(rise) => format!("since {}, first in {}", settings.format(rise.time, "%T"), rise.service),
+        let time = |time| settings.format(time, "%T");
+        let rise = match &summary.rise {
+            Some(Rise { time: first, service, end: None }) => {
+                format!("a rise since {}, first in {service}", time(*first))
+            }
+            Some(Rise { time: first, service, end: Some(end) }) => {
+                format!("a rise from {} to about {} is over; it began in {service}", time(*first), time(*end))
+            }
             None => String::new(),
         };
-        rows.push(head.with("  ", PLAIN).then(curve).with("  ", PLAIN).with(&since, PLAIN));
+
+        let head = head.with("  ", PLAIN).then(curve);
+        let rise = Row::of("  ", PLAIN).with(&rise, PLAIN);
+        if head.width() + rise.width() <= width {
+            rows.push(head.then(rise));
+        } else {
+            rows.extend([head, rise]);
+        }
 
         for (shape, lines) in &summary.shapes {
             rows.push(Row::of(&format!("{:>7}  ", number(*lines)), DIM).with(shape, PLAIN));

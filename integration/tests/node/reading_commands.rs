@@ -1,0 +1,253 @@
+//! Filters, formats and lists of the commands that read, and `compare`.
+
+use std::process::{Output, Stdio};
+
+use serde_json::{Value, json};
+use tailwater_integration::push::rfc3339;
+use tailwater_integration::server::{command, signal};
+use tailwater_integration::{Batch, Server, binary, now_ns, within};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+const SECOND: i64 = 1_000_000_000;
+const PAY: &str = r#"{app="checkout", pod="checkout-1"}"#;
+const ERROR: &str =
+    r#"{"level":50,"time":1700000000000,"err":{"message":"db down"},"user":"ada","msg":"charge failed"}"#;
+const INFO: &str = r#"{"level":30,"user":"bob","took":12,"msg":"charged"}"#;
+const ACCESS: &str = r#"10.0.0.1 - - [01/Mar/2026:10:00:00 +0000] "GET /cart HTTP/1.1" 502 13 "-" "curl""#;
+
+struct Shop {
+    server: Server,
+    /// The time of the first line, a whole second. Each further one is a second later.
+    start: i64,
+}
+
+impl Shop {
+    async fn start() -> Self {
+        let server = Server::start().await;
+        let start = now_ns() / SECOND * SECOND - 600 * SECOND;
+        let metadata = [("exception_message", "SMTP 421"), ("order", "o-7"), ("telemetry_sdk_name", "otel")];
+        let lines = Batch::new()
+            .line(PAY, start, ERROR)
+            .line(r#"{app="checkout", pod="checkout-2"}"#, start + SECOND, INFO)
+            .line(r#"{app="web"}"#, start + 2 * SECOND, ACCESS)
+            .with_metadata(r#"{app="mail"}"#, start + 3 * SECOND, "not sent", &metadata);
+
+        server.client().push_ok(&lines).await;
+        Self { server, start }
+    }
+
+    async fn run(&self, args: &[&str]) -> Output {
+        let mut command = command(args);
+        command.args(["--addr", &self.server.url()]).env("TZ", "UTC").env("LC_ALL", "C.UTF-8").stdin(Stdio::null());
+        within("a command", command.output()).await.unwrap()
+    }
+
+    async fn out(&self, args: &[&str]) -> String {
+        let output = self.run(args).await;
+        assert!(output.status.success(), "{args:?}: {}", errors(&output));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    async fn json(&self, args: &[&str]) -> Value {
+        serde_json::from_str(&self.out(&[args, &["-o", "json"]].concat()).await).unwrap()
+    }
+}
+
+fn errors(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[tokio::test]
+async fn query_takes_the_filters_of_the_page() {
+    let shop = Shop::start().await;
+
+    for (filter, lines) in [
+        ("app=checkout level>=error", vec![ERROR]),
+        ("app:checkout took>10", vec![INFO]),
+        ("status>=500", vec![ACCESS]),
+        ("pod=checkout-* -charged", vec![ERROR]),
+        ("DB down OR cart", vec![ERROR, ACCESS]),
+        ("smtp", vec!["not sent"]),
+    ] {
+        let found = shop.out(&["query", "--forward", "-o", "raw", filter]).await;
+        assert_eq!(found.lines().collect::<Vec<_>>(), lines, "{filter}");
+    }
+
+    // The parsers that serve a filter add no labels.
+    let entry: Value = serde_json::from_str(&shop.out(&["query", "-o", "jsonl", "user=bob"]).await).unwrap();
+    assert_eq!(entry["labels"]["pod"], "checkout-2");
+    assert_eq!(entry["labels"]["user"], Value::Null);
+}
+
+#[tokio::test]
+async fn broken_logql_gets_its_parse_error() {
+    let shop = Shop::start().await;
+
+    for name in ["query", "tail", "labels", "series", "fields"] {
+        for query in ["{app=web}", r#"sum(rate({app="web"}))"#, r#"rat({app="web"}[1m])"#] {
+            let refused = shop.run(&[name, query]).await;
+            assert!(
+                !refused.status.success() && errors(&refused).contains("parse error"),
+                "{name} {query}: {refused:?}"
+            );
+        }
+    }
+    assert_eq!(shop.out(&["query", "1 + 1"]).await, "2  {}\n");
+}
+
+#[tokio::test]
+async fn tail_resumes_a_filter_with_a_level() {
+    let shop = Shop::start().await;
+    let url = shop.server.url();
+    let file = shop.server.folder().join("position");
+    let first_line = async || {
+        let args =
+            ["tail", "--addr", &url, "-l", "error", "-oraw", "--resume-file", file.to_str().unwrap(), "user=ada"];
+        let mut tail = command(args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
+        let line = within("a line", lines.next_line()).await.unwrap().unwrap();
+
+        signal(tail.id().unwrap(), "INT").await;
+        assert!(within("the end", tail.wait()).await.unwrap().success());
+        line
+    };
+    assert_eq!(first_line().await, ERROR);
+
+    // The field becomes a label, which must not change the query of the token.
+    let stream = r#"{app="new", user="ada"}"#;
+    let later =
+        Batch::new().line(stream, now_ns() - 2, "level=info skipped").line(stream, now_ns() - 1, "level=error next");
+    shop.server.client().push_ok(&later).await;
+    assert_eq!(first_line().await, "level=error next");
+}
+
+#[tokio::test]
+async fn lines_are_printed_pretty_and_as_csv() {
+    let shop = Shop::start().await;
+
+    let pretty = shop.out(&["query", "-o", "pretty", "--forward", "app=checkout,mail"]).await;
+    let rows: Vec<_> = pretty.lines().map(|row| &row["2026-01-01 00:00:00.000 ".len()..]).collect();
+    assert_eq!(
+        rows,
+        [
+            "ERROR checkout   charge failed: db down  user=ada  pod=checkout-1",
+            "INFO  checkout   charged  user=bob  took=12  pod=checkout-2",
+            "      mail       not sent: SMTP 421  order=o-7",
+        ]
+    );
+
+    let header = "time,level,source,line,labels\n";
+    let csv = shop.out(&["query", "-o", "csv", "-z", "Asia/Kolkata", "app=web"]).await;
+    let time = &rfc3339(shop.start + (2 + 19_800) * SECOND)[..19];
+    let line = ACCESS.replace('"', "\"\"");
+    assert_eq!(
+        csv,
+        format!(r#"{header}{time}+05:30,error,web,"{line}","{{""app"":""web"",""service_name"":""web""}}""#) + "\n"
+    );
+    assert_eq!(shop.out(&["query", "-o", "csv", "app=none"]).await, header);
+}
+
+#[tokio::test]
+async fn since_of_a_metric_query_is_not_ignored_silently() {
+    let shop = Shop::start().await;
+    let query = r#"sum by (app) (count_over_time({app=~"checkout|web"}[30m])) / 3"#;
+
+    let piped = shop.run(&["query", "--since", "20m", query]).await;
+    let released = "0.6666666666666666  {app=\"checkout\"}\n0.3333333333333333  {app=\"web\"}\n";
+    assert_eq!(String::from_utf8_lossy(&piped.stdout), released);
+    assert!(errors(&piped).contains("--since has no effect without --step"), "{piped:?}");
+
+    let table = shop.out(&["query", "--since", "20m", "-o", "pretty", query]).await;
+    let row = table.lines().nth(2).unwrap();
+    assert!(row.starts_with("checkout  0.667") && row.contains("     ") && row.ends_with("████"), "{table}");
+
+    let csv = shop.out(&["query", "--since", "20m", "-o", "csv", query]).await;
+    assert!(csv.starts_with("time,app,value\n") && csv.ends_with("Z,web,0.3333333333333333\n"), "{csv}");
+    assert!(csv.lines().count() > 200, "{csv}");
+}
+
+#[tokio::test]
+async fn labels_series_and_fields_are_listed() {
+    let shop = Shop::start().await;
+
+    assert_eq!(shop.out(&["labels"]).await, "app\npod\nservice_name\n");
+    assert_eq!(shop.out(&["labels", r#"{app="web"}"#]).await, "app\nservice_name\n");
+    assert_eq!(shop.json(&["labels", "app"]).await, json!(["checkout", "mail", "web"]));
+    assert_eq!(shop.out(&["labels", "pod", "app=checkout level>=error"]).await, "checkout-1\n");
+    assert_eq!(shop.out(&["labels", "app", "--from", "yesterday 0:00", "--to", "2h ago"]).await, "");
+
+    assert_eq!(shop.out(&["series"]).await.lines().count(), 4);
+    assert_eq!(shop.out(&["series", "status=502"]).await, "{app=\"web\", service_name=\"web\"}\n");
+    let streams = shop.out(&["series", "-o", "csv", "app=checkout"]).await;
+    assert_eq!(streams, "app,pod,service_name\ncheckout,checkout-1,checkout\ncheckout,checkout-2,checkout\n");
+
+    assert_eq!(shop.out(&["fields", "app=web"]).await, "detected_level\nmethod\npath\nstatus\n");
+    let fields = shop.json(&["fields", "app=checkout took>1"]).await;
+    let took = fields.as_array().unwrap().iter().find(|field| field["field"] == "took").unwrap();
+    let values = json!([{"value": "12", "lines": 1}]);
+    let expected = json!({"field": "took", "type": "number", "lines": 1, "sampled_lines": 1, "distinct_values": 1, "values": values});
+    assert_eq!(*took, expected);
+    assert!(errors(&shop.run(&["fields", "--limit", "2"]).await).contains("in a sample, the newest 2 lines"));
+}
+
+#[tokio::test]
+async fn empty_results_say_what_was_meant() {
+    let shop = Shop::start().await;
+
+    for (args, hint) in [
+        (["query", r#"{app="chekout"}"#], "did you mean checkout?"),
+        (["query", r#"rate({ap="web"}[1m])"#], "did you mean app?"),
+        (["query", "stauts>=500"], "did you mean status?"),
+        (["query", "user:ada"], "did you mean user=ada?"),
+        (["query", r#"app="web" |= "x""#], "LogQL begins with a selector"),
+        (["labels", "pods"], "did you mean pod?"),
+    ] {
+        let output = shop.run(&args).await;
+        assert!(output.status.success() && output.stdout.is_empty() && errors(&output).contains(hint), "{output:?}");
+    }
+    assert_eq!(errors(&shop.run(&["query", "--quiet", "app=chekout"]).await), "");
+}
+
+#[tokio::test]
+async fn request_keeps_to_its_range() {
+    let shop = Shop::start().await;
+    let lines =
+        (0..3).fold(Batch::new(), |batch, n| batch.line(PAY, shop.start + (10 + n) * SECOND, &format!("req-abc {n}")));
+    shop.server.client().push_ok(&lines).await;
+
+    let from = rfc3339(shop.start + 11 * SECOND);
+    let to = rfc3339(shop.start + 12 * SECOND);
+    assert_eq!(shop.out(&["request", "req-abc", "--from", &from, "--to", &to, "-o", "raw"]).await, "req-abc 1\n");
+}
+
+/// From five minutes ago, 40 % of the lines have a new version with a name that needs quoting.
+#[tokio::test]
+async fn compare_names_a_planted_cause_and_its_lines() {
+    const VERSION: &str = "4.19 'rc'\u{1b}[2J";
+
+    let shop = Shop::start().await;
+    let mut lines = Batch::new();
+    for n in 0..2000_i64 {
+        let version = if n >= 1000 && n % 5 < 2 { VERSION } else { "4.18" };
+        let line = json!({"msg": "order taken", "version": version, "id": n * 7919, "route": format!("/r{}", n % 3)});
+        lines = lines.line(r#"{app="api"}"#, shop.start + n * SECOND * 3 / 10, &line.to_string());
+    }
+    shop.server.client().push_ok(&lines).await;
+    let at = rfc3339(shop.start + 300 * SECOND);
+
+    let text = shop.out(&["compare", "app=api", "--at", &at]).await;
+    let rows: Vec<_> = text.lines().collect();
+    assert_eq!(rows[0], r#"Best explanation: version="4.19 'rc'\u001b[2J""#, "{text}");
+    assert_eq!(rows[1], "  40 % of the lines after (400), 0 % before (0)");
+    assert!(!text.contains('\u{1b}'), "{text:?}");
+
+    let script = format!("tailwater() {{ \"$0\" \"$@\"; }}; {} --limit 0 -o raw", rows[2]);
+    let mut shell = tokio::process::Command::new("bash");
+    let shown = within("the printed command", shell.args(["-c", &script]).arg(binary::path()).output()).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&shown.stdout).matches("4.19").count(), 400, "{}", errors(&shown));
+
+    let data = shop.json(&["compare", "app=api", "--at", &at, "--before", "1m", "--after", "2m"]).await;
+    assert_eq!([&data["baseline"]["lines"], &data["range"]["lines"]], [200, 400]);
+    assert_eq!(data["fields"][0]["conditions"][0]["value"], VERSION);
+    assert_eq!(shop.run(&["compare", "app=api", "--at", "now+1h"]).await.status.code(), Some(2));
+}

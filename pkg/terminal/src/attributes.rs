@@ -1,0 +1,132 @@
+//! The attributes of a record: its structured metadata, except what describes its sender.
+//!
+//! Line filters do not see metadata, and label filters need names. A filter that also tests labels
+//! cannot use the index of the text, so it is taken only where it finds more or costs little.
+//!
+//! Invariant: the web page decides by the same names and samples
+//! (docs/web-page.md#text-in-attributes).
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use regex::Regex;
+use tailwater_client::query::pages::{QUERY_RANGE_PATH, decode_response};
+use tailwater_client::response::{LogEntry, QueryResult};
+use tailwater_client::{ClientError, Error};
+use tailwater_filter::language::{Kind, Operator, Schema, Term, attribute_patterns, fixed, to_filter};
+use tailwater_filter::query_text::first_selector;
+use tailwater_filter::{Condition, Filter, MatchOp, Stage};
+use tailwater_meaning::level;
+use tailwater_model::Category;
+
+use crate::lookup::Lookup;
+
+/// They are rare, so a sample may lack them, and they hold what people search for.
+const EXCEPTION_NAMES: [&str; 3] = ["exception_message", "exception_type", "exception_stacktrace"];
+/// A server skips lines without these names quickly, so a few records are found among many lines.
+const RECORD_NAMES: [&str; 4] = ["severity_number", "severity_text", "observed_timestamp", "scope_name"];
+const SAMPLE_LINES: usize = 200;
+const MAX_SAMPLES: usize = 4;
+/// A query may have 100 regular expressions, and each name takes one per text.
+const MAX_TESTS: usize = 80;
+/// Reading this many lines takes a fraction of a second.
+const FEW_LINES: u64 = 300_000;
+
+/// OpenTelemetry's names for the sender, and OTLP's own fields.
+const OTHER_NAMES: [&str; 6] = [
+    "(telemetry_(sdk|distro|auto)|webengine|process_(runtime|executable|command|parent))(_.*)?",
+    "process_(pid|owner)|os_(type|name|version|description|build_id)|host_(arch|id|type|ip|mac|(cpu|image)_.*)",
+    "scope_(name|version)|otel(ServiceName|TraceSampled)|(scope_)?dropped_attributes_count|pod_uid",
+    "observed_timestamp|severity_(text|number)|flags|log_(iostream|file_.*|record_.*)|logtag|__.+__",
+    "(k8s|kubernetes|cloud|faas|device|browser|aws_(ecs|eks|log))_.*|service_(name|namespace|version|instance_id)",
+    "deployment_environment(_name)?|host_name|container_(id|name|runtime|image_.*)|pod|restart|filename",
+];
+
+/// Returns false for the level, and for metadata that describes the sender.
+pub(crate) fn is_attribute(name: &str) -> bool {
+    static OTHER: LazyLock<Regex> = LazyLock::new(|| fixed(&format!("^(?:{})$", OTHER_NAMES.join("|"))));
+    name != level::LABEL && !OTHER.is_match(name)
+}
+
+impl Lookup {
+    /// Returns the attributes in which the texts of a filter are to be searched. There are none if
+    /// the server refuses the filter, which its own query then reports.
+    pub async fn searched_attributes(&mut self, terms: &[Term], schema: &Schema) -> Result<Vec<String>, Error> {
+        match Box::pin(self.choose_attributes(terms, schema)).await {
+            Err(Error::Client(ClientError::Refused { status, .. })) if status.is_client_error() => Ok(Vec::new()),
+            outcome => outcome,
+        }
+    }
+
+    async fn choose_attributes(&mut self, terms: &[Term], schema: &Schema) -> Result<Vec<String>, Error> {
+        let texts = attribute_patterns(terms);
+        if texts.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let selects_streams = |term: &&Term| match term {
+            Term::Field { name, .. } => schema.labels.contains(name),
+            _ => term.value_of(Kind::Logql).is_some(),
+        };
+        let selection: Vec<_> = terms.iter().filter(selects_streams).cloned().collect();
+        let mut filter = to_filter(&selection, schema);
+        let records = self.sample_records(selection, schema).await?;
+        let lines = self.newest(&filter, SAMPLE_LINES).await?;
+
+        let mut names: Vec<String> =
+            if records.is_empty() { Vec::new() } else { EXCEPTION_NAMES.map(str::to_owned).into() };
+        let metadata = records.iter().chain(&lines).flat_map(|entry| entry.labels.in_category(Category::Metadata));
+        let sampled: BTreeSet<_> = metadata.map(|pair| &*pair.name).collect();
+        let is_further = |name: &&str| is_attribute(name) && (records.is_empty() || !EXCEPTION_NAMES.contains(name));
+        names.extend(sampled.into_iter().filter(is_further).map(str::to_owned));
+        names.retain(|name| !schema.labels.contains(name));
+        names.truncate(MAX_TESTS / texts.len());
+        if names.is_empty() || self.has_few_lines(&filter).await {
+            return Ok(names);
+        }
+
+        let tests = texts.iter().flat_map(|text| text.within_labels(&names, MatchOp::Re));
+        filter.push(Stage::Labels(Condition::Any(tests.collect())));
+        Ok(if self.newest(&filter, 1).await?.is_empty() { Vec::new() } else { names })
+    }
+
+    /// Returns the newest OTLP records. Each further sample leaves out the services before it.
+    async fn sample_records(&mut self, mut selection: Vec<Term>, schema: &Schema) -> Result<Vec<LogEntry>, Error> {
+        let marks = RECORD_NAMES.iter().chain(&EXCEPTION_NAMES).map(|name| Condition::label(name, MatchOp::Neq, ""));
+        let is_record = Stage::Labels(Condition::Any(marks.collect()));
+
+        let mut records = Vec::new();
+        for _sample in 0..MAX_SAMPLES {
+            let mut filter = to_filter(&selection, schema);
+            filter.push(is_record.clone());
+            let sample = self.newest(&filter, SAMPLE_LINES).await?;
+
+            let services = sample.iter().map(|entry| entry.labels.get(&schema.service).unwrap_or_default().to_owned());
+            let values = services.collect::<BTreeSet<_>>().into_iter().collect();
+            selection.push(Term::Field { name: schema.service.clone(), op: Operator::Match(MatchOp::Neq), values });
+
+            let is_last = sample.len() < SAMPLE_LINES;
+            records.extend(sample);
+            if is_last {
+                break;
+            }
+        }
+        Ok(records)
+    }
+
+    async fn has_few_lines(&mut self, filter: &Filter) -> bool {
+        let selector = Filter::new(first_selector(&filter.to_logql())).to_logql();
+        let Ok(body) = self.get("/loki/api/v1/index/stats", &[("query", &selector)]).await else { return false };
+
+        let statistics: serde_json::Value = serde_json::from_slice(body.as_ref()).unwrap_or_default();
+        statistics["entries"].as_u64().is_some_and(|lines| lines <= FEW_LINES)
+    }
+
+    async fn newest(&mut self, filter: &Filter, limit: usize) -> Result<Vec<LogEntry>, Error> {
+        let body = self.get(QUERY_RANGE_PATH, &[("query", &filter.to_logql()), ("limit", &limit.to_string())]).await?;
+        match decode_response(&self.http, body.as_ref(), &mut self.warnings)? {
+            QueryResult::Streams(entries) => Ok(entries),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
