@@ -121,8 +121,11 @@ impl RangeArgs {
     pub(crate) const DEFAULT_SINCE: Duration = Duration::from_hours(1);
 
     pub(crate) fn resolve(&self, zone: &TimeZone) -> Result<Range<Timestamp>, Error> {
-        let now = Timestamp::now();
-        let end = match &self.to {
+        self.resolve_at(Timestamp::now(), zone)
+    }
+
+    fn resolve_at(&self, now: Timestamp, zone: &TimeZone) -> Result<Range<Timestamp>, Error> {
+        let mut end = match &self.to {
             Some(text) => time_of_flag("--to", text, now, zone)?,
             None => now,
         };
@@ -131,6 +134,12 @@ impl RangeArgs {
             None => end.saturating_sub(self.since.unwrap_or(Self::DEFAULT_SINCE)),
         };
 
+        // A time of day that is far ahead means yesterday, unless that is before the start.
+        if let Some(text) = &self.to
+            && end < start
+        {
+            end = parse_time(&format!("today {text}"), now, zone).unwrap_or(end);
+        }
         if end < start {
             return Err(Error::Usage("the range is invalid: --to is earlier than --from".to_owned()));
         }
@@ -203,5 +212,23 @@ impl OutputArgs {
 
     pub(crate) fn zone(&self) -> TimeZone {
         self.zone.get()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn range_may_end_later_today() {
+        let at = |text: &str| parse_time(text, Timestamp(0), &TimeZone::UTC).unwrap();
+        let range = |from: &str, to: &str| {
+            let flags = RangeArgs { since: None, from: Some(from.to_owned()), to: Some(to.to_owned()) };
+            flags.resolve_at(at("2026-03-02 14:30"), &TimeZone::UTC).ok()
+        };
+
+        assert_eq!(range("14:00", "18:00"), Some(at("2026-03-02 14:00")..at("2026-03-02 18:00")));
+        assert_eq!(range("17:00", "18:00"), Some(at("2026-03-01 17:00")..at("2026-03-01 18:00")));
+        assert_eq!(range("14:00", "13:00"), None);
     }
 }

@@ -1,7 +1,7 @@
 //! The viewer of logs: the web page's twin in a terminal.
 //!
 //! ```text
-//! server ─▶ backend (tasks) ─▶ app: log, metric or overview ─▶ draw ─▶ tty ─▶ terminal ─▶ keys ─▶ app
+//! server ─▶ backend ─▶ app: log, metric or overview ─▶ draw ─▶ tty ─▶ terminal ─▶ keys ─▶ app
 //! ```
 //!
 //! Invariants:

@@ -45,7 +45,7 @@ async fn hints(lookup: &mut Lookup, selection: &Selection, is_project: bool) -> 
 
     let labels = lookup.label_names(None).await?;
     if labels.is_empty() {
-        return Ok(vec!["the server has no line at all in this range".to_owned()]);
+        return Ok(vec!["there is no stream at all in this range".to_owned()]);
     }
 
     let mut hints = Vec::new();
