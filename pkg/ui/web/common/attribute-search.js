@@ -14,7 +14,7 @@ import { groupLines } from './shapes.js';
 
 /** They are rare, so a sample may lack them, and they hold what people search for. */
 const EXCEPTION_NAMES = ['exception_message', 'exception_type', 'exception_stacktrace'];
-/** The server skips lines without these names quickly, so a few records are found among many lines. */
+/** The server skips lines without these names quickly, so it finds a few records among many. */
 const IS_RECORD = ['severity_number', 'severity_text', 'observed_timestamp', 'scope_name', ...EXCEPTION_NAMES]
   .map((name) => `${name}!=""`)
   .join(' or ');

@@ -1,5 +1,5 @@
-// The structured metadata of a line, by where it comes from. The API does not tell the attributes of
-// an OTLP record from those of its resource, so OpenTelemetry's conventional names do.
+// The structured metadata of a line, by where it comes from. The API does not tell the attributes
+// of an OTLP record from those of its resource, so OpenTelemetry's conventional names do.
 
 /** @import { Labels } from './line.js' */
 

@@ -12,7 +12,7 @@ import { REQUEST_FIELDS } from './request.js';
  * @property {string[]} labels names of stream labels
  * @property {string} service the label that names a service
  * @property {string[]} [attributes] names of structured metadata in which text filters search too
- * @property {string[]} [checkedAttributes] names that are left out, since no stored line matches there
+ * @property {string[]} [checkedAttributes] names left out, since no stored line matches there
  * @property {boolean} [idInMetadata] some lines have the followed id only as structured metadata
  * @property {'detected' | 'unread'} [accessLines] some lines have a field of the filter only as a
  *   part of their request; `unread` if the server cannot run `| detect`
@@ -87,7 +87,7 @@ export function attributesMatch(term, names, inNone = false) {
 }
 
 /**
- * LogQL has no `or` between a line filter and a label filter, so a match in the text becomes a label.
+ * LogQL has no `or` between a line filter and a label filter, so a match becomes a label.
  * @param {Term[]} terms
  * @param {Schema} schema
  */
@@ -128,7 +128,7 @@ const fieldStage = (term) =>
   /[<>]/.test(term.op) ? `| ${term.name} ${term.op} ${term.values[0]} | __error__=""` : `| ${matcher(term)}`;
 
 /**
- * Orders the stages by their cost: text, levels, attributes, fields of parsers, and those of `| detect`.
+ * Orders the stages by their cost: text, levels, attributes, parsed fields, those of `| detect`.
  * @param {Term[]} terms
  * @param {Schema} schema
  */

@@ -15,8 +15,8 @@ import { toLogql } from '../common/logql.js';
 /** @import { Ts } from '../common/time.js' */
 
 /**
- * The lines with one set of Kubernetes labels. A hidden pod is metadata, although other streams have
- * a label of that name, so a selector does not find it.
+ * The lines with one set of Kubernetes labels. A hidden pod is metadata, although other streams
+ * have a label of that name, so a selector does not find it.
  * @typedef {{ labels: Labels, hasHiddenPod: boolean, lines: number, errors: number }} Tally
  */
 

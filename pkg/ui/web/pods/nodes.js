@@ -23,7 +23,7 @@ export const KINDS = ['namespace', 'workload', 'pod', 'container'];
 
 /** Kubernetes makes its random suffixes of these characters. */
 const RANDOM = '[bcdfghjklmnpqrstvwxz2456789]';
-/** The ends of the pods of deployments and cron jobs, of daemon sets and jobs, and of stateful sets. */
+/** Suffixes of deployments and cron jobs, of daemon sets and jobs, and of stateful sets. */
 const POD_SUFFIXES = [
   {
     test: new RegExp(`-(${RANDOM}{6,10}|(?=[a-z]*\\d)[a-z\\d]{5,10})-[a-z\\d]{5}$`),

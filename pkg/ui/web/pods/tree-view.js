@@ -1,4 +1,4 @@
-// The rows of the tree, with the keys of WAI-ARIA's tree pattern. Only unfolded nodes have elements.
+// The rows of the tree, with the keys of ARIA's pattern. Only unfolded nodes have elements.
 
 import { arrange, closest, h, icon, update } from '../page/dom.js';
 import { counted, number } from '../page/format.js';

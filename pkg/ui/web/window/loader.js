@@ -1,7 +1,7 @@
 // Loading the lines of gaps, one page at a time.
 //
-// Pages end at a time. The lines of the stage `context` reach across such an end, so the next page of
-// such a query continues its cursor.
+// Pages end at a time. The lines of the stage `context` reach across such an end, so the next page
+// of such a query continues its cursor.
 
 import { failureOf } from '../common/api.js';
 import { byTime, sizeOf } from '../common/line.js';

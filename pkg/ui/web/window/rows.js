@@ -15,7 +15,7 @@ import { Gap } from './store.js';
 
 /**
  * @typedef {object} RowsRequest
- * @property {'end' | Place | number} at the anchor: the newest line, a place, or the index of an item
+ * @property {'end' | Place | number} at the anchor: the newest line, a place, or an index
  * @property {number} above text rows to fill above the anchor
  * @property {number} below text rows to fill from the anchor on
  * @property {number} width characters per text row
@@ -49,7 +49,7 @@ import { Gap } from './store.js';
 /** Pages are loaded this many lines before a gap comes into view. */
 const PREFETCH_LINES = 100;
 const MAX_CELL_LENGTH = 200;
-/** The streams of this many lines around the anchor decide how those without a service are named. */
+/** This many lines around the anchor decide how streams without a service are named. */
 const NAMED_LINES = 300;
 const FOLDED = { maxLines: 2, maxLength: 2000 };
 const UNFOLDED = { maxLines: Infinity, maxLength: 1 << 20 };

@@ -14,7 +14,7 @@ import { traceIdOf } from './trace-id.js';
 const SAMPLE_LINES = 2000;
 const MAX_FIELDS = 50;
 const TOP_VALUES = 5;
-/** A field is a measure if this share of its lines has one; logs write `-` or `null` in the others. */
+/** A field is a measure if this share of its lines has one. The others may have `-` or `null`. */
 const MIN_MEASURED = 0.8;
 const MAX_SHAPES = 30;
 const MAX_LANES = 12;
