@@ -4,8 +4,13 @@ const entry = /** @type {HTMLLinkElement} */ (document.getElementById('entry'));
 
 // Most addresses with parameters show lines. Their code is fetched beside the entry, not after it.
 if (location.search) {
-  const href = new URL('viewer.js', entry.href).href;
-  document.head.append(Object.assign(document.createElement('link'), { rel: 'modulepreload', href }));
+  for (const [name, attributes] of Object.entries({
+    'viewer.js': { rel: 'modulepreload' },
+    'viewer.css': { rel: 'preload', as: 'style' },
+  })) {
+    const href = new URL(name, entry.href).href;
+    document.head.append(Object.assign(document.createElement('link'), { ...attributes, href }));
+  }
 }
 
 import(entry.href).catch((error) => {
