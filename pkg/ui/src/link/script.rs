@@ -96,7 +96,7 @@ struct LinkedFile {
 
 struct Linker<'a> {
     read: ReadSource<'a>,
-    /// Each module follows its dependencies. The exports of module N are in the variable `$moduleN`.
+    /// Each module follows its dependencies. The exports of module N are in `$moduleN`.
     linked: Vec<LinkedModule>,
     /// The chain of imports from the entry to the current module.
     importers: Vec<String>,

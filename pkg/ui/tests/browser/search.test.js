@@ -9,7 +9,7 @@ import { Server } from '../support/server.js';
 /** @import { Browser, BrowserContextOptions } from 'playwright-core' */
 
 const HOUR = 3_600_000;
-/** Of checkout, the workers and nginx. */
+/** The lines of checkout, the workers and nginx. */
 const ALL_LINES = 630 + 293 + 20;
 
 /** @type {Server} */

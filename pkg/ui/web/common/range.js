@@ -27,7 +27,7 @@ export const boundsOf = (range) => ({ start: toTs(startOf(range)), end: toTs(ran
 export const alignedStart = (range, size) => range.from ?? Math.floor(startOf(range) / size) * size;
 
 /**
- * A range by its end and length, in whole seconds if it moves. One that reaches the present is live.
+ * A range by its end and length. One that reaches the present is live, and has whole seconds.
  * @param {number} end
  * @param {number} span
  * @returns {TimeRange}

@@ -10,7 +10,7 @@ import { currentRoute, hrefOf } from './route.js';
 /** @typedef {{ owner?: string, views: (View & { place: string })[] }} Stored */
 
 const STORAGE_KEY = 'tailwater.views';
-/** Of all tenants. The oldest make room. */
+/** The bounds hold for all tenants together. The oldest recent view makes room. */
 const MAX_RECENT = 100;
 export const MAX_SAVED = 200;
 const MAX_SEARCH_LENGTH = 8000;

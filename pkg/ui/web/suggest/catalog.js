@@ -43,7 +43,7 @@ const MAX_FIELDS = 1000;
 const TYPING_PAUSE = 150;
 
 /**
- * What the lists of one field share. The range is the one that the viewer counts.
+ * The state that the lists of one field share. The range is the one that the viewer counts.
  * @param {Api} api
  * @param {TimeRange} range
  */

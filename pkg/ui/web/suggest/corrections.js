@@ -163,7 +163,7 @@ export async function nearQueries(query, catalog) {
 }
 
 /**
- * What may stand in place of one term, best first.
+ * Terms that may stand in place of one, best first.
  * @param {Term} term
  * @param {Term[]} scope
  * @param {Catalog} catalog
