@@ -48,7 +48,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
         "server",
         "access capture cluster config golang ingester logql meaning model net oidc private querier sessions store text ui visibility wire",
     ),
-    ("client", "model net private sessions wire"),
+    ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),
     ("terminal", "client filter meaning model text wire"),
     ("bench", "client model terminal wire"),

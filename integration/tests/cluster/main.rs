@@ -10,6 +10,7 @@
 mod any_node;
 mod backfill;
 mod block_versions;
+mod context;
 mod deaths;
 mod leaving;
 mod members;

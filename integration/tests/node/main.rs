@@ -9,6 +9,7 @@ mod cli;
 mod client_library;
 mod columns;
 mod config_import;
+mod context;
 mod drilldown;
 mod equal_entries;
 mod formats;

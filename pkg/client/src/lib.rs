@@ -1,6 +1,7 @@
 //! Client of any Loki-compatible server: endpoint, requests, WebSockets and decoded responses.
 
 pub mod address_file;
+pub mod context;
 pub mod endpoint;
 mod error;
 pub mod http;

@@ -8,9 +8,11 @@
 //!   resumed tails are differences of such sets.
 //! * [`tail::follower`] follows logs that appear, disappear and fail while a feed is open.
 //! * [`metric_tail`] evaluates metric queries step by step; [`query`] answers historic queries.
+//! * [`context`] adds the lines around matches to tails and queries.
 
 mod blocking;
 mod config;
+mod context;
 mod error;
 mod log_position;
 mod log_set;
@@ -25,6 +27,7 @@ mod testing;
 
 pub use blocking::run_blocking;
 pub use config::Config;
+pub use context::page::{PagePlace, is_context};
 pub use error::{Error, ErrorKind};
 pub use log_set::{LogCoverage, LogSet, StaticLogSet};
 pub use metric_tail::{MetricSession, MetricTailRequest};

@@ -28,6 +28,9 @@ pub(crate) struct Metrics {
     pub(crate) resume_gaps: Counter,
     pub(crate) missing_tokens: Counter,
     pub(crate) ledger_violations: Counter,
+    pub(crate) context_reads: Counter,
+    pub(crate) context_failures: Counter,
+    pub(crate) context_evictions: Counter,
     pub(crate) steps: Counter,
     pub(crate) failed_steps: Counter,
     pub(crate) incomplete_steps: Counter,
@@ -103,6 +106,21 @@ impl Metrics {
             "tail_invariant_violations",
             "Tails whose delivered and dropped lines did not add up; a bug, must stay 0",
             self.ledger_violations.clone(),
+        );
+        r.register(
+            "context_reads",
+            "Reads of the lines around matches, for the stage context",
+            self.context_reads.clone(),
+        );
+        r.register(
+            "tail_context_failures",
+            "Times that a tail could not read lines around matches; this was reported to the client",
+            self.context_failures.clone(),
+        );
+        r.register(
+            "tail_context_evictions",
+            "Streams whose recent lines a tail with context evicted; it reads them again for the next match",
+            self.context_evictions.clone(),
         );
         r.register("tail_steps", "Steps of metric tails, evaluated once for all tails of a feed", self.steps.clone());
         r.register("tail_steps_failed", "Steps of metric tails that ended in an error", self.failed_steps.clone());

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
+use tailwater_logql::context::ContextQuery;
 use tailwater_model::{Clock, Limits, TenantId, TenantIds, TenantLimits, Timestamp};
 use tailwater_wire::log::{BlockStore, LogReader, StateRequest};
 use tokio::sync::watch;
@@ -24,7 +25,7 @@ use crate::query::logs::{TENANT_LABEL, tenants_of};
 use crate::query::range::{check_range, past_lookback};
 use crate::query::read_plan::FlushedPositions;
 use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
-use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedTenant, Feeds};
+use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedQuery, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
 use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
 use crate::{Config, Error, LogCoverage, LogSet, ResumeMode, TailRequest, VerifiedToken};
@@ -126,7 +127,7 @@ impl Querier {
     ///
     /// # Errors
     /// The request exceeds the tenants' limits, or no ingester is available.
-    pub async fn tail(&self, request: TailRequest) -> Result<Session, Error> {
+    pub async fn tail(self: &Arc<Self>, request: TailRequest) -> Result<Session, Error> {
         let tenants = request.views.tenants().as_slice();
         if tenants.len() > MAX_TAIL_TENANTS {
             return Err(Error::TooManyTenants { count: tenants.len(), limit: MAX_TAIL_TENANTS });
@@ -143,12 +144,14 @@ impl Querier {
         };
         check_matchers(&request, &limits)?;
         let (account, admission) =
-            self.admit(request.views.tenants(), request.owner.clone(), request.query.canonical().to_owned(), now)?;
+            self.admit(request.views.tenants(), request.owner.clone(), request.expr.to_string(), now)?;
         let (key, query) = self.feed_key(&request)?;
         let feed = self.feed(key, query).await?;
         Ok(Session::join(
             feed,
             SessionOptions {
+                querier: Arc::clone(self),
+                views: request.views,
                 on_slow: request.on_slow,
                 start,
                 limit: request.limit,
@@ -176,13 +179,14 @@ impl Querier {
         check_matchers(request, &Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant))))?;
         let (key, query) = self.feed_key(request)?;
         let feed = self.feed(key, query).await?;
+        let prepared_at = self.clock.now();
         let head = |log: &Arc<dyn LogReader>| {
             let (id, state) = (log.log_id(), timeout(STATE_TIMEOUT, log.state(StateRequest::default())));
             async move { Some((id, state.await.ok()?.ok()?.head)) }
         };
         let logs = self.current_logs().1;
         let heads = join_all(logs.iter().filter(|_| request.delay_for.is_zero()).map(head)).await;
-        Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect() })
+        Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect(), prepared_at })
     }
 
     /// Returns the token with which a tail of `request` would begin now. Once it is verified, it
@@ -219,8 +223,20 @@ impl Querier {
     }
 
     /// Returns the key of the feed for a tail, and its query.
-    fn feed_key(&self, request: &TailRequest) -> Result<(FeedKey, Arc<LogQuery>), Error> {
-        let (query, tenants) = followed_tenants(request)?;
+    fn feed_key(&self, request: &TailRequest) -> Result<(FeedKey, FeedQuery), Error> {
+        let (matches, tenants) = followed_tenants(request)?;
+        let mut text = matches.canonical().to_owned();
+        let mut query = FeedQuery { followed: matches, context: None };
+
+        if request.expr.context_lines() > 0 {
+            let selector = query.followed.matchers().iter().cloned().collect();
+            let expr = LogExpr { selector, stages: request.expr.stages.clone() };
+            if let Some(context) = run_blocking(|| ContextQuery::compile(&expr))? {
+                text = expr.to_string();
+                query = FeedQuery { followed: Arc::clone(&context.stored), context: Some(Arc::new(context)) };
+            }
+        }
+
         let tenant = |id: TenantId| {
             let limits = self.limits.limits(&id);
             FeedTenant {
@@ -231,7 +247,7 @@ impl Querier {
         let key = FeedKey {
             tenants: tenants.into_iter().map(tenant).collect(),
             names_tenants: request.views.tenants().as_slice().len() > 1,
-            query: query.canonical().to_owned(),
+            query: text,
             encoding: request.encoding.clone(),
             delay: request.delay_for,
             notices: request.notices,
@@ -339,7 +355,7 @@ impl Querier {
     }
 
     /// Returns the open feed with a key, or opens one.
-    async fn feed(&self, key: FeedKey, query: Arc<LogQuery>) -> Result<Arc<Feed>, Error> {
+    async fn feed(&self, key: FeedKey, query: FeedQuery) -> Result<Arc<Feed>, Error> {
         let open = |feed: &Weak<Feed>| feed.upgrade().filter(|feed| !feed.buffer.lock().has_ended());
         if let Some(feed) = self.feeds.lock().get(&key).and_then(open) {
             return Ok(feed);
@@ -390,6 +406,6 @@ fn followed_tenants(request: &TailRequest) -> Result<(Arc<LogQuery>, Vec<TenantI
         selector = vec![equal("a"), equal("b")];
         followed.extend(tenants.first().cloned());
     }
-    let expr = LogExpr { selector, stages: request.expr.stages.clone() };
+    let expr = LogExpr { selector, stages: request.expr.without_context().stages };
     Ok((Arc::new(run_blocking(|| LogQuery::compile(&expr))?), followed))
 }

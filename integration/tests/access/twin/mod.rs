@@ -10,7 +10,7 @@ mod requests;
 use futures_util::future::join_all;
 use serde_json::Value;
 use tailwater_integration::lines::TestRng;
-use tailwater_integration::{Client, Cluster, Server, Tail, now_ns, seeds};
+use tailwater_integration::{Batch, Client, Cluster, Server, Tail, now_ns, seeds};
 
 use self::entries::{Entry, Generator, KEPT, LANES, OWN_PATTERN, Role, SPAN, batch};
 use self::requests::Request;
@@ -117,6 +117,15 @@ impl Run {
             }
         }
         drop(of_lines);
+        for readers in readers {
+            // With random timestamps, the neighbours of live lines would depend on timing.
+            let history = format!("query=$WIDE |= `$TEXT` or `marker` $AROUND&limit=1000&start={start}");
+            let Tails { what, tails: [mut one, mut other] } =
+                readers.tails(&Request::new(&mut rng, "/loki/api/v1/tail", &history)).await;
+            let both =
+                tokio::join!(answers::entries_until(&mut one, &markers), answers::entries_until(&mut other, &markers));
+            self.compare(&what, &both);
+        }
         for (number, readers) in readers.iter().enumerate() {
             let requests: Vec<_> = (0..batches).flat_map(|_| requests::reads(&mut rng, start, self.round)).collect();
             for request in requests.iter().skip((number + self.round) % shares).step_by(shares) {
@@ -278,4 +287,26 @@ async fn guesses_look_alike_in_a_cluster() {
         check_guesses(&mut run, "cluster", &servers).await;
         run.finish();
     }
+}
+
+#[tokio::test]
+async fn live_context_passes_over_hidden_lines() {
+    const STREAM: &str = r#"{app="a"}"#;
+    let role = serde_json::json!({"rights": ["read"], "lines": r#"!= "audit""#, "redact": ["email"]});
+    let server = Setup::new().role("reader", role).start().await;
+    let push = async |texts: &[&str]| {
+        let lines = texts.iter().zip(now_ns()..);
+        let batch = lines.fold(Batch::new(), |batch, (text, at)| batch.line(STREAM, at, text));
+        admin(&server, "shop").push_ok(&batch).await;
+    };
+    push(&["far", "for ann@example.com", "audit 1"]).await;
+
+    let query = format!(r#"{STREAM} |= "hit" | context 2"#);
+    let mut tail = holder(&server, "reader").tail(&[("query", &query), ("ledger", "true")]).await;
+    push(&["near", "audit 2", "hit", "audit hit", "a", "audit 3", "b", "c", "d", "e", "last hit"]).await;
+
+    let lines: Vec<_> = tail.lines_until("last hit").await.into_iter().map(|line| line.line).collect();
+    assert_eq!(lines, ["for [REDACTED:email]", "near", "hit", "a", "b", "d", "e", "last hit"]);
+    let ledger = serde_json::json!({"matched": 8, "delivered": 8, "dropped": 0, "trimmed": 0});
+    assert_eq!(tail.frame().await["ledger"], ledger);
 }

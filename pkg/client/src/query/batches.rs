@@ -9,6 +9,8 @@
 //! * An entry is skipped at most as often as it has been returned.
 //! * A server without `skip` cannot return more entries of one timestamp than its limit. They are
 //!   requested from both ends, the timestamp is reported, and the query continues behind it.
+//! * Context may lie beyond the next match, so a query with context keeps its range and is paged by
+//!   the server's cursor. Its limits count matches.
 
 use std::collections::HashMap;
 use std::hash::Hash as _;
@@ -16,6 +18,7 @@ use std::hash::Hash as _;
 use tailwater_model::Timestamp;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::context::is_context;
 use crate::response::LogEntry;
 
 /// Largest limit of a request. It also bounds the entries that are remembered.
@@ -192,6 +195,27 @@ impl QueryBatches {
         self.max_limit < refused.limit
     }
 
+    /// Takes a page of a query with context, and returns its entries in printing order.
+    pub(crate) fn accept_page(&mut self, mut entries: Vec<LogEntry>, is_last: bool) -> Vec<LogEntry> {
+        self.sort(&mut entries);
+
+        if let Some(remaining) = &mut self.remaining {
+            let matches = entries.iter().filter(|entry| !is_context(entry)).count();
+            *remaining = remaining.saturating_sub(matches as u64);
+        }
+        if is_last {
+            self.start = self.end;
+        }
+        entries
+    }
+
+    fn sort(&self, entries: &mut [LogEntry]) {
+        match self.direction {
+            Direction::Forward => entries.sort_by_key(|e| e.timestamp),
+            Direction::Backward => entries.sort_by_key(|e| std::cmp::Reverse(e.timestamp)),
+        }
+    }
+
     /// Takes the response to a request, and returns its new entries.
     pub(crate) fn accept_response(&mut self, request: BatchRequest, response: BatchResponse) -> Batch {
         let BatchResponse { mut entries, has_skipped } = response;
@@ -201,10 +225,7 @@ impl QueryBatches {
         if is_from_other_end {
             entries.reverse();
         }
-        match self.direction {
-            Direction::Forward => entries.sort_by_key(|e| e.timestamp),
-            Direction::Backward => entries.sort_by_key(|e| std::cmp::Reverse(e.timestamp)),
-        }
+        self.sort(&mut entries);
 
         let is_skip_ignored = request.skip > 0 && !has_skipped;
         if is_skip_ignored {

@@ -1,8 +1,10 @@
 //! Requests the lines of a log query page by page, and reports the server's warnings.
 
+use serde::Deserialize;
+
 use super::batches::{Batch, BatchRequest, BatchResponse, QueryBatches};
 use crate::response::{LogEntry, QueryResult, decode_query_response};
-use crate::{ClientError, Error, HttpClient, RefusalCause};
+use crate::{ClientError, Error, HttpClient, RefusalCause, context};
 
 /// The route of range queries.
 pub const QUERY_RANGE_PATH: &str = "/loki/api/v1/query_range";
@@ -15,15 +17,26 @@ pub struct Pages<'a> {
     http: HttpClient,
     query: &'a str,
     batches: QueryBatches,
+    /// The parameter `cursor` of the next request, if the query has context. Empty at the end.
+    cursor: Option<String>,
     warnings: Warnings,
     /// False if the server could not return some lines.
     pub is_complete: bool,
 }
 
+/// The part of a response that continues it.
+#[derive(Default, Deserialize)]
+struct NextPage {
+    /// Empty after the last page.
+    #[serde(default)]
+    cursor: String,
+}
+
 impl<'a> Pages<'a> {
     /// Creates the query. Its first request is sent by [`Self::next`].
     pub fn new(http: HttpClient, query: &'a str, batches: QueryBatches, warnings: Warnings) -> Self {
-        Self { http, query, batches, warnings, is_complete: true }
+        let cursor = (context::lines_of(query) > 0).then(|| "true".to_owned());
+        Self { http, query, batches, cursor, warnings, is_complete: true }
     }
 
     /// The warnings that have been reported.
@@ -38,6 +51,10 @@ impl<'a> Pages<'a> {
                 Err(Error::Client(error)) if reduce(&mut self.batches, request, &error) => continue,
                 response => response?,
             };
+
+            if let Some(cursor) = &self.cursor {
+                return Ok(Some(self.batches.accept_page(response.entries, cursor.is_empty())));
+            }
 
             let Batch { entries, incomplete } = self.batches.accept_response(request, response);
             if let Some(at) = incomplete {
@@ -70,11 +87,20 @@ impl<'a> Pages<'a> {
         if request.skip > 0 {
             parameters.push(("skip", &skip));
         }
+        if let Some(cursor) = &self.cursor {
+            parameters.push(("cursor", cursor));
+        }
 
         let response = self.http.get_response(QUERY_RANGE_PATH, &parameters).await?;
         let has_skipped = response.headers.get(SKIP_HEADER).is_some_and(|applied| *applied == skip);
 
-        match decode_response(&self.http, &response.success_body()?, &mut self.warnings)? {
+        let body = response.success_body()?;
+        let result = decode_response(&self.http, &body, &mut self.warnings)?;
+        if let Some(cursor) = &mut self.cursor {
+            *cursor = serde_json::from_slice::<NextPage>(&body).unwrap_or_default().cursor;
+        }
+
+        match result {
             QueryResult::Streams(entries) => Ok(BatchResponse { entries, has_skipped }),
             _ => Err(Error::Failed("the server answered a log query with metrics instead of lines".to_owned())),
         }

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tailwater_wire::log::{LogError, LogFuture, SelectedLines, memory_of_lines};
 
 /// A limit in bytes, and the part of it that responses hold.
-pub(super) struct LineBudget {
+pub(crate) struct LineBudget {
     limit: usize,
     used: Arc<AtomicUsize>,
 }
 
 /// A response whose memory counts against a budget.
-pub(super) struct HeldLines {
-    pub(super) selected: SelectedLines,
+pub(crate) struct HeldLines {
+    pub(crate) selected: SelectedLines,
     _reservation: Reservation,
 }
 
@@ -31,12 +31,12 @@ impl Drop for Reservation {
 
 impl LineBudget {
     /// Creates a budget of `limit` bytes.
-    pub(super) fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self { limit, used: Arc::default() }
     }
 
     /// Waits for a response. One that exceeds the budget is dropped for [`LogError::TooLarge`].
-    pub(super) fn hold(&self, response: LogFuture<SelectedLines>) -> LogFuture<HeldLines> {
+    pub(crate) fn hold(&self, response: LogFuture<SelectedLines>) -> LogFuture<HeldLines> {
         let limit = self.limit;
         let used = Arc::clone(&self.used);
 

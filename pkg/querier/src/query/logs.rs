@@ -29,7 +29,7 @@ use crate::{Error, Querier};
 pub const TENANT_LABEL: &str = "__tenant_id__";
 
 /// New name of an entry's own label with the name [`TENANT_LABEL`].
-const ORIGINAL_TENANT_LABEL: &str = "original___tenant_id__";
+pub(crate) const ORIGINAL_TENANT_LABEL: &str = "original___tenant_id__";
 
 /// A log query over a time range.
 #[derive(Clone)]
@@ -65,7 +65,7 @@ pub struct LogsAnswer {
 }
 
 impl LogsAnswer {
-    fn append(&mut self, mut part: Self) {
+    pub(crate) fn append(&mut self, mut part: Self) {
         self.lines.append(&mut part.lines);
         add_warnings(&mut self.warnings, part.warnings);
         self.scanned += part.scanned;
@@ -83,7 +83,8 @@ pub(crate) fn by_time_and_stream(a: &MatchedLine, b: &MatchedLine, direction: Di
 }
 
 impl Querier {
-    /// Executes a log query. Dropping the future cancels it.
+    /// Executes a log query, and returns its matches without context. Dropping the future cancels
+    /// it.
     ///
     /// # Errors
     /// The query exceeds the tenants' limits, the memory limit or `query_timeout`, a stage does not
@@ -110,7 +111,7 @@ impl Querier {
         Error::LinesTooLarge { limit: self.config().max_lines_bytes() }
     }
 
-    fn check_memory(&self, answer: &LogsAnswer) -> Result<(), Error> {
+    pub(crate) fn check_memory(&self, answer: &LogsAnswer) -> Result<(), Error> {
         if memory_of_lines(&answer.lines) > self.config().max_lines_bytes() {
             return Err(self.refuse_large_lines());
         }
@@ -123,8 +124,17 @@ impl Querier {
     /// # Errors
     /// Those of [`Querier::select_logs`].
     pub async fn select_logs_after(&self, request: LogsRequest, skip: usize) -> Result<LogsAnswer, Error> {
+        Ok(self.select_and_skip(request, skip).await?.1)
+    }
+
+    /// Like [`Querier::select_logs_after`], and returns the skipped lines first.
+    pub(crate) async fn select_and_skip(
+        &self,
+        request: LogsRequest,
+        skip: usize,
+    ) -> Result<(Lines, LogsAnswer), Error> {
         if skip == 0 {
-            return self.select_logs(request).await;
+            return Ok((Vec::new(), self.select_logs(request).await?));
         }
         let (start, end) = (request.start.nanos(), request.end.nanos());
         let last = end.saturating_sub(1).max(start);
@@ -134,14 +144,14 @@ impl Querier {
         };
         let limit = request.limit.saturating_add(skip);
         let mut answer = self.select_logs(LogsRequest { start: first, end: first, limit, ..request.clone() }).await?;
-        answer.lines.drain(..skip.min(answer.lines.len()));
+        let skipped = answer.lines.drain(..skip.min(answer.lines.len())).collect();
         let limit = request.limit.saturating_sub(answer.lines.len());
         if limit > 0 && !rest.is_empty() {
             let (start, end) = (Timestamp(rest.start), Timestamp(rest.end));
             answer.append(self.select_logs(LogsRequest { start, end, limit, ..request }).await?);
             self.check_memory(&answer)?;
         }
-        Ok(answer)
+        Ok((skipped, answer))
     }
 
     async fn select_all_tenants(&self, request: LogsRequest) -> Result<LogsAnswer, Error> {
@@ -152,7 +162,7 @@ impl Querier {
         } else {
             (request.expr.clone(), request.views.tenants().as_slice().to_vec())
         };
-        let query = Arc::new(run_blocking(|| LogQuery::compile(&expr))?);
+        let query = Arc::new(run_blocking(|| LogQuery::compile(&expr.without_context()))?);
         let mut answer = LogsAnswer::default();
         for tenant in tenants {
             let mut part = self.select_tenant(&tenant, &query, &request).await?;
@@ -250,7 +260,7 @@ fn preserves_entries(expr: &LogExpr) -> bool {
 /// Merges lines in the order of results. Lines of one stream and timestamp keep their order within
 /// a part, and are ordered by part, reversed for [`Direction::Backward`]. `once` removes lines that
 /// repeat one of an earlier part.
-fn merge(mut parts: Vec<Lines>, direction: Direction, once: bool) -> Lines {
+pub(crate) fn merge(mut parts: Vec<Lines>, direction: Direction, once: bool) -> Lines {
     parts.retain(|part| !part.is_empty());
     if parts.len() <= 1 {
         return parts.pop().unwrap_or_default();

@@ -3,7 +3,7 @@
 
 pub(crate) mod compare;
 pub(crate) mod detected;
-mod line_budget;
+pub(crate) mod line_budget;
 pub(crate) mod logs;
 pub(crate) mod meta;
 pub(crate) mod metric;

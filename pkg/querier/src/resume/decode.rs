@@ -5,7 +5,11 @@ use std::time::Duration;
 
 use tailwater_model::{LogId, Seq, TenantId, Timestamp, varint};
 
-use super::{HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, PartialRead, ResumePoint, ResumeToken};
+use super::{
+    HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead, ResumePoint,
+    ResumeToken,
+};
+use crate::context::live::{ContextProgress, Unfinished};
 use crate::tail::checkpoint::{Checkpoint, Frontier, SortKey};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::sources::{Positions, SourceId};
@@ -28,7 +32,20 @@ impl<'a> TokenReader<'a> {
         let delay = Duration::from_nanos(self.number()?);
         self.sources(tenants)?;
         let resume_point = self.resume_point()?;
-        self.bytes.is_empty().then_some(ResumeToken { origin, delay, resume_point })
+        let context = if self.bytes.is_empty() { None } else { Some(self.context()?) };
+        self.bytes.is_empty().then_some(ResumeToken { origin, delay, resume_point, context })
+    }
+
+    fn context(&mut self) -> Option<ContextProgress> {
+        let history_since = Timestamp(self.signed()?);
+        let live_since = Timestamp(self.signed()?);
+        let streams =
+            self.optional(|reader| (0..reader.count(MAX_UNFINISHED_STREAMS)?).map(|_| reader.number()).collect())?;
+        Some(ContextProgress {
+            history_since,
+            live_since,
+            unfinished: streams.map_or(Unfinished::Any, Unfinished::Streams),
+        })
     }
 
     fn sources(&mut self, tenants: &[TenantId]) -> Option<()> {

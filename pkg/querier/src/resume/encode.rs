@@ -2,7 +2,10 @@
 
 use tailwater_model::{LogId, Seq, TenantId, varint};
 
-use super::{HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, PartialRead, ResumePoint};
+use super::{
+    HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead, ResumePoint,
+};
+use crate::context::live::{ContextProgress, Unfinished};
 use crate::tail::checkpoint::SortKey;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::sources::SourceId;
@@ -21,6 +24,22 @@ impl TokenWriter {
 
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.bytes
+    }
+
+    pub(super) fn context(&mut self, context: &ContextProgress) {
+        self.signed(context.history_since.nanos());
+        self.signed(context.live_since.nanos());
+
+        match &context.unfinished {
+            Unfinished::Streams(streams) if streams.len() <= MAX_UNFINISHED_STREAMS => {
+                self.number(1);
+                self.number(streams.len() as u64);
+                for stream in streams {
+                    self.number(*stream);
+                }
+            }
+            Unfinished::Streams(_) | Unfinished::Any => self.number(0),
+        }
     }
 
     /// Returns `None` if the resume point has too many checkpoints or sources, or a tenant that the

@@ -28,6 +28,7 @@ use tailwater_wire::frame::TailEncoding;
 
 use self::decode::TokenReader;
 use self::encode::TokenWriter;
+use crate::context::live::ContextProgress;
 use crate::tail::checkpoint::{Checkpoint, SortKey};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::feed::FeedKey;
@@ -41,6 +42,9 @@ const MAX_CHECKPOINTS: usize = 4;
 
 /// Maximum number of sources in a token. Each takes more than one byte.
 const MAX_SOURCES: usize = MAX_TOKEN_BYTES;
+
+/// Maximum number of streams with unfinished context that a token names.
+const MAX_UNFINISHED_STREAMS: usize = 32;
 
 /// Version of the token format, which includes the fields of checkpoints and the order of lines.
 const VERSION: u8 = 1;
@@ -61,6 +65,8 @@ pub(crate) struct ResumeToken {
     pub(crate) origin: Timestamp,
     pub(crate) delay: Duration,
     pub(crate) resume_point: ResumePoint,
+    /// Only for queries with context.
+    pub(crate) context: Option<ContextProgress>,
 }
 
 /// Set of lines that a client has received.
@@ -200,8 +206,21 @@ impl TokenCodec {
 
     /// Encodes a token. Returns `None` if it would be too long or cannot be signed.
     pub(crate) fn encode(&self, origin: Timestamp, resume_point: &ResumePoint) -> Option<String> {
+        self.encode_with_context(origin, resume_point, None)
+    }
+
+    /// Like [`TokenCodec::encode`], for a query that may have context.
+    pub(crate) fn encode_with_context(
+        &self,
+        origin: Timestamp,
+        resume_point: &ResumePoint,
+        context: Option<&ContextProgress>,
+    ) -> Option<String> {
         let mut writer = TokenWriter::new(self.header(origin));
         writer.resume_point(resume_point, &self.tenants)?;
+        if let Some(context) = context {
+            writer.context(context);
+        }
         self.sign(writer.into_bytes())
     }
 

@@ -6,6 +6,9 @@
 //! lines, publishes the frames under one lock and wakes the sessions.
 //!
 //! A feed that causes many socket writes pauses between rounds ([`Pacer`]).
+//!
+//! The feed of a query with context follows the selector alone and encodes nothing. Its sessions
+//! pick their lines ([`crate::context::live`]).
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -15,10 +18,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
+use tailwater_logql::context::ContextQuery;
 use tailwater_model::{Clock, LabelSet, Labels, Timestamp};
 use tailwater_visibility::{Restriction, View};
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, TailEncoding};
-use tailwater_wire::log::{FollowEvent, Gap};
+use tailwater_wire::log::{FollowEvent, Gap, MatchedLine};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -32,7 +36,7 @@ use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::follow_budget::FollowReservation;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
-use crate::tail::frame_buffer::{Frame, FrameBuffer};
+use crate::tail::frame_buffer::{Frame, FrameBuffer, StoredLines};
 use crate::tail::merge::{MergeCounts, MergedBatch, Merger, PendingLine};
 use crate::tail::pacer::Pacer;
 use crate::tail::session::EndReason;
@@ -45,6 +49,9 @@ pub(crate) const MAX_FRAME_LINES: usize = 100;
 
 /// Length at which a frame is finished, in bytes.
 pub(crate) const MAX_FRAME_BYTES: usize = 32 << 10;
+
+/// Maximum number of lines that context adds before the lines of one frame.
+const MAX_FRAME_CONTEXT_LINES: usize = 5000;
 
 /// Length of the lines at which a round stops reading from follow streams, in bytes.
 const MAX_ROUND_BYTES: usize = 1 << 20;
@@ -83,6 +90,13 @@ impl FeedKey {
     }
 }
 
+/// The query of a feed.
+pub(crate) struct FeedQuery {
+    /// Query that the logs evaluate.
+    pub(crate) followed: Arc<LogQuery>,
+    pub(crate) context: Option<Arc<ContextQuery>>,
+}
+
 /// Open feeds.
 pub(crate) type Feeds = Mutex<HashMap<FeedKey, Weak<Feed>>>;
 
@@ -90,6 +104,8 @@ pub(crate) type Feeds = Mutex<HashMap<FeedKey, Weak<Feed>>>;
 pub(crate) struct Feed {
     key: FeedKey,
     pub(crate) query: Arc<LogQuery>,
+    /// If set, `query` is its selector.
+    pub(crate) context: Option<Arc<ContextQuery>>,
     pub(crate) sources: Sources,
     pub(crate) buffer: Arc<Mutex<FrameBuffer>>,
     /// Maximum memory of the history of a session, in bytes.
@@ -112,7 +128,7 @@ pub(crate) struct FeedOptions {
     pub(crate) log_set: LogSetWatch,
     /// True once feeds should end.
     pub(crate) closing: watch::Receiver<bool>,
-    pub(crate) query: Arc<LogQuery>,
+    pub(crate) query: FeedQuery,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
     /// `None`: frames have no resume tokens.
@@ -129,7 +145,9 @@ impl Feed {
     /// The tenants and logs exceed [`MAX_SOURCES`].
     pub(crate) async fn open(key: FeedKey, options: FeedOptions, feeds: Weak<Feeds>) -> Result<Arc<Self>, Error> {
         let opened_at = options.clock.now();
-        let (tenants, query, metrics) = (key.tenants.clone(), Arc::clone(&options.query), options.metrics.clone());
+        let tenants = key.tenants.clone();
+        let query = Arc::clone(&options.query.followed);
+        let metrics = options.metrics.clone();
         let opened = LogFollowers::open(options.log_set, options.closing, tenants, query, metrics).await;
         let (followers, start) = opened.ok_or(Error::TooManySources { limit: MAX_SOURCES })?;
         let sources = followers.sources().clone();
@@ -158,12 +176,14 @@ impl Feed {
             opened_at,
             token_codec: options.token_codec.clone(),
             source_keys: Arc::new([]),
+            context_lines: options.query.context.as_ref().map(|context| context.lines),
         };
         let task = tokio::spawn(task.run()).abort_handle();
         options.metrics.feeds.inc();
         Ok(Arc::new(Self {
             key,
-            query: options.query,
+            query: options.query.followed,
+            context: options.query.context,
             sources,
             buffer,
             history_bytes: options.history_bytes,
@@ -240,6 +260,8 @@ struct FeedTask {
     unavailable: UnavailableLogs,
     /// Unavailable logs according to the notices sent so far. `None`: frames have no notices.
     announced: Option<UnavailableLogs>,
+    /// Number of lines around each match, if the query has context.
+    context_lines: Option<usize>,
 }
 
 /// Returns the keys of a feed's sources, ordered by ID.
@@ -364,7 +386,10 @@ impl FeedTask {
         let has_new_sources = merged.after.start.len() > source_count;
         let keep_entries = self.buffer.lock().has_dropping_sessions();
         self.unavailable = self.followers.unavailable().clone();
-        let frames = self.encode(&merged, keep_entries, now);
+        let frames = match self.context_lines {
+            None => self.encode(&merged, keep_entries, now),
+            Some(context_lines) => self.stored_frames(&merged, context_lines),
+        };
         let published = !frames.is_empty();
         let counts = self.merger.counts();
         self.metrics.late_lines.inc_by(counts.late - self.counts.late);
@@ -427,7 +452,62 @@ impl FeedTask {
         };
         let accepted_at = lines.iter().map(|pending| pending.line().accepted_at).min();
         let lines = u32::try_from(lines.len()).unwrap_or(u32::MAX);
-        Frame { bytes, lines, accepted_at, checkpoint, entries, trimmed, unavailable: self.unavailable.clone(), token }
+        Frame {
+            bytes,
+            lines,
+            accepted_at,
+            checkpoint,
+            entries,
+            trimmed,
+            unavailable: self.unavailable.clone(),
+            token,
+            stored: None,
+        }
+    }
+
+    /// Divides lines into frames that the sessions encode.
+    fn stored_frames(&mut self, merged: &MergedBatch, context_lines: usize) -> Vec<Frame> {
+        let frame_lines = (MAX_FRAME_CONTEXT_LINES / context_lines).clamp(1, MAX_FRAME_LINES);
+        let mut frames = Vec::new();
+        let mut rest = &merged.lines[..];
+        while !rest.is_empty() {
+            let lines = rest.split_off(..frame_lines.min(rest.len())).unwrap_or_default();
+            let checkpoint = match lines.last() {
+                Some(last) if !rest.is_empty() => merged.checkpoint_at(last.key),
+                _ => merged.after.clone(),
+            };
+            frames.push(self.stored_frame(lines, checkpoint));
+        }
+
+        let has_changes = self.announced.as_ref().is_some_and(|announced| *announced != self.unavailable);
+        if frames.is_empty() && (self.trimmed > 0 || has_changes) {
+            frames.push(self.stored_frame(&[], merged.after.clone()));
+        }
+        if let Some(announced) = &mut self.announced {
+            announced.clone_from(&self.unavailable);
+        }
+        frames
+    }
+
+    fn stored_frame(&mut self, pending: &[PendingLine], checkpoint: Checkpoint) -> Frame {
+        let mut lines = Vec::with_capacity(pending.len());
+        for pending in pending {
+            let labels = labels_of(&mut self.tenant_labels, pending).into_owned();
+            lines.push((MatchedLine { labels, ..pending.line().clone() }, pending.shared_text()));
+        }
+
+        let all_trimmed = std::mem::take(&mut self.trimmed);
+        Frame {
+            bytes: bytes::Bytes::new(),
+            lines: u32::try_from(lines.len()).unwrap_or(u32::MAX),
+            accepted_at: lines.iter().map(|(line, _)| line.accepted_at).min(),
+            checkpoint,
+            entries: Vec::new(),
+            trimmed: if self.hides_trimmed { 0 } else { all_trimmed },
+            unavailable: self.unavailable.clone(),
+            token: None,
+            stored: Some(Arc::new(StoredLines { lines, follows_gap: all_trimmed > 0 })),
+        }
     }
 
     /// Returns the resume token of a frame, which is the same for all sessions.

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use tailwater_model::{LabelSet, Timestamp};
+use tailwater_wire::log::{MatchedLine, memory_of_lines};
 
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::session::EndReason;
@@ -45,6 +46,22 @@ pub(crate) struct Frame {
     pub(crate) unavailable: UnavailableLogs,
     /// Resume token in `bytes`, if the feed has tokens.
     pub(crate) token: Option<Arc<str>>,
+    /// Takes the place of `bytes` if the query has context.
+    pub(crate) stored: Option<Arc<StoredLines>>,
+}
+
+impl Frame {
+    fn memory(&self) -> usize {
+        self.bytes.len() + self.stored.as_ref().map_or(0, |stored| memory_of_lines(&stored.lines)) + FRAME_OVERHEAD
+    }
+}
+
+/// Lines of the selector, matching or not.
+#[derive(Debug)]
+pub(crate) struct StoredLines {
+    pub(crate) lines: Vec<(MatchedLine, Bytes)>,
+    /// Lines before these were trimmed from a log before the feed read them.
+    pub(crate) follows_gap: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -137,7 +154,7 @@ impl FrameBuffer {
         unavailable: UnavailableLogs,
     ) -> u64 {
         for frame in frames {
-            self.bytes += frame.bytes.len() + FRAME_OVERHEAD;
+            self.bytes += frame.memory();
             self.lines += u64::from(frame.lines);
             self.frames.push_back(frame);
         }
@@ -220,6 +237,7 @@ impl FrameBuffer {
         let min_cursor = self.cursors.values().map(|c| c.load(Ordering::Relaxed)).min().unwrap_or(u64::MAX);
         while self.first < min_cursor || self.bytes > self.max_bytes {
             let Some(frame) = self.frames.pop_front() else { break };
+            self.bytes -= frame.memory();
             if self.first >= min_cursor && self.dropping_sessions > 0 {
                 for (timestamp, labels) in frame.entries {
                     if self.evicted_lines.len() == MAX_DROPPED_ENTRIES {
@@ -228,7 +246,6 @@ impl FrameBuffer {
                     self.evicted_lines.push_back(DroppedLine { frame: self.first, timestamp, labels });
                 }
             }
-            self.bytes -= frame.bytes.len() + FRAME_OVERHEAD;
             self.removed_lines += u64::from(frame.lines);
             self.unavailable_before_first = frame.unavailable;
             self.first += 1;
@@ -255,6 +272,7 @@ mod tests {
             trimmed: 0,
             unavailable: UnavailableLogs::default(),
             token: None,
+            stored: None,
         }
     }
 

@@ -15,7 +15,7 @@
 //!   logs with equal stream and time, only the number is certain.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ use tailwater_wire::log::{
 use tailwater_wire::push::FIRST_BACKFILL_INDEX;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::context::page::Page;
+use crate::context::{ContextReader, StreamKey};
 use crate::log_position::{STATE_TIMEOUT, position_at};
 use crate::query::logs::by_time_and_stream;
 use crate::resume::{HistoryProgress, LastSentLine};
@@ -42,6 +44,9 @@ use crate::tail::unavailable::{UnavailableLogs, notice_reason};
 
 /// Timeout of a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Timeout of the reads of context.
+const CONTEXT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Duration of a store outage after which history is read without blocks.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,6 +75,12 @@ pub(crate) struct History {
     pub(crate) lines: ReplayedLines,
     /// Logs or blocks with missing lines, and the reasons.
     missing: Vec<(MissingPart, String)>,
+    /// The timestamp of the oldest match, if the history has reached its limit.
+    pub(crate) cut_at: Option<Timestamp>,
+    /// Streams with matches, if the query has context.
+    pub(crate) streams: BTreeSet<StreamKey>,
+    /// Lines around the matches may be missing.
+    pub(crate) lacks_context: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -114,14 +125,17 @@ impl History {
 pub(crate) fn read_history(
     logs: LogAccess,
     origin: Timestamp,
-    progress: HistoryProgress,
+    mut progress: HistoryProgress,
     unavailable: UnavailableLogs,
     resumed: bool,
+    context: Option<ContextReader>,
 ) -> PendingRead<History> {
     Box::pin(async move {
         if progress.limit == 0 {
             return History::default();
         }
+        // Matches that were sent may have context that was not.
+        let last_sent = if context.is_some() { progress.last_sent.take() } else { progress.last_sent };
         let reader = HistoryReader { logs, origin, progress, unavailable, resumed, started_at: Instant::now() };
         let mut history = match reader.logs.log_set.blocks() {
             None => {
@@ -131,8 +145,15 @@ pub(crate) fn read_history(
             }
             Some(blocks) => reader.read_blocks_and_logs(blocks.as_ref()).await,
         };
+        if history.lines.len() >= reader.progress.limit {
+            history.cut_at = history.lines.back().map(|(line, _)| line.timestamp);
+        }
+        if let Some(context) = &context {
+            Box::pin(reader.add_context(context, &mut history)).await;
+        }
+
         history.lines.make_contiguous().reverse();
-        if let Some(last_sent) = &reader.progress.last_sent {
+        if let Some(last_sent) = &last_sent {
             last_sent.remove_sent(&mut history.lines);
         }
         if !history.is_complete() {
@@ -219,6 +240,43 @@ impl HistoryRead {
 }
 
 impl HistoryReader {
+    /// Adds the context in the checkpoint to matches that are newest first. The rest of it is live.
+    async fn add_context(&self, context: &ContextReader, history: &mut History) {
+        let Some(oldest) = history.lines.back().map(|(line, _)| line.timestamp) else { return };
+        history.streams = history.lines.iter().map(|(line, _)| context.stream_of(line)).collect();
+
+        let checkpoint = &self.progress.checkpoint;
+        let ids: BTreeMap<_, _> = self.sources().map(|(id, key)| ((key.log, &key.tenant), id)).collect();
+        let exists = |log, tenant: &TenantId, line: &MatchedLine| match ids.get(&(log, tenant)) {
+            _ if line.index >= FIRST_BACKFILL_INDEX => true,
+            Some(id) => checkpoint.inner().contains(*id, line),
+            None => line.accepted_at < self.origin,
+        };
+        let page = Page {
+            matches: history.lines.make_contiguous(),
+            skipped: &[],
+            has_earlier_pages: false,
+            direction: Direction::Backward,
+            range: context.look_back_from(oldest)..=Timestamp::MAX,
+            exists: &exists,
+        };
+
+        let is_store_down = self.logs.log_set.store_outage() >= STORE_TIMEOUT && !self.resumed;
+        let patience = if is_store_down { MIN_READ_TIMEOUT } else { CONTEXT_TIMEOUT };
+        let mut lines = match timeout(patience, context.with_context(&page)).await {
+            Ok(Ok(found)) => {
+                history.lacks_context = !found.warnings.is_empty();
+                found.lines
+            }
+            Ok(Err(_)) | Err(_) => {
+                history.lacks_context = true;
+                page.without_context()
+            }
+        };
+        lines.sort_by(|(a, _), (b, _)| by_time_and_stream(a, b, Direction::Backward));
+        history.lines = lines.into();
+    }
+
     /// Reads lines until a timeout or a store outage. `since` is the start of the reads.
     async fn select_with_timeout(
         &self,
@@ -228,8 +286,9 @@ impl HistoryReader {
         max_bytes: usize,
     ) -> Result<SelectedLines, LogError> {
         let HistoryRead { source, as_of, limit, .. } = read;
-        let mut response =
-            source.newest(&self.logs.feed.query, (scope, *as_of), self.progress.start, *limit, max_bytes);
+        let feed = &self.logs.feed;
+        let query = feed.context.as_ref().map_or(&feed.query, |context| &context.matches);
+        let mut response = source.newest(query, (scope, *as_of), self.progress.start, *limit, max_bytes);
         let (log, end) = (source.reader.log_id(), Instant::now() + READ_TIMEOUT);
         let timed_out = |reason: &str| Err(LogError::Unavailable { log, reason: reason.to_owned() });
         loop {

@@ -44,6 +44,11 @@ impl PendingLine {
         &self.batch.text[line.offset as usize..][..line.len as usize]
     }
 
+    /// Returns the text as a part of its batch's.
+    pub(crate) fn shared_text(&self) -> bytes::Bytes {
+        self.batch.line(self.line())
+    }
+
     fn bytes(&self) -> usize {
         self.line().len as usize + PENDING_LINE_OVERHEAD
     }

@@ -53,7 +53,7 @@ pub struct TailRequest {
     pub views: Views,
     /// Log query.
     pub expr: LogExpr,
-    /// `expr`, compiled.
+    /// `expr` without the stage `context`, compiled.
     pub query: Arc<LogQuery>,
     /// Maximum number of historic lines.
     pub limit: usize,

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use tailwater_capture::{Batch, Converter, MemoryCapture};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::syntax;
-use tailwater_querier::{Error, LogsRequest, run_blocking};
+use tailwater_querier::{Error, LogsRequest, PagePlace, is_context, run_blocking};
 use tailwater_wire::log::Direction;
 
 use super::logs::{allowed_range, check_bytes, check_limits};
@@ -91,9 +91,12 @@ async fn add_lines(
     let mut converter = Converter::default();
     let mut gaps = Vec::new();
     let mut skip = 0;
+    let origin = request.start;
+    let has_context = request.expr.context_lines() > 0;
 
     loop {
-        let found = match app.querier.select_logs_after(request.clone(), skip).await {
+        let place = PagePlace { skip, origin, is_paged_by_time: false };
+        let found = match app.querier.select_page(request.clone(), place).await {
             Err(Error::LinesTooLarge { .. }) if request.limit > 1 => {
                 request.limit /= 2;
                 continue;
@@ -102,7 +105,9 @@ async fn add_lines(
         };
         let new: Vec<_> = found.warnings.into_iter().filter(|warning| !gaps.contains(warning)).collect();
         gaps.extend(new);
-        let Some(last) = found.lines.last().map(|(line, _)| line.timestamp) else { return Ok(gaps) };
+        let matches = found.lines.iter().filter(|(line, _)| !(has_context && is_context(line)));
+        let matches: Vec<_> = matches.map(|(line, _)| line.timestamp).collect();
+        let Some(&last) = matches.last() else { return Ok(gaps) };
 
         let is_late = skip > 0 && context.started_at.elapsed() > context.limits.query_timeout * 3 / 4;
         if is_late || capture.lines() >= MAX_LINES || capture.stored_bytes() >= MAX_BYTES {
@@ -121,13 +126,13 @@ async fn add_lines(
             capture.append(&batch)
         });
         appended.map_err(|error| not_built(&error))?;
-        if found.lines.len() < request.limit {
+        if matches.len() < request.limit {
             return Ok(gaps);
         }
 
         // The next page begins at the last timestamp, after the lines of it that are taken.
         let earlier = if last == request.start { skip } else { 0 };
-        skip = earlier + found.lines.iter().rev().take_while(|(line, _)| line.timestamp == last).count();
+        skip = earlier + matches.iter().rev().take_while(|timestamp| **timestamp == last).count();
         request.start = last;
     }
 }

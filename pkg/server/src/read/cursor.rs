@@ -3,6 +3,9 @@
 //! A cursor is the timestamp of the last line returned, and the number of lines returned with that
 //! timestamp (pkg/server/FORMAT.md). It grants nothing that `start`, `end` and `skip` do
 //! not, so it has a checksum instead of a signature.
+//!
+//! If the query has context, the cursor counts only matches. It also has the near end of the first
+//! page's range, because that decides which lines earlier pages had.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -26,6 +29,8 @@ pub(super) struct Paging<'a> {
     direction: Direction,
     /// `None` for the first page.
     after: Option<Cursor>,
+    /// The near end of the first page's range, if the query has context.
+    origin: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy)]
@@ -39,12 +44,17 @@ impl<'a> Paging<'a> {
     ///
     /// # Errors
     /// 400 for an invalid cursor, and for parameters that leave out lines.
-    pub(super) fn parse(form: &'a Form, params: &RangeParams) -> Result<Option<Self>, ApiError> {
-        let mut paging = Self { query: form.get("query"), direction: params.direction, after: None };
+    pub(super) fn parse(form: &'a Form, params: &RangeParams, has_context: bool) -> Result<Option<Self>, ApiError> {
+        let near_end = match params.direction {
+            Direction::Forward => params.start,
+            Direction::Backward => params.end,
+        };
+        let origin = has_context.then_some(near_end);
+        let mut paging = Self { query: form.get("query"), direction: params.direction, after: None, origin };
         match form.get("cursor") {
             "" | "0" | "false" => return Ok(None),
             "1" | "true" => {}
-            text => paging.after = Some(paging.decode(text).ok_or_else(|| ApiError::bad_request(INVALID))?),
+            text => paging = paging.decode(text).ok_or_else(|| ApiError::bad_request(INVALID))?,
         }
 
         if !form.get("skip").is_empty() || !params.interval.is_zero() {
@@ -70,6 +80,11 @@ impl<'a> Paging<'a> {
         }
     }
 
+    /// Returns the near end of the first page's range, if this is a later page with context.
+    pub(super) fn origin(&self) -> Option<Timestamp> {
+        self.after.and(self.origin)
+    }
+
     /// Returns the number of lines to skip. `max_query_lookback` may have moved `start` past them.
     pub(super) fn skip(&self, start: Timestamp) -> usize {
         self.after.filter(|after| after.timestamp >= start).map_or(0, |after| after.lines)
@@ -88,18 +103,26 @@ impl<'a> Paging<'a> {
     fn encode(&self, cursor: Cursor) -> String {
         let timestamp = cursor.timestamp.nanos().to_be_bytes();
         let lines = (cursor.lines as u64).to_be_bytes();
-        let fields = [&[VERSION][..], &timestamp, &lines].concat();
+        let mut fields = [&[VERSION][..], &timestamp, &lines].concat();
+        if let Some(origin) = self.origin {
+            fields.extend(origin.nanos().to_be_bytes());
+        }
 
         let direction = [u8::from(self.direction == Direction::Backward)];
         let checksum = digest(&SHA256, &[&fields[..], &direction, self.query.as_bytes()].concat());
         URL_SAFE_NO_PAD.encode([&fields, &checksum.as_ref()[..CHECKSUM_BYTES]].concat())
     }
 
-    fn decode(&self, text: &str) -> Option<Cursor> {
+    fn decode(mut self, text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let (timestamp, rest) = bytes.strip_prefix(&[VERSION])?.split_first_chunk()?;
-        let lines = u64::from_be_bytes(*rest.first_chunk()?).try_into().ok()?;
+        let (lines, rest) = rest.split_first_chunk()?;
+        let lines = u64::from_be_bytes(*lines).try_into().ok()?;
+        if let Some(origin) = &mut self.origin {
+            *origin = Timestamp(i64::from_be_bytes(*rest.first_chunk()?));
+        }
+
         let cursor = Cursor { timestamp: Timestamp(i64::from_be_bytes(*timestamp)), lines };
-        (self.encode(cursor) == text).then_some(cursor)
+        (self.encode(cursor) == text).then_some(Self { after: Some(cursor), ..self })
     }
 }

@@ -3,12 +3,15 @@
 
 use std::sync::Arc;
 
+use axum::http::HeaderMap;
+use axum::http::header::USER_AGENT;
 use tailwater_golang::{bytes, duration};
 use tailwater_logql::ast::{Expr, LineFilter, LineOp, LineOperand, LogExpr, Matcher, Stage};
 use tailwater_logql::syntax;
 use tailwater_model::Timestamp;
-use tailwater_querier::{Error, LogsRequest, MetaRequest, check_range, run_blocking};
+use tailwater_querier::{Error, LogsRequest, MetaRequest, PagePlace, check_range, is_context, run_blocking};
 use tailwater_wire::frame::TailEncoding;
+use tailwater_wire::log::Direction;
 use tailwater_wire::response::{self, QueryStats, ResultEntry};
 
 use super::cursor::Paging;
@@ -20,6 +23,9 @@ use crate::params::{InstantParams, RangeParams};
 
 /// Largest value of `skip`. The skipped lines are in memory during the query.
 pub(super) const MAX_SKIP: usize = 1_000_000;
+
+/// Products that continue a query at the last timestamp of a page, unless they ask for a cursor.
+const PAGING_BY_TIME: [&str; 3] = ["Grafana", "loki-logcli", "tailwater"];
 
 /// `/loki/api/v1/query_range`
 pub(crate) async fn range(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
@@ -71,7 +77,8 @@ async fn logs(
     let mut stats = QueryStats { queued: context.queued, ..QueryStats::default() };
     let mut lines = Vec::new();
     let mut warnings = Vec::new();
-    let paging = Paging::parse(&context.form, params)?;
+    let has_context = expr.context_lines() > 0;
+    let paging = Paging::parse(&context.form, params, has_context)?;
     let range = match &paging {
         Some(paging) => paging.remaining(params.start, params.end),
         None => Some((params.start, params.end)),
@@ -95,7 +102,14 @@ async fn logs(
             Some(paging) => paging.skip(start),
             None => skip(&context.form)?.unwrap_or(0),
         };
-        let found = app.querier.select_logs_after(request, skip).await?;
+        let origin = match (paging.as_ref().and_then(Paging::origin), params.direction) {
+            (None, Direction::Forward) => start,
+            (None, Direction::Backward) => end,
+            (Some(origin), _) if context.limits.max_query_lookback.is_zero() => origin,
+            (Some(origin), _) => origin.max(context.now.saturating_sub(context.limits.max_query_lookback)),
+        };
+        let is_paged_by_time = paging.is_none() && pages_by_time(&context.headers);
+        let found = app.querier.select_page(request, PagePlace { skip, origin, is_paged_by_time }).await?;
 
         stats.bytes = found.scanned.bytes;
         stats.lines = found.scanned.lines;
@@ -117,12 +131,18 @@ async fn logs(
         return Err(app.querier.refuse_large_lines().into());
     };
 
+    let matches = lines.iter().filter(|(line, _)| !(has_context && is_context(line)));
     if let Some(paging) = paging
-        && lines.len() >= params.limit as usize
+        && matches.clone().count() >= params.limit as usize
     {
-        paging.add_cursor(lines.iter().map(|(line, _)| line.timestamp), &mut body);
+        paging.add_cursor(matches.map(|(line, _)| line.timestamp), &mut body);
     }
     Ok(body)
+}
+
+fn pages_by_time(headers: &HeaderMap) -> bool {
+    let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    agent.split('/').next().is_some_and(|product| PAGING_BY_TIME.contains(&product))
 }
 
 /// The parameter `skip`, for paging through more lines of one timestamp than `limit` allows.

@@ -92,7 +92,9 @@ impl WithQueryChanges {
 
     fn prepare(&self, query: Option<&Value>) -> Result<Change, String> {
         let text = query.ok_or(TOO_FAST)?.as_str().ok_or("set_query needs a text in its field query")?;
-        let compile = || tailwater_logql::parse_log(text).and_then(|expr| Ok((LogQuery::compile(&expr)?, expr)));
+        let compile = || {
+            tailwater_logql::parse_log(text).and_then(|expr| Ok((LogQuery::compile(&expr.without_context())?, expr)))
+        };
         let (query, expr) = run_blocking(compile).map_err(|error| error.to_string())?;
 
         let tenants = self.request.views.tenants();
@@ -102,7 +104,7 @@ impl WithQueryChanges {
         }
 
         if let Some(audit) = self.app.audit_of_reads() {
-            let fields = [("tenant", tenants.to_string().into()), ("query", Audit::typed(query.canonical()))];
+            let fields = [("tenant", tenants.to_string().into()), ("query", Audit::typed(&expr.to_string()))];
             audit.record("tail.query_changed", self.caller.credential(), &fields).map_err(|error| error.text)?;
         }
 

@@ -48,7 +48,7 @@ impl SessionRequest {
     pub(super) fn subject(&self) -> Option<(String, String)> {
         match self {
             Self::Logs(request) | Self::WithLedger(request) | Self::Explore(request, _) | Self::Canary(request) => {
-                Some((request.views.tenants().to_string(), request.query.canonical().to_owned()))
+                Some((request.views.tenants().to_string(), request.expr.to_string()))
             }
             Self::Metric(request) => Some((request.views.tenants().to_string(), request.expr.to_string())),
             Self::Refused(_) => None,
@@ -70,7 +70,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
 
     let (log_query, metric_query) = match run_blocking(|| syntax::parse(form.get("query")))? {
         Expr::Log(expr) => {
-            let compiled = run_blocking(|| LogQuery::compile(&expr))?;
+            let compiled = run_blocking(|| LogQuery::compile(&expr.without_context()))?;
             (Some((expr, Arc::new(compiled))), None)
         }
         Expr::Metric(expr) => (None, Some(expr)),

@@ -23,9 +23,13 @@
 //!   returned.
 //! * Clients that chose notices are informed about unavailable logs when they join, and of every
 //!   change before any lines.
+//! * If the query has context, all of this holds for the lines of its selector. The session sends
+//!   the matches and their context among them, and the ledger counts only those.
 //! * [`Session::next`] is cancel-safe: pending operations are stored in the session.
 
 mod account;
+mod context;
+mod encode;
 mod progress;
 mod resume;
 mod switch;
@@ -38,8 +42,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tailwater_model::{Clock, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, Notice, with_resume};
-use tailwater_wire::log::MatchedLine;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
@@ -48,19 +52,20 @@ pub use self::account::{Ledger, TailInfo};
 pub use self::progress::Progress;
 use self::resume::ResumeState;
 pub use self::switch::QuerySwitch;
+use crate::context::live::{ContextProgress, LiveContext, Pasts};
 use crate::metrics::Metrics;
 use crate::querier::Admission;
-use crate::resume::{HistoryProgress, ResumePoint, ResumeToken};
+use crate::resume::{HistoryProgress, ResumeToken};
 use crate::tail::catch_up::{CatchUp, CatchUpChunk};
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::Delivered;
-use crate::tail::feed::{Feed, MAX_FRAME_BYTES, MAX_FRAME_LINES, dropped_notice, lost_notice, trimmed_notice};
+use crate::tail::feed::{Feed, dropped_notice, lost_notice, trimmed_notice};
 use crate::tail::frame_buffer::{Cursor, Frame, NextFrame};
 use crate::tail::history::{History, read_history};
 use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{PendingRead, ReplayedLines};
 use crate::tail::unavailable::UnavailableLogs;
-use crate::{LogSet, OnSlow};
+use crate::{LogSet, OnSlow, Querier};
 
 /// Maximum number of historic lines of a tail. Larger limits are reduced to it.
 pub(crate) const MAX_HISTORY_LINES: usize = 500_000;
@@ -93,6 +98,8 @@ enum SessionState {
     History(PendingRead<History>),
     /// Sending lines that were read for this session, before the next state.
     Replaying(ReplayedLines, AfterReplay),
+    /// Reading the earlier lines of some streams, before these lines are replayed.
+    ReadingPasts(PendingRead<Pasts>, ReplayedLines, AfterReplay),
     /// Sending the feed's frames.
     Live,
     /// Reading evicted lines, or those missing after a resume.
@@ -115,7 +122,13 @@ enum AfterReplay {
 pub struct Session {
     feed: Arc<Feed>,
     number: u64,
+    /// The client's choice, unless the query has context.
     on_slow: OnSlow,
+    chosen_on_slow: OnSlow,
+    querier: Arc<Querier>,
+    views: Views,
+    /// `None`: the query has no context.
+    context: Option<Box<LiveContext>>,
     state: SessionState,
     published: watch::Receiver<u64>,
     cursor: Cursor,
@@ -159,6 +172,8 @@ pub struct Session {
 
 /// Dependencies and parameters of a session.
 pub(crate) struct SessionOptions {
+    pub(crate) querier: Arc<Querier>,
+    pub(crate) views: Views,
     pub(crate) on_slow: OnSlow,
     pub(crate) start: Timestamp,
     pub(crate) limit: usize,
@@ -174,7 +189,9 @@ pub(crate) struct SessionOptions {
 impl Session {
     pub(crate) fn join(feed: Arc<Feed>, options: SessionOptions) -> Self {
         let number = feed.session_number();
-        let (snapshot, cursor) = feed.buffer.lock().join(number, options.on_slow == OnSlow::Drop);
+        let joined_at = options.clock.now();
+        let on_slow = context::on_slow(&feed, options.on_slow);
+        let (snapshot, cursor) = feed.buffer.lock().join(number, on_slow == OnSlow::Drop);
         let log_set = Arc::clone(&options.log_set);
         let log_access = LogAccess { feed: Arc::clone(&feed), log_set, clock: Arc::clone(&options.clock) };
         options.metrics.tails.inc();
@@ -186,13 +203,17 @@ impl Session {
         let mut session = Self {
             published: feed.published.clone(),
             number,
-            on_slow: options.on_slow,
+            on_slow,
+            chosen_on_slow: options.on_slow,
+            querier: options.querier,
+            views: options.views,
+            context: None,
             state: SessionState::Joining,
             cursor,
             next: snapshot.next,
             lines_before_next: snapshot.lines,
             checkpoint: snapshot.checkpoint.clone(),
-            unsent_since: options.clock.now(),
+            unsent_since: joined_at,
             origin: feed.opened(),
             resume_state: None,
             switch: None,
@@ -213,6 +234,9 @@ impl Session {
             _admission: options.admission,
             feed,
         };
+        let progress = options.resume.as_ref().and_then(|token| token.context.clone());
+        session.start_context(progress.unwrap_or_else(|| ContextProgress::new(joined_at, session.feed.key().delay)));
+
         if let Some(token) = options.resume {
             session.resume_from(token);
         } else {
@@ -233,6 +257,7 @@ impl Session {
             progress.clone(),
             self.unavailable.clone(),
             resumed,
+            self.context.as_ref().map(|context| context.reader().clone()),
         ));
         self.history = Some(Box::new(progress));
     }
@@ -288,6 +313,12 @@ impl Session {
                     if let Some(frame) = self.next_replay_frame() {
                         return SessionEvent::Frame(frame);
                     }
+                    // With context, many lines may pass without a frame.
+                    tokio::task::coop::consume_budget().await;
+                }
+                SessionState::ReadingPasts(reading, ..) => {
+                    let pasts = reading.as_mut().await;
+                    self.on_pasts_read(pasts);
                 }
                 SessionState::Live => {
                     let (next, newest) = {
@@ -296,6 +327,7 @@ impl Session {
                     };
                     match next {
                         NextFrame::Frame(frame) if self.has_missing_sources(&frame.checkpoint) => self.rejoin_feed(),
+                        NextFrame::Frame(frame) if frame.stored.is_some() => self.replay_stored(frame),
                         NextFrame::Frame(frame) => return SessionEvent::Frame(self.deliver(frame)),
                         NextFrame::Evicted => self.on_evicted(),
                         NextFrame::Ended(reason) => self.end(reason),
@@ -355,17 +387,22 @@ impl Session {
         }
     }
 
-    /// Returns a frame of the feed, with this session's own token if it needs one.
-    fn deliver(&mut self, frame: Frame) -> Bytes {
+    /// Moves the session behind a frame of the feed.
+    fn pass(&mut self, frame: &mut Frame) {
         self.next += 1;
         self.lines_before_next += u64::from(frame.lines);
-        self.checkpoint = frame.checkpoint;
+        std::mem::swap(&mut self.checkpoint, &mut frame.checkpoint);
         self.unsent_since = frame.accepted_at.unwrap_or(self.unsent_since);
-        self.unavailable = frame.unavailable;
         self.cursor.store(self.next, Ordering::Relaxed);
+        self.account.lines_trimmed(frame.trimmed);
+    }
+
+    /// Returns a frame of the feed, with this session's own token if it needs one.
+    fn deliver(&mut self, mut frame: Frame) -> Bytes {
+        self.pass(&mut frame);
+        self.unavailable = frame.unavailable;
         self.count_matched(u64::from(frame.lines));
         self.count_delivered(u64::from(frame.lines), frame.bytes.len());
-        self.account.lines_trimmed(frame.trimmed);
         let token =
             if self.resume_state.is_some() { self.signed_token(&self.resume_point()) } else { frame.token.clone() };
         // The frame may have notices of its own.
@@ -429,9 +466,8 @@ impl Session {
             self.metrics.resume_gaps.inc();
             self.resumed = Some(false);
         }
-        if self.history.as_ref().is_some_and(|progress| history.lines.len() >= progress.limit) {
-            self.history_cut_at = history.lines.front().map(|(line, _)| line.timestamp);
-        }
+        self.history_cut_at = history.cut_at;
+        self.on_history_context(&history);
         let after = self.history.take().map_or(AfterReplay::Live, AfterReplay::History);
         self.state = SessionState::Replaying(history.lines, after);
     }
@@ -450,7 +486,7 @@ impl Session {
                 self.metrics.resume_gaps.inc_by(lost.len() as u64);
                 self.resumed = if lost.is_empty() { self.resumed } else { Some(false) };
             }
-            self.state = SessionState::Replaying(lines, AfterReplay::CatchUp(catch_up));
+            self.replay(lines, !lost.is_empty(), AfterReplay::CatchUp(catch_up));
             return;
         }
         if self.resume_state.is_some() {
@@ -469,8 +505,13 @@ impl Session {
             tracing::error!(tail = self.account.id, wanted = expected, found, "a catch-up does not balance");
         }
         if missing > 0 {
-            self.count_matched(missing);
-            self.count_dropped(missing);
+            if self.context.is_some() {
+                // Nobody knows which of them would have been sent.
+                self.account.lines_trimmed(missing);
+            } else {
+                self.count_matched(missing);
+                self.count_dropped(missing);
+            }
             let now = self.clock.now();
             self.dropped.push(if has_unread_logs {
                 self.metrics.unread_lines.inc_by(missing);
@@ -488,70 +529,6 @@ impl Session {
             self.notices.extend(unavailable.changes_since(&self.unavailable));
         }
         self.unavailable = unavailable;
-    }
-
-    /// Encodes a frame without lines.
-    fn notices_frame(&mut self) -> Bytes {
-        let history = self.history.as_ref().map(|history| ResumePoint::History(HistoryProgress::clone(history)));
-        let token = history.and_then(|at| self.token(&at));
-        self.encode(token.as_deref())
-    }
-
-    /// Encodes the lines of the encoder with pending notices and dropped lines.
-    fn encode(&mut self, token: Option<&str>) -> Bytes {
-        let (notices, dropped) = (std::mem::take(&mut self.notices), std::mem::take(&mut self.dropped));
-        let extras = Extras { notices: &notices, resumed: self.resumed.take(), resume: token };
-        let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));
-        let count = encoder.lines() as u64;
-        let frame = encoder.finish(&dropped, &extras);
-        self.count_matched(count);
-        self.count_delivered(count, frame.len());
-        frame
-    }
-
-    /// Encodes a frame of replayed lines. Returns `None` after the last one, when the session is in
-    /// its next state.
-    fn next_replay_frame(&mut self) -> Option<Bytes> {
-        let SessionState::Replaying(lines, after) = &mut self.state else { return None };
-        if lines.is_empty() && self.dropped.is_empty() && self.notices.is_empty() {
-            if let SessionState::Replaying(_, after) = std::mem::replace(&mut self.state, SessionState::Live) {
-                match after {
-                    AfterReplay::CatchUp(catch_up) => self.state = SessionState::CatchUp(catch_up),
-                    AfterReplay::History(_) if self.resume_state.is_some() => self.state = SessionState::Joining,
-                    AfterReplay::History(_) | AfterReplay::Live => self.encoder = None,
-                }
-            }
-            return None;
-        }
-        let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));
-        encoder.reserve(lines.len().min(MAX_FRAME_LINES), MAX_FRAME_BYTES);
-        let mut last: Option<MatchedLine> = None;
-        while let Some((line, text)) = lines.pop_front() {
-            encoder.push(line.timestamp, &text, &line.labels);
-            if let AfterReplay::History(history) = after {
-                history.on_sent(&line);
-            } else {
-                self.unsent_since = line.accepted_at;
-            }
-            last = Some(line);
-            if encoder.lines() >= MAX_FRAME_LINES || encoder.len_bytes() >= MAX_FRAME_BYTES {
-                break;
-            }
-        }
-        let last = last.filter(|_| !lines.is_empty());
-        let resume_point = match after {
-            _ if self.feed.token_codec.is_none() => None,
-            AfterReplay::History(history) if last.is_some() => {
-                Some(ResumePoint::History(HistoryProgress::clone(history)))
-            }
-            AfterReplay::History(history) => Some(ResumePoint::Checkpoints(vec![history.checkpoint.clone()])),
-            AfterReplay::CatchUp(catch_up) => Some(catch_up.resume_point(last.as_ref())),
-            // Lines that the client chose to drop have not been delivered.
-            AfterReplay::Live if self.on_slow == OnSlow::Drop => None,
-            AfterReplay::Live => Some(self.resume_point()),
-        };
-        let token = resume_point.and_then(|at| self.token(&at));
-        Some(self.encode(token.as_deref()))
     }
 
     fn count_matched(&self, lines: u64) {

@@ -13,12 +13,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailwater_model::{LogId, Seq};
+use tailwater_model::{LogId, Seq, Timestamp};
 use tailwater_wire::frame::{Extras, with_resume};
 
 use super::resume::ResumeState;
-use super::{Session, SessionState};
+use super::{Session, SessionState, context};
 use crate::OnSlow;
+use crate::context::live::ContextProgress;
 use crate::resume::ResumePoint;
 use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
@@ -31,6 +32,7 @@ pub struct QuerySwitch {
     pub(crate) feed: Arc<Feed>,
     /// The newest batch of each log. Empty once the old query has been read up to them.
     pub(crate) heads: Vec<(LogId, Seq)>,
+    pub(crate) prepared_at: Timestamp,
 }
 
 impl Session {
@@ -69,6 +71,7 @@ impl Session {
             return None;
         }
         self.move_to(switch.feed);
+        self.start_context(ContextProgress::new(switch.prepared_at, self.feed.key().delay));
         let token = self.signed_token(&position);
         Some(with_resume(br#"{"streams":[]}"#, None, &Extras { resume: token.as_deref(), ..Extras::default() }))
     }
@@ -89,10 +92,10 @@ impl Session {
     }
 
     fn move_to(&mut self, feed: Arc<Feed>) {
-        let drops = self.on_slow == OnSlow::Drop;
-        self.feed.buffer.lock().leave(self.number, drops);
+        self.feed.buffer.lock().leave(self.number, self.on_slow == OnSlow::Drop);
+        self.on_slow = context::on_slow(&feed, self.chosen_on_slow);
         self.number = feed.session_number();
-        let (snapshot, cursor) = feed.buffer.lock().join(self.number, drops);
+        let (snapshot, cursor) = feed.buffer.lock().join(self.number, self.on_slow == OnSlow::Drop);
         (self.next, self.lines_before_next, self.checkpoint) = (snapshot.next, snapshot.lines, snapshot.checkpoint);
         (self.cursor, self.published, self.state) = (cursor, feed.published.clone(), SessionState::Joining);
         self.account.set_query(&feed.key().query);

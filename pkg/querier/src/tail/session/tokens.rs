@@ -35,7 +35,8 @@ impl Session {
     }
 
     pub(super) fn signed_token(&self, at: &ResumePoint) -> Option<Arc<str>> {
-        self.feed.token_codec.as_ref()?.encode(self.origin, at).map(Arc::from)
+        let context = self.context.as_ref().map(|context| context.progress());
+        self.feed.token_codec.as_ref()?.encode_with_context(self.origin, at, context).map(Arc::from)
     }
 
     /// Records whether a frame has its token. Returns true if the client must be notified that

@@ -14,6 +14,8 @@
 //! * Sources that are missing from the feed are read up to the current head of their log. If one is
 //!   unreadable, its position is kept for the next attempt, unless this is the last.
 
+mod interleave;
+
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use tailwater_model::{Backoff, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{MatchedLine, ReadChunk, StateRequest};
 use tokio::time::Instant;
 
+use self::interleave::HeldChunk;
 use crate::log_position::position_at;
 use crate::resume::{PartialRead, ResumePoint};
 use crate::tail::checkpoint::SortKey;
@@ -116,6 +119,8 @@ enum ReadOutcome {
     /// Current head of the log.
     Head(Seq),
     Chunk(ReadChunk),
+    /// The source has lines that were read before.
+    Held,
 }
 
 /// Progress within one source.
@@ -149,6 +154,7 @@ struct SourceProgress {
     lost: Vec<LostRange>,
     /// Acceptance time of the last batch read.
     read_until: Timestamp,
+    held: Option<HeldChunk>,
     failure: Option<Failure>,
     backoff: Backoff,
 }
@@ -178,6 +184,7 @@ impl SourceProgress {
             lost: Vec::new(),
             part_after: after.unwrap_or_default(),
             read_until: Timestamp::MIN,
+            held: None,
             failure: None,
             backoff: READ_BACKOFF,
         }
@@ -354,7 +361,8 @@ impl CatchUp {
                     self.on_head(index, head);
                     None
                 }
-                Ok(ReadOutcome::Chunk(chunk)) => self.on_chunk(logs, index, started_at, &chunk),
+                Ok(ReadOutcome::Chunk(chunk)) => self.interleave(logs, index, started_at, chunk),
+                Ok(ReadOutcome::Held) => self.release(logs, index, started_at),
                 Err(reason) => self.on_failure(logs, index, started_at, &reason),
             };
             if let Some(chunk) = chunk {
@@ -545,6 +553,9 @@ impl CatchUp {
 
 impl SourceProgress {
     fn request(&self, logs: &LogAccess, origin: Timestamp, max_bytes: usize) -> PendingOutcome {
+        if self.held.is_some() {
+            return Box::pin(std::future::ready(Ok(ReadOutcome::Held)));
+        }
         let no_reader = || -> PendingOutcome { Box::pin(std::future::ready(Err("nobody answers for it".to_owned()))) };
         let (Some(after), Some(through)) = (self.after, self.through) else {
             let Some(source) = logs.source(&self.source_key) else { return no_reader() };

@@ -1,0 +1,91 @@
+//! Frames that a session encodes itself: history, catch-ups, notices and lines with context.
+
+use bytes::Bytes;
+use tailwater_wire::frame::{Extras, FrameEncoder};
+use tailwater_wire::log::MatchedLine;
+
+use super::{AfterReplay, Session, SessionState};
+use crate::OnSlow;
+use crate::context::Line;
+use crate::resume::{HistoryProgress, ResumePoint};
+use crate::tail::feed::{MAX_FRAME_BYTES, MAX_FRAME_LINES};
+
+impl Session {
+    /// Encodes a frame without lines.
+    pub(super) fn notices_frame(&mut self) -> Bytes {
+        let history = self.history.as_ref().map(|history| ResumePoint::History(HistoryProgress::clone(history)));
+        let token = history.and_then(|at| self.token(&at));
+        self.encode(token.as_deref())
+    }
+
+    /// Encodes the lines of the encoder with pending notices and dropped lines.
+    fn encode(&mut self, token: Option<&str>) -> Bytes {
+        let (notices, dropped) = (std::mem::take(&mut self.notices), std::mem::take(&mut self.dropped));
+        let extras = Extras { notices: &notices, resumed: self.resumed.take(), resume: token };
+        let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));
+        let count = encoder.lines() as u64;
+        let frame = encoder.finish(&dropped, &extras);
+        self.count_matched(count);
+        self.count_delivered(count, frame.len());
+        frame
+    }
+
+    /// Encodes a frame of replayed lines. Returns `None` after the last one, when the session is in
+    /// its next state, and for lines that are neither matches nor context.
+    pub(super) fn next_replay_frame(&mut self) -> Option<Bytes> {
+        let SessionState::Replaying(lines, after) = &mut self.state else { return None };
+        if lines.is_empty() && self.dropped.is_empty() && self.notices.is_empty() {
+            if let SessionState::Replaying(_, after) = std::mem::replace(&mut self.state, SessionState::Live) {
+                match after {
+                    AfterReplay::CatchUp(catch_up) => self.state = SessionState::CatchUp(catch_up),
+                    AfterReplay::History(_) if self.resume_state.is_some() => self.state = SessionState::Joining,
+                    AfterReplay::History(_) | AfterReplay::Live => self.encoder = None,
+                }
+            }
+            return None;
+        }
+        let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));
+        encoder.reserve(lines.len().min(MAX_FRAME_LINES), MAX_FRAME_BYTES);
+        let mut last: Option<MatchedLine> = None;
+        while let Some((line, text)) = lines.pop_front() {
+            let stored = (line, text);
+            let mut push = |(line, text): &Line| encoder.push(line.timestamp, text, &line.labels);
+            match &mut self.context {
+                Some(context) if !matches!(after, AfterReplay::History(_)) => context.add(&stored, |line| push(&line)),
+                _ => push(&stored),
+            }
+
+            let (line, _) = stored;
+            if let AfterReplay::History(history) = after {
+                history.on_sent(&line);
+            } else {
+                self.unsent_since = line.accepted_at;
+            }
+            last = Some(line);
+
+            // There is no token for a place within a frame of the feed.
+            let is_full = encoder.lines() >= MAX_FRAME_LINES || encoder.len_bytes() >= MAX_FRAME_BYTES;
+            if is_full && !matches!(after, AfterReplay::Live) {
+                break;
+            }
+        }
+        if encoder.lines() == 0 && self.dropped.is_empty() && self.notices.is_empty() {
+            return None;
+        }
+
+        let last = last.filter(|_| !lines.is_empty());
+        let resume_point = match after {
+            _ if self.feed.token_codec.is_none() => None,
+            AfterReplay::History(history) if last.is_some() => {
+                Some(ResumePoint::History(HistoryProgress::clone(history)))
+            }
+            AfterReplay::History(history) => Some(ResumePoint::Checkpoints(vec![history.checkpoint.clone()])),
+            AfterReplay::CatchUp(catch_up) => Some(catch_up.resume_point(last.as_ref())),
+            // Lines that the client chose to drop have not been delivered.
+            AfterReplay::Live if self.on_slow == OnSlow::Drop => None,
+            AfterReplay::Live => Some(self.resume_point()),
+        };
+        let token = resume_point.and_then(|at| self.token(&at));
+        Some(self.encode(token.as_deref()))
+    }
+}
