@@ -79,6 +79,17 @@ impl Selection {
         Ok(())
     }
 
+    /// Adds this number of lines before and after each match.
+    pub(crate) fn add_context(&mut self, lines: Option<u16>) -> Result<(), Error> {
+        let Some(lines) = lines else { return Ok(()) };
+        if self.kind == QueryKind::Metric {
+            return Err(Error::Usage("--context needs a log query, such as '{app=\"web\"} |= \"error\"'".to_owned()));
+        }
+
+        self.logql = format!("{}\n| context {lines}", self.logql);
+        Ok(())
+    }
+
     /// Returns true if the user has written none of the query's parsers, so their labels are noise.
     pub(crate) fn hides_parsed_labels(&self) -> bool {
         self.kind == QueryKind::Filter && self.terms.iter().all(|term| term.value_of(Kind::Logql).is_none())

@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use serde_json::json;
 use tailwater_integration::server::command;
+use tailwater_integration::tail::TailEvent;
 use tailwater_integration::{Batch, Client, Server, client, now_ns, within};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -76,7 +77,9 @@ async fn context_stays_within_the_time_range() {
 
 #[tokio::test]
 async fn captures_have_context_and_deletes_refuse_it() {
-    let server = Server::with_config("limits_config: {max_entries_limit_per_query: 2}").await;
+    let server =
+        Server::with_config("limits_config: {max_entries_limit_per_query: 2}\ncompactor: {retention_enabled: true}")
+            .await;
     let client = server.client();
     push(&client, &LINES).await;
 
@@ -95,7 +98,7 @@ async fn set_query_takes_a_query_with_context() {
     let mut tail = client.tail(&[("query", r#"{app="b"}"#), ("set_query", "true")]).await;
 
     tail.send_text(&json!({"type": "set_query", "query": QUERY}).to_string()).await;
-    while tail.frame().await["query"] != QUERY {}
+    while !matches!(tail.event().await, TailEvent::Frame(frame) if frame["query"] == QUERY) {}
     push(&client, &["hit 5", "i"]).await;
 
     let lines: Vec<_> = tail.lines_until("i").await.into_iter().map(|line| line.line).collect();

@@ -10,16 +10,6 @@ pub const MAX_LINES: u16 = MAX_CONTEXT_LINES;
 /// Label that marks a line as context.
 pub const LABEL: &str = CONTEXT_LABEL;
 
-/// Returns a log query that asks for this number of lines around each match.
-#[must_use]
-pub fn with_context(query: &str, lines: Option<u16>) -> String {
-    match lines {
-        // The query may end with a comment.
-        Some(lines) => format!("{query}\n| context {lines}"),
-        None => query.to_owned(),
-    }
-}
-
 /// Returns the number of lines that a query asks for on each side of a match.
 #[must_use]
 pub fn lines_of(query: &str) -> usize {

@@ -179,14 +179,13 @@ impl Querier {
         check_matchers(request, &Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant))))?;
         let (key, query) = self.feed_key(request)?;
         let feed = self.feed(key, query).await?;
-        let prepared_at = self.clock.now();
         let head = |log: &Arc<dyn LogReader>| {
             let (id, state) = (log.log_id(), timeout(STATE_TIMEOUT, log.state(StateRequest::default())));
             async move { Some((id, state.await.ok()?.ok()?.head)) }
         };
         let logs = self.current_logs().1;
         let heads = join_all(logs.iter().filter(|_| request.delay_for.is_zero()).map(head)).await;
-        Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect(), prepared_at })
+        Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect() })
     }
 
     /// Returns the token with which a tail of `request` would begin now. Once it is verified, it

@@ -3,6 +3,7 @@
 //! the look-ups that turn a filter into a query.
 
 mod attributes;
+pub mod context;
 pub mod csv;
 pub mod fields;
 pub mod level;

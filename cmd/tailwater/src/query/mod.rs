@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_client::HttpClient;
+use tailwater_client::context;
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::{Pages, decode_response};
 use tailwater_client::response::QueryResult;
@@ -17,6 +18,7 @@ use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_filter::query_text::QueryKind;
 use tailwater_model::format::{format_count, format_time};
 use tailwater_model::parse::parse_duration;
+use tailwater_terminal::context::ContextGroups;
 use tailwater_terminal::fields::without_parsed;
 use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::lookup::Lookup;
@@ -63,6 +65,9 @@ pub(crate) struct QueryArgs {
     /// Print this level and above, by the label detected_level; lines without one count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
+    /// Also print N lines before and after each match in its stream, as the stage `| context N`
+    #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(context::MAX_LINES)))]
+    context: Option<u16>,
     #[command(flatten)]
     range: RangeArgs,
     /// Maximum number of lines; 0 = all
@@ -107,6 +112,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     let mut lookup = Lookup { http, range: range.clone(), warnings: args.partial.warnings(screen) };
     let mut selection = Selection::of(&args.query, &mut lookup, Wording::Fitted).await?;
     selection.keep_level(args.level)?;
+    selection.add_context(args.context)?;
 
     let printed = if selection.kind == QueryKind::Metric {
         print_series(&mut lookup, args, screen, &mut out).await?
@@ -134,6 +140,7 @@ async fn print_lines(
 ) -> Result<u64, Error> {
     let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
     renderer.hides_parsed_labels = selection.hides_parsed_labels();
+    renderer.context = ContextGroups::of_query(&selection.logql);
     let shows_common = !args.quiet && !args.output.no_labels && !args.output.include_common_labels;
 
     let line = ProgressLine::start("querying", args.quiet);
@@ -155,7 +162,7 @@ async fn print_lines(
         for entry in &entries {
             renderer.write(out, entry)?;
         }
-        printed += entries.len() as u64;
+        printed += pages.count_matches(&entries);
         out.flush()?;
 
         if let Some(last) = entries.last() {

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_client::HttpClient;
+use tailwater_client::context;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
+use tailwater_terminal::context::ContextGroups;
 use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::lookup::Lookup;
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
@@ -55,6 +57,9 @@ pub(crate) struct TailArgs {
     /// Print this level and above, by the label detected_level; lines without one count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
+    /// Also print N lines before and after each match in its stream, as the stage `| context N`
+    #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(context::MAX_LINES)))]
+    context: Option<u16>,
     /// Start with the newest lines of this period
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     since: Duration,
@@ -104,10 +109,12 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
     let wording = if args.resume_file.is_some() { Wording::Stable } else { Wording::Fitted };
     let mut selection = Selection::of(&args.query, &mut lookup, wording).await?;
     selection.keep_level(args.level)?;
+    selection.add_context(args.context)?;
     drop(lookup);
 
     let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::TimeOnly);
     renderer.hides_parsed_labels = selection.hides_parsed_labels();
+    renderer.context = ContextGroups::of_query(&selection.logql);
     let options = TailOptions {
         query: selection.logql,
         start,

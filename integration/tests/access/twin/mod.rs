@@ -14,7 +14,7 @@ use tailwater_integration::{Batch, Client, Cluster, Server, Tail, now_ns, seeds}
 
 use self::entries::{Entry, Generator, KEPT, LANES, OWN_PATTERN, Role, SPAN, batch};
 use self::requests::Request;
-use crate::support::{SECOND, Setup, admin, entry, evict, flush, holder, move_to_blocks, restart};
+use crate::support::{SECOND, Setup, admin, entry, evict, flush, holder, move_to_blocks, next_frame, restart};
 
 fn setup() -> Setup {
     let setup = Setup::new().set("redaction", OWN_PATTERN).with_small_log();
@@ -293,7 +293,8 @@ async fn guesses_look_alike_in_a_cluster() {
 async fn live_context_passes_over_hidden_lines() {
     const STREAM: &str = r#"{app="a"}"#;
     let role = serde_json::json!({"rights": ["read"], "lines": r#"!= "audit""#, "redact": ["email"]});
-    let server = Setup::new().role("reader", role).start().await;
+    let setup = Setup::new().role("reader", role);
+    let server = setup.start().await;
     let push = async |texts: &[&str]| {
         let lines = texts.iter().zip(now_ns()..);
         let batch = lines.fold(Batch::new(), |batch, (text, at)| batch.line(STREAM, at, text));
@@ -308,5 +309,5 @@ async fn live_context_passes_over_hidden_lines() {
     let lines: Vec<_> = tail.lines_until("last hit").await.into_iter().map(|line| line.line).collect();
     assert_eq!(lines, ["for [REDACTED:email]", "near", "hit", "a", "b", "d", "e", "last hit"]);
     let ledger = serde_json::json!({"matched": 8, "delivered": 8, "dropped": 0, "trimmed": 0});
-    assert_eq!(tail.frame().await["ledger"], ledger);
+    assert_eq!(next_frame(&mut tail).await["ledger"], ledger);
 }

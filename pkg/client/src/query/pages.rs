@@ -39,6 +39,11 @@ impl<'a> Pages<'a> {
         Self { http, query, batches, cursor, warnings, is_complete: true }
     }
 
+    /// Returns the number of entries that count towards the limit, which context does not.
+    pub fn count_matches(&self, entries: &[LogEntry]) -> u64 {
+        entries.iter().filter(|entry| self.cursor.is_none() || !context::is_context(entry)).count() as u64
+    }
+
     /// The warnings that have been reported.
     pub fn warnings(&self) -> &[String] {
         &self.warnings.reported

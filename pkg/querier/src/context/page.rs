@@ -116,8 +116,8 @@ impl ContextReader {
         if let Some(next_match) = next_match {
             answer.lines.retain(|(line, _)| match direction {
                 _ if !is_context(line) => true,
-                Direction::Forward => line.timestamp < next_match,
-                Direction::Backward => line.timestamp > next_match,
+                Direction::Forward => line.timestamp <= next_match,
+                Direction::Backward => line.timestamp >= next_match,
             });
         }
         found.lines.clear();

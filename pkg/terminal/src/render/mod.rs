@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use jiff::tz::TimeZone;
 use serde::Serialize;
+use tailwater_client::context::{LABEL as CONTEXT_LABEL, is_context};
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::writer::EntryWriter;
 use tailwater_filter::label_name;
@@ -12,6 +13,7 @@ use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use super::attributes::is_attribute;
+use super::context::{self, ContextGroups};
 use super::level::{self, Level};
 use super::pretty::{Layout, lay_out};
 use super::style::{Palette, SourceColour, SourceColours};
@@ -93,6 +95,9 @@ impl EntryWriter for EntryRenderer {
         for entry in entries {
             self.widen_to(&source_name(&entry.labels));
         }
+        if let Some(groups) = &mut self.context {
+            groups.prepare(entries);
+        }
     }
 
     fn write(&mut self, out: &mut impl Write, entry: &LogEntry) -> io::Result<()> {
@@ -113,6 +118,8 @@ pub struct EntryRenderer {
     pub shows_time: bool,
     /// True leaves out the labels of parsers, for a query whose parsers only serve a filter.
     pub hides_parsed_labels: bool,
+    /// Set if the entries are matches with their context.
+    pub context: Option<ContextGroups>,
     needs_header: bool,
     source_cells: usize,
     source_colours: SourceColours,
@@ -140,6 +147,7 @@ impl EntryRenderer {
             times: TimeFormatter::new(options.zone, clock),
             shows_time: true,
             hides_parsed_labels: false,
+            context: None,
             needs_header: options.format == OutputFormat::Csv,
             source_cells: MIN_SOURCE_CELLS,
             source_colours: SourceColours::default(),
@@ -206,6 +214,10 @@ impl EntryRenderer {
         let palette = self.palette;
         let level = level::of_entry(&entry.labels, &entry.line);
 
+        if let Some(separator) = self.context.as_mut().and_then(|groups| groups.separator(entry)) {
+            let _infallible = writeln!(self.text, "{}", palette.dim(separator));
+        }
+
         let mut indent = LEVEL_CELLS + 1;
         if self.shows_time {
             let is_undated = notes.is_undated && self.to_terminal;
@@ -223,6 +235,12 @@ impl EntryRenderer {
             indent += self.source_cells + 1;
         }
 
+        let mark = if self.context.is_some() { context::mark(entry) } else { "" };
+        self.text.push_str(mark);
+        indent += mark.len();
+
+        // Context is as dim as the lowest level.
+        let level = if self.context.is_some() && is_context(entry) { Level::Trace } else { level };
         if self.output == OutputFormat::Pretty {
             self.pretty_text(entry, level, indent);
         } else {
@@ -368,7 +386,7 @@ fn differing_labels(labels: &LabelSet, common: &LabelSet) -> String {
     let pairs = labels.pairs().iter().filter(|p| {
         common.get(&p.name) != Some(&*p.value)
             && !LEVEL_LABELS.contains(&&*p.name)
-            && &*p.name != TENANT_LABEL
+            && ![TENANT_LABEL, CONTEXT_LABEL].contains(&&*p.name)
             && Some(&&*p.name) != source
     });
 

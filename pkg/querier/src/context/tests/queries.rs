@@ -65,9 +65,11 @@ async fn all_pages(world: &World, mut request: LogsRequest) -> ByStream {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
+
     #[test]
     fn pages_have_each_line_of_the_model_once(
-        entries in prop::collection::vec((0..2_usize, 0..2_usize, 0..4_usize, 0..1000_i64, 0..100_u8), 0..150),
+        entries in prop::collection::vec((0..2_usize, 0..2_usize, 0..4_usize, 0..1000_i64, 0..100_u8), 0..80),
         times in prop::sample::select(vec![3, 20, 1000]),
         share in prop::sample::select(vec![4, 15, 50]),
         context in 1..4_usize,

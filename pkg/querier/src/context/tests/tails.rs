@@ -78,6 +78,14 @@ impl Client {
         self.lines = 0;
     }
 
+    async fn switch(&mut self, world: &World, stages: &str) {
+        world.tick();
+        self.session.switch(world.querier.prepare_switch(&request(world, stages, 0)).await.unwrap());
+        while self.session.is_switching() {
+            self.read(1).await;
+        }
+    }
+
     /// Returns the lines that have arrived since the last call.
     async fn news(&mut self) -> Vec<String> {
         self.read(usize::MAX).await;
@@ -214,14 +222,13 @@ async fn changed_query_starts_and_ends_context() {
     let world = World::new("t", Config::default());
     let mut client =
         Client::open(&world, TailRequest { on_slow: OnSlow::Wait, ..request(&world, r#"|= "x""#, 0) }).await;
-    write(&world, 0, &["hit 0", "a", "b", "c"]).await;
+    write(&world, 0, &["a", "hit 0", "b", "c"]).await;
 
-    client.request = request(&world, AROUND_HITS, 0);
-    client.session.switch(world.querier.prepare_switch(&client.request).await.unwrap());
+    client.switch(&world, AROUND_HITS).await;
     write(&world, 0, &["hit 1", "d"]).await;
     assert_eq!(client.news().await, ["-s0 b", "-s0 c", "s0 hit 1", "-s0 d"]);
 
-    client.session.switch(world.querier.prepare_switch(&request(&world, r#"|= "hit""#, 0)).await.unwrap());
+    client.switch(&world, r#"|= "hit""#).await;
     write(&world, 0, &["e", "hit 2", "f"]).await;
     assert_eq!(client.news().await, ["s0 hit 2"]);
 }

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tailwater_model::{LogId, Seq, Timestamp};
+use tailwater_model::{LogId, Seq};
 use tailwater_wire::frame::{Extras, with_resume};
 
 use super::resume::ResumeState;
@@ -32,7 +32,6 @@ pub struct QuerySwitch {
     pub(crate) feed: Arc<Feed>,
     /// The newest batch of each log. Empty once the old query has been read up to them.
     pub(crate) heads: Vec<(LogId, Seq)>,
-    pub(crate) prepared_at: Timestamp,
 }
 
 impl Session {
@@ -71,7 +70,7 @@ impl Session {
             return None;
         }
         self.move_to(switch.feed);
-        self.start_context(ContextProgress::new(switch.prepared_at, self.feed.key().delay));
+        self.start_context(ContextProgress::new(self.clock.now(), self.feed.key().delay));
         let token = self.signed_token(&position);
         Some(with_resume(br#"{"streams":[]}"#, None, &Extras { resume: token.as_deref(), ..Extras::default() }))
     }
