@@ -197,7 +197,6 @@ fn close_bracket<'a>(before: &[u8], rest: &'a [u8]) -> &'a [u8] {
     split_while(rest, |byte| b":,!>".contains(&byte)).1
 }
 
-
 /// The role of a token after the level or time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Token {

@@ -31,13 +31,16 @@ use crate::query::line_budget::LineBudget;
 use crate::query::logs::{merge, with_tenant};
 
 /// Number of lines that cost about as much as a read.
-const LINES_PER_READ: usize = 400;
+const LINES_PER_READ: usize = 2000;
 
 /// Credit with which a sweep starts for each anchor after its first, in lines.
-const CREDIT_PER_ANCHOR: usize = 50;
+const CREDIT_PER_ANCHOR: usize = 100;
 
-/// Maximum credit, which bounds the size of a chunk. Tests use little.
-const MAX_CREDIT: usize = if cfg!(test) { 12 } else { 10_000 };
+/// Maximum credit, which carries a sweep over a pause between anchors. Tests use little.
+const MAX_CREDIT: usize = if cfg!(test) { 20 } else { 100_000 };
+
+/// Maximum credit that one read spends.
+const MAX_CHUNK_LINES: usize = if cfg!(test) { 12 } else { 10_000 };
 
 /// Lines that a read asks for beyond the neighbours: the anchor, and those that show the end of the
 /// last timestamp.
@@ -204,7 +207,7 @@ impl Search<'_> {
         let mut neighbours = sweep.count + SPARE_LINES;
 
         while let Some(place) = sweep.next_place() {
-            let chunk = match self.read_chunk(sweep, place, neighbours + credit).await {
+            let chunk = match self.read_chunk(sweep, place, neighbours + credit.min(MAX_CHUNK_LINES)).await {
                 Err(Error::Log(LogError::TooLarge { .. })) if is_shared => break,
                 Err(Error::Log(LogError::TooLarge { .. })) if credit > 0 => {
                     credit = 0;
@@ -220,8 +223,11 @@ impl Search<'_> {
             if is_shared && credit == 0 {
                 break;
             }
-            neighbours =
-                if needed == 0 { (neighbours * 2).min(sweep.count + MAX_CREDIT) } else { sweep.count + SPARE_LINES };
+            neighbours = if needed == 0 {
+                (neighbours * 2).min(sweep.count + MAX_CHUNK_LINES)
+            } else {
+                sweep.count + SPARE_LINES
+            };
         }
         Ok(())
     }
