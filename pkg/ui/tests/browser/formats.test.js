@@ -79,7 +79,7 @@ test('hiding takes the shape of the chosen line', async (t) => {
   await tab.press('x');
   await tab.shows(2);
   await tab.press('z');
-  await tab.sees('.ranking li', /^2100 %charge … failed: db downonlyhide$/);
+  await tab.sees('.shape-list tbody tr', /^ERRORcharge … failed: db down2100 %.*onlyhide$/);
   await tab.follow(server, 'like:"copied <_> files"');
   await tab.shows(2);
 });

@@ -39,7 +39,6 @@ export const VIEWS = {
   resources: dialog('l'),
   pods: dialog('K'),
   columns: dialog(':', 'choose columns'),
-  shapes: dialog('z'),
   save: dialog('s'),
   capture: dialog(':', 'save as capture'),
   range: dialog(':', 'time range'),
@@ -82,6 +81,14 @@ export const VIEWS = {
     await tab.enter('/', 'sum by (service_name) (rate({env="demo"}[1m]))');
     await tab.sees('.slot.typed', /rate/);
     await tab.sees('.legend tbody', /gateway/);
+  },
+  async patterns(tab, server) {
+    await tab.page.goto(`${server.url}/ui/?view=patterns&since=15m`);
+    await tab.sees('.shape-list tbody th', /payment/);
+  },
+  async comparison(tab, server) {
+    await tab.page.goto(`${server.url}/ui/?view=chart&since=15m&compare.from=-3m`);
+    await tab.sees('.halves p', /\w/);
   },
 };
 

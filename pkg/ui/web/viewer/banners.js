@@ -90,11 +90,10 @@ export class Banners {
   async #findLoudest() {
     this.#loudest.at = Date.now();
     // The status line reports a lost connection.
-    const summary = await this.viewer.call('summarizeShapes').catch(() => null);
-    this.hide.hidden = !summary?.shapes.length;
-    if (!summary?.shapes.length) return;
-    const { lines, shapes } = summary;
-    this.#loudest.shape = shapes[0].shape;
-    setText(this.hide, `Hide the loudest shape (${percent(shapes[0].lines, lines)} %)`);
+    const loudest = await this.viewer.call('findLoudestShape').catch(() => null);
+    this.hide.hidden = !loudest;
+    if (!loudest) return;
+    this.#loudest.shape = loudest.shape;
+    setText(this.hide, `Hide the loudest shape (${percent(loudest.lines, loudest.total)} %)`);
   }
 }

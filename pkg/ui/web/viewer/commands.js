@@ -17,7 +17,7 @@ import { changeSettings, settings } from '../page/settings.js';
 import { filterTitle } from './chips.js';
 import { placeOf } from './cursor.js';
 import { openGoTo, openLogql, openSave } from './dialogs.js';
-import { openChartTable, openReader, openShapes } from './reports.js';
+import { openChartTable, openReader } from './reports.js';
 import { hasTraceViewer, traceLink } from './trace-link.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -286,7 +286,7 @@ export function viewerCommands(viewer) {
       onlyAlike: onLine('Only lines alike', '', (line) =>
         withShape(viewer, line, false, (term) => viewer.addFilter([term])),
       ),
-      shapes: command('Group lines alike', 'z', () => openShapes(viewer)),
+      shapes: command('Patterns: group lines alike', 'z', () => go({ view: 'patterns' })),
       select: command('Select lines', 'V', () =>
         viewer.cursor.choose(placeOf(viewer.cursor.target()), !viewer.cursor.origin),
       ),

@@ -5,14 +5,12 @@ import { fieldTerm } from '../common/filter.js';
 import { LEVEL_TITLES } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { loadSchema, NO_REQUESTS } from '../common/schema.js';
-import { NO_SHAPES, shapeTerm, shapeTitle } from '../common/shapes.js';
 import { sum } from '../common/steps.js';
 import { toTs } from '../common/time.js';
 import { levelTotals } from '../page/chart.js';
 import { openDialog } from '../page/dialog.js';
 import { button, fill, h } from '../page/dom.js';
 import { counted, moment, number, percent, rangeName } from '../page/format.js';
-import { levelStyle } from '../page/line-view.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Labels } from '../common/line.js' */
@@ -25,44 +23,22 @@ const MAX_TABLE_ROWS = 31;
  * A list of counts, each with the filters that keep and hide its lines.
  * @param {Viewer} viewer
  * @param {number} total
- * @param {{ lines: number, text: string, style?: string, term: (not: boolean) => Term }[]} items
+ * @param {{ lines: number, text: string, term: (not: boolean) => Term }[]} items
  */
 function ranking(viewer, total, items) {
   return h(
     'ol',
     'ranking',
-    ...items.map(({ lines, text, style, term }) =>
+    ...items.map(({ lines, text, term }) =>
       h(
         'li',
-        style,
+        '',
         h('b', '', number(lines)),
         h('span', 'hint', `${percent(lines, total)} %`),
         h('code', '', text.slice(0, 300)),
         button({ class: 'link', 'data-stop': true }, () => viewer.addFilter([term(false)]), 'only'),
         button('link', () => viewer.addFilter([term(true)]), 'hide'),
       ),
-    ),
-  );
-}
-
-/** @param {Viewer} viewer */
-export async function openShapes(viewer) {
-  const summary = await viewer.call('summarizeShapes').catch((error) => failureOf(error).text);
-  if (!summary || typeof summary === 'string') return viewer.statusLine.say(summary ?? NO_SHAPES);
-  const { lines, shapes } = summary;
-  openDialog(
-    'Lines alike',
-    'wide',
-    h('p', 'hint', `The most frequent of the ${counted(lines, 'line')} around the view`),
-    ranking(
-      viewer,
-      lines,
-      shapes.map(({ shape, lines: count, level }) => ({
-        lines: count,
-        text: shapeTitle(shape),
-        style: levelStyle(level),
-        term: (not) => shapeTerm(shape, not),
-      })),
     ),
   );
 }

@@ -1,4 +1,4 @@
-// Summaries of the loaded lines: fields, shapes, and the lanes of a request.
+// Summaries of the loaded lines: fields, the loudest shape, and the lanes of a request.
 
 import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
@@ -16,7 +16,6 @@ const MAX_FIELDS = 50;
 const TOP_VALUES = 5;
 /** A field is a measure if this share of its lines has one. The others may have `-` or `null`. */
 const MIN_MEASURED = 0.8;
-const MAX_SHAPES = 30;
 const MAX_LANES = 12;
 const MAX_REQUEST_LINES = 10_000;
 
@@ -85,25 +84,22 @@ export function summarizeFields(log, maxFields = MAX_FIELDS) {
 }
 
 /**
- * The shapes of the lines in the time of the sample, or null if the server cannot tell them.
+ * The most frequent shape in the time of the sample, or null if the server cannot tell it.
  * @param {LogWindow} log
  */
-export async function summarizeShapes(log) {
+export async function findLoudestShape(log) {
   const { api, query, options } = log;
   const loaded = sample(log);
-  if (!loaded.length) return { lines: 0, shapes: [] };
+  if (!loaded.length) return null;
   const range = { start: loaded[0].ts, end: nextTs(loaded[loaded.length - 1].ts) };
   const lines = await loadShapes(
     api,
     { query, ...range, limit: SAMPLE_LINES, direction: 'backward' },
     options.schema.service,
   );
-  if (!lines) return null;
-  const shapes = groupLines(lines).slice(0, MAX_SHAPES);
-  return {
-    lines: lines.length,
-    shapes: shapes.map(([shape, group]) => ({ shape, lines: group.length, level: group[0].level })),
-  };
+  if (!lines?.length) return null;
+  const [[shape, group]] = groupLines(lines);
+  return { shape, lines: group.length, total: lines.length };
 }
 
 /**
