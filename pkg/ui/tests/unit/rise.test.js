@@ -38,7 +38,7 @@ function poisson(random, mean) {
 }
 
 /**
- * For each seed, the rises that are found as the range slides over a series. The newest step is partial.
+ * For each seed, the rises that are found as the range slides over a series.
  * @param {(step: number) => number} rateAt
  * @param {{ first: number, clump?: number }} options `first` is the newest step of the first look
  */
@@ -65,7 +65,7 @@ function looks(rateAt, { first, clump = 1 }) {
  * Asserts that a check holds at every look, for nearly all seeds.
  * @param {(Found | null)[][]} runs
  * @param {number} share
- * @param {(rise: Found | null, first: Found | null) => boolean} check also gets the first look of the seed
+ * @param {(rise: Found | null, first: Found | null) => boolean} check also gets the first look
  * @param {string} name
  */
 function assertMostly(runs, share, check, name) {

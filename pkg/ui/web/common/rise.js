@@ -110,7 +110,7 @@ function chiefRise({ errors, lines, lead }, first) {
  * The rise that matters, or null.
  * @param {number[]} errors by step
  * @param {number[]} lines of all levels, by step
- * @param {number} lead so many steps precede the range; a rise that began there counts while it lasts
+ * @param {number} lead steps before the range; a rise that began there counts while it lasts
  */
 export function findRise(errors, lines, lead = 0) {
   // The time before the first line tells nothing, unless these logs have little else than errors.
@@ -123,7 +123,7 @@ export function findRise(errors, lines, lead = 0) {
   while (rise) {
     const { start, end } = rise;
     const inner = chiefRise({ errors: errors.slice(0, end + CALM_STEPS + 1), lines, lead }, start);
-    if (!inner || inner.start < start + SETTLED_STEPS) break;
+    if (!inner || inner.start < start + SETTLED_STEPS || inner.start >= end) break;
     const base = errors.slice(start, inner.start);
     const surge = errors.slice(inner.start, inner.end);
     if (Math.max(...surge.slice(0, 2)) < 3 * mean(base.slice(-SETTLED_STEPS)) || sum(surge) < sum(base)) break;

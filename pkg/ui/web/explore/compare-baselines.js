@@ -9,7 +9,7 @@ import { DAY } from '../common/time.js';
  * @property {string} [key] the value in the address; none for the default
  * @property {string} name
  * @property {string} word heads its column
- * @property {(span: Span, range: Span) => Span} spanOf takes the compared span, and the chart's range
+ * @property {(span: Span, range: Span) => Span} spanOf takes the span and the chart's range
  */
 
 /**
@@ -21,7 +21,12 @@ const shifted = ({ from, to }, by) => ({ from: from - by, to: to - by });
 /** @type {Baseline[]} */
 export const BASELINES = [
   { name: 'the rest of the range', word: 'rest', spanOf: (_, range) => range },
-  { key: 'before', name: 'the time just before', word: 'before', spanOf: (span) => shifted(span, span.to - span.from) },
+  {
+    key: 'before',
+    name: 'the equally long time before',
+    word: 'before',
+    spanOf: (span) => shifted(span, span.to - span.from),
+  },
   { key: 'day', name: 'the same time a day earlier', word: 'before', spanOf: (span) => shifted(span, DAY) },
   { key: 'week', name: 'the same time a week earlier', word: 'before', spanOf: (span) => shifted(span, 7 * DAY) },
 ];

@@ -4,7 +4,7 @@ import { conditionsTitle } from '../common/comparison.js';
 import { SERVICE_NAME } from '../common/logql.js';
 import { overlay, present, textOf } from '../common/runs.js';
 import { toMs, toTs } from '../common/time.js';
-import { fill, h, setText } from '../page/dom.js';
+import { fill, h, setText, update } from '../page/dom.js';
 import { clock, number } from '../page/format.js';
 import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
 import { settings } from '../page/settings.js';
@@ -58,10 +58,11 @@ export class Evidence {
   /** @type {WeakMap<Row, Line[]>} */
   #loaded = new WeakMap();
   #isLoading = false;
+  #link = h('a', 'offer');
 
   /**
    * @param {Api} api
-   * @param {(row: Row) => { links: Links, isHere: boolean }} placeOf a row may have lines only in the baseline
+   * @param {(row: Row) => { links: Links, isHere: boolean }} placeOf
    */
   constructor(api, placeOf) {
     this.api = api;
@@ -85,13 +86,14 @@ export class Evidence {
     const subject = 'shape' in row ? shapeParts(row) : [conditionsTitle(row)];
     const title = `The first lines ${isHere ? 'here' : 'of the baseline'} ${'shape' in row ? 'like' : 'with'} `;
     const all = isHere ? `Show all ${number(row.lines)}` : 'Show them';
-    const header = h(
-      'header',
-      '',
-      h('h2', '', title, h('span', 'mono', ...subject)),
-      h('a', { class: 'offer', href: links.lines(row) }, all),
-    );
+    const header = h('header', '', h('h2', '', title, h('span', 'mono', ...subject)), fill(this.#link, all));
+    this.updateLink();
     fill(this.element, header, body).hidden = false;
+  }
+
+  updateLink() {
+    const row = this.#row;
+    if (row && !this.#isLoading) update(this.#link, { href: this.placeOf(row).links.lines(row) });
   }
 
   /**

@@ -3,8 +3,11 @@
 import { ApiError, failureOf } from '../common/api.js';
 import { addTerms, fieldTerm, metricQueryOf, parseFilter, writeFilter, writeTerm } from '../common/filter.js';
 import { ERROR, LEVELS, WARN } from '../common/levels.js';
+import { toLogql } from '../common/logql.js';
 import { REQUEST_FIELDS } from '../common/request.js';
+import { loadSchema } from '../common/schema.js';
 import { shapeTerm, shapeTitle } from '../common/shapes.js';
+import { toTs } from '../common/time.js';
 import { bindKeys } from '../page/commands.js';
 import { button, closest, h, moveFocus } from '../page/dom.js';
 import { counted } from '../page/format.js';
@@ -52,11 +55,20 @@ const areWritable = (terms) =>
 /** The links from the rows of one answer. */
 export class Links {
   /**
+   * Names whose filter may keep other lines than a row counts. That of a label misses lines which
+   * have it as a field, and the page guesses from a sample whether request fields need `| detect`.
+   */
+  doubtfulNames = REQUEST_FIELDS;
+  /** @type {WeakSet<Row>} */
+  #confirmed = new WeakSet();
+
+  /**
    * @param {Screen} context
    * @param {string} query that of the filters
    * @param {Span} range
    */
-  constructor({ route }, query, range) {
+  constructor({ route, api }, query, range) {
+    this.api = api;
     const terms = route.terms ?? [];
     this.isTyped = Boolean(metricQueryOf(terms));
     /** @type {Term[]} */
@@ -65,7 +77,7 @@ export class Links {
   }
 
   /**
-   * The lines that a row counts, or all. Filters stand for the server's query where they say the same.
+   * The lines that a row counts, or all. Filters replace the server's query if they say the same.
    * @param {Row} [row]
    */
   lines(row) {
@@ -73,12 +85,29 @@ export class Links {
     let terms = this.terms;
     if (row) {
       const own = termsOf(row, false);
-      // The page guesses from a sample whether these fields need `| detect`.
-      const isGuessed = 'conditions' in row && row.conditions.some(({ name }) => REQUEST_FIELDS.includes(name));
-      const isExact = areWritable(own) && !(isGuessed && row.query.includes('| detect'));
+      const isExact = areWritable(own) && !this.#isDoubtful(row);
       terms = isExact ? addTerms(terms, own) : [{ kind: 'logql', value: row.query, not: false }];
     }
     return hrefOf({ terms, view: undefined, ...this.range });
+  }
+
+  /** @param {Row} row */
+  #isDoubtful(row) {
+    const names = 'conditions' in row ? row.conditions.map(({ name }) => name) : [];
+    return names.some((name) => this.doubtfulNames.includes(name)) && !this.#confirmed.has(row);
+  }
+
+  /**
+   * Counts the lines of a row's filters, if there is doubt. Its link has them if both agree.
+   * @param {Row} row
+   */
+  async confirm(row) {
+    if (!row.lines || !this.#isDoubtful(row)) return;
+    const terms = addTerms(this.terms, termsOf(row, false));
+    const start = toTs(this.range.from);
+    const end = toTs(this.range.to);
+    const query = toLogql(terms, await loadSchema(this.api, start, end, terms));
+    if ((await this.api.count(query, start, end)) === row.lines) this.#confirmed.add(row);
   }
 
   /**

@@ -1,10 +1,11 @@
 // What is different in a span of time: its fields and messages beside those of a baseline.
 
 import { bestOf, compare, conditionsTitle, fieldName } from '../common/comparison.js';
+import { REQUEST_FIELDS } from '../common/request.js';
 import { sum } from '../common/steps.js';
-import { SECOND } from '../common/time.js';
+import { SECOND, toTs } from '../common/time.js';
 import { openMenu } from '../page/dialog.js';
-import { button, fill, h, icon, svg } from '../page/dom.js';
+import { button, fill, h, icon, svg, update } from '../page/dom.js';
 import { counted, duration, number, percent, rate } from '../page/format.js';
 import { go, hrefOf } from '../page/route.js';
 import { BASELINES, baselineOf } from './compare-baselines.js';
@@ -71,6 +72,8 @@ function fieldList(opening, names) {
 }
 
 class Panel {
+  /** @type {Map<Row, HTMLElement>} */
+  #rowLinks = new Map();
   #tools = h('div', 'tools');
   #headline = h('p', 'headline');
   #body = h('div');
@@ -92,7 +95,9 @@ class Panel {
   constructor(context, request) {
     this.context = context;
     this.request = request;
-    this.baseline = baselineOf(context.route.compare?.with);
+    const choice = baselineOf(context.route.compare?.with);
+    const isRestBefore = !choice.key && request.range.to >= request.baseline.to;
+    this.baseline = isRestBefore ? { name: 'the time before', word: 'before' } : choice;
     this.links = new Links(context, request.query, request.range);
     this.baselineLinks = new Links(context, request.query, request.baseline);
     this.evidence = new Evidence(context.api, (row) => ({ links: this.#linksOf(row), isHere: row.lines > 0 }));
@@ -109,11 +114,37 @@ class Panel {
     fill(this.#headline, 'Comparing with ', this.#slot());
     fill(this.#body);
     try {
-      this.#draw(await compare(this.context.api, { ...this.request, limit: LIMIT }));
+      const [answer] = await Promise.all([
+        compare(this.context.api, { ...this.request, limit: LIMIT }),
+        this.#loadLabels(),
+      ]);
+      this.#draw(answer);
+      // A link that is not confirmed keeps the server's query, which is as exact.
+      this.#confirmLinks(answer.fields.slice(0, FIRST_ROWS)).catch(() => {});
     } catch (error) {
       const retry = button('button edged', () => this.load(), 'Try again');
       fill(this.#state, h('b', '', 'Not compared'));
       fill(this.#body, h('div', 'empty', h('p', { role: 'alert' }, failureText(error, 'compare')), h('p', '', retry)));
+    }
+  }
+
+  async #loadLabels() {
+    for (const links of [this.links, this.baselineLinks]) {
+      const { data } = await this.context.api.json('labels', {
+        start: toTs(links.range.from),
+        end: toTs(links.range.to),
+      });
+      links.doubtfulNames = [...REQUEST_FIELDS, ...(data ?? [])];
+    }
+  }
+
+  /** @param {Row[]} rows */
+  async #confirmLinks(rows) {
+    for (const row of rows) {
+      await this.links.confirm(row);
+      const link = this.#rowLinks.get(row);
+      if (link) update(link, { href: this.#linksOf(row).lines(row) });
+      this.evidence.updateLink();
     }
   }
 
@@ -204,6 +235,7 @@ class Panel {
     const { links } = this;
     const link = h('a', { href: this.#linksOf(row).lines(row) }, ...title);
     link.title = `${link.textContent.trim()}\n${counted(row.lines, 'line')} here, ${number(row.baseline_lines)} in ${this.baseline.name}`;
+    this.#rowLinks.set(row, link);
     // A typed metric query has no filters to add to, so its lines are shown instead.
     const showsLines = links.isTyped;
     const element = h(
@@ -276,14 +308,16 @@ class Panel {
     /** @param {FieldRow} row */
     const title = (row) =>
       row.conditions.flatMap((condition, index) => [
-        index > 0 && h('br'),
         h('span', 'name', (index ? 'and ' : '') + fieldName(condition)),
-        ` ${OP_WORDS[condition.op]}${condition.value || '(none)'} `,
+        h('span', 'value', ` ${OP_WORDS[condition.op]}${condition.value || '(none)'} `),
       ]);
+    /** @param {FieldRow} row */
+    const shares = (row) => [row.lines / (range.lines || 1), row.baseline_lines / baseline.lines];
+    const peak = Math.max(...fields.flatMap(shares));
     const rows = fields.map((row) =>
       this.#row(row, {
         title: title(row),
-        parts: [row.lines / (range.lines || 1), row.baseline_lines / baseline.lines],
+        parts: shares(row).map((part) => part / peak),
         numbers: [share(row.lines, range.lines), share(row.baseline_lines, baseline.lines)],
         isChosen: row === bestOf(answer),
       }),
@@ -315,7 +349,7 @@ class Panel {
     /** @param {MessageRow} row */
     const element = (row) =>
       this.#row(row, {
-        title: [h('span', 'change', changeOf(row, answer)), ' ', ...shapeParts(row)],
+        title: [h('span', 'change', changeOf(row, answer)), h('span', 'value', ' ', ...shapeParts(row))],
         parts: perMinute(row).map((value) => Math.min(1, value / peak)),
         numbers: perMinute(row).map(rate),
         isChosen: row === best,

@@ -92,7 +92,7 @@ export class Explorer {
 
     this.focusContent();
     const query = toLogql(this.terms, await this.schema);
-    const { element, status } = patterns(this.screen, { query, range: this.fixedRange() });
+    const { element, status } = patterns(this.screen, { query, range: this.range });
     this.#main.append(element);
     this.status.giveWay(status);
   }

@@ -3,7 +3,8 @@
 import { ApiError } from '../common/api.js';
 import { compare } from '../common/comparison.js';
 import { levelWord } from '../common/levels.js';
-import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
+import { alignedStart, spanOf } from '../common/range.js';
+import { HISTOGRAM_STEPS, stepSize, sum } from '../common/steps.js';
 import { now, SECOND, sleep, toMs } from '../common/time.js';
 import { arrange, button, fill, h, icon, svg, update } from '../page/dom.js';
 import { counted, duration, moment, number, percent, period } from '../page/format.js';
@@ -13,6 +14,7 @@ import { correctionList } from '../viewer/no-match.js';
 import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from './compare-rows.js';
 
 /** @import { Comparison, MessageRow, Span } from '../common/comparison.js' */
+/** @import { TimeRange } from '../common/range.js' */
 /** @import { Screen } from '../main.js' */
 
 /** @typedef {{ answer: Comparison, range: Span, step: number }} Counted */
@@ -149,14 +151,14 @@ class Patterns {
 
   /**
    * @param {Screen} context
-   * @param {{ query: string, range: Span }} request
+   * @param {{ query: string, range: TimeRange }} request
    */
   constructor(context, { query, range }) {
-    const { route, signal } = context;
+    const { signal } = context;
     this.context = context;
     this.query = query;
     this.range = range;
-    this.isLive = route.to === undefined;
+    this.isLive = range.to === undefined;
     bindRowKeys(this.element, signal);
     settingsEvents.addEventListener('change', () => this.#draw(), { signal });
   }
@@ -194,11 +196,9 @@ class Patterns {
 
   /** A range without a fixed start begins with a whole step, as that of the lines does. */
   #nextRange() {
-    const slides = this.context.route.from === undefined;
-    const to = this.isLive ? Math.max(now(), this.range.from) + 1 : this.range.to;
-    const length = slides ? this.range.to - this.range.from : to - this.range.from;
-    const step = stepSize(length, HISTOGRAM_STEPS);
-    const from = slides ? Math.floor((to - length) / step) * step : this.range.from;
+    const step = stepSize(spanOf(this.range), HISTOGRAM_STEPS);
+    const from = alignedStart(this.range, step);
+    const to = Math.max(this.range.to ?? now() + 1, from + 1);
     return { range: { from, to }, step };
   }
 
@@ -235,8 +235,10 @@ class Patterns {
     if (!this.#counted) return;
     const { answer, range, step } = this.#counted;
     const { lines } = answer.range;
-    const total = answer.messages_total - this.#goneCount(answer);
-    fill(this.#heading, lines ? `${counted(total, 'pattern')} in ${counted(lines, 'line')}` : 'No lines');
+    // `messages_total` includes the shapes that only the baseline has.
+    const listed = answer.messages.filter((row) => row.lines);
+    const amount = (sum(listed.map((row) => row.lines)) < lines ? 'Over ' : '') + counted(listed.length, 'pattern');
+    fill(this.#heading, lines ? `${amount} in ${counted(lines, 'line')}` : 'No lines');
     fill(this.#notes, ...notesOf(answer), !lines && this.#corrections());
     fill(this.#curveTitle, `per ${duration(step)}`);
     if (!this.#summary.matches(':focus-within')) fill(this.#summary, ...this.#describe(this.#counted));
@@ -251,19 +253,13 @@ class Patterns {
   }
 
   #corrections() {
-    const { from, to } = this.range;
-    const range = { since: to - from, from, to: this.isLive ? undefined : to };
+    const { range } = this;
     this.#meant ??= h(
       'div',
       'empty',
       correctionList({ screen: this.context, range, terms: this.context.route.terms ?? [] }),
     );
     return this.#meant;
-  }
-
-  /** @param {Comparison} answer */
-  #goneCount(answer) {
-    return answer.messages.filter((row) => !row.lines).length;
   }
 
   /** @param {Counted} counted */
@@ -329,7 +325,7 @@ class Patterns {
 
 /**
  * @param {Screen} context
- * @param {{ query: string, range: Span }} request
+ * @param {{ query: string, range: TimeRange }} request
  */
 export function patterns(context, request) {
   const view = new Patterns(context, request);

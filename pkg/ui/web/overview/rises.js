@@ -6,7 +6,7 @@ import { toLogql } from '../common/logql.js';
 import { findRise, HISTORY_STEPS } from '../common/rise.js';
 import { groupLines } from '../common/shapes.js';
 import { countSteps, errorsOf, sum } from '../common/steps.js';
-import { MINUTE, toMs, toTs } from '../common/time.js';
+import { MINUTE, SECOND, toMs, toTs } from '../common/time.js';
 import { Paced } from './paced.js';
 
 /** @import { Comparison, Row, Span } from '../common/comparison.js' */
@@ -15,7 +15,7 @@ import { Paced } from './paced.js';
 /** @import { Survey } from './survey.js' */
 
 /**
- * `to` is absent while the rise lasts. `range` surrounds the rise, and the rest of it is the baseline.
+ * `to` is absent while the rise lasts. `range` holds the rise and its baseline.
  * @typedef {{ first: Line, from: number, to?: number, range: Span }} DatedRise
  */
 /** @typedef {{ row: Row, comparison: Comparison }} Explanation */
@@ -96,7 +96,7 @@ export class Rises {
     if (!first) return undefined;
 
     const { counted } = this.survey;
-    const from = toMs(first.ts);
+    const from = Math.floor(toMs(first.ts) / SECOND) * SECOND;
     const to = rise.isOver ? timeOf(rise.end) : undefined;
     // The baseline is at least as long as the rise.
     const length = (to ?? counted.to) - from;
@@ -166,7 +166,7 @@ export class Rises {
 }
 
 /**
- * False for what has become rarer, and for the level, since more errors are what is to be explained.
+ * False for what has become rarer, and for the level, which only repeats that errors rose.
  * @param {Row} row
  * @param {Comparison} comparison
  */

@@ -1,0 +1,97 @@
+// The rise of errors on the first screen, and its groups of errors.
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { assertAccessible, launch, Tab } from '../support/browser.js';
+import { pushIncident } from '../support/incidents.js';
+import { nanos, Server } from '../support/server.js';
+
+const MINUTE = 60_000;
+
+const [server, browser] = await Promise.all([new Server().start(), launch()]);
+after(() => Promise.all([browser.close(), server.close()]));
+
+/** @param {number} ms */
+const clock = (ms) => new Date(ms).toISOString().slice(11, 19);
+const thisMinute = () => Math.floor(Date.now() / MINUTE) * MINUTE;
+
+/**
+ * @param {string} app
+ * @param {{ from: number, to: number, every: number }} times
+ * @param {string} text
+ * @param {string} tenant
+ */
+function pushEvery(app, { from, to, every }, text, tenant) {
+  const times = Array.from({ length: Math.ceil((to - from) / every) }, (_, index) => from + index * every);
+  return server.push(
+    app,
+    times.map((ms) => [nanos(ms), text]),
+    tenant,
+  );
+}
+
+test('a burst over a steady base keeps its times, and is over', async (t) => {
+  const start = thisMinute() - 9 * MINUTE;
+  const all = { from: start - 20 * MINUTE, to: Date.now() };
+  await pushEvery('api', { ...all, every: 1000 }, 'INFO served', 'burst');
+  await pushEvery('api', { ...all, every: 2000 }, 'ERROR call failed', 'burst');
+  await pushEvery('pay', { from: start - 10 * MINUTE, to: start, every: 40_000 }, 'ERROR call failed', 'burst');
+  await pushEvery('pay', { from: start + 300, to: start + 2 * MINUTE, every: 400 }, 'ERROR call failed', 'burst');
+
+  const tab = await Tab.create(browser, t);
+  const sentence = new RegExp(
+    `rise from (\\d+ \\w+ )?${clock(start)} to .*${clock(start + 2 * MINUTE)} is over; it began in pay$`,
+  );
+  await tab.page.goto(`${server.url}/ui/?tenant=burst`);
+  await tab.sees('.trend p.since', sentence);
+  await tab.sees('.failing-now', /^Errors now: api \d+\/min$/);
+  assert.equal(await tab.text('.trend .bad'), '');
+
+  // The same range as it was earlier, and as it will be when the rise is about to leave it.
+  for (const minutes of [4, 8, 15]) {
+    await tab.page.goto(`${server.url}/ui/?tenant=burst&to=${start + minutes * MINUTE}`);
+    await tab.sees('.trend p.since', sentence);
+  }
+  await tab.page.goto(`${server.url}/ui/?tenant=burst&to=${start + MINUTE}`);
+  await tab.sees('.trend .bad', new RegExp(`^a rise since .*${clock(start)}$`));
+});
+
+test('errors that are as old as the logs are no rise', async (t) => {
+  const all = { from: thisMinute() - 6 * MINUTE, to: Date.now() };
+  await pushEvery('api', { ...all, every: 200 }, 'INFO served', 'young');
+  await pushEvery('api', { ...all, every: 1000 }, 'ERROR call failed', 'young');
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${server.url}/ui/?tenant=young`);
+  await tab.sees('.trend p.since', /^the last at /);
+});
+
+test('a rise names its cause, and leads to the comparison', async (t) => {
+  const from = thisMinute() - 3 * MINUTE;
+  await pushIncident(server, 'version', { from: from - 20 * MINUTE, to: Date.now() }, { from, to: Infinity });
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${server.url}/ui/?tenant=version`);
+  await tab.sees('.trend p.since', new RegExp(`^a rise since .*${clock(from).slice(0, 7)}\\d, first in checkout$`));
+  await tab.sees('.failing-now', /^Errors now: checkout \d+\/min/);
+  await tab.sees('.explanation', /^What is different: version=4\.19\.0, in \d\d % of the lines of the rise and none /);
+  await assertAccessible(tab);
+  await tab.page.getByRole('link', { name: 'Compare' }).click();
+  await tab.sees('.headline', /^Most of all version=4\.19\.0/);
+});
+
+test('groups count all errors, not the newest, and tell their first times', async (t) => {
+  const start = thisMinute() - 10 * MINUTE;
+  await pushEvery('disk', { from: start, to: start + 15_000, every: 10 }, 'ERROR disk is full', 'many');
+  await pushEvery('db', { from: start + 20_000, to: start + 20_001, every: 1 }, 'FATAL out of memory', 'many');
+  for (const [index, word] of ['cart', 'order', 'offer', 'search', 'login'].entries()) {
+    const from = start + (index + 1) * MINUTE;
+    await pushEvery('api', { from, to: from + 4000 - 500 * index, every: 10 }, `ERROR ${word} failed`, 'many');
+  }
+
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${server.url}/ui/?tenant=many`);
+  await tab.sees('.shapes li', new RegExp(`^1,500diskdisk is fullfrom .*${clock(start)}\n400apicart failed`));
+  await tab.sees('.shapes li', /^1dbFATALout of memory/m);
+  await tab.sees('.shapes h2', /^What they say$/);
+  await tab.page.getByRole('link', { name: 'and 450 other errors' }).click();
+  await tab.sees('h1', /^7 patterns in 3,001 lines$/);
+});
