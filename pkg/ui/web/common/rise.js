@@ -123,7 +123,7 @@ export function findRise(errors, lines, lead = 0) {
   while (rise) {
     const { start, end } = rise;
     const inner = chiefRise({ errors: errors.slice(0, end + CALM_STEPS + 1), lines, lead }, start);
-    if (!inner || inner.start < start + SETTLED_STEPS || inner.start >= end) break;
+    if (!inner || inner.start < start + SETTLED_STEPS) break;
     const base = errors.slice(start, inner.start);
     const surge = errors.slice(inner.start, inner.end);
     if (Math.max(...surge.slice(0, 2)) < 3 * mean(base.slice(-SETTLED_STEPS)) || sum(surge) < sum(base)) break;
