@@ -185,7 +185,7 @@ impl ZoneArgs {
 #[command(next_help_heading = "Output")]
 pub(crate) struct OutputArgs {
     /// Format of the entries
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", overrides_with = "output")]
     pub(crate) output: OutputFormat,
     /// Print no colours (as with NO_COLOR set, or when standard output is not a terminal)
     #[arg(long)]

@@ -118,7 +118,7 @@ impl Spans {
             return Err(Error::Usage(format!("--at: {:?} is not in the past, so no line is after it", args.at)));
         }
 
-        let mut command = "tailwater query".to_owned();
+        let mut command = "tailwater query -o pretty".to_owned();
         if let Some(addr) = &args.server.addr {
             command += &format!(" --addr {}", shell_word(&hide_secrets(&without_user(addr))));
         }

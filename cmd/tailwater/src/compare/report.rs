@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use tailwater_filter::language::Term;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_terminal::metric::{format_share, format_value};
-use tailwater_terminal::render::cut_middle;
+use tailwater_terminal::render::cut_to_cells;
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::table::{Align, TextTable};
 use tailwater_terminal::time::format_range;
@@ -162,7 +162,7 @@ impl Report<'_> {
 
     fn write_table(&self, out: &mut impl Write, mut table: TextTable, commands: &[String]) -> io::Result<()> {
         if let Some(width) = terminal_width() {
-            table.fit(width, cut_middle);
+            table.fit(width, cut_to_cells);
         }
 
         let mut rows = table.aligned().into_iter();

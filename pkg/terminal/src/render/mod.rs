@@ -9,6 +9,7 @@ use tailwater_client::context::{LABEL as CONTEXT_LABEL, is_context};
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::writer::EntryWriter;
 use tailwater_filter::label_name;
+use tailwater_filter::language::is_detected;
 use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
@@ -282,7 +283,7 @@ impl EntryRenderer {
         let layout = lay_out(line, &fields::metadata(&entry.labels));
         let Layout { statement, mut fields } =
             layout.unwrap_or_else(|| Layout { statement: line.to_owned(), fields: Vec::new() });
-        for pair in self.pretty_labels(&entry.labels) {
+        for pair in self.pretty_labels(&entry.labels, line) {
             let is_shown = fields.iter().any(|(name, value)| *value == *pair.value && label_name(name) == *pair.name);
             if !is_shown && !statement.ends_with(&format!(": {}", pair.value)) {
                 fields.push((pair.name.to_string(), pair.value.to_string()));
@@ -309,13 +310,21 @@ impl EntryRenderer {
     }
 
     /// Returns the labels that follow the fields: those of the entry itself, and its instance.
-    fn pretty_labels<'a>(&self, labels: &'a LabelSet) -> Vec<&'a LabelPair> {
+    fn pretty_labels<'a>(&self, labels: &'a LabelSet, line: &str) -> Vec<&'a LabelPair> {
+        // Most labels of a parser repeat what the row already says.
+        let has_parsed = labels.in_category(Category::Parsed).next().is_some();
+        let written = if has_parsed { fields::parse(line).fields } else { Vec::new() };
+        let is_repeated = |pair: &LabelPair| {
+            let own = pair.name.trim_end_matches("_extracted");
+            is_detected(own) || written.iter().any(|(name, value)| *value == *pair.value && label_name(name) == own)
+        };
+
         let instance = INSTANCE_LABELS.into_iter().find(|name| labels.get(name).is_some());
         let is_shown = |pair: &&LabelPair| match self.label_display {
             LabelDisplay::None => false,
             LabelDisplay::All => true,
             _ if Some(&*pair.name) == instance => *pair.value != source_name(labels),
-            _ => pair.category != Category::Stream && is_attribute(&pair.name),
+            _ => pair.category != Category::Stream && is_attribute(&pair.name) && !is_repeated(pair),
         };
         labels.pairs().iter().filter(is_shown).collect()
     }

@@ -80,6 +80,19 @@ fn pretty_output_has_message_error_fields_and_pod() {
 }
 
 #[test]
+fn pretty_output_shows_only_new_labels_of_parsers() {
+    let parsed = [("level_extracted", "info"), ("msg", "done"), ("n", "1"), ("detected_shape", "done"), ("made", "2")];
+    let pairs =
+        parsed.map(|(name, value)| LabelPair { name: name.into(), value: value.into(), category: Category::Parsed });
+    let entry = LogEntry { labels: LabelSet::from_pairs(pairs.into()), ..entry(&[], "level=info msg=done n=1") };
+
+    assert_eq!(
+        text(&mut renderer(OutputFormat::Pretty, false), &entry),
+        "00:00:01.500 INFO  -          done  n=1  made=2\n"
+    );
+}
+
+#[test]
 fn csv_has_one_header_and_no_formula() {
     let mut csv = renderer(OutputFormat::Csv, false);
     let row = "1970-01-01T00:00:01.5Z,unknown,a,\"'=1,\u{1b}\",\"{\"\"app\"\":\"\"a\"\"}\"\n";
