@@ -124,7 +124,8 @@ impl<'a> Counting<'a> {
         let mut lines = 0;
         for Span { start, end } in spans.iter().copied() {
             let selectors = vec![self.request.expr.selector.clone()];
-            let request = MetaRequest { views: self.request.views.clone(), selectors, start, end };
+            let last = Timestamp(end.nanos().saturating_sub(1));
+            let request = MetaRequest { views: self.request.views.clone(), selectors, start, end: last };
             lines += self.querier.stats(&request).await?.value.entries;
         }
 
@@ -192,7 +193,7 @@ impl<'a> Counting<'a> {
         let percent = |windows: &Windows| match windows.sampled_fraction {
             None => "all".to_owned(),
             Some(fraction) if fraction < 0.01 => "less than 1 %".to_owned(),
-            Some(fraction) => format!("{:.0} %", (fraction * 100.0).floor()),
+            Some(fraction) => format!("{:.0} %", (fraction * 100.0).min(99.0)),
         };
 
         let Sides { range, baseline } = &self.windows;
