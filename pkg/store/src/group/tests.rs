@@ -271,7 +271,8 @@ fn changed_bytes_behind_the_checksums_cause_no_panic() {
             refused += usize::from(reader.entries(&all, &StreamCache::default()).is_err());
             for query in &mut queries {
                 let lines = query.search_lines(&reader);
-                let outcome = lines.and_then(|lines| query.run(&reader, &lines, all.clone(), Some(&mut |_| 0)));
+                let outcome =
+                    lines.and_then(|lines| query.run(&reader, &lines, all.clone(), Some(Sink::Series(&mut |_| 0))));
                 assert!(outcome.is_ok() || outcome.is_err_and(|error| error.kind() == ErrorKind::Corrupt));
             }
         }

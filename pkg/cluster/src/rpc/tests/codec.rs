@@ -164,7 +164,7 @@ proptest! {
         let late = LateLines { lines: a, oldest: Timestamp(-1) };
         let series = streams.iter().map(|labels| (labels.clone(), column.clone())).collect();
         let sampled =
-            SampledSeries { series, through: Seq::new(b), watermark: Timestamp(-7), gap, late, warnings: warnings.clone(), scanned };
+            SampledSeries { series, tally: Tally { lines: b, ..Tally::default() }, through: Seq::new(b), watermark: Timestamp(-7), gap, late, warnings: warnings.clone(), scanned };
         prop_assert_eq!(debug_text(&round_trip::<responses::SamplesBuilder>(responses::encode_sampled(sampled.clone()))), debug_text(&sampled));
 
         let names = Partial { value: warnings.clone(), warnings: warnings.clone() };

@@ -305,6 +305,7 @@ fn sampled() -> SampledSeries {
         (labels(&[("app", "shop"), ("empty", "")]), column)
     });
     SampledSeries {
+        tally: Default::default(),
         series: series.collect(),
         through: Seq::new(322),
         watermark: Timestamp(1_700_000_003_000_000_000),

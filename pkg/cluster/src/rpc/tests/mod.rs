@@ -186,7 +186,7 @@ impl testing::FakeLog for TestLog {
         let late = LateLines { lines: 3, oldest: request.settled.unwrap_or(Timestamp::MAX) };
         let gap = Some(Gap { range: SeqRange::new(request.range.after, Seq::new(2)), lines: 1 });
         let (through, watermark) = (request.range.through, request.from);
-        ready(SampledSeries { series, through, watermark, gap, late, warnings: vec![], scanned: ScanStats::default() })
+        ready(SampledSeries { series, through, watermark, gap, late, ..SampledSeries::default() })
     }
 
     fn labels(&self, request: LabelsRequest) -> LogFuture<Partial<Vec<String>>> {
