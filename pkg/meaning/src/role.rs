@@ -1,5 +1,5 @@
-//! The names of the fields that a [`Reading`](crate::Reading) uses. Readers of columns ask for them,
-//! so that they can leave the other fields unread.
+//! The names of the fields that a [`Reading`](crate::Reading) uses. Readers of columns ask for
+//! them, so that they can leave the other fields unread.
 
 use std::ops::Range;
 

@@ -9,7 +9,9 @@ use tailwater_logql::metric::{SampleQuery, leaves};
 use tailwater_model::{Labels, Seq, Timestamp};
 
 use super::testing::{self, START, TestEntry};
-use super::{ColumnQuery, GroupEncoder, GroupHeader, GroupReader, Part, PartSource, Row, StreamCache, StreamTable};
+use super::{
+    ColumnQuery, GroupEncoder, GroupHeader, GroupReader, Part, PartSource, Row, Sink, StreamCache, StreamTable,
+};
 use crate::block::{BlockFooter, BlockOptions, BlockVersion, BlockWriter, Entry, LogEntries, visit_object};
 use crate::entries::EntryPosition;
 use crate::{Error, ErrorKind};

@@ -1,5 +1,6 @@
 use proptest::prelude::*;
 use tailwater_logql::metric::Grid;
+use tailwater_logql::tally::Tally;
 use tailwater_visibility::View;
 
 use super::lines::{LineReader, LineWriter, MAX_DICTIONARY_BYTES, MAX_ENTRIES, entry_size};

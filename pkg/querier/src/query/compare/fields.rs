@@ -18,6 +18,9 @@ use super::shares::Counts;
 /// Most values of one field that are listed.
 const MAX_VALUES_PER_FIELD: usize = 3;
 
+/// Most rows with equal counts. They are nearly always the same lines, named in other ways.
+const MAX_EQUAL_ROWS: usize = 3;
+
 /// Most estimated values that are counted exactly. Each takes another pass over the lines.
 const MAX_GUESSES: usize = 3;
 
@@ -156,7 +159,7 @@ impl FieldRanking {
 
         for difference in all {
             let mut equals = self.differences.iter().rev().take_while(|known| known.counts == difference.counts);
-            if !equals.any(|known| known.repeats(&difference)) {
+            if equals.clone().count() < MAX_EQUAL_ROWS && !equals.any(|known| known.repeats(&difference)) {
                 self.differences.push(difference);
             }
         }
@@ -291,7 +294,7 @@ impl<'a> Field<'a> {
         let lines = self.lines();
         let is_dominant = |count: u64, of_field: u64| count as f64 >= DOMINANT_SHARE * of_field as f64;
         let is_presence = is_dominant(counts.range, lines.range) && is_dominant(counts.baseline, lines.baseline);
-        if lines.range == 0 || lines.baseline == 0 || is_presence {
+        if lines.range == 0 || lines.baseline == 0 || (is_presence && self.kind != Kind::Id) {
             return Some(score);
         }
 

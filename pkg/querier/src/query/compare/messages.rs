@@ -105,6 +105,15 @@ pub(super) fn rank(
     MessageRanking { findings: all.iter().map(|message| message.finding(totals, tries, curve)).collect(), total }
 }
 
+/// Returns the weight of a message among others. An error says more than the lines that follow it.
+pub(super) fn level_weight(level: Level) -> f64 {
+    match level {
+        _ if level.is_at_least(Level::Error) => 2.0,
+        Level::Warn => 1.5,
+        _ => 1.0,
+    }
+}
+
 /// Keeps the most frequent messages, in that order. New ones get up to half of the places first.
 fn keep_new_and_frequent(all: &mut Vec<Message<'_>>, limit: usize) {
     all.sort_by_key(|message| Reverse(message.counts.range));
@@ -144,7 +153,8 @@ impl<'a> Message<'a> {
     /// Returns its rank among the messages with the same change.
     fn weight(&self) -> f64 {
         match self.change {
-            Change::New | Change::Same => self.counts.range as f64,
+            Change::New => self.counts.range as f64 * level_weight(self.tally.level()),
+            Change::Same => self.counts.range as f64,
             Change::More => self.factor,
             Change::Fewer => -self.factor,
             Change::Gone => self.counts.baseline as f64,

@@ -18,6 +18,8 @@ mod shares;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tailwater_logql::ast::{LogExpr, Stage};
@@ -38,6 +40,9 @@ pub const MAX_COMPARED_LINES: u64 = 10_000_000;
 
 /// A field explains more than a new message only if it has this many times its additional lines.
 const WIDER_THAN_MESSAGE: f64 = 1.25;
+
+/// More failures explain more than a message only if they are spread over about so many.
+const MESSAGES_PER_FAILURE: f64 = 10.0;
 
 /// A comparison of the lines of a query.
 #[derive(Clone)]
@@ -102,13 +107,13 @@ pub struct Comparison {
     pub best: Option<Best>,
     /// The best explanation first.
     pub fields: Vec<FieldFinding>,
-    /// Names of the fields that are about the same, sorted.
+    /// Names of the fields that are about the same, the most frequent first.
     pub same_fields: Vec<String>,
     /// Names of the fields that differ in any two ranges, such as times and IDs, sorted.
     pub skipped_fields: Vec<String>,
     /// New messages first.
     pub messages: Vec<MessageFinding>,
-    /// Number of different messages in both.
+    /// Number of different messages in both, or with a curve in the range.
     pub messages_total: usize,
     /// Sentences that say which counts are not those of all lines.
     pub sample: Option<String>,
@@ -156,7 +161,7 @@ impl Querier {
             baseline: coverage.baseline,
             best: best(ranking.differences.first(), &messages.findings, totals),
             fields: ranking.differences.iter().map(finding).collect(),
-            same_fields: ranking.same.into_iter().collect(),
+            same_fields: by_frequency(ranking.same, &tallies.range),
             skipped_fields: ranking.skipped.into_iter().collect(),
             messages: messages.findings,
             messages_total: messages.total,
@@ -170,14 +175,20 @@ impl Querier {
 /// more than the fields that come with it. A message that only grew says less than its source.
 fn best(field: Option<&Difference>, messages: &[MessageFinding], totals: Counts) -> Option<Best> {
     let scores = messages.iter().enumerate().filter_map(|(index, message)| Some((index, message.score?)));
-    let Some((index, message_score)) = scores.max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.cmp(&a.0))) else {
+    let weighted = |(index, score): &(usize, f64)| score * messages::level_weight(messages[*index].level);
+    let earlier = |a: usize, b: usize| messages[b].first.cmp(&messages[a].first);
+    let Some((index, message_score)) =
+        scores.max_by(|a, b| weighted(a).total_cmp(&weighted(b)).then(earlier(a.0, b.0)))
+    else {
         return field.map(|_| Best::Field(0));
     };
     let Some(field) = field else { return Some(Best::Message(index)) };
 
     let message = &messages[index];
     let new_lines = Counts { range: message.lines, baseline: 0 }.excess(totals);
-    let prefers_field = if field.is_symptom {
+    let prefers_field = if field.is_symptom && field.kind().is_outcome() {
+        field.score > MESSAGES_PER_FAILURE * message_score
+    } else if field.is_symptom {
         field.score > 2.0 * message_score
     } else if message.change == Change::New && !field.is_release() {
         field.score > message_score && field.counts.excess(totals).abs() > WIDER_THAN_MESSAGE * new_lines
@@ -185,6 +196,12 @@ fn best(field: Option<&Difference>, messages: &[MessageFinding], totals: Counts)
         2.0 * field.score >= message_score
     };
     Some(if prefers_field { Best::Field(0) } else { Best::Message(index) })
+}
+
+fn by_frequency(names: BTreeSet<String>, tally: &Tally) -> Vec<String> {
+    let mut names: Vec<String> = names.into_iter().collect();
+    names.sort_by_key(|name| Reverse(tally.fields.get(name.as_str()).map_or(0, |field| field.lines)));
+    names
 }
 
 fn describe_sample(of_times: Option<String>, tallies: &Sides<Tally>) -> Option<String> {
