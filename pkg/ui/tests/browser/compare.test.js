@@ -259,10 +259,10 @@ test('rarer patterns are counted, and listed on request', async (t) => {
   );
   const tab = await Tab.create(browser, t);
   await open(tab, { tenant: 'rare', view: 'patterns', ...range });
-  await tab.sees('h1', /^Over 100 patterns in 130 lines$/);
+  await tab.sees('h1', /^130 patterns in 130 lines$/);
   await tab.sees('.rest-of', /^30 lines of rarer patterns are not listed/);
   await tab.click('Show more');
-  await tab.sees('h1', /^130 patterns in 130 lines$/);
+  await tab.page.locator('tbody tr').nth(129).waitFor();
   assert.equal(await tab.page.locator('tbody tr').count(), 130);
 });
 

@@ -4,7 +4,7 @@ import { ApiError } from '../common/api.js';
 import { compare } from '../common/comparison.js';
 import { levelWord } from '../common/levels.js';
 import { alignedStart, spanOf } from '../common/range.js';
-import { HISTOGRAM_STEPS, stepSize, sum } from '../common/steps.js';
+import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { now, SECOND, sleep, toMs } from '../common/time.js';
 import { arrange, button, fill, h, icon, svg, update } from '../page/dom.js';
 import { counted, duration, moment, number, percent, period } from '../page/format.js';
@@ -235,9 +235,7 @@ class Patterns {
     if (!this.#counted) return;
     const { answer, range, step } = this.#counted;
     const { lines } = answer.range;
-    // `messages_total` includes the shapes that only the baseline has.
-    const listed = answer.messages.filter((row) => row.lines);
-    const amount = (sum(listed.map((row) => row.lines)) < lines ? 'Over ' : '') + counted(listed.length, 'pattern');
+    const amount = (answer.other_lines.range ? 'Over ' : '') + counted(answer.messages_total, 'pattern');
     fill(this.#heading, lines ? `${amount} in ${counted(lines, 'line')}` : 'No lines');
     fill(this.#notes, ...notesOf(answer), !lines && this.#corrections());
     fill(this.#curveTitle, `per ${duration(step)}`);
