@@ -27,7 +27,7 @@ mod testing;
 
 pub use blocking::run_blocking;
 pub use config::Config;
-pub use context::page::{PagePlace, is_context};
+pub use context::page::{LogsPage, PageCursor, PagePlace};
 pub use error::{Error, ErrorKind};
 pub use log_set::{LogCoverage, LogSet, StaticLogSet};
 pub use metric_tail::{MetricSession, MetricTailRequest};

@@ -6,6 +6,9 @@
 //! that it saves. The sweep of all streams ends when its credit does. The remaining anchors are far
 //! apart, and concurrent sweeps of single streams read just their neighbours.
 //!
+//! A chunk cannot end within a timestamp. If one timestamp fills it, that *instant* is read whole,
+//! and other sweeps take its lines from the result.
+//!
 //! Invariants:
 //! * The result has all lines at each anchor, and at least the requested number beyond it unless
 //!   the range ends first. The lines of a stream and timestamp are there together or not at all.
@@ -23,6 +26,7 @@ use tailwater_model::{Category, Labels, LogId, Seq, Timestamp};
 use tailwater_wire::log::{
     Direction, LogError, LogFuture, LogReader, MatchedLine, ScanStats, SelectRequest, add_warnings, memory_of_lines,
 };
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{ContextReader, Line, StreamKey};
 use crate::Error;
@@ -46,9 +50,6 @@ const MAX_CHUNK_LINES: usize = if cfg!(test) { 12 } else { 10_000 };
 /// last timestamp.
 const SPARE_LINES: usize = 4;
 
-/// Factor by which a read grows while it has only lines of one timestamp.
-const GROWTH: usize = 4;
-
 /// Maximum number of anchors in the sweep of a single stream.
 const MAX_SWEEP_ANCHORS: usize = if cfg!(test) { 3 } else { 64 };
 
@@ -69,6 +70,24 @@ pub(crate) struct Neighbours {
     pub(super) warnings: Vec<String>,
     pub(super) scanned: ScanStats,
     bytes: usize,
+    /// Locks of the instants that are being read.
+    instants: HashMap<(StreamKey, Timestamp), Arc<AsyncMutex<()>>>,
+}
+
+impl Neighbours {
+    fn lock_of(&mut self, stream: StreamKey, timestamp: Timestamp) -> Arc<AsyncMutex<()>> {
+        self.instants.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(self.instants.entry((stream, timestamp)).or_default())
+    }
+
+    /// Returns the lines of some streams at a timestamp, or `None` if a stream has none here.
+    fn lines_at(&self, streams: &BTreeSet<StreamKey>, timestamp: Timestamp) -> Option<Vec<Line>> {
+        let mut lines = Vec::new();
+        for stream in streams {
+            lines.extend_from_slice(self.streams.get(stream)?.get(&timestamp)?);
+        }
+        Some(lines)
+    }
 }
 
 /// Test of a line that a log or its blocks have returned. Other lines count as absent.
@@ -141,6 +160,13 @@ impl Sweep {
         self.streams.values().filter_map(next).min()
     }
 
+    /// Returns the streams whose lines at the place of the next read are needed.
+    fn streams_at(&self, place: Place) -> BTreeSet<StreamKey> {
+        let needing =
+            self.streams.iter().filter(|(_, needs)| needs.missing > 0 || needs.anchors.front() == Some(&place));
+        needing.map(|(hash, _)| StreamKey { tenant: self.tenant, hash: *hash }).collect()
+    }
+
     /// Divides the remaining work into sweeps of single streams.
     fn split(self) -> Vec<Self> {
         let mut sweeps = Vec::new();
@@ -160,6 +186,8 @@ struct Chunk {
     lines: Vec<Line>,
     /// The first place whose lines are not in the chunk. `None`: the range ends first.
     end: Option<Place>,
+    /// Other sweeps wait for the lines of an instant until its chunk has been taken.
+    _instant: Option<OwnedMutexGuard<()>>,
 }
 
 impl Search<'_> {
@@ -302,17 +330,39 @@ impl Search<'_> {
     }
 
     /// Reads about `limit` lines, and more if they all have one timestamp.
-    async fn read_chunk(&self, sweep: &Sweep, from: Place, mut limit: usize) -> Result<Chunk, Error> {
+    async fn read_chunk(&self, sweep: &Sweep, from: Place, limit: usize) -> Result<Chunk, Error> {
         let expr = LogExpr { selector: self.selector(sweep), stages: Vec::new() };
         let query = Arc::new(run_blocking(|| LogQuery::compile(&expr))?);
+        let range = match sweep.direction {
+            Direction::Forward => from.timestamp(sweep.direction)..=*self.range.end(),
+            Direction::Backward => *self.range.start()..=from.timestamp(sweep.direction),
+        };
 
-        loop {
-            let chunk = self.read(sweep, &query, from, limit).await?;
-            if chunk.end.is_none_or(|end| end > from) {
-                return Ok(chunk);
-            }
-            limit = limit.saturating_mul(GROWTH);
+        let chunk = self.read(sweep, &query, range, limit).await?;
+        if chunk.end.is_none_or(|end| end > from) { Ok(chunk) } else { self.read_instant(sweep, &query, from).await }
+    }
+
+    /// Reads all lines of one place, unless another sweep has found those that this one needs.
+    async fn read_instant(&self, sweep: &Sweep, query: &Arc<LogQuery>, place: Place) -> Result<Chunk, Error> {
+        let timestamp = place.timestamp(sweep.direction);
+        let next = place.0.checked_add(1).map(Place);
+        let end = next.filter(|next| self.range.contains(&next.timestamp(sweep.direction)));
+
+        let streams = sweep.streams_at(place);
+        let lock = streams.first().map(|stream| self.found.lock().lock_of(*stream, timestamp)).unwrap_or_default();
+        let guard = lock.lock_owned().await;
+        let known = self.found.lock().lines_at(&streams, timestamp);
+        if let Some(lines) = known {
+            return Ok(Chunk { lines, end, _instant: None });
         }
+
+        // The memory ends before this number of lines does.
+        let max_bytes = self.reader.querier.config().max_lines_bytes();
+        let chunk = self.read(sweep, query, timestamp..=timestamp, max_bytes / size_of::<Line>() + 1).await?;
+        if chunk.end.is_some() {
+            return Err(LogError::TooLarge { limit: max_bytes }.into());
+        }
+        Ok(Chunk { lines: chunk.lines, end, _instant: Some(guard) })
     }
 
     /// Returns a selector for the streams of a sweep, and few others.
@@ -336,15 +386,17 @@ impl Search<'_> {
         selector
     }
 
-    async fn read(&self, sweep: &Sweep, query: &Arc<LogQuery>, from: Place, limit: usize) -> Result<Chunk, Error> {
+    async fn read(
+        &self,
+        sweep: &Sweep,
+        query: &Arc<LogQuery>,
+        range: RangeInclusive<Timestamp>,
+        limit: usize,
+    ) -> Result<Chunk, Error> {
         let ContextReader { querier, views, .. } = self.reader;
         let Sweep { tenant, direction, .. } = *sweep;
         let tenant_id = &views.tenants().as_slice()[tenant];
         let limits = querier.limits().limits(tenant_id);
-        let (start, last) = match direction {
-            Direction::Forward => (from.timestamp(direction), *self.range.end()),
-            Direction::Backward => (*self.range.start(), from.timestamp(direction)),
-        };
 
         let budget = LineBudget::new(querier.config().query_memory_bytes);
         let select = |reader: &dyn LogReader, scope| -> LogFuture<_> {
@@ -355,8 +407,8 @@ impl Search<'_> {
                 query: Arc::clone(query),
                 detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
                 as_of: Seq::MAX,
-                start,
-                end: Timestamp(last.nanos().saturating_add(1)),
+                start: *range.start(),
+                end: Timestamp(range.end().nanos().saturating_add(1)),
                 direction,
                 limit,
                 max_bytes: querier.config().max_lines_bytes(),
@@ -386,7 +438,7 @@ impl Search<'_> {
             });
             parts.push(part.lines);
         }
-        Ok(Chunk { lines: merge(parts, direction, true), end })
+        Ok(Chunk { lines: merge(parts, direction, true), end, _instant: None })
     }
 }
 

@@ -6,7 +6,8 @@
 //! * The matches are exactly those of the query without the stage, whatever the reads of their
 //!   neighbours return.
 //! * The pages of a range together have each line of its whole result once. The lines of a stream
-//!   keep their order across pages.
+//!   keep their order across pages. Pages by time have each match, and a warning if they may lack
+//!   context.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -26,6 +27,10 @@ use crate::blocking::run_blocking;
 use crate::query::logs::{tenants_of, visible_stats};
 use crate::{Error, LogsAnswer, LogsRequest, Querier};
 
+/// Warning on a page that leaves out matches, for a client that pages by time.
+const CONTEXT_CUT_OFF: &str = "context is cut off at the last match within the limit, and the next page may lack \
+                               context too; raise the limit or narrow the time range";
+
 /// The place of a page within the whole result of a query.
 #[derive(Clone, Copy, Debug)]
 pub struct PagePlace {
@@ -33,9 +38,53 @@ pub struct PagePlace {
     pub skip: usize,
     /// The `start` of the first page's request, or its `end` if the direction is backward.
     pub origin: Timestamp,
-    /// The client continues at the last timestamp of a page, which therefore must not be beyond a
-    /// match that the page lacks.
+    /// The client continues at the last timestamp of a page, and gets no earlier line after that.
     pub is_paged_by_time: bool,
+}
+
+/// The place at which the next page begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageCursor {
+    /// Timestamp of the last match so far.
+    pub timestamp: Timestamp,
+    /// Number of matches with that timestamp on all pages so far.
+    pub skip: usize,
+}
+
+/// A page of a log query.
+#[derive(Debug)]
+pub struct LogsPage {
+    /// The matches and their context.
+    pub answer: LogsAnswer,
+    /// Number of lines that are not context.
+    pub matches: usize,
+    /// `None`: the page has fewer matches than the limit, so it is the last.
+    pub next: Option<PageCursor>,
+}
+
+impl LogsPage {
+    /// Creates the page of an answer that has only matches.
+    fn new(answer: LogsAnswer, request: &LogsRequest, skip: usize) -> Self {
+        let matches = answer.lines.len();
+        let first = match request.direction {
+            Direction::Forward => request.start,
+            Direction::Backward => last_before(request.end, request.start),
+        };
+
+        let cursor_after = |(last, _): &Line| {
+            let timestamp = last.timestamp;
+            let earlier = if timestamp == first { skip } else { 0 };
+            let own = answer.lines.iter().rev().take_while(|(line, _)| line.timestamp == timestamp).count();
+            PageCursor { timestamp, skip: earlier + own }
+        };
+        let next = if matches < request.limit { None } else { answer.lines.last().map(cursor_after) };
+        Self { answer, matches, next }
+    }
+}
+
+/// Returns the last timestamp of a request, which is `start` for a single instant.
+fn last_before(end: Timestamp, start: Timestamp) -> Timestamp {
+    Timestamp(end.nanos().saturating_sub(1)).max(start)
 }
 
 /// Matches that need their context.
@@ -72,14 +121,15 @@ impl Querier {
     ///
     /// # Errors
     /// Those of [`Querier::select_logs`].
-    pub async fn select_page(self: &Arc<Self>, request: LogsRequest, place: PagePlace) -> Result<LogsAnswer, Error> {
+    pub async fn select_page(self: &Arc<Self>, request: LogsRequest, place: PagePlace) -> Result<LogsPage, Error> {
         let mut selector = request.expr.selector.clone();
         if request.views.tenants().as_slice().len() > 1 {
             selector = tenants_of(&selector, request.views.tenants())?.0;
         }
         let expr = LogExpr { selector, stages: request.expr.stages.clone() };
         let Some(query) = run_blocking(|| ContextQuery::compile(&expr))? else {
-            return self.select_logs_after(request, place.skip).await;
+            let answer = self.select_logs_after(request.clone(), place.skip).await?;
+            return Ok(LogsPage::new(answer, &request, place.skip));
         };
 
         let reader = ContextReader { querier: Arc::clone(self), views: request.views.clone(), query: Arc::new(query) };
@@ -93,37 +143,40 @@ impl Querier {
 }
 
 impl ContextReader {
-    async fn select(&self, request: LogsRequest, place: PagePlace) -> Result<LogsAnswer, Error> {
+    async fn select(&self, request: LogsRequest, place: PagePlace) -> Result<LogsPage, Error> {
         let LogsRequest { start, end, direction, limit, .. } = request;
-        let before = |end: Timestamp| Timestamp(end.nanos().saturating_sub(1)).max(start);
-        let own_range = start..=before(end);
+        let own_range = start..=last_before(end, start);
         let range = match direction {
-            Direction::Forward => place.origin.min(start)..=before(end),
-            Direction::Backward => start..=before(place.origin.max(end)),
+            Direction::Forward => place.origin.min(start)..=last_before(end, start),
+            Direction::Backward => start..=last_before(place.origin.max(end), start),
         };
 
         let looks_ahead = place.is_paged_by_time && request.interval.is_zero();
-        let request = LogsRequest { limit: limit.saturating_add(looks_ahead.into()), ..request };
-        let (skipped, mut found) = self.querier.select_and_skip(request, place.skip).await?;
-        let next_match = found.lines.get(limit).map(|(line, _)| line.timestamp);
+        let extended = LogsRequest { limit: limit.saturating_add(looks_ahead.into()), ..request.clone() };
+        let (skipped, mut found) = self.querier.select_and_skip(extended, place.skip).await?;
+        let has_more_matches = found.lines.len() > limit;
         found.lines.truncate(limit);
+        let mut result = LogsPage::new(found, &request, place.skip);
 
         let has_earlier_pages = place.skip > 0 || range != own_range;
-        let matches = &found.lines;
+        let matches = &result.answer.lines;
         let page = Page { matches, skipped: &skipped, has_earlier_pages, direction, range, exists: &|_, _, _| true };
         let mut answer = self.with_context(&page).await?;
 
-        if let Some(next_match) = next_match {
+        // A line beyond the last match would make the client skip later matches or their context.
+        // Some of that context may lie before the last match, which only their own page could tell.
+        if has_more_matches && let Some(next) = result.next {
             answer.lines.retain(|(line, _)| match direction {
-                _ if !is_context(line) => true,
-                Direction::Forward => line.timestamp <= next_match,
-                Direction::Backward => line.timestamp >= next_match,
+                Direction::Forward => line.timestamp <= next.timestamp,
+                Direction::Backward => line.timestamp >= next.timestamp,
             });
+            answer.warnings.push(CONTEXT_CUT_OFF.to_owned());
         }
-        found.lines.clear();
-        found.append(answer);
-        self.querier.check_memory(&found)?;
-        Ok(found)
+
+        result.answer.lines.clear();
+        result.answer.append(answer);
+        self.querier.check_memory(&result.answer)?;
+        Ok(result)
     }
 
     /// Returns the matches of a page with their context, in the order of results.
@@ -231,12 +284,6 @@ impl ContextReader {
         }
         lines
     }
-}
-
-/// Returns true for a line that the stage `context` has added to the result of its query.
-#[must_use]
-pub fn is_context(line: &MatchedLine) -> bool {
-    line.labels.get(tailwater_logql::context::CONTEXT_LABEL).is_some()
 }
 
 /// Puts the matches of a stream among its stored lines. A position changes with a flush, so a match

@@ -50,7 +50,8 @@ pub(crate) const MAX_FRAME_LINES: usize = 100;
 /// Length at which a frame is finished, in bytes.
 pub(crate) const MAX_FRAME_BYTES: usize = 32 << 10;
 
-/// Maximum number of lines that context adds before the lines of one frame.
+/// Maximum number of lines that context adds before the lines of one frame. A session may send them
+/// in several parts, and a client that resumes before the last gets them again.
 const MAX_FRAME_CONTEXT_LINES: usize = 5000;
 
 /// Length of the lines at which a round stops reading from follow streams, in bytes.

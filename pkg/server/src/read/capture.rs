@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use tailwater_capture::{Batch, Converter, MemoryCapture};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::syntax;
-use tailwater_querier::{Error, LogsRequest, PagePlace, is_context, run_blocking};
+use tailwater_querier::{Error, LogsPage, LogsRequest, PagePlace, run_blocking};
 use tailwater_wire::log::Direction;
 
 use super::logs::{allowed_range, check_bytes, check_limits};
@@ -92,22 +92,21 @@ async fn add_lines(
     let mut gaps = Vec::new();
     let mut skip = 0;
     let origin = request.start;
-    let has_context = request.expr.context_lines() > 0;
 
     loop {
         let place = PagePlace { skip, origin, is_paged_by_time: false };
-        let found = match app.querier.select_page(request.clone(), place).await {
+        let LogsPage { answer: found, matches, next } = match app.querier.select_page(request.clone(), place).await {
             Err(Error::LinesTooLarge { .. }) if request.limit > 1 => {
                 request.limit /= 2;
                 continue;
             }
-            found => found?,
+            page => page?,
         };
         let new: Vec<_> = found.warnings.into_iter().filter(|warning| !gaps.contains(warning)).collect();
         gaps.extend(new);
-        let matches = found.lines.iter().filter(|(line, _)| !(has_context && is_context(line)));
-        let matches: Vec<_> = matches.map(|(line, _)| line.timestamp).collect();
-        let Some(&last) = matches.last() else { return Ok(gaps) };
+        if matches == 0 {
+            return Ok(gaps);
+        }
 
         let is_late = skip > 0 && context.started_at.elapsed() > context.limits.query_timeout * 3 / 4;
         if is_late || capture.lines() >= MAX_LINES || capture.stored_bytes() >= MAX_BYTES {
@@ -126,14 +125,10 @@ async fn add_lines(
             capture.append(&batch)
         });
         appended.map_err(|error| not_built(&error))?;
-        if matches.len() < request.limit {
-            return Ok(gaps);
-        }
 
-        // The next page begins at the last timestamp, after the lines of it that are taken.
-        let earlier = if last == request.start { skip } else { 0 };
-        skip = earlier + matches.iter().rev().take_while(|timestamp| **timestamp == last).count();
-        request.start = last;
+        let Some(next) = next else { return Ok(gaps) };
+        request.start = next.timestamp;
+        skip = next.skip;
     }
 }
 

@@ -11,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use tailwater_model::Timestamp;
+use tailwater_querier::PageCursor;
 use tailwater_wire::log::Direction;
 
 use super::logs::MAX_SKIP;
@@ -28,15 +29,9 @@ pub(super) struct Paging<'a> {
     query: &'a str,
     direction: Direction,
     /// `None` for the first page.
-    after: Option<Cursor>,
+    after: Option<PageCursor>,
     /// The near end of the first page's range, if the query has context.
     origin: Option<Timestamp>,
-}
-
-#[derive(Clone, Copy)]
-struct Cursor {
-    timestamp: Timestamp,
-    lines: usize,
 }
 
 impl<'a> Paging<'a> {
@@ -60,7 +55,7 @@ impl<'a> Paging<'a> {
         if !form.get("skip").is_empty() || !params.interval.is_zero() {
             return Err(ApiError::bad_request("cursor cannot be combined with skip or interval"));
         }
-        if paging.after.is_some_and(|after| after.lines > MAX_SKIP) {
+        if paging.after.is_some_and(|after| after.skip > MAX_SKIP) {
             let text = format!("a cursor cannot pass more than {MAX_SKIP} lines of one timestamp; narrow the query");
             return Err(ApiError::bad_request(text));
         }
@@ -70,7 +65,7 @@ impl<'a> Paging<'a> {
     /// Returns the range from the cursor to the far end of the request, or `None` if it is empty.
     /// The near end is ignored, because a relative time moves between pages.
     pub(super) fn remaining(&self, start: Timestamp, end: Timestamp) -> Option<(Timestamp, Timestamp)> {
-        let Some(Cursor { timestamp, .. }) = self.after else { return Some((start, end)) };
+        let Some(PageCursor { timestamp, .. }) = self.after else { return Some((start, end)) };
         match self.direction {
             // `start == end` queries that instant.
             Direction::Forward => (timestamp < end || timestamp == start).then_some((timestamp, end)),
@@ -87,22 +82,19 @@ impl<'a> Paging<'a> {
 
     /// Returns the number of lines to skip. `max_query_lookback` may have moved `start` past them.
     pub(super) fn skip(&self, start: Timestamp) -> usize {
-        self.after.filter(|after| after.timestamp >= start).map_or(0, |after| after.lines)
+        self.after.filter(|after| after.timestamp >= start).map_or(0, |after| after.skip)
     }
 
-    /// Adds the cursor after a page to its JSON response. `timestamps` are in result order.
-    pub(super) fn add_cursor(&self, mut timestamps: impl DoubleEndedIterator<Item = Timestamp>, body: &mut Vec<u8>) {
-        let Some(timestamp) = timestamps.next_back() else { return };
-        let earlier = self.after.filter(|after| after.timestamp == timestamp).map_or(0, |after| after.lines);
-        let lines = earlier + 1 + timestamps.rev().take_while(|other| *other == timestamp).count();
+    /// Adds the cursor after a page to its JSON response.
+    pub(super) fn add_cursor(&self, cursor: PageCursor, body: &mut Vec<u8>) {
         if let Some(end) = body.iter().rposition(|b| *b == b'}') {
-            body.splice(end..end, format!(r#","cursor":"{}""#, self.encode(Cursor { timestamp, lines })).into_bytes());
+            body.splice(end..end, format!(r#","cursor":"{}""#, self.encode(cursor)).into_bytes());
         }
     }
 
-    fn encode(&self, cursor: Cursor) -> String {
+    fn encode(&self, cursor: PageCursor) -> String {
         let timestamp = cursor.timestamp.nanos().to_be_bytes();
-        let lines = (cursor.lines as u64).to_be_bytes();
+        let lines = (cursor.skip as u64).to_be_bytes();
         let mut fields = [&[VERSION][..], &timestamp, &lines].concat();
         if let Some(origin) = self.origin {
             fields.extend(origin.nanos().to_be_bytes());
@@ -117,12 +109,12 @@ impl<'a> Paging<'a> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
         let (timestamp, rest) = bytes.strip_prefix(&[VERSION])?.split_first_chunk()?;
         let (lines, rest) = rest.split_first_chunk()?;
-        let lines = u64::from_be_bytes(*lines).try_into().ok()?;
+        let skip = u64::from_be_bytes(*lines).try_into().ok()?;
         if let Some(origin) = &mut self.origin {
             *origin = Timestamp(i64::from_be_bytes(*rest.first_chunk()?));
         }
 
-        let cursor = Cursor { timestamp: Timestamp(i64::from_be_bytes(*timestamp)), lines };
+        let cursor = PageCursor { timestamp: Timestamp(i64::from_be_bytes(*timestamp)), skip };
         (self.encode(cursor) == text).then_some(Self { after: Some(cursor), ..self })
     }
 }

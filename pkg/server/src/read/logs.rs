@@ -9,7 +9,7 @@ use tailwater_golang::{bytes, duration};
 use tailwater_logql::ast::{Expr, LineFilter, LineOp, LineOperand, LogExpr, Matcher, Stage};
 use tailwater_logql::syntax;
 use tailwater_model::Timestamp;
-use tailwater_querier::{Error, LogsRequest, MetaRequest, PagePlace, check_range, is_context, run_blocking};
+use tailwater_querier::{Error, LogsRequest, MetaRequest, PagePlace, check_range, run_blocking};
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::log::Direction;
 use tailwater_wire::response::{self, QueryStats, ResultEntry};
@@ -77,8 +77,8 @@ async fn logs(
     let mut stats = QueryStats { queued: context.queued, ..QueryStats::default() };
     let mut lines = Vec::new();
     let mut warnings = Vec::new();
-    let has_context = expr.context_lines() > 0;
-    let paging = Paging::parse(&context.form, params, has_context)?;
+    let mut next = None;
+    let paging = Paging::parse(&context.form, params, expr.context_lines() > 0)?;
     let range = match &paging {
         Some(paging) => paging.remaining(params.start, params.end),
         None => Some((params.start, params.end)),
@@ -109,7 +109,8 @@ async fn logs(
             (Some(origin), _) => origin.max(context.now.saturating_sub(context.limits.max_query_lookback)),
         };
         let is_paged_by_time = paging.is_none() && pages_by_time(&context.headers);
-        let found = app.querier.select_page(request, PagePlace { skip, origin, is_paged_by_time }).await?;
+        let page = app.querier.select_page(request, PagePlace { skip, origin, is_paged_by_time }).await?;
+        let found = page.answer;
 
         stats.bytes = found.scanned.bytes;
         stats.lines = found.scanned.lines;
@@ -120,6 +121,7 @@ async fn logs(
         stats.logs = found.logs;
         lines = found.lines;
         warnings = found.warnings;
+        next = page.next;
     }
 
     stats.returned = lines.len() as u64;
@@ -131,11 +133,10 @@ async fn logs(
         return Err(app.querier.refuse_large_lines().into());
     };
 
-    let matches = lines.iter().filter(|(line, _)| !(has_context && is_context(line)));
     if let Some(paging) = paging
-        && matches.clone().count() >= params.limit as usize
+        && let Some(next) = next
     {
-        paging.add_cursor(matches.map(|(line, _)| line.timestamp), &mut body);
+        paging.add_cursor(next, &mut body);
     }
     Ok(body)
 }

@@ -1,7 +1,7 @@
 //! Logs in memory that have several streams and run pipelines.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -49,6 +49,8 @@ pub(super) struct Log {
     id: LogId,
     batches: watch::Sender<Vec<Batch>>,
     pub(super) fails_selects: AtomicBool,
+    /// Number of lines that selects have returned.
+    pub(super) selected_lines: AtomicUsize,
 }
 
 fn run(batches: &[Batch], tenant: &TenantId, query: &Arc<LogQuery>, range: SeqRange) -> MatchedBatch {
@@ -138,7 +140,13 @@ impl FakeLog for Log {
         }
         lines.sort_by(|(a, _), (b, _)| by_time_and_stream(a, b, request.direction));
         lines.truncate(request.limit);
-        ready(SelectedLines { lines, ..SelectedLines::default() })
+        self.selected_lines.fetch_add(lines.len(), Ordering::Relaxed);
+
+        // Concurrent selects overlap, as they do on a real log.
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            Ok(SelectedLines { lines, ..SelectedLines::default() })
+        })
     }
 
     fn series(&self, _: SeriesRequest) -> LogFuture<Partial<Vec<Labels>>> {
@@ -162,7 +170,12 @@ impl World {
     pub(super) fn new(tenants: &str, config: Config) -> Self {
         let log = |id| {
             let batches = watch::Sender::new(Vec::new());
-            Arc::new(Log { id: LogId::from_u128(id), batches, fails_selects: AtomicBool::new(false) })
+            Arc::new(Log {
+                id: LogId::from_u128(id),
+                batches,
+                fails_selects: AtomicBool::new(false),
+                selected_lines: AtomicUsize::new(0),
+            })
         };
         let logs = [log(1), log(2)];
         let readers = logs.iter().map(|log| Arc::clone(log) as Arc<dyn LogReader>).collect::<Vec<_>>();

@@ -1,16 +1,18 @@
 //! Pages of queries.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use tailwater_logql::context::CONTEXT_LABEL;
 use tailwater_logql::parse_log;
 use tailwater_model::Timestamp;
-use tailwater_wire::log::Direction;
+use tailwater_wire::log::{Direction, MatchedLine};
 
 use super::logs::{Entry, World, block_on};
 use super::{ByStream, add, model};
 use crate::context::Line;
-use crate::{Config, Error, LogsRequest, PagePlace, is_context};
+use crate::{Config, Error, LogsPage, LogsRequest, PageCursor, PagePlace};
 
 fn request(world: &World, stages: &str, direction: Direction, limit: usize) -> LogsRequest {
     LogsRequest {
@@ -29,6 +31,10 @@ fn first_page(request: &LogsRequest) -> PagePlace {
     PagePlace { skip: 0, origin, is_paged_by_time: false }
 }
 
+fn is_context(line: &MatchedLine) -> bool {
+    line.labels.get(CONTEXT_LABEL).is_some()
+}
+
 fn texts(lines: &[Line]) -> Vec<String> {
     let text =
         |(line, text): &Line| format!("{}{}", if is_context(line) { "-" } else { "" }, String::from_utf8_lossy(text));
@@ -39,27 +45,23 @@ fn texts(lines: &[Line]) -> Vec<String> {
 async fn all_pages(world: &World, mut request: LogsRequest) -> ByStream {
     let mut place = first_page(&request);
     let mut streams = ByStream::new();
-    let mut cursor = None;
 
     loop {
         let page = world.querier.select_page(request.clone(), place).await.unwrap();
-        for (line, text) in &page.lines {
+        for (line, text) in &page.answer.lines {
             add(&mut streams, std::str::from_utf8(text).unwrap(), is_context(line));
         }
 
-        let matches: Vec<_> = page.lines.into_iter().filter(|(line, _)| !is_context(line)).collect();
+        let matches: Vec<_> = page.answer.lines.into_iter().filter(|(line, _)| !is_context(line)).collect();
         let plain = world.querier.select_logs_after(request.clone(), place.skip).await.unwrap();
         assert_eq!(texts(&matches), texts(&plain.lines));
-        if matches.len() < request.limit {
-            return streams;
-        }
+        assert_eq!(page.matches, matches.len());
 
-        let last = matches[matches.len() - 1].0.timestamp;
-        let earlier = if cursor.replace(last) == Some(last) { place.skip } else { 0 };
-        place.skip = earlier + matches.iter().filter(|(line, _)| line.timestamp == last).count();
+        let Some(next) = page.next else { return streams };
+        place.skip = next.skip;
         match request.direction {
-            Direction::Forward => request.start = last,
-            Direction::Backward => request.end = Timestamp(last.nanos() + 1),
+            Direction::Forward => request.start = next.timestamp,
+            Direction::Backward => request.end = Timestamp(next.timestamp.nanos() + 1),
         }
     }
 }
@@ -123,7 +125,7 @@ async fn world_of(lines: &[(usize, &str)], config: Config) -> World {
 
 async fn page(world: &World, stages: &str, limit: usize) -> Result<Vec<Line>, Error> {
     let request = request(world, stages, Direction::Forward, limit);
-    Ok(world.querier.select_page(request.clone(), first_page(&request)).await?.lines)
+    Ok(world.querier.select_page(request.clone(), first_page(&request)).await?.answer.lines)
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,14 +152,74 @@ async fn own_label_never_passes_for_the_mark() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn page_by_time_ends_at_the_next_match() {
-    let world = world_of(&[(2, "hit"), (2, "a"), (3, "hit too"), (2, "b")], Config::default()).await;
-    let request = request(&world, r#"|= "hit" | context 2"#, Direction::Forward, 1);
+async fn page_by_time_ends_at_its_last_match_and_warns() {
+    let lines = [(2, "hit a"), (3, "b-2"), (3, "b-1"), (2, "a+1"), (3, "hit b"), (2, "a+2")];
 
-    for (is_paged_by_time, expected) in [(false, &["hit", "-a", "-b"][..]), (true, &["hit", "-a"])] {
-        let place = PagePlace { is_paged_by_time, ..first_page(&request) };
-        assert_eq!(texts(&world.querier.select_page(request.clone(), place).await.unwrap().lines), expected);
+    for direction in [Direction::Forward, Direction::Backward] {
+        let mut lines = lines;
+        if direction == Direction::Backward {
+            lines.reverse();
+        }
+        let world = world_of(&lines, Config::default()).await;
+        let select = async |request: &LogsRequest, is_paged_by_time| {
+            let place = PagePlace { is_paged_by_time, ..first_page(request) };
+            world.querier.select_page(request.clone(), place).await.unwrap().answer
+        };
+        let mut request = request(&world, r#"|= "hit" | context 2"#, direction, 1);
+
+        let by_cursor = select(&request, false).await;
+        assert_eq!(texts(&by_cursor.lines), ["hit a", "-a+1", "-a+2"]);
+        assert!(by_cursor.warnings.is_empty());
+
+        let first = select(&request, true).await;
+        assert_eq!(texts(&first.lines), ["hit a"]);
+        assert!(matches!(&first.warnings[..], [warning] if warning.starts_with("context is cut off")));
+
+        let last = first.lines[0].0.timestamp;
+        match direction {
+            Direction::Forward => request.start = Timestamp(last.nanos() + 1),
+            Direction::Backward => request.end = last,
+        }
+        let second = select(&request, true).await;
+        assert_eq!(texts(&second.lines), ["-b-2", "-b-1", "hit b"]);
+        assert!(second.warnings.is_empty());
     }
+}
+
+/// Returns a world with 2000 numbered lines of one timestamp, of which number 7 matches.
+async fn crowded_world(config: Config) -> World {
+    let world = World::new("t", config);
+    let entry = |n| Entry { stream: 0, timestamp: 5, text: if n == 7 { "hit".into() } else { format!("{n}") } };
+    world.push(0, 0, (0..2000).map(entry).collect()).await;
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn crowded_timestamp_is_read_once() {
+    let world = crowded_world(Config::default()).await;
+
+    assert_eq!(texts(&page(&world, r#"|= "hit" | context 1"#, 9).await.unwrap()), ["-6", "hit", "-8"]);
+    // The match, a first chunk in each direction, and the instant.
+    assert_eq!(world.logs[0].selected_lines.load(Ordering::Relaxed), 1 + 2 * 5 + 2000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn timestamp_beyond_the_memory_is_refused() {
+    let world = crowded_world(Config { query_memory_bytes: 10_000, ..Config::default() }).await;
+
+    assert!(matches!(page(&world, r#"|= "hit" | context 1"#, 9).await, Err(Error::LinesTooLarge { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn page_without_the_stage_counts_lines_with_the_label_of_context() {
+    let world = world_of(&[(0, "__context__=true"); 3], Config::default()).await;
+    let request = request(&world, "| logfmt", Direction::Forward, 2);
+
+    let LogsPage { matches, next, .. } =
+        world.querier.select_page(request.clone(), first_page(&request)).await.unwrap();
+
+    assert_eq!(matches, 2);
+    assert_eq!(next, Some(PageCursor { timestamp: Timestamp(1), skip: 1 }));
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,6 +12,7 @@ use tailwater_wire::frame::{TailEncoding, decode_tail, resume_token};
 
 use super::logs::{Entry, World, block_on};
 use super::{ByStream, HIT, add, model};
+use crate::tail::feed::MAX_FRAME_BYTES;
 use crate::{Config, OnSlow, ResumeMode, Session, SessionEvent, TailRequest};
 
 fn request(world: &World, stages: &str, limit: usize) -> TailRequest {
@@ -41,6 +42,10 @@ struct Client {
     lines: u64,
     /// Reasons in `dropped_entries`.
     losses: Vec<String>,
+    /// Length of the longest frame, in bytes.
+    longest_frame: usize,
+    /// Number of frames since the last token.
+    frames_after_token: usize,
 }
 
 impl Client {
@@ -48,7 +53,16 @@ impl Client {
         world.tick();
         let session = world.querier.tail(request.clone()).await.unwrap();
         let token = session.initial_token().unwrap().to_string();
-        Self { request, session, token, streams: ByStream::new(), lines: 0, losses: Vec::new() }
+        Self {
+            request,
+            session,
+            token,
+            streams: ByStream::new(),
+            lines: 0,
+            losses: Vec::new(),
+            longest_frame: 0,
+            frames_after_token: 0,
+        }
     }
 
     /// Reads at most this number of frames.
@@ -56,7 +70,13 @@ impl Client {
         for _ in 0..frames {
             let Ok(event) = tokio::time::timeout(Duration::from_secs(1), self.session.next()).await else { return };
             let SessionEvent::Frame(bytes) = event else { panic!("{event:?}") };
-            self.token = resume_token(&bytes).unwrap().to_owned();
+            self.longest_frame = self.longest_frame.max(bytes.len());
+            self.frames_after_token += 1;
+            if let Some(token) = resume_token(&bytes) {
+                token.clone_into(&mut self.token);
+                self.frames_after_token = 0;
+            }
+            assert!(self.frames_after_token == 0 || bytes.len() >= MAX_FRAME_BYTES);
 
             let frame = decode_tail(&bytes).unwrap();
             self.losses.extend(frame.dropped.iter().map(|dropped| dropped.labels["reason"].clone()));
@@ -198,6 +218,45 @@ async fn limit_counts_the_matches_of_the_history() {
 
     write(&world, 0, &["i", "j"]).await;
     assert_eq!(client.news().await, ["-s0 i"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_context_comes_in_parts_and_survives_a_resume() {
+    const LINE_BYTES: usize = 4000;
+    let world = World::new("t", Config::default());
+    let mut client = Client::open(&world, request(&world, r#"|= "hit" | context 30"#, 0)).await;
+    write(&world, 0, &["hit 0"]).await;
+    assert_eq!(client.news().await, ["s0 hit 0"]);
+
+    let long: Vec<_> = (0..30).map(|n| format!("{n:0LINE_BYTES$}")).collect();
+    let mut texts: Vec<_> = long.iter().map(String::as_str).collect();
+    texts.push("hit");
+    let expected_of = |stream| {
+        let context = long.iter().map(|text| format!("-s{stream} {text}"));
+        context.chain([format!("s{stream} hit")]).collect::<Vec<_>>()
+    };
+    write(&world, 2, &texts).await;
+    write(&world, 3, &texts).await;
+
+    // The live tail breaks between two parts, so its token is still the one before them.
+    client.read(2).await;
+    assert_eq!(client.frames_after_token, 2);
+    assert_eq!(client.session.take_progress().unwrap().token, None);
+    client.streams.clear();
+
+    // The catch-up breaks at its first token with lines.
+    client.reconnect(&world).await;
+    while client.streams.is_empty() || client.frames_after_token > 0 {
+        client.read(1).await;
+    }
+    assert_eq!(std::mem::take(&mut client.streams), [("s2".to_owned(), expected_of(2))].into());
+    client.reconnect(&world).await;
+    assert_eq!(client.news().await, expected_of(3));
+
+    write(&world, 4, &texts).await;
+    assert_eq!(client.news().await, expected_of(4));
+    assert_eq!(client.frames_after_token, 0);
+    assert!(client.longest_frame < MAX_FRAME_BYTES + 2 * LINE_BYTES, "{}", client.longest_frame);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,11 +2,9 @@
 
 use bytes::Bytes;
 use tailwater_wire::frame::{Extras, FrameEncoder};
-use tailwater_wire::log::MatchedLine;
 
 use super::{AfterReplay, Session, SessionState};
 use crate::OnSlow;
-use crate::context::Line;
 use crate::resume::{HistoryProgress, ResumePoint};
 use crate::tail::feed::{MAX_FRAME_BYTES, MAX_FRAME_LINES};
 
@@ -32,9 +30,12 @@ impl Session {
 
     /// Encodes a frame of replayed lines. Returns `None` after the last one, when the session is in
     /// its next state, and for lines that are neither matches nor context.
+    ///
+    /// There is no token for a place within a frame of the feed, or within the context of a match.
+    /// A frame that gets too long there is sent in parts, of which only the last has a token.
     pub(super) fn next_replay_frame(&mut self) -> Option<Bytes> {
         let SessionState::Replaying(lines, after) = &mut self.state else { return None };
-        if lines.is_empty() && self.dropped.is_empty() && self.notices.is_empty() {
+        if lines.is_empty() && self.due.is_empty() && self.dropped.is_empty() && self.notices.is_empty() {
             if let SessionState::Replaying(_, after) = std::mem::replace(&mut self.state, SessionState::Live) {
                 match after {
                     AfterReplay::CatchUp(catch_up) => self.state = SessionState::CatchUp(catch_up),
@@ -45,30 +46,42 @@ impl Session {
             return None;
         }
         let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));
-        encoder.reserve(lines.len().min(MAX_FRAME_LINES), MAX_FRAME_BYTES);
-        let mut last: Option<MatchedLine> = None;
-        while let Some((line, text)) = lines.pop_front() {
-            let stored = (line, text);
-            let mut push = |(line, text): &Line| encoder.push(line.timestamp, text, &line.labels);
-            match &mut self.context {
-                Some(context) if !matches!(after, AfterReplay::History(_)) => context.add(&stored, |line| push(&line)),
-                _ => push(&stored),
+        encoder.reserve((lines.len() + self.due.len()).min(MAX_FRAME_LINES), MAX_FRAME_BYTES);
+        let follows_part = !self.due.is_empty();
+
+        loop {
+            while encoder.len_bytes() < MAX_FRAME_BYTES
+                && let Some((line, text)) = self.due.pop_front()
+            {
+                encoder.push(line.timestamp, &text, &line.labels);
+            }
+            if !self.due.is_empty() {
+                return Some(self.encode(None));
             }
 
-            let (line, _) = stored;
+            let is_full = encoder.lines() >= MAX_FRAME_LINES || encoder.len_bytes() >= MAX_FRAME_BYTES;
+            if (is_full || follows_part) && !matches!(after, AfterReplay::Live) {
+                break;
+            }
+
+            let Some(stored) = lines.pop_front() else { break };
+            let (line, text) = &stored;
+            match &mut self.context {
+                Some(context) if !matches!(after, AfterReplay::History(_)) => {
+                    context.add(&stored, |line| self.due.push_back(line));
+                }
+                _ => encoder.push(line.timestamp, text, &line.labels),
+            }
+
             if let AfterReplay::History(history) = after {
-                history.on_sent(&line);
+                history.on_sent(line);
             } else {
                 self.unsent_since = line.accepted_at;
             }
-            last = Some(line);
-
-            // There is no token for a place within a frame of the feed.
-            let is_full = encoder.lines() >= MAX_FRAME_LINES || encoder.len_bytes() >= MAX_FRAME_BYTES;
-            if is_full && !matches!(after, AfterReplay::Live) {
-                break;
-            }
+            self.last_replayed = Some(stored.0);
         }
+
+        let last = self.last_replayed.take();
         if encoder.lines() == 0 && self.dropped.is_empty() && self.notices.is_empty() {
             return None;
         }

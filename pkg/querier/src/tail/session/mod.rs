@@ -44,6 +44,7 @@ use bytes::Bytes;
 use tailwater_model::{Clock, Timestamp};
 use tailwater_visibility::Views;
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, Notice, with_resume};
+use tailwater_wire::log::MatchedLine;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
@@ -163,6 +164,10 @@ pub struct Session {
     /// Frame to return next, after a frame with notices.
     pending_frame: Option<Bytes>,
     encoder: Option<FrameEncoder>,
+    /// Matches and context that are due with `last_replayed`, and not encoded yet.
+    due: ReplayedLines,
+    /// The last replayed line, until a frame ends after it.
+    last_replayed: Option<MatchedLine>,
     deadline: Pin<Box<Sleep>>,
     account: Arc<TailAccount>,
     clock: Arc<dyn Clock>,
@@ -227,6 +232,8 @@ impl Session {
             missing_token_announced: false,
             pending_frame: None,
             encoder: None,
+            due: ReplayedLines::new(),
+            last_replayed: None,
             deadline: Box::pin(tokio::time::sleep_until(Instant::now() + options.max_duration)),
             account: options.account,
             clock: options.clock,

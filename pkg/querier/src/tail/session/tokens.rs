@@ -2,7 +2,8 @@
 //!
 //! Invariants: clients that chose tokens are notified no later than with the first frame without
 //! one, and again only after a frame with one. Frames that report lines as dropped by choice have
-//! no token, because these lines were not delivered.
+//! no token, because these lines were not delivered. Neither have the parts of a frame with context
+//! before the last, which needs no notice.
 
 use std::sync::Arc;
 
