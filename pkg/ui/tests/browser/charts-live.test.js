@@ -188,7 +188,7 @@ test('under open, a chart is incomplete until the files are loaded', async (t) =
   const tab = await Tab.create(browser, t);
   await tab.page.goto(address);
   await tab.page.getByRole('link', { name: 'Chart' }).click();
-  await tab.page.getByRole('link', { name: '5xx by path' }).click();
+  await tab.page.getByRole('link', { name: '5xx by URL' }).click();
   await seesRows(tab, ['/a 2']);
   await tab.sees('.state', /Lines may be missing.*loading/);
 

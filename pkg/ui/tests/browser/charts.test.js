@@ -37,10 +37,15 @@ const times = (length, make) => Array.from({ length }, (_, n) => make(n));
 const access = (path, status, client = 1) =>
   `10.0.0.${client} - - [02/Jan/2026:10:00:01 +0000] "GET ${path} HTTP/1.1" ${status} 512 "-" "curl/8" 0.250`;
 
-/** `/bad/N` fails 40 - N times, 900 other URLs once, and `/fine` never. */
+/** @param {number} n */
+const word = (n) => String(n).replace(/\d/g, (digit) => 'ghjklmnpqr'[Number(digit)]);
+
+/** The bad URL N fails 40 - N times, with any ID and query, 900 others once, and `/fine` never. */
 await server.push('nginx', [
-  ...Array.from({ length: 12 }, (_, url) => times(40 - url, (n) => at(n * 10, access(`/bad/${url}`, 502, n)))).flat(),
-  ...times(900, (n) => at(n % 600, access(`/once/${n}`, 500))),
+  ...Array.from({ length: 12 }, (_, url) =>
+    times(40 - url, (n) => at(n * 10, access(`/bad/${word(url)}/${n}?from=${n}`, 502, n))),
+  ).flat(),
+  ...times(900, (n) => at(n % 600, access(`/once/${word(n)}`, 500))),
   ...times(1200, (n) => at(n % 600, access('/fine', 200))),
 ]);
 
@@ -87,12 +92,12 @@ test('two clicks find the ten URLs with most 5xx among over 500', async (t) => {
   const tab = await open(t, { q: 'app=nginx' });
   await clickLink(tab, 'Chart')();
   await seesRows(tab, ['error 1,314', 'info 1,200']);
-  await clickLink(tab, '5xx by path')();
+  await clickLink(tab, '5xx by URL')();
 
-  await seesRows(tab, [...Array.from({ length: 10 }, (_, url) => `/bad/${url} ${40 - url}`), 'other 959']);
+  await seesRows(tab, [...Array.from({ length: 10 }, (_, url) => `/bad/${word(url)}/<_> ${40 - url}`), 'other 959']);
   await tab.sees('.legend .other', /other 902 values/);
   await tab.sees('.counts', /counted1,314 lines/);
-  await leadsTo(tab, clickLink(tab, '/bad/3'), 37);
+  await leadsTo(tab, clickLink(tab, '/bad/k/<_>'), 37);
   await leadsTo(tab, clickLink(tab, 'other'), 959);
   await assertAccessible(tab);
 });

@@ -231,6 +231,13 @@ test('patterns count the whole range, and mark what is new', async (t) => {
   await tab.sees('h1', /^No lines$/);
 });
 
+test('patterns of young logs are compared with the time that has lines', async (t) => {
+  const tab = await Tab.create(browser, t);
+  await open(tab, { tenant: 'message', view: 'patterns', from: range.from + 2 * MINUTE, to: end });
+  await tab.sees('.headline', /^1 is new: not among the 300 lines of the [12] min before\. These logs begin at /);
+  assert.doesNotMatch(await tab.text('tbody .change'), /×|more/);
+});
+
 test('live patterns stay fresh with few requests, and keep the focus', async (t) => {
   const tab = await Tab.create(browser, t);
   let requests = 0;

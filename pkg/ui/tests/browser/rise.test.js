@@ -72,10 +72,57 @@ test('a rise names its cause, and leads to the comparison', async (t) => {
   await tab.page.goto(`${server.url}/ui/?tenant=version`);
   await tab.sees('.trend p.since', new RegExp(`^a rise since .*${clock(from).slice(0, 7)}\\d, first in checkout$`));
   await tab.sees('.failing-now', /^Errors now: checkout \d+\/min/);
-  await tab.sees('.explanation', /^What is different: version=4\.19\.0, in \d\d % of the lines of the rise and none /);
+  await tab.sees(
+    '.explanation',
+    /^What is different: version=4\.19\.0, in \d\d % of the lines around the rise and none /,
+  );
   await assertAccessible(tab);
   await tab.page.getByRole('link', { name: 'Compare' }).click();
   await tab.sees('.headline', /^Most of all version=4\.19\.0/);
+});
+
+test('a rise that began within a second names all its services, and its comparison has the cause', async (t) => {
+  const start = thisMinute() - 4 * MINUTE;
+  const to = Date.now();
+  await pushEvery('db', { from: start - 20 * MINUTE, to, every: 1000 }, 'INFO served', 'tie');
+  await pushEvery('db', { from: start - 2000, to: start, every: 2000 }, 'INFO config reloaded', 'tie');
+  await pushEvery('db', { from: start + 400, to, every: 700 }, 'ERROR pool is empty', 'tie');
+  await pushEvery('nginx', { from: start, to, every: 1000 }, 'ERROR upstream failed', 'tie');
+  await pushEvery('mail', { from: start + 3100, to, every: 1000 }, 'ERROR no order', 'tie');
+  await pushEvery('cron', { from: start - 20 * MINUTE + 200, to, every: 5000 }, 'ERROR job failed', 'tie');
+
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${server.url}/ui/?tenant=tie`);
+  await tab.sees('.trend p.since', new RegExp(`^a rise since .*${clock(start)}, first in db and nginx together$`));
+  assert.match((await tab.page.locator('p.since a').getAttribute('href')) ?? '', /=db(,|%2C)nginx&/);
+  await tab.page.locator('.explanation a').click();
+  await tab.sees('.halves tr', /^new config reloaded/m);
+});
+
+test('logs that stop are no recovery', async (t) => {
+  const start = thisMinute() - 6 * MINUTE;
+  const before = { from: start - 20 * MINUTE, to: start + 3 * MINUTE, every: 1000 };
+  for (const tenant of ['all', 'one', 'none']) {
+    await pushEvery('pay', { ...before, to: tenant === 'none' ? Date.now() : before.to }, 'INFO served', tenant);
+    await pushEvery('pay', { from: start + 300, to: before.to, every: 500 }, 'ERROR call failed', tenant);
+  }
+  await pushEvery('api', { ...before, to: Date.now() }, 'INFO served', 'one');
+
+  const tab = await Tab.create(browser, t);
+  for (const [tenant, senders] of [
+    ['all', ''],
+    ['one', 'from pay '],
+  ]) {
+    const silence = `${senders}since about .*${clock(before.to)}`;
+    await tab.page.goto(`${server.url}/ui/?tenant=${tenant}`);
+    await tab.sees('.trend p.since', new RegExp(`^a rise from .*, and no lines ${silence}; it began in pay$`));
+    await tab.sees('.failing-now', new RegExp(`^No lines have arrived ${silence}$`));
+  }
+
+  // With bars of a minute, it is too early to call the rise over.
+  await tab.page.goto(`${server.url}/ui/?tenant=none&since=1h`);
+  await tab.sees('.failing-now', /^No errors now$/);
+  await tab.sees('.trend p.since', /^a rise from .* (had its last error at .*|is over); it began in pay$/);
 });
 
 test('groups count all errors, not the newest, and tell their first times', async (t) => {

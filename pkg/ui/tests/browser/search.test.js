@@ -250,6 +250,26 @@ test('an empty result names what may have been meant', async (t) => {
   await matches(tab, 21);
 });
 
+test('a duration that is compared with plain numbers is offered in their unit', async (t) => {
+  const texts = ['responseTime=1500 rt=1.5 wait=3', 'responseTime=20 rt=0.02 wait=1'];
+  const time = BigInt(Date.now() - 1000) * 1_000_000n;
+  await server.push(
+    'plain',
+    texts.map((text) => [String(time), text]),
+    'plain',
+  );
+  const tab = await Tab.create(browser, t);
+  for (const [q, offer] of [
+    ['responseTime>1s', 'responseTime>1000, because responseTime is a plain number of ms1 line'],
+    ['responseTime>1m', 'responseTime>60000, because responseTime is a plain number of ms0 lines'],
+    ['rt>=500ms', 'rt>=0.5, because rt is a plain number of s1 line'],
+    ['wait>2s', 'wait>2, because wait is a plain number1 line'],
+  ]) {
+    await tab.page.goto(`${server.url}/ui/?${new URLSearchParams({ tenant: 'plain', q })}`);
+    await eventually(async () => assert.equal(await tab.text('.corrections li'), `Lines with ${offer}`), 20_000);
+  }
+});
+
 test('a chart and the patterns suggest values, and what may have been meant', async (t) => {
   const tab = await Tab.create(browser, t);
   for (const [search, offer] of [

@@ -60,7 +60,7 @@ export const VIEWS = {
   async chart(tab, server) {
     await tab.page.goto(`${server.url}/ui/?view=chart&since=15m`);
     await tab.sees('.legend tbody', /error/);
-    await tab.sees('.asked', /5xx by path/);
+    await tab.sees('.asked', /5xx by URL/);
   },
   async 'chart-blank'(tab) {
     await tab.page.getByTitle('Split by').click();
@@ -68,11 +68,11 @@ export const VIEWS = {
   },
   async 'chart-ranking'(tab) {
     await tab.press('Escape');
-    await tab.page.getByText('5xx by path').click();
+    await tab.page.getByText('5xx by URL').click();
     await tab.sees('.legend tbody', /checkout/);
   },
   async 'chart-point'(tab) {
-    await tab.page.getByText('p95 of ms by path').click();
+    await tab.page.getByText('p95 of ms by URL').click();
     await tab.sees('.legend tbody', /\d ms/);
     await tab.press('h', 'ArrowLeft', 'PageUp');
     await tab.sees('.tip', /Show th/);

@@ -3,9 +3,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isMetricQuery, parseFilter, searchOf, writeFilter } from '../../web/common/filter.js';
+import { Line } from '../../web/common/line.js';
 import { isMeasure } from '../../web/common/measures.js';
 import { curvePaths, spread } from '../../web/explore/curves.js';
-import { questionsOf } from '../../web/explore/fields.js';
+import { chartFieldsOf, questionsOf } from '../../web/explore/fields.js';
 import { leavesOf, meaningOf, replacedLabels, replaceLeaves } from '../../web/explore/metric-text.js';
 import { inPlaces } from '../../web/explore/plot.js';
 import { readSentence, sentenceTitle } from '../../web/explore/sentence.js';
@@ -33,7 +34,11 @@ test('names and values give the unit', () => {
     ['size', ['2KB', '512', '1.5 MiB'], 2048, '2.05 KB'],
     ['heap_mib', ['1'], 1, '1.05 MB'],
     ['cpu_percent', ['1'], 99.54, '99.5 %'],
-    ['pool_size', ['4'], 12_345, '12.3 k'],
+    ['pool_size', ['4'], 12_345, '12,300'],
+    ['share', ['4'], 0.0000395, '0.0000395'],
+    ['rt', ['0.25'], 3.27, '3.27 s'],
+    ['urt', ['0.25'], 0.25, '250 ms'],
+    ['responseTime', ['12'], 3270, '3.27 s'],
     ['bytes_per_second', ['4'], 4, '4'],
     ['items', ['4'], -0.012345, '-0.0123'],
   ];
@@ -128,6 +133,19 @@ test('ready questions use fields that occur together', () => {
   );
 });
 
+test('ready questions split requests by URL, unless all have a route of their own', () => {
+  const access = '10.0.0.1 - - [02/Jan/2026:10:00:01 +0000] "GET /pay/7?a=b HTTP/1.1" 502 5 "-" "curl" rt=0.250';
+  const record = '{"req":{"method":"GET","url":"/pay/7"},"route":"/pay/:id","status":502,"responseTime":250}';
+  /** @param {string[]} texts */
+  const titles = (...texts) => {
+    const lines = texts.map((text) => new Line('0', text, { labels: {}, key: '' }, 'info', null));
+    return questionsOf(lines.map(chartFieldsOf)).map(({ title }) => title);
+  };
+  assert.deepEqual(titles(access), ['p95 of rt by URL', '5xx by URL']);
+  assert.deepEqual(titles(record), ['p95 of responseTime by route', '5xx by route']);
+  assert.deepEqual(titles(record, access), ['p95 of responseTime by route', '5xx by URL']);
+});
+
 test('the log queries of a metric query are found among strings and comments', () => {
   /** @param {string} query */
   const parts = (query) => leavesOf(query).map(({ log, unwrap, window, offset }) => [log, unwrap, window, offset]);
@@ -156,7 +174,7 @@ test('a metric query has a unit only where its arithmetic keeps it', () => {
   assert.equal(read('topk(3, count_over_time({a="b"}[1m]))'), '1,500 false');
   assert.equal(read('sum(bytes_rate({a="b"}[1m]))'), '1.5 KB/s true');
   assert.equal(read('quantile_over_time(0.95, {a="b"} | json | unwrap took_ms [1m]) by ()'), '1.5 s false');
-  assert.equal(read('max_over_time({a="b"} | json | unwrap took_ms [1m]) / 1000'), '1.5 k false');
+  assert.equal(read('max_over_time({a="b"} | json | unwrap took_ms [1m]) / 1000'), '1,500 false');
 });
 
 test('a missing value breaks a curve, and a lone one is a dot', () => {

@@ -75,3 +75,9 @@ test('long runs of one sign take linear time', () => {
     assert(performance.now() - begin < 2000, piece);
   }
 });
+
+test('a URL that logfmt took for a pair is no field', () => {
+  const line = lineOf({ line: 'fetched /pay/100?utm=x&b=c next=/cart?id=1 rt=0.2' });
+  line.parsed = { _pay_100_utm: 'x', next: '/cart?id=1', rt: '0.2', made: '1' };
+  assert.deepEqual([...fieldsOf(line).keys()], ['next', 'rt', 'made']);
+});

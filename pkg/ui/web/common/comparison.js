@@ -1,5 +1,6 @@
 // The server's comparison of two spans of time. docs/api.md describes the response.
 
+import { ROUTE } from './request.js';
 import { SECOND, toTs } from './time.js';
 
 /** @import { Api } from './api.js' */
@@ -74,8 +75,8 @@ export async function compare(api, { range, baseline, exclude = [], step, ...res
 export const bestOf = (comparison) =>
   comparison.best ? comparison[comparison.best.list][comparison.best.index] : undefined;
 
-/** @param {Condition} condition */
-export const fieldName = ({ name }) => (name === 'detected_level' ? 'level' : name);
+/** @param {{ name: string }} field */
+export const fieldName = ({ name }) => (name === 'detected_level' ? 'level' : name === ROUTE ? 'URL' : name);
 
 /** @param {FieldRow} row */
 export const conditionsTitle = ({ conditions }) =>

@@ -16,6 +16,8 @@ export const MAX_PARSED_LENGTH = 65_536;
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]]|[^\s,:{}[\]"]+/g;
 const PAIR = /(?<!\S)([A-Za-z_@][\w.@-]*)=("[^"\\]*(?:\\.[^"\\]*)*"|\S*)/g;
+/** `| logfmt` takes `/pay?utm=x` for a pair, whose name is no field. */
+const URL_AS_KEY = /(?<!\S)[^\s=?]*\?[^\s=]*/g;
 /** The start of JSON or logfmt. */
 export const RECORD = /^\s*(\{\s*"|[A-Za-z_@][\w.@-]*=)/;
 
@@ -99,8 +101,10 @@ export const labelName = (name) => name.replace(/\W/g, '_').replace(/^(?=\d|$)/,
  */
 function readLine({ stream, metadata, parsed, text }) {
   const labels = new Map(Object.entries({ ...stream.labels, ...metadata }));
-  const all = new Map([...labels, ...Object.entries(parsed ?? {}).filter(([name]) => !name.startsWith('__error'))]);
   const plain = stripColours(text);
+  const urls = new Set(parsed && text.includes('?') ? text.match(URL_AS_KEY)?.map(labelName) : []);
+  const made = Object.entries(parsed ?? {}).filter(([name]) => !name.startsWith('__error') && !urls.has(name));
+  const all = new Map([...labels, ...made]);
   const fields = jsonFields(plain) ?? logfmtFields(plain).fields;
   for (const [field, value] of fields) {
     let name = labelName(field);
@@ -108,7 +112,7 @@ function readLine({ stream, metadata, parsed, text }) {
     if (!all.has(name)) all.set(name, value);
   }
   const request = RECORD.test(plain) ? requestInFields(fields) : requestInText(plain.slice(0, MAX_PARSED_LENGTH));
-  return { all, detected: Object.entries(request ?? {}).filter(([name, value]) => value && !all.has(name)) };
+  return { all, request, detected: Object.entries(request ?? {}).filter(([name, value]) => value && !all.has(name)) };
 }
 
 /**
@@ -127,6 +131,9 @@ export function fieldsOf(line) {
  * @param {string} name
  */
 export const isOnlyDetected = (line, name) => readLine(line).detected.some(([own]) => own === name);
+
+/** @param {Line} line */
+export const requestOf = (line) => readLine(line).request;
 
 /** @param {string} text */
 export const stripColours = (text) => (text.includes('\x1b') ? text.replace(/\x1b\[[\d;:]*m/g, '') : text);

@@ -28,7 +28,7 @@ const ID_LABELS = [
   'otelTraceID',
 ];
 /** The labels that only `| detect` makes. */
-export const DETECTED_LABEL = /^detected_(shape|message|error|id)$/;
+export const DETECTED_LABEL = /^detected_(shape|message|error|id|route)$/;
 
 /** Both parsers, because one field may be JSON in one service and logfmt in the next. */
 export const PARSERS = '| json | logfmt | drop __error__, __error_details__';

@@ -8,6 +8,8 @@ import { bestField } from './names.js';
 /** @typedef {{ method: string, path: string, status: string }} Request */
 
 export const REQUEST_FIELDS = ['method', 'path', 'status'];
+/** The path without its query and IDs. Only the server knows its values. */
+export const ROUTE = 'detected_route';
 
 const METHOD_NAMES = 'method requestmethod httpmethod httprequestmethod reqmethod verb'.split(' ');
 const PATH_NAMES = [

@@ -330,8 +330,14 @@ class Panel {
       this.#table('Fields', 'share of lines', body),
       !rows.length && h('p', '', 'No field differs.'),
       this.#folded(body, smaller, { opening: '', text: counted(smaller.length, 'smaller difference') }),
-      fieldList('About the same', answer.same_fields),
-      fieldList('Too many values to compare', answer.skipped_fields),
+      fieldList(
+        'About the same',
+        answer.same_fields.map((name) => fieldName({ name })),
+      ),
+      fieldList(
+        'Too many values to compare',
+        answer.skipped_fields.map((name) => fieldName({ name })),
+      ),
     );
   }
 

@@ -1,15 +1,17 @@
 // The fields at hand: a sample of the lines, what it says of each field, and the ready questions.
 
-import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
+import { fieldsOf, LEVEL_NAMES, requestOf } from '../common/fields.js';
 import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR } from '../common/levels.js';
 import { isMeasure, wordsOf } from '../common/measures.js';
+import { ROUTE } from '../common/request.js';
 import { toTs } from '../common/time.js';
 import { fieldTitle } from './sentence.js';
 import { formOf, unitOf } from './units.js';
 
 /** @import { Api } from '../common/api.js' */
 /** @import { Term } from '../common/filter.js' */
+/** @import { Line } from '../common/line.js' */
 /** @import { ChartChoice } from '../page/route.js' */
 /** @import { Span } from './plot.js' */
 /** @import { Unit } from './units.js' */
@@ -31,6 +33,8 @@ import { formOf, unitOf } from './units.js';
 const SAMPLE_PARTS = 4;
 const LINES_PER_PART = 250;
 const MAX_FIELDS = 500;
+/** A field of the lines' own may be missing from a few, as a route is where none matched. */
+const MIN_COVERAGE = 0.9;
 
 /** Names with `_` between their words, the most fitting first. */
 const ROUTE_NAMES = [/(^|_)route$/, /(^|_)(endpoint|handler|operation)$/, /(^|_)(path|url|uri|target)$/];
@@ -58,11 +62,20 @@ export async function sampleLines(api, query, { from, to }) {
 }
 
 /**
+ * The path stands in for the route, so that the sample tells which lines have one.
+ * @param {Line} line
+ */
+export function chartFieldsOf(line) {
+  const path = requestOf(line)?.path;
+  return path ? fieldsOf(line).set(ROUTE, path) : fieldsOf(line);
+}
+
+/**
  * @param {Api} api
  * @param {string} query
  * @param {Span} span
  */
-export const sampleFields = async (api, query, span) => (await sampleLines(api, query, span)).map(fieldsOf);
+export const sampleFields = async (api, query, span) => (await sampleLines(api, query, span)).map(chartFieldsOf);
 
 /**
  * The fields of a sample, the most frequent first.
@@ -109,6 +122,19 @@ const spelling = (name) => wordsOf(name).join('_');
  */
 const named = (fields, names) => names.flatMap((name) => fields.filter((field) => name.test(spelling(field.name))))[0];
 
+/**
+ * The lines' own route, else that of their requests, else a named field, unless many lines lack it.
+ * @param {FieldInfo[]} fields
+ * @param {RegExp[]} names
+ */
+function routeAmong(fields, names) {
+  const own = fields.filter(({ name }) => name !== ROUTE);
+  const detected = fields.find(({ name }) => name === ROUTE);
+  const found = [named(own, ROUTE_NAMES.slice(0, 1)), detected, named(own, names)].flatMap((field) => field ?? []);
+  const most = Math.max(...found.map(({ lines }) => lines));
+  return found.find(({ lines }) => lines >= MIN_COVERAGE * most);
+}
+
 /** @param {FieldInfo} field */
 const isDuration = ({ name, unit }) => unit?.kind === 'time' || DURATION_NAME.test(spelling(name));
 
@@ -147,17 +173,17 @@ export function questionsOf(sample) {
   const duration = durations.find((field) => named(beside(field), ROUTE_NAMES)) ?? durations[0];
   if (duration) {
     const others = beside(duration);
-    const by = (named(others, ROUTE_NAMES) ?? named(varying(others), SERVICE_NAMES))?.name;
+    const by = (routeAmong(others, ROUTE_NAMES) ?? named(varying(others), SERVICE_NAMES))?.name;
     const title = `p95 of ${duration.name}${by ? ` by ${fieldTitle(by)}` : ''}`;
     questions.push({ title, chart: { show: 'p95', of: duration.name, by }, filter: [] });
   }
 
   const statuses = fields.filter(({ values }) => /^[1-5]\d\d$/.test(values[0]));
   const status = named(statuses, STATUS_NAMES);
-  const url = status && named(beside(status), URL_NAMES);
+  const url = status && routeAmong(beside(status), URL_NAMES);
   if (url) {
     const filter = [fieldTerm(status.name, ['500'], '>=')];
-    questions.push({ title: `5xx by ${url.name}`, chart: { by: url.name, top: '10' }, filter });
+    questions.push({ title: `5xx by ${fieldTitle(url.name)}`, chart: { by: url.name, top: '10' }, filter });
   }
 
   const place = named(varying(fields), PLACE_NAMES) ?? named(fields, PLACE_NAMES);

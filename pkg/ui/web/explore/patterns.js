@@ -1,11 +1,14 @@
 // The messages of a range by their shapes, with counts, curves, and what is new in it.
 
 import { ApiError } from '../common/api.js';
+import { selectionOf } from '../common/attribute-search.js';
 import { compare } from '../common/comparison.js';
 import { levelWord } from '../common/levels.js';
+import { toLogql } from '../common/logql.js';
 import { alignedStart, spanOf } from '../common/range.js';
+import { loadSchema } from '../common/schema.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
-import { now, SECOND, sleep, toMs } from '../common/time.js';
+import { now, SECOND, sleep, toMs, toTs } from '../common/time.js';
 import { arrange, button, fill, h, icon, svg, update } from '../page/dom.js';
 import { counted, duration, moment, number, percent, period } from '../page/format.js';
 import { levelStyle } from '../page/line-view.js';
@@ -17,13 +20,15 @@ import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from '
 /** @import { TimeRange } from '../common/range.js' */
 /** @import { Screen } from '../main.js' */
 
-/** @typedef {{ answer: Comparison, range: Span, step: number }} Counted */
+/** @typedef {{ answer: Comparison, range: Span, baseline?: Span, step: number }} Counted */
 
 const FIRST_LIMIT = 100;
 const MAX_LIMIT = 1000;
 const REFRESH_INTERVAL = 10 * SECOND;
 /** A live view keeps the server busy for at most one part in this many of the time. */
 const REST_FACTOR = 10;
+/** A baseline stays whole if its logs begin within this part of it. */
+const NEGLIGIBLE_GAP = 0.05;
 const CURVE_HEIGHT = 20;
 const CHANGES = ['new', 'more', 'same', 'fewer'];
 
@@ -202,15 +207,42 @@ class Patterns {
     return { range: { from, to }, step };
   }
 
+  /**
+   * The equally long time before a range, from where the selected streams begin. Time without logs
+   * would lower all rates, so that ordinary traffic seemed to have grown.
+   * @param {Span} range
+   */
+  async #baselineOf({ from, to }) {
+    const { api, route } = this.context;
+    const length = to - from;
+    const whole = { from: Math.max(0, from - length), to: from };
+    if (!from) return undefined;
+
+    const schema = await loadSchema(api, toTs(whole.from), toTs(to), []);
+    const query = toLogql(selectionOf(route.terms ?? [], schema), schema);
+    /** @type {(start: number, end: number) => Promise<string | undefined>} */
+    const firstIn = async (start, end) =>
+      (await api.lines({ query, start: toTs(start), end: toTs(end), limit: 1, direction: 'forward' })).lines[0]?.ts;
+    const first = await firstIn(whole.from, from);
+    const gap = first ? toMs(first) - whole.from : 0;
+    if (gap <= NEGLIGIBLE_GAP * length) return whole;
+
+    // Logs that come in bursts have pauses, which count.
+    const isPause = 2 * gap < length && (await firstIn(Math.max(0, whole.from - length), whole.from));
+    return isPause ? whole : { from: whole.from + gap, to: from };
+  }
+
   /** Returns false if asking again is of no use. */
   async #count() {
     const turn = ++this.#turn;
     const { range, step } = this.#nextRange();
     try {
-      const request = { query: this.query, range, step, limit: this.#limit };
+      // The comparison itself reports what is wrong with a query or a range.
+      const baseline = await this.#baselineOf(range).catch(() => undefined);
+      const request = { query: this.query, range, baseline, step, limit: this.#limit };
       const answer = await compare(this.context.api, { ...request, only: 'messages' });
       if (turn !== this.#turn) return true;
-      this.#counted = { answer, range, step };
+      this.#counted = { answer, range, baseline, step };
       this.#draw();
       return true;
     } catch (error) {
@@ -261,8 +293,12 @@ class Patterns {
   }
 
   /** @param {Counted} counted */
-  #describe({ answer, range }) {
-    const before = `the ${duration(range.to - range.from)} before`;
+  #describe({ answer, range, baseline = range }) {
+    const length = baseline.to - baseline.from;
+    const before = `the ${duration(length)} before`;
+    const caveat =
+      length < range.to - range.from &&
+      `These logs begin at ${moment(baseline.from)}, so a rare pattern may only seem new. `;
     if (!answer.range.lines) return ['No line in this range passes the filters. Remove one, or choose a longer range.'];
     if (!answer.baseline.lines) return [`There are no such lines in ${before}, so no pattern is marked as new.`];
 
@@ -272,6 +308,7 @@ class Patterns {
     return [
       h('b', '', amount),
       `: not among the ${counted(answer.baseline.lines, 'line')} of ${before}. `,
+      caveat,
       button('offer', () => this.#sort('change'), 'New ones first'),
     ];
   }

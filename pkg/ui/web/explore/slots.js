@@ -1,6 +1,7 @@
 // The sentence as a form: each of its blanks opens a list of choices.
 
 import { labelName } from '../common/fields.js';
+import { ROUTE } from '../common/request.js';
 import { SHAPE } from '../common/shapes.js';
 import { closeDialog, showBelow } from '../page/dialog.js';
 import { button, fill, form, h, icon, textInput } from '../page/dom.js';
@@ -114,10 +115,13 @@ function fieldChoice(field) {
 function groupingChoices(fields) {
   /** @param {FieldInfo} field */
   const rank = (field) => (field.values.length < 2 ? 2 : Number(isUnique(field) || field.isMeasure));
+  const own = fields.filter(({ name }) => name !== ROUTE);
+  const route = { value: ROUTE, title: fieldTitle(ROUTE), hint: 'without query and IDs' };
   return [
     { value: LEVEL, title: 'level', hint: 'error, warn, info …' },
     { value: SHAPE, title: fieldTitle(SHAPE), hint: 'lines alike together' },
-    ...fields.toSorted((a, b) => rank(a) - rank(b)).map(fieldChoice),
+    ...(own.length < fields.length ? [route] : []),
+    ...own.toSorted((a, b) => rank(a) - rank(b)).map(fieldChoice),
   ];
 }
 

@@ -17,10 +17,10 @@ const MAX_AXIS_MARKS = 6;
 /** @type {(sizes: Record<string, number>) => Scale[]} */
 const scales = (sizes) => Object.entries(sizes).map(([name, size]) => ({ name, size }));
 
-const MULTIPLES = scales({ '': 1, k: 1e3, M: 1e6, G: 1e9, T: 1e12 });
 const SCALES = {
-  count: MULTIPLES,
-  plain: MULTIPLES,
+  count: scales({ '': 1, k: 1e3, M: 1e6, G: 1e9, T: 1e12 }),
+  // Beside a number of unknown unit, `k` would read as that unit.
+  plain: scales({ '': 1, M: 1e6, G: 1e9, T: 1e12 }),
   percent: scales({ '%': 1 }),
   time: scales({ ns: 1e-9, µs: 1e-6, ms: 1e-3, s: 1, min: 60, h: 3600 }),
   size: scales({ B: 1, KB: 1e3, MB: 1e6, GB: 1e9, TB: 1e12 }),
@@ -33,6 +33,8 @@ export const PLAIN = { kind: 'plain', factor: 1, name: '' };
 /** @type {Unit} */
 const SECONDS = { kind: 'time', factor: 1, name: 's' };
 /** @type {Unit} */
+const MILLISECONDS = { kind: 'time', factor: 1e-3, name: 'ms' };
+/** @type {Unit} */
 export const BYTES = { kind: 'size', factor: 1, name: 'B' };
 
 /**
@@ -42,7 +44,7 @@ export const BYTES = { kind: 'size', factor: 1, name: 'B' };
 const NAMED_UNITS = [
   { words: 'ns|nanos|nanoseconds?', unit: { kind: 'time', factor: 1e-9, name: 'ns' } },
   { words: 'us|usecs?|micros|microseconds?', unit: { kind: 'time', factor: 1e-6, name: 'µs' } },
-  { words: 'ms|msecs?|millis|milliseconds?', unit: { kind: 'time', factor: 1e-3, name: 'ms' } },
+  { words: 'ms|msecs?|millis|milliseconds?', unit: MILLISECONDS },
   // The times without a unit in their names are those of nginx.
   { words: 's|secs?|seconds|request_time|upstream_(response|connect|header)_time', unit: SECONDS },
   { words: 'minutes|mins', unit: { kind: 'time', factor: 60, name: 'min' } },
@@ -83,6 +85,10 @@ export function formOf(values) {
 export function unitOf(name, form) {
   if (form !== 'number') return form === 'duration' ? SECONDS : BYTES;
 
+  // These are the names of nginx and pino. Other spellings come in any unit.
+  if (/^(rt|urt|uct|uht)$/.test(name)) return SECONDS;
+  if (name === 'responseTime') return MILLISECONDS;
+
   const words = wordsOf(name);
   if (words.includes('per')) return PLAIN;
   return NAMED_UNITS.find((named) => new RegExp(`(^|_)(${named.words})$`).test(words.join('_')))?.unit ?? PLAIN;
@@ -105,10 +111,10 @@ function scaleOf(value, { kind }) {
  * @param {Unit} unit
  */
 function inScale(value, { size, name }, { suffix = '' }) {
-  const rounded = Number((value / size).toPrecision(3));
+  const rounded = Number((value / size).toPrecision(3)) || 0;
   const magnitude = Math.abs(rounded);
-  const isExtreme = magnitude >= 1e6 || (magnitude > 0 && magnitude < 1e-4);
-  const digits = isExtreme ? rounded.toExponential() : String(rounded);
+  const isExtreme = magnitude >= 1e6 || (magnitude > 0 && magnitude < 1e-9);
+  const digits = isExtreme ? rounded.toExponential() : rounded.toLocaleString('en', { maximumSignificantDigits: 3 });
   return (name && rounded ? `${digits} ${name}` : digits) + suffix;
 }
 

@@ -12,10 +12,12 @@ import { button, fill, h, setText, svg, update } from '../page/dom.js';
 import { counted, moment, number, percent, rate } from '../page/format.js';
 import { MAX_SOURCE_LENGTH, shorten, sourceStyle } from '../page/line-view.js';
 import { go, hrefOf } from '../page/route.js';
+import { silenceAfter, silenceNow } from './silence.js';
 
 /** @import { Line } from '../common/line.js' */
 /** @import { Chart } from '../common/steps.js' */
 /** @import { DatedRise, Explanation } from './rises.js' */
+/** @import { Silence } from './silence.js' */
 /** @import { ErrorGroup, ErrorGroups, Group } from './survey.js' */
 
 const TOP_SHAPES = 5;
@@ -24,6 +26,22 @@ const FAILING_SERVICES = 3;
 
 /** @param {ErrorGroup} group */
 const isFatal = (group) => rankOf(group.level) < ERROR;
+
+/** @param {string[]} names */
+function listOf(names) {
+  const others = names.length - FAILING_SERVICES;
+  const listed = others > 1 ? [...names.slice(0, FAILING_SERVICES), `${number(others)} more`] : names;
+  return new Intl.ListFormat('en-GB').format(listed);
+}
+
+/**
+ * @param {Silence} silence
+ * @param {string} label
+ */
+function silenceText({ since, names }, label) {
+  const senders = listOf(names.map((name) => name || `streams without ${label}`));
+  return `${senders && `from ${senders} `}since about ${moment(since)}`;
+}
 
 /**
  * Fatal lines are rare and matter most, so they are listed whatever their number.
@@ -90,10 +108,11 @@ export class Errors {
 
   /**
    * Names the services that had errors within the last minute or so.
+   * @param {Chart} chart
    * @param {Group[]} groups the worst first; none for a past range
    * @param {string} label
    */
-  drawFailing(groups, label) {
+  drawFailing(chart, groups, label) {
     if (this.#failing.matches(':focus-within')) return;
     const failing = groups.filter((group) => group.errorRate > 0);
     const named = failing
@@ -109,17 +128,19 @@ export class Errors {
       ]);
     const others = failing.length - FAILING_SERVICES;
     this.#failing.hidden = !groups.some((group) => group.errors);
+    const silence = silenceNow(chart, groups);
     if (failing.length) fill(this.#failing, 'Errors now: ', ...named, others > 0 && ` and ${number(others)} more`);
+    else if (silence) fill(this.#failing, `No lines have arrived ${silenceText(silence, label)}`);
     else fill(this.#failing, 'No errors now');
   }
 
   /**
-   * @param {Chart} chart
+   * @param {{ chart: Chart, groups: Group[] }} counts
    * @param {DatedRise | undefined} rise
    * @param {Line | undefined} last
    * @param {string} label
    */
-  drawRise(chart, rise, last, label) {
+  drawRise({ chart, groups }, rise, last, label) {
     const at = rise ? (rise.from - chart.start) / (chart.size * chart.counts.length) : -1;
     const ticks = timeTicks(chart).filter((tick) => at < 0 || Math.abs(tick.at - at) > (at > 0.9 ? 0.3 : 0.16));
     this.#axis.draw(rise && at >= 0 ? [...ticks, { at, text: moment(rise.from), style: 'since' }] : ticks);
@@ -128,18 +149,31 @@ export class Errors {
 
     const line = rise?.first ?? last;
     if (!line) return void fill(this.#since, 'in this range');
-    const name = line.stream.labels[label];
+    const names = rise?.origins ?? [line.stream.labels[label]].filter(Boolean);
     const isEarlier = toMs(line.ts) < chart.start;
-    const place = { terms: [fieldTerm(label, [name])], line: line.ts, ...(isEarlier && { from: rise?.range.from }) };
-    const link = name && h('a', { href: hrefOf(place) }, name);
+    const place = { terms: [fieldTerm(label, names)], line: line.ts, ...(isEarlier && { from: rise?.range.from }) };
+    const link = names.length > 0 && h('a', { href: hrefOf(place) }, listOf(names));
+    const origin = link ? [link, names.length > 1 && ' together'] : [];
     const time = moment(toMs(line.ts));
-    if (!rise) {
-      fill(this.#since, 'the last at ', h('b', '', time), link && ', in ', link);
+    if (!rise) return void fill(this.#since, 'the last at ', h('b', '', time), link && ', in ', link);
+    if (rise.to === undefined && groups.some((group) => group.errorRate > 0)) {
+      return void fill(this.#since, h('b', 'bad', `a rise since ${time}`), link && ', first in ', ...origin);
+    }
+
+    const to = rise.to ?? toMs((last ?? line).ts) + 1;
+    const silence = silenceAfter(chart, groups, { from: rise.from, to });
+    const began = [link && '; it began in ', ...origin];
+    if (silence) {
+      fill(
+        this.#since,
+        `a rise from ${time}, and `,
+        h('b', 'bad', `no lines ${silenceText(silence, label)}`),
+        ...began,
+      );
     } else if (rise.to === undefined) {
-      fill(this.#since, h('b', 'bad', `a rise since ${time}`), link && ', first in ', link);
+      fill(this.#since, `a rise from ${time} had its last error at `, h('b', '', moment(to - 1, rise.from)), ...began);
     } else {
-      const period = `${time} to about ${moment(rise.to, rise.from)}`;
-      fill(this.#since, `a rise from ${period} `, h('b', '', 'is over'), link && '; it began in ', link);
+      fill(this.#since, `a rise from ${time} to about ${moment(to, rise.from)} `, h('b', '', 'is over'), ...began);
     }
   }
 
@@ -150,8 +184,8 @@ export class Errors {
    */
   drawExplanation(rise, explanation) {
     if (!rise || this.#explanation.matches(':focus-within')) return;
-    const { from, to, range } = rise;
-    const href = hrefOf({ terms: [], view: 'chart', from: range.from, compare: { from, to } });
+    const { from, comparedFrom, to, range } = rise;
+    const href = hrefOf({ terms: [], view: 'chart', from: range.from, compare: { from: comparedFrom, to } });
     fill(
       this.#explanation,
       ...(explanation ? describe(explanation) : []),
@@ -218,7 +252,7 @@ function describe({ row, comparison: { range, baseline, sample } }) {
   return [
     'What is different: ',
     h('b', '', shorten(title, 80)),
-    `, in ${share(row.lines, range.lines)} of the lines of the rise and ${share(row.baseline_lines, baseline.lines)} of the rest`,
+    `, in ${share(row.lines, range.lines)} of the lines around the rise and ${share(row.baseline_lines, baseline.lines)} of the rest`,
     sample ? ', by a sample. ' : '. ',
   ];
 }

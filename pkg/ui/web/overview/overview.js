@@ -26,6 +26,7 @@ import { Survey } from './survey.js';
 /** @import { Failure } from '../common/api.js' */
 /** @import { Chart } from '../common/steps.js' */
 /** @import { Screen } from '../main.js' */
+/** @import { Group } from './survey.js' */
 
 const COUNT_INTERVAL = 15 * SECOND;
 const NEWEST_LINES = 11;
@@ -204,8 +205,8 @@ export class Overview {
     const errors = this.#errors.drawCounts(chart);
     if (!api.closed) alerts.setTitle(errors ? counted(errors, 'error') : 'no errors');
     this.#mix.draw(chart);
-    this.#errors.drawFailing(route.to ? [] : groups, survey.label);
-    await Promise.all([this.#drawErrors(survey, chart, errors), this.services.draw(survey, groups)]);
+    this.#errors.drawFailing(chart, route.to ? [] : groups, survey.label);
+    await Promise.all([this.#drawErrors(survey, { chart, groups }, errors), this.services.draw(survey, groups)]);
     [this.#failure, this.#countedAt] = [null, begin];
     if (!route.to && this.#nextCountAt) this.#nextCountAt = now() + Math.max(COUNT_INTERVAL, 4 * (now() - begin));
     this.#drawBanner();
@@ -214,19 +215,19 @@ export class Overview {
   /**
    * Answers that take a pass over all lines come last, and the next count does not wait for them.
    * @param {Survey} survey
-   * @param {Chart} chart
+   * @param {{ chart: Chart, groups: Group[] }} counts
    * @param {number} errors
    */
-  async #drawErrors(survey, chart, errors) {
+  async #drawErrors(survey, counts, errors) {
     const turn = ++this.#turn;
-    const finding = errors ? survey.rises.find(chart) : undefined;
+    const finding = errors ? survey.rises.find(counts.chart) : undefined;
     const sampling = survey.groupNewestErrors(errors).then((sample) => {
       // Exact counts stay until the next ones arrive.
       if (!(sample.isSample && this.#hasAllErrors)) this.#errors.drawGroups(sample, survey.label);
       return sample;
     });
     const [rise, sample] = await Promise.all([finding, sampling]);
-    this.#errors.drawRise(chart, rise, sample.newest, survey.label);
+    this.#errors.drawRise(counts, rise, sample.newest, survey.label);
 
     const refine = async () => {
       const all = sample.isSample && sample.hasShapes ? await survey.groupAllErrors(sample, chooseListed) : undefined;

@@ -12,17 +12,24 @@ import { Paced } from './paced.js';
 /** @import { Comparison, Row, Span } from '../common/comparison.js' */
 /** @import { Line } from '../common/line.js' */
 /** @import { Chart } from '../common/steps.js' */
-/** @import { Survey } from './survey.js' */
+/** @import { ErrorSample, Survey } from './survey.js' */
 
 /**
- * `to` is absent while the rise lasts. `range` holds the rise and its baseline.
- * @typedef {{ first: Line, from: number, to?: number, range: Span }} DatedRise
+ * @typedef {object} DatedRise
+ * @property {Line} first
+ * @property {string[]} origins the services that may have been the first
+ * @property {number} from
+ * @property {number} [to] absent while the rise lasts
+ * @property {number} comparedFrom the start of the span that is compared
+ * @property {Span} range holds that span and its baseline
  */
 /** @typedef {{ row: Row, comparison: Comparison }} Explanation */
 
 /** A rise may begin this many steps before its counts stand out. */
 const LEAD_STEPS = 3;
 const RISE_SAMPLE = 300;
+/** A cause comes before its errors, so a comparison begins this much earlier. */
+const CAUSE_LEAD = MINUTE;
 /** An error belongs to a rise if fewer stray errors than this are expected so shortly before it. */
 const MAX_CHANCE = 0.05;
 
@@ -92,30 +99,64 @@ export class Rises {
     if (!rise) return undefined;
 
     const timeOf = (/** @type {number} */ step) => start + (step - HISTORY_STEPS) * size;
-    const first = await this.#firstLine(timeOf(rise.start), size, rise.usual);
+    const { survey } = this;
+    const { counted } = survey;
+    const begin = timeOf(rise.start);
+    const sampled = { from: begin - 2 * LEAD_STEPS * size, to: begin + LEAD_STEPS * size };
+    const samples = await Promise.all([
+      survey.errors(sampled.from, begin, RISE_SAMPLE, 'backward'),
+      survey.errors(begin, sampled.to, RISE_SAMPLE, 'forward'),
+    ]);
+    const first = this.#firstLine(samples, begin, size, rise.usual);
     if (!first) return undefined;
 
-    const { counted } = this.survey;
+    const origins = this.#origins(first, samples, { ...sampled, to: Math.min(sampled.to, counted.to) });
     const from = Math.floor(toMs(first.ts) / SECOND) * SECOND;
     const to = rise.isOver ? timeOf(rise.end) : undefined;
-    // The baseline is at least as long as the rise.
-    const length = (to ?? counted.to) - from;
-    return { first, from, to, range: { from: Math.min(counted.from, counted.to - 2 * length), to: counted.to } };
+    // Young logs keep half of their calm time for the baseline.
+    const calm = Math.max(0, from - timeOf(steps.findIndex((step) => step.lines > 0)));
+    const comparedFrom = from - Math.min(CAUSE_LEAD, Math.floor(calm / 2 / SECOND) * SECOND);
+    // The baseline is at least as long as the compared span.
+    const length = (to ?? counted.to) - comparedFrom;
+    const range = { from: Math.min(counted.from, counted.to - 2 * length), to: counted.to };
+    return { first, origins, from, to, comparedFrom, range };
   }
 
   /**
+   * The service of the first line, and those whose errors rose within the precision of its times.
+   * @param {Line} first
+   * @param {ErrorSample[]} samples
+   * @param {Span} sampled
+   */
+  #origins(first, [{ lines: before }, { lines: during }], sampled) {
+    const timeOf = (/** @type {Line} */ line) => toMs(line.ts);
+    const start = timeOf(first);
+    const from = before.length === RISE_SAMPLE ? timeOf(before[0]) : sampled.from;
+    const to = during.length === RISE_SAMPLE ? timeOf(during[RISE_SAMPLE - 1]) : sampled.to;
+    const services = new Map(groupLines([...before, ...during], this.#serviceOf));
+    const own = this.#serviceOf(first);
+    const precision = services.get(own)?.every((line) => timeOf(line) % SECOND === 0) ? SECOND : 1;
+
+    const others = [...services].filter(([name, lines]) => {
+      const later = lines.filter((line) => timeOf(line) >= start);
+      const hasRisen = later.length * (start - from) >= 2 * (lines.length - later.length) * (to - start);
+      return name !== own && later.length > 0 && timeOf(later[0]) - start <= precision && hasRisen;
+    });
+    return [own, ...others.map(([name]) => name)].filter(Boolean).sort();
+  }
+
+  /** @param {Line} line */
+  #serviceOf = (line) => line.stream.labels[this.survey.label] ?? '';
+
+  /**
    * The first error of a rise whose counts stand out from `begin` on. Stray errors do not count.
+   * @param {ErrorSample[]} samples the errors before `begin`, and from then on
    * @param {number} begin
    * @param {number} size
    * @param {number} usual errors per step before the rise
    */
-  async #firstLine(begin, size, usual) {
-    const { survey } = this;
+  #firstLine(samples, begin, size, usual) {
     const lead = LEAD_STEPS * size;
-    const samples = await Promise.all([
-      survey.errors(begin - 2 * lead, begin, RISE_SAMPLE, 'backward'),
-      survey.errors(begin, begin + lead, RISE_SAMPLE, 'forward'),
-    ]);
     const [before, during] = samples.map((sample) => sample.lines);
     if (!during.length || !samples.every((sample) => sample.hasShapes)) return during.at(0);
 
@@ -140,18 +181,17 @@ export class Rises {
    * @param {Line[]} during
    */
   #firstOfGrown(before, during) {
-    const serviceOf = (/** @type {Line} */ line) => line.stream.labels[this.survey.label] ?? '';
-    const earlier = new Map(groupLines(before, serviceOf));
+    const earlier = new Map(groupLines(before, this.#serviceOf));
     const growth = (/** @type {[string, Line[]]} */ [name, lines]) =>
       lines.length / during.length - (earlier.get(name)?.length ?? 0) / (before.length || 1);
-    return groupLines(during, serviceOf).sort((a, b) => growth(b) - growth(a))[0][1][0];
+    return groupLines(during, this.#serviceOf).sort((a, b) => growth(b) - growth(a))[0][1][0];
   }
 
   /**
    * The best explanation of a rise. It is undefined if nothing differs, or the server cannot tell.
    * @param {DatedRise} rise
    */
-  explain({ from, to, range }) {
+  explain({ comparedFrom: from, to, range }) {
     const { api, schema } = this.survey;
     return this.#explanation.get(`${from} ${to}`, async () => {
       const span = { from, to: to ?? range.to };

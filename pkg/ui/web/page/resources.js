@@ -5,6 +5,7 @@ import { fieldTerm } from '../common/filter.js';
 import { hasKubernetes } from '../common/kubernetes.js';
 import { SERVICE_NAME, toLogql } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
+import { ROUTE } from '../common/request.js';
 import { loadSchema } from '../common/schema.js';
 import { openDialog } from './dialog.js';
 import { button, fill, form, h, setText, textInput, update } from './dom.js';
@@ -34,7 +35,7 @@ export function resourceLabels({ service, labels }) {
 }
 
 /** @param {string} label */
-export const labelTitle = (label) => (label === SERVICE_NAME ? 'service' : label);
+export const labelTitle = (label) => (label === SERVICE_NAME ? 'service' : label === ROUTE ? 'URL' : label);
 
 /**
  * @param {Api} api

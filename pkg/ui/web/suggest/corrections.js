@@ -15,6 +15,8 @@ import {
 } from '../common/filter.js';
 import { LEVELS } from '../common/levels.js';
 import { DETECTED_LABEL } from '../common/logql.js';
+import { magnitudeOf, NUMBER, operandOf } from '../common/magnitude.js';
+import { formOf, unitOf } from '../explore/units.js';
 import { rewritesOf } from './habits.js';
 import { firstLogQuery, matchersOf, stringValue } from './logql-text.js';
 import { nearest, nearNames } from './near.js';
@@ -25,6 +27,11 @@ import { nearest, nearNames } from './near.js';
 /**
  * `text` is the part of the filters that differs.
  * @typedef {{ terms: Term[], text: string, why: string, lines: number }} Correction
+ */
+
+/**
+ * `isCertain` if the filter that it replaces cannot match.
+ * @typedef {{ terms: Term[], why: string, isCertain?: boolean }} Replacement
  */
 
 const MAX_CORRECTIONS = 3;
@@ -163,11 +170,33 @@ export async function nearQueries(query, catalog) {
 }
 
 /**
+ * A comparison with a duration or a size finds no plain number. This one is in the field's unit.
+ * @param {FieldTerm} term
+ * @param {Term[]} scope
+ * @param {Catalog} catalog
+ * @returns {Promise<Replacement[]>}
+ */
+async function withoutUnit({ name, op, values: [value] }, scope, catalog) {
+  const form = formOf([value]);
+  if (!/[<>]/.test(op) || !form || form === 'number') return [];
+  const { fields } = await catalog.sample([...scope, fieldTerm(name, [''], '!=')]);
+  const values = [...(fields.get(name)?.values.keys() ?? [])];
+  if (!values.some((one) => NUMBER.test(one)) || formOf(values) !== 'number') return [];
+
+  const unit = unitOf(name, 'number');
+  const isKnown = unit.kind === unitOf(name, form).kind;
+  const amount = isKnown ? magnitudeOf(value) / unit.factor : Number.parseFloat(value);
+  const meant = fieldTerm(name, [operandOf(String(Number(amount.toPrecision(12))))], op);
+  const why = `with ${writeTerm(meant)}, because ${name} is a plain number${isKnown ? ` of ${unit.name}` : ''}`;
+  return [{ terms: [meant], why, isCertain: true }];
+}
+
+/**
  * Terms that may stand in place of one, best first.
  * @param {Term} term
  * @param {Term[]} scope
  * @param {Catalog} catalog
- * @returns {Promise<{ terms: Term[], why: string }[]>}
+ * @returns {Promise<Replacement[]>}
  */
 async function replacementsOf(term, scope, catalog) {
   if (term.kind === 'logql')
@@ -185,11 +214,12 @@ async function replacementsOf(term, scope, catalog) {
     replacements.push(...[terms, ...near.map((one) => [one])].map((own) => ({ terms: own, why })));
   }
   const near = term.kind === 'field' ? await nearTerms(term, scope, catalog) : [];
-  return [...replacements, ...near.map((one) => ({ terms: [one], why: '' }))];
+  const plain = term.kind === 'field' ? await withoutUnit(term, scope, catalog) : [];
+  return [...plain, ...replacements, ...near.map((one) => ({ terms: [one], why: '' }))];
 }
 
 /**
- * Only filters that find lines are returned.
+ * Only filters that find lines are returned, and those that repair a certain fault.
  * @param {Term[]} terms
  * @param {Catalog} catalog
  */
@@ -207,9 +237,7 @@ export async function correctionsOf(terms, catalog) {
   // Several filters may be wrong at once, so the best replacement of each is tried together.
   const together = { terms: terms.flatMap((term, at) => choices[at][0]?.terms ?? term), why: '' };
   const single = choices.flatMap((own, at) =>
-    own
-      .slice(0, MAX_CORRECTIONS + 1)
-      .map(({ terms: added, why }) => ({ terms: terms.toSpliced(at, 1, ...added), why })),
+    own.slice(0, MAX_CORRECTIONS + 1).map((one) => ({ ...one, terms: terms.toSpliced(at, 1, ...one.terms) })),
   );
   // An operator that could not be applied is a word among the terms.
   const bare = writeFilter(terms).replace(/(?<!\S)"(OR|AND|NOT)"i(?!\S)/gi, '$1');
@@ -232,7 +260,8 @@ export async function correctionsOf(terms, catalog) {
     const metric = metricQueryOf(candidate.terms);
     const lines = await catalog.count(metric ? firstLogQuery(metric) : candidate.terms).catch(() => 0);
     const changed = candidate.terms.filter((term) => !written.includes(writeTerm(term)));
-    if (lines) found.push({ ...candidate, text: writeFilter(changed.length ? changed : candidate.terms), lines });
+    if (lines || 'isCertain' in candidate)
+      found.push({ ...candidate, text: writeFilter(changed.length ? changed : candidate.terms), lines });
   }
   return found;
 }
