@@ -11,7 +11,7 @@ import { loadSchema } from './common/schema.js';
 import { toMs, toTs } from './common/time.js';
 import { closeDialog, openDialog } from './page/dialog.js';
 import { button, fill, form, h, textInput } from './page/dom.js';
-import { counted, moment, percent, rangeName } from './page/format.js';
+import { counted, moment, rangeName, share } from './page/format.js';
 import { levelStyle } from './page/line-view.js';
 
 /** @import { Line } from './common/line.js' */
@@ -27,7 +27,7 @@ const MAX_ROUNDS = 8;
 export async function openColumnChoice(viewer) {
   const { columns } = viewer;
   const { lines, fields } = await viewer.call('summarizeFields', MAX_FIELDS);
-  const shares = new Map(fields.map((field) => [field.name, `${percent(field.lines, lines)} %`]));
+  const shares = new Map(fields.map((field) => [field.name, share(field.lines, lines)]));
   shares.delete('level');
   const input = textInput({
     class: 'input',
@@ -78,7 +78,13 @@ async function findLargest(viewer, name) {
   const { from, to } = viewer.fixedRange();
   const range = { start: toTs(from), end: toTs(to) };
   let condition = fieldTerm(name, ['-?[0-9].*'], '=~');
-  const schema = await loadSchema(api, range.start, range.end, [...viewer.terms, condition]);
+  const schema = await loadSchema(
+    api,
+    range.start,
+    range.end,
+    [...viewer.terms, condition],
+    viewer.screen.route.searched,
+  );
   api.keepsParsed = viewer.terms.some((term) => term.kind === 'logql');
 
   /** @type {Map<string, { line: Line, value: string, magnitude: number }>} */

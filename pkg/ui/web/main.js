@@ -1,7 +1,7 @@
 // Entry of the page: shows the screen that the address names.
 
 import { Api } from './common/api.js';
-import { MINUTE, SECOND } from './common/time.js';
+import { SECOND } from './common/time.js';
 import { Overview } from './overview/overview.js';
 import { access, accessEvents } from './page/access.js';
 import { Alerts } from './page/alerts.js';
@@ -37,8 +37,9 @@ let viewer;
 
 function onLoadError() {
   lifetime.abort();
-  fill(document.body, h('p', 'empty', 'A part of the page could not be loaded. It tries again in a minute.'));
-  setTimeout(() => location.reload(), MINUTE);
+  fill(document.body, h('p', 'empty', 'A part of the page could not be loaded. It keeps trying.'));
+  // start.js listens.
+  dispatchEvent(new Event('loadfailed'));
 }
 
 async function loadAccess() {

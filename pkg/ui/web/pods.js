@@ -1,7 +1,7 @@
 // Entry of the dialog with the tree of Kubernetes, which is loaded on demand.
 
 import { Api, failureOf } from './common/api.js';
-import { addTerms, minimumLevel } from './common/filter.js';
+import { addTerms, minimumLevel, writeFilter } from './common/filter.js';
 import { SPELLINGS } from './common/kubernetes.js';
 import { ERROR } from './common/levels.js';
 import { alignedStart, boundsOf, spanOf } from './common/range.js';
@@ -77,8 +77,10 @@ export async function openPods(screenApi, range) {
     // The lines begin with a whole step, so the counts there agree.
     const start = toTs(alignedStart(range, stepSize(spanOf(range), HISTOGRAM_STEPS)));
     const { end } = boundsOf(range);
-    const schema = await loadSchema(api, start, end, []);
-    const census = new Census(api, schema, { start, end });
+    const unfiltered = await loadSchema(api, start, end, []);
+    const filters = otherTerms(unfiltered);
+    const schema = filters.length ? await loadSchema(api, start, end, filters) : unfiltered;
+    const census = new Census(api, schema, { start, end }, filters);
     const tallies = await census.count();
 
     const changed = () => {
@@ -86,6 +88,7 @@ export async function openPods(screenApi, range) {
       const names = chosen.slice(0, MAX_NAMED).map((node) => node.name);
       setText(summary, names.join(', ') + (chosen.length > MAX_NAMED ? ` and ${chosen.length - MAX_NAMED} more` : ''));
       const notes = [
+        filters.length > 0 && `Counted with ${writeFilter(filters)}.`,
         !tallies.length && 'No line of this range has the label of a namespace.',
         tallies.length > 0 && !view.shown.length && 'Nothing has this name.',
         view.omitted > 0 && `${counted(view.omitted, 'more row')}. Type to narrow the tree.`,
@@ -97,8 +100,8 @@ export async function openPods(screenApi, range) {
     /** @type {TreeView} */
     const view = new TreeView(buildTree(tallies), {
       follow(nodes, onlyErrors) {
-        const terms = [...termsOf(nodes, tallies, schema), ...otherTerms(schema)];
-        go({ terms: addTerms(terms, onlyErrors ? [minimumLevel(ERROR)] : []) });
+        const terms = [...termsOf(nodes, tallies, schema), ...filters];
+        go({ terms: addTerms(terms, onlyErrors ? [minimumLevel(ERROR)] : []), searched: schema.attributes ?? [] });
       },
       leave: () => input.focus(),
       changed,

@@ -13,7 +13,28 @@ if (location.search) {
   }
 }
 
+/** A page that fails again after a reload waits longer. */
+const [navigation] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType('navigation'));
+const RETRY_DELAY = navigation?.type === 'reload' ? 5000 : 1000;
+let isWaiting = false;
+
+/**
+ * Browsers remember a failed import, so only a reload repeats it. A reload during an outage would
+ * end on an error page, which does not try again.
+ */
+async function reloadWhenReachable() {
+  if (isWaiting) return;
+  isWaiting = true;
+  while (isWaiting) {
+    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
+    const request = fetch(location.origin + location.pathname, { cache: 'no-store', redirect: 'manual' });
+    isWaiting = await request.then(({ status }) => status >= 500).catch(() => true);
+  }
+  location.reload();
+}
+
+addEventListener('loadfailed', reloadWhenReachable);
 import(entry.href).catch((error) => {
-  document.body.textContent = `The page could not be loaded. It tries again in a minute. ${error}`;
-  setTimeout(() => location.reload(), 60_000);
+  document.body.textContent = `The page could not be loaded. It keeps trying. ${error}`;
+  reloadWhenReachable();
 });

@@ -4,7 +4,17 @@ import { shifted, startOf, zoomedOut } from './common/range.js';
 import { DAY, HOUR, MINUTE, now, SECOND } from './common/time.js';
 import { openDialog } from './page/dialog.js';
 import { button, form, h, setText, textInput } from './page/dom.js';
-import { dateTime, dayOf, duration, fromWallClock, notATime, parseTime, rangeName, zoneName } from './page/format.js';
+import {
+  dateTime,
+  dayOf,
+  duration,
+  notATime,
+  parseEnd,
+  parseTime,
+  rangeName,
+  startOfDay,
+  zoneName,
+} from './page/format.js';
 import { field } from './page/pickers.js';
 import { go, lastRange } from './page/route.js';
 import { Calendar } from './time-range/calendar.js';
@@ -12,24 +22,6 @@ import { Calendar } from './time-range/calendar.js';
 /** @import { TimeRange } from './common/range.js' */
 
 const RANGES = [5 * MINUTE, 15 * MINUTE, HOUR, 6 * HOUR, DAY, 7 * DAY];
-
-/** @param {number} day since 1970, in the chosen zone */
-const startOfDay = (day) => fromWallClock(day * DAY);
-
-/**
- * The end of a range. A clock before that of the start is on the next day, and the day of the start
- * alone means its end.
- * @param {string} text
- * @param {number} from
- */
-function parseEnd(text, from) {
-  const to = parseTime(text, from);
-  if (to === undefined || to > from) return to;
-  const nextDay = startOfDay(dayOf(from) + 1);
-  if (to === startOfDay(dayOf(from)) && !/:|\d ?[ap]m/i.test(text)) return nextDay;
-  const next = parseTime(text, nextDay) ?? to;
-  return next > from ? next : to;
-}
 
 /** @param {TimeRange} range */
 function choicesOf(range) {

@@ -185,12 +185,35 @@ test('without access control, the page asks for nothing of it', async (t) => {
 
 test('a view that opens during an outage recovers', async (t) => {
   const { proxy, tab } = await setUp(t);
-  await tab.overview(proxy);
+  // This fetches the viewer, which the first screen would do only when it is idle.
+  await tab.follow(proxy, '');
+  await tab.press('q');
+  await tab.sees('.services tr:last-child time', /\d/);
   proxy.fault = 'down';
   await tab.press('G');
   await tab.sees('.state', /^Connection lost/);
   proxy.fault = 'none';
   await hasAll(tab, 10);
+});
+
+test('parts that fail to load during an outage come within seconds of its end', async (t) => {
+  const { proxy, tab } = await setUp(t);
+  await tab.follow(proxy, 'app=a');
+  await tab.page.route('**/time-range.js', (route) => route.abort(), { times: 1 });
+  await tab.click(/Last 1 h/);
+  await tab.sees('dialog', /could not be loaded/);
+  await tab.press('Escape');
+  await tab.click(/Last 1 h/);
+  await tab.sees('dialog', /Zoom out/);
+  await tab.press('Escape');
+
+  proxy.fault = 'down';
+  await tab.page.getByRole('link', { name: 'Chart', exact: true }).click();
+  await tab.sees('.empty', /could not be loaded/);
+  await sleep(2500);
+  assert.match(await tab.text('.empty'), /keeps trying/);
+  proxy.fault = 'none';
+  await tab.sees('.legend tbody', /10/, 25_000);
 });
 
 test('a name that points at a local server needs a proxy', async (t) => {

@@ -138,3 +138,18 @@ test('on a phone, a count of errors leads to as many lines', async (t) => {
   await tab.page.locator('.tree .bad').first().click();
   await tab.shows(4);
 });
+
+test('the tree counts with the filters that following keeps', async (t) => {
+  const tab = await (await Tab.create(browser, t)).follow(server, 'namespace=blog "n=1"');
+  await tab.press('K');
+  await tab.sees('dialog', /Counted with "n=1"/);
+  assert.deepEqual(await rowsOf(tab), [
+    'shop, namespace, 1 error, 2 lines',
+    'blog, namespace, 0 errors, 2 lines',
+    'edge, namespace, 0 errors, 1 line',
+    'bulk, namespace, 0 errors, 0 lines',
+  ]);
+  await tab.page.getByLabel('Narrow the tree').fill('edge');
+  await tab.press('Enter');
+  await tab.shows(1);
+});

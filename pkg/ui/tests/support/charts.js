@@ -74,7 +74,7 @@ export async function leadsTo(tab, follow, lines) {
  */
 export async function savedRows(tab, button) {
   const [download] = await Promise.all([tab.page.waitForEvent('download'), tab.click(button)]);
-  return readFileSync(await download.path(), 'utf8')
-    .trimEnd()
-    .split('\r\n');
+  const text = readFileSync(await download.path(), 'utf8');
+  assert.equal(text[0], '\ufeff');
+  return text.slice(1).trimEnd().split('\r\n');
 }

@@ -87,6 +87,9 @@ test('a metric query is never text, and text is no metric query', () => {
     '# errors\nquantile_over_time(0.9, {a="b"} | unwrap x [1m])',
     'topk(3, bytes_rate({a="b"}[1m]',
     'sum(rate({}[1m]))',
+    'rat({app="db"}[1m])',
+    'summ by (app) (rate({a="b"}[1m]))',
+    'approx_topk(3, sum by (a) (rate({a="b"}[1m])))',
   ];
   for (const query of queries) {
     assert.equal(searchOf(query), null, query);

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { fieldTerm, filterOf, parseFilter, searchOf, withoutColons, writeFilter } from '../../web/common/filter.js';
 import { LEVELS } from '../../web/common/levels.js';
 import { toLogql } from '../../web/common/logql.js';
-import { clock, parseTime } from '../../web/page/format.js';
+import { clock, parseTime, share } from '../../web/page/format.js';
 import { parseRoute } from '../../web/page/route.js';
 import { settings } from '../../web/page/settings.js';
 import { FILTER_CASES } from '../support/filter-cases.js';
@@ -104,4 +104,35 @@ test('times are read as the shared cases say', (t) => {
     settings.zone = zone;
     assert.equal(parseTime(text), time ? Date.parse(time) : undefined, `${text} at ${now} in ${zone}`);
   }
+});
+
+test('a link says that its OR is searched as text', () => {
+  const problemOf = (/** @type {string} */ q) => parseRoute(`?${new URLSearchParams({ q })}`).problem;
+  for (const q of ['app=api OR status>=500', 'app=api or pod=a', 'app=api (timeout OR refused)', '(a OR b)'])
+    assert.match(problemOf(q), /searched as text\. OR joins texts/, q);
+  for (const q of ['app=api timeout OR refused', 'app=a OR app=b', 'a=1 "OR"i b OR c', '{a="b"} | c="d" OR e="f"'])
+    assert.equal(problemOf(q), '', q);
+});
+
+test('a clock that ends the range of a link is the first such time after its start', (t) => {
+  t.mock.timers.enable({ apis: ['Date'], now: Date.parse('2026-03-10T14:05:00Z') });
+  settings.zone = 'UTC';
+  for (const [from, to, range] of [
+    ['13:00', '18:00', '03-10T13:00 03-10T18:00'],
+    ['23:00', '01:00', '03-09T23:00 03-10T01:00'],
+    ['13:00', '1am', '03-10T13:00 03-11T01:00'],
+    ['2026-03-01 10:00', '12:00', '03-01T10:00 03-01T12:00'],
+    ['2026-03-01', '2026-03-01', '03-01T00:00 03-02T00:00'],
+  ]) {
+    const { route, problem } = parseRoute(
+      `?${new URLSearchParams({ from, to, 'compare.from': from, 'compare.to': to })}`,
+    );
+    assert.equal([route.from, route.to].map((ms) => new Date(ms ?? 0).toISOString().slice(5, 16)).join(' '), range);
+    assert.deepEqual([route.compare?.to, problem], [route.to, '']);
+  }
+});
+
+test('only the whole is 100 %, and only nothing is 0 %', () => {
+  const shares = [0, 1, 500, 996, 1000].map((part) => share(part, 1000));
+  assert.deepEqual(shares, ['0 %', '<1 %', '50 %', '>99 %', '100 %']);
 });

@@ -2,11 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { hasStrayOr } from '../../web/common/filter.js';
 import { shifted, zoomedOut } from '../../web/common/range.js';
 import { HOUR } from '../../web/common/time.js';
 import { nearValues } from '../../web/suggest/corrections.js';
 import { spotAt } from '../../web/suggest/filter-lists.js';
-import { hasStrayOr, rewritesOf } from '../../web/suggest/habits.js';
+import { rewritesOf } from '../../web/suggest/habits.js';
 import { placeAt, repairLogql } from '../../web/suggest/logql-text.js';
 import { containing, nearest, nearNames } from '../../web/suggest/near.js';
 import { randomText, seeded } from '../support/random.js';

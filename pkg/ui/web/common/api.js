@@ -252,13 +252,21 @@ export class Api {
 }
 
 /**
+ * A log query as the start of a range. The line break ends a comment. The lines of a parser's
+ * errors are shown, so they are counted too.
+ * @param {string} query
+ * @param {boolean} [mayHaveErrors]
+ */
+export const countable = (query, mayHaveErrors = /\|\s*\w/.test(query)) =>
+  `${query}${query.includes('#') ? '\n' : ' '}${mayHaveErrors ? '| drop __error__, __error_details__ ' : ''}`;
+
+/**
  * The metric query that counts what a log query returns. A range of LogQL includes its end and not
- * its start; the offset reverses that. The line break ends a comment in the query.
+ * its start; the offset reverses that.
  * @param {string} query
  * @param {string[]} by
  * @param {string} range
  */
 export function countQuery(query, by, range) {
-  const stages = /\|\s*\w/.test(query) ? '| drop __error__, __error_details__ ' : '';
-  return `sum${by.length ? ` by (${by})` : ''} (count_over_time(${query}\n${stages}[${range}] offset 1ns))`;
+  return `sum${by.length ? ` by (${by})` : ''} (count_over_time(${countable(query)}[${range}] offset 1ns))`;
 }

@@ -3,9 +3,8 @@
 // of the text, so it is taken only where it finds more or costs little.
 
 import { attributeNames } from './attributes.js';
-import { fieldTerm } from './filter.js';
 import { attributesMatch, searchesAttributes, toLogql } from './logql.js';
-import { groupLines } from './shapes.js';
+import { samplesByService } from './sampling.js';
 
 /** @import { Api } from './api.js' */
 /** @import { Term } from './filter.js' */
@@ -47,17 +46,16 @@ export const selectionOf = (terms, schema) =>
  * @param {Schema} schema
  */
 async function sampleRecords(api, newest, selection, schema) {
+  /** @param {Term[]} leftOut */
+  const load = (leftOut) =>
+    api.lines({
+      ...newest,
+      query: `${toLogql([...selection, ...leftOut], schema)}\n| ${IS_RECORD}`,
+      limit: SAMPLE_LINES,
+    });
   const records = [];
-  const terms = [...selection];
-  for (let sample = 0; sample < MAX_SAMPLES; sample++) {
-    const query = `${toLogql(terms, schema)}\n| ${IS_RECORD}`;
-    const { lines, cursor } = await api.lines({ ...newest, query, limit: SAMPLE_LINES });
+  for await (const { lines } of samplesByService(load, { service: schema.service, rounds: MAX_SAMPLES, loudFrom: 1 }))
     records.push(...lines);
-    if (!cursor) break;
-
-    const services = groupLines(lines, (line) => line.stream.labels[schema.service] ?? '').map(([name]) => name);
-    terms.push(fieldTerm(schema.service, services, '!='));
-  }
   return records;
 }
 
@@ -67,11 +65,13 @@ async function sampleRecords(api, newest, selection, schema) {
  * @param {Newest} newest
  * @param {Term[]} terms
  * @param {Schema} schema
+ * @param {string[]} [given] the attributes, if they are chosen already
  * @returns {Promise<Pick<Schema, 'attributes' | 'checkedAttributes'>>}
  */
-export async function chooseAttributes(api, newest, terms, schema) {
+export async function chooseAttributes(api, newest, terms, schema, given) {
   const texts = terms.filter(searchesAttributes);
   if (!texts.length) return {};
+  if (given) return given.length ? { attributes: given.slice(0, MAX_TESTS / texts.length) } : {};
 
   const selection = selectionOf(terms, schema);
   const query = toLogql(selection, schema);

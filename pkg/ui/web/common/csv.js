@@ -1,5 +1,8 @@
 // Cells of CSV files.
 
+/** Without it, spreadsheets guess another encoding than UTF-8. */
+export const BYTE_ORDER_MARK = '\ufeff';
+
 const FORMULA = /^([\t\r]|[\s\p{Cc}]*[=+\-@＝＋－＠])/u;
 const NEEDS_QUOTES = /^[\s\p{Cc}]|[,;\t"\n\r]/u;
 

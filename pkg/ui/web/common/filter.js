@@ -33,9 +33,13 @@ const FORMS = [
 const TERM = new RegExp(String.raw`(?<not>[-!](?=[^\s-]))?(?:${FORMS.join('|')})(?!\S)`, 'g');
 const OPERATOR = /^(OR|AND|NOT)$/i;
 const NAME_AND_COLON = new RegExp(String.raw`${QUOTED}|(?<=(?:^|\s)[-!=]?)(\w[\w.-]*):(?=[^\s/:=<>])`, 'g');
-const METRIC_FUNCTIONS = String.raw`sum|avg|min|max|count|std(?:dev|var)|topk|bottomk|sort(?:_desc)?|vector|label_replace|(?:bytes_)?rate|rate_counter|\w+_over_time`;
+export const PARENTHESES = new RegExp(String.raw`${QUOTED}|(?<!\S)\(([^()]+ (?:OR|AND) [^()]+)\)(?!\S)`, 'g');
+export const STRAY_OR = 'OR joins texts, or values of one name. It needs no parentheses.';
+const METRIC_FUNCTIONS = String.raw`sum|avg|min|max|count|std(?:dev|var)|(?:approx_)?topk|bottomk|variants|sort(?:_desc)?|vector|label_replace|(?:bytes_)?rate|rate_counter|\w+_over_time`;
+/** Any word counts as a function if a selector follows, so that a typing error gets its message. */
+const MISSPELLED_CALL = String.raw`[a-z_]\w*(?:\s+(?:by|without)\b)?\s*\((?:[^"]*\()?\s*\{\s*\w+\s*(?:=~?|![=~])\s*["\x60]`;
 const METRIC_START = new RegExp(
-  String.raw`^(?:#.*\n|[\s\d.(*/%^+-])*(?:${METRIC_FUNCTIONS})\s*(?:\(|(?:by|without)\s*\()`,
+  String.raw`^(?:#.*\n|[\s\d.(*/%^+-])*(?:(?:${METRIC_FUNCTIONS})\s*(?:\(|(?:by|without)\s*\()|${MISSPELLED_CALL})`,
   'i',
 );
 
@@ -362,6 +366,21 @@ export function searchOf(text) {
   if (terms.length === 1) return first.value ? first : null;
   const isPhrase = terms.every((term) => term.kind === 'text' && term.anyCase && !term.not);
   return isPhrase ? { kind: 'text', value: text.trim(), anyCase: true, not: false } : null;
+}
+
+/**
+ * True if an OR stands between two filters that it cannot join, or within parentheses.
+ * @param {string} text
+ */
+export function hasStrayOr(text) {
+  const tokens = withPhrases(tokensOf(text));
+  const inner = tokens.filter((_, at) => at > 0 && at < tokens.length - 1 && operatorAt(tokens, at) === 'OR');
+  if (!inner.length || isLogql(text)) return false;
+
+  const terms = combine(tokens);
+  const isLeft = inner.some(({ term }) => terms.includes(term));
+  const hasParentheses = text.replace(PARENTHESES, (whole, within) => within ?? whole) !== text;
+  return (isLeft && !searchOf(text)) || hasParentheses;
 }
 
 /**

@@ -20,6 +20,8 @@ import { REQUEST_FIELDS } from './request.js';
 
 /** The server gives this label to every stream, unless `discover_service_name` is empty. */
 export const SERVICE_NAME = 'service_name';
+/** The labels that name a service, the best first. */
+export const SERVICE_LABELS = [SERVICE_NAME, 'app', 'service', 'job', 'container'];
 
 /** The spellings of metadata with an id. LogQL compares names exactly, so a query lists them. */
 const ID_LABELS = [

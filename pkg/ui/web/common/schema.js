@@ -2,10 +2,11 @@
 
 import { chooseAttributes, selectionOf } from './attribute-search.js';
 import { isOnlyDetected } from './fields.js';
-import { fieldTerm } from './filter.js';
-import { followedId, metadataHas, SERVICE_NAME, toLogql } from './logql.js';
+import { QUOTED } from './filter.js';
+import { followedId, metadataHas, SERVICE_LABELS, SERVICE_NAME, toLogql } from './logql.js';
 import { REQUEST_FIELDS } from './request.js';
-import { detectLines, groupLines } from './shapes.js';
+import { samplesByService } from './sampling.js';
+import { detectLines } from './shapes.js';
 
 /** @import { Api } from './api.js' */
 /** @import { Term } from './filter.js' */
@@ -16,11 +17,13 @@ import { detectLines, groupLines } from './shapes.js';
 
 export const NO_REQUESTS = 'the server cannot read the fields of access logs, perhaps because an upgrade is under way';
 
-const SERVICE_LABELS = [SERVICE_NAME, 'app', 'service', 'job', 'container', 'namespace'];
 const SAMPLE_LINES = 300;
 /** A service is judged by this many lines, and then left out of the next sample. */
 const LINES_PER_SERVICE = 5;
 const MAX_SAMPLES = 6;
+/** Each takes up to one request. */
+const MAX_DOUBTFUL_NAMES = 6;
+const SELECTOR = new RegExp(String.raw`\{(?:${QUOTED}|\x60[^\x60]*\x60|[^"\x60}])*\}`);
 
 /**
  * False if the newest lines of every selected service show that parsers find the filter's fields.
@@ -35,17 +38,53 @@ async function mayHaveAccessLines(api, newest, terms, schema) {
   const names = REQUEST_FIELDS.filter((name) => !schema.labels.includes(name) && fields.some((f) => f.name === name));
   if (!names.length) return false;
   const selection = selectionOf(terms, schema);
-  for (let sample = 0; sample < MAX_SAMPLES; sample++) {
-    const { lines, cursor } = await api.lines({ ...newest, query: toLogql(selection, schema), limit: SAMPLE_LINES });
+  /** @param {Term[]} leftOut */
+  const load = (leftOut) =>
+    api.lines({ ...newest, query: toLogql([...selection, ...leftOut], schema), limit: SAMPLE_LINES });
+  const options = { service: schema.service, rounds: MAX_SAMPLES, loudFrom: LINES_PER_SERVICE };
+  let hasLines = false;
+  for await (const { lines, isAll } of samplesByService(load, options)) {
     if (lines.some((line) => names.some((name) => isOnlyDetected(line, name)))) return true;
+    hasLines ||= lines.length > 0;
     // Without any line, nothing is known of those that will come.
-    if (!cursor) return sample === 0 && !lines.length;
-    const services = groupLines(lines, (line) => line.stream.labels[schema.service] ?? '');
-    const judged = services.flatMap(([name, own]) => (own.length >= LINES_PER_SERVICE ? name : []));
-    if (!judged.length) break;
-    selection.push(fieldTerm(schema.service, judged, '!='));
+    if (isAll) return !hasLines;
   }
   return true;
+}
+
+/**
+ * The labels without those that a filter names although no stream of the other filters has them.
+ * Such a name means a field. Of two that exclude each other, the first stays a label.
+ * @param {Api} api
+ * @param {{ start: Ts, end: Ts }} range
+ * @param {Term[]} terms
+ * @param {Schema} schema
+ */
+async function selectedLabels(api, range, terms, schema) {
+  let selection = selectionOf(terms, schema);
+  const names = [...new Set(selection.flatMap((term) => (term.kind === 'field' ? term.name : [])))];
+  const doubtful = names.filter((name) => name !== schema.service).slice(-MAX_DOUBTFUL_NAMES);
+  if (selection.length < 2 || !doubtful.length) return schema.labels;
+
+  /**
+   * @param {Term[]} some
+   * @returns {Promise<string[]>}
+   */
+  const labelsOf = async (some) => {
+    const query = SELECTOR.exec(toLogql(some, schema))?.[0] ?? '';
+    return (await api.json('labels', { ...range, query })).data ?? [];
+  };
+  const present = await labelsOf(selection);
+  let { labels } = schema;
+  for (const name of doubtful.filter((one) => !present.includes(one)).reverse()) {
+    const others = selection.filter((term) => term.kind !== 'field' || term.name !== name);
+    const theirs = others.length ? await labelsOf(others) : [];
+    if (!theirs.length || theirs.includes(name)) continue;
+
+    selection = others;
+    labels = labels.filter((label) => label !== name);
+  }
+  return labels;
 }
 
 /**
@@ -53,13 +92,22 @@ async function mayHaveAccessLines(api, newest, terms, schema) {
  * @param {Ts} start
  * @param {Ts} end
  * @param {Term[]} terms
+ * @param {string[]} [searched] the attributes in which text filters search; else a sample decides
  */
-export async function loadSchema(api, start, end, terms) {
+export async function loadSchema(api, start, end, terms, searched) {
   /** @type {string[]} */
   const found = (await api.json('labels', { start, end })).data ?? [];
   const labels = found.length ? found : [SERVICE_NAME];
   /** @type {Schema} */
-  const schema = { labels, service: SERVICE_LABELS.find((name) => labels.includes(name)) ?? labels[0] };
+  const schema = {
+    labels,
+    service: [...SERVICE_LABELS, 'namespace'].find((name) => labels.includes(name)) ?? labels[0],
+  };
+  // The view reports an invalid filter.
+  const isInvalid = (/** @type {{ status?: number }} */ error) =>
+    error.status === 400 ? false : Promise.reject(error);
+  schema.labels = (await selectedLabels(api, { start, end }, terms, schema).catch(isInvalid)) || labels;
+
   /** @type {Newest} */
   const newest = { start, end, direction: 'backward' };
   const all = toLogql([], schema);
@@ -68,12 +116,9 @@ export async function loadSchema(api, start, end, terms) {
     const query = `${all} != ${JSON.stringify(id)} | ${metadataHas(id)}`;
     schema.idInMetadata = (await api.lines({ ...newest, query, limit: 1 })).lines.length > 0;
   }
-  // The view reports an invalid filter.
-  const isInvalid = (/** @type {{ status?: number }} */ error) =>
-    error.status === 400 ? false : Promise.reject(error);
   if (await mayHaveAccessLines(api, newest, terms, schema).catch(isInvalid)) {
     const canDetect = await detectLines(api, { ...newest, query: `${all} | detect`, limit: 1 });
     schema.accessLines = canDetect ? 'detected' : 'unread';
   }
-  return { ...schema, ...(await chooseAttributes(api, newest, terms, schema).catch(isInvalid)) };
+  return { ...schema, ...(await chooseAttributes(api, newest, terms, schema, searched).catch(isInvalid)) };
 }

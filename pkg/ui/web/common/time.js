@@ -79,3 +79,9 @@ export function writeDuration(ms) {
  * @returns {Promise<void>}
  */
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/**
+ * The pause after which a repeated query has taken a tenth of the time.
+ * @param {number} took
+ */
+export const restAfter = (took) => 9 * took;

@@ -1,5 +1,6 @@
 // The screen Chart: the sentence, its graph and its table, or the graph above a comparison.
 
+import { BYTE_ORDER_MARK } from '../common/csv.js';
 import { fieldsOf } from '../common/fields.js';
 import { addTerms, metricQueryOf, writeTerm } from '../common/filter.js';
 import { toLogql } from '../common/logql.js';
@@ -12,6 +13,7 @@ import { go, hrefOf, lastRange } from '../page/route.js';
 import { settingsEvents } from '../page/settings.js';
 import { download } from '../viewer/dialogs.js';
 import { correctionList } from '../viewer/no-match.js';
+import { attributesHint } from '../viewer/searched.js';
 import { comparison } from './compare.js';
 import { baselineOf } from './compare-baselines.js';
 import { pointsCsv, tableCsv } from './csv.js';
@@ -142,7 +144,10 @@ export class ChartView {
     }
 
     const named = metric ? lineTerms : withFields(terms, sentence.of, sentence.by);
-    const schema = await (named.length > lineTerms.length ? this.explorer.loadSchema(named) : this.explorer.schema);
+    const searched = await this.explorer.searched;
+    const schema = await (named.length > lineTerms.length
+      ? this.explorer.loadSchema(named, searched)
+      : this.explorer.schema);
     const source = await this.explorer.persist(() => this.#loadSource(schema));
     this.#schema = schema;
     this.#feed = new Feed(screen.api, source, this.range, () => this.#draw());
@@ -256,7 +261,9 @@ export class ChartView {
     const [lacking] = plot.without.toReversed();
     if (lacking) {
       const isNumber = lacking.name === this.sentence.of && measureOf(this.sentence).reads === 'numbers';
-      const text = `None of the ${counted(lacking.lines, 'line')} has ${isNumber ? 'a number in ' : ''}${lacking.name}.`;
+      // Where a selected stream has such a label, fields of that name are not read.
+      const name = this.#schema?.labels.includes(lacking.name) ? `the label ${lacking.name}` : lacking.name;
+      const text = `None of the ${counted(lacking.lines, 'line')} has ${isNumber ? 'a number in ' : ''}${name}.`;
       return this.#showEmpty(text, h('a', { href: linesHref(plot, this.explorer.terms) }, 'Show these lines'));
     }
 
@@ -269,7 +276,7 @@ export class ChartView {
       this.metric ? 'The query has no values in this range.' : 'No line of this range matches.',
       ...offers,
     );
-    if (isNew) this.#empty.append(correctionList(this.explorer));
+    if (isNew) this.#empty.append(correctionList(this.explorer), attributesHint(this.explorer.lineView) ?? '');
   }
 
   /**
@@ -286,7 +293,8 @@ export class ChartView {
     const isCovered = (span) => incomplete.some(({ from, to }) => from <= span.from && to >= span.to);
     const exclude = isCovered(range) || isCovered(baseline) ? [] : incomplete;
 
-    const { element, status } = comparison(explorer.screen, { query, range, baseline, exclude });
+    const searched = await explorer.searched;
+    const { element, status } = comparison(explorer.screen, { query, searched, range, baseline, exclude });
     this.element.append(element);
     explorer.status.giveWay(status);
   }
@@ -313,7 +321,7 @@ export class ChartView {
 
     const time = dateTime(now()).slice(0, 19).replace(/\D/g, '-');
     const text = what === 'points' ? pointsCsv(plot) : tableCsv(plot);
-    download([new Blob([text])], `tailwater-${what}-${time}.csv`);
+    download([new Blob([BYTE_ORDER_MARK, text])], `tailwater-${what}-${time}.csv`);
   }
 
   /** Asks for the time whose before and after are compared. */

@@ -17,6 +17,11 @@ import { go, hrefOf } from '../page/route.js';
 /** @import { Term } from '../common/filter.js' */
 /** @import { Screen } from '../main.js' */
 
+/**
+ * The query of the filters, and the attributes in which it searches their text.
+ * @typedef {{ query: string, searched: string[] }} Request
+ */
+
 const MAX_TITLE_LENGTH = 300;
 const OPPOSITES = { '=': '!=', '>=': '<', '<': '>=' };
 
@@ -64,10 +69,11 @@ export class Links {
 
   /**
    * @param {Screen} context
-   * @param {string} query that of the filters
+   * @param {Request} request
    * @param {Span} range
    */
-  constructor({ route, api }, query, range) {
+  constructor({ route, api }, { query, searched }, range) {
+    this.searched = searched;
     this.api = api;
     const terms = route.terms ?? [];
     this.isTyped = Boolean(metricQueryOf(terms));
@@ -88,7 +94,7 @@ export class Links {
       const isExact = areWritable(own) && !this.#isDoubtful(row);
       terms = isExact ? addTerms(terms, own) : [{ kind: 'logql', value: row.query, not: false }];
     }
-    return hrefOf({ terms, view: undefined, ...this.range });
+    return hrefOf({ terms, view: undefined, searched: this.searched, ...this.range });
   }
 
   /** @param {Row} row */
@@ -106,7 +112,7 @@ export class Links {
     const terms = addTerms(this.terms, termsOf(row, false));
     const start = toTs(this.range.from);
     const end = toTs(this.range.to);
-    const query = toLogql(terms, await loadSchema(this.api, start, end, terms));
+    const query = toLogql(terms, await loadSchema(this.api, start, end, terms, this.searched));
     if ((await this.api.count(query, start, end)) === row.lines) this.#confirmed.add(row);
   }
 
@@ -119,7 +125,8 @@ export class Links {
   offer(row, text, { not = false, showsLines = false } = {}) {
     const added = termsOf(row, not);
     if (!areWritable(added)) return undefined;
-    const add = () => go({ terms: addTerms(this.terms, added), ...(showsLines && { view: undefined }) });
+    const add = () =>
+      go({ terms: addTerms(this.terms, added), ...(showsLines && { view: undefined, searched: this.searched }) });
     return button({ class: 'offer', title: `Add the filter ${writeFilter(added)}` }, add, text);
   }
 }

@@ -6,7 +6,7 @@ import { sum } from '../common/steps.js';
 import { SECOND, toTs } from '../common/time.js';
 import { openMenu } from '../page/dialog.js';
 import { button, fill, h, icon, svg, update } from '../page/dom.js';
-import { counted, duration, number, percent, rate } from '../page/format.js';
+import { counted, duration, number, rate, share } from '../page/format.js';
 import { go, hrefOf } from '../page/route.js';
 import { BASELINES, baselineOf } from './compare-baselines.js';
 import { Evidence } from './compare-evidence.js';
@@ -16,23 +16,13 @@ import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from '
 /** @import { Screen } from '../main.js' */
 /** @import { Child } from '../page/dom.js' */
 
-/** @typedef {{ query: string, range: Span, baseline: Span, exclude: Span[] }} Request */
+/** @typedef {{ query: string, searched: string[], range: Span, baseline: Span, exclude: Span[] }} Request */
 
 /** Rows of each list that are asked for, and that are shown before it is unfolded. */
 const LIMIT = 100;
 const FIRST_ROWS = 8;
 const NAMED_FIELDS = 3;
 const OP_WORDS = { '=': '', '>=': '≥ ', '<': '< ' };
-
-/**
- * A share that is not the whole never reads as 100 %.
- * @param {number} part
- * @param {number} whole
- */
-function share(part, whole) {
-  const text = part ? percent(part, whole) : '0';
-  return `${text === '100' && part < whole ? '>99' : text} %`;
-}
 
 /**
  * @param {Span} a
@@ -98,8 +88,8 @@ class Panel {
     const choice = baselineOf(context.route.compare?.with);
     const isRestBefore = !choice.key && request.range.to >= request.baseline.to;
     this.baseline = isRestBefore ? { name: 'the time before', word: 'before' } : choice;
-    this.links = new Links(context, request.query, request.range);
-    this.baselineLinks = new Links(context, request.query, request.baseline);
+    this.links = new Links(context, request, request.range);
+    this.baselineLinks = new Links(context, request, request.baseline);
     this.evidence = new Evidence(context.api, (row) => ({ links: this.#linksOf(row), isHere: row.lines > 0 }));
     bindRowKeys(this.element, context.signal);
   }

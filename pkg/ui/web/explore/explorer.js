@@ -14,6 +14,7 @@ import { h } from '../page/dom.js';
 import { go, goBack, hrefOf } from '../page/route.js';
 import { filterTitle } from '../viewer/chips.js';
 import { openLogql } from '../viewer/dialogs.js';
+import { searchedFigure } from '../viewer/searched.js';
 import { Toolbar } from '../viewer/toolbar.js';
 import { ChartView } from './chart.js';
 import { patterns } from './patterns.js';
@@ -22,6 +23,7 @@ import { COUNTING, ExploreStatus, failedState } from './status.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Screen } from '../main.js' */
+/** @import { Searching } from '../viewer/searched.js' */
 /** @import { Span } from './plot.js' */
 
 const RETRY_DELAY = 5 * SECOND;
@@ -71,7 +73,10 @@ export class Explorer {
     this.range = { since: route.since ?? HOUR, from: route.from, to: route.to };
     api.keepsParsed = this.terms.some((term) => term.kind === 'logql');
     this.status.drawState(COUNTING);
-    this.schema = this.loadSchema(this.lineTerms);
+    this.schema = this.loadSchema(this.lineTerms, route.searched);
+    /** The attributes that every query and link of this screen searches. */
+    this.searched = this.schema.then(({ attributes = [] }) => attributes);
+    this.status.addFigure(searchedFigure(this.lineView));
 
     this.commands = explorerCommands(this);
     /** @type {Toolbar} */
@@ -83,6 +88,14 @@ export class Explorer {
     this.element = h('div', 'screen', this.toolbar.element, this.#main, this.status.element);
   }
 
+  /**
+   * The screen as one of the lines that it counts.
+   * @returns {Searching}
+   */
+  get lineView() {
+    return { screen: this.screen, terms: this.lineTerms, range: this.range, schema: this.schema };
+  }
+
   async start() {
     const { alerts, signal } = this.screen;
     alerts.setTitle(`${this.chart?.title ?? 'Patterns'}: ${filterTitle(this.terms)}`);
@@ -92,7 +105,7 @@ export class Explorer {
 
     this.focusContent();
     const query = toLogql(this.terms, await this.schema);
-    const { element, status } = patterns(this.screen, { query, range: this.range });
+    const { element, status } = patterns(this.lineView, { query, searched: await this.searched });
     this.#main.append(element);
     this.status.giveWay(status);
   }
@@ -117,11 +130,14 @@ export class Explorer {
     return new Promise(() => {});
   }
 
-  /** @param {Term[]} terms */
-  loadSchema(terms) {
+  /**
+   * @param {Term[]} terms
+   * @param {string[]} [searched]
+   */
+  loadSchema(terms, searched) {
     return this.persist(() => {
       const { start, end } = boundsOf(this.range);
-      return loadSchema(this.screen.api, start, end, terms);
+      return loadSchema(this.screen.api, start, end, terms, searched);
     });
   }
 

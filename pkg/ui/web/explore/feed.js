@@ -9,7 +9,7 @@
 
 import { failureOf } from '../common/api.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
-import { now, SECOND, sleep, toTs } from '../common/time.js';
+import { now, restAfter, SECOND, sleep, toTs } from '../common/time.js';
 import { Tail } from '../window/tail.js';
 import { readVector, Samples } from './samples.js';
 import { locateWarning, overlaps, united } from './spans.js';
@@ -24,8 +24,6 @@ import { locateWarning, overlaps, united } from './spans.js';
 
 const LATENESS = 10 * SECOND;
 const MIN_REST = 2 * SECOND;
-/** Queries take at most a tenth of the time. */
-const REST_FACTOR = 9;
 const RELOAD_INTERVAL = 30 * SECOND;
 const CHECK_INTERVAL = SECOND / 4;
 const MAX_WAITING_FRAMES = 600;
@@ -167,7 +165,7 @@ export class Feed {
     this.#isLoading = true;
     try {
       const scope = await this.#query(staleFrom);
-      const rest = REST_FACTOR * (now() - begin);
+      const rest = restAfter(now() - begin);
       this.failure = null;
       // A slow query of the whole range says nothing about the cost of the newest steps.
       this.#nextLoadAt = now() + Math.max(MIN_REST, scope === 'steps' ? rest : 0);
@@ -177,7 +175,7 @@ export class Feed {
       this.failure = failureOf(error);
       // A field may have outgrown its ranking. Only a live range can change a refusal.
       const isRefused = this.failure.kind === 'refused';
-      const rest = Math.max(isRefused ? RELOAD_INTERVAL / 3 : MIN_REST, REST_FACTOR * (now() - begin));
+      const rest = Math.max(isRefused ? RELOAD_INTERVAL / 3 : MIN_REST, restAfter(now() - begin));
       this.#markStale(isRefused ? 0 : staleFrom);
       this.#nextLoadAt = isRefused && !this.isLive ? Infinity : now() + rest;
     }

@@ -3,7 +3,7 @@
 import { addTerms } from '../common/filter.js';
 import { sum } from '../common/steps.js';
 import { arrange, fill, h, setText, svg, update } from '../page/dom.js';
-import { number, percent } from '../page/format.js';
+import { number, share } from '../page/format.js';
 import { currentRoute, hrefOf } from '../page/route.js';
 import { curveElements, stretched } from './curves.js';
 import { exactTime } from './graph.js';
@@ -89,7 +89,7 @@ class Row {
 
     const wholes = plot.series.map((one) => one.whole ?? 0);
     update(this.#bar, { width: `${((100 * Math.max(0, whole ?? 0)) / (Math.max(0, ...wholes) || 1)).toFixed(2)}%` });
-    setText(this.cells.share, whole ? `${percent(whole, sum(wholes))} %` : '0 %');
+    setText(this.cells.share, share(whole ?? 0, sum(wholes)));
     setText(this.cells.last, formatValue(points[last] ?? null, unit));
     setText(this.cells.max, formatValue(highest(points), unit));
     setText(this.cells.whole, formatValue(whole, unit));

@@ -14,7 +14,7 @@ export const spanOfPlot = ({ steps }) => ({ from: steps[0].from, to: steps[steps
  * @param {Term[]} terms
  * @param {number} [step] all if absent
  */
-export function linesHref({ steps, linesOf }, terms, step) {
+export function linesHref({ steps, linesOf, searched }, terms, step) {
   const span = linesOf?.(steps[step ?? 0], steps[step ?? steps.length - 1]);
-  return span && hrefOf({ view: undefined, terms, ...span });
+  return span && hrefOf({ view: undefined, terms, searched, ...span });
 }

@@ -1,8 +1,9 @@
 // The parts of a metric query that a chart needs: its log queries, their windows, and its unit.
 // The server has the grammar; this module only finds the brackets.
 
+import { secondsOf } from '../common/magnitude.js';
 import { VALUE_FORMS } from '../common/measures.js';
-import { DAY, HOUR, MINUTE, SECOND } from '../common/time.js';
+import { SECOND } from '../common/time.js';
 import { BYTES, COUNT, PLAIN, unitOf } from './units.js';
 
 /** @import { ValueForm } from '../common/measures.js' */
@@ -22,15 +23,9 @@ import { BYTES, COUNT, PLAIN, unitOf } from './units.js';
 const STRING_OR_COMMENT = /"(?:[^"\\]|\\.)*"|`[^`]*`|#.*/g;
 const RANGE = /\[\s*([\w.µ]+)\s*\](?:\s*offset\s+(-?[\w.µ]+))?/i;
 const UNWRAP = /^\|\s*unwrap\s+(?:(\w+)\s*\(\s*(\w+)\s*\)|(\w+))(.*)$/is;
-/** @type {Record<string, number>} */
-const UNITS = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: SECOND, m: MINUTE, h: HOUR, d: DAY, w: 7 * DAY, y: 365 * DAY };
 
 /** @param {string} text */
-function millisecondsOf(text) {
-  const parts = [...text.matchAll(/([\d.]+)([a-zµ]+)/g)];
-  const total = parts.reduce((sum, [, count, unit]) => sum + Number(count) * (UNITS[unit] ?? 0), 0);
-  return Math.round(text.startsWith('-') ? -total : total);
-}
+const millisecondsOf = (text) => Math.round(secondsOf(text) * (text.startsWith('-') ? -SECOND : SECOND));
 
 /**
  * The query with blanks for its comments.

@@ -8,25 +8,24 @@ import { toLogql } from '../common/logql.js';
 import { alignedStart, spanOf } from '../common/range.js';
 import { loadSchema } from '../common/schema.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
-import { now, SECOND, sleep, toMs, toTs } from '../common/time.js';
+import { now, restAfter, SECOND, sleep, toMs, toTs } from '../common/time.js';
 import { arrange, button, fill, h, icon, svg, update } from '../page/dom.js';
-import { counted, duration, moment, number, percent, period } from '../page/format.js';
+import { counted, duration, moment, number, period, share } from '../page/format.js';
 import { levelStyle } from '../page/line-view.js';
 import { settingsEvents } from '../page/settings.js';
 import { correctionList } from '../viewer/no-match.js';
+import { attributesHint } from '../viewer/searched.js';
 import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from './compare-rows.js';
 
 /** @import { Comparison, MessageRow, Span } from '../common/comparison.js' */
-/** @import { TimeRange } from '../common/range.js' */
-/** @import { Screen } from '../main.js' */
+/** @import { Searching } from '../viewer/searched.js' */
+/** @import { Request } from './compare-rows.js' */
 
 /** @typedef {{ answer: Comparison, range: Span, baseline?: Span, step: number }} Counted */
 
 const FIRST_LIMIT = 100;
 const MAX_LIMIT = 1000;
 const REFRESH_INTERVAL = 10 * SECOND;
-/** A live view keeps the server busy for at most one part in this many of the time. */
-const REST_FACTOR = 10;
 /** A baseline stays whole if its logs begin within this part of it. */
 const NEGLIGIBLE_GAP = 0.05;
 const CURVE_HEIGHT = 20;
@@ -93,7 +92,7 @@ class PatternRow {
     fill(this.#level, h('b', 'level', levelWord(row.level)));
     fill(this.#curve, curve(row, counted));
     fill(this.#lines, number(row.lines));
-    fill(this.#share, `${percent(row.lines, answer.range.lines)} %`);
+    fill(this.#share, share(row.lines, answer.range.lines));
     fill(this.#first, row.first && h('time', '', moment(toMs(row.first))));
   }
 }
@@ -155,13 +154,15 @@ class Patterns {
   status = h('footer', 'status', this.#state);
 
   /**
-   * @param {Screen} context
-   * @param {{ query: string, range: TimeRange }} request
+   * @param {Searching} view
+   * @param {Request} request
    */
-  constructor(context, { query, range }) {
+  constructor(view, request) {
+    const { screen: context, range } = view;
     const { signal } = context;
     this.context = context;
-    this.query = query;
+    this.view = view;
+    this.request = request;
     this.range = range;
     this.isLive = range.to === undefined;
     bindRowKeys(this.element, signal);
@@ -194,7 +195,7 @@ class Patterns {
       const mayRepeat = await this.#count();
       if (!this.isLive || !mayRepeat) return;
 
-      await sleep(Math.max(REFRESH_INTERVAL, REST_FACTOR * (performance.now() - begin)));
+      await sleep(Math.max(REFRESH_INTERVAL, restAfter(performance.now() - begin)));
       while (document.hidden && !signal.aborted) await sleep(SECOND);
     }
   }
@@ -239,7 +240,7 @@ class Patterns {
     try {
       // The comparison itself reports what is wrong with a query or a range.
       const baseline = await this.#baselineOf(range).catch(() => undefined);
-      const request = { query: this.query, range, baseline, step, limit: this.#limit };
+      const request = { query: this.request.query, range, baseline, step, limit: this.#limit };
       const answer = await compare(this.context.api, { ...request, only: 'messages' });
       if (turn !== this.#turn) return true;
       this.#counted = { answer, range, baseline, step };
@@ -283,12 +284,7 @@ class Patterns {
   }
 
   #corrections() {
-    const { range } = this;
-    this.#meant ??= h(
-      'div',
-      'empty',
-      correctionList({ screen: this.context, range, terms: this.context.route.terms ?? [] }),
-    );
+    this.#meant ??= h('div', 'empty', correctionList(this.view), attributesHint(this.view));
     return this.#meant;
   }
 
@@ -324,7 +320,7 @@ class Patterns {
       messages.sort((a, b) => (places.get(a.shape) ?? MAX_LIMIT) - (places.get(b.shape) ?? MAX_LIMIT));
     }
 
-    const links = new Links(this.context, this.query, range);
+    const links = new Links(this.context, this.request, range);
     const known = this.#rows;
     this.#rows = new Map();
     for (const message of messages) {
@@ -359,11 +355,11 @@ class Patterns {
 }
 
 /**
- * @param {Screen} context
- * @param {{ query: string, range: TimeRange }} request
+ * @param {Searching} view
+ * @param {Request} request
  */
-export function patterns(context, request) {
-  const view = new Patterns(context, request);
-  view.start();
-  return { element: view.element, status: view.status };
+export function patterns(view, request) {
+  const list = new Patterns(view, request);
+  list.start();
+  return { element: list.element, status: list.status };
 }

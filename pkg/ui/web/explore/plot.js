@@ -38,6 +38,7 @@
  * @property {Series[]} series
  * @property {Series[]} undrawn
  * @property {{ name: string, lines: number, terms: Term[] }[]} without lines that lack a field
+ * @property {string[]} [searched] the attributes in which its text filters have searched
  * @property {((first: Step, last: Step) => Span) | null} linesOf the time of the lines behind some steps
  */
 

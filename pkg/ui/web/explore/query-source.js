@@ -1,7 +1,7 @@
 // The chart of a typed metric query. Its points are the server's values at the ends of the steps.
 
-import { metricQueryOf } from '../common/filter.js';
-import { toLogql } from '../common/logql.js';
+import { fieldTerm, metricQueryOf } from '../common/filter.js';
+import { matcher, toLogql } from '../common/logql.js';
 import { SECOND } from '../common/time.js';
 import { duration } from '../page/format.js';
 import { leavesOf, meaningOf, replacedLabels, replaceLeaves, sampledLines } from './metric-text.js';
@@ -100,7 +100,7 @@ export class QuerySource {
    */
   #termsOf(labels, names) {
     if (!this.leaves.length) return [];
-    const filters = names.map((name) => ` | ${name}=${JSON.stringify(labels[name] ?? '')}`);
+    const filters = names.map((name) => ` | ${matcher(fieldTerm(name, [labels[name] ?? '']))}`);
     return [logqlTerm(sampledLines(this.leaves[0]) + filters.join(''))];
   }
 

@@ -8,6 +8,7 @@
 //   values has its lines counted in one part, which is regrouped here.
 // * "Other" is computed from its lines. Lines that lack a field are counted apart.
 
+import { countable } from '../common/api.js';
 import { addTerms, fieldTerm } from '../common/filter.js';
 import { LEVEL_TITLES, LEVELS, rankOf, UNKNOWN } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
@@ -112,10 +113,9 @@ export class SentenceSource {
    * @param {string} rest the text after the log query
    */
   #logRange(terms, rest) {
-    const query = toLogql(terms, this.subject.schema);
-    // The lines of a written parser's errors are shown, so they are counted too.
-    const keepsErrors = terms.some((term) => term.kind === 'logql' && /\|\s*\w/.test(term.value));
-    return `${query}${query.includes('#') ? '\n' : ' '}${keepsErrors ? '| drop __error__, __error_details__ ' : ''}${rest}`;
+    // The parsers of filters drop their errors themselves.
+    const hasWrittenStages = terms.some((term) => term.kind === 'logql' && /\|\s*\w/.test(term.value));
+    return countable(toLogql(terms, this.subject.schema), hasWrittenStages) + rest;
   }
 
   /**
@@ -376,6 +376,7 @@ export class SentenceSource {
       series: this.#series({ samples, steps, whole }),
       undrawn: [],
       without: without.filter(({ lines }) => lines > 0),
+      searched: this.subject.schema.attributes ?? [],
       linesOf: (first, last) => ({ from: first.from, to: last.to }),
     };
   }

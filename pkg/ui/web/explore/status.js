@@ -101,6 +101,8 @@ export class ExploreStatus {
   #counts = h('dl', 'counts');
   /** @type {Map<string, HTMLElement>} */
   #figures = new Map();
+  /** @type {HTMLElement | null} */
+  #lasting = null;
   #state = COUNTING;
   #message = '';
   /** @type {HTMLElement | null} */
@@ -126,6 +128,16 @@ export class ExploreStatus {
     this.#action.hidden = !state.action;
   }
 
+  /**
+   * Adds a figure that stays, also in the status line to which this one gives way.
+   * @param {HTMLElement | null} figure
+   */
+  addFigure(figure) {
+    if (!figure) return;
+    this.#lasting = h('dl', 'counts', figure);
+    this.#counts.after(this.#lasting);
+  }
+
   /** @param {Figure[]} figures */
   drawFigures(figures) {
     const elements = figures.map(({ name, text, href, isOptional }) => {
@@ -146,6 +158,7 @@ export class ExploreStatus {
    */
   giveWay(other) {
     this.#other = other;
+    if (this.#lasting) other.insertBefore(this.#lasting, other.querySelector('.tools'));
     this.element.replaceWith(other);
   }
 

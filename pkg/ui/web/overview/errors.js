@@ -9,7 +9,7 @@ import { errorsOf, sum } from '../common/steps.js';
 import { toMs } from '../common/time.js';
 import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
 import { button, fill, h, setText, svg, update } from '../page/dom.js';
-import { counted, moment, number, percent, rate } from '../page/format.js';
+import { counted, moment, number, rate, share } from '../page/format.js';
 import { MAX_SOURCE_LENGTH, shorten, sourceStyle } from '../page/line-view.js';
 import { go, hrefOf } from '../page/route.js';
 import { silenceAfter, silenceNow } from './silence.js';
@@ -246,13 +246,12 @@ export class Errors {
 
 /** @param {Explanation} explanation */
 function describe({ row, comparison: { range, baseline, sample } }) {
-  const share = (/** @type {number} */ part, /** @type {number} */ whole) =>
-    part ? `${percent(part, whole)} %` : 'none';
+  const amount = (/** @type {number} */ part, /** @type {number} */ whole) => (part ? share(part, whole) : 'none');
   const title = 'shape' in row ? `“${shapeTitle(row.shape)}”` : conditionsTitle(row);
   return [
     'What is different: ',
     h('b', '', shorten(title, 80)),
-    `, in ${share(row.lines, range.lines)} of the lines around the rise and ${share(row.baseline_lines, baseline.lines)} of the rest`,
+    `, in ${amount(row.lines, range.lines)} of the lines around the rise and ${amount(row.baseline_lines, baseline.lines)} of the rest`,
     sample ? ', by a sample. ' : '. ',
   ];
 }

@@ -1,9 +1,6 @@
 // A costly answer that is reused for a while.
 
-import { now } from '../common/time.js';
-
-/** The server spends at most one part in this many of its time on one answer. */
-const REST_FACTOR = 10;
+import { now, restAfter } from '../common/time.js';
 
 /** @template T */
 export class Paced {
@@ -30,7 +27,7 @@ export class Paced {
       this.#answer = load()
         .catch(() => undefined)
         .finally(() => {
-          this.#dueAt = now() + Math.max(this.interval, REST_FACTOR * (now() - begin));
+          this.#dueAt = now() + Math.max(this.interval, restAfter(now() - begin));
         });
     }
     return this.#answer;

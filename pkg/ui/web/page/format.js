@@ -43,10 +43,22 @@ export function bytes(n) {
 }
 
 /**
+ * Only nothing reads as 0, and only the whole as 100.
  * @param {number} part
  * @param {number} whole
  */
-export const percent = (part, whole) => (part * 200 < whole ? '<1' : number((part / whole) * 100));
+export function percent(part, whole) {
+  if (!part) return '0';
+  if (part * 200 < whole) return '<1';
+  const text = number((part / whole) * 100);
+  return text === '100' && part < whole ? '>99' : text;
+}
+
+/**
+ * @param {number} part
+ * @param {number} whole
+ */
+export const share = (part, whole) => `${percent(part, whole)} %`;
 
 /** @param {number} ms */
 export function duration(ms) {
@@ -167,8 +179,9 @@ function timeOfDay({ hour = '0', minute = '00', second = '00', fraction = '', ha
 /**
  * @param {string} text in lower case
  * @param {number} reference
+ * @param {number} latest a later clock without a day is of the day before
  */
-function readTime(text, reference) {
+function readTime(text, reference, latest) {
   if (text === 'now') return now();
   const [, back, ago] = /^(?:now ?)?- ?(.+)$|^(.+) ago$/.exec(text) ?? [];
   if (back || ago) return now() - parseDuration((back ?? ago).replace(UNIT_NAMES, '$1$2$3$4$5$6'));
@@ -197,7 +210,7 @@ function readTime(text, reference) {
   }
   if (!name) {
     const day = hour ? dayAt(reference) : Number.NaN;
-    return on(day) > now() + HOUR ? on(day - 1) : on(day);
+    return on(day) > latest ? on(day - 1) : on(day);
   }
 
   const today = dayAt(now());
@@ -212,10 +225,30 @@ function readTime(text, reference) {
  * Reads the times that docs/web-page.md lists, and `tests/time-cases.json` pins down.
  * @param {string} text
  * @param {number} reference gives its day to a time without one
+ * @param {number} latest
  */
-export function parseTime(text, reference = now()) {
-  const ms = readTime(text.trim().toLowerCase().replace(/\s+/g, ' '), reference);
+export function parseTime(text, reference = now(), latest = now() + HOUR) {
+  const ms = readTime(text.trim().toLowerCase().replace(/\s+/g, ' '), reference, latest);
   return ms >= 0 && ms < MAX_TIME ? ms : undefined;
+}
+
+/** @param {number} day since 1970, in the chosen zone */
+export const startOfDay = (day) => fromWallClock(day * DAY);
+
+/**
+ * The end of a range. A clock alone is the first such time after the start, and the day of the
+ * start alone means its end.
+ * @param {string} text
+ * @param {number} from
+ */
+export function parseEnd(text, from) {
+  const to = parseTime(text, from, Infinity);
+  if (to === undefined || to > from) return to;
+  if (to === startOfDay(dayOf(from)) && !/:|\d ?[ap]m|^\s*\d+\s*$/i.test(text)) return startOfDay(dayOf(from) + 1);
+
+  // Days have 23 to 25 hours, and the text may name another zone.
+  const later = [DAY / 2, DAY, 1.5 * DAY].map((ahead) => parseTime(text, from + ahead, Infinity) ?? to);
+  return later.find((time) => time > from) ?? to;
 }
 
 /** @param {string} text */

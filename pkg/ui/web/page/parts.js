@@ -4,6 +4,11 @@ import { h } from './dom.js';
 
 /** @type {Map<string, Promise<unknown>>} */
 const styleSheets = new Map();
+/**
+ * Browsers remember a failed import, so the next attempt has another address.
+ * @type {Map<string, number>}
+ */
+const failures = new Map();
 
 /**
  * Loads `NAME.js` and returns its exports. With `styles`, it also waits until `NAME.css` applies.
@@ -12,8 +17,20 @@ const styleSheets = new Map();
  * @param {{ styles?: boolean }} [options]
  */
 export async function loadPart(name, { styles = false } = {}) {
-  const [part] = await Promise.all([import(`../${name}.js`), styles && loadStyles(name)]);
+  const [part] = await Promise.all([loadScript(name), styles && loadStyles(name)]);
   return part;
+}
+
+/** @param {string} name */
+async function loadScript(name) {
+  const attempt = failures.get(name) ?? 0;
+  const query = attempt ? `?attempt=${attempt}` : '';
+  try {
+    return await import(`../${name}.js${query}`);
+  } catch (error) {
+    failures.set(name, attempt + 1);
+    throw error;
+  }
 }
 
 /** @param {string} name */

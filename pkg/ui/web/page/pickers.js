@@ -43,7 +43,12 @@ export function openRange(range) {
   const { href } = location;
   loadPart('time-range', { styles: true }).then(
     (part) => href === location.href && part.openRange(range),
-    () => openDialog('Time range', '', h('p', 'why', 'This part of the page could not be loaded. Reload the page.')),
+    () =>
+      openDialog(
+        'Time range',
+        '',
+        h('p', 'why', 'This part of the page could not be loaded. Try again, or reload the page.'),
+      ),
   );
 }
 

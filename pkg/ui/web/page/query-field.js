@@ -31,11 +31,12 @@ export function suggestIn(field) {
   const { input } = field;
   // A text area may not have this role.
   if (input instanceof HTMLInputElement) update(input, { role: 'combobox', 'aria-expanded': 'false' });
-  // The field also works without them.
+  // The field also works without them, and the next key tries again.
+  /** @returns {Promise<unknown>} */
   const load = () =>
     loadSuggestions().then(
       ({ attach }) => attach(field),
-      () => {},
+      () => input.addEventListener('input', load, { once: true }),
     );
   input.addEventListener('focus', load, { once: true });
 }

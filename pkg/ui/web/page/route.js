@@ -1,11 +1,11 @@
 // The address of the page. It holds all that a colleague needs to see the same lines.
 
 import { labelName } from '../common/fields.js';
-import { fieldTerm, metricQueryOf, parseFilter, writeFilter } from '../common/filter.js';
-import { followedId } from '../common/logql.js';
+import { fieldTerm, hasStrayOr, metricQueryOf, parseFilter, STRAY_OR, writeFilter } from '../common/filter.js';
+import { followedId, SERVICE_LABELS, searchesAttributes } from '../common/logql.js';
 import { isMeasure } from '../common/measures.js';
 import { MINUTE, now, parseDuration, writeDuration } from '../common/time.js';
-import { notATime, parseTime } from './format.js';
+import { notATime, parseEnd, parseTime } from './format.js';
 
 /** @import { Term } from '../common/filter.js' */
 
@@ -25,6 +25,7 @@ import { notATime, parseTime } from './format.js';
  * @property {'chart' | 'patterns'} [view] the lines if absent
  * @property {ChartChoice} [chart]
  * @property {CompareChoice} [compare]
+ * @property {string[]} [searched] the attributes in which text filters search; else a sample decides
  * @property {string[]} [columns] fields that the lines show as columns
  * @property {boolean} [wholeLines] rows keep their other fields beside the columns
  * @property {boolean} [newestFirst]
@@ -40,10 +41,8 @@ import { notATime, parseTime } from './format.js';
 
 export const OVERVIEW_SINCE = 15 * MINUTE;
 const OWN_PARAMETERS =
-  /^(q|since|from|to|line|by|sessions?|tenant|utm_.*|chart\.(show|of|by|top)|compare\.(from|to|with)|lines\.(columns|text|order))$/;
+  /^(q|since|from|to|line|by|sessions?|tenant|utm_.*|text\.in|chart\.(show|of|by|top)|compare\.(from|to|with)|lines\.(columns|text|order))$/;
 export const MAX_COLUMNS = 20;
-/** The labels by which another value means other lines, with other fields. */
-const SERVICE_LABELS = ['service_name', 'service', 'app', 'job', 'container'];
 const VIEWS = /** @type {const} */ (['chart', 'patterns']);
 const CHART_PARTS = ['show', 'of', 'by', 'top'];
 
@@ -57,18 +56,24 @@ export const routeEvents = new EventTarget();
 export function parseRoute(search) {
   const params = new URLSearchParams(search);
   let problem = '';
-  /** @param {string} name */
-  const time = (name) => {
+  /**
+   * @param {string} name
+   * @param {number} [start] of the range that this time ends
+   */
+  const time = (name, start) => {
     const text = params.get(name) || 'now';
     if (text === 'now') return undefined;
-    if (parseTime(text) === undefined) problem = notATime(text);
-    return parseTime(text);
+    const ms = start === undefined ? parseTime(text) : parseEnd(text, start);
+    if (ms === undefined) problem = notATime(text);
+    return ms;
   };
+  /** @param {string} name */
+  const nameList = (name) => params.get(name)?.split(',').filter(Boolean).map(labelName);
   const embed = params.get('embed') === '1';
   const view = VIEWS.find((name) => name === params.get('view'));
   if (view) params.delete('view');
   if (embed) for (const name of ['embed', 'session', 'sessions']) params.delete(name);
-  const columns = params.get('lines.columns')?.split(',').filter(Boolean).map(labelName) ?? [];
+  const columns = nameList('lines.columns') ?? [];
   const names = [...new Set(params.keys())].filter((name) => !OWN_PARAMETERS.test(name));
   const labels = names.map((name) =>
     fieldTerm(
@@ -77,6 +82,7 @@ export function parseRoute(search) {
     ),
   );
   const terms = [...labels, ...parseFilter(params.get('q') ?? '')];
+  const from = time('from');
   const comparedFrom = time('compare.from');
   /** @type {Route} */
   const route = {
@@ -86,14 +92,15 @@ export function parseRoute(search) {
     compare:
       comparedFrom === undefined
         ? undefined
-        : { from: comparedFrom, to: time('compare.to'), with: params.get('compare.with') ?? undefined },
+        : { from: comparedFrom, to: time('compare.to', comparedFrom), with: params.get('compare.with') ?? undefined },
+    searched: nameList('text.in'),
     columns: [...new Set(columns)].slice(0, MAX_COLUMNS),
     wholeLines: params.get('lines.text') === 'whole',
     newestFirst: params.get('lines.order') === 'newest',
     embed,
     since: parseDuration(params.get('since') ?? '') || undefined,
-    from: time('from'),
-    to: time('to'),
+    from,
+    to: time('to', from),
     line: /^\d{1,19}(\.[\da-f]{8}\.\d+)?$/.exec(params.get('line') ?? '')?.[0],
     by: params.get('by') ? labelName(params.get('by') ?? '') : undefined,
     // An ID becomes part of a path. Chat programs add punctuation to the end of a link.
@@ -111,7 +118,11 @@ export function parseRoute(search) {
     route.compare = undefined;
     problem = 'Its compared span ends before it begins.';
   }
-  return { route, problem: problem && `A part of this link is ignored. ${problem}` };
+  const problems = [
+    problem && `A part of this link is ignored. ${problem}`,
+    hasStrayOr(params.get('q') ?? '') && `This link’s OR or its parentheses are searched as text. ${STRAY_OR}`,
+  ];
+  return { route, problem: problems.filter(Boolean).join(' ') };
 }
 
 export const currentRoute = () => parseRoute(location.search).route;
@@ -158,6 +169,16 @@ function writeLayout(params, { terms, columns, wholeLines, newestFirst, embed })
 }
 
 /**
+ * True if the changes show no other lines, so that the searched attributes still fit.
+ * @param {Route} current
+ * @param {Partial<Route>} changes
+ */
+function staysWithin(current, changes) {
+  const { from = -Infinity, to = Infinity } = { ...current, ...changes };
+  return !('terms' in changes) && from >= (current.from ?? Infinity) && to <= (current.to ?? Infinity);
+}
+
+/**
  * The address of the current route with some changes. The line is not carried over, nor is a
  * comparison into another range. A link to a line shows the lines.
  * @param {Partial<Route>} changes
@@ -169,6 +190,7 @@ export function hrefOf(changes) {
   if ('terms' in changes) current.session = undefined;
   if (leavesService(current.terms ?? [], changes.terms ?? [])) current.columns = [];
   if ('from' in changes) current.compare = undefined;
+  if (!staysWithin(current, changes)) current.searched = undefined;
   if (changes.line && !('view' in changes)) current.view = undefined;
   const route = { ...current, line: undefined, ...changes };
   const { terms, since, from, to, line, by, session, tenant } = route;
@@ -179,6 +201,7 @@ export function hrefOf(changes) {
   const params = new URLSearchParams();
   if (terms) params.set('q', writeFilter(terms));
   else if (by) params.set('by', by);
+  if (route.searched && terms?.some(searchesAttributes)) params.set('text.in', route.searched.join(','));
   if (terms && route.view) params.set('view', route.view);
   if (terms && route.view === 'chart') writeChart(params, route);
   if (from !== undefined) params.set('from', new Date(from).toISOString());

@@ -3,10 +3,10 @@
 // A query may return only so many series. One that has more is split by characters of the names,
 // which needs no list of them and works for pods in metadata too.
 
-import { fieldTerm, minimumLevel } from '../common/filter.js';
+import { addTerms, fieldTerm, minimumLevel } from '../common/filter.js';
 import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
 import { ERROR } from '../common/levels.js';
-import { toLogql } from '../common/logql.js';
+import { matcher, toLogql } from '../common/logql.js';
 
 /** @import { Api, Count } from '../common/api.js' */
 /** @import { FieldTerm, Term } from '../common/filter.js' */
@@ -53,8 +53,10 @@ export class Census {
    * @param {Api} api
    * @param {Schema} schema
    * @param {{ start: Ts, end: Ts }} range
+   * @param {Term[]} filters those that the counted lines pass
    */
-  constructor(api, schema, range) {
+  constructor(api, schema, range, filters) {
+    this.filters = filters;
     this.api = api;
     this.range = range;
     const [podLabel] = SPELLINGS.pod;
@@ -101,10 +103,13 @@ export class Census {
       return tally;
     };
 
-    const [errors, lines] = await Promise.all([
-      this.#countDivided(scope, [minimumLevel(ERROR)], []),
-      this.#countDivided(scope, [], []),
+    const [errors, lines, unfiltered] = await Promise.all([
+      this.#countDivided(scope, addTerms(this.filters, [minimumLevel(ERROR)]), []),
+      this.#countDivided(scope, this.filters, []),
+      this.filters.length ? this.#countDivided(scope, [], []) : [],
     ]);
+    // A container without such lines can still be followed, and must be known to be left out.
+    for (const { labels } of unfiltered) tallyOf(labels);
     for (const { labels, count } of lines) tallyOf(labels).lines += count;
     for (const { labels, count } of errors) tallyOf(labels).errors += count;
     return [...tallies.values()];
@@ -112,11 +117,11 @@ export class Census {
 
   /**
    * @param {Scope} scope
-   * @param {Term[]} levels
+   * @param {Term[]} filters
    * @param {FieldTerm[]} divisions
    * @returns {Promise<Count[]>}
    */
-  async #countDivided(scope, levels, divisions) {
+  async #countDivided(scope, filters, divisions) {
     const depth = divisions.length;
     if (++this.#queries > MAX_QUERIES || depth > MAX_DEPTH) {
       this.isPartial = true;
@@ -124,10 +129,8 @@ export class Census {
     }
 
     const selecting = divisions.filter(({ name }) => name !== scope.pod || scope.podIsLabel);
-    const stages = divisions
-      .filter((term) => !selecting.includes(term))
-      .map(({ name, op, values }) => ` | ${name}${op}${JSON.stringify(values[0])}`);
-    const query = toLogql([...scope.terms, ...selecting, ...levels], this.schema) + stages.join('');
+    const stages = divisions.filter((term) => !selecting.includes(term)).map((term) => ` | ${matcher(term)}`);
+    const query = toLogql([...scope.terms, ...selecting, ...filters], this.schema) + stages.join('');
     try {
       return await this.api.countBy(query, this.by, this.range.start, this.range.end);
     } catch (error) {
@@ -137,7 +140,7 @@ export class Census {
     // Pods differ most. Those of stateful sets have the same names in many namespaces.
     const round = Math.floor(depth / 3);
     const parts = depth % 3 === 2 ? divide(scope.namespace, round) : divide(scope.pod, 2 * round + (depth % 3));
-    const counts = await Promise.all(parts.map((part) => this.#countDivided(scope, levels, [...divisions, part])));
+    const counts = await Promise.all(parts.map((part) => this.#countDivided(scope, filters, [...divisions, part])));
     return counts.flat();
   }
 }

@@ -2,6 +2,7 @@
 
 import { escapeRegex, fieldTerm } from '../common/filter.js';
 import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
+import { matcher } from '../common/logql.js';
 
 /** @import { FieldTerm, Term } from '../common/filter.js' */
 /** @import { Labels } from '../common/line.js' */
@@ -196,11 +197,6 @@ export function termsOf(nodes, all, schema) {
     [...wanted].some((tally) => tally.hasHiddenPod) && merged?.some(({ name }) => SPELLINGS.pod.includes(name));
   if (merged && !needsStage && all.filter(testOf(merged)).every((tally) => wanted.has(tally))) return merged;
 
-  /** @param {FieldTerm} term */
-  const write = ({ name, op, values }) =>
-    values.length > 1
-      ? `${name}=~${JSON.stringify(values.map(escapeRegex).join('|'))}`
-      : `${name}${op}${JSON.stringify(values[0])}`;
   /** @type {Map<string, FieldTerm[][]>} */
   const groups = new Map();
   for (const conditions of alternatives) {
@@ -208,8 +204,8 @@ export function termsOf(nodes, all, schema) {
     const key = JSON.stringify([conditions.slice(0, -1), conditions.at(-1)?.name]);
     groups.set(key, [...(groups.get(key) ?? []), conditions]);
   }
-  const choices = [...groups.values()].map((group) => `(${merge(group)?.map(write).join(' and ')})`);
+  const choices = [...groups.values()].map((group) => `(${merge(group)?.map(matcher).join(' and ')})`);
   const [namespaces] = merge(alternatives.map((conditions) => conditions.slice(0, 1))) ?? [];
-  const selector = namespaces ? write(namespaces) : `${schema.service}=~".+"`;
+  const selector = namespaces ? matcher(namespaces) : `${schema.service}=~".+"`;
   return [{ kind: 'logql', value: `{${selector}} | ${choices.join(' or ')}`, not: false }];
 }

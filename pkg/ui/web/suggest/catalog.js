@@ -5,12 +5,12 @@
 
 import { Api, countQuery } from '../common/api.js';
 import { fieldsOf, isOnlyDetected, jsonFields } from '../common/fields.js';
-import { escapeRegex, fieldTerm } from '../common/filter.js';
+import { escapeRegex } from '../common/filter.js';
 import { toLogql } from '../common/logql.js';
 import { alignedStart, boundsOf } from '../common/range.js';
 import { REQUEST_FIELDS } from '../common/request.js';
+import { samplesByService } from '../common/sampling.js';
 import { loadSchema } from '../common/schema.js';
-import { groupLines } from '../common/shapes.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { sleep, toMs } from '../common/time.js';
 
@@ -238,29 +238,16 @@ export class Catalog {
     return this.#load(['sample', subject], async (api) => {
       const isWritten = typeof subject === 'string' || subject.some((term) => term.kind === 'logql');
       api.keepsParsed = isWritten;
+      /** @param {Term[]} leftOut */
+      const load = async (leftOut) => {
+        const query = await this.#queryOf(api, typeof subject === 'string' ? subject : [...subject, ...leftOut]);
+        return api.lines({ ...this.#source.bounds, query, limit: SAMPLE_LINES, direction: 'backward' });
+      };
+      const options = { service, rounds: isWritten ? 1 : MAX_SAMPLES, loudFrom: LINES_PER_SERVICE };
       /** @type {Line[]} */
       const all = [];
-      let rest = subject;
-      for (let round = 0; round < MAX_SAMPLES; round++) {
-        const query = await this.#queryOf(api, rest);
-        const request = { ...this.#source.bounds, query, limit: SAMPLE_LINES };
-        const { lines, cursor } = await api.lines({ ...request, direction: 'backward' });
-        const services = groupLines(lines, (line) => line.stream.labels[service] ?? '');
-        const loud = services.filter(([, own]) => own.length >= LINES_PER_SERVICE);
-        const isLast = !cursor || !loud.length || isWritten || round === MAX_SAMPLES - 1;
-
-        // The next round has the lines of the other services again.
-        all.push(...(isLast ? lines : loud.flatMap(([, own]) => own)));
-        if (isLast || typeof rest === 'string') break;
-        rest = [
-          ...rest,
-          fieldTerm(
-            service,
-            loud.map(([name]) => name),
-            '!=',
-          ),
-        ];
-      }
+      // The next round has the lines of the other services again.
+      for await (const { lines, loud, isLast } of samplesByService(load, options)) all.push(...(isLast ? lines : loud));
       return summarize(all);
     });
   }

@@ -3,12 +3,11 @@
 // Invariant: a key acts only on a list that was made for the present text. Until that has come,
 // no option is chosen.
 
-import { isLogql, startsLikeMetricQuery } from '../common/filter.js';
+import { hasStrayOr, isLogql, startsLikeMetricQuery } from '../common/filter.js';
 import { closest, fill, h, icon, setText, update } from '../page/dom.js';
 import { counted } from '../page/format.js';
 import { Catalog, sourceOf } from './catalog.js';
 import { filterLists } from './filter-lists.js';
-import { hasStrayOr } from './habits.js';
 import { logqlLists } from './logql-lists.js';
 import { namedViews, RECENT, viewLists } from './view-lists.js';
 

@@ -7,9 +7,11 @@ import {
   escapeRegex,
   fieldTerm,
   filterOf,
+  hasStrayOr,
   parseFilter,
   QUOTED,
   ranksOf,
+  STRAY_OR,
   searchOf,
   tokensOf,
   withoutColons,
@@ -18,11 +20,12 @@ import {
   writtenOp,
 } from '../common/filter.js';
 import { LEVELS, rankOf } from '../common/levels.js';
+import { magnitudeOf } from '../common/magnitude.js';
 import { sum } from '../common/steps.js';
 import { counted, number } from '../page/format.js';
 import { sampledValues } from './catalog.js';
 import { nearTerms } from './corrections.js';
-import { alternativesOf, anyOfLogql, hasStrayOr, rewritesOf } from './habits.js';
+import { alternativesOf, anyOfLogql, rewritesOf } from './habits.js';
 import { countOf, findValues, kindOf, linesOf, marked, NO_SAMPLE, replaced, soon, valuesHeading } from './list.js';
 import { FUNCTIONS, stringValue } from './logql-text.js';
 import { containing, nearNames } from './near.js';
@@ -43,11 +46,6 @@ const CONDITION = new RegExp(
 const WORD = /(?<!\S)(?<sign>[-!=]?)(?<part>[^\s"]*)$/;
 /** A number, a duration or a size. */
 const BOUND = /^-?\d[\w.µ]*$/;
-/**
- * Units in seconds or bytes. They only order values, so binary ones count as decimal.
- * @type {Record<string, number>}
- */
-const UNITS = { ns: 1e-9, us: 1e-6, µs: 1e-6, ms: 1e-3, m: 60, h: 3600, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12 };
 const MAX_NAMES = 6;
 const MAX_WORD_VALUES = 5;
 const MAX_VALUES = 50;
@@ -55,7 +53,6 @@ const MAX_GUESSES = 3;
 /** Longer values are messages, which a search finds better. */
 const MAX_WORD_VALUE_LENGTH = 64;
 const MESSAGE_NAME = /^(msg|message|body|time|ts|timestamp|level|detected_level)$/;
-const STRAY_OR = 'OR joins texts, or values of one name. It needs no parentheses.';
 
 /**
  * @param {string} text
@@ -169,17 +166,6 @@ async function levelList(question, spot, others) {
   return { groups: [{ title: 'Levels', unit: 'lines', options }] };
 }
 
-/** @param {string} value */
-function magnitudeOf(value) {
-  const parts = [
-    ...value
-      .toLowerCase()
-      .replace('ib', 'b')
-      .matchAll(/(-?[\d.]+)([a-zµ]{0,2})/g),
-  ];
-  return sum(parts.map(([, amount, unit]) => Number(amount) * (UNITS[unit] ?? 1)));
-}
-
 /**
  * The typed bound, and others that part the values of a sample.
  * @param {Question} question
@@ -192,7 +178,7 @@ async function boundList(question, spot, others) {
   const sample = await question.catalog.sample([...others, fieldTerm(name, [''], '!=')]);
   const values = sampledValues(sample, name);
   const ordered = values
-    .filter(({ value }) => BOUND.test(value))
+    .filter(({ value }) => BOUND.test(value) && !Number.isNaN(magnitudeOf(value)))
     .flatMap(({ value, lines }) => Array(lines).fill(value))
     .sort((a, b) => magnitudeOf(a) - magnitudeOf(b));
   const isStatus =

@@ -4,14 +4,14 @@ import { labelName } from '../common/fields.js';
 import {
   escapeRegex,
   filterOf,
+  hasStrayOr,
   operatorAt,
-  parseFilter,
+  PARENTHESES,
   QUOTED,
   ranksOf,
   searchOf,
   tokensOf,
   writeFilter,
-  writeTerm,
 } from '../common/filter.js';
 import { DETECTED_LABEL, levelStage, matcher, PARSERS } from '../common/logql.js';
 import { REQUEST_FIELDS } from '../common/request.js';
@@ -26,7 +26,6 @@ import { nearest } from './near.js';
  */
 
 const NAME_AND_COLON = new RegExp(String.raw`${QUOTED}|(?<=(?:^|\s)[-!]?)(\w[\w.-]*):([<>]=?|(?=[^\s/:=]))`, 'g');
-const PARENTHESES = new RegExp(String.raw`${QUOTED}|(?<!\S)\(([^()]+ (?:OR|AND) [^()]+)\)(?!\S)`, 'g');
 
 /**
  * Replaces each token for which `rewrite` has a text.
@@ -92,18 +91,6 @@ function withOperators(text) {
     return isValue && before?.kind === 'level' ? `level=${word}` : undefined;
   });
   return spelled.replace(/(?:(?<=^|\s)AND )?(?<=^|\s)NOT (?=[^\s-])/g, (_, at) => (at > 0 ? 'AND -' : '-'));
-}
-
-/**
- * True if an OR stands between two filters that it cannot join.
- * @param {string} text
- */
-export function hasStrayOr(text) {
-  const tokens = tokensOf(text);
-  const isInner = tokens.some((_, at) => at > 0 && at < tokens.length - 1 && operatorAt(tokens, at) === 'OR');
-  const isLeft = parseFilter(text).some((term) => writeTerm(term) === '"OR"i' || writeTerm(term) === '"or"i');
-  const hasParentheses = text.replace(PARENTHESES, (whole, inner) => inner ?? whole) !== text;
-  return isInner && ((isLeft && !searchOf(text)) || hasParentheses);
 }
 
 /**

@@ -6,7 +6,7 @@ import { NO_REQUESTS } from '../common/schema.js';
 import { shapeTerm } from '../common/shapes.js';
 import { SECOND } from '../common/time.js';
 import { arrange, button, h, setText, update } from '../page/dom.js';
-import { describeAway, percent, rate } from '../page/format.js';
+import { describeAway, rate, share } from '../page/format.js';
 
 /** @import { Status } from '../window/log-window.js' */
 /** @import { Viewer } from './viewer.js' */
@@ -94,6 +94,6 @@ export class Banners {
     this.hide.hidden = !loudest;
     if (!loudest) return;
     this.#loudest.shape = loudest.shape;
-    setText(this.hide, `Hide the loudest shape (${percent(loudest.lines, loudest.total)} %)`);
+    setText(this.hide, `Hide the loudest shape (${share(loudest.lines, loudest.total)})`);
   }
 }

@@ -10,7 +10,7 @@ import { explainNoLogs } from '../page/no-logs.js';
 import { loadSuggestions } from '../page/query-field.js';
 import { go, lastRange } from '../page/route.js';
 import { termTitle } from './chips.js';
-import { searchAllAttributes, wantedTexts } from './searched.js';
+import { attributesHint } from './searched.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { FilterScreen } from './toolbar.js' */
@@ -75,15 +75,13 @@ export async function explainNoMatch(viewer, element) {
   const wider = [DAY, 7 * DAY].find((since) => since > spanOf(range));
   const period =
     !isLive || range.from ? 'this range' : `the last ${range.since === HOUR ? 'hour' : duration(range.since)}`;
-  const attributes = wantedTexts(viewer).length > 0 && h('p', 'hint');
-  if (attributes) searchAllAttributes(viewer, attributes, false);
   return fill(
     element,
     h('h2', '', `No line of ${period} matches`),
     isLive && h('p', '', 'The next one will appear here.'),
     terms.some(isPhrase) && h('p', 'hint', 'Several words are one phrase: they must follow each other in a line.'),
     correctionList(viewer),
-    attributes,
+    attributesHint(viewer),
     access.control?.limits && h('p', 'hint', `${access.control.limits} No filter finds what is hidden.`),
     field &&
       h(

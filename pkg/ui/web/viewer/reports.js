@@ -10,7 +10,7 @@ import { toTs } from '../common/time.js';
 import { levelTotals } from '../page/chart.js';
 import { openDialog } from '../page/dialog.js';
 import { button, fill, h } from '../page/dom.js';
-import { counted, moment, number, percent, rangeName } from '../page/format.js';
+import { counted, moment, number, rangeName, share } from '../page/format.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Labels } from '../common/line.js' */
@@ -34,7 +34,7 @@ function ranking(viewer, total, items) {
         'li',
         '',
         h('b', '', number(lines)),
-        h('span', 'hint', `${percent(lines, total)} %`),
+        h('span', 'hint', share(lines, total)),
         h('code', '', text.slice(0, 300)),
         button({ class: 'link', 'data-stop': true }, () => viewer.addFilter([term(false)]), 'only'),
         button('link', () => viewer.addFilter([term(true)]), 'hide'),
@@ -55,7 +55,7 @@ export async function openCountBy(viewer, name) {
   const terms = [...viewer.terms, fieldTerm(name, [''], '!=')];
   const { from, to } = viewer.fixedRange();
   try {
-    const schema = await loadSchema(api, toTs(from), toTs(to), terms);
+    const schema = await loadSchema(api, toTs(from), toTs(to), terms, viewer.screen.route.searched);
     const query = toLogql(terms, schema);
     const [total, top] = await Promise.all([
       api.count(query, toTs(from), toTs(to)),

@@ -1,13 +1,12 @@
 // The status line, and what screen readers hear.
 
-import { searchesAttributes } from '../common/logql.js';
 import { SECOND } from '../common/time.js';
 import { button, fill, h, icon, setText, update } from '../page/dom.js';
 import { bytes, counted, number } from '../page/format.js';
 import { openTenant, signIn } from '../page/pickers.js';
 import { goBack, hrefOf } from '../page/route.js';
 import { openProxyHelp } from './dialogs.js';
-import { openSearched, searchedTitle } from './searched.js';
+import { searchedFigure } from './searched.js';
 import { stateOf } from './states.js';
 
 /** @import { Status } from '../window/log-window.js' */
@@ -73,8 +72,6 @@ export class StatusLine {
      * @param {HTMLElement} value
      */
     const count = (name, value) => h('div', '', h('dt', '', name), value);
-    const searched = button({ title: 'Where text is searched' }, () => openSearched(viewer), 'text');
-    viewer.schema.then((schema) => setText(searched, searchedTitle(schema)));
     this.context = count('context', this.#context);
     this.counts = h(
       'dl',
@@ -82,7 +79,7 @@ export class StatusLine {
       count('shown', this.#shown),
       viewer.isLive && count('late', h('dd', '', this.late)),
       viewer.isLive && count('missing', this.#missing),
-      viewer.terms.some(searchesAttributes) && count('searched', h('dd', '', searched)),
+      searchedFigure(viewer),
     );
     this.element = h(
       'footer',

@@ -189,7 +189,7 @@ export class Viewer {
     for (let delay = SECOND; !api.closed; delay = Math.min(2 * delay, 5 * SECOND)) {
       try {
         const { start, end } = boundsOf(this.range);
-        return await loadSchema(api, start, end, this.terms);
+        return await loadSchema(api, start, end, this.terms, this.screen.route.searched);
       } catch (error) {
         this.statusLine.drawState(failureState(failureOf(error), since) ?? CONNECTING);
         await new Promise((retry) => {

@@ -7,7 +7,7 @@ import { failureOf } from '../common/api.js';
 import { LEVELS, rankOf } from '../common/levels.js';
 import { alignedStart, spanOf } from '../common/range.js';
 import { countSteps, HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
-import { now, SECOND } from '../common/time.js';
+import { now, restAfter, SECOND } from '../common/time.js';
 
 /** @import { Api } from '../common/api.js' */
 /** @import { TimeRange } from '../common/range.js' */
@@ -15,8 +15,6 @@ import { now, SECOND } from '../common/time.js';
 
 const LATENESS = 10 * SECOND;
 const POLL_INTERVAL = 5 * SECOND;
-/** Queries take at most a tenth of the time. */
-const REST_FACTOR = 9;
 
 /**
  * @param {Map<number, number[]>} steps
@@ -123,7 +121,7 @@ export class Counts {
       now() +
       Math.max(
         this.failure ? POLL_INTERVAL : SECOND,
-        Math.min(REST_FACTOR * (now() - begin), first > 0 || this.failure ? Infinity : POLL_INTERVAL),
+        Math.min(restAfter(now() - begin), first > 0 || this.failure ? Infinity : POLL_INTERVAL),
       );
     return true;
   }

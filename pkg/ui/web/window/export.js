@@ -3,7 +3,7 @@
 import { failureOf } from '../common/api.js';
 import { attributesOf } from '../common/attributes.js';
 import { escapeControls, safeJson } from '../common/controls.js';
-import { csvCell } from '../common/csv.js';
+import { BYTE_ORDER_MARK, csvCell } from '../common/csv.js';
 import { fieldsOf, stripColours } from '../common/fields.js';
 import { levelWord } from '../common/levels.js';
 import { writeField } from '../common/runs.js';
@@ -136,7 +136,10 @@ export async function* exportLines(log, { format, whole, columns }) {
   let [lines, bytes] = [0, 0];
   // Without the byte order mark, Excel does not read UTF-8.
   if (format === 'csv')
-    yield { part: new Blob(['\ufeff', csvRow(['time', 'level', 'source', ...columns, 'line', 'labels'])]), lines };
+    yield {
+      part: new Blob([BYTE_ORDER_MARK, csvRow(['time', 'level', 'source', ...columns, 'line', 'labels'])]),
+      lines,
+    };
   let incomplete;
   try {
     for await (const page of pages) {
