@@ -119,6 +119,12 @@ test('logs that stop are no recovery', async (t) => {
     await tab.sees('.failing-now', new RegExp(`^No lines have arrived ${silence}$`));
   }
 
+  // The baseline ends with the logs, so their steady lines have not grown.
+  await tab.page.goto(`${server.url}/ui/?tenant=all`);
+  await tab.page.locator('.explanation a').click();
+  await tab.sees('.halves p', /^About the same: 1 other message/m);
+  assert.equal(Date.parse(new URL(tab.page.url()).searchParams.get('to') ?? ''), before.to);
+
   // With bars of a minute, it is too early to call the rise over.
   await tab.page.goto(`${server.url}/ui/?tenant=none&since=1h`);
   await tab.sees('.failing-now', /^No errors now$/);

@@ -184,8 +184,9 @@ export class Errors {
    */
   drawExplanation(rise, explanation) {
     if (!rise || this.#explanation.matches(':focus-within')) return;
-    const { from, comparedFrom, to, range } = rise;
-    const href = hrefOf({ terms: [], view: 'chart', from: range.from, compare: { from: comparedFrom, to } });
+    const { from, comparedFrom, to, range, hasStopped } = rise;
+    const bounds = hasStopped ? range : { from: range.from };
+    const href = hrefOf({ terms: [], view: 'chart', ...bounds, compare: { from: comparedFrom, to } });
     fill(
       this.#explanation,
       ...(explanation ? describe(explanation) : []),

@@ -22,6 +22,7 @@ import { Paced } from './paced.js';
  * @property {number} [to] absent while the rise lasts
  * @property {number} comparedFrom the start of the span that is compared
  * @property {Span} range holds that span and its baseline
+ * @property {boolean} hasStopped all logs end with `range`
  */
 /** @typedef {{ row: Row, comparison: Comparison }} Explanation */
 
@@ -113,13 +114,18 @@ export class Rises {
     const origins = this.#origins(first, samples, { ...sampled, to: Math.min(sampled.to, counted.to) });
     const from = Math.floor(toMs(first.ts) / SECOND) * SECOND;
     const to = rise.isOver ? timeOf(rise.end) : undefined;
+    // Time without any logs would lower the rates of the baseline.
+    const logsFrom = timeOf(steps.findIndex((step) => step.lines > 0));
+    const logsTo = timeOf(steps.findLastIndex((step) => step.lines > 0) + 1);
+    const stoppedAt = logsTo + Math.max(size, MINUTE) < counted.to ? logsTo : undefined;
+    const end = Math.max(stoppedAt ?? counted.to, to ?? 0);
     // Young logs keep half of their calm time for the baseline.
-    const calm = Math.max(0, from - timeOf(steps.findIndex((step) => step.lines > 0)));
+    const calm = Math.max(0, from - logsFrom);
     const comparedFrom = from - Math.min(CAUSE_LEAD, Math.floor(calm / 2 / SECOND) * SECOND);
     // The baseline is at least as long as the compared span.
-    const length = (to ?? counted.to) - comparedFrom;
-    const range = { from: Math.min(counted.from, counted.to - 2 * length), to: counted.to };
-    return { first, origins, from, to, comparedFrom, range };
+    const length = (to ?? end) - comparedFrom;
+    const range = { from: Math.max(logsFrom, Math.min(counted.from, end - 2 * length)), to: end };
+    return { first, origins, from, to, comparedFrom, range, hasStopped: stoppedAt !== undefined };
   }
 
   /**
