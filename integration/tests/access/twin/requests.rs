@@ -7,7 +7,7 @@ use super::entries::{SECRETS, SPAN, pick, secret};
 use crate::support::SECOND;
 
 /// Requests of one round: how many, path, parameters.
-const READS: [(usize, &str, &str); 24] = [
+const READS: [(usize, &str, &str); 26] = [
     (6, "/loki/api/v1/query_range", "query=$LOG&limit=$LIMIT&direction=$DIRECTION"),
     (1, "/loki/api/v1/query_range", "query=$WIDE&limit=5000&direction=$DIRECTION"),
     (1, "/loki/api/v1/query_range", "query=$WIDE $FILTER&limit=7&direction=$DIRECTION&$PAGING"),
