@@ -3,7 +3,9 @@
 //! A header has no fixed form, but it is no prose. So it ends before the first two plain words in a
 //! row at the latest.
 
-use crate::scan::{first_line, has_form, is_any, is_name_byte, is_number, split_while, split_word, start_of};
+use crate::scan::{
+    byte_table, first_line, has_form, is_any, is_name_byte, is_number, split_while, split_word, start_of,
+};
 use crate::time::Written;
 use crate::{Level, id, level, trace};
 
@@ -97,10 +99,12 @@ pub(crate) fn is_header(start: &[u8]) -> bool {
 
 /// Returns the length of a word, together with the blanks between its brackets.
 fn token_len(text: &[u8]) -> usize {
+    const MARKS: [bool; 256] = byte_table(b"[({])}| \t\n\x0c\r");
+
     let mut depth = 0_usize;
-    for (at, byte) in start_of(text, MAX_HEADER_BYTES).iter().enumerate() {
+    let bytes = start_of(text, MAX_HEADER_BYTES).iter().enumerate();
+    for (at, byte) in bytes.filter(|(_, byte)| MARKS[usize::from(**byte)]) {
         match byte {
-            _ if is_name_byte(*byte) => {}
             b'[' | b'(' | b'{' => depth += 1,
             b']' | b')' | b'}' => depth = depth.saturating_sub(1),
             b'|' if depth == 0 => return at.max(1),
@@ -268,8 +272,7 @@ fn classify(token: &[u8]) -> Token {
     let last_part = name.rsplit(|byte| b".:#".contains(byte)).next().unwrap_or_default();
     let is_qualified = last_part.len() < name.len() && !last_part.is_empty();
     let is_source_position = is_qualified && is_number(last_part) && trace::is_source_position(name);
-    let is_class =
-        name.split(|byte| *byte == b'.').skip(1).any(|part| part.first().is_some_and(u8::is_ascii_uppercase));
+    let is_class = name.array_windows().rev().any(|pair| matches!(pair, [b'.', b'A'..=b'Z']));
     if (is_qualified && has_colon) || is_source_position || is_class {
         Token::Context
     } else if has_colon {

@@ -57,10 +57,14 @@ impl Reading {
         of_fields.unwrap_or_else(|| of_text(&plain, 0)).with_metadata(metadata)
     }
 
-    /// Same as [`Reading::of`], if the entry is a record whose reading depends only on the fields
-    /// that have a [`FieldRole`](crate::FieldRole). The values of the others may then be anything.
+    /// Same as [`Reading::of`], if the reading depends only on the request of an access line, or on
+    /// the fields of a record that have a [`FieldRole`](crate::FieldRole).
     #[must_use]
     pub fn of_fields_with_roles(entry: &[u8], metadata: &[(&str, &str)]) -> Option<Self> {
+        if RequestText::of_access_line(entry).is_some() {
+            return Some(Self::of(entry, metadata));
+        }
+
         let plain = colour::strip(entry);
         let reading = of_record(Record::of(&plain)?, 0)?;
         reading.template.is_none().then(|| reading.with_metadata(metadata))
@@ -307,7 +311,7 @@ fn of_text(entry: &[u8], depth: usize) -> Reading {
     if let Some(fields) = fields {
         visit_tail(fields, |field| errors.offer(field));
     }
-    for line in lines(text).skip(1).take(MAX_MESSAGE_LINES) {
+    for line in lines(&text[line.len()..]).skip(1).take(MAX_MESSAGE_LINES) {
         if let Some(raw) = printed_error_message(line) {
             errors.offer(&Field::new(b"error.message", raw, true));
         }
@@ -353,7 +357,7 @@ fn split_fields(line: &[u8]) -> (&[u8], Option<Record<'_>>) {
     }
 
     let head = start_of(line, MAX_TEXT_BYTES);
-    if !line.iter().any(|byte| matches!(byte, b'=' | b'{' | b'[' | b',')) {
+    if memchr::memchr3(b'=', b'{', b'[', line).is_none() && !line.contains(&b',') {
         return (line, None);
     }
 
@@ -442,6 +446,9 @@ fn read_error(text: &[u8], message: &[u8], reading: &mut Reading) {
 /// Returns the position of the colon in `could not save: disk full`.
 fn cause_in(message: &[u8]) -> Option<usize> {
     let message = start_of(message, MAX_TEXT_BYTES).trim_ascii_end();
+    // Few messages have a colon, and one search is quicker than one per word.
+    memchr::memchr(b':', message)?;
+
     let failure = FAILURE_WORDS.iter().filter_map(|word| find(message, word.as_bytes())).min()?;
     let colon = failure + find(&message[failure..], b": ")?;
 

@@ -1,6 +1,6 @@
 //! The HTTP request that a line of an access log reports.
 
-use crate::record::{Best, Field, Record};
+use crate::record::{Best, Field, Record, split_pair};
 use crate::role::{FieldRole, METHOD_FIELDS, PATH_FIELDS, REQUEST_LINE_FIELDS, STATUS_FIELDS};
 use crate::scan::{contains, find, first_line, is_any, split_once, split_while, split_word, start_of};
 use crate::{Level, Reading, colour};
@@ -61,7 +61,7 @@ impl<'a> RequestText<'a> {
     /// is several times quicker than a [`Reading`], which then has only this request.
     #[must_use]
     pub fn of_access_line(line: &'a [u8]) -> Option<Self> {
-        let start = memchr::memchr(b'"', start_of(line, MAX_METHOD_OFFSET))? + 1;
+        let start = memchr::memchr(b'"', line)? + 1;
         let (client, _time) = split_once(line[..start].strip_suffix(b"] \"")?, b" [")?;
         let blanks = client.iter().filter(|byte| **byte == b' ').count();
         if blanks != 2 || client.contains(&b'=') {
@@ -83,12 +83,8 @@ impl<'a> RequestText<'a> {
 }
 
 fn has_error_field(text: &[u8]) -> bool {
-    let mut start = 0;
-    memchr::memchr_iter(b'=', text).any(|end| {
-        let before = &text[std::mem::replace(&mut start, end)..end];
-        let name = before.rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
-        FieldRole::of(name) == Some(FieldRole::Error)
-    })
+    let is_error = |(field, _): (Field<'_>, _)| FieldRole::of(field.key) == Some(FieldRole::Error);
+    text.contains(&b'=') && text.split(u8::is_ascii_whitespace).filter_map(split_pair).any(is_error)
 }
 
 impl From<RequestText<'_>> for Request {

@@ -54,18 +54,20 @@ pub(crate) fn is_number(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(u8::is_ascii_digit)
 }
 
+/// Returns a table that tells for each byte whether it is one of these.
+pub(crate) const fn byte_table(mut bytes: &[u8]) -> [bool; 256] {
+    let mut table = [false; 256];
+    while let [byte, rest @ ..] = bytes {
+        table[*byte as usize] = true;
+        bytes = rest;
+    }
+    table
+}
+
 /// Returns true for a letter, a digit, `_`, `.` or `-`.
 #[inline]
 pub(crate) fn is_name_byte(byte: u8) -> bool {
-    const IS_NAME_BYTE: [bool; 256] = {
-        let mut table = [false; 256];
-        let mut byte = 0;
-        while byte < table.len() {
-            table[byte] = matches!(byte as u8, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'.' | b'-');
-            byte += 1;
-        }
-        table
-    };
+    const IS_NAME_BYTE: [bool; 256] = byte_table(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-");
     IS_NAME_BYTE[usize::from(byte)]
 }
 

@@ -1,7 +1,9 @@
 //! Stack traces: their frames, and the *headline* that names the exception.
 
 use crate::header;
-use crate::scan::{contains, find, is_number, lines, split_once, split_while, split_word, start_of, starts_with_any};
+use crate::scan::{
+    byte_table, contains, find, is_number, lines, split_once, split_while, split_word, start_of, starts_with_any,
+};
 
 const TRACEBACK: &[u8] = b"Traceback (most recent call last):";
 const EXCEPTION_SUFFIXES: [&str; 5] = ["Exception", "Error", "Throwable", "Fault", "Interrupt"];
@@ -9,6 +11,8 @@ const SOURCE_EXTENSIONS: [&str; 22] = [
     "go", "rs", "py", "js", "mjs", "cjs", "ts", "rb", "erb", "java", "kt", "scala", "cs", "php", "c", "cc", "cpp", "h",
     "ex", "exs", "lua", "swift",
 ];
+/// Every headline has one of these bytes. The capitals begin the [`EXCEPTION_SUFFIXES`].
+const HEADLINE_SIGNS: [bool; 256] = byte_table(b":('\nETFI");
 /// Words with which a runtime introduces an exception that nothing has caught.
 const UNCAUGHT: [&str; 4] = ["Exception in thread ", "Unhandled exception", "Unhandled Exception", "Uncaught "];
 /// A headline that is not within this many lines is not searched for.
@@ -214,9 +218,7 @@ fn of_panic(line: &[u8]) -> Option<Headline<'_>> {
 
 /// Finds the outermost exception of a text with a stack trace.
 pub(crate) fn headline(text: &[u8]) -> Option<Headline<'_>> {
-    // Without any of these signs, only the name of an exception is a headline.
-    let has_signs = memchr::memchr3(b':', b'(', b'\n', text).is_some() || text.contains(&b'\'');
-    if !has_signs && !EXCEPTION_SUFFIXES.iter().any(|suffix| contains(text, suffix.as_bytes())) {
+    if !text.iter().any(|byte| HEADLINE_SIGNS[usize::from(*byte)]) {
         return None;
     }
 

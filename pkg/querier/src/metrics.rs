@@ -28,6 +28,7 @@ pub(crate) struct Metrics {
     pub(crate) resume_gaps: Counter,
     pub(crate) missing_tokens: Counter,
     pub(crate) ledger_violations: Counter,
+    pub(crate) sampled_comparisons: Counter,
     pub(crate) context_reads: Counter,
     pub(crate) context_failures: Counter,
     pub(crate) context_evictions: Counter,
@@ -106,6 +107,11 @@ impl Metrics {
             "tail_invariant_violations",
             "Tails whose delivered and dropped lines did not add up; a bug, must stay 0",
             self.ledger_violations.clone(),
+        );
+        r.register(
+            "sampled_comparisons",
+            "Comparisons that had too many lines, fields or messages to count all",
+            self.sampled_comparisons.clone(),
         );
         r.register(
             "context_reads",

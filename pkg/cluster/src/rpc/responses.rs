@@ -332,6 +332,7 @@ impl ResponseBuilder for SamplesBuilder {
     fn add(&mut self, record: What) -> Result<(), DecodeError> {
         if let What::Tally(bytes) = &record {
             self.tally = Tally::decode(bytes).map_err(|_| DecodeError("a bad tally"))?;
+            self.memory = self.memory.saturating_add(bytes.len());
             return Ok(());
         }
 

@@ -76,8 +76,8 @@ fn reads_arrays(template: &Template<'_>, extractions: &[PathExtraction]) -> bool
         && template.pieces.iter().any(|piece| piece.role == Role::JsonArray)
 }
 
-/// For the [reading](tailwater_meaning::Reading) of a record. Returns for each slot whether it is
-/// part of a field with a role.
+/// For the [reading](tailwater_meaning::Reading) of a record or an access line. Returns for each
+/// slot whether the reading uses it.
 pub(super) fn record(template: &Template<'_>) -> Option<Vec<bool>> {
     if template.alphabet().contains(colour::ESCAPE) {
         return None;
@@ -92,7 +92,7 @@ pub(super) fn record(template: &Template<'_>) -> Option<Vec<bool>> {
     }
     line.extend_from_slice(template.tail);
 
-    let values = record_values(&line)?;
+    let Some(values) = record_values(&line) else { return access_line(template) };
     let has_role = |(piece, at): (&Piece<'_>, usize)| {
         let value = values.iter().find(|value| value.span.contains(&at));
         let is_inert = match piece.role {
@@ -108,6 +108,32 @@ pub(super) fn record(template: &Template<'_>) -> Option<Vec<bool>> {
     let is_json = line.trim_ascii_start().starts_with(b"{");
     let is_well_formed = template.pieces.iter().all(|piece| piece.role.is_json() == is_json);
     is_well_formed.then(|| template.pieces.iter().zip(offsets).map(has_role).collect())?
+}
+
+/// Proves that only the request and the status decide whether lines are
+/// [access lines](tailwater_meaning::RequestText::of_access_line).
+fn access_line(template: &Template<'_>) -> Option<Vec<bool>> {
+    // The method, the path, the protocol and the status.
+    const REQUEST_SLOTS: usize = 4;
+
+    let first = template.pieces.iter().position(|piece| piece.literal.contains(&b'"'))?;
+    let (head, rest) = template.pieces.split_at(first);
+    let (request, tail) = rest.split_at_checked(REQUEST_SLOTS)?;
+    let has = |piece: &Piece<'_>, bytes: &[u8]| piece.alphabet.intersects(&ByteSet::of(bytes));
+
+    let is_plain = |piece: &Piece<'_>| piece.role == Role::Word && !has(piece, b"\"=[]{");
+    let has_request = request[0].literal.ends_with(b"] \"")
+        && request[1..].iter().map(|piece| piece.literal).eq([&b" "[..], b" ", b"\" "])
+        && request.iter().all(|piece| piece.role == Role::Word && !has(piece, b"\""))
+        && tail.first().map_or(template.tail, |piece| piece.literal).starts_with(b" ");
+    // A word after a quote, such as a referrer, is no field whatever it contains.
+    let is_no_field = |piece: &Piece<'_>| {
+        let is_quoted_word = piece.role == Role::Word && piece.literal.ends_with(b"\"");
+        !piece.role.may_be_empty() && !has(piece, b"\n{") && (is_quoted_word || !has(piece, b"="))
+    };
+
+    let is_inert = head.iter().all(is_plain) && has_request && tail.iter().all(is_no_field);
+    is_inert.then(|| (0..template.pieces.len()).map(|slot| (first..first + REQUEST_SLOTS).contains(&slot)).collect())
 }
 
 /// For `| logfmt`. `reads_bare_keys` is true if a key without a value can set a label.

@@ -113,7 +113,7 @@ pub struct StatementPlan {
     pub record: Option<RecordPlan>,
 }
 
-/// A record in which only the fields with a [role](tailwater_meaning::FieldRole) have their values.
+/// A record or an access line in which only the values that its reading uses are filled in.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct RecordPlan {
     /// The line.

@@ -62,6 +62,7 @@ impl Tally {
         let mut out = vec![VERSION, self.lacks_fields.into(), self.has_requests.into()];
         varint::write(&mut out, self.lines);
         varint::write(&mut out, self.other_lines);
+        varint::write(&mut out, self.max_missed_lines);
 
         varint::write(&mut out, self.fields.len() as u64);
         for (name, field) in &self.fields {
@@ -87,6 +88,7 @@ impl Tally {
             has_requests: input.flag()?,
             lines: input.number()?,
             other_lines: input.number()?,
+            max_missed_lines: input.number()?,
             ..Self::default()
         };
 

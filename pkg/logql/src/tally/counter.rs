@@ -10,9 +10,16 @@ use tailwater_model::Timestamp;
 use super::field::FieldCounter;
 use super::{ITEM_MEMORY, Tally, TallyBuilder, TallyOptions};
 use crate::pipeline::LineLabels;
+use crate::pipeline::names::sanitize;
 
 /// The labels that `| detect` takes from a request.
 pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
+
+/// The label with the message of a line.
+pub const SHAPE_LABEL: &str = "detected_shape";
+
+/// Most URLs of a line whose parameters are told from fields.
+const MAX_URLS: usize = 8;
 
 /// Memory of the remembered statements beyond which they are forgotten, in bytes.
 const MAX_REMEMBERED_BYTES: usize = 4 << 20;
@@ -92,8 +99,11 @@ impl Counter {
     ) {
         self.begin_lines(1);
         if self.options.fields {
+            let url_keys = keys_of_urls(line);
             labels.for_each(|name, value| {
-                if let Some(mut field) = self.builder.field(name) {
+                if !url_keys.iter().any(|key| key == name)
+                    && let Some(mut field) = self.builder.field(name)
+                {
                     field.add(value, 1);
                 }
             });
@@ -101,7 +111,11 @@ impl Counter {
 
         if self.options.reads_statements() {
             let level = labels.get_by_name(level::LABEL).map_or(Level::Unknown, Level::of_detected);
-            let statement = self.read_line(line, metadata);
+            let statement = match labels.get_by_name(SHAPE_LABEL) {
+                // The query has `| detect`, and may have changed the line since.
+                Some(shape) => Statement { message: self.add_message(shape), request: None },
+                None => self.read_line(line, metadata),
+            };
             self.add_statement(statement, time, level, RequestFields::of(labels));
         }
     }
@@ -109,7 +123,10 @@ impl Counter {
     /// Counts lines. The caller then adds their fields and their statements.
     pub fn begin_lines(&mut self, lines: u64) {
         self.builder.tally.lines += lines;
-        if self.remembered_bytes > MAX_REMEMBERED_BYTES {
+        if self.builder.has_too_many_messages() {
+            self.forget_statements();
+            self.builder.forget_rare_messages();
+        } else if self.remembered_bytes > MAX_REMEMBERED_BYTES {
             self.forget_statements();
         }
     }
@@ -173,9 +190,13 @@ impl Counter {
     }
 
     fn statement_of(&mut self, reading: Reading) -> Statement {
-        let steps = self.options.curve.map_or(0, |curve| curve.steps as usize);
-        let message = if self.options.messages { self.builder.message(&reading.shape(), steps) } else { None };
+        let message = if self.options.messages { self.add_message(&reading.shape()) } else { None };
         Statement { message, request: self.add_request(reading.request) }
+    }
+
+    fn add_message(&mut self, shape: &str) -> Option<u32> {
+        let steps = self.options.curve.map_or(0, |curve| curve.steps as usize);
+        self.options.messages.then(|| self.builder.message(shape, steps))?
     }
 
     fn add_request(&mut self, request: Option<Request>) -> Option<u32> {
@@ -196,10 +217,9 @@ impl Counter {
             }
         }
 
-        let tally = &mut self.builder.tally;
-        match statement.message.and_then(|number| tally.messages.get_mut(number as usize)) {
+        match statement.message.and_then(|number| self.builder.tally.messages.get_mut(number as usize)) {
             Some(message) => message.add(time, level, self.options.curve.and_then(|curve| curve.step_of(time))),
-            None => tally.other_lines += u64::from(self.options.messages),
+            None => self.builder.add_other_lines(self.options.messages.into()),
         }
     }
 
@@ -226,4 +246,19 @@ impl Counter {
         self.forget_statements();
         self.builder.finish()
     }
+}
+
+/// Returns the labels that `| logfmt` makes of the URLs in a line: `_cart_7_ref` of
+/// `/cart/7?ref=home`. Each path would be a field of its own.
+fn keys_of_urls(line: &[u8]) -> Vec<String> {
+    if !line.contains(&b'?') {
+        return Vec::new();
+    }
+
+    let name_of = |word: &[u8]| {
+        let key = &word[..word.iter().position(|byte| *byte == b'=')?];
+        let mut name = String::new();
+        (key.contains(&b'?') && sanitize(key, true, &mut name)).then_some(name)
+    };
+    line.split(u8::is_ascii_whitespace).filter_map(name_of).take(MAX_URLS).collect()
 }

@@ -49,6 +49,10 @@ impl FieldTally {
         }
     }
 
+    pub(super) fn memory_of_values(&self) -> usize {
+        self.values.keys().map(|value| value.len() + ITEM_MEMORY).sum()
+    }
+
     pub(super) fn counter<'a>(&'a mut self, memory: &'a mut usize) -> Option<FieldCounter<'a>> {
         self.is_counted.then_some(FieldCounter { field: self, memory })
     }
@@ -105,7 +109,8 @@ impl FieldCounter<'_> {
             return;
         }
 
-        if self.field.values.len() >= if self.field.is_exact { MAX_VALUES } else { 4 * CANDIDATES } {
+        let capacity = if self.field.is_exact { MAX_VALUES } else { 4 * CANDIDATES };
+        if self.field.values.len() >= capacity {
             self.keep_candidates();
         }
         match self.memory.checked_sub(value.len() + ITEM_MEMORY) {

@@ -3,6 +3,8 @@
 use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
 
+use super::ITEM_MEMORY;
+
 /// Most steps of a curve.
 pub const MAX_CURVE_STEPS: u32 = 1000;
 
@@ -47,7 +49,7 @@ impl MessageTally {
 
     /// Returns the memory of a message, with its copy in an index, in bytes.
     pub(super) fn memory(shape: &str, steps: usize) -> usize {
-        size_of::<Self>() + 2 * shape.len() + steps * size_of::<u32>()
+        size_of::<Self>() + ITEM_MEMORY + 2 * shape.len() + steps * size_of::<u32>()
     }
 
     /// Returns the level of most of its lines.

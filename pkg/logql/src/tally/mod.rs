@@ -9,7 +9,8 @@
 //!   `| detect` would add. Its message is its `detected_shape`.
 //! * A count is exact, unless the tally says that it is not: [`FieldTally::is_exact`],
 //!   [`FieldTally::numbers`], [`Tally::lacks_fields`] and [`Tally::other_lines`].
-//! * The memory of a tally has a limit. Whatever does not fit is left out, and marked in that way.
+//! * The memory of a tally has a limit. When it is reached, the rarer half of the fields or of the
+//!   messages is forgotten, so frequent ones are counted whenever they begin.
 
 mod codec;
 mod counter;
@@ -23,7 +24,7 @@ use hashbrown::HashMap;
 use tailwater_meaning::{FieldRole, level};
 
 pub(crate) use self::codec::SampleSource;
-pub use self::counter::{Counter, REQUEST_FIELDS, RequestFields, Statement};
+pub use self::counter::{Counter, REQUEST_FIELDS, RequestFields, SHAPE_LABEL, Statement};
 pub use self::field::{FieldCounter, FieldTally};
 pub use self::message::{Curve, MAX_CURVE_STEPS, MessageTally};
 pub use self::quantity::{BOUNDS, Histogram, Quantity, Unit};
@@ -76,7 +77,7 @@ pub struct Tally {
     pub lines: u64,
     /// Fields by their names.
     pub fields: HashMap<Box<str>, FieldTally>,
-    /// True if a field was left out of some lines. One that the tally lacks may then have lines.
+    /// True if rare fields were forgotten. The counts of fields are then lower bounds.
     pub lacks_fields: bool,
     /// True if some lines have [`REQUEST_FIELDS`] that only `| detect` finds.
     pub has_requests: bool,
@@ -84,6 +85,8 @@ pub struct Tally {
     pub messages: Vec<MessageTally>,
     /// Lines whose message was left out. With any, the counts of messages are lower bounds.
     pub other_lines: u64,
+    /// Most of those lines that one message can have.
+    pub max_missed_lines: u64,
 }
 
 /// A tally under construction.
@@ -93,8 +96,12 @@ pub struct TallyBuilder {
     message_numbers: HashMap<Box<str>, u32>,
     /// Bytes that fields may still take.
     field_memory: usize,
+    /// New fields that are refused before rare ones are searched again.
+    refusals_left: usize,
     /// Bytes that messages may still take.
     message_memory: usize,
+    /// Value of `message_memory` below which rare messages are forgotten.
+    message_reserve: usize,
 }
 
 impl TallyBuilder {
@@ -105,23 +112,72 @@ impl TallyBuilder {
             tally: Tally::default(),
             message_numbers: HashMap::new(),
             field_memory: max_bytes / 2,
+            refusals_left: 0,
             message_memory: max_bytes / 2,
+            message_reserve: max_bytes / 8,
         }
     }
 
     /// Returns the counter of a field, unless the field is not counted.
     pub fn field(&mut self, name: &str) -> Option<FieldCounter<'_>> {
         if !self.tally.fields.contains_key(name) {
-            let memory_left = self.field_memory.checked_sub(name.len() + FieldTally::MEMORY);
-            let Some(memory_left) = memory_left.filter(|_left| self.tally.fields.len() < MAX_FIELDS) else {
-                self.tally.lacks_fields = true;
+            let memory = name.len() + FieldTally::MEMORY;
+            let is_full = |this: &Self| memory > this.field_memory || this.tally.fields.len() >= MAX_FIELDS;
+            if is_full(self) {
+                self.forget_rare_fields();
+            }
+            if is_full(self) {
                 return None;
-            };
-            self.field_memory = memory_left;
+            }
+            self.field_memory = self.field_memory.checked_sub(memory)?;
             self.tally.fields.insert(name.into(), FieldTally::new(is_counted(name)));
         }
 
         self.tally.fields.get_mut(name)?.counter(&mut self.field_memory)
+    }
+
+    fn forget_rare_fields(&mut self) {
+        self.tally.lacks_fields = true;
+        // If no field is rare, the attempts take no longer than the fields that they refuse.
+        if self.refusals_left > 0 {
+            self.refusals_left -= 1;
+            return;
+        }
+
+        let before = self.tally.fields.len();
+        let lines = self.tally.fields.values().map(|field| field.lines);
+        // Fields that most lines have stay, even if they are more than half of all.
+        let cut = median(lines).min(self.tally.lines / 2);
+
+        for (name, field) in self.tally.fields.extract_if(|_, field| field.lines <= cut) {
+            self.field_memory += name.len() + FieldTally::MEMORY + field.memory_of_values();
+        }
+        if self.tally.fields.len() > before - before / 4 {
+            self.refusals_left = before;
+        }
+    }
+
+    fn has_too_many_messages(&self) -> bool {
+        self.message_memory < self.message_reserve
+    }
+
+    /// Makes room for messages. The others get new numbers.
+    fn forget_rare_messages(&mut self) {
+        let Tally { messages, other_lines, max_missed_lines, .. } = &mut self.tally;
+        let cut = median(messages.iter().map(|message| message.lines));
+        *max_missed_lines = max_missed_lines.saturating_add(cut);
+
+        for message in messages.extract_if(.., |message| message.lines <= cut) {
+            *other_lines = other_lines.saturating_add(message.lines);
+            self.message_memory += MessageTally::memory(&message.shape, message.curve.len());
+        }
+        self.message_numbers = messages.iter().map(|message| message.shape.clone()).zip(0..).collect();
+    }
+
+    /// Counts lines whose message has no room.
+    fn add_other_lines(&mut self, lines: u64) {
+        self.tally.other_lines = self.tally.other_lines.saturating_add(lines);
+        self.tally.max_missed_lines = self.tally.max_missed_lines.saturating_add(lines);
     }
 
     /// Returns the number of a message, which is added if it is new and fits.
@@ -130,7 +186,7 @@ impl TallyBuilder {
             return Some(*number);
         }
 
-        self.message_memory = self.message_memory.checked_sub(MessageTally::memory(shape, steps) + ITEM_MEMORY)?;
+        self.message_memory = self.message_memory.checked_sub(MessageTally::memory(shape, steps))?;
         let number = u32::try_from(self.tally.messages.len()).ok()?;
         self.tally.messages.push(MessageTally::new(shape, steps));
         self.message_numbers.insert(shape.into(), number);
@@ -139,9 +195,10 @@ impl TallyBuilder {
 
     /// Adds the tally of other lines.
     pub fn add(&mut self, other: Tally) {
-        let Tally { lines, fields, lacks_fields, has_requests, mut messages, other_lines } = other;
+        let Tally { lines, fields, lacks_fields, has_requests, messages, other_lines, max_missed_lines } = other;
         self.tally.lines = self.tally.lines.saturating_add(lines);
         self.tally.other_lines = self.tally.other_lines.saturating_add(other_lines);
+        self.tally.max_missed_lines = self.tally.max_missed_lines.saturating_add(max_missed_lines);
         self.tally.lacks_fields |= lacks_fields;
         self.tally.has_requests |= has_requests;
 
@@ -151,12 +208,13 @@ impl TallyBuilder {
             }
         }
 
-        // If not all fit, the rare ones are left out.
-        messages.sort_unstable_by_key(|message| std::cmp::Reverse(message.lines));
         for message in messages {
+            if self.has_too_many_messages() {
+                self.forget_rare_messages();
+            }
             match self.message(&message.shape, message.curve.len()) {
                 Some(number) => self.tally.messages[number as usize].merge(&message),
-                None => self.tally.other_lines = self.tally.other_lines.saturating_add(message.lines),
+                None => self.add_other_lines(message.lines),
             }
         }
     }
@@ -168,6 +226,12 @@ impl TallyBuilder {
         self.tally.messages.retain(|message| message.lines > 0);
         self.tally
     }
+}
+
+fn median(counts: impl Iterator<Item = u64>) -> u64 {
+    let mut counts: Vec<u64> = counts.collect();
+    counts.sort_unstable();
+    counts.get(counts.len() / 2).copied().unwrap_or(0)
 }
 
 /// Returns false for the labels that the messages stand for, and for those of errors of parsers.

@@ -86,13 +86,37 @@ fn frequent_value_survives_among_ids() {
 }
 
 #[test]
-fn tally_says_what_its_memory_leaves_out() {
+fn frequent_fields_and_messages_displace_rare_ones() {
     let word = |n: u32| n.to_string().bytes().map(|digit| char::from(digit + b'g' - b'0')).collect::<String>();
-    let tally = tally_within(20_000, "", (0..500).map(|n| format!("msg=\"said {0}\" k{0}=1", word(n))));
+    let line = |n: u32| match n {
+        2000.. if n.is_multiple_of(2) => "msg=late since=2000".to_owned(),
+        _ => format!("msg=\"said {0}\" k{0}=1", word(n)),
+    };
+    let tally = tally_within(100_000, "", (0..3000).map(line));
 
-    assert!(tally.lacks_fields && tally.fields.len() < 10);
-    assert!(tally.other_lines > 400);
-    assert_eq!(tally.messages.len() as u64 + tally.other_lines, 500);
+    assert!(tally.lacks_fields && tally.fields.len() < 25);
+    assert_eq!(tally.fields["app"].lines, 3000);
+    assert!(tally.fields["since"].lines > 450);
+
+    let late = tally.messages.iter().find(|message| &*message.shape == "late").unwrap();
+    assert!((500 - tally.max_missed_lines..=500).contains(&late.lines) && tally.max_missed_lines < 50);
+    assert_eq!(tally.messages.iter().map(|message| message.lines).sum::<u64>() + tally.other_lines, 3000);
+}
+
+#[test]
+fn parameters_of_urls_are_no_fields() {
+    let tally = tally("", [LINES[3], "fetched http://a/b?c=1 took=3ms"]);
+
+    let mut names: Vec<&str> = tally.fields.keys().map(|name| &**name).collect();
+    names.sort_unstable();
+    assert_eq!(names, ["app", "detected_level", "method", "path", "status", "took"]);
+}
+
+#[test]
+fn message_is_the_one_that_the_query_detected() {
+    let tally = tally(r#"| detect | line_format "other""#, &LINES[..1]);
+
+    assert_eq!(&*tally.messages[0].shape, "order <_> failed");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use tailwater_logql::ast::{Expr, Stage};
+use tailwater_logql::ast::{Expr, LogExpr, Stage};
 use tailwater_logql::syntax;
 use tailwater_logql::tally::{Curve, MAX_CURVE_STEPS, TallyOptions};
 use tailwater_model::Timestamp;
@@ -34,27 +34,38 @@ pub(crate) async fn compare(app: Arc<App>, context: QueryContext) -> Result<Vec<
     check_limits(&context, &expr, 0)?;
     let params = Params::parse(&context).map_err(ApiError::bad_request)?;
 
-    let mut spans = Vec::new();
     let not_in_baseline = [&params.excluded[..], &[params.range]].concat();
-    for (span, others) in [(params.range, &params.excluded), (params.baseline, &not_in_baseline)] {
-        let allowed = allowed_range(&context, span.start, span.end)?;
-        if let Some((start, end)) = allowed {
-            check_bytes(&app, &context, vec![expr.selector.clone()], start, end).await?;
-        }
-        spans.push(allowed.map_or_else(Vec::new, |(start, end)| Span { start, end }.without(others)));
-    }
+    let range = allowed_spans(&app, &context, &expr, params.range, &params.excluded).await?;
+    let baseline = allowed_spans(&app, &context, &expr, params.baseline, &not_in_baseline).await?;
+
+    // Only matches are counted, so the query of a row must not add their context.
+    let no_context = if expr.context_lines() > 0 { &[Stage::Context(0)][..] } else { &[] };
+    let query = with_stages(query, no_context);
 
     let request = CompareRequest {
         views: context.views.clone(),
         expr,
-        baseline: spans.pop().unwrap_or_default(),
-        range: spans.pop().unwrap_or_default(),
+        range,
+        baseline,
         options: params.options,
         limit: params.limit as usize,
         max_lines: params.max_lines,
     };
     let found = app.querier.compare(&request).await?;
-    Ok(with_warnings(&found, |comparison| encode(query, comparison, params.options.curve.is_some())))
+    Ok(with_warnings(&found, |comparison| encode(&query, comparison, params.options.curve.is_some())))
+}
+
+/// Returns the parts of a span that the limits allow, and that are not left out.
+async fn allowed_spans(
+    app: &App,
+    context: &QueryContext,
+    expr: &LogExpr,
+    span: Span,
+    left_out: &[Span],
+) -> Result<Vec<Span>, ApiError> {
+    let Some((start, end)) = allowed_range(context, span.start, span.end)? else { return Ok(Vec::new()) };
+    check_bytes(app, context, vec![expr.selector.clone()], start, end).await?;
+    Ok(Span { start, end }.without(left_out))
 }
 
 struct Params {

@@ -24,6 +24,8 @@ struct Event {
     status: u16,
     took_ms: f64,
     message: String,
+    queue_depth: u16,
+    is_written: bool,
 }
 
 /// A server with the lines of a shop.
@@ -49,9 +51,14 @@ impl Shop {
                 status: if rng.u8(..100) == 0 { 502 } else { 200 },
                 took_ms: (rng.f64() * 5.0).exp(),
                 message: format!("order {} {}", rng.u16(..), ["paid", "shipped", "shown"][rng.usize(..3)]),
+                queue_depth: rng.u16(20..60),
+                is_written: true,
             };
             if number >= HALF * LINES_PER_SECOND {
                 plant(&mut event, &mut rng);
+            }
+            if !event.is_written {
+                continue;
             }
 
             let millis = start * 1000 + number * 1000 / LINES_PER_SECOND;
@@ -115,6 +122,7 @@ fn line(event: &Event, number: u64, millis: u64) -> String {
             "level": level, "msg": message, "version": version, "route": route, "status": status,
             "duration_ms": (took_ms * 10.0).round() / 10.0, "user": format!("u{user}"), "stamp": millis,
             "bucket": clock, "n": 97_000 + number, "batch": format!("b{}", number / 40), "request_id": number / 600,
+            "queue_depth": event.queue_depth,
         })
         .to_string(),
         1 => format!(
@@ -207,6 +215,37 @@ async fn one_busy_user_is_found_among_all() {
         }
     };
     assert_eq!(Shop::new(6, plant).await.explanation().await, "user=u7");
+}
+
+#[tokio::test]
+async fn silent_source_is_named_and_not_the_others() {
+    let shop = Shop::new(10, |event, _| event.is_written = event.pod % 3 == 2).await;
+    let data = shop.compare(&[("query", r#"{app=~"api|edge"}"#)]).await;
+    let apps = data["fields"].as_array().unwrap().iter().filter(|row| row["conditions"][0]["name"] == "service_name");
+    assert_eq!(apps.map(|row| &row["conditions"][0]["value"]).collect::<Vec<_>>(), ["api"]);
+
+    let data = shop.compare(&[("query", r#"{app="api"}"#)]).await;
+    assert_eq!([&data["best"]["list"], &data["messages"][0]["change"]], ["messages", "gone"]);
+}
+
+#[tokio::test]
+async fn gauge_that_jumps_is_no_counter() {
+    let explanation = Shop::new(11, |event, _| event.queue_depth += 900).await.explanation().await;
+    assert_eq!(explanation, "queue_depth>=700");
+}
+
+#[tokio::test]
+async fn single_new_lines_do_not_displace_the_explanation() {
+    let plant = |event: &mut Event, rng: &mut Rng| match rng.u8(..50) {
+        0 => event.message = format!("said {}", String::from_iter([0; 6].map(|_| rng.char('g'..='z')))),
+        1..25 => event.message = "order 1 paid".to_owned(),
+        _ => {}
+    };
+    let data = Shop::new(12, plant).await.compare(&[("limit", "4"), ("query", &format!("{ALL} | context 2"))]).await;
+
+    let best = &data["messages"][data["best"]["index"].as_u64().unwrap() as usize];
+    assert_eq!([&best["shape"], &best["change"], &data["messages"][0]["change"]], ["order <_> paid", "more", "new"]);
+    assert!(best["query"].as_str().unwrap().contains("| context 2 | context 0 | detect"));
 }
 
 #[tokio::test]

@@ -47,10 +47,14 @@ const MIN_LINES_PER_WORKER: u64 = if cfg!(test) { 20 } else { 20_000 };
 /// Number of processors. Asking for it reads several files, which small queries would notice.
 static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
 
+fn max_workers() -> usize {
+    CORES.min(MAX_WORKERS)
+}
+
 /// Runs `work` on a number of threads that suits the number of lines. Returns the result of each
 /// thread.
 fn run_workers<T: Send>(lines: u64, work: impl Fn() -> T + Sync) -> Vec<T> {
-    let cores = CORES.min(MAX_WORKERS);
+    let cores = max_workers();
     let run_workers = usize::try_from(lines / MIN_LINES_PER_WORKER).unwrap_or(cores).clamp(1, cores);
     if run_workers == 1 {
         return vec![work()];

@@ -36,8 +36,8 @@ pub(super) fn symptoms(differences: &[Difference], has_requests: bool) -> Vec<Di
 
     // The level of an access line follows its status, and is much quicker to filter by.
     all.sort_by_key(|symptom| symptom.conditions.iter().any(|condition| condition.needs_detect(has_requests)));
-    let failure = all.iter().find(|symptom| symptom.kind().is_outcome());
-    let quantity = all.iter().find(|symptom| !symptom.kind().is_outcome());
+    let failure = all.iter().find(|symptom| symptom.kind.is_outcome());
+    let quantity = all.iter().find(|symptom| !symptom.kind.is_outcome());
     failure.into_iter().chain(quantity).map(|symptom| (*symptom).clone()).collect()
 }
 
@@ -58,7 +58,7 @@ pub(super) fn find(symptom: &Difference, all: &Sides<Tally>, of_symptom: &Sides<
     let excess = symptom.counts.excess(totals);
 
     // Only lines that have a field can have its values. Any line can have an error.
-    let is_optional = symptom.kind() == Kind::Error;
+    let is_optional = symptom.kind == Kind::Error;
     let exposed = if is_optional { totals.range } else { Field::new(&condition.name, all, 0).lines().range };
 
     let mut candidates = Vec::new();
@@ -93,5 +93,6 @@ pub(super) fn find(symptom: &Difference, all: &Sides<Tally>, of_symptom: &Sides<
         counts: best.counts,
         score: CAUSE_WEIGHT * excess.max(best.counts.excess(totals)),
         is_symptom: false,
+        kind: Kind::of(best.name),
     })
 }

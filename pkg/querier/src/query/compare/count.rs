@@ -14,10 +14,16 @@ use tailwater_wire::log::{LogReader, SamplesRequest, add_warnings};
 
 use super::{CompareRequest, Coverage};
 use crate::query::logs::tenants_of;
+use crate::query::read_plan::QUERY_REFUSED;
 use crate::{Error, MetaRequest, Querier, run_blocking};
 
-/// Number of windows of a sample per span. It is prime, so that they do not keep step with a clock.
-const SAMPLE_WINDOWS: i64 = 61;
+/// Number of windows of a sample per span. It is prime, so that they keep step neither with a clock
+/// nor with a curve.
+const SAMPLE_WINDOWS: i64 = 1009;
+
+/// The warning for an ingester that refuses the query, as one of 0.2.0 does.
+const EARLIER_RELEASE: &str =
+    "the answer is partial: an ingester runs an earlier release, and cannot count its lines that are not in blocks yet";
 
 /// The times from `start` until before `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +57,8 @@ impl Span {
     }
 
     /// Returns windows that cover a fraction of the span, one at the start of each period.
-    fn windows(self, fraction: f64, period: Option<i64>) -> Grid {
-        let period = period.unwrap_or(self.nanos() / SAMPLE_WINDOWS).clamp(1, self.nanos().max(1));
+    fn windows(self, fraction: f64) -> Grid {
+        let period = (self.nanos() / SAMPLE_WINDOWS).max(1);
         let length = if fraction < 1.0 { ((period as f64 * fraction) as i64).max(1) } else { self.nanos() };
         let count = u32::try_from((self.nanos() - length) / period + 1).unwrap_or(u32::MAX);
 
@@ -78,15 +84,20 @@ struct Windows {
 }
 
 impl Windows {
-    fn new(spans: &[Span], fraction: f64, period: Option<i64>) -> Self {
-        let grids = spans.iter().map(|span| span.windows(fraction, period)).collect();
+    fn new(spans: &[Span], fraction: f64) -> Self {
+        let grids = spans.iter().map(|span| span.windows(fraction)).collect();
         Self { grids, sampled_fraction: (fraction < 1.0).then_some(fraction) }
     }
 
     fn coverage(&self, tally: &Tally) -> Coverage {
         let length = |grid: &Grid| Duration::from_nanos(grid.range().unsigned_abs()).saturating_mul(grid.steps().count);
         let duration = self.grids.iter().map(length).fold(Duration::ZERO, Duration::saturating_add);
-        Coverage { duration, lines: tally.lines, other_lines: tally.other_lines }
+        Coverage {
+            duration,
+            lines: tally.lines,
+            other_lines: tally.other_lines,
+            is_sample: self.sampled_fraction.is_some(),
+        }
     }
 }
 
@@ -113,9 +124,8 @@ impl<'a> Counting<'a> {
         }
 
         let mut counting = Self { querier, request, expr, tenants, windows: Sides::default(), warnings: Vec::new() };
-        let step = request.options.curve.map(|curve| curve.step);
-        counting.windows.range = Windows::new(&request.range, counting.fraction(&request.range).await?, step);
-        counting.windows.baseline = Windows::new(&request.baseline, counting.fraction(&request.baseline).await?, None);
+        counting.windows.range = Windows::new(&request.range, counting.fraction(&request.range).await?);
+        counting.windows.baseline = Windows::new(&request.baseline, counting.fraction(&request.baseline).await?);
         Ok(counting)
     }
 
@@ -132,7 +142,7 @@ impl<'a> Counting<'a> {
         // Filters may leave few of these lines, and rejecting the others is cheap.
         if lines > self.request.max_lines && !self.expr.stages.is_empty() {
             let query = Arc::new(run_blocking(|| SampleQuery::of_tally(&self.expr, TallyOptions::default()))?);
-            lines = self.tally(&query, &Windows::new(spans, 1.0, None).grids).await?.lines;
+            lines = self.tally(&query, &Windows::new(spans, 1.0).grids).await?.lines;
         }
         Ok((self.request.max_lines as f64 / lines.max(1) as f64).min(1.0))
     }
@@ -173,7 +183,9 @@ impl<'a> Counting<'a> {
             };
 
             let responses = self.querier.query_all(read).await?;
-            add_warnings(&mut self.warnings, responses.warnings);
+            let explain =
+                |warning: String| if warning.contains(QUERY_REFUSED) { EARLIER_RELEASE.to_owned() } else { warning };
+            add_warnings(&mut self.warnings, responses.warnings.into_iter().map(explain));
             for part in responses.values {
                 self.querier.metrics().scanned(part.scanned);
                 add_warnings(&mut self.warnings, part.warnings);

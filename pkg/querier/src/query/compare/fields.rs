@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use tailwater_logql::tally::{BOUNDS, FieldTally, Histogram, Quantity, Tally, Unit};
 use tailwater_meaning::{Level, is_time, level};
@@ -29,6 +30,9 @@ const MIN_GUESSED_EXCESS: f64 = 0.02;
 
 /// Share of a field's lines above which one value stands for the presence of the field.
 const DOMINANT_SHARE: f64 = 0.9;
+
+/// Ratios of two rates that are no change.
+const STEADY_RATES: Range<f64> = 0.8..1.25;
 
 /// A field has turnover if this many values are gone, with this share of its baseline's lines.
 const TURNOVER_VALUES: usize = 8;
@@ -54,17 +58,11 @@ pub(super) struct Difference {
     pub(super) score: f64,
     /// True for more failures or larger quantities, which have a cause elsewhere.
     pub(super) is_symptom: bool,
+    /// The kind of the first field.
+    pub(super) kind: Kind,
 }
 
 impl Difference {
-    pub(super) fn kind(&self) -> Kind {
-        self.conditions.first().map_or(Kind::Other, |condition| Kind::of(&condition.name))
-    }
-
-    pub(super) fn is_release(&self) -> bool {
-        self.kind() == Kind::Release
-    }
-
     /// Orders by score, and the rest so that the order is the same in every run.
     fn rank(&self, other: &Self) -> Ordering {
         let key = |of: &Self| of.conditions.first().map(|first| (name_order(&first.name), first.test.operand()));
@@ -99,7 +97,7 @@ pub(super) struct FieldRanking {
 }
 
 impl FieldRanking {
-    pub(super) fn new(tallies: &Sides<Tally>) -> Self {
+    pub(super) fn new(tallies: &Sides<Tally>, seconds: Sides<f64>) -> Self {
         let totals = Counts { range: tallies.range.lines, baseline: tallies.baseline.lines };
         let both = [&tallies.range, &tallies.baseline];
         let tries = tallies.range.fields.values().map(|field| field.values.len() + 1).sum();
@@ -121,11 +119,14 @@ impl FieldRanking {
             if !field.is_time() {
                 guesses.extend(field.guesses());
             }
-            match field.differences() {
-                None => drop(ranking.skipped.insert(name.to_owned())),
-                Some(found) if found.is_empty() => drop(ranking.same.insert(name.to_owned())),
-                Some(found) => ranking.differences.extend(found),
+            let Some(found) = field.differences(seconds) else {
+                ranking.skipped.insert(name.to_owned());
+                continue;
+            };
+            if found.is_empty() {
+                ranking.same.insert(name.to_owned());
             }
+            ranking.differences.extend(found);
         }
 
         guesses.sort_by(Difference::rank);
@@ -138,8 +139,9 @@ impl FieldRanking {
     pub(super) fn add_verified(&mut self, condition: Condition, counts: Counts) {
         if counts.excess(self.totals) > 0.0 && counts.differs(self.totals, self.tries) {
             let score = counts.score(self.totals);
-            let is_symptom = is_symptom(&condition);
-            self.add(Difference { conditions: vec![condition], counts, score, is_symptom });
+            let kind = Kind::of(&condition.name);
+            let is_symptom = is_symptom(kind, &condition.test);
+            self.add(Difference { conditions: vec![condition], counts, score, is_symptom, kind });
         }
     }
 
@@ -166,9 +168,9 @@ impl FieldRanking {
     }
 }
 
-/// Returns true if more lines with the condition are worse.
-fn is_symptom(condition: &Condition) -> bool {
-    match (Kind::of(&condition.name), &condition.test) {
+/// Returns true if more lines that pass the test are worse.
+fn is_symptom(kind: Kind, test: &Test) -> bool {
+    match (kind, test) {
         (_, Test::AtLeast(_)) | (Kind::Error, _) => true,
         (Kind::Level | Kind::WrittenLevel, Test::Equal(value)) => {
             Level::from_name(value.as_bytes()).is_some_and(|level| level.is_at_least(Level::Warn))
@@ -190,9 +192,12 @@ pub(super) struct Field<'a> {
 impl<'a> Field<'a> {
     pub(super) fn new(name: &'a str, tallies: &'a Sides<Tally>, tries: usize) -> Self {
         let Sides { range, baseline } = tallies;
+        // A field that every line has reports no error, even if it is named `stack`.
+        let is_everywhere = baseline.fields.get(name).is_some_and(|field| field.lines == baseline.lines);
+        let kind = Some(Kind::of(name)).filter(|kind| *kind != Kind::Error || !is_everywhere);
         Self {
             name,
-            kind: Kind::of(name),
+            kind: kind.unwrap_or(Kind::Other),
             tallies: Sides { range: range.fields.get(name), baseline: baseline.fields.get(name) },
             totals: Counts { range: range.lines, baseline: baseline.lines },
             tries,
@@ -235,7 +240,7 @@ impl<'a> Field<'a> {
     }
 
     /// Returns `None` if the field cannot be compared.
-    fn differences(&self) -> Option<Vec<Difference>> {
+    fn differences(&self, seconds: Sides<f64>) -> Option<Vec<Difference>> {
         if self.is_time() {
             return None;
         }
@@ -246,7 +251,7 @@ impl<'a> Field<'a> {
         let bound = quantities.as_ref().and_then(|(unit, histograms)| self.best_bound(*unit, histograms));
 
         let floor = self.turnover_floor();
-        let values = if self.is_exact() { self.best_values(floor) } else { Vec::new() };
+        let values = if self.is_exact() { self.best_values(floor, seconds) } else { Vec::new() };
         let best_value = values.first().map_or(0.0, |value| value.score);
         match bound {
             Some(bound) if bound.score > BOUND_ADVANTAGE * best_value => Some(vec![bound]),
@@ -266,7 +271,7 @@ impl<'a> Field<'a> {
         if is_many && is_much && self.lines().range > 0 { TURNOVER_FACTOR.saturating_mul(most) } else { 0 }
     }
 
-    fn best_values(&self, floor: u64) -> Vec<Difference> {
+    fn best_values(&self, floor: u64, seconds: Sides<f64>) -> Vec<Difference> {
         let difference = |value: &str| {
             let counts = self.lines_of(value);
             let score = self.score(counts).filter(|_score| counts.range >= floor)?;
@@ -275,8 +280,14 @@ impl<'a> Field<'a> {
         let mut found: Vec<Difference> = self.values().into_iter().filter_map(difference).collect();
         found.sort_by(Difference::rank);
 
-        // A fall is no news beside the rise that makes up for it.
+        // When a source falls silent, the shares of the others rise although they do nothing new.
         let excess = |difference: &Difference| difference.counts.excess(self.totals);
+        let rate_factor = |difference: &Difference| difference.counts.rate_factor(seconds);
+        if found.iter().any(|difference| rate_factor(difference) < STEADY_RATES.start) {
+            found.retain(|difference| !STEADY_RATES.contains(&rate_factor(difference)));
+        }
+
+        // A fall is no news beside the rise that makes up for it.
         let best_score = found.iter().find(|difference| excess(difference) > 0.0).map_or(0.0, |rise| rise.score);
         found.retain(|difference| excess(difference) > 0.0 || difference.score > 2.0 * best_score);
         found.truncate(MAX_VALUES_PER_FIELD);
@@ -306,9 +317,9 @@ impl<'a> Field<'a> {
 
     fn difference(&self, test: Test, counts: Counts, score: f64) -> Difference {
         let condition = Condition { name: self.name.to_owned(), test };
-        let is_symptom = counts.excess(self.totals) > 0.0 && is_symptom(&condition);
+        let is_symptom = counts.excess(self.totals) > 0.0 && is_symptom(self.kind, &condition.test);
         let weight = if self.kind == Kind::Release { RELEASE_WEIGHT } else { 1.0 };
-        Difference { conditions: vec![condition], counts, score: score * weight, is_symptom }
+        Difference { conditions: vec![condition], counts, score: score * weight, is_symptom, kind: self.kind }
     }
 
     fn guesses(&self) -> Vec<Difference> {
@@ -337,9 +348,15 @@ impl<'a> Field<'a> {
     /// Returns true if the values move as a whole, as those of a counter do.
     fn drifts(&self, unit: Unit, Sides { range, baseline }: &Sides<Histogram>) -> bool {
         let is_measure = unit == Unit::Nanoseconds || matches!(self.kind, Kind::Duration | Kind::Status);
-        let has_few_values = self.is_exact() && self.values().len() <= 2 * TURNOVER_VALUES;
-        let has_moved = (range.min - baseline.min).abs() > DRIFT * (baseline.max - baseline.min);
-        has_moved && !is_measure && !has_few_values
+        let spread = baseline.max - baseline.min;
+        let has_moved = (range.min - baseline.min).abs() > DRIFT * spread;
+        let is_whole = [range.min, range.max, baseline.min, baseline.max].iter().all(|end| end.fract() == 0.0);
+
+        // A gauge that has jumped repeats its values, and leaves a gap.
+        let values = if self.is_exact() { self.values().len() } else { usize::MAX };
+        let has_gap = (range.min - baseline.max).max(baseline.min - range.max) > spread;
+        let is_gauge = values <= 2 * TURNOVER_VALUES || (has_gap && values as u64 <= self.lines().range / 2);
+        has_moved && is_whole && !is_measure && !is_gauge
     }
 
     fn best_bound(&self, unit: Unit, Sides { range, baseline }: &Sides<Histogram>) -> Option<Difference> {

@@ -1,10 +1,10 @@
 //! The messages that are new, or whose rate has changed.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
 
 use tailwater_logql::ast::Stage;
-use tailwater_logql::tally::{Curve, MessageTally, Tally};
+use tailwater_logql::tally::{Curve, MessageTally, SHAPE_LABEL, Tally};
 use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
 
@@ -15,6 +15,9 @@ use super::shares::{Counts, is_beyond_chance};
 
 /// Least ratio of two rates that is a change.
 const MIN_FACTOR: f64 = 1.5;
+
+/// A message needs this many times the lines that the other side may have missed of it.
+const MISSED_FACTOR: u64 = 10;
 
 /// The change of a message's rate, in the order of the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,14 +53,14 @@ pub struct MessageFinding {
     pub samples: Vec<(Timestamp, u32)>,
     /// The stages that select these lines after those of the query.
     pub stages: Vec<Stage>,
-    /// Its rank as an explanation, if its share has risen beyond chance.
-    pub(super) score: Option<f64>,
 }
 
 pub(super) struct MessageRanking {
     pub(super) findings: Vec<MessageFinding>,
     /// Number of different messages.
     pub(super) total: usize,
+    /// The index and the score of the finding that explains the most.
+    pub(super) best: Option<(usize, f64)>,
 }
 
 /// One message in the range and in the baseline.
@@ -68,6 +71,8 @@ struct Message<'a> {
     change: Change,
     /// Rate in the range, divided by that in the baseline.
     factor: f64,
+    /// Its worth as an explanation. It is 0 if only its rate has changed, or its share has fallen.
+    score: Option<f64>,
 }
 
 /// Returns at most `limit` messages: with a curve the new and the frequent ones, and otherwise
@@ -87,26 +92,38 @@ pub(super) fn rank(
     }
 
     let tries = shapes.len();
-    let mut all: Vec<_> =
-        shapes.into_values().map(|(tally, counts)| Message::new(tally, counts, coverage, tries)).collect();
+    let message = |(tally, counts)| Message::new(tally, counts, tallies, coverage, tries);
+    let mut all: Vec<Message<'_>> = shapes.into_values().map(message).collect();
     if curve.is_some() {
         all.retain(|message| message.counts.range > 0);
-    }
-    let total = all.len();
-
-    if curve.is_some() {
-        keep_new_and_frequent(&mut all, limit);
+        all.sort_by_key(|message| Reverse(message.counts.range));
     } else {
         all.sort_by(|a, b| a.change.cmp(&b.change).then(b.weight().total_cmp(&a.weight())));
-        all.truncate(limit);
     }
 
-    let totals = Counts { range: coverage.range.lines, baseline: coverage.baseline.lines };
-    MessageRanking { findings: all.iter().map(|message| message.finding(totals, tries, curve)).collect(), total }
+    // The best explanations have a place wherever they stand, and in a curve's list so do new ones.
+    let mut explanations: Vec<usize> = (0..all.len()).filter(|index| all[*index].score.is_some()).collect();
+    explanations.sort_by(|a, b| all[*b].explains(&all[*a]));
+    let new = (0..all.len()).filter(|index| curve.is_some() && all[*index].change == Change::New);
+    let mut kept = BTreeSet::new();
+    fill(&mut kept, explanations.iter().copied().chain(new), limit.div_ceil(2));
+    fill(&mut kept, 0..all.len(), limit);
+
+    let best = explanations.first().and_then(|best| Some((kept.range(..best).count(), all[*best].score?)));
+    MessageRanking { findings: kept.iter().map(|index| all[*index].finding(curve)).collect(), total: all.len(), best }
+}
+
+/// Adds indexes to a set until it has so many.
+fn fill(set: &mut BTreeSet<usize>, mut indexes: impl Iterator<Item = usize>, len: usize) {
+    while set.len() < len
+        && let Some(index) = indexes.next()
+    {
+        set.insert(index);
+    }
 }
 
 /// Returns the weight of a message among others. An error says more than the lines that follow it.
-pub(super) fn level_weight(level: Level) -> f64 {
+fn level_weight(level: Level) -> f64 {
     match level {
         _ if level.is_at_least(Level::Error) => 2.0,
         Level::Warn => 1.5,
@@ -114,40 +131,48 @@ pub(super) fn level_weight(level: Level) -> f64 {
     }
 }
 
-/// Keeps the most frequent messages, in that order. New ones get up to half of the places first.
-fn keep_new_and_frequent(all: &mut Vec<Message<'_>>, limit: usize) {
-    all.sort_by_key(|message| Reverse(message.counts.range));
-    let is_new = |message: &Message<'_>| message.change == Change::New;
-    let mut new_places = all.iter().filter(|message| is_new(message)).count().min(limit / 2);
-    let mut other_places = limit - new_places;
-
-    all.retain(|message| {
-        let places = if is_new(message) && new_places > 0 { &mut new_places } else { &mut other_places };
-        let has_place = *places > 0;
-        *places = places.saturating_sub(1);
-        has_place
-    });
-}
-
 impl<'a> Message<'a> {
-    fn new(tally: &'a MessageTally, counts: Counts, coverage: &Sides<Coverage>, tries: usize) -> Self {
-        let Sides { range, baseline } = coverage;
-        let seconds = Sides { range: range.duration.as_secs_f64(), baseline: baseline.duration.as_secs_f64() };
-        let factor = (counts.range as f64 / seconds.range) / (counts.baseline as f64 / seconds.baseline);
+    fn new(
+        tally: &'a MessageTally,
+        counts: Counts,
+        tallies: &Sides<Tally>,
+        coverage: &Sides<Coverage>,
+        tries: usize,
+    ) -> Self {
+        let totals = Counts { range: tallies.range.lines, baseline: tallies.baseline.lines };
+        let factor = counts.rate_factor(coverage.seconds());
+        let has_changed = is_beyond_chance(counts.g(coverage.seconds()), tries);
 
-        // A message that a side lacks may be among its lines that were not counted.
-        let is_unknown =
-            (counts.baseline == 0 && baseline.other_lines > 0) || (counts.range == 0 && range.other_lines > 0);
+        // A side that lacks the message may have forgotten some of its lines.
+        let may_be_forgotten =
+            |lines: u64, other: &Tally| lines <= MISSED_FACTOR.saturating_mul(other.max_missed_lines);
         let change = match counts {
-            _ if baseline.lines == 0 || is_unknown => Change::Same,
-            Counts { baseline: 0, .. } => Change::New,
-            _ if !is_beyond_chance(counts.g(seconds), tries) => Change::Same,
+            _ if totals.baseline == 0 => Change::Same,
+            Counts { baseline: 0, range } if may_be_forgotten(range, &tallies.baseline) => Change::Same,
+            Counts { range: 0, baseline } if may_be_forgotten(baseline, &tallies.range) => Change::Same,
+            Counts { baseline: 0, .. } if has_changed || !coverage.baseline.is_sample => Change::New,
+            _ if !has_changed => Change::Same,
             Counts { range: 0, .. } => Change::Gone,
             _ if factor >= MIN_FACTOR => Change::More,
             _ if factor <= 1.0 / MIN_FACTOR => Change::Fewer,
             _ => Change::Same,
         };
-        Self { tally, counts, change, factor }
+
+        let has_larger_share = counts.excess(totals) > 0.0 && counts.differs(totals, tries);
+        let score = match change {
+            Change::New | Change::More if has_larger_share => Some(counts.score(totals)),
+            Change::Same => None,
+            _ => has_changed.then_some(0.0),
+        };
+        Self { tally, counts, change, factor, score }
+    }
+
+    /// Orders by the worth as an explanation, then by size, and then the earlier as the better.
+    fn explains(&self, other: &Self) -> Ordering {
+        let worth = |of: &Self| of.score.unwrap_or(0.0) * level_weight(of.tally.level());
+        let size = |of: &Self| of.counts.range.abs_diff(of.counts.baseline);
+        let by_worth = worth(self).total_cmp(&worth(other));
+        by_worth.then(size(self).cmp(&size(other))).then(other.tally.first.cmp(&self.tally.first))
     }
 
     /// Returns its rank among the messages with the same change.
@@ -161,25 +186,20 @@ impl<'a> Message<'a> {
         }
     }
 
-    fn finding(&self, totals: Counts, tries: usize, curve: Option<Curve>) -> MessageFinding {
-        let level = self.tally.level();
-        let has_risen = matches!(self.change, Change::New | Change::More) && self.counts.excess(totals) > 0.0;
-        let score = (has_risen && self.counts.differs(totals, tries)).then(|| self.counts.score(totals));
-
+    fn finding(&self, curve: Option<Curve>) -> MessageFinding {
         let start_of = |step: i64| {
             curve.map(|curve| Timestamp(curve.start.nanos().saturating_add(step.saturating_mul(curve.step))))
         };
         let steps = (0..).zip(&self.tally.curve).filter(|(_, lines)| **lines > 0);
         MessageFinding {
             shape: self.tally.shape.to_string(),
-            level,
+            level: self.tally.level(),
             change: self.change,
             lines: self.counts.range,
             baseline_lines: self.counts.baseline,
             first: (self.counts.range > 0).then_some(self.tally.first),
             samples: steps.filter_map(|(step, lines)| Some((start_of(step)?, *lines))).collect(),
-            stages: vec![Stage::Detect, text_filter("detected_shape", &self.tally.shape)],
-            score,
+            stages: vec![Stage::Detect, text_filter(SHAPE_LABEL, &self.tally.shape)],
         }
     }
 }

@@ -31,7 +31,9 @@ pub use self::condition::{Condition, Test};
 pub use self::count::Span;
 use self::count::{Counting, Sides};
 use self::fields::{Difference, FieldRanking};
+use self::messages::MessageRanking;
 pub use self::messages::{Change, MessageFinding};
+use self::names::Kind;
 use self::shares::Counts;
 use crate::{Error, Querier, run_blocking};
 
@@ -43,6 +45,9 @@ const WIDER_THAN_MESSAGE: f64 = 1.25;
 
 /// More failures explain more than a message only if they are spread over about so many.
 const MESSAGES_PER_FAILURE: f64 = 10.0;
+
+/// A message explains a slow quantity, and a source its message, with this much less score.
+const CAUSE_ADVANTAGE: f64 = 2.0;
 
 /// A comparison of the lines of a query.
 #[derive(Clone)]
@@ -72,6 +77,14 @@ pub struct Coverage {
     pub lines: u64,
     /// The lines whose messages were too many to count.
     pub other_lines: u64,
+    /// True if only windows of its time were read.
+    pub is_sample: bool,
+}
+
+impl Sides<Coverage> {
+    fn seconds(&self) -> Sides<f64> {
+        Sides { range: self.range.duration.as_secs_f64(), baseline: self.baseline.duration.as_secs_f64() }
+    }
 }
 
 /// Lines whose share differs.
@@ -128,9 +141,10 @@ impl Querier {
         let mut counting = Counting::new(self, request).await?;
         let tallies = counting.tallies(&[], request.options).await?;
         let totals = Counts { range: tallies.range.lines, baseline: tallies.baseline.lines };
+        let coverage = counting.coverage(&tallies);
         let has_requests = tallies.range.has_requests || tallies.baseline.has_requests;
 
-        let mut ranking = run_blocking(|| FieldRanking::new(&tallies));
+        let mut ranking = run_blocking(|| FieldRanking::new(&tallies, coverage.seconds()));
         for condition in std::mem::take(&mut ranking.guesses) {
             let stages = condition::stages(std::slice::from_ref(&condition), has_requests);
             let exact = counting.tallies(&stages, TallyOptions::default()).await?;
@@ -146,7 +160,6 @@ impl Querier {
             }
         }
 
-        let coverage = counting.coverage(&tallies);
         let messages = run_blocking(|| messages::rank(&tallies, &coverage, request.options.curve, request.limit));
         ranking.differences.truncate(request.limit);
         let finding = |difference: &Difference| FieldFinding {
@@ -159,7 +172,7 @@ impl Querier {
         let comparison = Comparison {
             range: coverage.range,
             baseline: coverage.baseline,
-            best: best(ranking.differences.first(), &messages.findings, totals),
+            best: best(ranking.differences.first(), &messages, totals),
             fields: ranking.differences.iter().map(finding).collect(),
             same_fields: by_frequency(ranking.same, &tallies.range),
             skipped_fields: ranking.skipped.into_iter().collect(),
@@ -167,33 +180,29 @@ impl Querier {
             messages_total: messages.total,
             sample: describe_sample(counting.describe_sample(), &tallies),
         };
+        if comparison.sample.is_some() {
+            self.metrics().sampled_comparisons.inc();
+        }
         Ok(Partial { value: comparison, warnings: counting.into_warnings() })
     }
 }
 
 /// Chooses between the best field and the messages. A new message says more than a symptom, and
 /// more than the fields that come with it. A message that only grew says less than its source.
-fn best(field: Option<&Difference>, messages: &[MessageFinding], totals: Counts) -> Option<Best> {
-    let scores = messages.iter().enumerate().filter_map(|(index, message)| Some((index, message.score?)));
-    let weighted = |(index, score): &(usize, f64)| score * messages::level_weight(messages[*index].level);
-    let earlier = |a: usize, b: usize| messages[b].first.cmp(&messages[a].first);
-    let Some((index, message_score)) =
-        scores.max_by(|a, b| weighted(a).total_cmp(&weighted(b)).then(earlier(a.0, b.0)))
-    else {
-        return field.map(|_| Best::Field(0));
-    };
+fn best(field: Option<&Difference>, messages: &MessageRanking, totals: Counts) -> Option<Best> {
+    let Some((index, message_score)) = messages.best else { return field.map(|_| Best::Field(0)) };
     let Some(field) = field else { return Some(Best::Message(index)) };
 
-    let message = &messages[index];
+    let message = &messages.findings[index];
     let new_lines = Counts { range: message.lines, baseline: 0 }.excess(totals);
-    let prefers_field = if field.is_symptom && field.kind().is_outcome() {
+    let prefers_field = if field.is_symptom && field.kind.is_outcome() {
         field.score > MESSAGES_PER_FAILURE * message_score
     } else if field.is_symptom {
-        field.score > 2.0 * message_score
-    } else if message.change == Change::New && !field.is_release() {
+        field.score > CAUSE_ADVANTAGE * message_score
+    } else if message.change == Change::New && field.kind != Kind::Release {
         field.score > message_score && field.counts.excess(totals).abs() > WIDER_THAN_MESSAGE * new_lines
     } else {
-        2.0 * field.score >= message_score
+        CAUSE_ADVANTAGE * field.score >= message_score
     };
     Some(if prefers_field { Best::Field(0) } else { Best::Message(index) })
 }
@@ -208,10 +217,14 @@ fn describe_sample(of_times: Option<String>, tallies: &Sides<Tally>) -> Option<S
     let both = [&tallies.range, &tallies.baseline];
     let mut sentences: Vec<String> = of_times.into_iter().collect();
     if both.iter().any(|tally| tally.lacks_fields) {
-        sentences.push("The lines have too many different fields, so only some of them were counted.".to_owned());
+        sentences.push(
+            "The lines have too many different fields. Rare ones are left out, and counts may be too low.".to_owned(),
+        );
     }
     if both.iter().any(|tally| tally.other_lines > 0) {
-        sentences.push("The lines have too many different messages, so only some of them were counted.".to_owned());
+        sentences.push(
+            "The lines have too many different messages. Rare ones are left out, and counts may be too low.".to_owned(),
+        );
     }
     (!sentences.is_empty()).then(|| sentences.join(" "))
 }

@@ -2,23 +2,9 @@
 
 use tailwater_meaning::{FieldRole, level};
 
-/// Last words of the names of times.
-const TIME_WORDS: [&str; 14] = [
-    "time",
-    "timestamp",
-    "ts",
-    "t",
-    "date",
-    "datetime",
-    "at",
-    "epoch",
-    "year",
-    "month",
-    "day",
-    "hour",
-    "minute",
-    "uptime",
-];
+/// Last words of the names of times. Only the values tell whether a `db_time` is one.
+const TIME_WORDS: [&str; 13] =
+    ["timestamp", "ts", "t", "date", "datetime", "at", "epoch", "year", "month", "day", "hour", "minute", "uptime"];
 /// Words of the names of durations.
 const DURATION_WORDS: [&str; 10] =
     ["duration", "latency", "took", "elapsed", "dur", "rt", "rtt", "wait", "delay", "lag"];
@@ -64,9 +50,9 @@ impl Kind {
             _ if level::LEVEL_LABELS.contains(&name) || name == level::SEVERITY_NUMBER => Self::WrittenLevel,
             Some(FieldRole::Status) => Self::Status,
             Some(FieldRole::Error) => Self::Error,
+            _ if has_any(&DURATION_WORDS) || (last == "time" && has_any(&TIMED_WORDS)) => Self::Duration,
             _ if has_any(&RELEASE_WORDS) => Self::Release,
             _ if ID_WORDS.contains(&last) => Self::Id,
-            _ if has_any(&DURATION_WORDS) || (last == "time" && has_any(&TIMED_WORDS)) => Self::Duration,
             _ if TIME_WORDS.contains(&last) || has_any(&["uptime", "timestamp"]) => Self::Time,
             _ if UNIT_WORDS.contains(&last) && words.len() > 1 => Self::Duration,
             _ => Self::Other,

@@ -27,6 +27,11 @@ impl Counts {
         shares.range - shares.baseline
     }
 
+    /// Returns the lines per second of the range, divided by those of the baseline.
+    pub(super) fn rate_factor(self, seconds: Sides<f64>) -> f64 {
+        (self.range as f64 / seconds.range) / (self.baseline as f64 / seconds.baseline)
+    }
+
     /// Returns the difference of the shares, times the part of the larger one that it makes up. A
     /// share that rises from 0 to 9 % thus explains more than one that rises from 30 to 40 %.
     pub(super) fn score(self, totals: Self) -> f64 {

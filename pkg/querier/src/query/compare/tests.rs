@@ -19,12 +19,15 @@ fn span_loses_the_parts_of_others() {
 #[test]
 fn names_tell_kinds_in_any_spelling() {
     for (kind, names) in [
-        (Kind::Duration, &["duration_ms", "responseTime", "upstream_response_time", "took", "db_ms"][..]),
-        (Kind::Time, &["time", "_timestamp", "createdAt", "uptime_seconds"]),
+        (
+            Kind::Duration,
+            &["duration_ms", "responseTime", "upstream_response_time", "took", "db_ms", "build_duration_ms"][..],
+        ),
+        (Kind::Time, &["ts", "_timestamp", "createdAt", "uptime_seconds"]),
         (Kind::Id, &["request_id", "traceID", "pid", "client_port"]),
         (Kind::Release, &["version", "app_kubernetes_io_version", "build_id", "imageTag"]),
         (Kind::Status, &["status", "res_statusCode", "http_status"]),
-        (Kind::Other, &["route", "grid", "valid", "s"]),
+        (Kind::Other, &["route", "grid", "valid", "s", "db_time"]),
     ] {
         for name in names {
             assert_eq!(Kind::of(name), kind, "{name}");

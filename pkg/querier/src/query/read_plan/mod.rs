@@ -41,7 +41,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_POSITION_AGE: Duration = Duration::from_secs(60);
 
 /// The words with which a member of any release refuses a query that has a stage of a later one.
-const QUERY_REFUSED: &str = "the query is refused";
+pub(crate) const QUERY_REFUSED: &str = "the query is refused";
 
 /// Timeout of requests for flushed positions.
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);

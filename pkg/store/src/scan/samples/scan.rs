@@ -26,7 +26,7 @@ use crate::group::ColumnQuery;
 use crate::scan::dedup::{SeenFull, SeenPartition, find_duplicates, may_have_duplicates};
 use crate::scan::overlaps::OverlapSpans;
 use crate::scan::page_scheduler::{PageScheduler, PageVisit, Visit};
-use crate::scan::{MAX_WORKERS, SharedStats, parsed_literals};
+use crate::scan::{SharedStats, max_workers, parsed_literals};
 
 /// Maximum memory in bytes that a worker reserves at a time.
 const MAX_RESERVATION: usize = 1 << 20;
@@ -143,7 +143,7 @@ impl SampleScan<'_> {
 
     pub(super) fn work(&self) -> (impl Iterator<Item = (Labels, Column)> + use<>, Tally) {
         // The tallies of all workers take one half of the memory, and their sum the other.
-        let tally_bytes = self.request.max_bytes / 2 / MAX_WORKERS;
+        let tally_bytes = self.request.max_bytes / 2 / max_workers();
         let mut worker = SampleWorker {
             runner: self.request.query.runner(self.request.detect_level),
             counter: self.request.query.tally().map(|options| Counter::new(options, tally_bytes)),

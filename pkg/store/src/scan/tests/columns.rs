@@ -386,6 +386,37 @@ proptest! {
 }
 
 #[test]
+fn access_lines_on_columns_equal_the_pipeline() {
+    let tails = [
+        r#""-" "curl/8""#,
+        r#""http://a/?error=1" "a b c d""#,
+        r#""-" "a b error=c d""#,
+        "error=7",
+        r#"rt=1 {"err":"x"}"#,
+    ];
+    for seed in 0..40 {
+        let mut rng = Rng::with_seed(seed);
+        let mut entries = testing::entries(&mut rng);
+        let tails = &tails[..=rng.usize(..tails.len())];
+        for entry in &mut entries {
+            let client = pick(&mut rng, &["10.0.0.1 - -", "10.0.0.2 - ann", "a=1 - -", "10.0.0.3 -"]);
+            let request =
+                pick(&mut rng, &["GET /a/1 HTTP/1.1", "POST /b?c=2 HTTP/2", "FOO /a HTTP/1.1", "GET a1 HTTP/1"]);
+            let status = pick(&mut rng, &["200", "502", "999", "5021"]);
+            let tail = pick(&mut rng, tails);
+            entry.line =
+                format!(r#"{client} [01/Jan/2026:00:00:00 +0000] "{request}" {status} 12 {tail}"#).into_bytes();
+        }
+
+        let options = TallyOptions { fields: seed % 2 == 0, messages: true, curve: None };
+        let blocks =
+            [testing::options(&mut rng), BlockOptions::default()].map(|format| OneBlock::new(&entries, format));
+        let [found, want] = blocks.map(|block| tallied(&block, r#"{app=~".+"}"#, options, 1 << 28).0);
+        assert_eq!(found, want, "{seed}");
+    }
+}
+
+#[test]
 fn fields_with_many_values_keep_exact_quantities() {
     let template = testing::entries(&mut Rng::with_seed(0)).remove(0);
     let mut rng = Rng::with_seed(1);
