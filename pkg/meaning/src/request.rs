@@ -3,6 +3,7 @@
 use crate::record::{Best, Field, Record, split_pair};
 use crate::role::{FieldRole, METHOD_FIELDS, PATH_FIELDS, REQUEST_LINE_FIELDS, STATUS_FIELDS};
 use crate::scan::{contains, find, first_line, is_any, split_once, split_while, split_word, start_of};
+use crate::shape::{self, Placeholders};
 use crate::{Level, Reading, colour};
 
 const METHODS: [&str; 14] = [
@@ -27,6 +28,19 @@ pub struct Request {
 }
 
 impl Request {
+    /// Returns the path without its query, and with `<_>` for the IDs in it. It is empty if the
+    /// server could not read the request.
+    #[must_use]
+    pub fn route(&self) -> String {
+        let mut route = String::new();
+        shape::mask(self.bare_path().unwrap_or_default(), Placeholders::Blank, &mut route);
+        route
+    }
+
+    pub(crate) fn bare_path(&self) -> Option<&str> {
+        if self.method.is_empty() { None } else { self.path.split('?').next() }
+    }
+
     /// Finds the request in a line of text, or in the fields of a record.
     #[must_use]
     pub fn find(line: &[u8]) -> Option<Self> {

@@ -105,7 +105,7 @@ pub(crate) fn mask(text: &str, placeholders: Placeholders, out: &mut String) {
 
 /// Appends a request without its query, and its status.
 pub(crate) fn mask_request(request: &Request, placeholders: Placeholders, out: &mut String) {
-    let path = if request.method.is_empty() { "-" } else { request.path.split('?').next().unwrap_or_default() };
+    let path = request.bare_path().unwrap_or("-");
     if !out.is_empty() {
         out.push(' ');
     }

@@ -40,7 +40,7 @@ pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 /// The label in which `| detect` gives the shape of a line.
 pub const SHAPE: &str = "detected_shape";
 /// The labels that only `| detect` makes.
-const DETECTED_LABELS: [&str; 4] = [SHAPE, "detected_message", "detected_error", "detected_id"];
+const DETECTED_LABELS: [&str; 5] = [SHAPE, "detected_message", "detected_error", "detected_id", "detected_route"];
 
 /// The use of the stage `| detect`, which is slower than the parsers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

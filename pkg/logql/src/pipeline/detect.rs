@@ -7,6 +7,7 @@ use tailwater_meaning::{Reading, Request, id};
 
 use super::labels::LineLabels;
 use super::names::NameId;
+use crate::tally::{ROUTE_LABEL, SHAPE_LABEL};
 
 /// The numbers of the labels that the stage sets.
 #[derive(Debug)]
@@ -18,6 +19,7 @@ pub(crate) struct Detect {
     method: NameId,
     path: NameId,
     status: NameId,
+    route: NameId,
 }
 
 impl Detect {
@@ -25,19 +27,20 @@ impl Detect {
         Self {
             message: intern("detected_message"),
             error: intern("detected_error"),
-            shape: intern("detected_shape"),
+            shape: intern(SHAPE_LABEL),
             id: intern("detected_id"),
             method: intern("method"),
             path: intern("path"),
             status: intern("status"),
+            route: intern(ROUTE_LABEL),
         }
     }
 
     pub(crate) fn run(&self, line: &[u8], metadata: &[(&str, &str)], labels: &mut LineLabels) {
-        let wants_any = |names: [NameId; 3]| names.iter().any(|name| is_wanted(*name, labels));
-        let wants_request = wants_any([self.method, self.path, self.status]);
+        let wants_any = |names: &[NameId]| names.iter().any(|name| is_wanted(*name, labels));
+        let wants_request = wants_any(&[self.method, self.path, self.status, self.route]);
 
-        let request = if wants_any([self.message, self.error, self.shape]) {
+        let request = if wants_any(&[self.message, self.error, self.shape]) {
             let reading = Reading::of(line, metadata);
             set(self.message, &reading.message, labels);
             set(self.error, reading.error.as_deref().unwrap_or_default(), labels);
@@ -55,6 +58,9 @@ impl Detect {
             set(self.method, &request.method, labels);
             set(self.path, &request.path, labels);
             set(self.status, &request.status.to_string(), labels);
+            if is_wanted(self.route, labels) {
+                set(self.route, &request.route(), labels);
+            }
         }
         if is_wanted(self.id, labels)
             && let Some(id) = id::of_entry(line, metadata)

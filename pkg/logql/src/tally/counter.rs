@@ -13,7 +13,10 @@ use crate::pipeline::LineLabels;
 use crate::pipeline::names::sanitize;
 
 /// The labels that `| detect` takes from a request.
-pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
+pub const REQUEST_FIELDS: [&str; 4] = [ROUTE_LABEL, "method", "path", "status"];
+
+/// The label with the [route](Request::route) of a request.
+pub const ROUTE_LABEL: &str = "detected_route";
 
 /// The label with the message of a line.
 pub const SHAPE_LABEL: &str = "detected_shape";
@@ -225,13 +228,13 @@ impl Counter {
 
     fn forget_statements(&mut self) {
         for PendingRequest { request, lines } in self.requests.drain(..) {
-            let values = [request.method, request.path, request.status.to_string()];
+            let values = [request.route(), request.method, request.path, request.status.to_string()];
             for ((name, value), lines) in REQUEST_FIELDS.into_iter().zip(values).zip(lines) {
                 if lines > 0
                     && let Some(mut field) = self.builder.field(name)
                 {
                     field.add(&value, lines);
-                    self.builder.tally.has_requests = true;
+                    self.builder.tally.has_requests |= name != ROUTE_LABEL;
                 }
             }
         }

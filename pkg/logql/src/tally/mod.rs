@@ -24,7 +24,7 @@ use hashbrown::HashMap;
 use tailwater_meaning::{FieldRole, level};
 
 pub(crate) use self::codec::SampleSource;
-pub use self::counter::{Counter, REQUEST_FIELDS, RequestFields, SHAPE_LABEL, Statement};
+pub use self::counter::{Counter, REQUEST_FIELDS, ROUTE_LABEL, RequestFields, SHAPE_LABEL, Statement};
 pub use self::field::{FieldCounter, FieldTally};
 pub use self::message::{Curve, MAX_CURVE_STEPS, MessageTally};
 pub use self::quantity::{BOUNDS, Histogram, Quantity, Unit};
@@ -79,7 +79,7 @@ pub struct Tally {
     pub fields: HashMap<Box<str>, FieldTally>,
     /// True if rare fields were forgotten. The counts of fields are then lower bounds.
     pub lacks_fields: bool,
-    /// True if some lines have [`REQUEST_FIELDS`] that only `| detect` finds.
+    /// True if some lines have a method, path or status that only `| detect` finds.
     pub has_requests: bool,
     /// Messages in no order, each shape once.
     pub messages: Vec<MessageTally>,
@@ -236,7 +236,7 @@ fn median(counts: impl Iterator<Item = u64>) -> u64 {
 
 /// Returns false for the labels that the messages stand for, and for those of errors of parsers.
 fn is_counted(name: &str) -> bool {
-    let is_detected = name.starts_with("detected_") && name != level::LABEL;
+    let is_detected = name.starts_with("detected_") && name != level::LABEL && name != ROUTE_LABEL;
     // An `event` often stands beside a message, and then names its kind.
     let is_message = FieldRole::of(name.as_bytes()) == Some(FieldRole::Message) && name != "event";
     !name.starts_with("__") && !is_detected && !is_message

@@ -56,6 +56,7 @@ fn fields_come_from_labels_parsers_and_requests() {
     assert_eq!(values(&tally, "http_status"), [("200", 1), ("502", 1)]);
     assert_eq!(values(&tally, "status"), [("503", 2), ("ok", 1)]);
     assert_eq!(values(&tally, "path"), [("/cart/7?a=1", 2)]);
+    assert_eq!(values(&tally, ROUTE_LABEL), [("/cart/<_>", 2)]);
     assert!(tally.has_requests && !tally.fields.contains_key("msg") && !tally.fields.contains_key("__error__"));
 
     let took = tally.fields["took"].numbers(Unit::Nanoseconds).unwrap();
@@ -109,7 +110,7 @@ fn parameters_of_urls_are_no_fields() {
 
     let mut names: Vec<&str> = tally.fields.keys().map(|name| &**name).collect();
     names.sort_unstable();
-    assert_eq!(names, ["app", "detected_level", "method", "path", "status", "took"]);
+    assert_eq!(names, ["app", "detected_level", "detected_route", "method", "path", "status", "took"]);
 }
 
 #[test]

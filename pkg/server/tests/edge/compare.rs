@@ -208,6 +208,20 @@ async fn slow_route_is_named_with_its_duration() {
 }
 
 #[tokio::test]
+async fn two_slow_routes_are_named_both() {
+    let plant = |event: &mut Event, _: &mut Rng| {
+        if ["/checkout", "/orders"].contains(&event.route) {
+            event.took_ms += 1100.0;
+        }
+    };
+    let data = Shop::new(13, plant).await.compare(&[]).await;
+
+    let mut routes = [0, 1].map(|row| data["fields"][row]["conditions"][0]["value"].as_str().unwrap());
+    routes.sort_unstable();
+    assert_eq!(routes, ["/checkout", "/orders"]);
+}
+
+#[tokio::test]
 async fn one_busy_user_is_found_among_all() {
     let plant = |event: &mut Event, rng: &mut Rng| {
         if rng.u8(..5) == 0 {

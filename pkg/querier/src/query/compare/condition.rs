@@ -1,7 +1,7 @@
 //! Conditions on one field, and the stages that select their lines.
 
 use tailwater_logql::ast::{CmpOp, LabelFilter, MatchOp, Matcher, Stage};
-use tailwater_logql::tally::{Quantity, REQUEST_FIELDS, TallyOptions, Unit};
+use tailwater_logql::tally::{Quantity, REQUEST_FIELDS, ROUTE_LABEL, TallyOptions, Unit};
 use tailwater_meaning::level;
 
 /// Units of the bounds of durations, and their nanoseconds.
@@ -61,7 +61,7 @@ impl Condition {
 
     /// Returns true if some lines have the field only by `| detect`, which is slow.
     pub(super) fn needs_detect(&self, has_requests: bool) -> bool {
-        has_requests && REQUEST_FIELDS.contains(&self.name.as_str())
+        self.name == ROUTE_LABEL || (has_requests && REQUEST_FIELDS.contains(&self.name.as_str()))
     }
 
     fn append_to(&self, stages: &mut Vec<Stage>) {

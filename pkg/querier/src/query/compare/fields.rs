@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use tailwater_logql::tally::{BOUNDS, FieldTally, Histogram, Quantity, Tally, Unit};
+use tailwater_logql::tally::{BOUNDS, FieldTally, Histogram, Quantity, ROUTE_LABEL, Tally, Unit};
 use tailwater_meaning::{Level, is_time, level};
 
 use super::condition::{Condition, Test};
@@ -79,7 +79,9 @@ impl Difference {
 /// Puts the usual names of a line's source before their synonyms.
 pub(super) fn name_order(name: &str) -> (usize, String) {
     const USUAL: [&str; 3] = ["service_name", "pod", "namespace"];
-    (USUAL.iter().position(|usual| *usual == name).unwrap_or(USUAL.len()), name.to_owned())
+    // A filter on that label reads every line as text.
+    let of_others = USUAL.len() + usize::from(name == ROUTE_LABEL);
+    (USUAL.iter().position(|usual| *usual == name).unwrap_or(of_others), name.to_owned())
 }
 
 /// The result for all fields.

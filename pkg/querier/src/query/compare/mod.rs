@@ -155,7 +155,7 @@ impl Querier {
             let stages = condition::stages(&symptom.conditions, has_requests);
             let of_symptom =
                 counting.tallies(&stages, TallyOptions { fields: true, ..TallyOptions::default() }).await?;
-            if let Some(cause) = run_blocking(|| cause::find(&symptom, &tallies, &of_symptom)) {
+            for cause in run_blocking(|| cause::find(&symptom, &tallies, &of_symptom)) {
                 ranking.add(cause);
             }
         }
