@@ -146,8 +146,8 @@ test('the tree counts with the filters that following keeps', async (t) => {
   assert.deepEqual(await rowsOf(tab), [
     'shop, namespace, 1 error, 2 lines',
     'blog, namespace, 0 errors, 2 lines',
-    'edge, namespace, 0 errors, 1 line',
     'bulk, namespace, 0 errors, 0 lines',
+    'edge, namespace, 0 errors, 1 line',
   ]);
   await tab.page.getByLabel('Narrow the tree').fill('edge');
   await tab.press('Enter');

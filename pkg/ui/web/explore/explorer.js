@@ -14,7 +14,7 @@ import { h } from '../page/dom.js';
 import { go, goBack, hrefOf } from '../page/route.js';
 import { filterTitle } from '../viewer/chips.js';
 import { openLogql } from '../viewer/dialogs.js';
-import { searchedFigure } from '../viewer/searched.js';
+import { searchedFigure } from '../viewer/lazy.js';
 import { Toolbar } from '../viewer/toolbar.js';
 import { ChartView } from './chart.js';
 import { patterns } from './patterns.js';

@@ -1,5 +1,6 @@
 // Parts of the page that are loaded on demand. A part is a file at the top of the source folder.
 
+import { openDialog } from './dialog.js';
 import { h } from './dom.js';
 
 /** @type {Map<string, Promise<unknown>>} */
@@ -51,3 +52,7 @@ function loadStyles(name) {
   styleSheets.set(name, loading);
   return loading;
 }
+
+/** @param {string} title */
+export const reportUnloaded = (title) =>
+  openDialog(title, '', h('p', 'why', 'This part of the page could not be loaded. Try again, or reload the page.'));

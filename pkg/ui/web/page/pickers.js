@@ -3,7 +3,7 @@
 import { access } from './access.js';
 import { openDialog, radioGroup } from './dialog.js';
 import { button, form, h, setText, textInput } from './dom.js';
-import { loadPart } from './parts.js';
+import { loadPart, reportUnloaded } from './parts.js';
 import { currentRoute, go } from './route.js';
 import { changeSettings, settings } from './settings.js';
 import { keepView, MAX_SAVED } from './views.js';
@@ -43,12 +43,7 @@ export function openRange(range) {
   const { href } = location;
   loadPart('time-range', { styles: true }).then(
     (part) => href === location.href && part.openRange(range),
-    () =>
-      openDialog(
-        'Time range',
-        '',
-        h('p', 'why', 'This part of the page could not be loaded. Try again, or reload the page.'),
-      ),
+    () => reportUnloaded('Time range'),
   );
 }
 

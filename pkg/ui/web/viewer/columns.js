@@ -6,7 +6,7 @@ import { button, fill, h, setText, update } from '../page/dom.js';
 import { shorten } from '../page/line-view.js';
 import { loadPart } from '../page/parts.js';
 import { chartHref, currentRoute, hrefOf, MAX_COLUMNS, visit } from '../page/route.js';
-import { openCountBy } from './reports.js';
+import { withReports } from './lazy.js';
 import { viewTabs } from './tabs.js';
 
 /** @import { LineRow } from '../window/rows.js' */
@@ -101,7 +101,7 @@ export class Columns {
 
     const questions = [
       ...(viewer.screen.route.embed ? [] : [{ name: 'Chart', run: () => visit(chartHref(name, example)) }]),
-      { name: 'Count by', run: () => openCountBy(viewer, name) },
+      { name: 'Count by', run: () => withReports(viewer, (part) => part.openCountBy(viewer, name)) },
       ...(/^-?\d/.test(example) ? [{ name: 'Largest first', run: () => this.#openDialog('openLargest', name) }] : []),
     ];
     const changes = [

@@ -17,7 +17,7 @@ import { changeSettings, settings } from '../page/settings.js';
 import { filterTitle } from './chips.js';
 import { placeOf } from './cursor.js';
 import { openGoTo, openLogql, openSave } from './dialogs.js';
-import { openChartTable, openReader } from './reports.js';
+import { withReports } from './lazy.js';
 import { hasTraceViewer, traceLink } from './trace-link.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -312,8 +312,8 @@ export function viewerCommands(viewer) {
       time: command('Local, UTC, ago, since last', 'T', () => cycleTime(viewer)),
       fields: command('Field list, columns', 'F', () => viewer.facets.toggle()),
       histogram: command('Into the histogram', 'h', () => viewer.chart.focus()),
-      table: command('Histogram as a table', '', () => openChartTable(viewer)),
-      read: command('Read the newest 100 lines', '', () => openReader(viewer)),
+      table: command('Histogram as a table', '', () => withReports(viewer, (part) => part.openChartTable(viewer))),
+      read: command('Read the newest 100 lines', '', () => withReports(viewer, (part) => part.openReader(viewer))),
       logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(viewer)),
       back: command('Close, or take back a step', 'Esc', () => dismiss(viewer)),
       overview: {

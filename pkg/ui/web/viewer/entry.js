@@ -7,7 +7,7 @@ import { counted, dateTime, duration, number, zoneName } from '../page/format.js
 import { requestHref } from '../page/line-view.js';
 import { chartHref, visit } from '../page/route.js';
 import { settings } from '../page/settings.js';
-import { openCountBy } from './reports.js';
+import { withReports } from './lazy.js';
 import { traceLink } from './trace-link.js';
 
 /** @import { Child } from '../page/dom.js' */
@@ -91,7 +91,7 @@ function tableMaker(viewer, { id, traceId }) {
     'offers',
     button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value])]), 'only this'),
     button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value], '!=')]), 'not this'),
-    button('link', () => openCountBy(viewer, current.name), 'count by'),
+    button('link', () => withReports(viewer, (part) => part.openCountBy(viewer, current.name)), 'count by'),
     !viewer.screen.route.embed && button('link', () => visit(chartHref(current.name, current.value)), 'chart'),
     button('link', () => viewer.columns.toggle(current.name), 'column'),
   );

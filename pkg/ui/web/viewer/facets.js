@@ -8,7 +8,7 @@ import { arrange, button, fill, h, iconButton, moveFocus, setText, svg, update }
 import { counted, percent } from '../page/format.js';
 import { chartHref, visit } from '../page/route.js';
 import { changeSettings, settings } from '../page/settings.js';
-import { openCountBy } from './reports.js';
+import { withReports } from './lazy.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Status } from '../window/log-window.js' */
@@ -86,7 +86,7 @@ class Facet {
     if (!this.#list) {
       this.#list = element.appendChild(h('ul'));
       const offers = [
-        button('link', () => openCountBy(viewer, name), 'count by'),
+        button('link', () => withReports(viewer, (part) => part.openCountBy(viewer, name)), 'count by'),
         !viewer.screen.route.embed && button('link', () => visit(chartHref(name, this.field.values[0][0])), 'chart'),
         button('link', () => viewer.columns.toggle(name), 'column'),
       ];

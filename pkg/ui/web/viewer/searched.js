@@ -6,12 +6,10 @@ import { attributesMatch, searchesAttributes, toLogql } from '../common/logql.js
 import { boundsOf } from '../common/range.js';
 import { SECOND } from '../common/time.js';
 import { openDialog } from '../page/dialog.js';
-import { button, fill, h, setText } from '../page/dom.js';
-import { counted } from '../page/format.js';
+import { button, fill, h } from '../page/dom.js';
 import { hrefOf, routeEvents } from '../page/route.js';
 
 /** @import { TextTerm } from '../common/filter.js' */
-/** @import { Schema } from '../common/logql.js' */
 /** @import { Route } from '../page/route.js' */
 /** @import { Viewer } from './viewer.js' */
 
@@ -24,10 +22,6 @@ const MAX_FOUND_NAMES = 40;
 
 /** @param {Searching} view */
 const wantedTexts = ({ terms }) => terms.filter(searchesAttributes).filter((term) => !term.not);
-
-/** @param {Schema} schema */
-const searchedTitle = ({ attributes }) =>
-  attributes ? `text and ${counted(attributes.length, 'attribute')}` : 'text only';
 
 /**
  * The names of the attributes that have a text where the filter does not find it.
@@ -98,7 +92,7 @@ async function searchAllAttributes(view, element, isAsked) {
 }
 
 /** @param {Searching} view */
-async function openSearched(view) {
+export async function openSearched(view) {
   const { attributes, checkedAttributes } = await view.schema;
   const result = h('p', { role: 'status' });
   const search = searchButton('button edged', view, result);
@@ -116,18 +110,6 @@ async function openSearched(view) {
     result,
     wantedTexts(view).length > 0 && h('footer', '', 'This reads every line of the range.', search),
   );
-}
-
-/**
- * The entry of a status line that says where text is searched, if a filter has text.
- * @param {Searching} view
- */
-export function searchedFigure(view) {
-  if (!view.terms.some(searchesAttributes)) return null;
-
-  const title = button({ title: 'Where text is searched' }, () => openSearched(view), 'text');
-  view.schema.then((schema) => setText(title, searchedTitle(schema)));
-  return h('div', '', h('dt', '', 'searched'), h('dd', '', title));
 }
 
 /**

@@ -6,7 +6,7 @@ import { bytes, counted, number } from '../page/format.js';
 import { openTenant, signIn } from '../page/pickers.js';
 import { goBack, hrefOf } from '../page/route.js';
 import { openProxyHelp } from './dialogs.js';
-import { searchedFigure } from './searched.js';
+import { searchedFigure } from './lazy.js';
 import { stateOf } from './states.js';
 
 /** @import { Status } from '../window/log-window.js' */

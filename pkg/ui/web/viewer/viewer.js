@@ -10,7 +10,7 @@ import { HOUR, now, SECOND, toMs } from '../common/time.js';
 import { access, accessEvents } from '../page/access.js';
 import { copyText } from '../page/clipboard.js';
 import { bindKeys } from '../page/commands.js';
-import { button, h } from '../page/dom.js';
+import { button, fill, h } from '../page/dom.js';
 import { go, hrefOf, lastRange, routeEvents } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
 import { Banners } from './banners.js';
@@ -22,7 +22,7 @@ import { entryElement } from './entry.js';
 import { Facets } from './facets.js';
 import { Histogram } from './histogram.js';
 import { Lanes } from './lanes.js';
-import { explainNoMatch } from './no-match.js';
+import { withReports } from './lazy.js';
 import { RowPainter } from './row-painter.js';
 import { Scroller } from './scroller.js';
 import { CONNECT_GRACE, CONNECTING, failureState } from './states.js';
@@ -238,7 +238,12 @@ export class Viewer {
     const isEmpty = !status.shown && !status.gaps && !status.cleared;
     if (isEmpty !== this.#empty.hidden) return;
     this.#empty.hidden = !isEmpty;
-    if (isEmpty) explainNoMatch(this, this.#empty);
+    if (!isEmpty) return;
+    withReports(
+      this,
+      (part) => part.explainNoMatch(this, this.#empty),
+      () => fill(this.#empty, h('h2', '', 'No line matches')),
+    );
   }
 
   /** The time that the user reads, or nothing at the end of a live view. */

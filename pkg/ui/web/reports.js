@@ -1,0 +1,7 @@
+// Entry of what the viewer does not need for its rows: summaries, and the help with an empty result.
+
+import { explainNoMatch } from './viewer/no-match.js';
+import { openChartTable, openCountBy, openReader } from './viewer/reports.js';
+import { openSearched } from './viewer/searched.js';
+
+export const reports = { explainNoMatch, openChartTable, openCountBy, openReader, openSearched };
