@@ -11,7 +11,7 @@ use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::OutputFormat;
 use tailwater_terminal::render::RenderOptions;
-use tailwater_terminal::time::parse_time;
+use tailwater_terminal::time::{parse_end, parse_time};
 
 use crate::collect::reading::parse_zone;
 use crate::error::Error;
@@ -125,21 +125,10 @@ impl RangeArgs {
     }
 
     fn resolve_at(&self, now: Timestamp, zone: &TimeZone) -> Result<Range<Timestamp>, Error> {
-        let mut end = match &self.to {
-            Some(text) => time_of_flag("--to", text, now, zone)?,
-            None => now,
-        };
-        let start = match &self.from {
-            Some(text) => time_of_flag("--from", text, now, zone)?,
-            None => end.saturating_sub(self.since.unwrap_or(Self::DEFAULT_SINCE)),
-        };
+        let from = self.from.as_deref().map(|text| time_of_flag("--from", text, now, zone)).transpose()?;
+        let end = self.to.as_deref().map_or(Ok(now), |text| end_of_flag(text, from, now, zone))?;
+        let start = from.unwrap_or(end.saturating_sub(self.since.unwrap_or(Self::DEFAULT_SINCE)));
 
-        // A time of day that is far ahead means yesterday, unless that is before the start.
-        if let Some(text) = &self.to
-            && end < start
-        {
-            end = parse_time(&format!("today {text}"), now, zone).unwrap_or(end);
-        }
         if end < start {
             return Err(Error::Usage("the range is invalid: --to is earlier than --from".to_owned()));
         }
@@ -164,6 +153,15 @@ impl RangeArgs {
 
 pub(crate) fn time_of_flag(flag: &str, text: &str, now: Timestamp, zone: &TimeZone) -> Result<Timestamp, Error> {
     parse_time(text, now, zone).map_err(|error| Error::Usage(format!("{flag}: {error}")))
+}
+
+pub(crate) fn end_of_flag(
+    text: &str,
+    start: Option<Timestamp>,
+    now: Timestamp,
+    zone: &TimeZone,
+) -> Result<Timestamp, Error> {
+    parse_end(text, start, now, zone).map_err(|error| Error::Usage(format!("--to: {error}")))
 }
 
 /// The zone of the times that a command reads and prints.
@@ -220,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn range_may_end_later_today() {
+    fn clock_ends_a_range_at_the_first_such_time_after_its_start() {
         let at = |text: &str| parse_time(text, Timestamp(0), &TimeZone::UTC).unwrap();
         let range = |from: &str, to: &str| {
             let flags = RangeArgs { since: None, from: Some(from.to_owned()), to: Some(to.to_owned()) };
@@ -229,6 +227,11 @@ mod tests {
 
         assert_eq!(range("14:00", "18:00"), Some(at("2026-03-02 14:00")..at("2026-03-02 18:00")));
         assert_eq!(range("17:00", "18:00"), Some(at("2026-03-01 17:00")..at("2026-03-01 18:00")));
-        assert_eq!(range("14:00", "13:00"), None);
+        assert_eq!(range("2026-02-20 14:00", "3pm"), Some(at("2026-02-20 14:00")..at("2026-02-20 15:00")));
+        assert_eq!(range("2026-02-20 23:00", "1:00"), Some(at("2026-02-20 23:00")..at("2026-02-21 01:00")));
+        assert_eq!(range("2026-02-20 14:00", "16:00+01:00"), Some(at("2026-02-20 14:00")..at("2026-02-20 15:00")));
+        assert_eq!(range("2026-02-20 14:00", "-30m"), Some(at("2026-02-20 14:00")..at("2026-03-02 14:00")));
+        assert_eq!(range("14:00", "today 13:00"), None);
+        assert_eq!(range("14:00", "13:00 today"), None);
     }
 }

@@ -1,13 +1,20 @@
 //! The argument of the reading commands: LogQL as it is, or a filter of the web page.
 
-use tailwater_filter::language::{self, Kind, Schema, Term};
+use std::time::Duration;
+
+use tailwater_filter::language::{self, Kind, Schema, Term, attribute_patterns};
 use tailwater_filter::query_text::QueryKind;
-use tailwater_terminal::Screen;
 use tailwater_terminal::level::{self, Level};
-use tailwater_terminal::lookup::Lookup;
+use tailwater_terminal::lookup::{Lookup, Reach};
 use tailwater_terminal::report::print_warning;
+use tailwater_terminal::{Screen, escape, print_status};
 
 use crate::error::Error;
+
+/// The time for reading all attributes, which nobody has asked for.
+const SEARCH_TIME: Duration = Duration::from_secs(10);
+const OR_ADVICE: &str = r#"write 'app=api timeout OR refused' or 'app=api,web'; different names need LogQL, such as
+  '{service_name=~".+"} | json | logfmt | drop __error__, __error_details__ | detect | app="api" or status>=500'"#;
 
 /// The query for the server, and what it was made of.
 pub(crate) struct Selection {
@@ -15,32 +22,37 @@ pub(crate) struct Selection {
     pub(crate) logql: String,
     /// The terms of a filter. LogQL has none.
     pub(crate) terms: Vec<Term>,
+    /// The schema by which the terms were translated.
+    pub(crate) schema: Schema,
 }
 
-/// The freedom in the translation of a filter.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wording {
-    /// The query uses the labels and attributes that the server has at present.
-    Fitted,
-    /// The query is the same in every run, whatever streams there are. A resume token needs that.
-    Stable,
+/// Reads the filter of an argument.
+///
+/// # Errors
+/// It has an `OR` that would be searched as a word.
+pub(crate) fn parse_filter(text: &str, labels: &[String]) -> Result<Vec<Term>, Error> {
+    let text = language::without_colons(language::without_keep_sign(text), labels);
+    if language::has_stray_or(&text) {
+        return Err(Error::Usage(format!("{}\n  {OR_ADVICE}", language::STRAY_OR)));
+    }
+    Ok(language::parse(&text))
 }
 
 impl Selection {
     /// Translates a filter. LogQL needs no request.
-    pub(crate) async fn of(text: &str, lookup: &mut Lookup, wording: Wording) -> Result<Self, Error> {
+    pub(crate) async fn of(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
         let kind = QueryKind::of(text);
         if kind != QueryKind::Filter {
-            return Ok(Self { kind, logql: text.to_owned(), terms: Vec::new() });
+            return Ok(Self { kind, logql: text.to_owned(), terms: Vec::new(), schema: Schema::new(Vec::new()) });
         }
-        Self::of_filter(text, lookup, wording).await
+        Self::of_filter(text, lookup, reach).await
     }
 
     /// Like [`Self::of`], for a command that needs lines. Without a text, it selects all.
     pub(crate) async fn of_lines(text: Option<&str>, lookup: &mut Lookup) -> Result<Self, Error> {
-        let Some(text) = text else { return Self::of_filter("", lookup, Wording::Fitted).await };
+        let Some(text) = text else { return Self::of_filter("", lookup, Reach::Stored).await };
 
-        let selection = Self::of(text, lookup, Wording::Fitted).await?;
+        let selection = Self::of(text, lookup, Reach::Stored).await?;
         if let Err(reason) = tailwater_filter::query_text::check_log_query(&selection.logql)
             && selection.kind == QueryKind::Metric
         {
@@ -51,20 +63,62 @@ impl Selection {
         Ok(selection)
     }
 
-    async fn of_filter(text: &str, lookup: &mut Lookup, wording: Wording) -> Result<Self, Error> {
+    async fn of_filter(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
         let mut schema = lookup.schema().await?;
-        let terms = language::parse(&language::without_colons(text, &schema.labels));
-        if wording == Wording::Stable {
-            schema = Schema::new(vec![schema.service]);
-        } else {
-            schema.attributes = lookup.searched_attributes(&terms, &schema).await?;
-        }
+        let terms = parse_filter(text, &schema.labels)?;
+        schema.attributes = lookup.searched_attributes(&terms, &schema, reach).await?;
 
         let schema = lookup.make_thorough(schema, &terms).await?;
         if let Some(note) = schema.note() {
             print_warning(Screen::detect(false), note);
         }
-        Ok(Self { kind: QueryKind::Filter, logql: language::to_logql(&terms, &schema), terms })
+        Ok(Self { kind: QueryKind::Filter, logql: language::to_logql(&terms, &schema), terms, schema })
+    }
+
+    /// Translates the filter by another schema, with the stages that flags have added.
+    pub(crate) fn logql_by(&self, schema: &Schema) -> String {
+        let added = self.logql.strip_prefix(&language::to_logql(&self.terms, &self.schema)).unwrap_or_default();
+        language::to_logql(&self.terms, schema) + added
+    }
+
+    /// Says where the texts of the filter are searched, if it has any.
+    pub(crate) fn print_searched(&self, screen: Screen, is_quiet: bool) {
+        if is_quiet || attribute_patterns(&self.terms).is_empty() {
+            return;
+        }
+
+        let text = match &self.schema.attributes[..] {
+            [] => "searching the text of lines, and no attribute".to_owned(),
+            names => format!("searching the text of lines, and of attributes only {}", names.join(", ")),
+        };
+        print_status(&screen.err.dim(escape::one_line(&text)).to_string());
+    }
+
+    /// Reads all attributes, and adds those that have a wanted text. Returns true if there are any.
+    pub(crate) async fn widen(&mut self, lookup: &mut Lookup, screen: Screen, is_quiet: bool) -> bool {
+        if attribute_patterns(&self.terms).iter().all(|text| text.is_negated) {
+            return false;
+        }
+
+        let search = Box::pin(lookup.search_all_attributes(&self.terms, &self.schema));
+        let reason = match tokio::time::timeout(SEARCH_TIME, search).await {
+            Ok(Ok(attributes)) if attributes == self.schema.attributes => {
+                if !is_quiet {
+                    print_status(&screen.err.dim("no other attribute has the text").to_string());
+                }
+                return false;
+            }
+            Ok(Ok(attributes)) => {
+                let schema = Schema { attributes, ..self.schema.clone() };
+                self.logql = self.logql_by(&schema);
+                self.schema = schema;
+                return true;
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_elapsed) => "the range has many lines; shorten it, or filter by the attribute's name".to_owned(),
+        };
+        print_warning(screen, &format!("not all attributes were searched: {reason}"));
+        false
     }
 
     /// Keeps a level and the worse ones.

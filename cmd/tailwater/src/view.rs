@@ -18,9 +18,10 @@ use tailwater_terminal::report::printed_warnings;
 use tailwater_viewer::{DEFAULT_KEPT_LINES, Link, Options, Route, is_available, print_plain, show};
 
 use crate::error::Error;
-use crate::flags::{RangeArgs, ServerArgs, time_of_flag};
+use crate::flags::{RangeArgs, ServerArgs, end_of_flag, time_of_flag};
 use crate::project::{self, ProjectServer};
 use crate::query::write_table;
+use crate::selection::parse_filter;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -68,7 +69,7 @@ pub(crate) struct ViewArgs {
 pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let mut route = match args.query.as_deref() {
         Some(link) if is_link(link) => open_link(link, &mut args.server)?,
-        query => Route { terms: query.map(language::parse), ..Route::default() },
+        _ => Route::default(),
     };
 
     if args.since.is_some() {
@@ -79,7 +80,7 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
         route.from = Some(time_of_flag("--from", from, Timestamp::now(), &TimeZone::system())?);
     }
     if let Some(to) = &args.to {
-        route.to = Some(time_of_flag("--to", to, Timestamp::now(), &TimeZone::system())?);
+        route.to = Some(end_of_flag(to, route.from, Timestamp::now(), &TimeZone::system())?);
     }
     if route.since == Some(Duration::ZERO) || route.from.zip(route.to).is_some_and(|(from, to)| from >= to) {
         return Err(Error::Usage("the range ends before it begins".to_owned()));
@@ -91,10 +92,13 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
     let http = HttpClient::new(Arc::clone(&endpoint));
     let mut lookup = Lookup { http, range: start..end, warnings: Warnings::new(|_text| {}) };
 
-    if let Some(text) = args.query.as_deref().filter(|text| text.contains(':') && !is_link(text)) {
+    if let Some(text) = args.query.as_deref().filter(|text| !is_link(text)) {
         // The viewer reports a server that does not answer.
-        let labels = lookup.label_names(None).await.unwrap_or_default();
-        route.terms = Some(language::parse(&language::without_colons(text, &labels)));
+        let labels = if text.contains(':') { lookup.label_names(None).await.unwrap_or_default() } else { Vec::new() };
+        route.terms = Some(parse_filter(text, &labels)?);
+    }
+    if let Some(reason) = route.refusal() {
+        return Err(Error::Usage(reason));
     }
 
     if args.plain || !is_available() {

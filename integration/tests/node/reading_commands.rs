@@ -68,6 +68,7 @@ async fn query_takes_the_filters_of_the_page() {
         ("pod=checkout-* -charged", vec![ERROR]),
         ("DB down OR cart", vec![ERROR, ACCESS]),
         ("smtp", vec!["not sent"]),
+        ("=took>10", vec![INFO]),
     ] {
         let found = shop.out(&["query", "--forward", "-o", "raw", filter]).await;
         assert_eq!(found.lines().collect::<Vec<_>>(), lines, "{filter}");
@@ -96,13 +97,17 @@ async fn broken_logql_gets_its_parse_error() {
 }
 
 #[tokio::test]
-async fn tail_resumes_a_filter_with_a_level() {
+async fn tail_resumes_the_logql_that_it_prints_for_a_filter() {
     let shop = Shop::start().await;
     let url = shop.server.url();
     let file = shop.server.folder().join("position");
+    let refused = shop.run(&["tail", "--resume-file", file.to_str().unwrap(), "user=ada"]).await;
+    assert_eq!(refused.status.code(), Some(2));
+    let message = errors(&refused);
+    let query = message.split('\'').nth(1).unwrap();
+
     let first_line = async || {
-        let args =
-            ["tail", "--addr", &url, "-l", "error", "-oraw", "--resume-file", file.to_str().unwrap(), "user=ada"];
+        let args = ["tail", "--addr", &url, "-l", "error", "-oraw", "--resume-file", file.to_str().unwrap(), query];
         let mut tail = command(args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
         let line = within("a line", lines.next_line()).await.unwrap().unwrap();
@@ -206,6 +211,106 @@ async fn empty_results_say_what_was_meant() {
         assert!(output.status.success() && output.stdout.is_empty() && errors(&output).contains(hint), "{output:?}");
     }
     assert_eq!(errors(&shop.run(&["query", "--quiet", "app=chekout"]).await), "");
+    assert!(!errors(&shop.run(&["query", "12:30"]).await).contains("did you mean"));
+}
+
+#[tokio::test]
+async fn filters_that_would_not_apply_are_refused() {
+    let shop = Shop::start().await;
+
+    for name in ["query", "tail", "series", "fields", "view"] {
+        for filter in ["app=mail OR status>=500", "app=web (cart OR refused)"] {
+            let refused = shop.run(&[name, filter]).await;
+            assert!(refused.status.code() == Some(2) && errors(&refused).contains("OR joins only"), "{refused:?}");
+        }
+    }
+
+    let advice = errors(&shop.run(&["query", "app=api OR status>=500"]).await);
+    assert_eq!(shop.out(&["query", "-oraw", advice.rsplit('\'').nth(1).unwrap()]).await.trim_end(), ACCESS);
+
+    let link = format!(r#"{}/ui/?q=sum(rate({{app="web"}}[1m]))&pod=a"#, shop.server.url());
+    let refused = shop.run(&["view", &link]).await;
+    assert!(refused.status.code() == Some(2) && errors(&refused).contains("write pod=a into"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn query_finds_a_text_in_an_attribute_that_no_sample_has() {
+    let shop = Shop::start().await;
+    let rare = Batch::new().with_metadata(r#"{app="bulk"}"#, shop.start, "rare", &[("voucher", "ZX9981")]);
+    let lines = (1..=300).fold(rare, |batch, n| batch.line(r#"{app="bulk"}"#, shop.start + n * SECOND, "plain"));
+    shop.server.client().push_ok(&lines).await;
+
+    let found = shop.run(&["query", "-oraw", "zx9981"]).await;
+    assert_eq!(found.stdout, b"rare\n", "{found:?}");
+    assert!(errors(&found).contains("of attributes only voucher, "), "{found:?}");
+    assert_eq!(shop.out(&["query", "-q", "-ocsv", "app=bulk ZX9981"]).await.lines().count(), 2);
+    assert_eq!(shop.out(&["query", "-l", "error", "ZX9981"]).await, "");
+
+    let absent = errors(&shop.run(&["query", "app=bulk ZX0000"]).await);
+    assert!(absent.contains("and no attribute\nno other attribute has the text\n0 lines"), "{absent}");
+}
+
+#[tokio::test]
+async fn tail_finds_a_text_in_the_first_exception() {
+    let shop = Shop::start().await;
+    let args = ["tail", "--addr", &shop.server.url(), "-oraw", "app=web SMTP"];
+    let mut tail = command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut notes = BufReader::new(tail.stderr.take().unwrap()).lines();
+    let note = within("the note", notes.next_line()).await.unwrap().unwrap();
+    assert!(note.contains("of attributes only exception_message"), "{note}");
+
+    let record = Batch::new().with_metadata(r#"{app="web"}"#, now_ns(), "failed", &[("exception_message", "SMTP 421")]);
+    shop.server.client().push_ok(&record).await;
+    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
+    assert_eq!(within("a line", lines.next_line()).await.unwrap().unwrap(), "failed");
+
+    signal(tail.id().unwrap(), "INT").await;
+    assert!(within("the end", tail.wait()).await.unwrap().success());
+}
+
+#[tokio::test]
+async fn fields_and_labels_of_one_name_are_told_apart() {
+    const LINE: &str = r#"{"pod":"json-pod-0","status":503}"#;
+
+    let shop = Shop::start().await;
+    let lines = Batch::new().line(r#"{app="db"}"#, shop.start, LINE);
+    shop.server.client().push_ok(&lines).await;
+
+    let hint = errors(&shop.run(&["query", "app=db pod=json-pod-0"]).await);
+    let query = hint.split_once("reads the field: ").unwrap().1.trim_end();
+    assert_eq!(shop.out(&["query", "-oraw", query]).await.trim_end(), LINE);
+
+    // This stream has the labels that the line above has after its parser, but no match.
+    shop.server.client().push_ok(&Batch::new().line(r#"{app="db", pod="json-pod-0"}"#, shop.start, "fine")).await;
+    let streams = shop.out(&["series", "status>=500"]).await;
+    assert_eq!(streams, "{app=\"db\", service_name=\"db\"}\n{app=\"web\", service_name=\"web\"}\n");
+    assert_eq!(shop.out(&["labels", "pod", "status>=500"]).await, "");
+}
+
+#[tokio::test]
+async fn context_is_no_part_of_the_sample_of_fields() {
+    let shop = Shop::start().await;
+    shop.server.client().push_ok(&Batch::new().line(PAY, shop.start + SECOND, "next=1")).await;
+
+    let listed = shop.run(&["fields", r#"{app="checkout"} |= "db down" | context 1"#]).await;
+    assert!(errors(&listed).ends_with(" in 1 line\n"), "{listed:?}");
+    assert!(!String::from_utf8_lossy(&listed.stdout).contains("next"), "{listed:?}");
+}
+
+#[tokio::test]
+async fn clock_ends_a_range_on_the_day_of_its_start() {
+    let shop = Shop::start().await;
+
+    for name in ["query", "view"] {
+        let from = rfc3339(shop.start - 3 * 86_400 * SECOND);
+        let to = rfc3339(shop.start + 60 * SECOND);
+        assert_eq!(shop.out(&[name, "app=web", "--from", &from, "--to", &to[11..19]]).await, "", "{name}");
+
+        let from = rfc3339(shop.start);
+        let to = rfc3339(shop.start + 4 * 3600 * SECOND);
+        let found = shop.out(&[name, "app=web", "--from", &from[11..19], "--to", &to[11..19]]).await;
+        assert!(found.contains(ACCESS), "{name}: {found}");
+    }
 }
 
 #[tokio::test]

@@ -67,6 +67,19 @@ pub fn has_stages(query: &str) -> bool {
     tailwater_logql::parse_log(query).is_ok_and(|log| !log.stages.is_empty())
 }
 
+/// Returns a log query without its stage `| context`, or `None` if it asks for no context.
+pub fn without_context(query: &str) -> Option<String> {
+    let log = tailwater_logql::parse_log(query).ok()?;
+    (log.context_lines() > 0).then(|| log.without_context().to_string())
+}
+
+/// Adds matchers to the selector of a log query. An invalid query stays as it is.
+pub fn with_matchers(query: &str, matchers: Vec<Matcher>) -> String {
+    let Ok(mut log) = tailwater_logql::parse_log(query) else { return query.to_owned() };
+    log.selector.extend(matchers);
+    log.to_string()
+}
+
 /// Returns the matchers of the first selector of a log or metric query, or none if it is invalid.
 pub fn first_selector(query: &str) -> Vec<Matcher> {
     let rest = query.find('{').map_or("", |start| &query[start..]);

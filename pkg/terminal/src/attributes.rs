@@ -13,9 +13,9 @@ use regex::Regex;
 use tailwater_client::query::pages::{QUERY_RANGE_PATH, decode_response};
 use tailwater_client::response::{LogEntry, QueryResult};
 use tailwater_client::{ClientError, Error};
-use tailwater_filter::language::{Kind, Operator, Schema, Term, attribute_patterns, fixed, to_filter};
+use tailwater_filter::language::{Kind, Operator, Pattern, Schema, Term, attribute_patterns, fixed, to_filter};
 use tailwater_filter::query_text::first_selector;
-use tailwater_filter::{Condition, Filter, MatchOp, Stage};
+use tailwater_filter::{Condition, Filter, MatchOp, Stage, label_name};
 use tailwater_meaning::level;
 use tailwater_model::Category;
 
@@ -31,6 +31,17 @@ const MAX_SAMPLES: usize = 4;
 const MAX_TESTS: usize = 80;
 /// Reading this many lines takes a fraction of a second.
 const FEW_LINES: u64 = 300_000;
+/// The label that holds the values of all attributes of a line, one per row.
+const ALL_ATTRIBUTES: &str = "all_attributes";
+
+/// The lines that a query is made for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Those that the server has.
+    Stored,
+    /// Also those to come, of which no sample tells.
+    Live,
+}
 
 /// OpenTelemetry's names for the sender, and OTLP's own fields.
 const OTHER_NAMES: [&str; 6] = [
@@ -48,40 +59,95 @@ pub(crate) fn is_attribute(name: &str) -> bool {
     name != level::LABEL && name != tailwater_client::context::LABEL && !OTHER.is_match(name)
 }
 
+/// Returns the terms that choose streams.
+fn selection_of(terms: &[Term], schema: &Schema) -> Vec<Term> {
+    let selects_streams = |term: &&Term| match term {
+        Term::Field { name, .. } => schema.labels.contains(name),
+        _ => term.value_of(Kind::Logql).is_some(),
+    };
+    terms.iter().filter(selects_streams).cloned().collect()
+}
+
+/// Returns the filter for lines that have a text only in attributes which the schema lacks.
+fn missed_lines(text: &Pattern, terms: &[Term], schema: &Schema) -> Filter {
+    let mut absent = text.clone();
+    absent.is_negated = true;
+    let mut selection = selection_of(terms, schema);
+    selection.push(Term::Pattern(absent));
+
+    let labels = schema.labels.iter().map(String::as_str).filter(|name| label_name(name) == *name);
+    let dropped = labels.chain([level::LABEL]).collect::<Vec<_>>().join(", ");
+    let template = r#""{{range .}}{{.}}\n{{end}}""#;
+
+    let mut filter = to_filter(&selection, schema);
+    filter.push(Stage::Written(format!("| drop {dropped} | label_format {ALL_ATTRIBUTES}={template}")));
+    filter.push(Stage::Labels(Condition::Any(text.within_labels(&[ALL_ATTRIBUTES.to_owned()], MatchOp::Re))));
+    filter
+}
+
 impl Lookup {
     /// Returns the attributes in which the texts of a filter are to be searched. There are none if
     /// the server refuses the filter, which its own query then reports.
-    pub async fn searched_attributes(&mut self, terms: &[Term], schema: &Schema) -> Result<Vec<String>, Error> {
-        match Box::pin(self.choose_attributes(terms, schema)).await {
+    pub async fn searched_attributes(
+        &mut self,
+        terms: &[Term],
+        schema: &Schema,
+        reach: Reach,
+    ) -> Result<Vec<String>, Error> {
+        match Box::pin(self.choose_attributes(terms, schema, reach)).await {
             Err(Error::Client(ClientError::Refused { status, .. })) if status.is_client_error() => Ok(Vec::new()),
             outcome => outcome,
         }
     }
 
-    async fn choose_attributes(&mut self, terms: &[Term], schema: &Schema) -> Result<Vec<String>, Error> {
+    /// Reads every attribute of every selected line. Returns the attributes of the schema, preceded
+    /// by the others that have one of the wanted texts.
+    pub async fn search_all_attributes(&mut self, terms: &[Term], schema: &Schema) -> Result<Vec<String>, Error> {
+        let texts = attribute_patterns(terms);
+        let mut schema = schema.clone();
+
+        for text in texts.iter().filter(|text| !text.is_negated) {
+            let regex = Regex::new(&text.group()).map_err(|error| Error::Failed(error.to_string()))?;
+
+            // Each sample leaves out the lines that the names before it find.
+            for _sample in 0..MAX_SAMPLES {
+                let lines = self.newest(&missed_lines(text, terms, &schema), SAMPLE_LINES).await?;
+                let metadata = lines.iter().flat_map(|entry| entry.labels.in_category(Category::Metadata));
+                let matching = metadata.filter(|pair| regex.is_match(&pair.value));
+                let mut found: BTreeSet<_> = matching.map(|pair| pair.name.to_string()).collect();
+                found.retain(|name| !schema.attributes.contains(name));
+
+                let is_last = found.is_empty() || lines.len() < SAMPLE_LINES;
+                schema.attributes = found.into_iter().chain(schema.attributes).take(MAX_TESTS / texts.len()).collect();
+                if is_last {
+                    break;
+                }
+            }
+        }
+        Ok(schema.attributes)
+    }
+
+    async fn choose_attributes(&mut self, terms: &[Term], schema: &Schema, reach: Reach) -> Result<Vec<String>, Error> {
         let texts = attribute_patterns(terms);
         if texts.is_empty() {
             return Ok(Vec::new());
         }
 
-        let selects_streams = |term: &&Term| match term {
-            Term::Field { name, .. } => schema.labels.contains(name),
-            _ => term.value_of(Kind::Logql).is_some(),
-        };
-        let selection: Vec<_> = terms.iter().filter(selects_streams).cloned().collect();
+        let selection = selection_of(terms, schema);
         let mut filter = to_filter(&selection, schema);
         let records = self.sample_records(selection, schema).await?;
         let lines = self.newest(&filter, SAMPLE_LINES).await?;
 
+        let has_exceptions = reach == Reach::Live || !records.is_empty();
         let mut names: Vec<String> =
-            if records.is_empty() { Vec::new() } else { EXCEPTION_NAMES.map(str::to_owned).into() };
+            if has_exceptions { EXCEPTION_NAMES.map(str::to_owned).into() } else { Vec::new() };
         let metadata = records.iter().chain(&lines).flat_map(|entry| entry.labels.in_category(Category::Metadata));
         let sampled: BTreeSet<_> = metadata.map(|pair| &*pair.name).collect();
-        let is_further = |name: &&str| is_attribute(name) && (records.is_empty() || !EXCEPTION_NAMES.contains(name));
+        let is_further = |name: &&str| is_attribute(name) && !(has_exceptions && EXCEPTION_NAMES.contains(name));
         names.extend(sampled.into_iter().filter(is_further).map(str::to_owned));
         names.retain(|name| !schema.labels.contains(name));
         names.truncate(MAX_TESTS / texts.len());
-        if names.is_empty() || self.has_few_lines(&filter).await {
+        if names.is_empty() || reach == Reach::Live || self.has_few_lines(&filter).await {
             return Ok(names);
         }
 

@@ -11,6 +11,8 @@ use tailwater_filter::language::{Detection, REQUEST_FIELDS, Schema, Term, is_det
 use tailwater_filter::{Stage, label_name};
 use tailwater_model::Timestamp;
 
+pub use crate::attributes::Reach;
+
 const REFUSED_BY_MEMBER: &str = "the query is refused";
 const BAD_REQUEST: u16 = 400;
 

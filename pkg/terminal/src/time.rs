@@ -32,7 +32,7 @@ static WRITTEN: LazyLock<Regex> = LazyLock::new(|| {
 /// # Errors
 /// Describes the forms if `text` is none of them.
 pub fn parse_time(text: &str, now: Timestamp, zone: &TimeZone) -> Result<Timestamp, String> {
-    let words = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
+    let words = lower_case_words(text);
     let instant = parse_instant(text, now, zone).or_else(|_| parse_instant(&words, now, zone));
 
     instant.ok().or_else(|| in_words(&words, now, zone)).ok_or_else(|| {
@@ -44,6 +44,38 @@ pub fn parse_time(text: &str, now: Timestamp, zone: &TimeZone) -> Result<Timesta
     })
 }
 
+/// Parses the end of a range. After a start, a clock without a day is the first such time.
+///
+/// # Errors
+/// Same as [`parse_time`].
+pub fn parse_end(text: &str, start: Option<Timestamp>, now: Timestamp, zone: &TimeZone) -> Result<Timestamp, String> {
+    let time = parse_time(text, now, zone)?;
+    Ok(start.and_then(|start| clock_after(&lower_case_words(text), start, zone)).unwrap_or(time))
+}
+
+fn lower_case_words(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase()
+}
+
+/// Returns `None` unless the text is a clock without a day.
+fn clock_after(text: &str, start: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    let parts = WRITTEN.captures(text)?;
+    if parts.name("hour").is_none() || parts.name("date").is_some() || parts.name("name").is_some() {
+        return None;
+    }
+
+    let zone = written_zone(&parts, zone)?;
+    let clock = time_of_day(&parts)?;
+    let day = zoned(start, &zone).date();
+    let same_day = instant_of(day, clock, &zone)?;
+    if same_day > start { Some(same_day) } else { instant_of(day.tomorrow().ok()?, clock, &zone) }
+}
+
+fn instant_of(day: Date, clock: Time, zone: &TimeZone) -> Option<Timestamp> {
+    let instant = zone.to_timestamp(day.to_datetime(clock)).ok()?;
+    i64::try_from(instant.as_nanosecond()).ok().map(Timestamp)
+}
+
 fn in_words(text: &str, now: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
     if let Some(age) = text.strip_suffix(" ago") {
         return parse_duration(age).ok().map(|age| now.saturating_sub(age));
@@ -51,14 +83,11 @@ fn in_words(text: &str, now: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
 
     let day_first = if text.ends_with(" utc") { text.into() } else { DAY_LAST.replace(text, "$2 $1") };
     let parts = WRITTEN.captures(&day_first)?;
-    let zone = if parts.name("zone").is_some() { written_zone(&parts)? } else { zone.clone() };
+    let zone = written_zone(&parts, zone)?;
     let clock = time_of_day(&parts)?;
 
     let today = zoned(now, &zone).date();
-    let on = |day: Date| {
-        let instant = zone.to_timestamp(day.to_datetime(clock)).ok()?;
-        i64::try_from(instant.as_nanosecond()).ok().map(Timestamp)
-    };
+    let on = |day: Date| instant_of(day, clock, &zone);
     let days_ago = |days: i8| on(today.checked_sub(days.days()).ok()?);
     let is_ahead = days_ago(0)? > now.saturating_add(MAX_LEAD);
     let has_last = parts.name("last").is_some();
@@ -99,7 +128,11 @@ fn time_of_day(parts: &Captures<'_>) -> Option<Time> {
     Time::new(hour, number(parts, "minute"), number(parts, "second"), format!("{fraction:0<9.9}").parse().ok()?).ok()
 }
 
-fn written_zone(parts: &Captures<'_>) -> Option<TimeZone> {
+fn written_zone(parts: &Captures<'_>, default: &TimeZone) -> Option<TimeZone> {
+    if parts.name("zone").is_none() {
+        return Some(default.clone());
+    }
+
     let seconds = i32::from(number(parts, "hours")) * 3600 + i32::from(number(parts, "minutes")) * 60;
     let seconds = match parts.name("sign").map(|sign| sign.as_str()) {
         Some("-") => -seconds,

@@ -180,6 +180,11 @@ impl App {
 
     /// Shows a view, from which Esc returns to the present one.
     pub(crate) fn visit(&mut self, route: Route) {
+        if let Some(reason) = route.refusal() {
+            self.say(reason);
+            return;
+        }
+
         self.history.push(self.route());
         if self.history.len() > MAX_HISTORY {
             self.history.remove(0);

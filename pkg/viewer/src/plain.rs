@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_client::{Endpoint, Error};
+use tailwater_terminal::context::ContextGroups;
 use tailwater_terminal::render::{EntryRenderer, RenderOptions, TimeFormat};
 use tailwater_terminal::report::event_text;
 use tailwater_terminal::signals::stop_on_signal;
@@ -33,8 +34,11 @@ pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) 
     let screen = Screen::detect(no_color);
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
 
+    let time_format = if route.to.is_some() { TimeFormat::DateAndTime } else { TimeFormat::TimeOnly };
+    let mut renderer = EntryRenderer::new(RenderOptions::default(), screen, time_format);
+    renderer.context = ContextGroups::of_query(&query);
+
     if route.to.is_some() {
-        let mut renderer = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::DateAndTime);
         let mut pages = backend.all_pages(&query, range);
         while let Some(entries) = pages.next().await? {
             renderer.widen_source_column(&entries);
@@ -53,7 +57,6 @@ pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) 
         reconnect: true,
         resume_file: None,
     };
-    let renderer = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::TimeOnly);
     let stop = stop_on_signal().map_err(|error| Error::Failed(error.to_string()))?;
     ReconnectingTail::new(endpoint, options, stop, renderer)
         .run(&mut out, &mut |event| print_status(&event_text(&event, screen.err)))

@@ -104,6 +104,7 @@ impl App {
                 };
                 self.narrow(vec![term]);
             }
+            _ if language::has_stray_or(text) => self.say(language::STRAY_OR),
             _ => self.narrow(language::filter_of(text)),
         }
     }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use tailwater_filter::language::{self, Term};
+use tailwater_filter::language::{self, Kind, Term};
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
-use tailwater_terminal::time::parse_time;
+use tailwater_terminal::time::{parse_end, parse_time};
 
 use crate::time::{TimeRange, now};
 
@@ -75,6 +75,16 @@ pub struct Route {
 }
 
 impl Route {
+    /// Returns the reason why this view cannot be shown, if there is one.
+    pub fn refusal(&self) -> Option<String> {
+        let terms = self.terms.as_deref()?;
+        let query = language::metric_query(terms)?;
+
+        let others: Vec<_> = terms.iter().filter(|term| term.value_of(Kind::Logql) != Some(query)).cloned().collect();
+        let written = language::write(&others);
+        (!others.is_empty()).then(|| format!("a metric query takes no filter here; write {written} into its LogQL"))
+    }
+
     /// Returns the range as of now.
     pub(crate) fn range(&self, default_since: Duration) -> TimeRange {
         let end = self.to.unwrap_or_else(now);
@@ -101,8 +111,12 @@ impl Link {
         let parameters = rest.split('#').next().unwrap_or_default();
 
         let mut link = Self { server, tenant: None, route: Route::default() };
-        for parameter in parameters.split('&').filter(|parameter| !parameter.is_empty()) {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+        let pairs = parameters.split('&').filter(|parameter| !parameter.is_empty());
+        let mut pairs: Vec<_> = pairs.map(|parameter| parameter.split_once('=').unwrap_or((parameter, ""))).collect();
+
+        // The end depends on the start.
+        pairs.sort_by_key(|(name, _)| *name == "to");
+        for (name, value) in pairs {
             link.set(&decode(name), decode(value))?;
         }
         Ok(link)
@@ -110,15 +124,16 @@ impl Link {
 
     fn set(&mut self, name: &str, value: String) -> Result<(), String> {
         let route = &mut self.route;
-        let time = || parse_time(&value, Timestamp::now(), &TimeZone::system());
+        let zone = TimeZone::system();
 
         match name {
+            "q" if language::has_stray_or(&value) => return Err(language::STRAY_OR.to_owned()),
             "q" => route.terms.get_or_insert_default().extend(language::parse(&value)),
             "since" | "from" | "to" | "line" | "tenant" if value.is_empty() => {}
             "since" => route.since = Some(parse_duration(&value)?),
-            "from" => route.from = Some(time()?),
+            "from" => route.from = Some(parse_time(&value, Timestamp::now(), &zone)?),
             "to" if value == "now" => route.to = None,
-            "to" => route.to = Some(time()?),
+            "to" => route.to = Some(parse_end(&value, route.from, Timestamp::now(), &zone)?),
             "line" => route.focus = Focus::parse(&value).ok_or("its reference to a line is cut off or damaged")?,
             "tenant" => self.tenant = Some(value),
             "session" | "sessions" => {
@@ -185,5 +200,11 @@ mod tests {
         assert_eq!(again.tenant.as_deref(), Some("shop"));
 
         assert!(Link::parse("http://a/ui/?line=12.3").is_err());
+    }
+
+    #[test]
+    fn clock_ends_a_link_after_its_start() {
+        let route = Link::parse("http://a/ui/?to=15:00Z&from=2020-03-01T14:00:00Z").unwrap().route;
+        assert_eq!(route.to.unwrap().since(route.from.unwrap()), Duration::from_hours(1));
     }
 }

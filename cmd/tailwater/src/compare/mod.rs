@@ -166,6 +166,7 @@ async fn print_comparison(args: &CompareArgs, server: &mut Option<ProjectServer>
     let mut lookup =
         Lookup { http, range: spans.before.start..spans.after.end, warnings: args.partial.warnings(screen) };
     let selection = Selection::of_lines(args.query.as_deref(), &mut lookup).await?;
+    selection.print_searched(screen, args.quiet);
 
     let line = ProgressLine::start("comparing", args.quiet);
     let mut answer = ask(&mut lookup.http, &selection.logql, &spans, args.limit).await?;

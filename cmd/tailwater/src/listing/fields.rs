@@ -10,6 +10,7 @@ use tailwater_client::HttpClient;
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::{Pages, Warnings};
 use tailwater_client::response::LogEntry;
+use tailwater_filter::query_text::without_context;
 use tailwater_model::Category;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_terminal::fields;
@@ -94,7 +95,8 @@ impl FieldSample {
     pub(crate) async fn take(lookup: &Lookup, query: &str, limit: u64, warnings: Warnings) -> Result<Self, Error> {
         let http = HttpClient::new(Arc::clone(lookup.http.endpoint()));
         let batches = QueryBatches::new(lookup.range.start, lookup.range.end, limit, PAGE_LINES, Direction::Backward);
-        let mut pages = Pages::new(http, query, batches, warnings);
+        let of_matches = without_context(query);
+        let mut pages = Pages::new(http, of_matches.as_deref().unwrap_or(query), batches, warnings);
 
         let mut sample = Self::default();
         while let Some(entries) = pages.next().await? {
@@ -143,6 +145,7 @@ async fn print_fields(args: &FieldsArgs, server: &mut Option<ProjectServer>) -> 
     let list = &args.list;
     let mut lookup = list.lookup(server).await?;
     let selection = Selection::of_lines(args.query.as_deref(), &mut lookup).await?;
+    selection.print_searched(list.screen(), list.quiet);
     let sample = FieldSample::take(&lookup, &selection.logql, args.limit, list.partial.warnings(list.screen())).await?;
 
     let mut ranked: Vec<_> = sample.fields.iter().collect();

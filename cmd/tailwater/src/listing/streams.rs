@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_client::query::pages::decode_response;
-use tailwater_filter::query_text::{first_selector, has_stages};
-use tailwater_filter::{Filter, label_name};
+use tailwater_filter::query_text::{first_selector, has_stages, with_matchers};
+use tailwater_filter::{Filter, MatchOp, label_name, matcher};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::selector_text;
 use tailwater_terminal::lookup::{Lookup, Stream};
@@ -93,7 +93,7 @@ async fn print_labels(args: &LabelsArgs, server: &mut Option<ProjectServer>) -> 
     let name = args.name.as_deref().map(label_name);
     let name = name.as_deref();
     let mut lookup = list.lookup(server).await?;
-    let selection = select(args.query.as_deref(), &mut lookup).await?;
+    let selection = select(args.query.as_deref(), &mut lookup, list).await?;
     let query = selection.as_ref().map(|selection| selection.logql.as_str());
 
     let mut counts = Counts::new();
@@ -184,7 +184,7 @@ pub(crate) async fn list_series(args: SeriesArgs, server: &mut Option<ProjectSer
 async fn print_series(args: &SeriesArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let list = &args.list;
     let mut lookup = list.lookup(server).await?;
-    let selection = select(args.query.as_deref(), &mut lookup).await?;
+    let selection = select(args.query.as_deref(), &mut lookup, list).await?;
     let streams = streams(&mut lookup, selection.as_ref().map(|selection| selection.logql.as_str()), None).await?;
 
     if list.shows_table() {
@@ -247,11 +247,14 @@ fn selector_of(stream: &Stream, names: &[&str]) -> String {
 }
 
 /// Returns `None` for all streams, including those that a filter's selector would not name.
-async fn select(text: Option<&str>, lookup: &mut Lookup) -> Result<Option<Selection>, Error> {
-    match text.map(str::trim) {
-        None | Some(ALL_STREAMS) => Ok(None),
-        Some(_) => Ok(Some(Selection::of_lines(text, lookup).await?)),
+async fn select(text: Option<&str>, lookup: &mut Lookup, list: &ListArgs) -> Result<Option<Selection>, Error> {
+    if matches!(text.map(str::trim), None | Some(ALL_STREAMS)) {
+        return Ok(None);
     }
+
+    let selection = Selection::of_lines(text, lookup).await?;
+    selection.print_searched(list.screen(), list.quiet);
+    Ok(Some(selection))
 }
 
 /// Returns the streams of a query. With `only`, they may lack all other labels.
@@ -260,16 +263,44 @@ async fn streams(lookup: &mut Lookup, query: Option<&str>, only: Option<&str>) -
         return Ok(lookup.streams(query.unwrap_or(ALL_STREAMS)).await?);
     };
 
-    let mut names = lookup.label_names(Some(&Filter::new(first_selector(query)).to_logql())).await?;
-    names.retain(|name| only.is_none_or(|only| only == name));
+    if let Some(name) = only {
+        return streams_with_lines(lookup, query, &[name], &[]).await;
+    }
+
+    // A field or attribute takes the place of a label that its stream lacks. So each request is for
+    // streams with the same names of labels.
+    let stored = lookup.streams(&Filter::new(first_selector(query)).to_logql()).await?;
+    let all_names = names_of(&stored);
+    let name_sets: BTreeSet<Vec<_>> = stored.iter().map(|stream| stream.keys().map(String::as_str).collect()).collect();
+
+    let mut streams = Vec::new();
+    for names in name_sets {
+        let absent: Vec<_> = all_names.iter().copied().filter(|name| !names.contains(name)).collect();
+        streams.extend(streams_with_lines(lookup, query, &names, &absent).await?);
+    }
+    streams.sort_unstable();
+    streams.dedup();
+    Ok(streams)
+}
+
+/// Returns the labels `names` of the streams that have all of them, none of `absent`, and a match.
+async fn streams_with_lines(
+    lookup: &mut Lookup,
+    query: &str,
+    names: &[&str],
+    absent: &[&str],
+) -> Result<Vec<Stream>, Error> {
     let milliseconds = lookup.range.end.since(lookup.range.start).as_millis();
     if names.is_empty() || milliseconds == 0 {
         return Ok(Vec::new());
     }
 
-    // The line break ends a comment, and a line with a parser's error would fail the count.
+    let present = names.iter().map(|name| matcher(name, MatchOp::Neq, ""));
+    let query = with_matchers(query, present.chain(absent.iter().map(|name| matcher(name, MatchOp::Eq, ""))).collect());
+
+    // A line with a parser's error would fail the count.
     let counting = format!(
-        "sum by ({}) (count_over_time({query}\n| drop __error__, __error_details__ [{milliseconds}ms]))",
+        "sum by ({}) (count_over_time({query} | drop __error__, __error_details__ [{milliseconds}ms]))",
         names.join(", ")
     );
     // A window includes its end, and a range does not.
@@ -281,6 +312,5 @@ async fn streams(lookup: &mut Lookup, query: Option<&str>, only: Option<&str>) -
         streams
             .push(series.labels.pairs().iter().map(|pair| (pair.name.to_string(), pair.value.to_string())).collect());
     }
-    streams.sort_unstable();
     Ok(streams)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tailwater_client::query::pages::Warnings;
 use tailwater_filter::language::{Kind, Operator, Schema, Term, is_detected, to_logql};
 use tailwater_filter::query_text::{QueryKind, first_selector};
-use tailwater_filter::{MatchOp, Matcher};
+use tailwater_filter::{MatchOp, Matcher, label_name};
 use tailwater_model::format::format_count;
 use tailwater_terminal::lookup::Lookup;
 use tailwater_terminal::{Screen, escape, print_status};
@@ -18,6 +18,7 @@ use crate::selection::Selection;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const SAMPLE_LINES: u64 = 500;
 const MAX_LISTED: usize = 8;
+const MAX_JUDGED_LABELS: usize = 4;
 const MAX_SERVICES: usize = 30;
 /// Longer texts are not compared, because the cost grows with the product of the lengths.
 const MAX_COMPARED_BYTES: usize = 200;
@@ -55,6 +56,7 @@ async fn hints(lookup: &mut Lookup, selection: &Selection, is_project: bool) -> 
     if hints.is_empty() && selection.kind == QueryKind::Filter {
         hints = judge_terms(lookup, &selection.terms, labels).await?;
     }
+    hints.extend(hidden_field(lookup, selection).await?);
     if hints.is_empty() {
         hints.push(GENERAL_HINT.to_owned());
     }
@@ -89,13 +91,41 @@ async fn judge_matcher(lookup: &mut Lookup, matcher: &Matcher, labels: &[String]
     Ok(Some(format!("no stream has {matcher}; {}", advice(wanted, &values, &format!("tailwater labels {name}")))))
 }
 
+/// Looks for a name that the filter has read as a label, and that is a field in the streams which
+/// its other labels select.
+async fn hidden_field(lookup: &Lookup, selection: &Selection) -> Result<Option<String>, Error> {
+    let labels = &selection.schema.labels;
+    let label_of = |term: &Term| match term {
+        Term::Field { name, .. } if labels.contains(name) => Some(name.clone()),
+        _ => None,
+    };
+
+    for name in selection.terms.iter().rev().filter_map(label_of).take(MAX_JUDGED_LABELS) {
+        let is_other = |term: &&Term| label_of(term).is_some_and(|other| other != name);
+        let others: Vec<_> = selection.terms.iter().filter(is_other).cloned().collect();
+        let query = to_logql(&others, &selection.schema);
+        let sample = FieldSample::take(lookup, &query, SAMPLE_LINES, Warnings::new(|_text| {})).await?;
+
+        if sample.fields.contains_key(&name) {
+            let mut schema = selection.schema.clone();
+            schema.labels.retain(|label| *label != name);
+            let logql = selection.logql_by(&schema).replace('\n', " ");
+            return Ok(Some(format!(
+                "{name} was read as a label, because some streams have one; this LogQL reads the field: {logql}"
+            )));
+        }
+    }
+    Ok(None)
+}
+
 /// Looks for the fields of a filter in the newest lines of its streams.
 async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -> Result<Vec<String>, Error> {
     if terms.iter().any(|term| term.value_of(Kind::Text) == Some("OR")) {
         return Ok(vec!["OR was searched as a word; it joins only texts, or values of one name".to_owned()]);
     }
     if let Some((name, value)) = terms.iter().find_map(|term| term.value_of(Kind::Text)?.split_once(':'))
-        && !name.is_empty()
+        && name.starts_with(char::is_alphabetic)
+        && label_name(name) == name.replace(['.', '-'], "_")
         && value.starts_with(char::is_alphanumeric)
     {
         let name_meant = nearest(name, &labels).unwrap_or(name);

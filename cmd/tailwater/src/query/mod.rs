@@ -21,7 +21,7 @@ use tailwater_model::parse::parse_duration;
 use tailwater_terminal::context::ContextGroups;
 use tailwater_terminal::fields::without_parsed;
 use tailwater_terminal::level::{self, Level};
-use tailwater_terminal::lookup::Lookup;
+use tailwater_terminal::lookup::{Lookup, Reach};
 use tailwater_terminal::metric::{Grid, format_length, into_series};
 use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat, common_labels};
@@ -33,7 +33,7 @@ use crate::error::Error;
 use crate::flags::{OutputArgs, RangeArgs, ServerArgs};
 use crate::partial::PartialArgs;
 use crate::project::{self, ProjectServer};
-use crate::selection::{Selection, Wording};
+use crate::selection::Selection;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -108,19 +108,16 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     let screen = Screen::detect(args.output.no_color);
     let mut out = BufWriter::with_capacity(64 << 10, progress::stdout());
 
-    let http = HttpClient::new(Arc::clone(&endpoint));
-    let mut lookup = Lookup { http, range: range.clone(), warnings: args.partial.warnings(screen) };
-    let mut selection = Selection::of(&args.query, &mut lookup, Wording::Fitted).await?;
+    let http = HttpClient::new(endpoint);
+    let mut lookup = Lookup { http, range, warnings: args.partial.warnings(screen) };
+    let mut selection = Selection::of(&args.query, &mut lookup, Reach::Stored).await?;
     selection.keep_level(args.level)?;
     selection.add_context(args.context)?;
 
     let printed = if selection.kind == QueryKind::Metric {
         print_series(&mut lookup, args, screen, &mut out).await?
     } else {
-        let direction = if args.forward { Direction::Forward } else { Direction::Backward };
-        let batches = QueryBatches::new(range.start, range.end, args.limit, args.batch, direction);
-        let pages = Pages::new(HttpClient::new(endpoint), &selection.logql, batches, args.partial.warnings(screen));
-        print_lines(pages, &selection, args, screen, &mut out).await?
+        Box::pin(print_lines(&mut lookup, &mut selection, args, screen, &mut out)).await?
     };
     out.flush()?;
 
@@ -130,10 +127,10 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     Ok(())
 }
 
-/// Returns the number of lines.
+/// Returns the number of lines. After an empty result, it searches the other attributes.
 async fn print_lines(
-    mut pages: Pages<'_>,
-    selection: &Selection,
+    lookup: &mut Lookup,
+    selection: &mut Selection,
     args: &QueryArgs,
     screen: Screen,
     out: &mut impl Write,
@@ -141,8 +138,47 @@ async fn print_lines(
     let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
     renderer.hides_parsed_labels = selection.hides_parsed_labels();
     renderer.context = ContextGroups::of_query(&selection.logql);
+
+    let mut outcome = print_pages(lookup, selection, args, screen, &mut renderer, out).await?;
+    if outcome.lines == 0 && outcome.is_complete && selection.widen(lookup, screen, args.quiet).await {
+        outcome = print_pages(lookup, selection, args, screen, &mut renderer, out).await?;
+    }
+    renderer.write_header(out)?;
+    out.flush()?;
+
+    let printed = outcome.lines;
+    if !args.quiet {
+        let more = match printed {
+            0 => args.range.advice(),
+            1.. if printed == args.limit => " (--limit reached; 0 prints all)".to_owned(),
+            _ => String::new(),
+        };
+        print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
+    }
+    if outcome.is_complete { Ok(printed) } else { Err(Error::AlreadyReported) }
+}
+
+/// The result of one log query.
+struct Printed {
+    lines: u64,
+    is_complete: bool,
+}
+
+async fn print_pages(
+    lookup: &Lookup,
+    selection: &Selection,
+    args: &QueryArgs,
+    screen: Screen,
+    renderer: &mut EntryRenderer,
+    out: &mut impl Write,
+) -> Result<Printed, Error> {
+    let direction = if args.forward { Direction::Forward } else { Direction::Backward };
+    let batches = QueryBatches::new(lookup.range.start, lookup.range.end, args.limit, args.batch, direction);
+    let http = HttpClient::new(Arc::clone(lookup.http.endpoint()));
+    let mut pages = Pages::new(http, &selection.logql, batches, args.partial.warnings(screen));
     let shows_common = !args.quiet && !args.output.no_labels && !args.output.include_common_labels;
 
+    selection.print_searched(screen, args.quiet);
     let line = ProgressLine::start("querying", args.quiet);
     let mut printed = 0_u64;
     while let Some(entries) = pages.next().await? {
@@ -172,18 +208,7 @@ async fn print_lines(
         }
     }
     drop(line);
-    renderer.write_header(out)?;
-    out.flush()?;
-
-    if !args.quiet {
-        let more = match printed {
-            0 => args.range.advice(),
-            1.. if printed == args.limit => " (--limit reached; 0 prints all)".to_owned(),
-            _ => String::new(),
-        };
-        print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
-    }
-    if pages.is_complete { Ok(printed) } else { Err(Error::AlreadyReported) }
+    Ok(Printed { lines: printed, is_complete: pages.is_complete })
 }
 
 /// Returns the number of series.

@@ -270,7 +270,8 @@ impl Pattern {
         names.iter().map(|name| Condition::label(name, op, &regex)).collect()
     }
 
-    fn group(&self) -> String {
+    /// Returns the text or expression as a group of a regular expression.
+    pub fn group(&self) -> String {
         let regex = if self.kind == Kind::Text { escape_regex(&self.value) } else { self.value.clone() };
         format!("(?{}:{regex})", if self.ignores_case { "i" } else { "" })
     }

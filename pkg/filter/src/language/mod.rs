@@ -11,6 +11,7 @@ use regex::Regex;
 pub use self::logql::{
     Detection, REQUEST_FIELDS, SHAPE, Schema, attribute_patterns, id_in_metadata, is_detected, to_filter, to_logql,
 };
+pub use self::operators::{STRAY_OR, has_stray_or};
 pub use self::syntax::{parse, unquote, without_colons, write};
 use crate::query_text::QueryKind;
 use crate::ranks::{INFO, LEVELS, UNKNOWN};
@@ -230,6 +231,11 @@ pub fn search_of(text: &str) -> Option<Pattern> {
     }
 }
 
+/// Removes the leading `=` that makes a typed text a filter and not a search.
+pub fn without_keep_sign(text: &str) -> &str {
+    text.trim_start().strip_prefix('=').unwrap_or(text)
+}
+
 /// Returns the terms that a typed text adds: `=text` keeps, `!text` hides.
 pub fn filter_of(text: &str) -> Vec<Term> {
     let text = text.trim_start();
@@ -237,7 +243,7 @@ pub fn filter_of(text: &str) -> Vec<Term> {
 
     match search_of(rest) {
         Some(search) => vec![Term::Pattern(Pattern { is_negated: text.starts_with('!'), ..search })],
-        None => parse(text.strip_prefix('=').unwrap_or(text)),
+        None => parse(without_keep_sign(text)),
     }
 }
 
@@ -294,6 +300,18 @@ mod tests {
         for text in ["=a", "!a", "app=a", "", "a -b"] {
             assert_eq!(search_of(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn or_that_joins_nothing_is_stray() {
+        for text in ["app=a OR status>=500", "app=a or pod=b", "=app=a OR db", "app=a (x OR y)", "(x OR y)", "x OR -y"]
+        {
+            assert!(has_stray_or(text), "{text}");
+        }
+        for text in ["=app=a OR app=b", "app=a x OR y", "app=a this or that", "app=a OR", r#"x OR "a (b OR c) d""#] {
+            assert!(!has_stray_or(text), "{text}");
+        }
+        assert!(!has_stray_or(r#"{a="b"} | c="1" OR d="2""#));
     }
 
     #[test]

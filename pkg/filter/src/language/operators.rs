@@ -2,9 +2,16 @@
 //!
 //! Invariant: an operator that cannot be applied stays a word, so every text is a valid filter.
 
-use super::syntax::{Token, list_term, tokens_of, written_values};
-use super::{Kind, LevelSet, Pattern, Term};
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::syntax::{QUOTED, Token, is_logql, list_term, parse, tokens_of, written_values};
+use super::{Kind, LevelSet, Pattern, Term, fixed, search_of, without_keep_sign};
 use crate::{MatchOp, escape_regex};
+
+/// The reason for refusing a text of which [`has_stray_or`] is true.
+pub const STRAY_OR: &str = "OR joins only texts, or values of one name, and takes no parentheses";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keyword {
@@ -30,6 +37,24 @@ fn keywords_of(tokens: &[Token]) -> Vec<Option<Keyword>> {
     let may_be_operator = |text: &&str| is_among_conditions || !text.contains(char::is_lowercase);
 
     tokens.iter().map(|token| Some(token.text.as_str()).filter(may_be_operator).and_then(Keyword::of)).collect()
+}
+
+/// Returns true if an `OR` stands between two filters that it cannot join, or within parentheses.
+/// Such a text selects other lines than its writer means.
+pub fn has_stray_or(text: &str) -> bool {
+    static PARENTHESES: LazyLock<Regex> =
+        LazyLock::new(|| fixed(&format!(r"{QUOTED}|(?:^|\s)(?<group>\([^()]+ (?:OR|AND) [^()]+\))(?:\s|$)")));
+
+    let text = without_keep_sign(text);
+    let keywords = keywords_of(&tokens_of(text));
+    let [_, inner @ .., _] = &keywords[..] else { return false };
+    if is_logql(text) || !inner.contains(&Some(Keyword::Or)) {
+        return false;
+    }
+
+    let is_or = |term: &Term| term.value_of(Kind::Text).and_then(Keyword::of) == Some(Keyword::Or);
+    let is_left = parse(text).iter().any(is_or) && search_of(text).is_none();
+    is_left || PARENTHESES.captures_iter(text).any(|found| found.name("group").is_some())
 }
 
 /// Joins the words beside an `OR` to one phrase, as they are when they stand alone in the field.

@@ -14,7 +14,7 @@ use crate::query_text::QueryKind;
 use crate::ranks::{INFO, LEVELS, UNKNOWN, rank_of};
 use crate::{Comparison, MatchOp, label_name};
 
-const QUOTED: &str = r#""(?:[^"\\]|\\.)*""#;
+pub(super) const QUOTED: &str = r#""(?:[^"\\]|\\.)*""#;
 
 static VALUE: LazyLock<Regex> = LazyLock::new(|| fixed(&format!(r#"(?:{QUOTED}|[^\s,"]+)"#)));
 static NUMBER: LazyLock<Regex> = LazyLock::new(|| fixed(r"^-?[0-9][A-Za-z0-9_.µ]*$"));
@@ -76,7 +76,7 @@ impl Token {
 }
 
 /// Without a selector or a range, `500` and `count(*)` are texts to find.
-fn is_logql(text: &str) -> bool {
+pub(super) fn is_logql(text: &str) -> bool {
     static SELECTOR_OR_RANGE: LazyLock<Regex> = LazyLock::new(|| fixed(r"\{|\[[0-9]+[a-z]+\]"));
 
     text.trim_start().starts_with('{') || (SELECTOR_OR_RANGE.is_match(text) && QueryKind::of(text) == QueryKind::Metric)

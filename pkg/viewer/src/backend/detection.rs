@@ -6,6 +6,7 @@ use tailwater_client::Error;
 use tailwater_filter::MatchOp;
 use tailwater_filter::language::{Detection, Kind, Operator, REQUEST_FIELDS, Schema, Term, is_detected, to_logql};
 use tailwater_terminal::fields::is_only_detected;
+use tailwater_terminal::lookup::Reach;
 
 use super::Backend;
 use crate::counts::ranked;
@@ -44,7 +45,7 @@ impl Backend {
             schema.detection = Detection::Refused;
         }
 
-        schema.attributes = self.lookup(range).searched_attributes(terms, &schema).await?;
+        schema.attributes = self.lookup(range).searched_attributes(terms, &schema, Reach::Stored).await?;
         Ok(schema)
     }
 

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use tailwater_client::tail::event::TailEvent;
 use tailwater_filter::language::{Kind, Schema, Term, to_logql};
+use tailwater_filter::query_text::without_context;
 use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 use tailwater_terminal::report::event_text;
@@ -38,6 +39,7 @@ use crate::window::{Side, Window};
 
 const MAX_ALTERNATIVES: usize = 4;
 const MAX_LOSSES: usize = 1000;
+const NO_CONTEXT: &str = "| context is left out here; c shows the lines around a match";
 
 pub(crate) struct Log {
     backend: Backend,
@@ -65,7 +67,16 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(crate) fn open(backend: &Backend, route: Route, max_lines: usize) -> Self {
+    pub(crate) fn open(backend: &Backend, mut route: Route, max_lines: usize) -> Self {
+        // The window pages by time, which would skip the matches between a line and its context.
+        let mut message = None;
+        for term in route.terms.iter_mut().flatten() {
+            if let Some(query) = term.value_of(Kind::Logql).and_then(without_context) {
+                *term = Term::pattern(Kind::Logql, query);
+                message = Some(NO_CONTEXT.to_owned());
+            }
+        }
+
         let mut range = route.range(DEFAULT_SINCE);
         if let Some(time) = route.focus.time()
             && time < range.start
@@ -88,7 +99,7 @@ impl Log {
             replay: None,
             losses: BTreeMap::new(),
             alternatives: Vec::new(),
-            message: None,
+            message,
             counting: None,
             seeking: None,
         };
