@@ -1,5 +1,6 @@
 //! `/api/v1/compare`, with causes that are planted among fields that always differ.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
@@ -270,14 +271,13 @@ async fn curves_add_up_and_new_messages_keep_a_place() {
         }
     };
     let shop = Shop::new(7, plant).await;
-    let data = shop.compare(&[("step", "60"), ("only", "messages"), ("limit", "3")]).await;
+    let data = shop.compare(&[("step", "60"), ("only", "messages"), ("limit", "8")]).await;
 
     let messages = data["messages"].as_array().unwrap();
-    assert_eq!(messages.iter().map(|row| &row["change"]).collect::<Vec<_>>(), ["same", "same", "new"]);
-    assert_eq!(
-        [&messages[2]["shape"], &messages[2]["level"], &data["fields"]],
-        [&json!("disk is slow"), &json!("info"), &json!([])]
-    );
+    let new = messages.iter().find(|row| row["shape"] == "disk is slow").unwrap();
+    assert_eq!([&new["change"], &new["level"], &messages[0]["change"]], ["new", "info", "same"]);
+    assert!(messages.is_sorted_by_key(|row| Reverse(row["lines"].as_u64())));
+    assert!(data["messages_total"].as_u64().unwrap() > 8 && data["fields"] == json!([]));
     for row in messages {
         let samples = row["samples"].as_array().unwrap();
         assert_eq!(row["lines"], samples.iter().map(|sample| sample[1].as_u64().unwrap()).sum::<u64>());
