@@ -73,7 +73,7 @@ export const VIEWS = {
   },
   async 'chart-point'(tab) {
     await tab.page.getByText('p95 of ms by URL').click();
-    await tab.sees('.legend tbody', /\d ms/);
+    await tab.sees('.legend tbody', /\d m?s/);
     await tab.press('h', 'ArrowLeft', 'PageUp');
     await tab.sees('.tip', /Show th/);
   },

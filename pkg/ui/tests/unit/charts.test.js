@@ -145,6 +145,7 @@ test('ready questions split requests by URL, unless all have a route of their ow
     return questionsOf(lines.map(chartFieldsOf)).map(({ title }) => title);
   };
   assert.deepEqual(titles(access), ['p95 of rt by URL', '5xx by URL']);
+  assert.equal(titles(access, access, 'path=/pay status=429')[1], '5xx by URL');
   assert.deepEqual(titles(record), ['p95 of responseTime by route', '5xx by route']);
   assert.deepEqual(titles(record, access), ['p95 of responseTime by route', '5xx by URL']);
 });

@@ -130,9 +130,10 @@ const named = (fields, names) => names.flatMap((name) => fields.filter((field) =
 function routeAmong(fields, names) {
   const own = fields.filter(({ name }) => name !== ROUTE);
   const detected = fields.find(({ name }) => name === ROUTE);
-  const found = [named(own, ROUTE_NAMES.slice(0, 1)), detected, named(own, names)].flatMap((field) => field ?? []);
-  const most = Math.max(...found.map(({ lines }) => lines));
-  return found.find(({ lines }) => lines >= MIN_COVERAGE * most);
+  const route = named(own, ROUTE_NAMES.slice(0, 1));
+  const other = named(own, names);
+  if (!detected || 2 * detected.lines < (other?.lines ?? 0)) return route ?? other;
+  return route && route.lines >= MIN_COVERAGE * detected.lines ? route : detected;
 }
 
 /** @param {FieldInfo} field */
