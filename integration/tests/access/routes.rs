@@ -26,7 +26,10 @@ const RIGHTS: [(&str, &[&str]); 9] = [
     ("admin", &["/loki/api/v1/delete", "/api/v1/agents/"]),
     ("stream", &["/api/v1/stream/", "/api/v1/agents"]),
     ("any", &["/loki/api/v1/format_query", "/loki/api/v1/status/", "/prometheus/", "/api/v1/ticket", "/session"]),
-    ("read", &["/loki/", "/api/prom/", "/config/tenant/", "/api/v1/tails", "/api/v1/capture", "/ws/logs"]),
+    (
+        "read",
+        &["/loki/", "/api/prom/", "/config/tenant/", "/api/v1/tails", "/api/v1/capture", "/api/v1/compare", "/ws/logs"],
+    ),
     ("metrics *", &["/metrics"]),
     ("admin *", &["/config", "/services", "/ring", "/memberlist", "/log_level", "/flush", "/losses"]),
     ("open", &["/ready", "/ui", "/api/v1/oidc"]),
