@@ -203,7 +203,7 @@ test('the fields of a written parser are charted, and its LogQL draws the same',
   const q =
     '{app="nginx"} | pattern `<client> - <_> "<_> <url> <_>" <code> <_> "<_>" "<_>" <request_time>` | code="502"';
   const tab = await open(t, { q, view: 'chart' });
-  await clickLink(tab, 'p95 of request_time by url')();
+  await clickLink(tab, 'p95 of request_time by URL')();
   await tab.sees('.legend tbody', /250 ms/);
   await choose(tab, 'What to show', 'number of lines');
   await choose(tab, 'Split by', 'client');

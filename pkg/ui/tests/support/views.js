@@ -87,7 +87,7 @@ export const VIEWS = {
     await tab.sees('.shape-list tbody th', /payment/);
   },
   async comparison(tab, server) {
-    await tab.page.goto(`${server.url}/ui/?view=chart&since=15m&compare.from=-3m`);
+    await tab.page.goto(`${server.url}/ui/?view=chart&since=6m&compare.from=-3m`);
     await tab.sees('.halves p', /\w/);
   },
 };
