@@ -50,7 +50,7 @@ const OTHER_NAMES: [&str; 6] = [
     "scope_(name|version)|otel(ServiceName|TraceSampled)|(scope_)?dropped_attributes_count|pod_uid",
     "observed_timestamp|severity_(text|number)|flags|log_(iostream|file_.*|record_.*)|logtag|__.+__",
     "(k8s|kubernetes|cloud|faas|device|browser|aws_(ecs|eks|log))_.*|service_(name|namespace|version|instance_id)",
-    "deployment_environment(_name)?|host_name|container_(id|name|runtime|image_.*)|pod|restart|filename",
+    "deployment_environment(_name)?|host_name|container_(id|name|runtime|image_.*)|pod|restart|filename|line",
 ];
 
 /// Returns false for the level, and for metadata that describes the sender.

@@ -15,7 +15,7 @@ const TECHNICAL = anyOf([
 ]);
 const SENDER = anyOf([
   '(k8s|kubernetes|cloud|faas|device|browser|aws_(ecs|eks|log))_.*|service_(name|namespace|version|instance_id)',
-  'deployment_environment(_name)?|host_name|container_(id|name|runtime|image_.*)|pod|restart|filename',
+  'deployment_environment(_name)?|host_name|container_(id|name|runtime|image_.*)|pod|restart|filename|line',
 ]);
 const TRACE = /^(otel|dd_)?(trace|span|parent_?span)_?id$|^trace_?(flags|parent)$/i;
 
