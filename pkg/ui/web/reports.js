@@ -1,4 +1,4 @@
-// Entry of what the viewer does not need for its rows: summaries, and the help with an empty result.
+// Entry of the viewer's parts that load on demand: summaries, and the help with an empty result.
 
 import { explainNoMatch } from './viewer/no-match.js';
 import { openChartTable, openCountBy, openReader } from './viewer/reports.js';

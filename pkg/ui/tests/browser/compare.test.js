@@ -1,4 +1,4 @@
-// What is different in a span, and the patterns of a range, with planted causes.
+// The comparison of a span, and the patterns of a range, with planted causes.
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';

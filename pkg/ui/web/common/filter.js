@@ -264,7 +264,7 @@ function combine(tokens) {
 export const startsLikeMetricQuery = (text) => METRIC_START.test(text);
 
 /**
- * True for LogQL that calculates numbers. A selector or a range tells it from text such as `count(*)`.
+ * True for LogQL that calculates numbers. A selector or range tells it from text like `count(*)`.
  * @param {string} text
  */
 export const isMetricQuery = (text) => METRIC_START.test(text) && /\{\s*(\w+\s*[=!]|\})|\[\d+[a-z]+\]/.test(text);

@@ -1,4 +1,4 @@
-// What is different in a span of time: its fields and messages beside those of a baseline.
+// The comparison of a span of time: its fields and messages beside those of a baseline.
 
 import { bestOf, compare, conditionsTitle, fieldName } from '../common/comparison.js';
 import { REQUEST_FIELDS } from '../common/request.js';

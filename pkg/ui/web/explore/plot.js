@@ -1,4 +1,4 @@
-// What a chart shows, and what a source of charts must provide.
+// The data of a chart, and the interface of its source.
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Labels } from '../common/line.js' */
@@ -39,7 +39,7 @@
  * @property {Series[]} undrawn
  * @property {{ name: string, lines: number, terms: Term[] }[]} without lines that lack a field
  * @property {string[]} [searched] the attributes in which its text filters have searched
- * @property {((first: Step, last: Step) => Span) | null} linesOf the time of the lines behind some steps
+ * @property {((first: Step, last: Step) => Span) | null} linesOf the time of some steps' lines
  */
 
 /** @typedef {(query: (window: number) => string) => Promise<Sample[]>} AskRange */
@@ -49,17 +49,17 @@
  * @typedef {object} Source
  * @property {(size: number, span: number) => number} stepSize adapts the usual size
  * @property {(size: number) => number} tick the time between frames of the tail; it divides `size`
- * @property {(ask: AskRange) => Promise<{ source: Source, known: Sample[] }>} ranked the source with
- *   the series of the range, and those answers to `rangeQuery` that it has learnt on the way
+ * @property {(ask: AskRange) => Promise<{ source: Source, known: Sample[] }>} ranked the source
+ *   with the series of the range, and those answers to `rangeQuery` that it has learnt on the way
  * @property {(window: number) => string} stepQuery
  * @property {(tick: number) => string} tailQuery
- * @property {(window: number, known: Sample[]) => string} rangeQuery values that no steps add up to,
- *   or ''
+ * @property {(window: number, known: Sample[]) => string} rangeQuery values that no steps add up
+ *   to, or ''
  * @property {(labels: Labels) => Labels} [regroup] the series to which a sample is added
  * @property {(labels: Labels, before: number, added: number) => number} [merge] adds a frame to its
  *   step; without it, a frame replaces its step
- * @property {boolean} [isAtEnds] true if values are those at the ends of the steps; the start of the
- *   range then has one too, in a step without length
+ * @property {boolean} [isAtEnds] true if values are those at the ends of the steps; the start of
+ *   the range then has one too, in a step without length
  * @property {boolean} isTailEnough false if frames only tell that their step has changed
  * @property {(samples: Sample[]) => boolean} needsRanking true if these lines deserve a new series
  * @property {(samples: Samples, steps: Step[], whole: Sample[], size: number) => Plot} plot

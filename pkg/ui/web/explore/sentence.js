@@ -17,7 +17,8 @@ import { labelTitle } from '../page/resources.js';
  * @property {string} [hint]
  * @property {'lines' | 'values' | 'numbers'} reads
  * @property {string} [call] the start of its range aggregation, if it reads numbers
- * @property {(a: number, b: number) => number} [merge] the value of two spans together, if it follows
+ * @property {(a: number, b: number) => number} [merge] the value of two spans together, if it
+ *   follows
  */
 
 /** The name of the detected level, as in filters. */

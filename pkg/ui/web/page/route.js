@@ -15,7 +15,7 @@ import { notATime, parseEnd, parseTime } from './format.js';
  */
 
 /**
- * A span of the chart, and the name of what it is compared with. Without `to` it ends with the range.
+ * A span of the chart, and the name of its baseline. Without `to` it ends with the range.
  * @typedef {{ from: number, to?: number, with?: string }} CompareChoice
  */
 
@@ -25,7 +25,7 @@ import { notATime, parseEnd, parseTime } from './format.js';
  * @property {'chart' | 'patterns'} [view] the lines if absent
  * @property {ChartChoice} [chart]
  * @property {CompareChoice} [compare]
- * @property {string[]} [searched] the attributes in which text filters search; else a sample decides
+ * @property {string[]} [searched] the attributes that text filters search; else a sample decides
  * @property {string[]} [columns] fields that the lines show as columns
  * @property {boolean} [wholeLines] rows keep their other fields beside the columns
  * @property {boolean} [newestFirst]

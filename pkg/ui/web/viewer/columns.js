@@ -13,7 +13,7 @@ import { viewTabs } from './tabs.js';
 /** @import { Viewer } from './viewer.js' */
 
 /**
- * What the values so far tell of a column. Widths only grow, so that the text does not move to and
+ * The layout of a column, from its values. Widths only grow, so that the text does not move to and
  * fro.
  * @typedef {{ width: number, hasText: boolean, example: string }} Fit
  */

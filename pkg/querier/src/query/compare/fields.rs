@@ -380,7 +380,7 @@ impl<'a> Field<'a> {
             }
         }
 
-        // Of equal scores, this takes the highest bound.
+        // The highest bound wins among equal scores.
         found.into_iter().max_by(|a, b| a.score.total_cmp(&b.score))
     }
 }
