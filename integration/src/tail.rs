@@ -14,6 +14,9 @@ use crate::within;
 /// Receive buffer of a client that reads slowly.
 const SMALL_BUFFER_BYTES: u32 = 64 << 10;
 
+/// Pause of such a client between two frames. It then takes 160 KB per second.
+const SLOW_PAUSE: Duration = Duration::from_millis(200);
+
 /// A line that a tail delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TailLine {
@@ -179,6 +182,31 @@ impl Tail {
             all.extend(lines(&frame));
         }
         all
+    }
+
+    /// Reads slowly while `work` runs, and returns the frames. A tail with a small buffer thus falls
+    /// behind, but is not closed as stalled, however long the work takes.
+    ///
+    /// # Panics
+    /// If the tail ends.
+    pub async fn read_slowly_during(&mut self, work: impl Future<Output = ()>) -> Vec<Value> {
+        let mut frames = Vec::new();
+        let read = async {
+            loop {
+                tokio::time::sleep(SLOW_PAUSE).await;
+                match self.event().await {
+                    TailEvent::Frame(frame) => frames.push(frame),
+                    TailEvent::Ping(_) => {}
+                    end => panic!("the tail ended: {end:?}"),
+                }
+            }
+        };
+
+        tokio::select! {
+            () = read => {}
+            () = Box::pin(work) => {}
+        }
+        frames
     }
 
     /// Reads frames until the line `last` arrives.

@@ -2,6 +2,7 @@
 //! miss nothing.
 
 use tailwater_integration::read::metric;
+use tailwater_integration::tail::{self, TailEvent};
 use tailwater_integration::{Batch, Checker, Client, ServerConfig, Tail, now_ns};
 
 use crate::{config, flush, note, wal};
@@ -18,7 +19,7 @@ async fn open_narrow_tail(client: &Client, query: &str) -> Tail {
 }
 
 /// Pushes 24 MB, much more than memory, sockets and queues hold.
-async fn push_24_mb(client: &Client, checker: &mut Checker, mut between: impl AsyncFnMut(usize)) {
+async fn push_24_mb(client: &Client, checker: &mut Checker, flushes: bool) {
     for push in 0..PUSHES {
         let mut batch = Batch::new();
         for i in 0..LINES {
@@ -26,7 +27,9 @@ async fn push_24_mb(client: &Client, checker: &mut Checker, mut between: impl As
         }
         client.push_ok(&batch).await;
         checker.pushed("fake", &batch, true);
-        between(push).await;
+        if flushes && push % 20 == 19 {
+            flush(client).await;
+        }
     }
 }
 
@@ -38,20 +41,11 @@ async fn check_late_tail(yaml: &str, flushes: bool) {
     let mut filtered = open_narrow_tail(&client, r#"{app="much"} |= "7/""#).await;
     client.wait_for_tails(2).await;
     let mut checker = Checker::new();
-    let (mut lines, mut sevens) = (Vec::new(), Vec::new());
-    push_24_mb(&client, &mut checker, async |push| {
-        if flushes && push % 20 == 19 {
-            flush(&client).await;
-        }
-        // A client that reads nothing at all is disconnected, so these read a little.
-        if push % 4 == 3 {
-            lines.extend(late.lines(1).await);
-        }
-        if push % 10 == 9 {
-            sevens.extend(filtered.lines(1).await);
-        }
-    })
-    .await;
+    let mut filtered_frames = Vec::new();
+    let pushes = push_24_mb(&client, &mut checker, flushes);
+    let frames = late.read_slowly_during(async { filtered_frames = filtered.read_slowly_during(pushes).await }).await;
+    let mut lines: Vec<_> = frames.iter().flat_map(tail::lines).collect();
+    let mut sevens: Vec<_> = filtered_frames.iter().flat_map(tail::lines).collect();
     let held = metric(&client, "tailwater_log_memory_bytes").await.unwrap();
     assert!(held < 12e6, "memory holds {held} bytes, so nobody is late");
     assert!(lines.len() < PUSHES * LINES / 2, "{} lines were taken, so nobody is late", lines.len());
@@ -92,28 +86,24 @@ async fn trimmed_log_is_reported_as_a_gap() {
     let mut late = open_narrow_tail(&client, STREAM).await;
     client.wait_for_tails(1).await;
     let mut checker = Checker::new();
+    let mut frames = late.read_slowly_during(push_24_mb(&client, &mut checker, true)).await.into_iter();
+
     let mut lines = Vec::new();
-    push_24_mb(&client, &mut checker, async |push| {
-        if push % 20 == 19 {
-            flush(&client).await;
-            lines.extend(late.lines(1).await);
-        }
-    })
-    .await;
     let mut dropped = 0;
-    while lines.len() + dropped < PUSHES * LINES {
-        let frame = late.event().await;
-        let tailwater_integration::tail::TailEvent::Frame(frame) = frame else {
-            assert!(matches!(frame, tailwater_integration::tail::TailEvent::Ping(_)), "{frame:?}");
+    // The number of single reports is bounded, so one is enough.
+    while lines.len() < PUSHES * LINES && dropped == 0 {
+        let event = match frames.next() {
+            Some(frame) => TailEvent::Frame(frame),
+            None => late.event().await,
+        };
+        let TailEvent::Frame(frame) = event else {
+            assert!(matches!(event, TailEvent::Ping(_)), "{event:?}");
             continue;
         };
-        lines.extend(tailwater_integration::tail::lines(&frame));
+        lines.extend(tail::lines(&frame));
         dropped += frame["dropped_entries"].as_array().map_or(0, Vec::len);
-        if dropped > 0 {
-            // The number of single reports is bounded, so one is enough.
-            break;
-        }
     }
+
     let verdict = checker.judge("fake", &lines, |_, _| true);
     assert!(verdict.phantom.is_empty() && verdict.duplicated.is_empty() && verdict.disordered.is_empty(), "{verdict}");
     assert!(dropped > 0 || verdict.lost.is_empty(), "a gap that nobody told: {verdict}");

@@ -1,8 +1,8 @@
 //! Clients that are slow, silent or gone: they may be late but lose no line, their cost is bounded,
 //! and others are not affected.
 
-use tailwater_integration::tail::TailEvent;
-use tailwater_integration::{Batch, Checker, Client, Server, eventually, now_ns, within};
+use tailwater_integration::tail::{self, TailEvent};
+use tailwater_integration::{Batch, Checker, Client, Server, Tail, eventually, now_ns, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -42,16 +42,24 @@ async fn slow_client_is_late_and_loses_nothing() {
     let client = server.client();
     let s = r#"{app="much"}"#;
     // Tails get all lines, whenever they join.
-    let mut slow = client.tail(&[("query", s), ("limit", "1000000")]).await;
-    let mut quick = client.tail(&[("query", s), ("limit", "1000000")]).await;
+    let params = [("query", s), ("limit", "1000000")];
+    let target = tailwater_integration::client::target("/loki/api/v1/tail", &params);
+    let mut slow = Tail::open_with_small_buffer(&client, &target).await.ok().unwrap();
+    let mut quick = client.tail(&params).await;
     let mut checker = Checker::new();
-    // 20 MB, much more than sockets and the queue of a tail may hold.
+
     let reader = tokio::spawn(async move { quick.lines(20_000).await });
-    push_much(&client, &mut checker, s, 40).await;
-    // The quick tail has everything although the slow one has read nothing.
-    let lines = within("the quick tail", reader).await.unwrap();
-    checker.assert_exact("fake", &lines, |_, _| true);
-    let lines = slow.lines(20_000).await;
+    let serve_quick_tail = async {
+        // 20 MB, much more than sockets and the queue of a tail may hold.
+        push_much(&client, &mut checker, s, 40).await;
+        let lines = within("the quick tail", reader).await.unwrap();
+        checker.assert_exact("fake", &lines, |_, _| true);
+    };
+    let frames = slow.read_slowly_during(serve_quick_tail).await;
+
+    let mut lines: Vec<_> = frames.iter().flat_map(tail::lines).collect();
+    assert!(lines.len() < 20_000, "the quick tail has waited for the slow one");
+    lines.extend(slow.lines(20_000 - lines.len()).await);
     checker.assert_exact("fake", &lines, |_, _| true);
     server.assert_healthy();
 }
