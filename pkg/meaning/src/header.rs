@@ -14,6 +14,8 @@ pub(crate) const MAX_HEADER_BYTES: usize = 200;
 /// Most names and numbers between two marks that show them to be part of the header.
 const MAX_UNMARKED_TOKENS: usize = 4;
 const SEPARATORS: [&str; 7] = ["-", "--", "---", ":", "|", ">", "::"];
+/// Further bytes of the names of loggers and threads.
+const NAME_MARKS: [bool; 256] = byte_table(b":/$@#<>");
 
 /// The time in a header.
 pub(crate) struct HeaderTime {
@@ -77,14 +79,23 @@ fn opens_field(byte: Option<&u8>) -> bool {
 /// Returns true for a word as it stands in a sentence.
 pub(crate) fn is_plain_word(word: &[u8]) -> bool {
     let [first, rest @ ..] = word else { return false };
-    let is_letter = |byte: &u8| byte.is_ascii_lowercase() || !byte.is_ascii();
-    (is_letter(first) || (first.is_ascii_uppercase() && !rest.is_empty())) && rest.iter().all(is_letter)
+    let opens_word = is_small_letter(*first) || (first.is_ascii_uppercase() && !rest.is_empty());
+    opens_word && rest.iter().all(|byte| is_small_letter(*byte))
+}
+
+/// Bytes beyond ASCII count as small letters.
+fn is_small_letter(byte: u8) -> bool {
+    byte.is_ascii_lowercase() || !byte.is_ascii()
 }
 
 /// Returns true if the start of a line has nothing but a header.
 pub(crate) fn is_header(start: &[u8]) -> bool {
     if start.len() > MAX_HEADER_BYTES {
         return false;
+    }
+    // Most starts are a time in digits, which need not be parsed to see that it is no prose.
+    if !start.iter().any(|byte| is_small_letter(*byte)) {
+        return true;
     }
 
     let mut plain_words = 0;
@@ -185,18 +196,22 @@ fn after_time<'a>(line: &'a [u8], time: &HeaderTime) -> &'a [u8] {
         [b'A'..=b'Z', b'a'..=b'z', b'a'..=b'z', b' ', ..] => true,
         iso => has_form(iso, b"0000-00-00T") && !is_plain_word(host) && host.iter().all(|byte| is_name_byte(*byte)),
     };
+    if !is_syslog {
+        return rest;
+    }
+
     match words.next() {
-        Some([.., b':']) if is_syslog => words.next().unwrap_or_default(),
+        Some([.., b':']) => words.next().unwrap_or_default(),
         _ => rest,
     }
 }
 
 /// Skips to the end of the bracket that `before` leaves open, and the colon after a field.
 fn close_bracket<'a>(before: &[u8], rest: &'a [u8]) -> &'a [u8] {
-    let is_open = before.iter().rev().find(|byte| b"[]".contains(byte)) == Some(&b'[');
-    let rest = match memchr::memchr(b']', start_of(rest, MAX_HEADER_BYTES)) {
-        Some(end) if is_open => &rest[end + 1..],
-        _ => rest.strip_prefix(b" error").filter(|after| after.starts_with(b":")).unwrap_or(rest),
+    let open = memchr::memrchr2(b'[', b']', before).filter(|at| before[*at] == b'[');
+    let rest = match open.and_then(|_open| memchr::memchr(b']', start_of(rest, MAX_HEADER_BYTES))) {
+        Some(end) => &rest[end + 1..],
+        None => rest.strip_prefix(b" error").filter(|after| after.starts_with(b":")).unwrap_or(rest),
     };
     split_while(rest, |byte| b":,!>".contains(&byte)).1
 }
@@ -222,7 +237,7 @@ fn strip_context(text: &[u8]) -> &[u8] {
     let mut words = 0;
     while !rest.is_empty() && text.len() - rest.len() < 2 * MAX_HEADER_BYTES {
         let (token, after) = rest.split_at(token_len(rest));
-        let time_len = Written::parse(rest).filter(|_time| unmarked == 0).map(|(_, len)| len);
+        let time_len = if unmarked == 0 { Written::parse(rest).map(|(_, len)| len) } else { None };
         rest = time_len.map_or(after, |len| &rest[len..]).trim_ascii_start();
 
         let is_column = after.starts_with(b"\t") && !rest.starts_with(b"{") && !rest.is_empty();
@@ -264,16 +279,20 @@ fn classify(token: &[u8]) -> Token {
         _ => {}
     }
 
-    let is_name = name.iter().all(|byte| is_name_byte(*byte) || b":/$@#<>".contains(byte));
+    let is_name = name.iter().all(|byte| is_name_byte(*byte) || NAME_MARKS[usize::from(*byte)]);
     if !is_name || trace::is_exception_name(name) {
         return Token::Message;
+    }
+
+    let is_class = name.array_windows().rev().any(|pair| matches!(pair, [b'.', b'A'..=b'Z']));
+    if is_class {
+        return Token::Context;
     }
 
     let last_part = name.rsplit(|byte| b".:#".contains(byte)).next().unwrap_or_default();
     let is_qualified = last_part.len() < name.len() && !last_part.is_empty();
     let is_source_position = is_qualified && is_number(last_part) && trace::is_source_position(name);
-    let is_class = name.array_windows().rev().any(|pair| matches!(pair, [b'.', b'A'..=b'Z']));
-    if (is_qualified && has_colon) || is_source_position || is_class {
+    if (is_qualified && has_colon) || is_source_position {
         Token::Context
     } else if has_colon {
         Token::Message

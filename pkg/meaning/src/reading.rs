@@ -97,7 +97,7 @@ impl Reading {
     }
 
     fn masked(&self, placeholders: Placeholders) -> String {
-        let mut text = String::new();
+        let mut text = String::with_capacity(self.message.len() + shape::BLANK.len());
         let is_only_error = self.error.as_ref() == Some(&self.message);
         let is_only_request = self.request.as_ref().is_some_and(|request| self.message == message_of(request));
         if let Some(template) = &self.template {
@@ -111,9 +111,9 @@ impl Reading {
 
         // A message such as `handled request` says nothing without it. Others are one event on any
         // path.
-        let is_about_request = self.error.is_none() && ["equest", "esponse"].iter().any(|word| text.contains(word));
+        let is_about_request = || self.error.is_none() && ["equest", "esponse"].iter().any(|word| text.contains(word));
         if let Some(request) = &self.request
-            && (is_only_request || is_about_request)
+            && (is_only_request || is_about_request())
         {
             shape::mask_request(request, placeholders, &mut text);
         }
@@ -154,7 +154,9 @@ impl Reading {
 /// Returns the first line of a text, bounded and without blanks around it.
 fn string(text: &[u8]) -> String {
     let line = first_line(start_of(text.trim_ascii(), MAX_TEXT_BYTES));
-    String::from_utf8_lossy(line.trim_ascii()).into_owned()
+    let line = line.trim_ascii();
+    // The strict check is quicker, and nearly all texts pass it.
+    str::from_utf8(line).map_or_else(|_invalid| String::from_utf8_lossy(line).into_owned(), str::to_owned)
 }
 
 fn message_of(request: &Request) -> String {
@@ -296,11 +298,11 @@ fn of_text(entry: &[u8], depth: usize) -> Reading {
 
     let (message, fields) = if is_record { (line, None) } else { split_fields(line) };
     reading.message = string(message);
-    if reading.message.split_whitespace().nth(MAX_TERSE_WORDS).is_none() {
+    if reading.message.split_ascii_whitespace().nth(MAX_TERSE_WORDS).is_none() {
         reading.subject = header::last_name(&entry[..entry.len() - text.len()]).map(string);
     }
 
-    let found = if Record::of(entry).is_none() { request::in_line(first_line(entry)) } else { None };
+    let found = request::in_line(first_line(entry)).filter(|_request| Record::of(entry).is_none());
     let is_access_line = found.as_ref().is_some_and(|found| is_whole_statement(entry, text, found.start));
     reading.request = found.map(Request::from);
     if is_access_line {

@@ -185,11 +185,11 @@ fn visit_object<'a>(object: &'a [u8], parent: Name, depth: usize, each: &mut imp
 
 /// Splits after the `name=value` at the start of the text.
 pub(crate) fn split_pair(text: &[u8]) -> Option<(Field<'_>, &[u8])> {
-    let (key, rest) = split_while(text, |byte| is_name_byte(byte) || byte == b'@');
-    if !matches!(key.first()?, b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'@') {
+    if !matches!(text.first()?, b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'@') {
         return None;
     }
 
+    let (key, rest) = split_while(text, |byte| is_name_byte(byte) || byte == b'@');
     let value = rest.strip_prefix(b"=")?;
     if let [quote @ (b'"' | b'\''), quoted @ ..] = value {
         let end = if *quote == b'"' { json_scan::string_end(quoted, 0) } else { memchr::memchr(b'\'', quoted) };

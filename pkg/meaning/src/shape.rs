@@ -72,8 +72,9 @@ impl Placeholders {
         }
 
         // An address with its port, or a list of any length, is one value.
-        let before = out.trim_end_matches([':', ',', ' ', '.', '-']);
-        if before.ends_with(BLANK) && !out[before.len()..].contains(": ") {
+        let gap = out.bytes().rev().take_while(|byte| matches!(byte, b':' | b',' | b' ' | b'.' | b'-')).count();
+        let (before, gap) = out.split_at(out.len() - gap);
+        if before.ends_with(BLANK) && !gap.contains(": ") {
             out.truncate(before.len());
         } else {
             out.push_str(BLANK);
@@ -188,9 +189,11 @@ fn placeholder_of(before: &[u8], word: &[u8], after: &[u8]) -> Option<&'static s
     if word.len() == UUID.len() && has_form(word, UUID) {
         return Some("<UUID>");
     }
+    if is_number(word) {
+        return (!is_code(before, word, after)).then_some("<N>");
+    }
     if parts.clone().all(is_number) {
-        let is_address = parts.count() == 4;
-        return if is_address { Some("<IP>") } else { (!is_code(before, word, after)).then_some("<N>") };
+        return Some(if parts.count() == 4 { "<IP>" } else { "<N>" });
     }
     if word.strip_prefix(b"0x").is_some_and(is_hex) || (word.len() >= 8 && is_hex(word)) {
         return Some("<HEX>");
@@ -252,24 +255,25 @@ fn is_code(before: &[u8], number: &[u8], after: &[u8]) -> bool {
     if before.trim_ascii_end().ends_with(b"SQLSTATE") || before.ends_with(b"SQLSTATE[") {
         return true;
     }
-    if number.len() > 3 || !is_number(number) {
+    if number.len() > 3 {
         return false;
     }
 
-    let is_gap = |byte: &u8| b" =:\"'([".contains(byte);
+    let is_gap = |byte: &u8| matches!(byte, b' ' | b'=' | b':' | b'"' | b'\'' | b'(' | b'[');
     let last = before.rsplit(is_gap).take(5).find(|word| !word.is_empty()).unwrap_or_default();
     let ends_with =
         |word: &&str| last.len() >= word.len() && last[last.len() - word.len()..].eq_ignore_ascii_case(word.as_bytes());
     if BEFORE_CODE.iter().any(ends_with) {
         return true;
     }
+    if !matches!(number, [b'2'..=b'5', b'0'..=b'2', _]) || !before.last().is_none_or(is_gap) {
+        return false;
+    }
 
     let next = after.split(|byte| !byte.is_ascii_alphabetic()).nth(1).unwrap_or_default();
     let has_phrase = number[0] >= b'4' && AFTER_STATUS.iter().any(|word| next.eq_ignore_ascii_case(word.as_bytes()));
     let follows_request = last.starts_with(b"/") || last.starts_with(b"HTTP/");
-    matches!(number, [b'2'..=b'5', b'0'..=b'2', _])
-        && before.last().is_none_or(is_gap)
-        && (BEFORE_STATUS.iter().any(ends_with) || follows_request || has_phrase)
+    BEFORE_STATUS.iter().any(ends_with) || follows_request || has_phrase
 }
 
 #[cfg(test)]

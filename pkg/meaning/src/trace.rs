@@ -58,7 +58,7 @@ fn is_type_name(name: &[u8]) -> bool {
 }
 
 pub(crate) fn is_exception_name(name: &[u8]) -> bool {
-    is_type_name(name) && EXCEPTION_SUFFIXES.iter().any(|suffix| name.ends_with(suffix.as_bytes()))
+    EXCEPTION_SUFFIXES.iter().any(|suffix| name.ends_with(suffix.as_bytes())) && is_type_name(name)
 }
 
 /// Returns true for `path/file.ext:12`, also with a column.

@@ -111,6 +111,12 @@ pub enum DeletionMode {
 }
 
 impl Limits {
+    /// Returns true if entries get `detected_level`, which counts as structured metadata.
+    #[must_use]
+    pub fn detects_levels(&self) -> bool {
+        self.discover_log_levels && self.allow_structured_metadata
+    }
+
     /// The limits of a request for several tenants. Limits on requests are the smallest of all
     /// tenants, disregarding unlimited ones; the others are those of the first tenant.
     #[must_use]

@@ -238,10 +238,7 @@ impl Querier {
 
         let tenant = |id: TenantId| {
             let limits = self.limits.limits(&id);
-            FeedTenant {
-                view: request.views.of(&id),
-                detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
-            }
+            FeedTenant { view: request.views.of(&id), detect_level: limits.detects_levels() }
         };
         let key = FeedKey {
             tenants: tenants.into_iter().map(tenant).collect(),

@@ -1,6 +1,7 @@
 //! Translation of terms into a [`Filter`].
 
 use regex::Regex;
+use tailwater_logql::pipeline::{ROUTE_LABEL, SHAPE_LABEL};
 use tailwater_meaning::level;
 use tailwater_meaning::shape::BLANK;
 
@@ -38,9 +39,9 @@ const FOUND_LABEL: &str = "in_line";
 /// The fields that `| detect` gives the line of an access log.
 pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 /// The label in which `| detect` gives the shape of a line.
-pub const SHAPE: &str = "detected_shape";
+pub const SHAPE: &str = SHAPE_LABEL;
 /// The labels that only `| detect` makes.
-const DETECTED_LABELS: [&str; 5] = [SHAPE, "detected_message", "detected_error", "detected_id", "detected_route"];
+const DETECTED_LABELS: [&str; 5] = [SHAPE, "detected_message", "detected_error", "detected_id", ROUTE_LABEL];
 
 /// The use of the stage `| detect`, which is slower than the parsers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,12 @@ use tailwater_meaning::{Reading, Request, id};
 
 use super::labels::LineLabels;
 use super::names::NameId;
-use crate::tally::{ROUTE_LABEL, SHAPE_LABEL};
+
+/// The label with the [route](Request::route) of a request.
+pub const ROUTE_LABEL: &str = "detected_route";
+
+/// The label with the message of a line.
+pub const SHAPE_LABEL: &str = "detected_shape";
 
 /// The numbers of the labels that the stage sets.
 #[derive(Debug)]

@@ -9,17 +9,11 @@ use tailwater_model::Timestamp;
 
 use super::field::FieldCounter;
 use super::{ITEM_MEMORY, Tally, TallyBuilder, TallyOptions};
-use crate::pipeline::LineLabels;
 use crate::pipeline::names::sanitize;
+use crate::pipeline::{LineLabels, ROUTE_LABEL, SHAPE_LABEL};
 
 /// The labels that `| detect` takes from a request.
 pub const REQUEST_FIELDS: [&str; 4] = [ROUTE_LABEL, "method", "path", "status"];
-
-/// The label with the [route](Request::route) of a request.
-pub const ROUTE_LABEL: &str = "detected_route";
-
-/// The label with the message of a line.
-pub const SHAPE_LABEL: &str = "detected_shape";
 
 /// Most URLs of a line whose parameters are told from fields.
 const MAX_URLS: usize = 8;

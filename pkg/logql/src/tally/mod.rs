@@ -24,11 +24,12 @@ use hashbrown::HashMap;
 use tailwater_meaning::{FieldRole, level};
 
 pub(crate) use self::codec::SampleSource;
-pub use self::counter::{Counter, REQUEST_FIELDS, ROUTE_LABEL, RequestFields, SHAPE_LABEL, Statement};
+pub use self::counter::{Counter, REQUEST_FIELDS, RequestFields, Statement};
 pub use self::field::{FieldCounter, FieldTally};
 pub use self::message::{Curve, MAX_CURVE_STEPS, MessageTally};
 pub use self::quantity::{BOUNDS, Histogram, Quantity, Unit};
 use crate::ast::{NameOrMatcher, Stage};
+use crate::pipeline::ROUTE_LABEL;
 use crate::pipeline::names::{ERROR, ERROR_DETAILS, WELL_KNOWN};
 
 /// Most fields of a tally.

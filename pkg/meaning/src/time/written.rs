@@ -4,7 +4,7 @@ use jiff::civil::Time;
 use jiff::tz::Offset;
 use tailwater_model::Timestamp;
 
-use crate::scan::{has_form, is_any, split_while};
+use crate::scan::{byte_table, has_form, is_any, split_while, start_of};
 
 const MONTHS: [&str; 12] = [
     "January",
@@ -20,6 +20,8 @@ const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
+const MONTH_STARTS: [&[u8; 3]; 12] =
+    [b"jan", b"feb", b"mar", b"apr", b"may", b"jun", b"jul", b"aug", b"sep", b"oct", b"nov", b"dec"];
 const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 /// Abbreviations that have one common meaning, with their hours ahead of UTC.
 #[rustfmt::skip]
@@ -31,6 +33,8 @@ const ZONES: [(&str, i8); 25] = [
 /// Abbreviations that several zones share. They belong to the time, but give no offset.
 const AMBIGUOUS_ZONES: [&str; 4] = ["AST", "BST", "CST", "IST"];
 const FRACTION_DIGITS: usize = 9;
+/// Digits of `20260102`.
+const COMPACT_DATE_DIGITS: usize = 8;
 /// Digits of the seconds since 1970, from the year 2001 on.
 const EPOCH_DIGITS: usize = 10;
 
@@ -84,10 +88,21 @@ pub(crate) enum Written {
 
 impl Written {
     /// Reads the date and clock at the start of the text, and returns their length too.
+    #[inline]
     pub(crate) fn parse(text: &[u8]) -> Option<(Self, usize)> {
-        let forms: &[fn(&mut Cursor<'_>) -> Option<Self>] = match text.first()? {
-            b'0'..=b'9' => &[numeric, day_first, compact, clock_alone],
-            b'A'..=b'Z' => &[named, after_level_letter],
+        // Every word of a line is tried, so its start must reject most of them quickly.
+        matches!(text.first()?, b'0'..=b'9' | b'A'..=b'Z').then(|| Self::parse_forms(text))?
+    }
+
+    fn parse_forms(text: &[u8]) -> Option<(Self, usize)> {
+        let (digits, rest) = split_while(start_of(text, COMPACT_DATE_DIGITS + 1), |byte| byte.is_ascii_digit());
+        let forms: &[fn(&mut Cursor<'_>) -> Option<Self>] = match (digits.len(), rest) {
+            (0, [b'A'..=b'Z', b'0'..=b'9', ..]) => &[after_level_letter],
+            (0, [b'A'..=b'Z', ..]) => &[named],
+            (1..=2, [b':', ..]) => &[clock_alone],
+            (1..=2, [b' ', ..]) => &[day_first],
+            (1..=4, [b'-' | b'/' | b'.', ..]) => &[numeric, day_first],
+            (6 | COMPACT_DATE_DIGITS, _) => &[compact],
             _ => return None,
         };
         forms.iter().find_map(|form| {
@@ -218,7 +233,8 @@ fn after_level_letter(cursor: &mut Cursor<'_>) -> Option<Written> {
 }
 
 fn clock_after_date(cursor: &mut Cursor<'_>, days: Days) -> Option<Written> {
-    let (separator, rest) = split_while(cursor.rest, |byte| b"Tt _-:,|\t".contains(&byte));
+    const SEPARATORS: [bool; 256] = byte_table(b"Tt _-:,|\t");
+    let (separator, rest) = split_while(cursor.rest, |byte| SEPARATORS[usize::from(byte)]);
     if !(1..=3).contains(&separator.len()) {
         return None;
     }
@@ -280,9 +296,12 @@ impl Cursor<'_> {
     }
 
     fn month(&mut self) -> Option<u32> {
+        let start = self.rest.first_chunk::<3>()?.map(|letter| letter.to_ascii_lowercase());
+        let index = MONTH_STARTS.iter().position(|month| **month == start)?;
         let (name, rest) = split_while(self.rest, |byte| byte.is_ascii_alphabetic());
-        let is_named = |month: &&str| name.eq_ignore_ascii_case(&month.as_bytes()[..3]) || name == month.as_bytes();
-        let index = MONTHS.iter().position(is_named)?;
+        if name.len() > start.len() && name != MONTHS[index].as_bytes() {
+            return None;
+        }
 
         self.rest = rest;
         Some(index as u32 + 1)

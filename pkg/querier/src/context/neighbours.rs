@@ -405,7 +405,7 @@ impl Search<'_> {
                 view: views.of(tenant_id),
                 scope,
                 query: Arc::clone(query),
-                detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+                detect_level: limits.detects_levels(),
                 as_of: Seq::MAX,
                 start: *range.start(),
                 end: Timestamp(range.end().nanos().saturating_add(1)),

@@ -196,7 +196,7 @@ impl StepPlan {
             view: self.key.views.of(tenant),
             scope: ReadScope::All,
             query: Arc::clone(&aggregation.query),
-            detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+            detect_level: limits.detects_levels(),
             range,
             grid,
             from: Timestamp(grid.span(steps.start).map_or(i64::MAX, |(first, _)| first)),

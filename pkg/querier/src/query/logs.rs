@@ -206,7 +206,7 @@ impl Querier {
                     view: request.views.of(tenant),
                     scope,
                     query: Arc::clone(query),
-                    detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+                    detect_level: limits.detects_levels(),
                     as_of: Seq::MAX,
                     start: request.start,
                     end,

@@ -279,7 +279,7 @@ impl Querier {
                         view: views.of(tenant),
                         scope,
                         query: Arc::clone(&leaf.query),
-                        detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+                        detect_level: limits.detects_levels(),
                         range: SeqRange::new(Seq::BEGINNING, Seq::MAX),
                         grid,
                         from: Timestamp::MIN,

@@ -36,7 +36,7 @@ impl Querier {
                     end: request.end,
                 },
                 step,
-                detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+                detect_level: limits.detects_levels(),
                 limit: MAX_LOG_PATTERNS,
             };
             let scoped = |scope| PatternsRequest {

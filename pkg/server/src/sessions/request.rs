@@ -149,7 +149,7 @@ impl Requester {
         filter: &Filter,
     ) -> Result<TailRequest, CodedError> {
         let limits = app.limits.limits(tenant);
-        if filter.has_level() && !(limits.discover_log_levels && limits.allow_structured_metadata) {
+        if filter.has_level() && !limits.detects_levels() {
             let text = "a filter by level needs limits_config.discover_log_levels and allow_structured_metadata";
             return Err(CodedError::bad_request(text));
         }

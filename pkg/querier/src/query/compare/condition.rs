@@ -1,7 +1,8 @@
 //! Conditions on one field, and the stages that select their lines.
 
 use tailwater_logql::ast::{CmpOp, LabelFilter, MatchOp, Matcher, Stage};
-use tailwater_logql::tally::{Quantity, REQUEST_FIELDS, ROUTE_LABEL, TallyOptions, Unit};
+use tailwater_logql::pipeline::ROUTE_LABEL;
+use tailwater_logql::tally::{Quantity, REQUEST_FIELDS, TallyOptions, Unit};
 use tailwater_meaning::level;
 
 /// Units of the bounds of durations, and their nanoseconds.

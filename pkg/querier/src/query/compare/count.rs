@@ -173,7 +173,7 @@ impl<'a> Counting<'a> {
                     view: self.request.views.of(&tenant),
                     scope,
                     query: Arc::clone(query),
-                    detect_level: limits.discover_log_levels && limits.allow_structured_metadata,
+                    detect_level: limits.detects_levels(),
                     range: SeqRange::new(Seq::BEGINNING, Seq::MAX),
                     grid,
                     from: Timestamp::MIN,

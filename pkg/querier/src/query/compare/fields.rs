@@ -8,7 +8,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use tailwater_logql::tally::{BOUNDS, FieldTally, Histogram, Quantity, ROUTE_LABEL, Tally, Unit};
+use tailwater_logql::pipeline::ROUTE_LABEL;
+use tailwater_logql::tally::{BOUNDS, FieldTally, Histogram, Quantity, Tally, Unit};
 use tailwater_meaning::{Level, is_time, level};
 
 use super::condition::{Condition, Test};

@@ -4,7 +4,8 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
 use tailwater_logql::ast::Stage;
-use tailwater_logql::tally::{Curve, MessageTally, SHAPE_LABEL, Tally};
+use tailwater_logql::pipeline::SHAPE_LABEL;
+use tailwater_logql::tally::{Curve, MessageTally, Tally};
 use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
 
