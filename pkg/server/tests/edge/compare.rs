@@ -26,6 +26,8 @@ struct Event {
     took_ms: f64,
     message: String,
     queue_depth: u16,
+    /// A field that only the service `api` can have.
+    lock: Option<String>,
     is_written: bool,
 }
 
@@ -53,6 +55,7 @@ impl Shop {
                 took_ms: (rng.f64() * 5.0).exp(),
                 message: format!("order {} {}", rng.u16(..), ["paid", "shipped", "shown"][rng.usize(..3)]),
                 queue_depth: rng.u16(20..60),
+                lock: None,
                 is_written: true,
             };
             if number >= HALF * LINES_PER_SECOND {
@@ -123,7 +126,7 @@ fn line(event: &Event, number: u64, millis: u64) -> String {
             "level": level, "msg": message, "version": version, "route": route, "status": status,
             "duration_ms": (took_ms * 10.0).round() / 10.0, "user": format!("u{user}"), "stamp": millis,
             "bucket": clock, "n": 97_000 + number, "batch": format!("b{}", number / 40), "request_id": number / 600,
-            "queue_depth": event.queue_depth,
+            "queue_depth": event.queue_depth, "lock": event.lock,
         })
         .to_string(),
         1 => format!(
@@ -206,6 +209,22 @@ async fn slow_route_is_named_with_its_duration() {
         }
     };
     assert_eq!(Shop::new(5, plant).await.explanation().await, "route=/checkout duration_ms>=1000");
+}
+
+#[tokio::test]
+async fn route_that_runs_into_a_timeout_is_named() {
+    let plant = |event: &mut Event, _: &mut Rng| {
+        if event.route == "/checkout" {
+            event.took_ms = 5000.0;
+        }
+    };
+    assert_eq!(Shop::new(5, plant).await.explanation().await, "route=/checkout duration_ms>=5000");
+}
+
+#[tokio::test]
+async fn new_field_is_named_though_no_value_repeats() {
+    let plant = |event: &mut Event, rng: &mut Rng| event.lock = Some(format!("row{}", rng.u32(..)));
+    assert_eq!(Shop::new(5, plant).await.explanation().await, "lock!=");
 }
 
 #[tokio::test]
@@ -319,6 +338,7 @@ async fn invalid_requests_say_what_to_write() {
     for (name, value, text) in [
         ("query", r#"rate({a="b"}[1m])"#, r#"compare takes a log query such as {app="api"}, not a metric query"#),
         ("exclude", "now", r#"exclude has "now"; write START,END"#),
+        ("exclude", "now,1700000000", r#"exclude has "now,1700000000", which ends before it begins"#),
         ("baseline_start", "noon", r#"baseline_start has "noon", which is no time"#),
         ("baseline_start", "now", "baseline_end, which is start by default, must not be before baseline_start"),
         ("only", "labels", r#"only has "labels"; write fields or messages"#),

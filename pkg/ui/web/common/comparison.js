@@ -9,7 +9,7 @@ import { SECOND, toTs } from './time.js';
  * The milliseconds from `from` to before `to`.
  * @typedef {{ from: number, to: number }} Span
  */
-/** @typedef {{ name: string, op: '=' | '>=' | '<', value: string }} Condition */
+/** @typedef {{ name: string, op: '=' | '!=' | '>=' | '<', value: string }} Condition */
 /** @typedef {{ lines: number, baseline_lines: number, query: string }} Counted */
 /** @typedef {Counted & { conditions: Condition[] }} FieldRow */
 /**
@@ -80,4 +80,4 @@ export const fieldName = ({ name }) => (name === 'detected_level' ? 'level' : na
 
 /** @param {FieldRow} row */
 export const conditionsTitle = ({ conditions }) =>
-  conditions.map((condition) => fieldName(condition) + condition.op + condition.value).join(' and ');
+  conditions.map(({ name, op, value }) => fieldName({ name }) + op + (value || '""')).join(' and ');

@@ -23,7 +23,7 @@ import { go, hrefOf } from '../page/route.js';
  */
 
 const MAX_TITLE_LENGTH = 300;
-const OPPOSITES = { '=': '!=', '>=': '<', '<': '>=' };
+const OPPOSITES = { '=': '!=', '!=': '=', '>=': '<', '<': '>=' };
 
 /**
  * @param {Condition} condition

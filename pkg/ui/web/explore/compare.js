@@ -24,6 +24,9 @@ const FIRST_ROWS = 8;
 const NAMED_FIELDS = 3;
 const OP_WORDS = { '=': '', '>=': '≥ ', '<': '< ' };
 
+/** @param {import('../common/comparison.js').Condition} condition */
+const testText = ({ op, value }) => (op === '!=' ? '(any value)' : OP_WORDS[op] + (value || '(none)'));
+
 /**
  * @param {Span} a
  * @param {Span} b
@@ -299,7 +302,7 @@ class Panel {
     const title = (row) =>
       row.conditions.flatMap((condition, index) => [
         h('span', 'name', (index ? 'and ' : '') + fieldName(condition)),
-        h('span', 'value', ` ${OP_WORDS[condition.op]}${condition.value || '(none)'} `),
+        h('span', 'value', ` ${testText(condition)} `),
       ]);
     /** @param {FieldRow} row */
     const shares = (row) => [row.lines / (range.lines || 1), row.baseline_lines / baseline.lines];

@@ -26,6 +26,8 @@ pub enum Test {
     AtLeast(Quantity),
     /// The value is a quantity, and below this one.
     Below(Quantity),
+    /// The line has the field, with any value.
+    Present,
 }
 
 impl Test {
@@ -36,6 +38,7 @@ impl Test {
             Self::Equal(_) => "=",
             Self::AtLeast(_) => ">=",
             Self::Below(_) => "<",
+            Self::Present => "!=",
         }
     }
 
@@ -44,6 +47,7 @@ impl Test {
     pub fn operand(&self) -> String {
         let Quantity { value, unit } = match self {
             Self::Equal(text) => return text.clone(),
+            Self::Present => return String::new(),
             Self::AtLeast(bound) | Self::Below(bound) => *bound,
         };
         if unit == Unit::Plain {
@@ -69,6 +73,7 @@ impl Condition {
         let name = self.name.clone();
         let (op, Quantity { value, unit }) = match &self.test {
             Test::Equal(text) => return stages.push(text_filter(&name, text)),
+            Test::Present => return stages.push(label_filter(&name, MatchOp::Neq, "")),
             Test::AtLeast(bound) => (CmpOp::Gte, *bound),
             Test::Below(bound) => (CmpOp::Lt, *bound),
         };
@@ -83,7 +88,11 @@ impl Condition {
 }
 
 pub(super) fn text_filter(name: &str, value: &str) -> Stage {
-    Stage::Label(LabelFilter::Text(Matcher { name: name.to_owned(), op: MatchOp::Eq, value: value.into() }))
+    label_filter(name, MatchOp::Eq, value)
+}
+
+fn label_filter(name: &str, op: MatchOp, value: &str) -> Stage {
+    Stage::Label(LabelFilter::Text(Matcher { name: name.to_owned(), op, value: value.into() }))
 }
 
 /// Returns the stages that select the lines with all conditions, the cheapest first.

@@ -17,9 +17,8 @@ use crate::query::logs::tenants_of;
 use crate::query::read_plan::QUERY_REFUSED;
 use crate::{Error, MetaRequest, Querier, run_blocking};
 
-/// Number of windows of a sample per span. It is prime, so that they keep step neither with a clock
-/// nor with a curve.
-const SAMPLE_WINDOWS: i64 = 1009;
+/// Fewest windows of a sample per span. It has up to twice as many.
+const MIN_SAMPLE_WINDOWS: i64 = 1000;
 
 /// The warning for an ingester that refuses the query, as one of 0.2.0 does.
 const EARLIER_RELEASE: &str =
@@ -57,8 +56,9 @@ impl Span {
     }
 
     /// Returns windows that cover a fraction of the span, one at the start of each period.
-    fn windows(self, fraction: f64) -> Grid {
-        let period = (self.nanos() / SAMPLE_WINDOWS).max(1);
+    pub(super) fn windows(self, fraction: f64) -> Grid {
+        // A power of two is no round time, so it keeps step neither with a clock nor with a curve.
+        let period = 1 << (self.nanos() / MIN_SAMPLE_WINDOWS).max(1).ilog2();
         let length = if fraction < 1.0 { ((period as f64 * fraction) as i64).max(1) } else { self.nanos() };
         let count = u32::try_from((self.nanos() - length) / period + 1).unwrap_or(u32::MAX);
 

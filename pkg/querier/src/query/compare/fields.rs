@@ -48,6 +48,16 @@ const DRIFT: f64 = 0.1;
 /// A bound replaces the values of its field if its score is this many times the best of theirs.
 const BOUND_ADVANTAGE: f64 = 1.25;
 
+/// The same for slow durations. A timeout is one value, but it has a cause as any slowness does.
+const SLOW_BOUND_ADVANTAGE: f64 = 0.8;
+
+/// A field has appeared or vanished if its share has changed by this factor. Smaller changes follow
+/// the rates of the services that write it.
+const PRESENCE_FACTOR: f64 = 4.0;
+
+/// Weight of that. A value that came with the field, such as a new service, says more.
+const PRESENCE_WEIGHT: f64 = 0.9;
+
 /// Weight of a release. Its pods are new too, and it is the better name for them.
 const RELEASE_WEIGHT: f64 = 1.1;
 
@@ -122,7 +132,15 @@ impl FieldRanking {
             if !field.is_time() {
                 guesses.extend(field.guesses());
             }
-            let Some(found) = field.differences(seconds) else {
+            let of_values = field.differences(seconds);
+            if of_values.as_ref().is_none_or(Vec::is_empty)
+                && let Some(presence) = field.presence()
+            {
+                ranking.differences.push(presence);
+                continue;
+            }
+
+            let Some(found) = of_values else {
                 ranking.skipped.insert(name.to_owned());
                 continue;
             };
@@ -256,11 +274,26 @@ impl<'a> Field<'a> {
         let floor = self.turnover_floor();
         let values = if self.is_exact() { self.best_values(floor, seconds) } else { Vec::new() };
         let best_value = values.first().map_or(0.0, |value| value.score);
+        let is_duration = self.kind == Kind::Duration || matches!(quantities, Some((Unit::Nanoseconds, _)));
+        let is_slower = is_duration && bound.as_ref().is_some_and(|bound| bound.is_symptom);
+        let advantage = if is_slower { SLOW_BOUND_ADVANTAGE } else { BOUND_ADVANTAGE };
         match bound {
-            Some(bound) if bound.score > BOUND_ADVANTAGE * best_value => Some(vec![bound]),
+            Some(bound) if bound.score > advantage * best_value => Some(vec![bound]),
             _ if values.is_empty() && quantities.is_none() && (floor > 0 || !self.is_exact()) => None,
             _ => Some(values),
         }
+    }
+
+    /// Returns the lines with the field, if it has appeared or vanished.
+    fn presence(&self) -> Option<Difference> {
+        let lines = self.lines();
+        let shares = lines.shares(self.totals);
+        let has_jumped = shares.range.max(shares.baseline) >= PRESENCE_FACTOR * shares.range.min(shares.baseline);
+        if !has_jumped || !lines.differs(self.totals, self.tries) || self.is_time() {
+            return None;
+        }
+
+        Some(self.difference(Test::Present, lines, PRESENCE_WEIGHT * lines.score(self.totals)))
     }
 
     /// Returns the lines that a value needs to stand out in a field with turnover, and otherwise 0.

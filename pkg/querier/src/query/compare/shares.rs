@@ -16,7 +16,7 @@ const FALL_WEIGHT: f64 = 0.5;
 pub(super) type Counts = Sides<u64>;
 
 impl Counts {
-    fn shares(self, totals: Self) -> Sides<f64> {
+    pub(super) fn shares(self, totals: Self) -> Sides<f64> {
         let share = |lines: u64, total: u64| lines as f64 / total.max(1) as f64;
         Sides { range: share(self.range, totals.range), baseline: share(self.baseline, totals.baseline) }
     }

@@ -34,3 +34,16 @@ fn names_tell_kinds_in_any_spelling() {
         }
     }
 }
+
+#[test]
+fn sample_keeps_no_step_with_whole_seconds() {
+    const SECOND: i64 = 1_000_000_000;
+    for seconds in [500, 1000, 1009, 2000, 2018] {
+        let grid = span(0, seconds * SECOND).windows(0.1);
+        let steps = grid.steps();
+        let ends = (0..i64::from(steps.count)).map(|index| steps.start.nanos() + index * steps.step);
+        let sampled = ends.filter(|end| end % SECOND < grid.range()).count() as f64;
+
+        assert!((0.08..0.12).contains(&(sampled / seconds as f64)), "{sampled} of {seconds}");
+    }
+}
