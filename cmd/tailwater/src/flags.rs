@@ -129,6 +129,9 @@ impl RangeArgs {
         let end = self.to.as_deref().map_or(Ok(now), |text| end_of_flag(text, from, now, zone))?;
         let start = from.unwrap_or(end.saturating_sub(self.since.unwrap_or(Self::DEFAULT_SINCE)));
 
+        if end < start && self.to.is_none() {
+            return Err(Error::Usage("the range is invalid: --from lies in the future".to_owned()));
+        }
         if end < start {
             return Err(Error::Usage("the range is invalid: --to is earlier than --from".to_owned()));
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tailwater_filter::append_stages;
 use tailwater_filter::language::{self, Kind, Schema, Term, attribute_patterns};
 use tailwater_filter::query_text::QueryKind;
 use tailwater_terminal::level::{self, Level};
@@ -128,7 +129,7 @@ impl Selection {
         }
 
         if let Some(stage) = lowest.and_then(level::filter_stage) {
-            self.logql = format!("{}\n{stage}", self.logql);
+            self.logql = append_stages(&self.logql, stage);
         }
         Ok(())
     }
@@ -140,7 +141,7 @@ impl Selection {
             return Err(Error::Usage("--context needs a log query, such as '{app=\"web\"} |= \"error\"'".to_owned()));
         }
 
-        self.logql = format!("{}\n| context {lines}", self.logql);
+        self.logql = append_stages(&self.logql, &format!("| context {lines}"));
         Ok(())
     }
 

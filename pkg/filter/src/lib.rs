@@ -18,6 +18,7 @@ mod stage;
 mod tests;
 
 use tailwater_logql::LogQuery;
+pub use tailwater_logql::append_stages;
 use tailwater_logql::ast::LogExpr;
 pub use tailwater_logql::ast::{MatchOp, Matcher};
 

@@ -27,4 +27,4 @@ pub use pipeline::{MatchedLine, Runner};
 pub use prefilter::{AnyOf, ParsedLiterals, Prefilter};
 pub use pretty::pretty;
 pub use query::LogQuery;
-pub use syntax::{parse, parse_log, parse_match, parse_matchers, parse_selector};
+pub use syntax::{append_stages, parse, parse_log, parse_match, parse_matchers, parse_selector};

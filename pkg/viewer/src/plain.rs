@@ -7,6 +7,7 @@ use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_client::{Endpoint, Error};
 use tailwater_terminal::context::ContextGroups;
+use tailwater_terminal::lookup::Reach;
 use tailwater_terminal::render::{EntryRenderer, RenderOptions, TimeFormat};
 use tailwater_terminal::report::event_text;
 use tailwater_terminal::signals::stop_on_signal;
@@ -25,7 +26,8 @@ pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) 
     let backend = Backend { endpoint: Arc::clone(&endpoint), events: mpsc::channel(1).0, import: None };
     let range = TimeRange::new(route.range(DEFAULT_SINCE).start, end_of(route.to));
     let terms = route.terms.unwrap_or_default();
-    let schema = Box::pin(backend.schema_for(&terms, range)).await?;
+    let reach = if route.to.is_some() { Reach::Stored } else { Reach::Live };
+    let schema = Box::pin(backend.schema_for(&terms, range, reach)).await?;
     let query = backend.translate(&terms, &schema, range).await?;
     if let Some(note) = schema.note() {
         print_status(note);

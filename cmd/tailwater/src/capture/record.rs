@@ -20,7 +20,7 @@ use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::report::{event_text, print_event, printed_warnings};
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::style::Palette;
-use tailwater_terminal::time::parse_time;
+use tailwater_terminal::time::{parse_end, parse_time};
 
 use super::error::CommandError;
 use super::flags::{JsonArgs, parse_size};
@@ -164,17 +164,19 @@ fn show_progress(stats: Stats, elapsed: Option<Elapsed>) {
 
 fn plan(args: &RecordArgs) -> Result<Plan, CommandError> {
     let now = Timestamp::now();
-    let parse = |flag: &str, text: &str| {
-        parse_time(text, now, &TimeZone::system()).map_err(|error| CommandError::usage(format!("{flag}: {error}")))
-    };
+    let zone = TimeZone::system();
+    let invalid = |flag: &str, reason: String| CommandError::usage(format!("{flag}: {reason}"));
 
     let from = match &args.from {
-        Some(text) => Some(parse("--from", text)?),
+        Some(text) => Some(parse_time(text, now, &zone).map_err(|reason| invalid("--from", reason))?),
         None => args.since.map(|since| now.saturating_sub(since)),
     };
     let live = args.length.unwrap_or(if from.is_some() { Duration::ZERO } else { Duration::MAX });
+    let to = match &args.to {
+        Some(text) => parse_end(text, from, now, &zone).map_err(|reason| invalid("--to", reason))?,
+        None => now.saturating_add(live),
+    };
     let from = from.unwrap_or(now);
-    let to = args.to.as_deref().map_or(Ok(now.saturating_add(live)), |text| parse("--to", text))?;
 
     if from >= to {
         return Err(CommandError::usage("the time to record is empty: it ends before it begins"));

@@ -187,7 +187,9 @@ impl Report<'_> {
         let Comparison { same_fields, skipped_fields, other_lines, best, .. } = self.comparison;
 
         let mut notes = Vec::new();
-        for (heading, names) in [("about the same", same_fields), ("too many values to compare", skipped_fields)] {
+        for (heading, names) in
+            [("about the same", same_fields), ("not compared, as they always differ", skipped_fields)]
+        {
             let more = if names.len() > MAX_LISTED_NAMES { ", …" } else { "" };
             if !names.is_empty() {
                 notes.push(format!("{heading}: {}{more}", names[..names.len().min(MAX_LISTED_NAMES)].join(", ")));
@@ -222,6 +224,7 @@ fn per_minute(lines: u64, span: &Span) -> String {
 fn conditions(row: &FieldRow) -> String {
     let written = |Condition { name, op, value }: &Condition| match op.as_str() {
         "=" => Term::field(name, vec![value.clone()]).to_string(),
+        "!=" => format!("{name}!=\"\""),
         _ => format!("{name}{op}{value}"),
     };
     row.conditions.iter().map(written).collect::<Vec<_>>().join(" ")

@@ -153,7 +153,8 @@ async fn print_lines(
             1.. if printed == args.limit => " (--limit reached; 0 prints all)".to_owned(),
             _ => String::new(),
         };
-        print_status(&screen.err.dim(format!("{}{more}", format_count(printed, "line"))).to_string());
+        let unit = if renderer.context.is_some() { "matching line" } else { "line" };
+        print_status(&screen.err.dim(format!("{}{more}", format_count(printed, unit))).to_string());
     }
     if outcome.is_complete { Ok(printed) } else { Err(Error::AlreadyReported) }
 }

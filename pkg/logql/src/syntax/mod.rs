@@ -58,6 +58,28 @@ pub fn parse_log(query: &str) -> Result<LogExpr, Error> {
     }
 }
 
+/// Appends stages to a log query as its user wrote it, because printing it would round its numbers.
+#[must_use]
+pub fn append_stages(query: &str, stages: &str) -> String {
+    let tokens = lexer::tokens(query);
+    let offset = |token: &Token<'_>| token.text.as_ptr().addr().saturating_sub(query.as_ptr().addr());
+
+    // No stage may follow the parentheses around a query.
+    let mut text = query;
+    let mut inner = &tokens[..tokens.len() - 1];
+    while let [open, rest @ .., close] = inner
+        && (open.kind, close.kind) == (TokenKind::OpenParen, TokenKind::CloseParen)
+        && let Some(between) = query.get(offset(open) + 1..offset(close))
+    {
+        text = between;
+        inner = rest;
+    }
+
+    // A comment ends with its line.
+    let separator = if text.contains('#') { '\n' } else { ' ' };
+    format!("{}{separator}{stages}", text.trim()).trim_end().to_owned()
+}
+
 /// Parses a stream selector.
 ///
 /// # Errors Same as [`parse`]; [`Error::NotMatchers`] for anything except a selector without a

@@ -283,3 +283,14 @@ fn token_list_ends_once() {
         assert_eq!((ends, tokens.last().map(|token| token.kind)), (1, Some(TokenKind::End)), "{query}");
     }
 }
+
+#[test]
+fn stages_follow_parentheses_and_comments() {
+    for (query, expected) in [
+        (r#" {a="b"} | size > 1234B "#, r#"{a="b"} | size > 1234B | json"#),
+        (r#"(( {a="b"} | (x="1" or y=")") ))"#, r#"{a="b"} | (x="1" or y=")") | json"#),
+        ("({a=\"b\"} # why)\n) # (so)", "{a=\"b\"} # why)\n| json"),
+    ] {
+        assert_eq!(super::append_stages(query, "| json"), expected);
+    }
+}

@@ -1,6 +1,5 @@
 //! `/api/v1/compare`: the fields and messages in which a time range differs from a baseline.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -99,7 +98,12 @@ impl Params {
         let mut excluded = Vec::new();
         for text in form.all("exclude") {
             let (start, end) = text.split_once(',').ok_or_else(|| format!("exclude has {text:?}; write START,END"))?;
-            excluded.push(Span { start: time("exclude", start)?, end: time("exclude", end)? });
+            let span = Span { start: time("exclude", start)?, end: time("exclude", end)? };
+            if span.end < span.start {
+                return Err(format!("exclude has {text:?}, which ends before it begins"));
+            }
+
+            excluded.push(span);
             if excluded.len() > MAX_EXCLUDED_SPANS {
                 return Err(format!("exclude may be given at most {MAX_EXCLUDED_SPANS} times"));
             }
@@ -210,14 +214,7 @@ fn number(value: f64) -> Value {
     if value.fract() == 0.0 { json!(value as i64) } else { json!(value) }
 }
 
-/// Continues the query as the user wrote it, because printing it would round its numbers.
 fn with_stages(query: &str, stages: &[Stage]) -> String {
-    let mut text = query.trim().to_owned();
-    // A comment ends with its line.
-    let mut separator = if text.contains('#') { '\n' } else { ' ' };
-    for stage in stages {
-        let _ = write!(text, "{separator}{stage}");
-        separator = ' ';
-    }
-    text
+    let stages: Vec<String> = stages.iter().map(Stage::to_string).collect();
+    tailwater_logql::append_stages(query, &stages.join(" "))
 }

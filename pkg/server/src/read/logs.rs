@@ -27,6 +27,9 @@ pub(super) const MAX_SKIP: usize = 1_000_000;
 /// Products that continue a query at the last timestamp of a page, unless they ask for a cursor.
 const PAGING_BY_TIME: [&str; 3] = ["Grafana", "loki-logcli", "tailwater"];
 
+const SKIP_WITH_CONTEXT: &str =
+    "skip cannot continue a query with context; page by cursor, as tailwater 0.3.0 does, or raise the limit";
+
 /// `/loki/api/v1/query_range`
 pub(crate) async fn range(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let params = RangeParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
@@ -78,7 +81,8 @@ async fn logs(
     let mut lines = Vec::new();
     let mut warnings = Vec::new();
     let mut next = None;
-    let paging = Paging::parse(&context.form, params, expr.context_lines() > 0)?;
+    let has_context = expr.context_lines() > 0;
+    let paging = Paging::parse(&context.form, params, has_context)?;
     let range = match &paging {
         Some(paging) => paging.remaining(params.start, params.end),
         None => Some((params.start, params.end)),
@@ -109,6 +113,11 @@ async fn logs(
             (Some(origin), _) => origin.max(context.now.saturating_sub(context.limits.max_query_lookback)),
         };
         let is_paged_by_time = paging.is_none() && pages_by_time(&context.headers);
+        // These clients count context too, so their `skip` would pass over matches.
+        if is_paged_by_time && has_context && skip > 0 {
+            return Err(ApiError::bad_request(SKIP_WITH_CONTEXT));
+        }
+
         let page = app.querier.select_page(request, PagePlace { skip, origin, is_paged_by_time }).await?;
         let found = page.answer;
 

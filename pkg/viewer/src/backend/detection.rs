@@ -20,7 +20,7 @@ const MAX_SAMPLES: usize = 6;
 
 impl Backend {
     /// Returns the schema with the use of `| detect` and the attributes that these terms need.
-    pub(crate) async fn schema_for(&self, terms: &[Term], range: TimeRange) -> Result<Schema, Error> {
+    pub(crate) async fn schema_for(&self, terms: &[Term], range: TimeRange, reach: Reach) -> Result<Schema, Error> {
         let mut schema = self.lookup(range).schema().await?;
 
         let mut selection = Vec::new();
@@ -45,7 +45,7 @@ impl Backend {
             schema.detection = Detection::Refused;
         }
 
-        schema.attributes = self.lookup(range).searched_attributes(terms, &schema, Reach::Stored).await?;
+        schema.attributes = self.lookup(range).searched_attributes(terms, &schema, reach).await?;
         Ok(schema)
     }
 

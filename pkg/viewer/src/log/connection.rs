@@ -9,6 +9,7 @@ use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::feed::Feed;
 use tailwater_filter::language::Term;
 use tailwater_model::{Backoff, Timestamp};
+use tailwater_terminal::lookup::Reach;
 use tailwater_wire::frame::Notice;
 
 use crate::backend::{Backend, Event, RequestError, Task};
@@ -131,7 +132,8 @@ async fn run(
     range: TimeRange,
     tail_start: Option<Timestamp>,
 ) -> Result<Event, Error> {
-    let schema = Box::pin(backend.schema_for(&terms, range)).await?;
+    let reach = if tail_start.is_some() { Reach::Live } else { Reach::Stored };
+    let schema = Box::pin(backend.schema_for(&terms, range, reach)).await?;
     let query = Box::pin(backend.translate(&terms, &schema, range)).await?;
     let opened = Event::Opened { schema, query: query.clone() };
     let Some(tail_start) = tail_start else { return Ok(opened) };
