@@ -1,9 +1,8 @@
 // Entry of the dialog with the tree of Kubernetes, which is loaded on demand.
 
 import { Api, failureOf } from './common/api.js';
-import { addTerms, minimumLevel, writeFilter } from './common/filter.js';
+import { writeFilter } from './common/filter.js';
 import { SPELLINGS } from './common/kubernetes.js';
-import { ERROR } from './common/levels.js';
 import { alignedStart, boundsOf, spanOf } from './common/range.js';
 import { loadSchema } from './common/schema.js';
 import { HISTOGRAM_STEPS, stepSize } from './common/steps.js';
@@ -12,7 +11,7 @@ import { openDialog } from './page/dialog.js';
 import { button, fill, form, h, setText, textInput } from './page/dom.js';
 import { counted, number, rangeName } from './page/format.js';
 import { currentRoute, go } from './page/route.js';
-import { Census } from './pods/census.js';
+import { Census, errorsAmong } from './pods/census.js';
 import { buildTree, termsOf } from './pods/nodes.js';
 import { TreeView } from './pods/tree-view.js';
 
@@ -101,7 +100,7 @@ export async function openPods(screenApi, range) {
     const view = new TreeView(buildTree(tallies), {
       follow(nodes, onlyErrors) {
         const terms = [...termsOf(nodes, tallies, schema), ...filters];
-        go({ terms: addTerms(terms, onlyErrors ? [minimumLevel(ERROR)] : []), searched: schema.attributes ?? [] });
+        go({ terms: onlyErrors ? errorsAmong(terms) : terms, searched: schema.attributes ?? [] });
       },
       leave: () => input.focus(),
       changed,

@@ -153,3 +153,12 @@ test('the tree counts with the filters that following keeps', async (t) => {
   await tab.press('Enter');
   await tab.shows(1);
 });
+
+test('the errors of the tree are among the lines that it counts', async (t) => {
+  const tab = await (await Tab.create(browser, t)).follow(server, 'namespace=shop level=fatal,warn');
+  await tab.press('K');
+  await tab.sees('dialog', /Counted with level=fatal,warn/);
+  assert.equal((await rowsOf(tab))[0], 'shop, namespace, 1 error, 2 lines');
+  await tab.click('Follow errors');
+  await tab.shows(1);
+});

@@ -3,7 +3,7 @@
 // A query may return only so many series. One that has more is split by characters of the names,
 // which needs no list of them and works for pods in metadata too.
 
-import { addTerms, fieldTerm, minimumLevel } from '../common/filter.js';
+import { addTerms, fieldTerm, minimumLevel, ranksOf } from '../common/filter.js';
 import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
 import { ERROR } from '../common/levels.js';
 import { matcher, toLogql } from '../common/logql.js';
@@ -43,6 +43,13 @@ function divide(name, fromEnd) {
     fieldTerm(name, pattern(CLASSES.join('')), '!~'),
   ];
 }
+
+/**
+ * The filters of the errors among some lines. Their own filter of levels still holds.
+ * @param {Term[]} terms
+ */
+export const errorsAmong = (terms) =>
+  addTerms(terms, [{ kind: 'level', ranks: ranksOf([...terms, minimumLevel(ERROR)]) }]);
 
 export class Census {
   /** Some containers were left out, because they took too many queries. */
@@ -104,7 +111,7 @@ export class Census {
     };
 
     const [errors, lines, unfiltered] = await Promise.all([
-      this.#countDivided(scope, addTerms(this.filters, [minimumLevel(ERROR)]), []),
+      this.#countDivided(scope, errorsAmong(this.filters), []),
       this.#countDivided(scope, this.filters, []),
       this.filters.length ? this.#countDivided(scope, [], []) : [],
     ]);
