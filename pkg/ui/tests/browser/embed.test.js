@@ -98,6 +98,14 @@ test('the embedded log stays embedded, and its links are not', async (t) => {
   assert.equal(await tab.page.locator('.toolbar').isVisible(), false);
 });
 
+test('the link of an embedded chart is not embedded', async (t) => {
+  const tab = await Tab.create(browser, t);
+  await tab.page.goto(`${server.url}/ui/?${new URLSearchParams({ embed: '1', q: 'sum(rate({app="api"}[1m]))' })}`);
+  await tab.sees('.slot.typed', /rate/);
+  await tab.press('Y');
+  assert.doesNotMatch(await tab.copied(), /embed/);
+});
+
 test('a sign-in holds in consoles of the same site, and other sites are told why not', async (t) => {
   const source = `${guarded.url}/ui/?app=api&embed=1`;
   const { tab, inside } = await frame(t, SAME_SITE, source);

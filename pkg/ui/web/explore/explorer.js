@@ -171,7 +171,8 @@ export class Explorer {
 
   copyLink() {
     const { compare } = this.screen.route;
-    return this.copy(hrefOf({ ...(this.chart?.drawnSpan ?? this.fixedRange()), compare }), 'a link to this view');
+    const span = this.chart?.drawnSpan ?? this.fixedRange();
+    return this.copy(hrefOf({ ...span, compare, embed: false }), 'a link to this view');
   }
 
   /**
