@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { assertAccessible, launch, PHONE, Tab } from '../support/browser.js';
-import { leadsTo, placeOf, seesRows } from '../support/charts.js';
+import { leadsTo, legend, placeOf, seesRows } from '../support/charts.js';
 import { nanos, Server } from '../support/server.js';
 
 /** @import { TestContext } from 'node:test' */
@@ -33,6 +33,7 @@ await server.push('shop', [
 ]);
 await server.push({ app: 'web', pod: 'web-1' }, lines(3, 10, 'served'));
 await server.push('db', [...lines(30, 10, '{"pod":"db-0"}'), ...lines(10, 20, '{"pod":"db-1"}')]);
+await server.push('queue', [...lines(1, -590, 'idle'), ...lines(1, -10, 'stuck'), ...lines(60, 100, 'stuck')]);
 
 /**
  * @param {TestContext} t
@@ -101,4 +102,37 @@ test('a label of other streams does not hide a field', async (t) => {
   await labelled.shows(3);
   await labelled.click('LogQL');
   assert.equal(await labelled.page.getByLabel('Query', { exact: true }).inputValue(), '{app="web", pod="web-1"}');
+});
+
+test('the three views of a link search the same attributes', async (t) => {
+  const tab = await open(t, { q: 'app=shop acme', 'text.in': 'customer' });
+  await tab.shows(6);
+  await tab.page.getByRole('link', { name: 'Chart', exact: true }).click();
+  await tab.sees('.legend tbody', /no level/);
+  assert.deepEqual(await legend(tab), ['no level 6']);
+  await tab.page.getByRole('link', { name: 'Patterns', exact: true }).click();
+  await tab.sees('h1', /2 patterns in 6 lines/);
+
+  await tab.enter('/', 'level>=info');
+  await tab.sees('h1', /1 pattern in 1 line/);
+});
+
+test('the baseline of patterns begins with the selected streams, not with a match', async (t) => {
+  for (const q of ['app=queue stuck', '{app="queue"} |= "stuck"']) {
+    const tab = await open(t, { q, view: 'patterns' });
+    await tab.sees('h1', /1 pattern in 60 lines/);
+    assert.equal(await tab.text('tbody .change'), '60 ×', q);
+  }
+
+  const young = await open(t, { q: 'app=db pod=db-1', view: 'patterns', from: iso(15) });
+  await young.sees('h1', /1 pattern in 10 lines/);
+  assert.match(await young.text('.headline'), /no such lines in the 5 s before/);
+});
+
+test('a clock for before and after means the time within the chart', async (t) => {
+  const tab = await open(t, { view: 'chart', from: '2026-01-30T00:00:00Z', to: '2026-01-31T00:00:00Z' });
+  await tab.sees('.empty', /No line/);
+  await tab.enter('c', '11:41');
+  await tab.sees('h1', /What is different/);
+  assert.equal(new URL(tab.page.url()).searchParams.get('compare.from'), '2026-01-30T11:41:00.000Z');
 });

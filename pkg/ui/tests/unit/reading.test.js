@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { chooseAttributes } from '../../web/common/attribute-search.js';
 import { parseFilter, writeFilter } from '../../web/common/filter.js';
 import { Line } from '../../web/common/line.js';
 import { magnitudeOf, operandOf } from '../../web/common/magnitude.js';
@@ -38,6 +39,23 @@ test('links have columns, an order and embed, whose other values are labels', ()
   assert.deepEqual(route.terms, parseFilter('app=a'));
   assert.deepEqual(parseRoute('?embed=video').route.terms, parseFilter('embed=video'));
   assert.match(parseRoute('?q=&lines.order=up').problem, /newest or oldest/);
+});
+
+test('a written query searches attributes if its own streams have few lines', async () => {
+  const line = new Line('0'.repeat(19), 'paid', { labels: {}, key: '' }, 'info', { customer: 'ada' });
+  const api = {
+    lines: async (/** @type {{ query: string }} */ { query }) => ({ lines: query.includes('\n') ? [] : [line] }),
+    json: async (/** @type {string} */ _, /** @type {{ query: string }} */ { query }) => ({
+      entries: query === '{app="shop"}' ? 1 : 1e9,
+    }),
+  };
+  const chosen = await chooseAttributes(
+    /** @type {never} */ (api),
+    { start: '0', end: '1', direction: 'backward' },
+    parseFilter(String.raw`logql:"{app=\"shop\"} | json" acme`),
+    { labels: ['app'], service: 'app' },
+  );
+  assert.deepEqual(chosen, { attributes: ['customer'] });
 });
 
 /** @param {Record<string, string>[]} streams */

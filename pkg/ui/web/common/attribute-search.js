@@ -3,6 +3,7 @@
 // of the text, so it is taken only where it finds more or costs little.
 
 import { attributeNames } from './attributes.js';
+import { QUOTED } from './filter.js';
 import { attributesMatch, searchesAttributes, toLogql } from './logql.js';
 import { samplesByService } from './sampling.js';
 
@@ -23,6 +24,7 @@ const MAX_SAMPLES = 4;
 const MAX_TESTS = 80;
 /** Reading this many lines takes a fraction of a second. */
 const FEW_LINES = 300_000;
+const SELECTOR = new RegExp(String.raw`\{(?:${QUOTED}|\x60[^\x60]*\x60|[^"\x60}])*\}`);
 
 /**
  * Names that a search of all attributes has found in this tab.
@@ -37,6 +39,12 @@ export const foundNames = new Set();
  */
 export const selectionOf = (terms, schema) =>
   terms.filter((term) => (term.kind === 'field' ? schema.labels.includes(term.name) : term.kind === 'logql'));
+
+/**
+ * The stream selector of a log query, without its stages.
+ * @param {string} query
+ */
+export const selectorOf = (query) => SELECTOR.exec(query)?.[0] ?? '';
 
 /**
  * The newest OTLP records. Each further sample leaves out the services of those before it.
@@ -83,11 +91,7 @@ export async function chooseAttributes(api, newest, terms, schema, given) {
   const names = [...new Set(all)].filter((name) => !schema.labels.includes(name)).slice(0, MAX_TESTS / texts.length);
   if (!names.length) return {};
 
-  const selector = toLogql(
-    selection.filter((term) => term.kind === 'field'),
-    schema,
-  );
-  const volume = await api.json('index/stats', { query: selector, ...newest }).catch(() => null);
+  const volume = await api.json('index/stats', { query: selectorOf(query), ...newest }).catch(() => null);
   if (volume?.entries <= FEW_LINES) return { attributes: names };
 
   const anyMatch = texts.map((term) => attributesMatch(term, names)).join(' or ');

@@ -1,8 +1,7 @@
 // Asking the server for the properties of the stored lines that a filter's LogQL depends on.
 
-import { chooseAttributes, selectionOf } from './attribute-search.js';
+import { chooseAttributes, selectionOf, selectorOf } from './attribute-search.js';
 import { isOnlyDetected } from './fields.js';
-import { QUOTED } from './filter.js';
 import { followedId, metadataHas, SERVICE_LABELS, SERVICE_NAME, toLogql } from './logql.js';
 import { REQUEST_FIELDS } from './request.js';
 import { samplesByService } from './sampling.js';
@@ -23,7 +22,6 @@ const LINES_PER_SERVICE = 5;
 const MAX_SAMPLES = 6;
 /** Each takes up to one request. */
 const MAX_DOUBTFUL_NAMES = 6;
-const SELECTOR = new RegExp(String.raw`\{(?:${QUOTED}|\x60[^\x60]*\x60|[^"\x60}])*\}`);
 
 /**
  * False if the newest lines of every selected service show that parsers find the filter's fields.
@@ -71,7 +69,7 @@ async function selectedLabels(api, range, terms, schema) {
    * @returns {Promise<string[]>}
    */
   const labelsOf = async (some) => {
-    const query = SELECTOR.exec(toLogql(some, schema))?.[0] ?? '';
+    const query = selectorOf(toLogql(some, schema));
     return (await api.json('labels', { ...range, query })).data ?? [];
   };
   const present = await labelsOf(selection);

@@ -328,7 +328,9 @@ export class ChartView {
   askTime() {
     const { from, to } = this.drawnSpan;
     ask({ title: 'Before and after a time', label: 'Time', hint: period(from, to) }, (text) => {
-      const time = parseTime(text, to);
+      // A chart may pass midnight or end with it, so a clock is first looked for within it.
+      const within = parseTime(text, to, to - 1);
+      const time = within !== undefined && within >= from ? within : parseTime(text, to);
       if (time === undefined) return notATime(text);
       if (time >= now()) return 'That time has not come yet.';
       go(comparing({ from: time }));

@@ -106,9 +106,10 @@ class Panel {
     fill(this.#state, h('b', '', 'Comparing'), ' …');
     fill(this.#headline, 'Comparing with ', this.#slot());
     fill(this.#body);
+    const { query, range, baseline, exclude } = this.request;
     try {
       const [answer] = await Promise.all([
-        compare(this.context.api, { ...this.request, limit: LIMIT }),
+        compare(this.context.api, { query, range, baseline, exclude, limit: LIMIT }),
         this.#loadLabels(),
       ]);
       this.#draw(answer);

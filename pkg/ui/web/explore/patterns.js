@@ -1,12 +1,10 @@
 // The messages of a range by their shapes, with counts, curves, and what is new in it.
 
 import { ApiError } from '../common/api.js';
-import { selectionOf } from '../common/attribute-search.js';
+import { selectorOf } from '../common/attribute-search.js';
 import { compare } from '../common/comparison.js';
 import { levelWord } from '../common/levels.js';
-import { toLogql } from '../common/logql.js';
 import { alignedStart, spanOf } from '../common/range.js';
-import { loadSchema } from '../common/schema.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { now, restAfter, SECOND, sleep, toMs, toTs } from '../common/time.js';
 import { arrange, button, fill, h, icon, svg, update } from '../page/dom.js';
@@ -214,13 +212,12 @@ class Patterns {
    * @param {Span} range
    */
   async #baselineOf({ from, to }) {
-    const { api, route } = this.context;
+    const { api } = this.context;
     const length = to - from;
     const whole = { from: Math.max(0, from - length), to: from };
     if (!from) return undefined;
 
-    const schema = await loadSchema(api, toTs(whole.from), toTs(to), []);
-    const query = toLogql(selectionOf(route.terms ?? [], schema), schema);
+    const query = selectorOf(this.request.query);
     /** @type {(start: number, end: number) => Promise<string | undefined>} */
     const firstIn = async (start, end) =>
       (await api.lines({ query, start: toTs(start), end: toTs(end), limit: 1, direction: 'forward' })).lines[0]?.ts;

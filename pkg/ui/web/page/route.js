@@ -175,7 +175,8 @@ function writeLayout(params, { terms, columns, wholeLines, newestFirst, embed })
  */
 function staysWithin(current, changes) {
   const { from = -Infinity, to = Infinity } = { ...current, ...changes };
-  return !('terms' in changes) && from >= (current.from ?? Infinity) && to <= (current.to ?? Infinity);
+  const hasSameFilters = writeFilter(changes.terms ?? current.terms ?? []) === writeFilter(current.terms ?? []);
+  return hasSameFilters && from >= (current.from ?? Infinity) && to <= (current.to ?? Infinity);
 }
 
 /**
