@@ -3,5 +3,12 @@
 import { readFileSync } from 'node:fs';
 
 // `typed` has texts of the query field, and the filters that they add.
-/** @type {{ schema: import('../../web/common/logql.js').Schema, withAttributes: { input: string, attributes: string[], logql: string }[], cases: { input: string, accessLog?: boolean, logql: string }[], typed: { input: string, filter: string }[] }} */
+/**
+ * @type {{
+ *   schema: import('../../web/common/logql.js').Schema,
+ *   withAttributes: { input: string, attributes: string[], logql: string }[],
+ *   cases: { input: string, accessLog?: boolean, logql: string }[],
+ *   typed: { input: string, filter: string }[],
+ * }}
+ */
 export const FILTER_CASES = JSON.parse(readFileSync(new URL('../filter-cases.json', import.meta.url), 'utf8'));

@@ -13,7 +13,16 @@ const SEEDS = 40;
 /** The step at which the incidents below begin. */
 const ONSET = 100;
 
-/** @type {{ cases: { name: string, errors: number[], lines?: number[], lead?: number, rise: Found | null }[] }} */
+/**
+ * @typedef {object} Case
+ * @property {string} name
+ * @property {number[]} errors
+ * @property {number[]} [lines]
+ * @property {number} [lead]
+ * @property {Found | null} rise
+ */
+
+/** @type {{ cases: Case[] }} */
 const { cases } = JSON.parse(readFileSync(new URL('../rise-cases.json', import.meta.url), 'utf8'));
 
 /** @param {number[]} errors */

@@ -5,11 +5,21 @@ import { INFO, LEVELS, rankOf, UNKNOWN } from './levels.js';
 
 /**
  * Texts that OR joins are one regular expression, and `anyOf` has them as they were written.
- * @typedef {{ kind: 'text' | 'regex', value: string, anyCase: boolean, not: boolean, anyOf?: TextTerm[] }} TextTerm
+ * @typedef {object} TextTerm
+ * @property {'text' | 'regex'} kind
+ * @property {string} value
+ * @property {boolean} anyCase
+ * @property {boolean} not
+ * @property {TextTerm[]} [anyOf]
  */
 /**
  * Values with `*` are one regular expression, and `wildcards` has them as they were written.
- * @typedef {{ kind: 'field', name: string, op: string, values: string[], wildcards?: string[] }} FieldTerm
+ * @typedef {object} FieldTerm
+ * @property {'field'} kind
+ * @property {string} name
+ * @property {string} op
+ * @property {string[]} values
+ * @property {string[]} [wildcards]
  */
 /**
  * @typedef {TextTerm | FieldTerm

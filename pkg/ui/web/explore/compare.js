@@ -16,7 +16,14 @@ import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from '
 /** @import { Screen } from '../main.js' */
 /** @import { Child } from '../page/dom.js' */
 
-/** @typedef {{ query: string, searched: string[], range: Span, baseline: Span, exclude: Span[] }} Request */
+/**
+ * @typedef {object} Request
+ * @property {string} query
+ * @property {string[]} searched
+ * @property {Span} range
+ * @property {Span} baseline
+ * @property {Span[]} exclude
+ */
 
 /** Rows of each list that are asked for, and that are shown before it is unfolded. */
 const LIMIT = 100;

@@ -19,7 +19,12 @@ import { locateWarning, overlaps, united } from './spans.js';
 /** @import { TimeRange } from '../common/range.js' */
 /** @import { Plot, Sample, Source, Span, Step } from './plot.js' */
 
-/** @typedef {{ time: number, data?: Parameters<typeof readVector>[0], warnings?: string[] }} MetricFrame */
+/**
+ * @typedef {object} MetricFrame
+ * @property {number} time
+ * @property {Parameters<typeof readVector>[0]} [data]
+ * @property {string[]} [warnings]
+ */
 /** @typedef {(warning: string) => unknown} OnWarning */
 
 const LATENESS = 10 * SECOND;

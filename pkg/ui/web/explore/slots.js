@@ -14,7 +14,14 @@ import { fieldTitle, LEVEL, MAX_TOP, MEASURES, measureOf } from './sentence.js';
 /** @import { FieldInfo, Fields } from './fields.js' */
 /** @import { Sentence } from './sentence.js' */
 
-/** @typedef {{ value: string, title: string, hint?: string, count?: number, isName?: boolean }} Choice */
+/**
+ * @typedef {object} Choice
+ * @property {string} value
+ * @property {string} title
+ * @property {string} [hint]
+ * @property {number} [count]
+ * @property {boolean} [isName]
+ */
 /** @typedef {{ title: string, note?: string, choices: Choice[] }} ChoiceGroup */
 /** @typedef {keyof ChartChoice} Blank */
 

@@ -14,7 +14,13 @@ import { linesHref, spanOfPlot } from './links.js';
 /** @import { Feed } from './feed.js' */
 /** @import { Plot } from './plot.js' */
 
-/** @typedef {{ style: string, title: string, detail?: string, action?: { name: string, run: () => unknown } }} State */
+/**
+ * @typedef {object} State
+ * @property {string} style
+ * @property {string} title
+ * @property {string} [detail]
+ * @property {{ name: string, run: () => unknown }} [action]
+ */
 /** @typedef {{ name: string, text: string, href?: string, isOptional?: boolean }} Figure */
 
 const MESSAGE_TIME = 3 * SECOND;

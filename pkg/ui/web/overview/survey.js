@@ -30,12 +30,22 @@ import { Rises } from './rises.js';
 
 /**
  * Errors that are alike. `sources` are those that are known of, the first one first.
- * @typedef {{ key: string, lines: number, level: string, sources: string[], first?: number, newest?: Line }} ErrorGroup
+ * @typedef {object} ErrorGroup
+ * @property {string} key
+ * @property {number} lines
+ * @property {string} level
+ * @property {string[]} sources
+ * @property {number} [first]
+ * @property {Line} [newest]
  */
 
 /**
  * The groups of `total` errors, the largest first. Without shapes, each group is a service.
- * @typedef {{ groups: ErrorGroup[], total: number, isSample: boolean, hasShapes: boolean }} ErrorGroups
+ * @typedef {object} ErrorGroups
+ * @property {ErrorGroup[]} groups
+ * @property {number} total
+ * @property {boolean} isSample
+ * @property {boolean} hasShapes
  */
 
 const STEPS = 60;

@@ -39,7 +39,11 @@ export class TreeView {
 
   /**
    * @param {TreeNode[]} roots
-   * @param {{ follow: (nodes: TreeNode[], onlyErrors: boolean) => void, leave: () => void, changed: () => void }} actions
+   * @param {{
+   *   follow: (nodes: TreeNode[], onlyErrors: boolean) => void,
+   *   leave: () => void,
+   *   changed: () => void,
+   * }} actions
    */
   constructor(roots, actions) {
     this.roots = roots;

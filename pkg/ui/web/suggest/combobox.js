@@ -15,7 +15,14 @@ import { namedViews, RECENT, viewLists } from './view-lists.js';
 /** @import { Source } from './catalog.js' */
 /** @import { Edit, Group, List, Option, Question } from './list.js' */
 
-/** @typedef {{ option: Option, group: Group, element: HTMLElement, count: HTMLElement, key: string }} Row */
+/**
+ * @typedef {object} Row
+ * @property {Option} option
+ * @property {Group} group
+ * @property {HTMLElement} element
+ * @property {HTMLElement} count
+ * @property {string} key
+ */
 
 const MAX_TEXT_LENGTH = 4000;
 /** Each group of a list in a dialog has at most so many options, because it does not scroll. */

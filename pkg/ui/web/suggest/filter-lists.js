@@ -37,7 +37,15 @@ import { containing, nearNames } from './near.js';
 /**
  * The filter at the caret, from `start` to `end`. `lead` is its text before the typed `part`, and
  * `trail` the values after it. Without a name, the part is a word.
- * @typedef {{ start: number, end: number, sign: string, name: string, op: string, lead: string, part: string, trail: string }} Spot
+ * @typedef {object} Spot
+ * @property {number} start
+ * @property {number} end
+ * @property {string} sign
+ * @property {string} name
+ * @property {string} op
+ * @property {string} lead
+ * @property {string} part
+ * @property {string} trail
  */
 
 const CONDITION = new RegExp(

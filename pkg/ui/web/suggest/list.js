@@ -44,7 +44,12 @@ import { containing } from './near.js';
 
 /**
  * The values that contain a text. `total` is the number of all values, if that is known.
- * @typedef {{ values: Value[], isComplete: boolean, total?: number, sample?: number, failure?: unknown }} Found
+ * @typedef {object} Found
+ * @property {Value[]} values
+ * @property {boolean} isComplete
+ * @property {number} [total]
+ * @property {number} [sample]
+ * @property {unknown} [failure]
  */
 
 /** An answer within this time is shown at once, without a first list from a sample. */

@@ -10,7 +10,8 @@ import { nearest } from './near.js';
  * A choice replaces the text from `start` to `end`, of which `part` is typed. `query` selects the
  * lines that give names and values, and is '' for all.
  * @typedef {{ start: number, end: number, part: string, query: string } & (
- *   | { kind: 'label' | 'stage' | 'condition' | 'name' | 'unwrap' | 'function' | 'grouping' | 'range' | 'pipe' | 'close' | 'none' }
+ *   | { kind: 'label' | 'stage' | 'condition' | 'name' | 'unwrap' | 'function'
+ *       | 'grouping' | 'range' | 'pipe' | 'close' | 'none' }
  *   | { kind: 'value', name: string, op: string, inSelector: boolean }
  * )} Place
  */

@@ -22,8 +22,14 @@ import { viewTabs } from './tabs.js';
 /**
  * A screen with this toolbar: the lines, the chart or the patterns. `lineTerms` are the filters of
  * the other views, if they differ.
- * @typedef {Pick<Viewer, 'screen' | 'terms' | 'range' | 'schema' | 'setFilter' | 'openMenu' | 'focusContent'> & {
- *   commands: Record<'resources' | 'display' | 'range' | 'tenant' | 'logql' | 'overview' | 'earlier' | 'later', MenuItem>,
+ * @typedef {Pick<
+ *   Viewer,
+ *   'screen' | 'terms' | 'range' | 'schema' | 'setFilter' | 'openMenu' | 'focusContent'
+ * > & {
+ *   commands: Record<
+ *     'resources' | 'display' | 'range' | 'tenant' | 'logql' | 'overview' | 'earlier' | 'later',
+ *     MenuItem
+ *   >,
  *   lineTerms?: Term[],
  * }} FilterScreen
  */

@@ -22,7 +22,14 @@ import { Gap, Store } from './store.js';
 /** @import { Search } from './search.js' */
 /** @import { Place } from './store.js' */
 
-/** @typedef {{ terms: Term[], schema: Schema, range: TimeRange, phone: boolean, newestFirst?: boolean }} WindowOptions */
+/**
+ * @typedef {object} WindowOptions
+ * @property {Term[]} terms
+ * @property {Schema} schema
+ * @property {TimeRange} range
+ * @property {boolean} phone
+ * @property {boolean} [newestFirst]
+ */
 /** @typedef {ReturnType<LogWindow['status']>} Status */
 
 /**
