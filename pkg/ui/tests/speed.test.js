@@ -195,12 +195,12 @@ test('first load', async (t) => {
       );
       await page.context().close();
     }
-    // The overview fetches the viewer when it is idle, after its first line.
-    if (!search) for (const url of files) if (/\/viewer\.(js|css)$/.test(url)) files.delete(url);
+    // The overview fetches the viewer and its worker when it is idle, after its first line.
+    if (!search) for (const url of files) if (/\/(viewer|worker)\.(js|css)$/.test(url)) files.delete(url);
     let size = 0;
     for (const url of files)
       size += Number((await fetch(url, { method: 'HEAD' })).headers.get('Content-Length') ?? Number.NaN);
-    await report(t, `${name}, size`, size / 1000, search ? 135 : 97, 'KB');
+    await report(t, `${name}, size`, size / 1000, search ? 128 : 65, 'KB');
     await report(t, `${name}, requests for files`, files.size, 16);
     await report(t, `${name}, first line`, median(times), 300, 'ms');
   }

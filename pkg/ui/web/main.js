@@ -24,7 +24,7 @@ import { WorkerClient } from './page/worker-client.js';
  * @typedef {{ route: Route, problem: string, api: Api, worker: WorkerClient, alerts: Alerts, signal: AbortSignal }} Screen
  */
 
-/** By then the first screen has what it needs, and the viewer is fetched ahead of its use. */
+/** By then a screen has what it needs, and the viewer and its worker are fetched ahead of use. */
 const IDLE_AFTER = SECOND;
 
 const worker = new WorkerClient(new URL('worker.js', import.meta.url), onLoadError);
@@ -110,6 +110,7 @@ function show() {
       ({ exploreScreen }) => context.signal.aborted || mount(exploreScreen(context)),
       onLoadError,
     );
+    setTimeout(() => worker.start(), IDLE_AFTER);
   } else if (!route.terms) {
     mount(new Overview(context));
     // A failure is reported when the viewer is needed.
@@ -122,6 +123,7 @@ function show() {
 }
 
 async function loadViewer() {
+  worker.start();
   const part = await loadPart('viewer', { styles: true });
   viewer = part;
   return part;

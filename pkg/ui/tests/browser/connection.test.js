@@ -216,6 +216,30 @@ test('parts that fail to load during an outage come within seconds of its end', 
   await tab.sees('.legend tbody', /10/, 25_000);
 });
 
+test('a worker that fails to load ahead of its use is loaded again for the lines', async (t) => {
+  const { server, tab } = await setUp(t);
+  await tab.page.addInitScript(() => {
+    let isFirst = true;
+    globalThis.Worker = class extends Worker {
+      /** @param {ConstructorParameters<typeof Worker>} args */
+      constructor(...args) {
+        super(...args);
+        if (!isFirst) return;
+        isFirst = false;
+        this.terminate();
+        queueMicrotask(() => {
+          this.dispatchEvent(new Event('error'));
+          Object.assign(globalThis, { hasFailed: true });
+        });
+      }
+    };
+  });
+  await tab.overview(server);
+  await eventually(async () => assert(await tab.page.evaluate('globalThis.hasFailed')));
+  await tab.press('G');
+  await hasAll(tab, 10);
+});
+
 test('a name that points at a local server needs a proxy', async (t) => {
   const { server, proxy } = await setUp(t);
   const page = await browser.newPage();

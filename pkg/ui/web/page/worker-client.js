@@ -15,7 +15,9 @@ import { now } from '../common/time.js';
  */
 
 export class WorkerClient {
+  /** @type {Worker | undefined} */
   #worker;
+  #isNeeded = false;
   #lastId = 0;
   #window = 0;
   /** @type {Map<number, (reply: { result?: unknown, error?: unknown }) => void>} */
@@ -30,9 +32,19 @@ export class WorkerClient {
    * @param {() => void} onLoadError
    */
   constructor(url, onLoadError) {
-    this.#worker = spawn(url);
+    this.url = url;
+    this.onLoadError = onLoadError;
+  }
+
+  /** Starts the worker unless it runs. A failure is reported only when the worker is needed. */
+  start() {
+    if (this.#worker) return;
+
+    this.#worker = spawn(this.url);
     this.#worker.onerror = (event) => {
-      if (!event.message) onLoadError();
+      if (event.message) return;
+      this.#worker = undefined;
+      if (this.#isNeeded) this.onLoadError();
     };
     this.#worker.onmessage = (/** @type {MessageEvent<Message>} */ { data }) => {
       if (data.kind === 'alert') this.#onAlert(data.event);
@@ -45,7 +57,9 @@ export class WorkerClient {
 
   /** @param {Request} request */
   #send(request) {
-    this.#worker.postMessage(request);
+    this.#isNeeded = true;
+    this.start();
+    this.#worker?.postMessage(request);
   }
 
   /**
@@ -76,7 +90,7 @@ export class WorkerClient {
   close() {
     this.#window++;
     this.#calls.clear();
-    this.#send({ kind: 'close' });
+    if (this.#isNeeded) this.#send({ kind: 'close' });
   }
 
   /**
