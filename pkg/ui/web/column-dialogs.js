@@ -2,12 +2,12 @@
 
 import { failureOf } from './common/api.js';
 import { fieldsOf, labelName } from './common/fields.js';
-import { fieldTerm } from './common/filter.js';
 import { hashOf } from './common/line.js';
 import { toLogql } from './common/logql.js';
 import { magnitudeOf, operandOf } from './common/magnitude.js';
 import { present, textOf } from './common/runs.js';
 import { loadSchema } from './common/schema.js';
+import { fieldTerm } from './common/terms.js';
 import { toMs, toTs } from './common/time.js';
 import { closeDialog, openDialog } from './page/dialog.js';
 import { button, fill, form, h, textInput } from './page/dom.js';

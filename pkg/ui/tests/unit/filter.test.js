@@ -3,9 +3,10 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { fieldTerm, filterOf, parseFilter, searchOf, withoutColons, writeFilter } from '../../web/common/filter.js';
+import { filterOf, parseFilter, searchOf, withoutColons, writeFilter } from '../../web/common/filter.js';
 import { LEVELS } from '../../web/common/levels.js';
 import { toLogql } from '../../web/common/logql.js';
+import { fieldTerm } from '../../web/common/terms.js';
 import { clock, parseTime, share } from '../../web/page/format.js';
 import { parseRoute } from '../../web/page/route.js';
 import { settings } from '../../web/page/settings.js';

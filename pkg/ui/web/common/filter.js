@@ -2,6 +2,7 @@
 
 import { labelName, unquote } from './fields.js';
 import { INFO, LEVELS, rankOf, UNKNOWN } from './levels.js';
+import { ALL_RANKS, escapeRegex, fieldTerm, ranksDownTo, severityOf } from './terms.js';
 
 /**
  * Texts that OR joins are one regular expression, and `anyOf` has them as they were written.
@@ -55,17 +56,6 @@ const METRIC_START = new RegExp(
 
 /** @type {Record<string, string>} */
 const OPPOSITES = { '=': '!=', '!=': '=', '=~': '!~', '!~': '=~', '>': '<=', '<=': '>', '<': '>=', '>=': '<' };
-const ALL_RANKS = [...LEVELS.keys()];
-
-/**
- * @param {string} name
- * @param {string[]} values
- * @returns {FieldTerm}
- */
-export const fieldTerm = (name, values, op = '=') => ({ kind: 'field', name, op, values });
-
-/** @param {string} text */
-export const escapeRegex = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
 
 /** @param {string} written */
 const isWildcard = (written) => written[0] !== '"' && written.includes('*');
@@ -101,29 +91,6 @@ export const writtenOp = ({ op, wildcards }) => (wildcards ? (op === '=~' ? '=' 
 /** @param {FieldTerm} term */
 export const writtenValues = ({ op, values, wildcards }) =>
   wildcards ?? values.map(/[<>]/.test(op) ? String : writeValue);
-
-/**
- * The rank by which filters compare a level. Lines without a level count as info.
- * @param {number} rank
- */
-const severityOf = (rank) => (rank === UNKNOWN ? INFO : rank);
-
-/** @param {number} rank */
-const ranksDownTo = (rank) => ALL_RANKS.filter((other) => severityOf(other) <= rank);
-
-/**
- * The level of this rank and worse ones.
- * @param {number} rank
- * @returns {Term}
- */
-export const minimumLevel = (rank) => ({ kind: 'level', ranks: ranksDownTo(rank) });
-
-/**
- * Ranks of the levels that pass all terms.
- * @param {Term[]} terms
- */
-export const ranksOf = (terms) =>
-  ALL_RANKS.filter((rank) => terms.every((term) => term.kind !== 'level' || term.ranks.includes(rank)));
 
 /**
  * @param {string} op

@@ -1,8 +1,8 @@
 // Translation of filters to LogQL. Values enter a query only as quoted strings.
 
-import { escapeRegex, ranksOf } from './filter.js';
 import { DETECTED_LEVELS, LEVELS, UNKNOWN } from './levels.js';
 import { REQUEST_FIELDS } from './request.js';
+import { escapeRegex, ranksOf } from './terms.js';
 
 /** @import { FieldTerm, Term, TextTerm } from './filter.js' */
 

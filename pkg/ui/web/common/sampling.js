@@ -1,7 +1,7 @@
 // Samples in which quiet services show beside loud ones.
 
-import { fieldTerm } from './filter.js';
 import { groupLines } from './shapes.js';
+import { fieldTerm } from './terms.js';
 
 /** @import { Api } from './api.js' */
 /** @import { Term } from './filter.js' */

@@ -2,7 +2,7 @@
 // them.
 
 import { ApiError } from './api.js';
-import { fieldTerm } from './filter.js';
+import { fieldTerm } from './terms.js';
 
 /** @import { Api, LinesRequest } from './api.js' */
 /** @import { Line } from './line.js' */

@@ -1,12 +1,13 @@
 // Parts that the comparison and the patterns have in common: rows, their filters, and notes.
 
 import { ApiError, failureOf } from '../common/api.js';
-import { addTerms, fieldTerm, metricQueryOf, parseFilter, writeFilter, writeTerm } from '../common/filter.js';
+import { addTerms, metricQueryOf, parseFilter, writeFilter, writeTerm } from '../common/filter.js';
 import { ERROR, LEVELS, WARN } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { REQUEST_FIELDS } from '../common/request.js';
 import { loadSchema } from '../common/schema.js';
 import { shapeTerm, shapeTitle } from '../common/shapes.js';
+import { fieldTerm } from '../common/terms.js';
 import { toTs } from '../common/time.js';
 import { bindKeys } from '../page/commands.js';
 import { button, closest, h, moveFocus } from '../page/dom.js';

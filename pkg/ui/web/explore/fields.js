@@ -1,10 +1,10 @@
 // The fields at hand: a sample of the lines, what it says of each field, and the ready questions.
 
 import { fieldsOf, LEVEL_NAMES, requestOf } from '../common/fields.js';
-import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR } from '../common/levels.js';
 import { isMeasure, wordsOf } from '../common/measures.js';
 import { ROUTE } from '../common/request.js';
+import { fieldTerm, minimumLevel } from '../common/terms.js';
 import { toTs } from '../common/time.js';
 import { fieldTitle } from './sentence.js';
 import { formOf, unitOf } from './units.js';

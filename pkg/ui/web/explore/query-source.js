@@ -1,7 +1,8 @@
 // The chart of a typed metric query. Its points are the server's values at the ends of the steps.
 
-import { fieldTerm, metricQueryOf } from '../common/filter.js';
+import { metricQueryOf } from '../common/filter.js';
 import { matcher, toLogql } from '../common/logql.js';
+import { fieldTerm } from '../common/terms.js';
 import { SECOND } from '../common/time.js';
 import { duration } from '../page/format.js';
 import { leavesOf, meaningOf, replacedLabels, replaceLeaves, sampledLines } from './metric-text.js';

@@ -9,12 +9,13 @@
 // * "Other" is computed from its lines. Lines that lack a field are counted apart.
 
 import { countable } from '../common/api.js';
-import { addTerms, fieldTerm } from '../common/filter.js';
+import { addTerms } from '../common/filter.js';
 import { LEVEL_TITLES, LEVELS, rankOf, UNKNOWN } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { VALUE_FORMS } from '../common/measures.js';
 import { SHAPE, shapeTitle } from '../common/shapes.js';
 import { sum } from '../common/steps.js';
+import { fieldTerm } from '../common/terms.js';
 import { SECOND, writeDuration } from '../common/time.js';
 import { counted, duration } from '../page/format.js';
 import { inPlaces, placeStyle } from './plot.js';

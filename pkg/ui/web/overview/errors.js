@@ -1,11 +1,11 @@
 // The top of the overview: how many errors, since when, what they say, and the mix of levels.
 
 import { conditionsTitle } from '../common/comparison.js';
-import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, LEVEL_TITLES, LEVELS, rankOf } from '../common/levels.js';
 import { present, textOf } from '../common/runs.js';
 import { NO_SHAPES, shapeTerm, shapeTitle } from '../common/shapes.js';
 import { errorsOf, sum } from '../common/steps.js';
+import { fieldTerm, minimumLevel } from '../common/terms.js';
 import { toMs } from '../common/time.js';
 import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
 import { button, fill, h, setText, svg, update } from '../page/dom.js';

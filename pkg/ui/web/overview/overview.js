@@ -1,13 +1,14 @@
 // The first screen: what is wrong, where and since when, without a query.
 
 import { failureOf } from '../common/api.js';
-import { filterOf, minimumLevel, withoutColons } from '../common/filter.js';
+import { filterOf, withoutColons } from '../common/filter.js';
 import { ERROR } from '../common/levels.js';
 import { SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { present } from '../common/runs.js';
 import { loadSchema } from '../common/schema.js';
 import { Sources } from '../common/sources.js';
+import { minimumLevel } from '../common/terms.js';
 import { now, SECOND, sleep, toMs } from '../common/time.js';
 import { access, accessEvents } from '../page/access.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';

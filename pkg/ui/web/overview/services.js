@@ -1,11 +1,11 @@
 // The table of services, or of namespaces, workloads or pods: worst first.
 
 import { RECORD } from '../common/fields.js';
-import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, levelWord } from '../common/levels.js';
 import { Line } from '../common/line.js';
 import { present, withError } from '../common/runs.js';
 import { errorsOf, sum } from '../common/steps.js';
+import { fieldTerm, minimumLevel } from '../common/terms.js';
 import { toMs } from '../common/time.js';
 import { Bars } from '../page/chart.js';
 import { arrange, button, closest, fill, h, setText, update } from '../page/dom.js';

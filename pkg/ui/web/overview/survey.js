@@ -1,12 +1,12 @@
 // The figures of the overview. After the first time, only the newest steps are counted.
 
 import { compare } from '../common/comparison.js';
-import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { alignedStart, boundsOf, spanOf, startOf } from '../common/range.js';
 import { detectLines, groupLines, loadShapes } from '../common/shapes.js';
 import { countSteps, errorsOf, stepSize, sum } from '../common/steps.js';
+import { fieldTerm, minimumLevel } from '../common/terms.js';
 import { MINUTE, now, SECOND, toMs, toTs } from '../common/time.js';
 import { Paced } from './paced.js';
 import { Rises } from './rises.js';

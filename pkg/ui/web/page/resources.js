@@ -1,12 +1,12 @@
 // The dialog that chooses streams by their labels: services, namespaces, workloads, pods.
 
 import { failureOf } from '../common/api.js';
-import { fieldTerm } from '../common/filter.js';
 import { hasKubernetes } from '../common/kubernetes.js';
 import { SERVICE_NAME, toLogql } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
 import { ROUTE } from '../common/request.js';
 import { loadSchema } from '../common/schema.js';
+import { fieldTerm } from '../common/terms.js';
 import { openDialog } from './dialog.js';
 import { button, fill, form, h, setText, textInput, update } from './dom.js';
 import { number } from './format.js';

@@ -1,9 +1,10 @@
 // The address of the page. It holds all that a colleague needs to see the same lines.
 
 import { labelName } from '../common/fields.js';
-import { fieldTerm, hasStrayOr, metricQueryOf, parseFilter, STRAY_OR, writeFilter } from '../common/filter.js';
+import { hasStrayOr, metricQueryOf, parseFilter, STRAY_OR, writeFilter } from '../common/filter.js';
 import { followedId, SERVICE_LABELS, searchesAttributes } from '../common/logql.js';
 import { isMeasure } from '../common/measures.js';
+import { fieldTerm } from '../common/terms.js';
 import { MINUTE, now, parseDuration, writeDuration } from '../common/time.js';
 import { notATime, parseEnd, parseTime } from './format.js';
 

@@ -3,10 +3,11 @@
 // A query may return only so many series. One that has more is split by characters of the names,
 // which needs no list of them and works for pods in metadata too.
 
-import { addTerms, fieldTerm, minimumLevel, ranksOf } from '../common/filter.js';
+import { addTerms } from '../common/filter.js';
 import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
 import { ERROR } from '../common/levels.js';
 import { matcher, toLogql } from '../common/logql.js';
+import { fieldTerm, minimumLevel, ranksOf } from '../common/terms.js';
 
 /** @import { Api, Count } from '../common/api.js' */
 /** @import { FieldTerm, Term } from '../common/filter.js' */

@@ -1,8 +1,8 @@
 // The tree of namespaces, workloads, pods and containers, and the filter for some of its nodes.
 
-import { escapeRegex, fieldTerm } from '../common/filter.js';
 import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
 import { matcher } from '../common/logql.js';
+import { escapeRegex, fieldTerm } from '../common/terms.js';
 
 /** @import { FieldTerm, Term } from '../common/filter.js' */
 /** @import { Labels } from '../common/line.js' */

@@ -1,6 +1,7 @@
 // The screen of one session: its lines, its filter, and its end.
 
-import { fieldTerm, parseFilter } from '../common/filter.js';
+import { parseFilter } from '../common/filter.js';
+import { fieldTerm } from '../common/terms.js';
 import { MINUTE, now, SECOND } from '../common/time.js';
 import { access, accessEvents } from '../page/access.js';
 import { copyText } from '../page/clipboard.js';

@@ -5,13 +5,13 @@
 
 import { Api, countQuery } from '../common/api.js';
 import { fieldsOf, isOnlyDetected, jsonFields } from '../common/fields.js';
-import { escapeRegex } from '../common/filter.js';
 import { toLogql } from '../common/logql.js';
 import { alignedStart, boundsOf } from '../common/range.js';
 import { REQUEST_FIELDS } from '../common/request.js';
 import { samplesByService } from '../common/sampling.js';
 import { loadSchema } from '../common/schema.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
+import { escapeRegex } from '../common/terms.js';
 import { sleep, toMs } from '../common/time.js';
 
 /** @import { Term } from '../common/filter.js' */

@@ -2,7 +2,6 @@
 
 import { unquote } from '../common/fields.js';
 import {
-  fieldTerm,
   filterOf,
   listTerm,
   metricQueryOf,
@@ -16,6 +15,7 @@ import {
 import { LEVELS } from '../common/levels.js';
 import { DETECTED_LABEL } from '../common/logql.js';
 import { magnitudeOf, NUMBER, operandOf } from '../common/magnitude.js';
+import { fieldTerm } from '../common/terms.js';
 import { formOf, unitOf } from '../explore/units.js';
 import { rewritesOf } from './habits.js';
 import { firstLogQuery, matchersOf, stringValue } from './logql-text.js';

@@ -4,13 +4,10 @@ import { failureOf } from '../common/api.js';
 import { labelName } from '../common/fields.js';
 import {
   addTerms,
-  escapeRegex,
-  fieldTerm,
   filterOf,
   hasStrayOr,
   parseFilter,
   QUOTED,
-  ranksOf,
   STRAY_OR,
   searchOf,
   tokensOf,
@@ -22,6 +19,7 @@ import {
 import { LEVELS, rankOf } from '../common/levels.js';
 import { magnitudeOf } from '../common/magnitude.js';
 import { sum } from '../common/steps.js';
+import { escapeRegex, fieldTerm, ranksOf } from '../common/terms.js';
 import { counted, number } from '../page/format.js';
 import { sampledValues } from './catalog.js';
 import { nearTerms } from './corrections.js';

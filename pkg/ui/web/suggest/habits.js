@@ -2,19 +2,18 @@
 
 import { labelName } from '../common/fields.js';
 import {
-  escapeRegex,
   filterOf,
   hasStrayOr,
   operatorAt,
   PARENTHESES,
   QUOTED,
-  ranksOf,
   searchOf,
   tokensOf,
   writeFilter,
 } from '../common/filter.js';
 import { DETECTED_LABEL, levelStage, matcher, PARSERS } from '../common/logql.js';
 import { REQUEST_FIELDS } from '../common/request.js';
+import { escapeRegex, ranksOf } from '../common/terms.js';
 import { nearest } from './near.js';
 
 /** @import { Term } from '../common/filter.js' */

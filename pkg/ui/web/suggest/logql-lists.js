@@ -1,8 +1,9 @@
 // Suggestions inside LogQL: labels and values of selectors, stages, fields and functions.
 
 import { failureOf } from '../common/api.js';
-import { escapeRegex, isMetricQuery } from '../common/filter.js';
+import { isMetricQuery } from '../common/filter.js';
 import { toLogql } from '../common/logql.js';
+import { escapeRegex } from '../common/terms.js';
 import { h } from '../page/dom.js';
 import { number } from '../page/format.js';
 import { nearQueries } from './corrections.js';

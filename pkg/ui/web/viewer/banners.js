@@ -1,9 +1,9 @@
 // Notices above the log. They hold for all lines below them.
 
-import { ranksOf } from '../common/filter.js';
 import { WARN } from '../common/levels.js';
 import { NO_REQUESTS } from '../common/schema.js';
 import { shapeTerm } from '../common/shapes.js';
+import { ranksOf } from '../common/terms.js';
 import { SECOND } from '../common/time.js';
 import { arrange, button, h, setText, update } from '../page/dom.js';
 import { describeAway, rate, share } from '../page/format.js';

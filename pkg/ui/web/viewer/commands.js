@@ -1,12 +1,13 @@
 // The commands of the viewer, and its menus.
 
 import { failureOf } from '../common/api.js';
-import { addTerms, minimumLevel, searchOf, writeFilter } from '../common/filter.js';
+import { addTerms, searchOf, writeFilter } from '../common/filter.js';
 import { DEBUG, ERROR, INFO, WARN } from '../common/levels.js';
 import { searchesAttributes } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
 import { loadSchema } from '../common/schema.js';
 import { NO_SHAPES, shapeTerm } from '../common/shapes.js';
+import { minimumLevel } from '../common/terms.js';
 import { MINUTE, SECOND, toMs } from '../common/time.js';
 import { withCommonCommands } from '../page/commands.js';
 import { openMenu } from '../page/dialog.js';

@@ -1,6 +1,6 @@
 // An opened entry: its stack traces, its fields by where they come from, and its raw text.
 
-import { fieldTerm } from '../common/filter.js';
+import { fieldTerm } from '../common/terms.js';
 import { toMs } from '../common/time.js';
 import { button, h } from '../page/dom.js';
 import { counted, dateTime, duration, number, zoneName } from '../page/format.js';

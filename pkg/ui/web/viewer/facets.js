@@ -1,8 +1,8 @@
 // The field list: which fields the lines have, and their most frequent values or their spread.
 
-import { fieldTerm } from '../common/filter.js';
 import { LEVEL_TITLES, LEVELS } from '../common/levels.js';
 import { operandOf } from '../common/magnitude.js';
+import { fieldTerm } from '../common/terms.js';
 import { SECOND } from '../common/time.js';
 import { arrange, button, fill, h, iconButton, moveFocus, setText, svg, update } from '../page/dom.js';
 import { counted, percent } from '../page/format.js';

@@ -1,10 +1,10 @@
 // Lines by time and level. Warnings and errors stand on the base line, the others hang below it on
 // a scale of their own. A drag zooms, a click goes to a time.
 
-import { ranksOf } from '../common/filter.js';
 import { DEBUG, ERROR, INFO, LEVEL_TITLES, LEVELS, UNKNOWN, WARN } from '../common/levels.js';
 import { findRise } from '../common/rise.js';
 import { errorsOf, sum } from '../common/steps.js';
+import { ranksOf } from '../common/terms.js';
 import { toTs } from '../common/time.js';
 import { Axis, Bars, levelTotals, timeTicks } from '../page/chart.js';
 import { button, h, setText, svg, update } from '../page/dom.js';

@@ -1,11 +1,11 @@
 // Dialogs that summarize the lines.
 
 import { countQuery, failureOf } from '../common/api.js';
-import { fieldTerm } from '../common/filter.js';
 import { LEVEL_TITLES } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { loadSchema, NO_REQUESTS } from '../common/schema.js';
 import { sum } from '../common/steps.js';
+import { fieldTerm } from '../common/terms.js';
 import { toTs } from '../common/time.js';
 import { levelTotals } from '../page/chart.js';
 import { openDialog } from '../page/dialog.js';

@@ -1,12 +1,12 @@
 // A window over the stored lines of one query and range: its state, and the parts that fill it.
 
-import { ranksOf } from '../common/filter.js';
 import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
 import { Sources } from '../common/sources.js';
 import { sum } from '../common/steps.js';
+import { ranksOf } from '../common/terms.js';
 import { earlier, later, nextTs, now, SECOND, toTs } from '../common/time.js';
 import { Counts } from './counts.js';
 import { Feed } from './feed.js';

@@ -2,12 +2,12 @@
 
 import { attributeNames, originOf } from '../common/attributes.js';
 import { fieldsOf, LEVEL_NAMES } from '../common/fields.js';
-import { fieldTerm, minimumLevel } from '../common/filter.js';
 import { idsOf } from '../common/ids.js';
 import { ERROR, rankOf } from '../common/levels.js';
 import { hashOf, identityOf, Line } from '../common/line.js';
 import { searchesAttributes, toLogql } from '../common/logql.js';
 import { detectLines, SHAPE } from '../common/shapes.js';
+import { fieldTerm, minimumLevel } from '../common/terms.js';
 import { nextTs, SECOND, toMs, toTs } from '../common/time.js';
 import { entryAt, entryStart } from './entries.js';
 import { Gap } from './store.js';

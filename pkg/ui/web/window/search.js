@@ -1,9 +1,9 @@
 // Searching the loaded lines, newest first and in slices, so that rows and frames go on meanwhile.
 
 import { attributesOf } from '../common/attributes.js';
-import { escapeRegex } from '../common/filter.js';
 import { Line } from '../common/line.js';
 import { matchTexts } from '../common/match.js';
+import { escapeRegex } from '../common/terms.js';
 import { SECOND, sleep } from '../common/time.js';
 
 /** @import { TextTerm } from '../common/filter.js' */
