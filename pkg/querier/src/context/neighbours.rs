@@ -35,10 +35,10 @@ use crate::query::line_budget::LineBudget;
 use crate::query::logs::{merge, with_tenant};
 
 /// Number of lines that cost about as much as a read.
-const LINES_PER_READ: usize = 2000;
+const LINES_PER_READ: usize = 300;
 
 /// Credit with which a sweep starts for each anchor after its first, in lines.
-const CREDIT_PER_ANCHOR: usize = 100;
+const CREDIT_PER_ANCHOR: usize = 20;
 
 /// Maximum credit, which carries a sweep over a pause between anchors. Tests use little.
 const MAX_CREDIT: usize = if cfg!(test) { 20 } else { 100_000 };
