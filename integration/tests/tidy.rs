@@ -43,10 +43,15 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("capture", "bucket filter golang logql meaning model private text visibility wire"),
     ("ingester", "golang logql model private store visibility wire"),
     ("querier", "golang logql meaning model visibility wire"),
-    ("config", "access golang ingester logql model private store visibility wire yaml"),
+    ("relabel", "golang yaml"),
+    ("rules", "golang logql meaning model text yaml"),
+    ("notify", "client golang model net private relabel text"),
+    ("ruler", "golang logql model notify querier rules store text visibility wire"),
+    ("config", "access golang ingester logql model notify private relabel store visibility wire yaml"),
     (
         "server",
-        "access capture cluster config golang ingester logql meaning model net oidc private querier sessions store text ui visibility wire",
+        "access capture cluster config golang ingester logql meaning model net notify oidc private querier ruler rules \
+         sessions store text ui visibility wire",
     ),
     ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),
@@ -56,12 +61,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("recorder", "capture client model net"),
     ("kube", "capture client model private recorder source"),
     ("agent", "client logql meaning model net private sessions source visibility wire"),
-    ("promtail", "agent client golang logql model net private source text wire yaml"),
+    ("promtail", "agent client golang logql model net private relabel source text wire yaml"),
     ("viewer", "capture client filter meaning model terminal wire"),
     (
         "tailwater",
-        "access agent bench capture client config filter kube meaning model net private promtail recorder server sessions source store terminal \
-         viewer visibility wire yaml",
+        "access agent bench capture client config filter kube meaning model net private promtail recorder rules server sessions source store \
+         terminal viewer visibility wire yaml",
     ),
     ("integration", ""),
     ("test-summary", ""),
@@ -77,13 +82,13 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
     ("oauth2", "oidc"),
     ("object_store", "bucket capture store"),
     ("pest", "logql"),
-    ("snap", "integration wire"),
+    ("snap", "integration notify wire"),
     ("tantivy", "store"),
     ("tonic", "cluster"),
 ];
 
 /// Crates that run without an asynchronous runtime.
-const WITHOUT_TOKIO: &str = "access filter golang logql model private sessions text visibility wire yaml";
+const WITHOUT_TOKIO: &str = "access filter golang logql model private relabel rules sessions text visibility wire yaml";
 
 fn short_name(name: &str) -> &str {
     name.strip_prefix("tailwater-").unwrap_or(name)

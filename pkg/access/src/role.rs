@@ -25,17 +25,20 @@ pub enum Right {
     Metrics,
     /// Deleting lines and listing everybody's tails; with all tenants, the server itself.
     Admin,
+    /// Changing and muting alerting and recording rules.
+    Rules,
 }
 
 impl Right {
     /// All rights with their names.
-    pub const ALL: [(&str, Self); 6] = [
+    pub const ALL: [(&str, Self); 7] = [
         ("push", Self::Push),
         ("read", Self::Read),
         ("stream", Self::Stream),
         ("agent", Self::Agent),
         ("metrics", Self::Metrics),
         ("admin", Self::Admin),
+        ("rules", Self::Rules),
     ];
 
     /// The name in the configuration.
@@ -51,6 +54,7 @@ impl Right {
             Self::Agent => "connect as an agent",
             Self::Metrics => "read metrics",
             Self::Admin => "administer",
+            Self::Rules => "change rules",
             Self::Push | Self::Read | Self::Stream => self.name(),
         }
     }
@@ -61,7 +65,7 @@ const BUILT_IN: [(&str, &[Right]); 5] = [
     ("read", &[Right::Read, Right::Stream]),
     ("agent", &[Right::Agent, Right::Push]),
     ("metrics", &[Right::Metrics]),
-    ("admin", &[Right::Push, Right::Read, Right::Stream, Right::Agent, Right::Metrics, Right::Admin]),
+    ("admin", &[Right::Push, Right::Read, Right::Stream, Right::Agent, Right::Metrics, Right::Admin, Right::Rules]),
 ];
 
 /// A role as configured.

@@ -4,11 +4,11 @@
 //! Invariant: secrets are neither printed nor logged.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
+pub use tailwater_private::Secret;
 use tailwater_private::url::{HIDDEN, hide_secrets};
 use tailwater_store::block::BlockVersion;
 use tailwater_store::objects::{self, BackendOption};
@@ -245,36 +245,6 @@ impl NamedValues for WalSync {
     const ALL: &[(&str, Self)] = &[("os", Self::Os), ("interval", Self::Interval), ("always", Self::Always)];
 }
 
-/// A text that is not printed.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Creates a secret.
-    #[must_use]
-    pub fn new(text: String) -> Self {
-        Self(text)
-    }
-
-    /// The secret text.
-    #[must_use]
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
-
-    /// Returns true if there is no secret.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_empty() { "none" } else { HIDDEN })
-    }
-}
-
 impl ValueFormat for Secret {
     type Value = Self;
 
@@ -284,7 +254,7 @@ impl ValueFormat for Secret {
         }
         match scalar(node, "a text")? {
             HIDDEN => Err(format!("{HIDDEN} is what /config shows instead of it; put the secret itself here")),
-            text => Ok(Self(text.to_owned())),
+            text => Ok(Self::new(text.to_owned())),
         }
     }
 

@@ -1,0 +1,59 @@
+//! The messages that rules produce.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tailwater_model::Timestamp;
+
+/// The value that marks the end of a series. It is a NaN that no calculation produces.
+pub const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
+
+/// The place of a rule within its tenant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RuleName {
+    /// The file, or the namespace of the API.
+    pub namespace: String,
+    /// Name of its group.
+    pub group: String,
+    /// Its own name.
+    pub rule: String,
+}
+
+/// One sending of an alert that fires or is resolved. Firing alerts are sent again and again.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Alert {
+    /// Receivers get the alerts of one rule together.
+    pub rule: RuleName,
+    /// Its identity, with `alertname` and without external labels.
+    pub labels: BTreeMap<String, String>,
+    /// Expanded texts.
+    pub annotations: BTreeMap<String, String>,
+    /// Time at which it began to fire.
+    pub starts_at: Timestamp,
+    /// Time of its end if it is resolved, or else the time until which this sending is valid.
+    pub ends_at: Timestamp,
+    /// True if it has ended.
+    pub is_resolved: bool,
+    /// True for the first sending of this state by any member. Receivers ignore the others until
+    /// `repeat` has passed, so that a restart notifies nobody twice.
+    pub is_new: bool,
+    /// True while its rule is muted. That concerns receivers, and not Alertmanagers.
+    pub is_muted: bool,
+    /// The link for Alertmanagers.
+    pub generator_url: String,
+    /// The link to its lines in the web page. Empty if the server does not know its address.
+    pub page_url: String,
+    /// The newest lines behind it, oldest first. They are foreign text.
+    pub lines: Vec<String>,
+}
+
+/// One value of a recorded series.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sample {
+    /// With `__name__`.
+    pub labels: BTreeMap<String, String>,
+    /// Time of the turn.
+    pub time: Timestamp,
+    /// The value, or [`STALE`].
+    pub value: f64,
+}

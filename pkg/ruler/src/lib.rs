@@ -1,0 +1,1 @@
+//! Runs alerting and recording rules.
