@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_model::format::format_count;
+use tailwater_relabel::Relabel;
 use tailwater_source::scrape::{self, Discovered, FileTarget};
 use tailwater_source::{KubernetesOptions, NoticeKind, Sink};
 use tailwater_yaml::Dialect;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 
 use crate::config::item::{Findings, Item};
-use crate::relabel::{self, Rules};
+use crate::relabel;
 
 /// Interval at which the files of `file_sd_configs` are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,9 +54,9 @@ pub(crate) fn targets_of(group: &Item<'_>) -> Vec<Discovered> {
 ///
 /// # Errors
 /// A text for the user if it has no path.
-pub(crate) fn resolve(target: Discovered, rules: &Rules) -> Result<Option<FileTarget>, &'static str> {
+pub(crate) fn resolve(target: Discovered, rules: &Relabel) -> Result<Option<FileTarget>, &'static str> {
     let is_here = |labels: &Discovered| labels.get("__host__").is_none_or(|host| *host == host_name());
-    let Some(mut labels) = rules.apply(target).filter(is_here) else { return Ok(None) };
+    let Some(mut labels) = relabel::apply(rules, target).filter(is_here) else { return Ok(None) };
 
     let path = labels.remove("__path__").ok_or("a target has no __path__, so nothing is read for it")?;
     let exclude = labels.remove("__path_exclude__").unwrap_or_default();
@@ -83,7 +84,7 @@ struct ListFile {
 /// The targets of each origin, and their union.
 struct Merged<'a> {
     name: &'a str,
-    rules: &'a Rules,
+    rules: &'a Relabel,
     sink: &'a Sink,
     parts: Mutex<BTreeMap<Origin, Vec<FileTarget>>>,
     targets: &'a watch::Sender<Vec<FileTarget>>,
@@ -115,7 +116,7 @@ impl Merged<'_> {
 }
 
 impl Discovery {
-    pub(crate) fn describe(&self, rules: &Rules) -> String {
+    pub(crate) fn describe(&self, rules: &Relabel) -> String {
         let fixed = self.fixed.iter().filter_map(|target| resolve(target.clone(), rules).ok().flatten());
         let mut parts: Vec<_> = fixed.map(|target| target.path).collect();
         parts.dedup();
@@ -143,7 +144,7 @@ impl Discovery {
     pub(crate) async fn run(
         &self,
         name: &str,
-        rules: &Rules,
+        rules: &Relabel,
         sink: &Sink,
         targets: &watch::Sender<Vec<FileTarget>>,
     ) -> Infallible {

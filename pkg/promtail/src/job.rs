@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tailwater_agent::{Agent, JobOptions, Route};
+use tailwater_relabel::Relabel;
 use tailwater_source::scrape::{self, Discovered, FileTarget, ForeignPositions, Input, Job};
 use tailwater_source::{Checkpoints, DockerOptions, FileFormat, NoticeKind, Options, Sink};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::job::{JobConfig, Source};
-use crate::relabel::{self, Rules};
+use crate::relabel;
 use crate::status::RunningJob;
 use crate::{Settings, receivers};
 
@@ -44,7 +45,7 @@ impl JobContext<'_> {
         let job_rules = Arc::clone(&rules);
         let relabel = Box::new(move |mut found: Discovered| {
             found.extend(fixed_labels.clone());
-            job_rules.apply(found).map(relabel::public)
+            relabel::apply(&job_rules, found).map(relabel::public)
         });
         let job = Job::new(&name, relabel, self.positions, &sink);
 
@@ -86,7 +87,7 @@ struct Reader {
     job: Arc<Job>,
     sink: Arc<Sink>,
     labels: Discovered,
-    rules: Arc<Rules>,
+    rules: Arc<Relabel>,
     targets: watch::Sender<Vec<FileTarget>>,
     own_paths: Vec<PathBuf>,
     jobs: usize,

@@ -8,6 +8,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use tailwater_golang::duration;
+pub(crate) use tailwater_relabel::is_label_name;
 use tailwater_yaml::{Node, Position, Yaml};
 
 /// Further findings are left out.
@@ -316,12 +317,6 @@ impl<'a> Item<'a> {
         }
         is_label_name(name)
     }
-}
-
-pub(crate) fn is_label_name(name: &str) -> bool {
-    !name.is_empty()
-        && !name.starts_with(|c: char| c.is_ascii_digit())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 /// The question whether a similar one of the `known` names was meant, or all of them.

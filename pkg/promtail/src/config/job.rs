@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use tailwater_agent::pipeline::Pipeline;
+use tailwater_relabel::Relabel;
 use tailwater_source::lines::EncodingChoice;
 use tailwater_source::scrape::{self, Compression, Decompression, Discovered};
 use tailwater_source::{ApiServer, KubernetesOptions};
@@ -15,7 +16,7 @@ use super::Server;
 use super::client::{Authorization, HTTP_KEYS, Secret, Tls};
 use super::item::Item;
 use crate::discovery::{self, Discovery, Pods};
-use crate::relabel::Rules;
+use crate::relabel;
 use crate::stages::{Scope, Surroundings};
 
 const KEYS: &str = "job_name pipeline_stages relabel_configs static_configs file_sd_configs kubernetes_sd_configs \
@@ -65,7 +66,7 @@ pub(crate) struct JobConfig {
     pub(crate) source: Source,
     /// The labels that the source gives every entry.
     pub(crate) labels: Discovered,
-    pub(crate) rules: Arc<Rules>,
+    pub(crate) rules: Arc<Relabel>,
     pub(crate) encoding: EncodingChoice,
     pub(crate) pipeline: Pipeline,
     stage_names: Vec<String>,
@@ -80,7 +81,7 @@ impl JobConfig {
             item.get("entry_parser").note("is ignored; the stages `docker` and `cri` parse the files of containers");
         }
 
-        let rules = Rules::parse(&item.get("relabel_configs"));
+        let rules = relabel::parse(&item.get("relabel_configs"));
         let key = SOURCES.into_iter().find(|key| is_given(&item.get(key)));
         let mut labels = key.filter(|key| !key.ends_with("_configs")).map(|key| item.get(key).get("labels").labels());
         let source = match key {
@@ -195,7 +196,7 @@ fn refuse_unsupported(job: &Item<'_>) -> bool {
     is_refused
 }
 
-fn parse_source(job: &Item<'_>, key: &str, rules: &Rules) -> Option<Source> {
+fn parse_source(job: &Item<'_>, key: &str, rules: &Relabel) -> Option<Source> {
     let item = job.get(key);
     let is_files = SOURCES[..FILE_SOURCES].contains(&key);
     let others = SOURCES[FILE_SOURCES..].iter().chain(&["windows_events"]);
@@ -244,7 +245,7 @@ fn with_host(address: &str) -> String {
     if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
 }
 
-fn parse_syslog(item: &Item<'_>, rules: &Rules) -> Option<scrape::Syslog> {
+fn parse_syslog(item: &Item<'_>, rules: &Relabel) -> Option<scrape::Syslog> {
     item.keys(
         "listen_address listen_protocol syslog_format idle_timeout max_message_length labels use_incoming_timestamp \
          use_rfc5424_message label_structured_data tls_config",
@@ -294,7 +295,7 @@ fn parse_engine(item: &Item<'_>) -> Option<(String, String)> {
     Some((item.get("host").required()?.replacen("http://", "tcp://", 1), filters))
 }
 
-fn parse_files(job: &Item<'_>, rules: &Rules) -> Option<Source> {
+fn parse_files(job: &Item<'_>, rules: &Relabel) -> Option<Source> {
     let mut discovery = Discovery::default();
     for group in job.get("static_configs").list() {
         let targets = discovery::targets_of(&group);
