@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::exec::TemplateData;
 use super::funcs::{FunctionCall, FunctionResult};
-use super::value::{ByteString, IntKind, ReflectValue, Value};
+use super::value::{ByteString, IntKind, ReflectValue, Value, text_member};
 
 /// Go's rule for `{{if}}`: zero, empty and nil are false, everything else is true.
 pub(super) fn truth(value: &Value<'_>, data: &TemplateData<'_>) -> bool {
@@ -19,9 +19,9 @@ pub(super) fn is_empty(value: &Value<'_>, data: &TemplateData<'_>) -> bool {
         Value::Int(_, n) => *n == 0,
         Value::Float(f) => *f == 0.0,
         Value::Text(text) => text.is_empty(),
-        Value::Time(_) => false,
+        Value::Time(_) | Value::Struct(_) => false,
         Value::List(items) => items.is_empty(),
-        Value::StringMap(map) => map.is_empty(),
+        Value::StringMap(map) | Value::TextMap(map) => map.is_empty(),
         Value::Labels => data.labels_len() == 0,
     }
 }
@@ -141,7 +141,7 @@ pub(super) fn len<'a>(call: &FunctionCall<'_, 'a>) -> FunctionResult<'a> {
     let len = match (call.args.first(), call.value(0)) {
         (_, Value::Text(text)) => text.len(),
         (_, Value::List(items)) => items.len(),
-        (_, Value::StringMap(map)) => map.len(),
+        (_, Value::StringMap(map) | Value::TextMap(map)) => map.len(),
         (_, Value::Labels) => call.data.labels_len(),
         (Some(ReflectValue { interface: true, .. }), Value::Nil) => return Err("len of nil pointer".to_owned()),
         (_, Value::Nil) => return Err("reflect: call of reflect.Value.Type on zero Value".to_owned()),
@@ -183,6 +183,7 @@ pub(super) fn index<'a>(call: &FunctionCall<'_, 'a>) -> FunctionResult<'a> {
                 Some(element) => ReflectValue::in_interface(element.clone()),
                 None => ReflectValue::NIL,
             },
+            Value::TextMap(map) => ReflectValue::plain(text_member(map, key(index)?)),
             Value::Labels => ReflectValue::plain(call.data.field(key(index)?)),
             other => return Err(format!("can't index item of type {}", other.type_name())),
         };

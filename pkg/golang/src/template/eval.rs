@@ -9,12 +9,12 @@ use std::sync::atomic::Ordering;
 
 use smallvec::SmallVec;
 
-use super::builtin;
 use super::exec::{Executor, MAX_VALUE_BYTES, STEP_COST};
 use super::funcs::{Function, FunctionBody, FunctionCall};
 use super::method::{self, Method};
 use super::node::{Command, ErrorSite, Number, Operand, OperandKind, Pipe};
-use super::value::{IntKind, ParamType, ReflectValue, Value};
+use super::value::{IntKind, ParamType, ReflectValue, Value, text_member};
+use super::{alert, builtin};
 use crate::regex::{self, CaptureRegex};
 
 /// Cost of compiling a regular expression.
@@ -193,6 +193,8 @@ impl<'a> Executor<'a, '_> {
             Value::StringMap(map) => {
                 map.get(name.as_bytes()).map_or(ReflectValue::NIL, |v| ReflectValue::in_interface(v.clone()))
             }
+            Value::TextMap(map) => ReflectValue::plain(text_member(map, name.as_bytes())),
+            Value::Struct(of) if let Some(value) = of.field(name) => ReflectValue::plain(value.clone()),
             _ => return self.fail(format!("can't evaluate field {name} in type {}", receiver.type_name())),
         };
         if !args.is_empty() || last.is_some() {
@@ -268,6 +270,11 @@ impl<'a> Executor<'a, '_> {
         let FunctionBody::Plain(run) = &function.run else { return Ok(ReflectValue::INVALID) };
         let size = |value: &Value<'_>| if let Value::Text(text) = value { text.len() as u64 } else { 0 };
         self.spend(args.iter().map(|a| size(&a.value)).sum::<u64>())?;
+        if self.alert.is_some() {
+            for arg in args {
+                self.spend(alert::argument_cost(function, &arg.value))?;
+            }
+        }
         let compiled;
         let regex = match (function.takes_regex(), args.first()) {
             (true, Some(ReflectValue { value: Value::Text(pattern), .. })) => {
@@ -286,7 +293,8 @@ impl<'a> Executor<'a, '_> {
             ("call", None, Some(arg)) => self.shown(&arg.value),
             _ => String::new(),
         };
-        let call = FunctionCall { args, data: self.data, printer: &self.printer, regex, callee: &callee };
+        let call =
+            FunctionCall { args, data: self.data, alert: self.alert, printer: &self.printer, regex, callee: &callee };
         match run(&call) {
             Ok(answer) => {
                 let len = size(&answer.value);
@@ -295,6 +303,9 @@ impl<'a> Executor<'a, '_> {
                     return self.fail(format!("error calling {}: text too long", function.name));
                 }
                 self.spend(len + tree_cost(&answer.value))?;
+                if self.alert.is_some() {
+                    self.spend(alert::result_cost(function, &answer.value))?;
+                }
                 Ok(answer)
             }
             Err(message) => {

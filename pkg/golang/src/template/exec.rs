@@ -8,6 +8,7 @@
 //!   truncate them.
 
 use super::Template;
+use super::alert::AlertData;
 use super::builtin;
 use super::format::Printer;
 use super::node::{self, Branch, ErrorSite, Node, Pipe};
@@ -84,6 +85,8 @@ enum ListFlow {
 pub(super) struct Executor<'a, 'o> {
     pub(super) template: &'a Template,
     pub(super) data: &'a TemplateData<'a>,
+    /// Input of the template of an alert.
+    pub(super) alert: Option<&'a AlertData<'a>>,
     pub(super) printer: Printer<'o>,
     /// Name of the executing template, for errors.
     pub(super) name: &'a [u8],
@@ -96,13 +99,19 @@ pub(super) struct Executor<'a, 'o> {
     pub(super) start: usize,
 }
 
-pub(super) fn execute<'a>(template: &'a Template, data: &'a TemplateData<'a>, out: &mut Vec<u8>) -> Result<(), String> {
+pub(super) fn execute<'a>(
+    template: &'a Template,
+    data: &'a TemplateData<'a>,
+    alert: Option<&'a AlertData<'a>>,
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
     let Some(main) = template.trees.last() else { return Ok(()) };
     let start = out.len();
     let each = |visit: &mut dyn FnMut(&[u8], &[u8])| data.labels.each(visit);
     let mut executor = Executor {
         template,
         data,
+        alert,
         printer: Printer::new(&each),
         name: &main.name,
         at: None,
@@ -112,7 +121,10 @@ pub(super) fn execute<'a>(template: &'a Template, data: &'a TemplateData<'a>, ou
         out,
         start,
     };
-    let dot = ReflectValue::plain(Value::Labels);
+    let dot = match alert {
+        Some(alert) => alert.declare(&mut executor.variables),
+        None => ReflectValue::plain(Value::Labels),
+    };
     executor.list(&dot, &main.list).map(|_| ())
 }
 
@@ -242,7 +254,7 @@ impl<'a> Executor<'a, '_> {
                     }
                 }
             }
-            Value::StringMap(map) => {
+            Value::StringMap(map) | Value::TextMap(map) => {
                 for (name, item) in map.iter() {
                     let name = ReflectValue::plain(Value::text(&**name));
                     if !once(self, name, ReflectValue::in_interface(item.clone()))? {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::exec::MAX_VALUE_BYTES;
 use super::format_number::{float, integer};
 use super::value::{IntKind, Value};
 use crate::duration;
@@ -92,7 +93,7 @@ impl<'l> Printer<'l> {
             } else if let Some(value) = args.get(next) {
                 next += 1;
                 if verb == 'v' {
-                    // Both flags differ only for structs, which templates do not have.
+                    // The names of a struct's fields, which `%+v` asks for, are not printed.
                     flags.go_syntax = std::mem::take(&mut flags.sharp);
                     flags.plus = false;
                 }
@@ -169,15 +170,15 @@ impl<'l> Printer<'l> {
                 let (open, separator, close): (&[u8], &[u8], &[u8]) =
                     if flags.go_syntax { (b"[]interface {}{", b", ", b"}") } else { (b"[", b" ", b"]") };
                 out.extend_from_slice(open);
-                for (i, item) in items.iter().enumerate() {
-                    if i > 0 {
-                        out.extend_from_slice(separator);
-                    }
-                    self.element(item, verb, flags, out);
-                }
+                self.elements(items.iter(), separator, verb, flags, out);
                 out.extend_from_slice(close);
             }
-            Value::StringMap(map) => {
+            Value::Struct(of) => {
+                out.push(b'{');
+                self.elements(of.fields.iter().map(|(_, field)| field), b" ", verb, flags, out);
+                out.push(b'}');
+            }
+            Value::StringMap(map) | Value::TextMap(map) => {
                 self.map(value, verb, flags, map.iter().map(|(k, v)| (&**k, v)), out);
             }
             Value::Labels => {
@@ -189,6 +190,27 @@ impl<'l> Printer<'l> {
                 self.map(value, verb, flags, values.iter().map(|(k, v)| (*k, v)), out);
             }
             _ => self.bad_verb(value, verb, out),
+        }
+    }
+
+    /// Stops once the text is too long for any use, because a width pads each element.
+    fn elements<'v, 'a: 'v>(
+        &self,
+        elements: impl Iterator<Item = &'v Value<'a>>,
+        separator: &[u8],
+        verb: char,
+        flags: FormatFlags,
+        out: &mut Vec<u8>,
+    ) {
+        let limit = out.len() + MAX_VALUE_BYTES;
+        for (i, element) in elements.enumerate() {
+            if out.len() > limit {
+                break;
+            }
+            if i > 0 {
+                out.extend_from_slice(separator);
+            }
+            self.element(element, verb, flags, out);
         }
     }
 
@@ -206,7 +228,11 @@ impl<'l> Printer<'l> {
         } else {
             out.extend_from_slice(b"map[");
         }
+        let limit = out.len() + MAX_VALUE_BYTES;
         for (i, (name, element)) in pairs.enumerate() {
+            if out.len() > limit {
+                break;
+            }
             if i > 0 {
                 out.extend_from_slice(if flags.go_syntax { b", " } else { b" " });
             }

@@ -1,5 +1,6 @@
 //! Template functions: a table of names and types, and the functions on text, time and choice.
 
+use super::alert::AlertData;
 use super::exec::{MAX_VALUE_BYTES, TemplateData};
 use super::format::Printer;
 use super::math::{Decimal, round, to_float, to_int};
@@ -14,6 +15,7 @@ use crate::{bytes, duration, layout, number};
 pub(super) struct FunctionCall<'c, 'a> {
     pub(super) args: &'c [ReflectValue<'a>],
     pub(super) data: &'c TemplateData<'a>,
+    pub(super) alert: Option<&'c AlertData<'a>>,
     pub(super) printer: &'c Printer<'c>,
     /// Compiled first argument, if it is a regular expression.
     pub(super) regex: Option<&'c Result<CaptureRegex, String>>,
@@ -40,7 +42,7 @@ impl std::fmt::Debug for Function {
 impl Function {
     /// Returns true if the first argument is a regular expression.
     pub(super) fn takes_regex(&self) -> bool {
-        self.name.starts_with("regex") || self.name == "count"
+        self.name.starts_with("regex") || matches!(self.name, "count" | "match" | "reReplaceAll")
     }
 }
 
@@ -131,11 +133,11 @@ pub(super) fn bool<'a>(b: bool) -> FunctionResult<'a> {
     Ok(ReflectValue::plain(Value::Bool(b)))
 }
 
-fn float<'a>(value: f64) -> FunctionResult<'a> {
+pub(super) fn float<'a>(value: f64) -> FunctionResult<'a> {
     Ok(ReflectValue::plain(Value::Float(value)))
 }
 
-fn time<'a>(time: Time) -> FunctionResult<'a> {
+pub(super) fn time<'a>(time: Time) -> FunctionResult<'a> {
     Ok(ReflectValue::plain(Value::Time(time)))
 }
 
@@ -147,12 +149,16 @@ fn decimal_text<'a>(n: i64) -> FunctionResult<'a> {
 pub(super) type Lookup = fn(&str) -> Option<&'static Function>;
 
 pub(super) fn find(name: &str) -> Option<&'static Function> {
-    FUNCTIONS.iter().find(|f| f.name == name)
+    FUNCTIONS.iter().find(|f| f.name == name).or_else(|| find_builtin(name))
+}
+
+pub(super) fn find_builtin(name: &str) -> Option<&'static Function> {
+    BUILTINS.iter().find(|f| f.name == name)
 }
 
 pub(super) const TEXT: &[ParamType] = &[ParamType::Text];
 pub(super) const TEXTS: &[ParamType] = &[ParamType::Text, ParamType::Text];
-const TEXTS3: &[ParamType] = &[ParamType::Text, ParamType::Text, ParamType::Text];
+pub(super) const TEXTS3: &[ParamType] = &[ParamType::Text, ParamType::Text, ParamType::Text];
 pub(super) const INT_TEXT: &[ParamType] = &[ParamType::Int, ParamType::Text];
 pub(super) const ANY: &[ParamType] = &[ParamType::Any];
 pub(super) const ANYS: &[ParamType] = &[ParamType::Any, ParamType::Any];
@@ -181,12 +187,8 @@ const fn short_circuit(name: &'static str, on: bool) -> Function {
     Function { name, params: REFLECT, variadic: Some(ParamType::Reflect), run: FunctionBody::ShortCircuit(on) }
 }
 
-static FUNCTIONS: &[Function] = &[
-    // Current line.
-    fixed("__line__", &[], |c| Ok(ReflectValue::plain(Value::borrowed(c.data.line)))),
-    fixed("__timestamp__", &[], |c| time(Time::from_nanos(c.data.timestamp))),
-    fixed("now", &[], |c| time(Time::from_nanos(c.data.now))),
-    // Functions of Go's template package.
+/// Functions of Go's template package.
+static BUILTINS: &[Function] = &[
     short_circuit("and", false),
     short_circuit("or", true),
     variadic("call", REFLECT, ParamType::Reflect, builtin::call),
@@ -225,6 +227,13 @@ static FUNCTIONS: &[Function] = &[
     }),
     variadic("slice", REFLECT, ParamType::Reflect, builtin::slice),
     variadic("urlquery", &[], ParamType::Any, |c| answer(encode::query_escape(&builtin::joined(c)))),
+];
+
+static FUNCTIONS: &[Function] = &[
+    // Current line.
+    fixed("__line__", &[], |c| Ok(ReflectValue::plain(Value::borrowed(c.data.line)))),
+    fixed("__timestamp__", &[], |c| time(Time::from_nanos(c.data.timestamp))),
+    fixed("now", &[], |c| time(Time::from_nanos(c.data.now))),
     // Text.
     fixed("ToLower", TEXT, |c| answer(text::lower(c.text(0)))),
     fixed("ToUpper", TEXT, |c| answer(text::upper(c.text(0)))),

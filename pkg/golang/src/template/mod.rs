@@ -1,5 +1,5 @@
-//! Go's `text/template` with Loki's functions, for `line_format` and `label_format`, and with
-//! Promtail's.
+//! Go's `text/template` with Loki's functions, for `line_format` and `label_format`, with
+//! Promtail's, and with those of alerts.
 //!
 //! Invariants:
 //! * Output and errors are Go's, including the text, row, column and node of an error.
@@ -8,6 +8,7 @@
 //! * Execution is bounded in work, output and depth. It takes the current time and the labels as
 //!   input. The local zone is UTC.
 
+mod alert;
 mod builtin;
 mod date;
 mod encode;
@@ -26,6 +27,7 @@ mod sprig;
 mod text;
 mod value;
 
+pub use alert::{AlertData, AlertTemplate, QueryFunction};
 pub use exec::{LabelLookup, TemplateData};
 
 use std::sync::atomic::AtomicUsize;
@@ -49,17 +51,18 @@ impl Template {
     /// Parses a template. `name` appears in error texts (`line` or `label`). The error is Go's
     /// text: `template: line:1: …`.
     pub fn parse(name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<Self, String> {
-        Self::parse_with(name, text.as_ref(), funcs::find)
+        Self::parse_with(name, text.as_ref(), funcs::find, &[])
     }
 
     /// Like [`Self::parse`], with the hash functions of Promtail and more of the library sprig.
     pub fn parse_with_sprig(name: &str, text: &str) -> Result<Self, String> {
-        Self::parse_with(name, text.as_bytes(), sprig::find)
+        Self::parse_with(name, text.as_bytes(), sprig::find, &[])
     }
 
-    fn parse_with(name: &str, text: &[u8], functions: funcs::Lookup) -> Result<Self, String> {
+    fn parse_with(name: &str, text: &[u8], functions: funcs::Lookup, variables: &[&str]) -> Result<Self, String> {
         let source: Box<[u8]> = text.into();
-        let trees = parse::parse(name, &source, functions).map_err(|message| format!("template: {message}"))?;
+        let trees =
+            parse::parse(name, &source, functions, variables).map_err(|message| format!("template: {message}"))?;
         let single_field = trees.last().and_then(|tree| single_field(&tree.list));
         Ok(Self { name: name.into(), source, trees, single_field, regex_bytes: AtomicUsize::new(0) })
     }
@@ -86,7 +89,7 @@ impl Template {
     /// error is Go's text, with row, column and node.
     pub fn execute(&self, data: &TemplateData<'_>, out: &mut Vec<u8>) -> Result<(), String> {
         let start = out.len();
-        let result = exec::execute(self, data, out);
+        let result = exec::execute(self, data, None, out);
         if result.is_err() {
             out.truncate(start);
         }

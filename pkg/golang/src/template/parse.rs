@@ -55,8 +55,13 @@ struct Parser<'t> {
 }
 
 /// Parses a template and the templates it defines; the main one is last. The error is Go's text
-/// without the prefix `template: `.
-pub(super) fn parse(name: &str, text: &[u8], functions: funcs::Lookup) -> Result<Vec<Tree>, String> {
+/// without the prefix `template: `. The main one may use `variables` without declaring them.
+pub(super) fn parse(
+    name: &str,
+    text: &[u8],
+    functions: funcs::Lookup,
+    variables: &[&str],
+) -> Result<Vec<Tree>, String> {
     let none = Token { kind: TokenKind::Eof, pos: 0, text: Box::default(), line: 1 };
     let mut parser = Parser {
         name,
@@ -64,7 +69,7 @@ pub(super) fn parse(name: &str, text: &[u8], functions: funcs::Lookup) -> Result
         lexer: Lexer::new(text),
         tokens: [none.clone(), none.clone(), none],
         peeked: 0,
-        variables: vec!["$".into()],
+        variables: ["$"].iter().chain(variables).map(|&name| name.into()).collect(),
         action_line: 0,
         range_depth: 0,
         nesting: 0,

@@ -245,7 +245,7 @@ fn write_json(call: &FunctionCall<'_, '_>, value: &Value<'_>, escapes_html: bool
         Value::Text(text) => crate::quote::write_json(text, escapes_html, out),
         Value::Time(_) => crate::quote::write_json(&shown(call, value), escapes_html, out),
         Value::Float(number) => out.extend_from_slice(number::format_f(*number).as_bytes()),
-        Value::Bool(_) | Value::Int(..) => call.printer.value(value, out),
+        Value::Bool(_) | Value::Int(..) | Value::Struct(_) => call.printer.value(value, out),
         Value::List(items) => {
             out.push(b'[');
             for (index, item) in items.iter().enumerate() {
@@ -254,7 +254,7 @@ fn write_json(call: &FunctionCall<'_, '_>, value: &Value<'_>, escapes_html: bool
             }
             out.push(b']');
         }
-        Value::StringMap(map) => write_map(map, out),
+        Value::StringMap(map) | Value::TextMap(map) => write_map(map, out),
         Value::Labels => {
             let mut map = StringMap::new();
             call.data.labels.each(&mut |name, text| drop(map.insert(name.into(), Value::text(text))));

@@ -76,6 +76,24 @@ impl std::ops::Deref for ByteString<'_> {
 /// Map with string keys, sorted as Go prints and iterates it.
 pub(super) type StringMap<'a> = BTreeMap<Box<[u8]>, Value<'a>>;
 
+/// Value of a Go struct.
+#[derive(Debug)]
+pub(super) struct Struct<'a> {
+    pub(super) type_name: &'static str,
+    pub(super) fields: Vec<(&'static str, Value<'a>)>,
+}
+
+impl<'a> Struct<'a> {
+    pub(super) fn field(&self, name: &str) -> Option<&Value<'a>> {
+        self.fields.iter().find(|(field, _)| *field == name).map(|(_, value)| value)
+    }
+}
+
+/// Returns a member of a [`Value::TextMap`].
+pub(super) fn text_member<'a>(map: &StringMap<'a>, key: &[u8]) -> Value<'a> {
+    map.get(key).cloned().unwrap_or(Value::borrowed(b""))
+}
+
 /// Dynamic value.
 #[derive(Clone, Debug)]
 pub(super) enum Value<'a> {
@@ -87,6 +105,9 @@ pub(super) enum Value<'a> {
     Time(Time),
     List(Rc<[Value<'a>]>),
     StringMap(Rc<StringMap<'a>>),
+    /// Map of strings, in which a missing key is the empty text.
+    TextMap(Rc<StringMap<'a>>),
+    Struct(Rc<Struct<'a>>),
     /// Labels, as a map of strings.
     Labels,
 }
@@ -125,7 +146,8 @@ impl<'a> Value<'a> {
             Self::Time(_) => "time.Time",
             Self::List(_) => "[]interface {}",
             Self::StringMap(_) => "map[string]interface {}",
-            Self::Labels => "map[string]string",
+            Self::Struct(of) => of.type_name,
+            Self::TextMap(_) | Self::Labels => "map[string]string",
         }
     }
 }
