@@ -12,6 +12,7 @@ mod verbatim;
 
 pub use aliases::check_aliases;
 pub use tree::{Node, Pair, Position, Yaml};
+pub use verbatim::second_document;
 
 /// The rules by which a text becomes a tree. Both resolve aliases and merge the maps of `<<`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,8 +20,8 @@ pub enum Dialect {
     /// The rules of a server's files. Numbers and booleans get one spelling, so `0x10` is `16` and
     /// `yes` is `true`. A repeated key and a second document are errors.
     Checked,
-    /// The rules of Promtail's files. Scalars keep their spelling, repeated keys remain for the
-    /// caller to report, and only the first document is read.
+    /// The rules of Promtail's files and of rule files. Scalars keep their spelling, repeated keys
+    /// remain for the caller to report, and only the first document is read.
     Verbatim,
 }
 

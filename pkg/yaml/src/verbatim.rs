@@ -92,6 +92,33 @@ pub(crate) fn parse(text: &str) -> Result<Node, Error> {
     Ok(Node::default())
 }
 
+/// Returns the place of the first content that follows the first document, valid or not. Empty
+/// documents do not count.
+pub fn second_document(text: &str) -> Option<Position> {
+    if !text.contains("---") && !text.contains("...") {
+        return None;
+    }
+
+    let mut is_after_first = false;
+    for event in Parser::new_from_str(text) {
+        let start = match event {
+            Ok((Event::DocumentEnd, _)) => {
+                is_after_first = true;
+                continue;
+            }
+            Ok((Event::Scalar(text, ScalarStyle::Plain, ..), _)) if NULLS.contains(&&*text) => continue,
+            Ok((Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..), span)) => span.start,
+            Ok(_) => continue,
+            Err(error) if is_after_first => *error.marker(),
+            Err(_) => return None,
+        };
+        if is_after_first {
+            return Some(Position { line: start.line(), column: start.col() + 1 });
+        }
+    }
+    None
+}
+
 /// Pairs keys with values. The maps of `<<` follow, without the keys that are already there.
 fn merged_pairs(children: Vec<Node>) -> Vec<Pair> {
     let mut own = Vec::new();
