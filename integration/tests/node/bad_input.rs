@@ -449,11 +449,11 @@ limits_config:
   retention_period: 168h
   max_line_size: 64KB
 ruler:
-  alertmanager_url: http://localhost:9093
+  rule_path: /tmp/rules
 ";
     let server = Server::with_config(yaml).await;
     let log = server.log();
-    for key in ["schema_config", "ruler", "common", "limits_config.retention_period"] {
+    for key in ["schema_config", "ruler.rule_path", "common", "limits_config.retention_period"] {
         assert!(log.contains(key), "no warning names {key}:\n{log}");
     }
     let config = server.client().get("/config").await.text();

@@ -17,6 +17,7 @@ async fn imported_file_starts_a_server_without_warnings() {
     let output = command(["config", "import", "loki.yaml"]).current_dir(folder.path()).output().await.unwrap();
     assert!(output.status.success() && output.stderr.starts_with(b"decide: server.http_listen_address"), "{output:?}");
     let server = Server::with_config(&String::from_utf8(output.stdout).unwrap()).await;
-    assert!(server.client().get("/config?mode=diff").await.text().contains("query_timeout: 5m"));
+    let diff = server.client().get("/config?mode=diff").await.text();
+    assert!(diff.contains("query_timeout: 5m") && diff.contains("http://localhost:9093"), "{diff}");
     assert!(!server.log().contains("level=warn"), "{}", server.log());
 }

@@ -377,7 +377,7 @@ pub(super) fn check_redact<'a>(
 pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)> {
     let auth = &config.auth;
     let mut errors = Vec::new();
-    let overrides = config.runtime_config.overrides.as_ref().unwrap_or(&config.overrides);
+    let overrides = config.runtime_config.overrides.as_ref().map_or(&config.overrides, |all| &all.limits);
     match config.redaction_patterns.redactor(&config.limits.redact) {
         Err(error) => errors.push(("limits_config.redact", error.to_string())),
         Ok(_) => errors.extend(check_redact(config, overrides).map(|what| ("overrides", what))),
@@ -434,7 +434,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 
 /// Returns true if the limits of some tenant make a label a secret by its name.
 fn is_replaced_on_arrival(config: &Config, label: &str) -> bool {
-    let overrides = config.runtime_config.overrides.as_ref().unwrap_or(&config.overrides);
+    let overrides = config.runtime_config.overrides.as_ref().map_or(&config.overrides, |all| &all.limits);
     overrides.values().chain([&config.limits]).any(|limits| {
         let redactor = config.redaction_patterns.redactor(&limits.redact).ok().flatten();
         let is_kept = limits.redact_keep_labels.iter().any(|kept| kept == label);

@@ -155,7 +155,8 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
             "ingester.max_block_age" | "ingester.target_block_mb" | "ingester.min_block_mb" | "ingester.max_held_mb"
         );
 
-    if path.starts_with("auth.") && !config.auth.is_on() {
+    let is_for_rules = path == "auth.roles" && !config.ruler.role.is_empty();
+    if path.starts_with("auth.") && !config.auth.is_on() && !is_for_rules {
         return Some("none of auth.tokens_file, auth.jwt and auth.oidc is set: anybody can read and write everything");
     }
 

@@ -58,6 +58,7 @@ impl ValueFormat for Targets {
             (true, true) => Ok(Target::All),
             (true, false) => Ok(Target::Ingester),
             (false, true) => Ok(Target::Querier),
+            (false, false) if has(&["ruler"]) => Ok(Target::Querier),
             (false, false) => {
                 Choice::parse(node).map_err(|what| format!("{what}; these include Loki's other components"))
             }

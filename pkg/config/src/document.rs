@@ -1,8 +1,9 @@
 //! A configuration file as settings with positions, and the report of what is wrong with them.
 
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tailwater_yaml::{Node, Pair, Yaml};
+use tailwater_yaml::{Node, Pair, Position, Yaml};
 
 use super::variables::{self, Environment};
 use super::{ConfigError, suggest};
@@ -110,6 +111,11 @@ impl Setting {
         }
     }
 
+    /// A part of the value as a setting of the same origin.
+    pub(super) fn part(&self, path: &str, value: Yaml) -> Self {
+        Self { value, key_at: self.key_at.clone(), unset: self.unset.clone(), ..Self::new(path, "", &self.at) }
+    }
+
     /// The value as a name or password. Empty if it is no single value.
     pub(super) fn text(&self) -> &str {
         self.spelling.as_deref().or(self.value.text()).unwrap_or_default().trim()
@@ -125,7 +131,10 @@ impl Setting {
 /// A parsed file.
 pub(super) struct Document<'a> {
     name: &'a str,
+    text: &'a str,
     lines: Vec<&'a str>,
+    /// The scalars as they are written. The file is parsed again once they are needed.
+    spellings: OnceCell<BTreeMap<Position, String>>,
     environment: &'a Environment,
     root: Yaml,
     /// True if references are hidden instead of expanded, for an import.
@@ -140,7 +149,15 @@ impl<'a> Document<'a> {
             report.error(&at, format!("not YAML: {error}{}", tailwater_yaml::no_break_space_hint(text)));
             Yaml::Null
         });
-        Self { name, lines: text.lines().collect(), environment, root, hides_references: false }
+        Self {
+            name,
+            text,
+            lines: text.lines().collect(),
+            spellings: OnceCell::new(),
+            environment,
+            root,
+            hides_references: false,
+        }
     }
 
     /// The keys at the top level.
@@ -193,6 +210,51 @@ impl<'a> Document<'a> {
     /// Like [`Document::setting`], without expanding variables.
     pub(super) fn literal_setting(&self, path: String, pair: &Pair) -> Setting {
         Setting { value: pair.1.value.clone(), unexpanded: None, unset: BTreeSet::new(), ..self.setting(path, pair) }
+    }
+
+    /// Like [`Document::setting`], for texts that YAML may take for numbers or booleans. A single
+    /// value has its [`Setting::spelling`], and those in a list or a map are as they are written.
+    pub(super) fn spelled_setting(&self, path: String, pair: &Pair) -> Setting {
+        if pair.1.value.text().is_some() {
+            return Setting { spelling: self.other_spelling(&pair.1), ..self.setting(path, pair) };
+        }
+
+        let mut spelled = pair.clone();
+        self.respell(&mut spelled.1);
+        self.setting(path, &spelled)
+    }
+
+    /// Like [`Document::key`], for names that YAML may take for numbers or booleans.
+    pub(super) fn spelled_key(&self, pair: &Pair) -> String {
+        self.other_spelling(&pair.0).unwrap_or_else(|| self.key(pair))
+    }
+
+    fn respell(&self, node: &mut Node) {
+        if let Some(spelling) = self.other_spelling(node) {
+            node.value = Yaml::Scalar(spelling);
+        }
+
+        match &mut node.value {
+            Yaml::Null | Yaml::Scalar(_) => {}
+            Yaml::List(items) => {
+                for item in items {
+                    self.respell(item);
+                }
+            }
+            Yaml::Map(pairs) => {
+                for (key, value) in pairs {
+                    self.respell(key);
+                    self.respell(value);
+                }
+            }
+        }
+    }
+
+    /// The spelling of a number or a boolean, if the parser has changed it.
+    fn other_spelling(&self, node: &Node) -> Option<String> {
+        let text = node.value.text().filter(|text| matches!(*text, "true" | "false") || text.parse::<f64>().is_ok())?;
+        let spellings = self.spellings.get_or_init(|| variables::spellings(self.text));
+        spellings.get(&node.definition).filter(|spelling| *spelling != text).cloned()
     }
 
     pub(super) fn position(&self, node: &Node) -> String {

@@ -31,7 +31,7 @@ pub(super) struct Key<T> {
     pub(super) set: fn(&mut T, &Yaml) -> Result<(), String>,
 }
 
-macro_rules! keys {
+macro_rules! key_table {
     ($of:ty; $( $path:literal => $($field:ident).+ : $unit:ty ),* $(,)?) => {
         &[$( Key {
             path: $path,
@@ -42,9 +42,10 @@ macro_rules! keys {
         } ),*]
     };
 }
+pub(super) use key_table;
 
-/// All settings except limits.
-pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
+/// All settings except limits and those of the ruler.
+pub(super) const CONFIG_KEYS: &[Key<Config>] = key_table! { Config;
     "target" => target: Targets,
     "auth_enabled" => auth_enabled: OptionalFlag,
     "no_auth_tenant" => no_auth_tenant: Text,
@@ -197,7 +198,7 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = keys! { Config;
 };
 
 /// The limits in `limits_config`. `overrides` can set them per tenant.
-pub(super) const LIMIT_KEYS: &[Key<Limits>] = keys! { Limits;
+pub(super) const LIMIT_KEYS: &[Key<Limits>] = key_table! { Limits;
     "ingestion_rate_mb" => ingestion_rate_mb: Mebibytes,
     "ingestion_burst_size_mb" => ingestion_burst_size_mb: Mebibytes,
     "max_line_size" => max_line_size: Size<usize>,

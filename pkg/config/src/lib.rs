@@ -3,7 +3,7 @@
 //!
 //! Settings that exist in Loki have Loki's key and position. Other keys of Loki are translated or
 //! listed in a warning; see [`loki`]. Any other unknown key is an error that contains the key, its
-//! position and the most similar known key.
+//! position and the most similar known key. The settings of the [`ruler`] are never errors.
 
 mod auth;
 mod check;
@@ -25,6 +25,7 @@ mod print;
 mod reference_tests;
 mod relocation;
 mod retention;
+mod ruler;
 mod sessions;
 mod storage;
 mod suggest;
@@ -47,10 +48,11 @@ use document::Setting;
 pub use file::{decode_text, read_bytes, read_text};
 pub use import::ImportedConfig;
 use loader::Loader;
-pub use overrides::RuntimeConfig;
+pub use overrides::{RulerLimitsOf, RuntimeConfig};
 pub use print::PrintMode;
 pub use relocation::Relocation;
 use relocation::StoredData;
+pub use ruler::{RuleStorage, RulerConfig, RulerLimits};
 pub use sessions::{AgentsConfig, SessionsConfig};
 pub use storage::{CompactorConfig, S3Config, Secret, StorageConfig, WalConfig, WalSync};
 pub use variables::environment;
@@ -95,6 +97,8 @@ pub struct Config {
     pub querier: QuerierConfig,
     /// Read endpoints.
     pub frontend: FrontendConfig,
+    /// Alerting and recording rules.
+    pub ruler: RulerConfig,
     /// Limits of tenants without an entry in `overrides`.
     pub limits: Limits,
     /// Limits of individual tenants.
@@ -307,6 +311,7 @@ impl Default for Config {
                 max_outstanding_per_tenant: 2048,
                 compress_responses: true,
             },
+            ruler: RulerConfig::default(),
             limits: Limits::default(),
             overrides: BTreeMap::new(),
             runtime_config: RuntimeConfig::default(),

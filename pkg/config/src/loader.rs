@@ -15,6 +15,7 @@ use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
 use super::loki::{self, LokiSettings};
 use super::overrides::{self, TenantSettings};
 use super::relocation::{self, StoredData};
+use super::ruler::{self, Entry, RulerSettings};
 use super::variables::Environment;
 use super::{Config, ConfigErrors, LoadedConfig, auth, check, cluster};
 
@@ -31,11 +32,14 @@ const SECRET_KEYS: [&str; 3] = ["cluster.secret", "querier.resume_secret", "stor
 /// Default of `ingester.log_memory_mb` without a write-ahead log, when memory is all the history.
 const MEMORY_ONLY_LOG_MB: u32 = 256;
 
-/// The full paths of all settings.
+/// The full paths of all settings but those of the ruler.
 static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let limits = LIMIT_KEYS.iter().map(|key| format!("limits_config.{}", key.path));
     CONFIG_KEYS.iter().map(|key| key.path.to_owned()).chain(limits).collect()
 });
+
+/// The full paths of the ruler's settings.
+static RULER_PATHS: LazyLock<Vec<String>> = LazyLock::new(|| ruler::keys::paths().collect());
 
 /// A configuration with the origins of its values.
 #[derive(Clone, Default)]
@@ -57,7 +61,8 @@ impl Draft {
         } else if let Some(key) = CONFIG_KEYS.iter().find(|key| key.path == path) {
             (key.set)(&mut config, &setting.value)
         } else {
-            return report.unknown(setting, path, PATHS.iter().map(String::as_str).chain(loki::keys::names()));
+            let own = PATHS.iter().chain(&*RULER_PATHS).map(String::as_str).chain(["ruler"]);
+            return report.unknown(setting, path, own.chain(loki::keys::names()));
         };
 
         let is_null = setting.value == Yaml::Null;
@@ -120,6 +125,7 @@ pub(super) enum Checks {
 pub(super) struct Loader {
     pub(super) draft: Draft,
     pub(super) loki: LokiSettings,
+    pub(super) ruler: RulerSettings,
     /// Settings in `overrides`. They are applied last, because they start from the final common
     /// limits.
     pub(super) tenant_settings: TenantSettings,
@@ -154,10 +160,11 @@ impl Loader {
         let is_lokis = !PATHS.contains(&path) && loki::keys::root(&path).is_some();
         let is_section = PATHS.iter().any(|known| known.strip_prefix(&path).is_some_and(|rest| rest.starts_with('.')));
         let is_list = PATHS.contains(&path) && matches!(pair.1.value, Yaml::List(_));
+        let is_open = matches!(pair.1.value, Yaml::Map(_)) && (is_lokis || ruler::keys::is_section(&path));
 
         if path == "overrides" {
             self.tenant_settings.read(document, pair, &mut self.report);
-        } else if (is_section && !is_lokis && !is_list) || (is_lokis && matches!(pair.1.value, Yaml::Map(_))) {
+        } else if (is_section && !is_lokis && !is_list) || is_open {
             for below in document.section(&path, pair, &mut self.report) {
                 self.pair(document, format!("{path}.{}", document.key(below)), below);
             }
@@ -165,7 +172,14 @@ impl Loader {
             // `${name}` is a group of the pattern here.
             self.set(&document.literal_setting(path, pair));
         } else if is_lokis {
-            self.loki.insert(document.setting(path, pair));
+            let is_for_rules = path.starts_with("ruler");
+            self.loki.insert(if is_for_rules {
+                document.spelled_setting(path, pair)
+            } else {
+                document.setting(path, pair)
+            });
+        } else if ruler::keys::owns(&path) {
+            self.ruler.insert(Entry::read(document, path.split('.').map(str::to_owned).collect(), pair));
         } else {
             let mut setting = document.setting(path, pair);
             if SECRET_KEYS.contains(&setting.path.as_str())
@@ -182,7 +196,7 @@ impl Loader {
     pub(super) fn environment(&mut self, environment: &Environment) {
         for (name, value) in environment {
             let Some(wanted) = name.strip_prefix(ENVIRONMENT_PREFIX) else { continue };
-            match PATHS.iter().find(|path| path.replace('.', "_").eq_ignore_ascii_case(wanted)) {
+            match PATHS.iter().chain(&*RULER_PATHS).find(|path| path.replace('.', "_").eq_ignore_ascii_case(wanted)) {
                 Some(path) => self.set(&Setting::new(path, value, name)),
                 // Those of the client libraries.
                 None if matches!(wanted, "ADDR" | "TOKEN") => {}
@@ -192,7 +206,11 @@ impl Loader {
     }
 
     pub(super) fn set(&mut self, setting: &Setting) {
-        self.draft.set(&setting.path, setting, &mut self.report);
+        if ruler::keys::owns(&setting.path) {
+            self.ruler.set(setting);
+        } else {
+            self.draft.set(&setting.path, setting, &mut self.report);
+        }
     }
 
     /// Completes the configuration. `find_data` tells what is stored at the locations of a
@@ -202,7 +220,7 @@ impl Loader {
         environment: &Environment,
         find_data: impl FnOnce(&Config) -> StoredData,
     ) -> Result<LoadedConfig, ConfigErrors> {
-        let Self { mut draft, loki, tenant_settings, file_name, checks, mut report, .. } = self;
+        let Self { mut draft, loki, ruler, tenant_settings, file_name, checks, mut report, .. } = self;
         let mut locations = Report::default();
         for (path, setting) in &draft.origins {
             if LOCATION_KEYS.contains(&path.as_str()) && setting.unset_text().is_some() {
@@ -247,9 +265,12 @@ impl Loader {
             draft.config.ingester.min_block_mb = draft.config.ingester.target_block_mb;
         }
 
+        ruler.apply(&loki, &mut draft, false, &mut report);
+
         let config = &mut draft.config;
         cluster::complete_join_members(&mut config.memberlist);
         config.limits.out_of_order_window = config.ingester.max_chunk_age / 2;
+        config.ruler.overrides = tenant_settings.ruler.apply(&config.ruler, &mut report);
         config.overrides = tenant_settings.apply(config, &mut report);
         config.runtime_config.overrides = overrides::load_at_start(config, environment, &mut translated);
         if stored.is_complete() {

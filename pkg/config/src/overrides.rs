@@ -15,8 +15,9 @@ use tailwater_yaml::{Pair, Yaml};
 use super::document::{Document, Report, Setting};
 use super::file::{self, FileText};
 use super::keys::{Key, LIMIT_KEYS};
+use super::ruler::{Entry, RulerOverrides, TenantEntries};
 use super::variables::{self, Environment};
-use super::{Config, ConfigErrors, auth, check, loki};
+use super::{Config, ConfigErrors, RulerLimits, auth, check, loki};
 
 /// Shortest interval between two reads of the files.
 const MIN_PERIOD: Duration = Duration::from_millis(100);
@@ -30,8 +31,15 @@ pub struct RuntimeConfig {
     pub files: Vec<String>,
     /// Interval at which the files are read.
     pub period: Duration,
-    /// [`Config::overrides`] with the files as they were at the start. `None` without files.
-    pub(super) overrides: Option<Overrides>,
+    /// The overrides with the files as they were at the start. `None` without files.
+    pub(super) overrides: Option<AllOverrides>,
+}
+
+/// The overrides of the configuration, with those of the files on top.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct AllOverrides {
+    pub(super) limits: Overrides,
+    ruler: RulerOverrides,
 }
 
 impl Default for RuntimeConfig {
@@ -42,7 +50,10 @@ impl Default for RuntimeConfig {
 
 /// The settings of sections `overrides`, in their order.
 #[derive(Default)]
-pub(super) struct TenantSettings(pub(super) Vec<(TenantId, &'static Key<Limits>, Setting)>);
+pub(super) struct TenantSettings {
+    pub(super) limits: Vec<(TenantId, &'static Key<Limits>, Setting)>,
+    pub(super) ruler: TenantEntries,
+}
 
 impl TenantSettings {
     pub(super) fn read(&mut self, document: &Document<'_>, section: &Pair, report: &mut Report) {
@@ -58,9 +69,12 @@ impl TenantSettings {
                 let name = document.key(pair);
                 let setting = document.setting(format!("overrides.{id}.{name}"), pair);
                 if let Some(key) = LIMIT_KEYS.iter().find(|key| key.path == name) {
-                    self.0.push((id.clone(), key, setting));
+                    self.limits.push((id.clone(), key, setting));
                 } else if loki::keys::root(&format!("limits_config.{name}")).is_some() {
                     report.ignored.insert(format!("overrides.*.{name}"));
+                } else if name.starts_with("ruler_") {
+                    let keys = vec!["overrides".to_owned(), id.to_string(), name];
+                    self.ruler.push(&id, Entry::read(document, keys, pair));
                 } else {
                     report.unknown(&setting, &name, LIMIT_KEYS.iter().map(|key| key.path));
                 }
@@ -71,7 +85,7 @@ impl TenantSettings {
     /// The overrides of `config` with these settings.
     pub(super) fn apply(self, config: &Config, report: &mut Report) -> Overrides {
         let mut all = config.overrides.clone();
-        for (tenant, key, setting) in self.0 {
+        for (tenant, key, setting) in self.limits {
             let mut limits = all.get(&tenant).unwrap_or(&config.limits).clone();
             match (key.set)(&mut limits, &setting.value).and_then(|()| check::check_limit(&limits, key.path)) {
                 Ok(()) => {
@@ -100,7 +114,7 @@ fn read_files(config: &Config) -> Files {
     config.runtime_config.files.iter().map(|name| (name.clone(), file::read(Path::new(name)))).collect()
 }
 
-fn parse_files(files: &Files, config: &Config, environment: &Environment, report: &mut Report) -> Overrides {
+fn parse_files(files: &Files, config: &Config, environment: &Environment, report: &mut Report) -> AllOverrides {
     let mut settings = TenantSettings::default();
     for (name, content) in files {
         let Ok(content) = content else { continue };
@@ -117,15 +131,17 @@ fn parse_files(files: &Files, config: &Config, environment: &Environment, report
     }
 
     if config.has_unmoved_data {
-        for (_, _, setting) in settings.0.extract_if(.., |(_, key, _)| key.path.starts_with("retention_")) {
+        for (_, _, setting) in settings.limits.extract_if(.., |(_, key, _)| key.path.starts_with("retention_")) {
             report.warn(&setting, loki::DEFERRED);
         }
     }
-    settings.apply(config, report)
+
+    let ruler = settings.ruler.apply(&config.ruler, report);
+    AllOverrides { limits: settings.apply(config, report), ruler }
 }
 
 /// Reads the files. A missing one is no error, because it may be mounted later.
-pub(super) fn load_at_start(config: &Config, environment: &Environment, report: &mut Report) -> Option<Overrides> {
+pub(super) fn load_at_start(config: &Config, environment: &Environment, report: &mut Report) -> Option<AllOverrides> {
     let files = read_files(config);
     for (name, content) in &files {
         if let Err(what) = content {
@@ -139,8 +155,20 @@ impl Config {
     /// The limits of all tenants. With `runtime_config.file`, a task keeps them current until they
     /// are dropped.
     pub fn tenant_limits(&self) -> Arc<dyn TenantLimits> {
-        let limits = Arc::new(ConfiguredLimits { common: Arc::new(self.limits.clone()), tenants: RwLock::default() });
-        limits.replace(self.runtime_config.overrides.as_ref().unwrap_or(&self.overrides).clone());
+        self.follow(self.limits.clone())
+    }
+
+    /// The ruler's settings of each tenant. They are kept current as [`Config::tenant_limits`] are.
+    pub fn ruler_limits(&self) -> RulerLimitsOf {
+        let limits = self.follow(self.common_ruler_limits());
+        Arc::new(move |tenant| limits.get(tenant))
+    }
+
+    fn follow<T: PerTenant>(&self, common: T) -> Arc<ConfiguredLimits<T>> {
+        let own = || AllOverrides { limits: self.overrides.clone(), ruler: self.ruler.overrides.clone() };
+        let limits = Arc::new(ConfiguredLimits { common: Arc::new(common), tenants: RwLock::default() });
+        limits.replace(T::select(self, self.runtime_config.overrides.clone().unwrap_or_else(own)));
+
         if !self.runtime_config.files.is_empty() {
             tokio::spawn(watch(Arc::new(self.clone()), Arc::downgrade(&limits)));
         }
@@ -148,14 +176,45 @@ impl Config {
     }
 }
 
-struct ConfiguredLimits {
-    common: Arc<Limits>,
-    tenants: RwLock<BTreeMap<TenantId, Arc<Limits>>>,
+/// Returns the current settings of a tenant. It is cheap.
+pub type RulerLimitsOf = Arc<dyn Fn(&TenantId) -> Arc<RulerLimits> + Send + Sync>;
+
+/// Settings that overrides can change.
+trait PerTenant: PartialEq + Send + Sync + Sized + 'static {
+    /// Their name in the log.
+    const NAME: &str;
+
+    fn select(config: &Config, overrides: AllOverrides) -> BTreeMap<TenantId, Self>;
 }
 
-impl ConfiguredLimits {
+impl PerTenant for Limits {
+    const NAME: &str = "the limits of tenants";
+
+    fn select(_: &Config, overrides: AllOverrides) -> Overrides {
+        overrides.limits
+    }
+}
+
+impl PerTenant for RulerLimits {
+    const NAME: &str = "the ruler's settings of tenants";
+
+    fn select(config: &Config, overrides: AllOverrides) -> BTreeMap<TenantId, Self> {
+        overrides.ruler.into_iter().map(|(id, tenant)| (id, config.ruler_limits_of(&tenant))).collect()
+    }
+}
+
+struct ConfiguredLimits<T> {
+    common: Arc<T>,
+    tenants: RwLock<BTreeMap<TenantId, Arc<T>>>,
+}
+
+impl<T: PerTenant> ConfiguredLimits<T> {
+    fn get(&self, tenant: &TenantId) -> Arc<T> {
+        Arc::clone(self.tenants.read().get(tenant).unwrap_or(&self.common))
+    }
+
     /// Returns true if a limit has changed.
-    fn replace(&self, overrides: Overrides) -> bool {
+    fn replace(&self, overrides: BTreeMap<TenantId, T>) -> bool {
         let new = overrides.into_iter().map(|(tenant, limits)| (tenant, Arc::new(limits))).collect();
         let is_changed = *self.tenants.read() != new;
         *self.tenants.write() = new;
@@ -177,15 +236,15 @@ impl ConfiguredLimits {
         }
 
         let overrides = parse_files(&files, config, &variables::environment().collect(), &mut report);
-        if let Some(what) = auth::check_redact(config, &overrides) {
+        if let Some(what) = auth::check_redact(config, &overrides.limits) {
             report.error("overrides", what);
         }
 
         if !report.errors.is_empty() {
             let error = ConfigErrors(report.errors).to_string();
-            tracing::warn!(error, "runtime_config.file cannot be used; the limits of tenants stay as they are");
-        } else if self.replace(overrides) {
-            tracing::info!("the limits of tenants were read again");
+            tracing::warn!(error, "runtime_config.file cannot be used; {} stay as they are", T::NAME);
+        } else if self.replace(T::select(config, overrides)) {
+            tracing::info!("{} were read again", T::NAME);
             for warning in &report.warnings {
                 tracing::warn!("{warning}");
             }
@@ -194,13 +253,13 @@ impl ConfiguredLimits {
     }
 }
 
-impl TenantLimits for ConfiguredLimits {
+impl TenantLimits for ConfiguredLimits<Limits> {
     fn limits(&self, tenant: &TenantId) -> Arc<Limits> {
-        Arc::clone(self.tenants.read().get(tenant).unwrap_or(&self.common))
+        self.get(tenant)
     }
 }
 
-async fn watch(config: Arc<Config>, limits: Weak<ConfiguredLimits>) {
+async fn watch<T: PerTenant>(config: Arc<Config>, limits: Weak<ConfiguredLimits<T>>) {
     let mut files = Files::new();
     loop {
         tokio::time::sleep(config.runtime_config.period.max(MIN_PERIOD)).await;

@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 use tailwater_model::Limits;
 use tailwater_private::url::hide_secrets;
 
-use super::Config;
 use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
+use super::{Config, ruler};
 
 /// The settings to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +39,18 @@ impl Config {
             }
         }
 
-        for (tenant, limits) in &shown.overrides {
-            let mut own = Map::new();
+        let ruler_defaults = ruler::printed(&defaults.ruler);
+        for (path, value) in ruler::printed(&shown.ruler) {
+            if mode != PrintMode::Diff || ruler_defaults.get(&path) != Some(&value) {
+                insert(&mut root, &path, value);
+            }
+        }
+
+        for tenant in shown.overrides.keys().chain(shown.ruler.overrides.keys()) {
+            let for_rules = shown.ruler.overrides.get(tenant);
+            let mut own = for_rules.map(|own| ruler::printed_override(&shown.ruler, own)).unwrap_or_default();
             for key in LIMIT_KEYS {
-                let value = (key.get)(limits);
+                let value = (key.get)(shown.overrides.get(tenant).unwrap_or(&shown.limits));
                 if value != (key.get)(&shown.limits) {
                     own.insert(key.path.to_owned(), value);
                 }
@@ -62,7 +70,7 @@ impl Config {
 }
 
 /// Hides the secrets of a setting that is a URL. Patterns and selectors may only look like one.
-fn without_url_secrets(key: &str, value: Value) -> Value {
+pub(super) fn without_url_secrets(key: &str, value: Value) -> Value {
     let is_address = key.ends_with("url") || key.ends_with("endpoint");
     match value {
         Value::String(text) if is_address && text.contains("://") => hide_secrets(&text).into(),
@@ -70,7 +78,7 @@ fn without_url_secrets(key: &str, value: Value) -> Value {
     }
 }
 
-fn insert(root: &mut Map<String, Value>, path: &str, value: Value) {
+pub(super) fn insert(root: &mut Map<String, Value>, path: &str, value: Value) {
     match path.split_once('.') {
         None => {
             root.insert(path.to_owned(), value);

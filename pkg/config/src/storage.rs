@@ -205,6 +205,37 @@ impl Config {
             .map_or_else(|| self.storage_url().trim_end_matches('/').to_owned(), |folder| folder.display().to_string())
     }
 
+    /// Access to the store of blocks.
+    #[must_use]
+    pub fn storage_options(&self) -> objects::Options {
+        self.options_of(&self.storage)
+    }
+
+    /// Access to a store with the address and the credentials of `storage`.
+    pub(super) fn options_of(&self, storage: &StorageConfig) -> objects::Options {
+        let s3 = &storage.s3;
+        let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let backend = storage.backend_options.iter();
+        let bucket = objects::BucketOptions {
+            backend: backend.map(|(option, value)| (*option, objects::Secret(value.reveal().to_owned()))).collect(),
+            endpoint: set(&s3.endpoint),
+            region: set(&s3.region),
+            access_key_id: set(&s3.access_key_id),
+            secret_access_key: set(s3.secret_access_key.reveal()).map(objects::Secret),
+            allow_http: s3.allow_http,
+            path_style: s3.force_path_style,
+            ca_file: (!s3.ca_file.as_os_str().is_empty()).then(|| s3.ca_file.clone()),
+            takes_endpoint_as_given: false,
+        };
+
+        objects::Options {
+            bucket,
+            timing: objects::Timing::from_request_timeout(self.storage.request_timeout),
+            single_writer: !self.is_clustered(),
+            ..objects::Options::default()
+        }
+    }
+
     /// Returns true if blocks are in a local folder.
     pub fn is_storage_local(&self) -> bool {
         let url = self.storage_url();

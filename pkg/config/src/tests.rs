@@ -41,6 +41,7 @@ limits_config:
   query_timeout: 5m
 ruler:
   alertmanager_url: http://localhost:9093
+  rule_path: /tmp/rules
 "#;
 
     let loaded = Config::parse(text, "loki.yaml").unwrap();
@@ -57,7 +58,7 @@ ruler:
         loaded.warnings,
         [
             "loki.yaml:19:21: limits_config.retention_period: has no effect while compactor.retention_enabled is false",
-            "loki.yaml: settings of Loki that have no effect here: common.instance_addr, common.ring.kvstore, ruler, \
+            "loki.yaml: settings of Loki that have no effect here: common.instance_addr, common.ring.kvstore, ruler.rule_path, \
              schema_config (except object_store)"
         ]
     );

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
-use tailwater_yaml::{Dialect, Yaml};
+use tailwater_yaml::{Dialect, Position, Yaml};
 
 /// Environment variables by name.
 pub(super) type Environment = BTreeMap<String, String>;
@@ -88,6 +88,24 @@ fn translate(text: &str, from: [char; 7], to: [char; 7]) -> impl Iterator<Item =
 /// Parses a document whose references are not expanded yet.
 pub(super) fn parse_document(text: &str) -> Result<Yaml, tailwater_yaml::Error> {
     parse_masked(&mask(text))
+}
+
+/// The scalars of a document as they are written, by position.
+pub(super) fn spellings(text: &str) -> BTreeMap<Position, String> {
+    let mut spellings = BTreeMap::new();
+    let mut nodes = Vec::from_iter(tailwater_yaml::parse(&mask(text), Dialect::Verbatim));
+
+    while let Some(node) = nodes.pop() {
+        match node.value {
+            Yaml::Null => {}
+            Yaml::Scalar(text) => {
+                spellings.insert(node.definition, unmask(&text));
+            }
+            Yaml::List(items) => nodes.extend(items),
+            Yaml::Map(pairs) => nodes.extend(pairs.into_iter().flat_map(<[_; 2]>::from)),
+        }
+    }
+    spellings
 }
 
 fn parse_masked(text: &str) -> Result<Yaml, tailwater_yaml::Error> {

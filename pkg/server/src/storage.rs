@@ -456,7 +456,7 @@ fn log_config(config: &Config) -> tailwater_ingester::Config {
 /// # Errors
 /// The URL is invalid, or the folder cannot be created or is in use.
 pub fn open_storage(config: &Config) -> Result<Objects, Error> {
-    Ok(Objects::open(&config.storage_url(), &options(config))?)
+    Ok(Objects::open(&config.storage_url(), &config.storage_options())?)
 }
 
 /// Opens the configured object store read-only. This is possible while a server uses it.
@@ -464,7 +464,7 @@ pub fn open_storage(config: &Config) -> Result<Objects, Error> {
 /// # Errors
 /// The URL is invalid, or the folder does not exist.
 pub fn open_storage_read_only(config: &Config) -> Result<Objects, Error> {
-    Ok(Objects::open_read_only(&config.storage_url(), &options(config))?)
+    Ok(Objects::open_read_only(&config.storage_url(), &config.storage_options())?)
 }
 
 /// Opens the location of a backup. With `as_store`, a bucket of the store's kind is reached with
@@ -474,7 +474,7 @@ pub fn open_storage_read_only(config: &Config) -> Result<Objects, Error> {
 /// The URL is invalid, or the folder cannot be used.
 pub fn open_backup(config: &Config, url: &str, writable: bool, as_store: bool) -> Result<Objects, Error> {
     let scheme = |url: &str| url.split_once("://").map(|(scheme, _)| scheme.to_owned());
-    let own = options(config);
+    let own = config.storage_options();
     let base = if as_store && scheme(url) == scheme(&config.storage_url()) {
         own
     } else {
@@ -497,31 +497,6 @@ pub(crate) fn wal(config: &Config) -> wal::Config {
         segment_bytes: mebibytes(settings.segment_mb),
         keep_bytes: mebibytes(settings.keep_mb),
         max_bytes: mebibytes(settings.max_mb),
-    }
-}
-
-fn options(config: &Config) -> objects::Options {
-    let s3 = &config.storage.s3;
-    let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let defaults = objects::Options::default();
-    let backend = config.storage.backend_options.iter();
-    let bucket = objects::BucketOptions {
-        backend: backend.map(|(option, value)| (*option, objects::Secret(value.reveal().to_owned()))).collect(),
-        endpoint: set(&s3.endpoint),
-        region: set(&s3.region),
-        access_key_id: set(&s3.access_key_id),
-        secret_access_key: set(s3.secret_access_key.reveal()).map(objects::Secret),
-        allow_http: s3.allow_http,
-        path_style: s3.force_path_style,
-        ca_file: (!s3.ca_file.as_os_str().is_empty()).then(|| s3.ca_file.clone()),
-        takes_endpoint_as_given: false,
-    };
-
-    objects::Options {
-        bucket,
-        timing: objects::Timing::from_request_timeout(config.storage.request_timeout),
-        concurrency: defaults.concurrency,
-        single_writer: !config.is_clustered(),
     }
 }
 

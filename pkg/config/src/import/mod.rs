@@ -20,12 +20,18 @@ use super::formats::{Choice, ValueFormat as _};
 use super::loader::{self, Checks, Draft, Loader};
 use super::loki::{self, LokiSettings};
 use super::overrides::TenantSettings;
+use super::ruler::Carried;
 use super::variables::{self, Environment};
 use super::{Config, ConfigError, ConfigErrors, auth, check, cluster, file};
 
 /// Keys of Loki that decide how others are translated. Their variables are expanded.
-pub(super) const SELECTORS: [&str; 3] =
-    ["schema_config.configs", "storage_config.use_thanos_objstore", "table_manager.retention_deletes_enabled"];
+pub(super) const SELECTORS: [&str; 5] = [
+    "schema_config.configs",
+    "storage_config.use_thanos_objstore",
+    "table_manager.retention_deletes_enabled",
+    "ruler.storage.type",
+    "ruler_storage.backend",
+];
 
 /// Keys that decide whether others have an effect.
 const SWITCHES: [&str; 7] = [
@@ -96,8 +102,9 @@ fn import(
 ) -> Result<ImportedConfig, ConfigErrors> {
     let mut loader = Loader::for_import();
     loader.file(text, name, environment);
-    let Loader { mut draft, mut loki, tenant_settings, mut report, .. } = loader;
-    let is_empty = draft.origins.is_empty() && loki.iter_mut().next().is_none() && tenant_settings.0.is_empty();
+    let Loader { mut draft, mut loki, ruler, tenant_settings, mut report, .. } = loader;
+    let has_overrides = !tenant_settings.limits.is_empty() || !tenant_settings.ruler.is_empty();
+    let is_empty = draft.origins.is_empty() && loki.iter_mut().next().is_none() && ruler.is_empty() && !has_overrides;
     if is_empty && report.errors.is_empty() {
         report.error(name, "has no settings".to_owned());
     }
@@ -106,8 +113,17 @@ fn import(
     }
 
     let mut output = Output::default();
-    translate_store(&mut loki, &mut draft, &mut report, &mut output);
+    let written = insert_samples(&mut loki);
+    translate_store(&loki, &written, &mut draft, &mut report, &mut output);
     loki::apply_equivalents(&loki, &mut draft, &mut report);
+
+    let mut carried = ruler.apply(&loki, &mut draft, true, &mut report);
+    carried.extend(tenant_settings.ruler.carried(&draft.config.ruler, &mut report));
+    for Carried { keys, setting } in &carried {
+        let as_written = written.get(&setting.path).filter(|written| variables::has_hidden(&written.value));
+        output.set(keys.iter().map(String::as_str), as_written.unwrap_or(setting));
+    }
+
     loki.report_rest(&mut report);
     for setting in SELECTORS.iter().filter_map(|path| loki.peek(path)) {
         if setting.unexpanded.is_some() || has_variable_store(text, setting) {
@@ -116,7 +132,7 @@ fn import(
     }
 
     // The value of a variable is not known yet, so it is not wrong.
-    let tenants = tenant_settings.0.iter().map(|(_, _, setting)| setting);
+    let tenants = tenant_settings.limits.iter().map(|(_, _, setting)| setting);
     let variable = draft.invalid.values().chain(tenants).filter(|setting| variables::has_hidden(&setting.value));
     let variable: BTreeSet<_> = variable.map(|setting| setting.at.clone()).collect();
     let knows_effects = !SWITCHES.iter().any(|path| draft.invalid.contains_key(*path));
@@ -145,11 +161,13 @@ fn has_variable_store(text: &str, setting: &Setting) -> bool {
 }
 
 fn is_store_setting(setting: &Setting) -> bool {
-    ["storage_config.", "common.storage."].iter().any(|section| setting.path.starts_with(section))
+    ["storage_config.", "common.storage.", "ruler.storage.", "ruler_storage."]
+        .iter()
+        .any(|section| setting.path.starts_with(section))
 }
 
-/// Applies the locations. Their errors are decisions, since the rest of the file is still of use.
-fn translate_store(loki: &mut LokiSettings, draft: &mut Draft, report: &mut Report, output: &mut Output) {
+/// Puts [`SAMPLES`] in place of variables. Returns the settings of stores as they were, by path.
+fn insert_samples(loki: &mut LokiSettings) -> BTreeMap<String, Setting> {
     let mut written = BTreeMap::new();
     for setting in loki.iter_mut().filter(|setting| is_store_setting(setting)) {
         written.insert(setting.path.clone(), setting.clone());
@@ -160,7 +178,17 @@ fn translate_store(loki: &mut LokiSettings, draft: &mut Draft, report: &mut Repo
             setting.value = Yaml::Scalar((*sample).to_owned());
         }
     }
+    written
+}
 
+/// Applies the locations. Their errors are decisions, since the rest of the file is still of use.
+fn translate_store(
+    loki: &LokiSettings,
+    written: &BTreeMap<String, Setting>,
+    draft: &mut Draft,
+    report: &mut Report,
+    output: &mut Output,
+) {
     let mut translated = draft.clone();
     let mut locations = Report::default();
     loki::apply_locations(loki, &mut translated, &mut locations);
@@ -273,7 +301,7 @@ fn add_overrides(
     report: &mut Report,
     output: &mut Output,
 ) {
-    for (tenant, key, setting) in &settings.0 {
+    for (tenant, key, setting) in &settings.limits {
         let keys = ["overrides", tenant.as_str(), key.path];
         match check::reason_without_effect(config, &format!("limits_config.{}", key.path)) {
             Some(why) if knows_effects => output.leave_out(keys, setting, why),

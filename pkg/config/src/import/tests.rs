@@ -20,8 +20,8 @@ fn imported(text: &str) -> ImportedConfig {
 fn import_keeps_the_meaning_without_warnings() {
     let cases: [(&str, &[&str]); 13] = [
         (
-            "ruler: {x: 1}\nquerier: {query_timeout: 5m}",
-            &["# - ruler\n", "query_timeout: 5m  # from querier.query_timeout"],
+            "ruler: {ring: {x: 1}}\nquerier: {query_timeout: 5m}",
+            &["# - ruler.ring\n", "query_timeout: 5m  # from querier.query_timeout"],
         ),
         (
             "storage_config: {aws: {s3: 's3://k:a%2Fb c@host:9000/logs'}}",

@@ -4,6 +4,7 @@
 //! Invariant: a setting that names a location of lines takes effect or is reported by itself.
 
 pub(super) mod keys;
+pub(super) mod rules;
 mod s3;
 mod store;
 #[cfg(test)]
@@ -62,6 +63,11 @@ impl LokiSettings {
         let (setting, used) = self.0.get(path)?;
         used.set(true);
         Some(setting)
+    }
+
+    /// The same settings, of which none is used yet.
+    fn unused_copy(&self) -> Self {
+        Self(self.0.iter().map(|(path, (setting, _))| (path.clone(), (setting.clone(), Cell::new(false)))).collect())
     }
 
     /// All settings, whether used or not.

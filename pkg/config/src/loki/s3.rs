@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use percent_encoding::percent_decode_str;
 use tailwater_store::objects::BackendOption;
 
-use super::store::{Store, is_name};
+use super::store::{Content, Store, is_name};
 use super::{is_true, location};
 
 /// The parts of `s3://KEY:SECRET@HOST/BUCKET`. The host is a region or an endpoint.
@@ -59,7 +59,11 @@ pub(super) fn apply(store: &mut Store<'_>) -> Option<()> {
 
     let bucket = buckets.split(',').next().unwrap_or_default().trim();
     if bucket != buckets {
-        store.report.warn(origin, &format!("all blocks go to the first bucket, {bucket}"));
+        let what = match store.content {
+            Content::Blocks => "all blocks go to",
+            Content::Rules => "rules are read only from",
+        };
+        store.report.warn(origin, &format!("{what} the first bucket, {bucket}"));
     }
 
     let has_bucket = store.set_bucket("s3", bucket, origin);

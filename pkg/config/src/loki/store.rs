@@ -26,13 +26,30 @@ const SECTIONS: [&str; 2] = ["storage_config", "common.storage"];
 /// The same for the clients of Thanos.
 const THANOS_SECTIONS: [&str; 2] = ["storage_config.object_store", "common.storage.object_store"];
 
+/// The objects that a store holds.
+#[derive(Clone, Copy)]
+pub(super) enum Content {
+    Blocks,
+    Rules,
+}
+
+impl Content {
+    fn way_out(self) -> &'static str {
+        match self {
+            Self::Blocks => WAY_OUT,
+            Self::Rules => "name a folder of rule files in ruler_storage.local.directory",
+        }
+    }
+}
+
 /// The settings of one store, and the configuration to which they are applied.
 pub(super) struct Store<'a> {
-    loki: &'a LokiSettings,
+    pub(super) loki: &'a LokiSettings,
     /// Sections that describe the store, in order of precedence.
-    sections: Vec<String>,
+    pub(super) sections: Vec<String>,
     /// The setting that selects the store.
-    selector: &'a Setting,
+    pub(super) selector: &'a Setting,
+    pub(super) content: Content,
     pub(super) is_thanos: bool,
     pub(super) draft: &'a mut Draft,
     pub(super) report: &'a mut Report,
@@ -52,20 +69,8 @@ pub(super) fn apply(loki: &LokiSettings, draft: &mut Draft, report: &mut Report)
     let is_thanos = if uses_other_form { !prefers_thanos } else { prefers_thanos };
 
     let (kind, sections) = find(loki, &name, is_thanos);
-    let mut store = Store { loki, sections, selector, is_thanos, draft, report };
-    let _applied = match kind {
-        "filesystem" => store.filesystem(),
-        "s3" => s3::apply(&mut store),
-        "gcs" => store.gcs(),
-        "azure" => store.azure(),
-        _ => {
-            let what = format!(
-                "the store {kind:?} is not supported; use filesystem, s3 (also for other services with S3's API), gcs or \
-                 azure, or {WAY_OUT}"
-            );
-            return report.invalid(selector, &what);
-        }
-    };
+    let mut store = Store { loki, sections, selector, content: Content::Blocks, is_thanos, draft, report };
+    let _applied = store.apply(kind);
 }
 
 /// The kind of the store with this name, and the sections that may describe it.
@@ -83,7 +88,7 @@ fn find<'n>(loki: &LokiSettings, name: &'n str, thanos: bool) -> (&'n str, Vec<S
     (kind, sections(&parents, kind))
 }
 
-fn sections(parents: &[&str], kind: &str) -> Vec<String> {
+pub(super) fn sections(parents: &[&str], kind: &str) -> Vec<String> {
     let names = if kind == "s3" { &["aws", "s3"][..] } else { &[kind] };
     parents.iter().flat_map(|parent| names.iter().map(move |name| format!("{parent}.{name}"))).collect()
 }
@@ -146,6 +151,24 @@ fn only_store<'l>(loki: &'l LokiSettings, report: &mut Report) -> Option<(String
 
 /// Functions that return `None` have reported an error.
 impl<'a> Store<'a> {
+    /// Sets `storage.*` of the draft to a store of this kind.
+    pub(super) fn apply(&mut self, kind: &str) -> Option<()> {
+        match kind {
+            "filesystem" => self.filesystem(),
+            "s3" => s3::apply(self),
+            "gcs" => self.gcs(),
+            "azure" => self.azure(),
+            _ => {
+                let what = format!(
+                    "the store {kind:?} is not supported; use filesystem, s3 (also for other services with S3's API), \
+                     gcs or azure, or {}",
+                    self.content.way_out()
+                );
+                self.refuse(self.selector, &what)
+            }
+        }
+    }
+
     /// The setting with one of these keys.
     pub(super) fn get(&self, keys: &[&str]) -> Option<&'a Setting> {
         self.sections.iter().find_map(|section| keys.iter().find_map(|key| self.loki.take(&format!("{section}.{key}"))))
@@ -173,7 +196,7 @@ impl<'a> Store<'a> {
         let section = section.or(self.sections.first())?;
         self.refuse(
             self.selector,
-            &format!("the store is {kind}, but it has no bucket; set {section}.{key}, or {WAY_OUT}"),
+            &format!("the store is {kind}, but it has no bucket; set {section}.{key}, or {}", self.content.way_out()),
         )
     }
 
@@ -186,11 +209,14 @@ impl<'a> Store<'a> {
         self.set_url(&format!("{scheme}://{}", bucket.trim_end_matches('/')), origin)
     }
 
-    fn set_url(&mut self, root: &str, origin: &Setting) -> Option<()> {
-        let prefix = if self.is_thanos {
-            THANOS_SECTIONS.iter().find_map(|section| self.loki.take(&format!("{section}.storage_prefix")))
-        } else {
-            self.loki.take("storage_config.object_prefix")
+    pub(super) fn set_url(&mut self, root: &str, origin: &Setting) -> Option<()> {
+        let prefix = match self.content {
+            Content::Blocks if self.is_thanos => {
+                THANOS_SECTIONS.iter().find_map(|section| self.loki.take(&format!("{section}.storage_prefix")))
+            }
+            Content::Blocks => self.loki.take("storage_config.object_prefix"),
+            Content::Rules if self.is_thanos => self.loki.take("ruler_storage.storage_prefix"),
+            Content::Rules => None,
         };
 
         let url = match prefix {
@@ -240,7 +266,7 @@ impl<'a> Store<'a> {
         if !is_name(account) {
             return self.refuse(
                 origin,
-                &format!("the store is azure, but it has no valid account_name; set it, or {WAY_OUT}"),
+                &format!("the store is azure, but it has no valid account_name; set it, or {}", self.content.way_out()),
             );
         }
 
