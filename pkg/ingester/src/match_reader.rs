@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_store::scan::Evaluator;
-use tailwater_wire::log::{Gap, MatchedBatch, MatchedLine};
+use tailwater_wire::log::{Gap, MatchedBatch, MatchedLine, SkippedBackfill};
 
 use crate::batch::Batch;
 use crate::log::{Account, ArrivalLog, Fetched};
@@ -56,6 +56,8 @@ pub(crate) struct MatchReader {
     scan: Option<BatchScan>,
     text: Vec<u8>,
     lines: Vec<MatchedLine>,
+    /// `None` unless [`MatchReader::note_backfill`] was called.
+    backfill: Option<SkippedBackfill>,
 }
 
 /// A position in the log, with the counts needed to continue from there.
@@ -121,7 +123,18 @@ impl MatchReader {
             scan: None,
             text: Vec::new(),
             lines: Vec::new(),
+            backfill: None,
         }
+    }
+
+    /// Makes the reader note the backfill of selected streams that it skips.
+    pub(crate) fn note_backfill(&mut self) {
+        self.backfill = Some(SkippedBackfill::default());
+    }
+
+    /// Returns the noted backfill.
+    pub(crate) fn into_backfill(self) -> SkippedBackfill {
+        self.backfill.unwrap_or_default()
     }
 
     /// Position up to which all matching lines have been returned.
@@ -253,11 +266,21 @@ impl MatchReader {
         ReadStep::Gap(Gap { range: SeqRange::new(after, batch.seq), lines: batch.lines() })
     }
 
+    fn skip_backfill(&mut self, batch: &Batch) {
+        let Some(backfill) = &mut self.backfill else { return };
+        for run in &batch.runs {
+            if self.evaluator.selects(run) {
+                backfill.add(self.evaluator.backfill_span(run));
+            }
+        }
+    }
+
     fn scan_batch(&mut self, scan: &mut BatchScan, budget: &mut usize) -> ScanProgress {
         let batch = Arc::clone(&scan.batch);
         if scan.run == 0 && scan.entry == 0 {
             *budget = budget.saturating_sub(BATCH_COST);
             if batch.has_backfill() {
+                self.skip_backfill(&batch);
                 return ScanProgress::Complete;
             }
             if !self.evaluator.may_match(&batch) {

@@ -17,6 +17,8 @@ pub struct Config {
     /// Maximum memory for the partial aggregates of a range aggregation, for all series of a metric
     /// query, and for lines and response of a log query, in bytes (`querier.query_memory_mb`).
     pub query_memory_bytes: usize,
+    /// Maximum memory for the windows of all standing queries, in bytes (`ruler.max_memory`).
+    pub standing_memory_bytes: usize,
     /// Queries omit unavailable ingesters with a warning, instead of failing
     /// (`querier.allow_partial`).
     pub allow_partial: bool,
@@ -41,6 +43,7 @@ impl Default for Config {
             feed_ring_bytes: 8 << 20,
             feed_merge_bytes: 64 << 20,
             query_memory_bytes: 256 << 20,
+            standing_memory_bytes: 512 << 20,
             allow_partial: true,
             resume_secret: None,
         }
@@ -54,6 +57,7 @@ impl fmt::Debug for Config {
             feed_ring_bytes,
             feed_merge_bytes,
             query_memory_bytes,
+            standing_memory_bytes,
             allow_partial,
             resume_secret,
         } = self;
@@ -62,6 +66,7 @@ impl fmt::Debug for Config {
             .field("feed_ring_bytes", feed_ring_bytes)
             .field("feed_merge_bytes", feed_merge_bytes)
             .field("query_memory_bytes", query_memory_bytes)
+            .field("standing_memory_bytes", standing_memory_bytes)
             .field("allow_partial", allow_partial)
             .field("resume_secret", &resume_secret.as_ref().map(|_| "…"))
             .finish()

@@ -8,6 +8,7 @@
 //!   resumed tails are differences of such sets.
 //! * [`tail::follower`] follows logs that appear, disappear and fail while a feed is open.
 //! * [`metric_tail`] evaluates metric queries step by step; [`query`] answers historic queries.
+//! * [`standing`] keeps the windows of many metric queries current, for rules.
 //! * [`context`] adds the lines around matches to tails and queries.
 
 mod blocking;
@@ -21,6 +22,7 @@ mod metrics;
 mod querier;
 mod query;
 mod resume;
+mod standing;
 mod tail;
 #[cfg(test)]
 mod testing;
@@ -43,5 +45,6 @@ pub use query::metric::{MetricAnswer, MetricRequest, check_metric};
 pub use query::patterns::MAX_PATTERNS;
 pub use query::range::check_range;
 pub use query::volume::{Volume, VolumeBy, VolumeRequest};
+pub use standing::{Lateness, StandingEvent, StandingQuery, StandingRequest, StandingSet, Turn, TurnResult};
 pub use tail::request::{OnSlow, ResumeMode, TailRequest, VerifiedToken};
 pub use tail::session::{EndReason, Ledger, Progress, QuerySwitch, Session, SessionEvent, TailInfo};

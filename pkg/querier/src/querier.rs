@@ -25,6 +25,7 @@ use crate::query::logs::{TENANT_LABEL, tenants_of};
 use crate::query::range::{check_range, past_lookback};
 use crate::query::read_plan::FlushedPositions;
 use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
+use crate::standing::StandingFeeds;
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedQuery, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
 use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
@@ -36,7 +37,10 @@ pub(crate) const MAX_TAIL_TENANTS: usize = 256;
 /// Time for which a new tail waits for the first log.
 const FIRST_LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Executes live tails and historic queries.
+/// Duration of internal tails: longer than any process runs, yet a valid deadline.
+const INTERNAL_TAIL_DURATION: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
+/// Executes live tails, standing queries and historic queries.
 pub struct Querier {
     config: Config,
     log_set: Arc<dyn LogSet>,
@@ -47,6 +51,7 @@ pub struct Querier {
     follows: FollowBudget,
     tails: Arc<Tails>,
     metric_tails: MetricTails,
+    standing: StandingFeeds,
     flushed_positions: FlushedPositions,
     /// True once tails should end.
     closing: watch::Sender<bool>,
@@ -92,6 +97,7 @@ impl Querier {
     ) -> Arc<Self> {
         Arc::new(Self {
             secret: TokenSecret::new(config.resume_secret.as_deref()),
+            standing: StandingFeeds::new(config.standing_memory_bytes),
             config,
             log_set,
             limits,
@@ -114,10 +120,11 @@ impl Querier {
     /// Adds the querier's metrics to a registry.
     pub fn register_metrics(&self, registry: &mut Registry) {
         self.metrics.register(registry);
+        self.standing.register_metrics(registry);
     }
 
-    /// Ends all tails. Those of metric queries end at once, others when their follow streams have
-    /// ended, or after a short timeout.
+    /// Ends all tails and standing queries. Tails of log queries end when their follow streams have
+    /// ended, or after a short timeout; the others end at once.
     pub fn close(&self) {
         self.closing.send_replace(true);
         self.metric_tails.close();
@@ -143,10 +150,10 @@ impl Querier {
             return Err(past_lookback(limits.max_query_lookback));
         };
         check_matchers(&request, &limits)?;
-        let (account, admission) =
-            self.admit(request.views.tenants(), request.owner.clone(), request.expr.to_string(), now)?;
-        let (key, query) = self.feed_key(&request)?;
-        let feed = self.feed(key, query).await?;
+        let account = self.account(request.views.tenants(), request.owner.clone(), request.expr.to_string(), now);
+        let admission = if request.is_internal { None } else { Some(self.admit(&account)?) };
+        let max_duration = if request.is_internal { INTERNAL_TAIL_DURATION } else { self.config.tail_max_duration };
+        let feed = self.feed(&request).await?;
         Ok(Session::join(
             feed,
             SessionOptions {
@@ -155,7 +162,7 @@ impl Querier {
                 on_slow: request.on_slow,
                 start,
                 limit: request.limit,
-                max_duration: self.config.tail_max_duration,
+                max_duration,
                 account,
                 clock: Arc::clone(&self.clock),
                 metrics: self.metrics.clone(),
@@ -177,8 +184,7 @@ impl Querier {
     pub async fn prepare_switch(&self, request: &TailRequest) -> Result<QuerySwitch, Error> {
         let tenants = request.views.tenants().as_slice();
         check_matchers(request, &Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant))))?;
-        let (key, query) = self.feed_key(request)?;
-        let feed = self.feed(key, query).await?;
+        let feed = self.feed(request).await?;
         let head = |log: &Arc<dyn LogReader>| {
             let (id, state) = (log.log_id(), timeout(STATE_TIMEOUT, log.state(StateRequest::default())));
             async move { Some((id, state.await.ok()?.ok()?.head)) }
@@ -194,8 +200,7 @@ impl Querier {
     /// # Errors
     /// No ingester is available.
     pub async fn position(&self, request: &TailRequest) -> Result<Option<String>, Error> {
-        let (key, query) = self.feed_key(request)?;
-        let feed = self.feed(key, query).await?;
+        let feed = self.feed(request).await?;
         let snapshot = feed.buffer.lock().snapshot();
         let history = ResumePoint::History(HistoryProgress {
             checkpoint: feed.portable(snapshot.checkpoint),
@@ -320,21 +325,39 @@ impl Querier {
         &self.metric_tails
     }
 
+    pub(crate) fn standing(&self) -> &StandingFeeds {
+        &self.standing
+    }
+
+    /// Returns a receiver whose value is true after [`Querier::close`].
+    pub(crate) fn closing(&self) -> watch::Receiver<bool> {
+        self.closing.subscribe()
+    }
+
+    pub(crate) fn log_set(&self) -> &dyn LogSet {
+        self.log_set.as_ref()
+    }
+
     pub(crate) fn strictest_timeout(&self, tenants: &TenantIds) -> Duration {
         let timeouts = tenants.as_slice().iter().map(|t| self.limits.limits(t).query_timeout);
         timeouts.filter(|t| !t.is_zero()).min().unwrap_or(Duration::from_secs(365 * 24 * 3600))
     }
 
-    pub(crate) fn admit(
+    /// Creates the account of a new tail.
+    pub(crate) fn account(
         &self,
         tenants: &TenantIds,
         owner: Option<String>,
         query: String,
         now: Timestamp,
-    ) -> Result<(Arc<TailAccount>, Admission), Error> {
+    ) -> Arc<TailAccount> {
         let id = self.tails.next_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let account = Arc::new(TailAccount::new(id, tenants.clone(), owner, query, now));
-        let tenants = tenants.as_slice();
+        Arc::new(TailAccount::new(id, tenants.clone(), owner, query, now))
+    }
+
+    /// Lists a tail with its tenants, if their limits allow another.
+    pub(crate) fn admit(&self, account: &Arc<TailAccount>) -> Result<Admission, Error> {
+        let tenants = account.tenants.as_slice();
         let mut open = self.tails.open.lock();
         for tenant in tenants {
             let limit = self.limits.limits(tenant).max_concurrent_tail_requests;
@@ -344,20 +367,22 @@ impl Querier {
             }
         }
         for tenant in tenants {
-            open.entry(tenant.clone()).or_default().insert(id, Arc::clone(&account));
+            open.entry(tenant.clone()).or_default().insert(account.id, Arc::clone(account));
         }
         drop(open);
-        Ok((Arc::clone(&account), Admission { tails: Arc::clone(&self.tails), account }))
+        Ok(Admission { tails: Arc::clone(&self.tails), account: Arc::clone(account) })
     }
 
-    /// Returns the open feed with a key, or opens one.
-    async fn feed(&self, key: FeedKey, query: FeedQuery) -> Result<Arc<Feed>, Error> {
+    /// Returns the open feed for a tail, or opens one.
+    async fn feed(&self, request: &TailRequest) -> Result<Arc<Feed>, Error> {
+        let (key, query) = self.feed_key(request)?;
         let open = |feed: &Weak<Feed>| feed.upgrade().filter(|feed| !feed.buffer.lock().has_ended());
         if let Some(feed) = self.feeds.lock().get(&key).and_then(open) {
             return Ok(feed);
         }
+        let counted_follows = if request.is_internal { 0 } else { key.tenants.len() };
         let options = FeedOptions {
-            follows: self.follows.reserve(key.tenants.len()).inspect_err(|_| _ = self.metrics.refused_tails.inc())?,
+            follows: self.follows.reserve(counted_follows).inspect_err(|_| _ = self.metrics.refused_tails.inc())?,
             log_set: self.wait_for_logs().await?,
             closing: self.closing.subscribe(),
             query,

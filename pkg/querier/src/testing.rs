@@ -13,8 +13,8 @@ use tailwater_model::{Clock, LabelSet, Labels, LogId, ManualClock, Seq, SeqRange
 use tailwater_wire::log::{
     BlockStore, Direction, FollowEvent, FollowRequest, FollowStream, Gap, LabelsRequest, LogError, LogFuture,
     LogReader, LogState, MatchedBatch, MatchedLine, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope,
-    SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume,
-    VolumeRequest,
+    SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest, SkippedBackfill, StateRequest, Stats,
+    StreamVolume, VolumeRequest,
 };
 use tailwater_wire::testing::FakeLog;
 use tokio::sync::watch;
@@ -351,7 +351,7 @@ impl FakeLog for TestLog {
             let through = through.min(batches.head()).max(after);
             let range = SeqRange::new(after, after.max(batches.trimmed).next().min(through));
             let (gap, batch) = matching_lines(&batches, &self.labels, matching.as_ref(), range);
-            ReadChunk { through: batch.through.min(through), gap, batch }
+            ReadChunk { through: batch.through.min(through), gap, batch, backfill: SkippedBackfill::default() }
         })
     }
 

@@ -395,6 +395,7 @@ fn querier_config(config: &Config, resume_secret: Option<Vec<u8>>) -> tailwater_
         feed_ring_bytes: mebibytes(config.querier.feed_ring_mb),
         feed_merge_bytes: mebibytes(config.querier.feed_merge_mb),
         query_memory_bytes: mebibytes(config.querier.query_memory_mb),
+        standing_memory_bytes: 512 << 20,
         allow_partial: config.querier.allow_partial,
         resume_secret,
     }

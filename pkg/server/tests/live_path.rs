@@ -130,6 +130,7 @@ async fn tails_get_every_line_once_in_order() {
             on_slow: OnSlow::Wait,
             resume: tailwater_querier::ResumeMode::Disabled,
             notices: false,
+            is_internal: false,
         };
         let session = querier.tail(request).await.unwrap();
         // Some readers are fast, some are slow, and some pause for a while.

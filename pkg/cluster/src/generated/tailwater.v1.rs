@@ -1,4 +1,4 @@
-// Generated from proto/ dd0a09acd6d58b92 by proto/generate.
+// Generated from proto/ 8c96e450e0dfbfb7 by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -270,7 +270,7 @@ pub mod record {
         Tally(::prost::bytes::Bytes),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChunkRecord {
     #[prost(uint64, tag = "1")]
     pub through: u64,
@@ -278,6 +278,17 @@ pub struct ChunkRecord {
     pub gap: ::core::option::Option<Gap>,
     #[prost(message, optional, tag = "3")]
     pub batch: ::core::option::Option<MatchedLines>,
+    #[prost(message, repeated, tag = "4")]
+    pub backfill: ::prost::alloc::vec::Vec<BackfillSpan>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackfillSpan {
+    #[prost(message, repeated, tag = "1")]
+    pub stream: ::prost::alloc::vec::Vec<LabelPair>,
+    #[prost(sfixed64, tag = "2")]
+    pub first: i64,
+    #[prost(sfixed64, tag = "3")]
+    pub last: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LinesRecord {

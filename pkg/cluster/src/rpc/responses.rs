@@ -11,8 +11,8 @@ use tailwater_logql::patterns::Pattern;
 use tailwater_logql::tally::Tally;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{
-    BlockScanStats, FollowEvent, Gap, LateLines, MatchedBatch, MatchedLine, Partial, ReadChunk, SampledSeries,
-    ScanStats, SelectedLines, Stats, StreamVolume, memory_of_lines,
+    BackfillSpan, BlockScanStats, FollowEvent, Gap, LateLines, MatchedBatch, MatchedLine, Partial, ReadChunk,
+    SampledSeries, ScanStats, SelectedLines, Stats, StreamVolume, memory_of_lines,
 };
 
 use super::chunks::ResponseRecords;
@@ -45,6 +45,16 @@ fn encode_pairs(labels: &Labels) -> Vec<proto::LabelPair> {
 
 fn decode_labels(pairs: Vec<proto::LabelPair>) -> Labels {
     Labels::from_pairs_keeping_empty(pairs.into_iter().map(|pair| (pair.name.into(), pair.value.into())).collect())
+}
+
+fn encode_backfill(span: &BackfillSpan) -> proto::BackfillSpan {
+    let stream = span.stream.as_ref().map(encode_pairs).unwrap_or_default();
+    proto::BackfillSpan { stream, first: span.first.0, last: span.last.0 }
+}
+
+fn decode_backfill(span: proto::BackfillSpan) -> BackfillSpan {
+    let stream = (!span.stream.is_empty()).then(|| decode_labels(span.stream));
+    BackfillSpan { stream, first: Timestamp(span.first), last: Timestamp(span.last) }
 }
 
 fn encode_lines(batch: &MatchedBatch, writer: &mut LineWriter) -> proto::MatchedLines {
@@ -160,6 +170,7 @@ pub(super) fn encode_chunk(chunk: &ReadChunk) -> ResponseRecords {
         through: chunk.through.get(),
         gap: chunk.gap.map(encode_gap),
         batch: Some(encode_lines(&chunk.batch, &mut LineWriter::default())),
+        backfill: chunk.backfill.spans().iter().map(encode_backfill).collect(),
     };
     with_end(std::iter::once(What::Chunk(record)), end(Vec::new()))
 }
@@ -281,7 +292,8 @@ impl ResponseBuilder for ReadBuilder {
     fn add(&mut self, record: What) -> Result<(), DecodeError> {
         let (What::Chunk(chunk), None) = (record, &self.0) else { return Err(UNEXPECTED_RECORD) };
         let batch = decode_lines(chunk.batch.unwrap_or_default(), &mut LineReader::default())?;
-        self.0 = Some(ReadChunk { through: Seq::new(chunk.through), gap: chunk.gap.map(decode_gap), batch });
+        let backfill = chunk.backfill.into_iter().map(decode_backfill).collect();
+        self.0 = Some(ReadChunk { through: Seq::new(chunk.through), gap: chunk.gap.map(decode_gap), batch, backfill });
         Ok(())
     }
 

@@ -32,8 +32,9 @@ pub(crate) fn chunk(
     let start = ReaderPosition::after(request.range.after);
     let mut reader = MatchReader::new(Arc::clone(log), Arc::clone(account), evaluator, start);
     let max_bytes = request.max_bytes.min(MAX_CHUNK_BYTES);
+    reader.note_backfill();
     let mut gap = None;
-    loop {
+    let batch = loop {
         let step = match reader.step(through, max_bytes, false) {
             ReadStep::OnDisk => {
                 let (_, _, at) = reader.disk_read_start();
@@ -44,19 +45,16 @@ pub(crate) fn chunk(
             step => step,
         };
         match step {
-            ReadStep::Lines(batch) => return Ok(ReadChunk { through: batch.through, gap, batch }),
+            ReadStep::Lines(batch) => break batch,
             ReadStep::Gap(first) if gap.is_none() && first.range.after == request.range.after => gap = Some(first),
             // A chunk reports only a gap at its start. This chunk ends before the new gap, and the
             // next one begins with it.
             ReadStep::Gap(later) => {
-                let batch = empty_batch(ReaderPosition { position: later.range.after, ..reader.delivered() });
-                return Ok(ReadChunk { through: later.range.after, gap, batch });
+                break empty_batch(ReaderPosition { position: later.range.after, ..reader.delivered() });
             }
             ReadStep::More | ReadStep::OnDisk if !cancel.is_set() => {}
-            ReadStep::More | ReadStep::OnDisk | ReadStep::Done => {
-                let at = reader.delivered();
-                return Ok(ReadChunk { through: at.position, gap, batch: empty_batch(at) });
-            }
+            ReadStep::More | ReadStep::OnDisk | ReadStep::Done => break empty_batch(reader.delivered()),
         }
-    }
+    };
+    Ok(ReadChunk { through: batch.through, gap, batch, backfill: reader.into_backfill() })
 }

@@ -7,6 +7,8 @@
 //! 3. [`series()`] computes a value per window and step ([`Series`]).
 //! 4. [`evaluate`] combines the series of all range aggregations into the result of the expression.
 //!
+//! A [`SlidingWindow`] does the first three for a query that is evaluated at every step.
+//!
 //! Invariants:
 //! * A series has a value at a step exactly if its window contains a sample. NaN is an ordinary
 //!   value and differs from *no value* everywhere.
@@ -24,6 +26,7 @@ mod quantile;
 pub(crate) mod sample;
 mod series;
 mod series_index;
+mod sliding;
 #[cfg(test)]
 mod tests;
 mod vector;
@@ -34,6 +37,7 @@ pub use grid::{Grid, Pane};
 pub use merge::{MergedSeries, memory_of_labels};
 pub use sample::{SampleQuery, SampleRunner, SeriesNumber};
 pub use series::{MAX_STEPS, Series, Steps};
+pub use sliding::SlidingWindow;
 pub use vector::{
     Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, Leaf, Partition, check, evaluate, leaves,
     merge_equal_series, retain_largest,

@@ -66,6 +66,12 @@ impl ValueCounts {
         self.runs.len()
     }
 
+    /// Combines equal values and frees the spare capacity.
+    pub(super) fn compact(&mut self) {
+        self.combine_equal();
+        self.runs.shrink_to_fit();
+    }
+
     fn combine_equal(&mut self) {
         let before = self.runs.len();
         self.runs.sort_unstable_by(|a, b| order(a.0, b.0));

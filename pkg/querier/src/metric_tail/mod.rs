@@ -284,7 +284,8 @@ impl Querier {
         let compiled = run_blocking(|| compile(&expr, tenants))?;
         self.check_bytes(&views, &expr, (start, now), limits.max_query_bytes_read).await?;
         let query = expr.to_string();
-        let (account, admission) = self.admit(tenants, owner, query.clone(), now)?;
+        let account = self.account(tenants, owner, query.clone(), now);
+        let admission = self.admit(&account)?;
         let step = i64::try_from(step.as_nanos()).unwrap_or(i64::MAX).max(1);
         let plan = Arc::new(StepPlan {
             key: StepFeedKey {

@@ -71,4 +71,7 @@ pub struct TailRequest {
     pub notices: bool,
     /// The credential that opens the tail, for [`TailInfo::owner`](crate::TailInfo::owner).
     pub owner: Option<String>,
+    /// The server itself holds the tail. It counts against no limit of tails, has no maximum
+    /// duration, and is not among [`Querier::tails`](crate::Querier::tails).
+    pub is_internal: bool,
 }

@@ -168,6 +168,7 @@ impl Requester {
             on_slow: OnSlow::Wait,
             resume: ResumeMode::WithTokens,
             notices: true,
+            is_internal: false,
         })
     }
 

@@ -128,6 +128,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
         on_slow,
         resume: ResumeMode::Disabled,
         notices,
+        is_internal: false,
     };
 
     // Other programs behind Grafana's proxy have its user agent too.

@@ -334,6 +334,7 @@ async fn run_querier(members: watch::Receiver<Arc<Members>>, record: Arc<Mutex<S
         on_slow: OnSlow::Wait,
         resume: ResumeMode::Disabled,
         notices: true,
+        is_internal: false,
     };
     let mut session = loop {
         match querier.tail(request.clone()).await {

@@ -13,9 +13,9 @@ use futures_util::stream;
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Labels, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
-    BlockStore, FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture, LogReader, LogState, Partial,
-    PatternsRequest, ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines,
-    SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
+    ActiveDelete, BlockStore, DeleteRequestsFuture, FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture,
+    LogReader, LogState, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest,
+    SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 
 use super::{BlockReader, BlockScope, Boundaries, boundary_of};
@@ -46,6 +46,23 @@ impl BlockStore for BlockReader {
         sorted.sort_unstable();
         sorted.dedup_by_key(|(log, _)| *log);
         Arc::new(BlocksThrough { reader: self.clone(), boundaries: sorted.into(), own_log, fresh_since })
+    }
+
+    fn delete_requests(&self, tenant: &TenantId) -> DeleteRequestsFuture {
+        let deletes = self.deletes().cloned();
+        let tenant = tenant.clone();
+        Box::pin(async move {
+            let Some(deletes) = deletes else { return Ok(Vec::new()) };
+            let deletions = deletes.filter(&tenant).await.map_err(|error| error.to_string())?;
+
+            let active = |deletion: &Deletion| ActiveDelete {
+                id: deletion.id.clone(),
+                first: Timestamp(deletion.start),
+                last: Timestamp(deletion.end),
+                query: Arc::clone(&deletion.query),
+            };
+            Ok(deletions.iter().map(active).collect())
+        })
     }
 }
 

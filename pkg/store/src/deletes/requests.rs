@@ -29,7 +29,7 @@ use crate::objects::{Objects, PutOutcome, Version};
 const VERSION: u64 = 1;
 
 /// Time after which cached requests are read again, since other processes may have changed them.
-const CACHE_TTL: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = tailwater_wire::log::DELETE_REQUESTS_TTL;
 
 /// Maximum time for which a query waits for a refresh if it can use cached requests.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);

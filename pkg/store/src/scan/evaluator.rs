@@ -6,6 +6,7 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::pipeline::{MatchedLine, Runner};
 use tailwater_model::Timestamp;
 use tailwater_visibility::View;
+use tailwater_wire::log::BackfillSpan;
 use tailwater_wire::push::EntrySpan;
 
 use super::view::{ScanView, ViewFilter};
@@ -60,6 +61,12 @@ impl Evaluator {
     /// Returns the hash of the visible labels of a selected run.
     pub fn stream_hash(&mut self, run: &Run) -> u64 {
         self.view.as_mut().and_then(|view| view.stream(&run.stream)).unwrap_or(&run.stream).hash
+    }
+
+    /// Returns the span of a selected run of backfill.
+    pub fn backfill_span(&mut self, run: &Run) -> BackfillSpan {
+        let stream = self.view.as_mut().and_then(|view| view.stream(&run.stream)).unwrap_or(&run.stream);
+        BackfillSpan { stream: Some(stream.labels.clone()), first: Timestamp(run.min), last: Timestamp(run.max) }
     }
 
     /// Returns false if no line can pass the pipeline.

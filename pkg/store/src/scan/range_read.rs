@@ -6,7 +6,7 @@
 //! Invariants:
 //! * The response ends with the batch that reaches the requested bytes or [`line_limit`], or with
 //!   the range. It depends on the stored entries, not on their distribution over blocks.
-//! * Backfill is left out, as in the log.
+//! * Backfill is left out and reported, as in the log. The report may include later batches.
 //! * Memory: about twice the requested bytes, one batch, and the fetches of [`PageScheduler`].
 //! * Unreadable parts cause an error, because clients would take a gap for lines that do not match.
 
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tailwater_logql::columnar::Planner;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{LogError, MatchedBatch, MatchedLine, ReadChunk, ReadRequest};
+use tailwater_wire::log::{BackfillSpan, LogError, MatchedBatch, MatchedLine, ReadChunk, ReadRequest, SkippedBackfill};
 
 use super::page_scheduler::{PageScheduler, ScanPlan, Visit};
 use super::predicates::LinePredicate;
@@ -63,6 +63,7 @@ struct MatchedLines {
     line_limit: usize,
     /// Last batch that can be part of the response.
     through: Seq,
+    backfill: SkippedBackfill,
 }
 
 /// Returns the maximum number of lines in a response of `bytes` bytes.
@@ -83,6 +84,7 @@ pub(crate) fn read(range_read: RangeRead<'_>, request: &ReadRequest, cancel: &Ca
         byte_limit,
         line_limit: line_limit(byte_limit),
         through: range.through,
+        backfill: SkippedBackfill::default(),
     };
     let mut evaluator = Evaluator::without_view(Arc::clone(&request.query), request.detect_level);
     let mut query = ColumnQuery::new(Planner::of_logs(&request.query, request.detect_level));
@@ -135,7 +137,12 @@ impl MatchedLines {
     fn add_run(&mut self, entries: &Entries, run: &Run, evaluator: &mut Evaluator) {
         for (entry, number) in entries.entries(run).iter().zip(run.first..) {
             let position = entries.position(number);
-            if position.seq > self.through || position.is_backfill() {
+            if position.seq > self.through {
+                continue;
+            }
+            if position.is_backfill() {
+                let time = Timestamp(entry.timestamp);
+                self.backfill.add(BackfillSpan { first: time, last: time, ..evaluator.backfill_span(run) });
                 continue;
             }
             let Some(hit) = evaluator.run(run, entries, entry) else { continue };
@@ -188,6 +195,11 @@ impl MatchedLines {
         let watermark = lines.last().map_or(Timestamp::MIN, |line| line.accepted_at);
         let through = self.through;
         let text: Bytes = text.freeze();
-        ReadChunk { through, gap: None, batch: MatchedBatch { through, watermark, text, lines } }
+        ReadChunk {
+            through,
+            gap: None,
+            batch: MatchedBatch { through, watermark, text, lines },
+            backfill: self.backfill,
+        }
     }
 }

@@ -14,7 +14,7 @@ use tailwater_model::{LabelSet, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
     FollowEvent, FollowRequest, FollowStream, HEARTBEAT, LabelsRequest, LogError, LogFuture, LogState, MatchedBatch,
-    MatchedLine, Partial, ReadChunk, ReadRequest, StateRequest,
+    MatchedLine, Partial, ReadChunk, ReadRequest, SkippedBackfill, StateRequest,
 };
 use tailwater_wire::peer::{ForwardedPush, PushResponse, ReplicaSink, ReplicationStart};
 use tailwater_wire::testing;
@@ -147,6 +147,7 @@ impl testing::FakeLog for HolderReader {
             through: Seq::new(request.range.through.get().min(head)),
             gap: None,
             batch: batch(Seq::new(head)),
+            backfill: SkippedBackfill::default(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Logs outlast their members until they are flushed or given up.
 
-use tailwater_wire::log::{BlockStore, ReadScope};
+use tailwater_wire::log::{BlockStore, ReadScope, SkippedBackfill};
 
 use super::*;
 use crate::directory::updater::FLUSHED_LOG_TIMEOUT;
@@ -23,7 +23,9 @@ impl testing::FakeLog for FakeBlocks {
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
         let through = request.range.after.next();
-        Box::pin(async move { Ok(ReadChunk { through, gap: None, batch: batch(through) }) })
+        Box::pin(async move {
+            Ok(ReadChunk { through, gap: None, batch: batch(through), backfill: SkippedBackfill::default() })
+        })
     }
 }
 

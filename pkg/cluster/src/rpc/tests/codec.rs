@@ -150,7 +150,9 @@ proptest! {
         warnings in prop::collection::vec(text(), 0..3), streams in prop::collection::vec(any_labels(), 0..5),
         numbers in any::<[u32; 5]>(), amounts in prop::collection::vec(any::<(i64, u64)>(), 0..5),
     ) {
-        let chunk = ReadChunk { through: batch.through, gap, batch };
+        let named = streams.iter().filter(|labels| !labels.is_empty()).cloned().map(Some);
+        let span = |stream| tailwater_wire::log::BackfillSpan { stream, first: Timestamp(-3), last: Timestamp(8) };
+        let chunk = ReadChunk { through: batch.through, gap, batch, backfill: named.chain([None]).map(span).collect() };
         prop_assert_eq!(debug_text(&round_trip::<responses::ReadBuilder>(responses::encode_chunk(&chunk))), debug_text(&chunk));
 
         let [a, b, c, d, e] = numbers.map(u64::from);
@@ -194,7 +196,8 @@ proptest! {
                 }
             }
         }
-        let chunk = ReadChunk { through: Seq::new(1), gap: None, batch: batch(Seq::new(3), &["a", "b"]) };
+        let backfill = tailwater_wire::log::SkippedBackfill::default();
+        let chunk = ReadChunk { through: Seq::new(1), gap: None, batch: batch(Seq::new(3), &["a", "b"]), backfill };
         let mut good = chunks::ChunkEncoder::new(responses::encode_chunk(&chunk)).next().unwrap().data.to_vec();
         let index = flip.0.index(good.len());
         good[index] = flip.1;

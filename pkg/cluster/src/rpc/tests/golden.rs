@@ -267,7 +267,12 @@ fn events() -> Vec<FollowEvent> {
 }
 
 fn chunk() -> ReadChunk {
-    ReadChunk { through: Seq::new(321), gap: Some(gap()), batch: matched() }
+    ReadChunk {
+        through: Seq::new(321),
+        gap: Some(gap()),
+        batch: matched(),
+        backfill: tailwater_wire::log::SkippedBackfill::default(),
+    }
 }
 
 fn selected() -> SelectedLines {

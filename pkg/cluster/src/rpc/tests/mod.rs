@@ -136,7 +136,12 @@ impl testing::FakeLog for TestLog {
         if request.max_bytes == 0 {
             batch.lines.clear();
         }
-        ready(ReadChunk { through: request.range.through, gap, batch })
+        ready(ReadChunk {
+            through: request.range.through,
+            gap,
+            batch,
+            backfill: tailwater_wire::log::SkippedBackfill::default(),
+        })
     }
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {

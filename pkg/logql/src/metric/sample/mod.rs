@@ -38,6 +38,10 @@ const MAX_BYPASS_CREDIT: i32 = 32;
 /// Length of that pause in lines.
 const BYPASS_PAUSE_LINES: i32 = 1024;
 
+/// Typical memory of a series and of a cached stream in a runner, in bytes.
+const SERIES_BYTES: usize = 128;
+const CACHED_STREAM_BYTES: usize = 1024;
+
 /// Compiled range aggregation. Immutable; every reader of lines has its own [`SampleRunner`].
 #[derive(Debug)]
 pub struct SampleQuery {
@@ -410,6 +414,12 @@ impl SampleRunner {
     #[must_use]
     pub fn series_count(&self) -> u32 {
         self.series_index.series().len() as u32
+    }
+
+    /// Estimates the memory of the runner with its caches, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        let series = self.series_index.series().len() * SERIES_BYTES + self.series_index.remembered_bytes();
+        size_of::<Self>() + series + self.pipeline_runner.labels.cached_streams() * CACHED_STREAM_BYTES
     }
 
     /// Returns the labels of a series.

@@ -12,6 +12,7 @@ use super::column::{
     Cell, Cells, Column, ColumnCells, Count, First, Last, Max, Min, Moments, OrderedSamples, SampleKey, Sum,
 };
 use super::grid::Grid;
+use super::quantile::ValueCounts;
 use super::sample::{SampleQuery, fatal_error};
 use super::series::Series;
 use crate::ast::{MatchOp, RangeAggregation, RangeOp};
@@ -58,7 +59,7 @@ pub fn series_at<'a>(
 }
 
 /// Applies `absent_over_time` and checks for errors.
-fn finish_series(
+pub(super) fn finish_series(
     query: &SampleQuery,
     steps: u32,
     found: impl Iterator<Item = Series>,
@@ -90,7 +91,7 @@ fn absent_labels(query: &SampleQuery) -> Labels {
 }
 
 /// Parameters of a window.
-struct Window<'a> {
+pub(super) struct Window<'a> {
     aggregation: &'a RangeAggregation,
     /// Length in seconds.
     seconds: f64,
@@ -100,7 +101,7 @@ struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    fn new(query: &'a SampleQuery, grid: &Grid, step: u32) -> Self {
+    pub(super) fn new(query: &'a SampleQuery, grid: &Grid, step: u32) -> Self {
         let aggregation = query.aggregation();
         let end = grid.steps().time(step).nanos().saturating_sub(aggregation.offset_nanos);
         Self { aggregation, seconds: aggregation.range.as_secs_f64(), begin: end.saturating_sub(grid.range()), end }
@@ -115,8 +116,13 @@ impl<'a> Window<'a> {
 
 /// Cell that computes the value of a window, from all samples of the window. There must be at least
 /// one.
-trait WindowValue: Cell {
+pub(super) trait WindowValue: Cell {
     fn value(&self, window: &Window<'_>) -> f64;
+
+    /// Same as [`WindowValue::value`], without a copy of the cell's samples.
+    fn into_value(self, window: &Window<'_>) -> f64 {
+        self.value(window)
+    }
 }
 
 impl WindowValue for Count {
@@ -168,6 +174,26 @@ impl WindowValue for Counter {
     }
 }
 
+impl WindowValue for ValueCounts {
+    fn value(&self, window: &Window<'_>) -> f64 {
+        self.clone().into_value(window)
+    }
+
+    fn into_value(self, window: &Window<'_>) -> f64 {
+        self.quantile(window.aggregation.param.unwrap_or(f64::NAN))
+    }
+}
+
+impl WindowValue for OrderedSamples {
+    fn value(&self, window: &Window<'_>) -> f64 {
+        self.clone().into_value(window)
+    }
+
+    fn into_value(self, window: &Window<'_>) -> f64 {
+        Counter::from_samples(self).value(window)
+    }
+}
+
 fn values(query: &SampleQuery, grid: &Grid, labels: Labels, column: Column) -> Series {
     let mut out = Series::empty(labels, grid.steps().count);
     match column.0 {
@@ -194,7 +220,7 @@ fn values(query: &SampleQuery, grid: &Grid, labels: Labels, column: Column) -> S
 /// Returns the value of a window if it has a sample.
 fn value_at(window: &Window<'_>, panes: Range<u64>, column: &Column) -> Option<f64> {
     fn value<T: WindowValue>(cells: &Cells<T>, panes: Range<u64>, window: &Window<'_>) -> Option<f64> {
-        fold(cells, panes).map(|cell| cell.value(window))
+        fold(cells, panes).map(|cell| cell.into_value(window))
     }
     match &column.0 {
         ColumnCells::Count(cells) => value(cells, panes, window),
@@ -204,11 +230,8 @@ fn value_at(window: &Window<'_>, panes: Range<u64>, column: &Column) -> Option<f
         ColumnCells::First(cells) => value(cells, panes, window),
         ColumnCells::Last(cells) => value(cells, panes, window),
         ColumnCells::Moments(cells) => value(cells, panes, window),
-        ColumnCells::ValueCounts(cells) => {
-            let q = window.aggregation.param.unwrap_or(f64::NAN);
-            fold(cells, panes).map(|all| all.quantile(q))
-        }
-        ColumnCells::OrderedSamples(cells) => fold(cells, panes).map(|all| Counter::from_samples(all).value(window)),
+        ColumnCells::ValueCounts(cells) => value(cells, panes, window),
+        ColumnCells::OrderedSamples(cells) => value(cells, panes, window),
     }
 }
 

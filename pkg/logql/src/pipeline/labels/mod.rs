@@ -131,6 +131,11 @@ impl LineLabels {
         self.epoch
     }
 
+    /// Returns the number of streams in the cache.
+    pub(crate) fn cached_streams(&self) -> usize {
+        self.streams.len()
+    }
+
     /// Clears all caches. Streams must be set again.
     fn reset_caches(&mut self) {
         self.names = Names::new();

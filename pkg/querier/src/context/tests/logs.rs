@@ -11,7 +11,8 @@ use tailwater_model::{Clock as _, Labels, Limits, LogId, ManualClock, Seq, SeqRa
 use tailwater_visibility::Views;
 use tailwater_wire::log::{
     Direction, FollowEvent, FollowRequest, FollowStream, LogError, LogFuture, LogReader, LogState, MatchedBatch,
-    MatchedLine, Partial, ReadChunk, ReadRequest, SelectRequest, SelectedLines, SeriesRequest, StateRequest,
+    MatchedLine, Partial, ReadChunk, ReadRequest, SelectRequest, SelectedLines, SeriesRequest, SkippedBackfill,
+    StateRequest,
 };
 use tailwater_wire::testing::FakeLog;
 use tokio::sync::watch;
@@ -123,7 +124,7 @@ impl FakeLog for Log {
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
         let batch = run(&self.batches.borrow(), request.view.tenant(), &request.query, request.range);
-        ready(ReadChunk { through: batch.through, gap: None, batch })
+        ready(ReadChunk { through: batch.through, gap: None, batch, backfill: SkippedBackfill::default() })
     }
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {

@@ -28,6 +28,7 @@ fn request(world: &World, stages: &str, limit: usize) -> TailRequest {
         on_slow: OnSlow::Drop,
         resume: ResumeMode::WithTokens,
         notices: false,
+        is_internal: false,
         owner: None,
     }
 }

@@ -214,41 +214,46 @@ impl CachedLogStates {
 }
 
 impl Querier {
-    /// Creates the read plan of a query.
+    /// Creates the read plan of a query. With `as_of`, blocks are read up to these positions at
+    /// most, and logs without a position only from blocks.
     ///
     /// # Errors
     /// [`Error::NoIngester`], or a log is unavailable and partial results are disabled.
-    pub(crate) async fn read_plan(&self) -> Result<ReadPlan, Error> {
+    pub(crate) async fn read_plan(&self, as_of: Option<&[(LogId, Seq)]>) -> Result<ReadPlan, Error> {
         let (coverage, readers) = self.current_logs();
+        let last_batch = |log: LogId| as_of.map_or(Some(Seq::MAX), |as_of| position_of(as_of, log));
+        let wanted = readers.iter().filter(|reader| last_batch(reader.log_id()).is_some());
         let Some(blocks) = self.blocks() else {
-            if readers.is_empty() {
+            let reads: Vec<_> = wanted.map(|reader| (Arc::clone(reader), ReadScope::All)).collect();
+            if reads.is_empty() {
                 return Err(Error::NoIngester);
             }
-            let reads = readers.iter().map(|reader| (Arc::clone(reader), ReadScope::All)).collect();
             return Ok(ReadPlan { reads, unavailable: Vec::new(), warning: None, has_blocks: false });
         };
-        let doubt = match coverage {
-            LogCoverage::Unknown(reason) => Some(Error::UnknownLogs(reason)),
-            LogCoverage::Unverified if readers.is_empty() => Some(Error::NoIngester),
-            LogCoverage::Unverified | LogCoverage::Complete => None,
-        };
-        let warning = match doubt {
+        let warning = match coverage_doubt(coverage, &readers) {
             Some(error) if !self.config().allow_partial => return Err(error),
-            Some(Error::NoIngester) => Some(NO_INGESTER_WARNING.to_owned()),
-            doubt => doubt.map(|error| format!("the answer may be partial: {error}")),
+            doubt => doubt.as_ref().map(coverage_warning),
         };
         let (cached, fresh_since) = self.flushed_positions().get(&readers).await;
         let (mut positions, mut logs, mut unavailable) = (Vec::new(), Vec::new(), Vec::new());
-        for reader in readers.iter().cloned() {
+        for reader in wanted.cloned() {
             let log = reader.log_id();
+            let last = last_batch(log).unwrap_or(Seq::MAX);
             match cached.get(&log) {
                 Some(CachedLogState { position: Some(FlushedPosition { through, .. }), .. }) => {
-                    positions.push((log, *through));
-                    logs.push((reader, ReadScope::LogOnly { after: *through }));
+                    positions.push((log, last.min(*through)));
+                    if *through < last {
+                        logs.push((reader, ReadScope::LogOnly { after: *through }));
+                    }
                 }
                 Some(CachedLogState { unavailable: Some(error), .. }) => unavailable.push(error.clone()),
                 _ => unavailable
                     .push(LogError::Unavailable { log, reason: "it did not say where its log is".to_owned() }),
+            }
+        }
+        for (log, last) in as_of.unwrap_or_default() {
+            if position_of(&positions, *log).is_none() {
+                positions.push((*log, *last));
             }
         }
         // Any log's ID is valid here, because each log is read up to its own boundary.
@@ -267,9 +272,19 @@ impl Querier {
         &self,
         request: impl Fn(&dyn LogReader, ReadScope) -> LogFuture<T> + Send + Sync,
     ) -> Result<Responses<T>, Error> {
+        self.query_as_of(None, request).await
+    }
+
+    /// Like [`Querier::query_all`], with the plan for `as_of`. Each request must end at the position
+    /// of its reader's log.
+    pub(crate) async fn query_as_of<T>(
+        &self,
+        as_of: Option<&[(LogId, Seq)]>,
+        request: impl Fn(&dyn LogReader, ReadScope) -> LogFuture<T> + Send + Sync,
+    ) -> Result<Responses<T>, Error> {
         let mut attempt = 1;
         loop {
-            let ReadPlan { reads, unavailable, warning, has_blocks } = self.read_plan().await?;
+            let ReadPlan { reads, unavailable, warning, has_blocks } = self.read_plan(as_of).await?;
             let log_count = (reads.len() + unavailable.len()) as u64;
             let results = join_all(reads.iter().map(|(reader, scope)| request(&**reader, *scope))).await;
             if has_blocks && self.update_from_errors(&results, attempt) {
@@ -328,6 +343,28 @@ impl Querier {
 /// Warning for results from blocks alone.
 const NO_INGESTER_WARNING: &str =
     "the answer is partial: there is no active ingester, lines that are not in blocks yet are missing";
+
+/// Returns the position of a log in a list.
+pub(crate) fn position_of(positions: &[(LogId, Seq)], log: LogId) -> Option<Seq> {
+    positions.iter().find(|(known, _)| *known == log).map(|(_, position)| *position)
+}
+
+/// Returns the reason why logs may be missing from a list.
+pub(crate) fn coverage_doubt(coverage: LogCoverage, readers: &[Arc<dyn LogReader>]) -> Option<Error> {
+    match coverage {
+        LogCoverage::Unknown(reason) => Some(Error::UnknownLogs(reason)),
+        LogCoverage::Unverified if readers.is_empty() => Some(Error::NoIngester),
+        LogCoverage::Unverified | LogCoverage::Complete => None,
+    }
+}
+
+/// Returns the warning for a [`coverage_doubt`].
+pub(crate) fn coverage_warning(doubt: &Error) -> String {
+    match doubt {
+        Error::NoIngester => NO_INGESTER_WARNING.to_owned(),
+        other => format!("the answer may be partial: {other}"),
+    }
+}
 
 /// Returns the warning for an unavailable log.
 fn partial_warning(error: &LogError, in_blocks: bool) -> String {

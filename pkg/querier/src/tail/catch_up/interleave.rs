@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tailwater_model::{Seq, Timestamp};
-use tailwater_wire::log::{MatchedBatch, MatchedLine, ReadChunk};
+use tailwater_wire::log::{MatchedBatch, MatchedLine, ReadChunk, SkippedBackfill};
 use tokio::time::Instant;
 
 use super::{CatchUp, CatchUpChunk};
@@ -66,6 +66,11 @@ impl CatchUp {
         if due == 0 {
             return None;
         }
-        self.on_chunk(logs, index, started_at, &ReadChunk { through: batch.through, gap: None, batch })
+        self.on_chunk(
+            logs,
+            index,
+            started_at,
+            &ReadChunk { through: batch.through, gap: None, batch, backfill: SkippedBackfill::default() },
+        )
     }
 }

@@ -172,7 +172,7 @@ pub struct Session {
     account: Arc<TailAccount>,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
-    _admission: Admission,
+    _admission: Option<Admission>,
 }
 
 /// Dependencies and parameters of a session.
@@ -186,7 +186,7 @@ pub(crate) struct SessionOptions {
     pub(crate) account: Arc<TailAccount>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
-    pub(crate) admission: Admission,
+    pub(crate) admission: Option<Admission>,
     pub(crate) log_set: Arc<dyn LogSet>,
     pub(crate) resume: Option<ResumeToken>,
 }

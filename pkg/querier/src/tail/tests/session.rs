@@ -54,6 +54,7 @@ pub(crate) fn request(delay: Duration) -> TailRequest {
         on_slow: OnSlow::Wait,
         resume: crate::ResumeMode::Disabled,
         notices: false,
+        is_internal: false,
     }
 }
 

@@ -15,6 +15,9 @@
 //! * The identity of a line is (log, seq, index): its batch and its index in the batch. It never
 //!   changes.
 
+mod backfill;
+mod scan_stats;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,8 +30,11 @@ use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::{Column, Grid, SampleQuery};
 use tailwater_logql::patterns::Pattern;
 use tailwater_logql::tally::Tally;
-use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, Timestamp};
+use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_visibility::View;
+
+pub use self::backfill::{BackfillSpan, SkippedBackfill};
+pub use self::scan_stats::{BlockScanStats, ScanStats};
 
 /// Response of a [`LogReader`] that is on its way.
 pub type LogFuture<T> = Pin<Box<dyn Future<Output = Result<T, LogError>> + Send>>;
@@ -201,6 +207,31 @@ pub trait BlockStore: Send + Sync + 'static {
     /// [`ReadScope::LogOnly`] concern `own` alone; all others concern all logs. Manifests that were
     /// read before `fresh_since` are revalidated.
     fn through(&self, flushed: Arc<[(LogId, Seq)]>, own: LogId, fresh_since: Instant) -> Arc<dyn LogReader>;
+
+    /// The delete requests that queries of a tenant apply now, or the reason why they are unknown.
+    /// [`LogReader::read`] and [`LogReader::follow`] of a log do not apply them.
+    fn delete_requests(&self, _tenant: &TenantId) -> DeleteRequestsFuture {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+}
+
+/// Response of [`BlockStore::delete_requests`] that is on its way.
+pub type DeleteRequestsFuture = Pin<Box<dyn Future<Output = Result<Vec<ActiveDelete>, String>> + Send>>;
+
+/// Time for which a member may go on with the delete requests that it has read.
+pub const DELETE_REQUESTS_TTL: Duration = Duration::from_secs(10);
+
+/// A delete request that queries apply.
+#[derive(Clone, Debug)]
+pub struct ActiveDelete {
+    /// ID, unique within the tenant.
+    pub id: String,
+    /// Earliest timestamp, inclusive.
+    pub first: Timestamp,
+    /// Latest timestamp, inclusive.
+    pub last: Timestamp,
+    /// Query that matches the deleted lines.
+    pub query: Arc<LogQuery>,
 }
 
 /// Request of [`LogReader::follow`].
@@ -313,6 +344,8 @@ pub struct ReadChunk {
     pub gap: Option<Gap>,
     /// The matching lines; `lines` may be empty.
     pub batch: MatchedBatch,
+    /// Backfill in the scanned batches. Members of earlier releases report none.
+    pub backfill: SkippedBackfill,
 }
 
 /// Request of [`LogReader::select`].
@@ -442,78 +475,6 @@ impl std::ops::AddAssign for LateLines {
     fn add_assign(&mut self, more: Self) {
         self.lines += more.lines;
         self.oldest = self.oldest.min(more.oldest);
-    }
-}
-
-/// Cost of a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ScanStats {
-    /// Lines scanned.
-    pub lines: u64,
-    /// Bytes of these lines.
-    pub bytes: u64,
-    /// The part of `lines` that the query decided on columns, without rebuilding the line and
-    /// running the pipeline.
-    pub column_lines: u64,
-    /// Lines that passed the pipeline.
-    pub matched: u64,
-    /// Batches scanned in the log.
-    pub batches: u64,
-    /// The part of the cost that concerns blocks.
-    pub blocks: BlockScanStats,
-}
-
-impl std::ops::AddAssign for ScanStats {
-    fn add_assign(&mut self, more: Self) {
-        self.lines += more.lines;
-        self.bytes += more.bytes;
-        self.column_lines += more.column_lines;
-        self.matched += more.matched;
-        self.batches += more.batches;
-        self.blocks += more.blocks;
-    }
-}
-
-/// Cost of reading blocks, and the cost that their indexes avoided.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BlockScanStats {
-    /// Blocks opened.
-    pub blocks: u64,
-    /// Pages read, wholly or only their small columns.
-    pub pages: u64,
-    /// Pages skipped by stream, time or position.
-    pub pruned_by_streams: u64,
-    /// Pages skipped because they lack structured metadata that the query requires.
-    pub pruned_by_fields: u64,
-    /// Pages skipped because they lack a text that the query requires.
-    pub pruned_by_grams: u64,
-    /// Bytes fetched from the object store.
-    pub fetched_bytes: u64,
-    /// Sum of the durations of all fetches, in nanoseconds. Fetches run concurrently.
-    pub fetch_nanos: u64,
-    /// Parts of blocks (footers, grams, pages) found in the cache.
-    pub cache_hits: u64,
-    /// Bytes of pages, as stored.
-    pub compressed_bytes: u64,
-    /// Bytes of the lines in these pages.
-    pub decompressed_bytes: u64,
-    /// Number of the lines in these pages.
-    pub lines: u64,
-}
-
-impl std::ops::AddAssign for BlockScanStats {
-    fn add_assign(&mut self, more: Self) {
-        self.blocks += more.blocks;
-        self.pages += more.pages;
-        self.pruned_by_streams += more.pruned_by_streams;
-        self.pruned_by_fields += more.pruned_by_fields;
-        self.pruned_by_grams += more.pruned_by_grams;
-        self.fetched_bytes += more.fetched_bytes;
-        self.fetch_nanos += more.fetch_nanos;
-        self.cache_hits += more.cache_hits;
-        self.compressed_bytes += more.compressed_bytes;
-        self.decompressed_bytes += more.decompressed_bytes;
-        self.lines += more.lines;
     }
 }
 

@@ -1,0 +1,307 @@
+//! The positions of a feed in all logs, and the reads that advance them.
+//!
+//! Invariants:
+//! * Every line up to a log's position was either dispatched, or is among the missed lines for
+//!   which all windows are reloaded.
+//! * A log has at most one read in flight. A slow log delays no other.
+//! * A log that is listed later and has no blocks is read from its beginning. Any other is read
+//!   from its head, because loads may have read its blocks as those of a log without an owner.
+//! * A log that is no longer listed is read to its end. Its lines count as missed if that fails, or
+//!   if they are not in blocks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tailwater_logql::LogQuery;
+use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
+use tailwater_visibility::View;
+use tailwater_wire::log::{BackfillSpan, LogError, LogReader, LogState, MatchedBatch, ReadRequest, StateRequest};
+use tokio::task::{AbortHandle, Id};
+use tokio::time::{Instant, timeout};
+
+use super::feed::{Context, Done, Tasks};
+use crate::query::read_plan::{coverage_doubt, coverage_warning};
+
+/// Size of the lines after which a read ends, in bytes.
+const CHUNK_BYTES: usize = 2 << 20;
+
+/// Timeout of the request for a log's state.
+const STATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout of a read.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time between the reads of a log for which a turn waits.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The positions of logs at one moment.
+pub(super) type Positions = Arc<[(LogId, Seq)]>;
+
+/// The response of a log.
+pub(super) struct LogRead {
+    state: LogState,
+    /// `None` if there was nothing to read.
+    lines: Option<NewLines>,
+}
+
+/// The lines of some batches of a log.
+pub(super) struct NewLines {
+    pub(super) log: LogId,
+    /// Lines of later batches must be ignored. They are read again.
+    pub(super) through: Seq,
+    pub(super) batches: Vec<MatchedBatch>,
+    pub(super) backfill: Vec<BackfillSpan>,
+    has_gap: bool,
+}
+
+impl LogRead {
+    pub(super) fn has_lines(&self) -> bool {
+        self.lines.as_ref().is_some_and(|lines| !lines.is_empty())
+    }
+}
+
+impl NewLines {
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.iter().all(|batch| batch.lines.is_empty())
+    }
+}
+
+/// The consequences of a read.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) lines: Option<NewLines>,
+    /// The position has skipped lines.
+    pub(super) has_missed_lines: bool,
+    /// The log has responded for the first time, or again after a failure.
+    pub(super) has_returned: bool,
+}
+
+struct Cursor {
+    reader: Arc<dyn LogReader>,
+    is_listed: bool,
+    /// The log was listed when the feed began.
+    is_initial: bool,
+    /// `None` until the log has responded.
+    position: Option<Seq>,
+    /// All batches accepted before this time are up to the position.
+    watermark: Timestamp,
+    /// Failure of the last read.
+    error: Option<LogError>,
+    read: Option<AbortHandle>,
+    /// Start of the last read.
+    started_at: Timestamp,
+    /// End of the last read. `None` if the next one is due at once.
+    rests_since: Option<Instant>,
+}
+
+/// See the module documentation.
+#[derive(Default)]
+pub(super) struct Logs {
+    cursors: Vec<Cursor>,
+    queries: Arc<[Arc<LogQuery>]>,
+    has_begun: bool,
+    /// Warning about logs that may be unknown.
+    coverage_warning: Option<String>,
+}
+
+impl Logs {
+    /// Follows the changes of the log set.
+    pub(super) fn update(&mut self, context: &Context) {
+        let (coverage, readers) = context.querier.current_logs();
+        self.coverage_warning = coverage_doubt(coverage, &readers).as_ref().map(coverage_warning);
+
+        for cursor in &mut self.cursors {
+            let listed = readers.iter().find(|reader| reader.log_id() == cursor.reader.log_id());
+            if cursor.is_listed != listed.is_some() {
+                cursor.is_listed = listed.is_some();
+                cursor.cancel_read();
+            }
+            if let Some(reader) = listed {
+                cursor.reader = Arc::clone(reader);
+            }
+        }
+
+        for reader in readers.iter() {
+            if self.cursors.iter().all(|cursor| cursor.reader.log_id() != reader.log_id()) {
+                self.cursors.push(Cursor::new(Arc::clone(reader), !self.has_begun));
+            }
+        }
+        self.has_begun = true;
+    }
+
+    /// Replaces the queries. Reads in flight are repeated with the new ones.
+    pub(super) fn set_queries(&mut self, queries: Vec<Arc<LogQuery>>) {
+        if queries.iter().map(|query| query.canonical()).eq(self.queries.iter().map(|query| query.canonical())) {
+            return;
+        }
+        self.queries = queries.into();
+        for cursor in self.cursors.iter_mut().filter(|cursor| cursor.position.is_some()) {
+            cursor.cancel_read();
+        }
+    }
+
+    /// Starts the reads that are due, and returns the time of the next.
+    pub(super) fn start_reads(&mut self, view: &View, pace: Pace, tasks: &mut Tasks) -> Option<Instant> {
+        let mut next: Option<Instant> = None;
+        for cursor in self.cursors.iter_mut().filter(|cursor| cursor.read.is_none()) {
+            if let Some(due) = cursor.next_read(pace).filter(|due| *due > Instant::now()) {
+                next = Some(next.map_or(due, |next| next.min(due)));
+                continue;
+            }
+
+            let read = read(Arc::clone(&cursor.reader), view.clone(), Arc::clone(&self.queries), cursor.position);
+            cursor.started_at = pace.now;
+            cursor.read = Some(tasks.spawn(async move { Done::Read(read.await) }));
+        }
+        next
+    }
+
+    /// Takes the result of a task, unless its read was cancelled.
+    pub(super) fn on_read(&mut self, task: Id, result: Result<LogRead, LogError>) -> Progress {
+        let is_own = |cursor: &Cursor| cursor.read.as_ref().is_some_and(|read| read.id() == task);
+        let Some(index) = self.cursors.iter().position(is_own) else { return Progress::default() };
+        let cursor = &mut self.cursors[index];
+        cursor.read = None;
+        cursor.rests_since = Some(Instant::now());
+
+        let is_in_blocks = result.as_ref().is_ok_and(|read| read.state.stored_through >= read.state.head);
+        let mut progress = match result {
+            Ok(read) => cursor.advance(read),
+            Err(error) => {
+                cursor.error = Some(error);
+                Progress::default()
+            }
+        };
+
+        if !cursor.is_listed && cursor.rests_since.is_some() {
+            self.cursors.remove(index);
+            progress.has_missed_lines |= !is_in_blocks;
+        }
+        progress
+    }
+
+    /// Returns true once every log has responded or failed.
+    pub(super) fn are_located(&self) -> bool {
+        self.cursors.iter().all(|cursor| cursor.position.is_some() || cursor.error.is_some())
+    }
+
+    pub(super) fn positions(&self) -> Positions {
+        self.cursors.iter().filter_map(|cursor| Some((cursor.reader.log_id(), cursor.position?))).collect()
+    }
+
+    /// Returns the reasons why lines that were accepted before a time may be unread.
+    pub(super) fn warnings_at(&self, time: Timestamp) -> Vec<String> {
+        let warning = |cursor: &Cursor| {
+            let reason = if cursor.read.is_some() { "it did not answer in time" } else { "its clock is behind" };
+            let silent = || LogError::Unavailable { log: cursor.reader.log_id(), reason: reason.to_owned() };
+            let error = cursor.error.clone().unwrap_or_else(silent);
+            format!("the answer is partial: {error}; its newest lines are missing")
+        };
+        let behind = self.cursors.iter().filter(|cursor| cursor.watermark < time);
+        behind.map(warning).chain(self.coverage_warning.clone()).collect()
+    }
+}
+
+/// The urgency of reads.
+#[derive(Clone, Copy)]
+pub(super) struct Pace {
+    pub(super) now: Timestamp,
+    /// Time of the latest turn that is due.
+    pub(super) awaited: Timestamp,
+    /// Time between reads while no turn waits.
+    pub(super) interval: Duration,
+}
+
+impl Cursor {
+    fn new(reader: Arc<dyn LogReader>, is_initial: bool) -> Self {
+        Self {
+            reader,
+            is_listed: true,
+            is_initial,
+            position: None,
+            watermark: Timestamp::MIN,
+            error: None,
+            read: None,
+            started_at: Timestamp::MIN,
+            rests_since: None,
+        }
+    }
+
+    fn cancel_read(&mut self) {
+        if let Some(read) = self.read.take() {
+            read.abort();
+        }
+        self.rests_since = None;
+    }
+
+    /// Returns the time of the next read, or `None` if it is due at once.
+    fn next_read(&self, pace: Pace) -> Option<Instant> {
+        let rests_since = self.rests_since?;
+        if self.watermark >= pace.awaited {
+            return Some(rests_since + pace.interval);
+        }
+        (self.started_at >= pace.awaited).then(|| rests_since + RETRY_INTERVAL)
+    }
+
+    fn advance(&mut self, LogRead { state, lines }: LogRead) -> Progress {
+        let has_returned = self.error.take().is_some() || self.position.is_none();
+        let is_readable = !self.is_initial && state.stored_through == Seq::BEGINNING;
+        let has_missed_lines = match (self.position, &lines) {
+            (None, _) => !is_readable,
+            (Some(_), lines) => lines.as_ref().is_some_and(|lines| lines.has_gap),
+        };
+
+        let before = self.position;
+        let position = match (before, &lines) {
+            _ if has_missed_lines => state.head,
+            (None, _) => Seq::BEGINNING,
+            (Some(_), Some(lines)) => lines.through,
+            (Some(_), None) => state.head,
+        };
+        self.position = before.max(Some(position));
+
+        if self.position >= Some(state.head) {
+            self.watermark = self.watermark.max(state.watermark);
+        } else if self.position > before {
+            self.rests_since = None;
+        }
+        Progress { lines: if has_missed_lines { None } else { lines }, has_missed_lines, has_returned }
+    }
+}
+
+/// Reads the state of a log, and the first lines after a position.
+async fn read(
+    reader: Arc<dyn LogReader>,
+    view: View,
+    queries: Arc<[Arc<LogQuery>]>,
+    after: Option<Seq>,
+) -> Result<LogRead, LogError> {
+    let log = reader.log_id();
+    let timed_out = |_elapsed| LogError::Unavailable { log, reason: "it did not answer in time".to_owned() };
+    let state = timeout(STATE_TIMEOUT, reader.state(StateRequest::default())).await.map_err(timed_out)??;
+    let Some(after) = after.filter(|after| *after < state.head && !queries.is_empty()) else {
+        return Ok(LogRead { state, lines: None });
+    };
+
+    let request = |query: &Arc<LogQuery>| {
+        reader.read(ReadRequest {
+            view: view.clone(),
+            query: Arc::clone(query),
+            detect_level: false,
+            range: SeqRange::new(after, state.head),
+            max_bytes: CHUNK_BYTES,
+        })
+    };
+    let requests: Vec<_> = queries.iter().map(request).collect();
+    let chunks = timeout(READ_TIMEOUT, try_join_all(requests)).await.map_err(timed_out)??;
+
+    let lines = NewLines {
+        log,
+        through: chunks.iter().map(|chunk| chunk.through).min().unwrap_or(after),
+        backfill: chunks.iter().flat_map(|chunk| chunk.backfill.spans()).cloned().collect(),
+        has_gap: chunks.iter().any(|chunk| chunk.gap.is_some()),
+        batches: chunks.into_iter().map(|chunk| chunk.batch).collect(),
+    };
+    Ok(LogRead { state, lines: Some(lines) })
+}

@@ -1,0 +1,354 @@
+//! Standing queries over real ingesters with blocks in memory, on a paused clock.
+
+mod failures;
+mod random;
+mod turns;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tailwater_ingester::{FlusherConfig, Ingester, SyncPolicy, WalConfig};
+use tailwater_logql::ast::{Expr, MetricExpr};
+use tailwater_logql::metric::{Evaluated, Steps};
+use tailwater_logql::patterns::Pattern;
+use tailwater_model::{Clock, Labels, Limits, LogId, TenantId, TenantIds, TenantLimits, Timestamp};
+use tailwater_store::block_reader::BlockReader;
+use tailwater_store::catalog::{Catalog, Refresh};
+use tailwater_store::deletes::{Deletes, NewRequest};
+use tailwater_store::objects::{Objects, Options};
+use tailwater_visibility::Views;
+use tailwater_wire::compress::{BodyLimits, snappy};
+use tailwater_wire::log::{
+    BlockStore, FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture, LogReader, LogState, Partial,
+    PatternsRequest, ReadChunk, ReadRequest, SampledSeries, SamplesRequest, SelectRequest, SelectedLines,
+    SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
+};
+use tailwater_wire::push::{self, PushEntry, PushMode};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::metrics::StandingMetrics;
+use super::{StandingEvent, StandingQuery, StandingRequest, StandingSet, Turn, TurnResult};
+use crate::{Config, Error, LogCoverage, LogSet, MetricRequest, Querier};
+
+const SECOND: i64 = 1_000_000_000;
+
+/// Initial time of the clock: a second after a full hour.
+const BEGIN: i64 = 1_800_000_001 * SECOND;
+
+const COUNT: &str = r#"sum(count_over_time({app="a"}[10m]))"#;
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// The runtime's clock.
+struct TestClock(Instant, tokio::runtime::Handle);
+
+impl Clock for TestClock {
+    fn now(&self) -> Timestamp {
+        // Other threads see the paused time only within the runtime.
+        let _entered = self.1.enter();
+        Timestamp(BEGIN).saturating_add(self.0.elapsed())
+    }
+}
+
+struct ChangingLimits(Mutex<Arc<Limits>>);
+
+impl TenantLimits for ChangingLimits {
+    fn limits(&self, _: &TenantId) -> Arc<Limits> {
+        Arc::clone(&self.0.lock())
+    }
+}
+
+/// An ingester behind a network that can fail.
+struct Node {
+    ingester: Arc<Ingester>,
+    is_away: AtomicBool,
+    fails_samples: AtomicBool,
+    /// Seconds that a request for the samples of a range of an hour or more takes.
+    long_samples_delay: AtomicU64,
+    _folder: tempfile::TempDir,
+}
+
+impl Node {
+    fn call<T: Send + 'static>(&self, response: LogFuture<T>) -> LogFuture<T> {
+        if self.is_away.load(Ordering::Relaxed) { self.refusal() } else { response }
+    }
+
+    fn refusal<T: Send + 'static>(&self) -> LogFuture<T> {
+        Box::pin(std::future::ready(Err(LogError::Unavailable { log: self.log_id(), reason: "it is away".to_owned() })))
+    }
+
+    fn set_away(&self, is_away: bool) {
+        self.is_away.store(is_away, Ordering::Relaxed);
+    }
+
+    async fn push_as(&self, mode: PushMode, lines: &[TestLine]) {
+        let metadata: Vec<Vec<_>> =
+            lines.iter().map(|line| line.user.iter().map(|user| ("user", *user)).collect()).collect();
+        let streams = lines.iter().zip(&metadata).map(|(line, metadata)| {
+            (line.stream.as_str(), [PushEntry { timestamp: line.time, line: line.text.as_bytes(), metadata }])
+        });
+        let body = push::encode_request(streams).unwrap();
+        let decoded = push::decode_protobuf(snappy(&body, &BodyLimits::default()).unwrap()).unwrap();
+        self.ingester.push_as(mode, &tenant(), decoded, None).await.unwrap();
+    }
+
+    async fn push(&self, lines: &[TestLine]) {
+        self.push_as(PushMode::Live, lines).await;
+    }
+}
+
+macro_rules! forward {
+    ($($method:ident($request:ty) -> $response:ty;)*) => {
+        $(fn $method(&self, request: $request) -> LogFuture<$response> {
+            self.call(self.ingester.$method(request))
+        })*
+    };
+}
+
+impl LogReader for Node {
+    fn log_id(&self) -> LogId {
+        self.ingester.log_id()
+    }
+
+    fn follow(&self, request: FollowRequest) -> FollowStream {
+        self.ingester.follow(request)
+    }
+
+    fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {
+        if self.fails_samples.load(Ordering::Relaxed) {
+            return self.refusal();
+        }
+        let is_long = request.query.aggregation().range >= seconds(3600);
+        let delay = if is_long { self.long_samples_delay.load(Ordering::Relaxed) } else { 0 };
+        let response = self.call(self.ingester.samples(request));
+        Box::pin(async move {
+            if delay > 0 {
+                sleep(seconds(delay)).await;
+            }
+            response.await
+        })
+    }
+
+    forward! {
+        state(StateRequest) -> LogState;
+        read(ReadRequest) -> ReadChunk;
+        select(SelectRequest) -> SelectedLines;
+        labels(LabelsRequest) -> Partial<Vec<String>>;
+        series(SeriesRequest) -> Partial<Vec<Labels>>;
+        stats(SeriesRequest) -> Partial<Stats>;
+        volume(VolumeRequest) -> Partial<Vec<StreamVolume>>;
+        patterns(PatternsRequest) -> Partial<Vec<Pattern>>;
+    }
+}
+
+#[derive(Clone, Debug)]
+struct TestLine {
+    stream: String,
+    time: Timestamp,
+    text: String,
+    /// Structured metadata.
+    user: Option<&'static str>,
+}
+
+struct Members {
+    logs: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
+    coverage: Mutex<LogCoverage>,
+    blocks: BlockReader,
+    /// The querier reads blocks itself, as in a cluster.
+    is_cluster: bool,
+}
+
+impl LogSet for Members {
+    fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
+        self.logs.subscribe()
+    }
+
+    fn coverage(&self) -> LogCoverage {
+        self.coverage.lock().clone()
+    }
+
+    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
+        if self.is_cluster { self.catch_up_blocks() } else { None }
+    }
+
+    fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {
+        Some(Arc::new(self.blocks.clone()))
+    }
+}
+
+struct World {
+    querier: Arc<Querier>,
+    members: Arc<Members>,
+    deletes: Arc<Deletes>,
+    clock: Arc<dyn Clock>,
+    limits: Arc<ChangingLimits>,
+    views: Views,
+}
+
+fn tenant() -> TenantId {
+    TenantId::parse("t").unwrap()
+}
+
+fn metric(query: &str) -> MetricExpr {
+    let Ok(Expr::Metric(expr)) = tailwater_logql::parse(query) else { panic!("{query}") };
+    expr
+}
+
+impl World {
+    fn new(is_cluster: bool, config: Config) -> Self {
+        let runtime = tokio::runtime::Handle::current();
+        let clock: Arc<dyn Clock> = Arc::new(TestClock(Instant::now(), runtime.clone()));
+        let limits = Limits { out_of_order_window: seconds(86_400), ..Limits::default() };
+        let limits = Arc::new(ChangingLimits(Mutex::new(Arc::new(limits))));
+
+        let objects = Objects::open("memory:", &Options::default()).unwrap();
+        let deletes = Arc::new(Deletes::new(objects.clone(), Arc::clone(&clock), seconds(86_400)));
+        let catalog = Arc::new(Catalog::new(objects, Refresh::Exclusive));
+        let members = Arc::new(Members {
+            logs: watch::Sender::new(Arc::default()),
+            coverage: Mutex::new(LogCoverage::Complete),
+            blocks: BlockReader::new(catalog, Some(Arc::clone(&deletes)), 8 << 20, runtime),
+            is_cluster,
+        });
+
+        let querier = Querier::new(
+            config,
+            Arc::<Members>::clone(&members),
+            Arc::<ChangingLimits>::clone(&limits),
+            Arc::clone(&clock),
+        );
+        Self { querier, members, deletes, clock, limits, views: Views::unrestricted(TenantIds::parse("t").unwrap()) }
+    }
+
+    /// Returns a cluster with one listed node.
+    fn with_node() -> (Self, Arc<Node>) {
+        let world = Self::new(true, Config::default());
+        let node = world.listed_node();
+        (world, node)
+    }
+
+    /// Starts a node that keeps next to nothing of the lines that it has flushed.
+    fn node(&self) -> Arc<Node> {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().to_owned();
+        let wal = WalConfig { dir, sync: SyncPolicy::Os, segment_bytes: 2 << 10, keep_bytes: 0, max_bytes: 0 };
+        let config = tailwater_ingester::Config { log_memory_bytes: 8 << 10, wal: Some(wal), ..Default::default() };
+
+        let ingester =
+            Ingester::open(config, Arc::<ChangingLimits>::clone(&self.limits), Arc::clone(&self.clock)).unwrap();
+        ingester.recover().unwrap();
+        ingester.attach(self.members.blocks.clone());
+        ingester.start_flusher(Arc::clone(self.members.blocks.catalog()), FlusherConfig::default());
+        Arc::new(Node {
+            ingester,
+            is_away: AtomicBool::new(false),
+            fails_samples: AtomicBool::new(false),
+            long_samples_delay: AtomicU64::new(0),
+            _folder: folder,
+        })
+    }
+
+    fn listed_node(&self) -> Arc<Node> {
+        let node = self.node();
+        self.list(&node);
+        node
+    }
+
+    fn list(&self, node: &Arc<Node>) {
+        let reader: Arc<dyn LogReader> = Arc::<Node>::clone(node);
+        self.members.logs.send_modify(|logs| *logs = logs.iter().cloned().chain([reader]).collect());
+    }
+
+    fn unlist(&self, node: &Node) {
+        self.members
+            .logs
+            .send_modify(|logs| *logs = logs.iter().filter(|log| log.log_id() != node.log_id()).cloned().collect());
+    }
+
+    async fn flush(&self, node: &Node) {
+        node.ingester.flush().await.unwrap();
+        self.querier.flushed_positions().expire();
+    }
+
+    async fn delete(&self, query: &str, start: Timestamp, end: Timestamp) -> String {
+        self.deletes.add(&tenant(), NewRequest { start, end, query: query.to_owned() }).await.unwrap()
+    }
+
+    fn change_limits(&self, change: impl FnOnce(&mut Limits)) {
+        change(Arc::make_mut(&mut self.limits.0.lock()));
+    }
+
+    /// Returns a line of the stream `{app="a"}` with a timestamp some seconds from now.
+    fn line(&self, seconds: i64, text: &str) -> TestLine {
+        let time = Timestamp(self.clock.now().nanos() + seconds * SECOND);
+        TestLine { stream: r#"{app="a"}"#.to_owned(), time, text: text.to_owned(), user: None }
+    }
+
+    fn request(&self, queries: &[impl AsRef<str>], step: u64) -> StandingRequest {
+        let queries = queries.iter().map(|query| StandingQuery { expr: metric(query.as_ref()), is_early: false });
+        StandingRequest {
+            views: self.views.clone(),
+            queries: queries.collect(),
+            step: seconds(step),
+            offset: Duration::ZERO,
+        }
+    }
+
+    /// Starts a set with a step of ten seconds.
+    fn stand(&self, queries: &[&str]) -> StandingSet {
+        self.querier.stand(self.request(queries, 10))
+    }
+
+    async fn instant(&self, query: &str, time: Timestamp) -> Result<Evaluated, Error> {
+        let max_series = self.limits.limits(&tenant()).max_query_series;
+        let request =
+            MetricRequest { views: self.views.clone(), expr: metric(query), steps: Steps::instant(time), max_series };
+        let answer = self.querier.evaluate(&request).await?;
+        assert_eq!(answer.warnings, [""; 0]);
+        Ok(answer.value)
+    }
+
+    fn metrics(&self) -> &StandingMetrics {
+        &self.querier.standing().metrics
+    }
+}
+
+async fn next_turn(set: &mut StandingSet) -> Turn {
+    match tokio::time::timeout(seconds(3600), set.next()).await {
+        Ok(Some(StandingEvent::Turn(turn))) => turn,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the result of the first query at the next turn.
+async fn next_result(set: &mut StandingSet) -> TurnResult {
+    next_turn(set).await.results.swap_remove(0)
+}
+
+/// Returns the only value of the first query at the next turn, which must be complete.
+async fn next_count(set: &mut StandingSet) -> f64 {
+    let result = next_result(set).await;
+    assert_eq!(result.warnings, [""; 0]);
+    count(&result.value.unwrap())
+}
+
+fn values(value: &Evaluated) -> Vec<(String, f64)> {
+    match value {
+        Evaluated::Scalar(value) => vec![("scalar".to_owned(), *value)],
+        Evaluated::Series(series) => series.iter().map(|one| (one.labels.to_string(), one.get(0).unwrap())).collect(),
+    }
+}
+
+/// Returns the only value, or 0 if there is none.
+fn count(value: &Evaluated) -> f64 {
+    match values(value).as_slice() {
+        [] => 0.0,
+        [(_, value)] => *value,
+        several => panic!("{several:?}"),
+    }
+}
