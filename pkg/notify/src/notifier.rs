@@ -1,0 +1,117 @@
+//! The entrance of alerts and samples.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use prometheus_client::registry::Registry;
+use tailwater_model::TenantId;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::alertmanager::AlertQueue;
+use crate::discovery::{Discovery, Resolver};
+use crate::dispatcher::{Context, Dispatchers};
+use crate::metrics::Metrics;
+use crate::outbox::Outbox;
+use crate::queue::with_external_labels;
+use crate::receiver::{self, ReceiverQueue};
+use crate::remote_write::SampleQueue;
+use crate::request::Url;
+use crate::settings::Destinations;
+use crate::{Alert, Sample};
+
+/// Returns the current destinations of a tenant. It is asked often, and must be cheap.
+pub type DestinationsOf = Arc<dyn Fn(&TenantId) -> Arc<Destinations> + Send + Sync>;
+
+/// Delivers the alerts and samples of all tenants. Dropping it ends its work without saving.
+pub struct Notifier {
+    context: Arc<Context>,
+    alertmanagers: Dispatchers<AlertQueue>,
+    receivers: Dispatchers<ReceiverQueue>,
+    remote_write: Dispatchers<SampleQueue>,
+}
+
+impl Notifier {
+    /// Reads the folder `outbox`, and begins to send its content. Without a folder, nothing
+    /// survives a restart. The call must be made inside a runtime.
+    pub fn start(destinations: DestinationsOf, outbox: Option<PathBuf>, registry: &mut Registry) -> Arc<Self> {
+        Self::start_with(destinations, outbox, registry, None)
+    }
+
+    /// Like [`Self::start`], with a resolver in place of the one of this machine.
+    pub(crate) fn start_with(
+        destinations: DestinationsOf,
+        outbox: Option<PathBuf>,
+        registry: &mut Registry,
+        resolver: Option<Resolver>,
+    ) -> Arc<Self> {
+        let metrics = Metrics::default();
+        metrics.register(registry);
+
+        let context = Arc::new(Context {
+            destinations,
+            discovery: Discovery::new(resolver, metrics.discovery_failures.clone()),
+            outbox: outbox.map(|folder| Outbox::new(folder, metrics.outbox_failures.clone())),
+            closing: watch::Sender::new(None),
+            runtime: Handle::current(),
+        });
+        Arc::new(Self {
+            alertmanagers: Dispatchers::start(&context, &metrics),
+            receivers: Dispatchers::start(&context, &metrics),
+            remote_write: Dispatchers::start(&context, &metrics),
+            context,
+        })
+    }
+
+    /// Queues alerts for all Alertmanagers, and for the receivers that match. It never waits.
+    #[expect(clippy::needless_pass_by_value, reason = "callers hand their alerts over")]
+    pub fn send_alerts(&self, tenant: &TenantId, alerts: Vec<Alert>) {
+        self.alertmanagers.push(tenant, &alerts);
+        self.receivers.push(tenant, &alerts);
+    }
+
+    /// Queues samples for all clients of remote write, in this order. It never waits.
+    #[expect(clippy::needless_pass_by_value, reason = "callers hand their samples over")]
+    pub fn write_samples(&self, tenant: &TenantId, samples: Vec<Sample>) {
+        self.remote_write.push(tenant, &samples);
+    }
+
+    /// Returns true if the tenant has an Alertmanager, or a receiver that matches these labels.
+    pub fn has_destination(&self, tenant: &TenantId, labels: &BTreeMap<String, String>) -> bool {
+        let all = (self.context.destinations)(tenant);
+        if !all.alertmanagers.urls.is_empty() {
+            return true;
+        }
+
+        let labels = with_external_labels(labels, &all);
+        all.receivers.iter().any(|one| receiver::is_match(one, tenant, &labels))
+    }
+
+    /// The destinations that fail now, and recent losses. The texts have no secrets and no labels.
+    pub fn problems(&self, tenant: &TenantId) -> Vec<String> {
+        let mut problems = Vec::new();
+        let all = (self.context.destinations)(tenant);
+        if all.alertmanagers.discovery_interval.is_some() {
+            let urls = all.alertmanagers.urls.iter().filter_map(|url| Url::parse(url.reveal()));
+            problems.extend(urls.filter_map(|url| self.context.discovery.problem(&url.host)));
+        }
+
+        problems.extend(self.alertmanagers.problems(tenant));
+        problems.extend(self.receivers.problems(tenant));
+        problems.extend(self.remote_write.problems(tenant));
+        problems
+    }
+
+    /// Sends what waits, until a destination fails or the deadline comes, and saves the rest. Later
+    /// alerts and samples are dropped.
+    pub async fn close(&self, deadline: Instant) {
+        let all = [self.alertmanagers.stop(), self.receivers.stop(), self.remote_write.stop()];
+        self.context.closing.send_replace(Some(deadline));
+
+        for mut tasks in all {
+            while tasks.join_next().await.is_some() {}
+        }
+    }
+}

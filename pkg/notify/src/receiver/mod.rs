@@ -1,0 +1,498 @@
+//! The queue of one receiver, which knows what the receiver has been told.
+//!
+//! Invariants:
+//! * A message is about one rule, and has each set of labels once.
+//! * A firing is told before its resolution, in an earlier message.
+//! * A muted rule has no messages. An alert that is resolved before it was told is then forgotten.
+//! * A sending that is not new has been told by another member, unless its rule is muted.
+//! * An alert without sendings is forgotten, but not before its news is told: the next owner of
+//!   its rule will not take it for new.
+
+mod slack;
+mod webhook;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tailwater_model::{Backoff, TenantId, Timestamp};
+use tokio::time::Instant;
+
+use crate::discovery::Discovery;
+use crate::queue::{
+    MAX_QUEUE_BYTES, Now, OVERHEAD_BYTES, Pairs, Queue, SAVE_DELAY, Settled, pairs_bytes, with_external_labels,
+};
+use crate::request::{Failure, Request};
+use crate::settings::{Destinations, Receiver, ReceiverKind};
+use crate::{Alert, RuleName};
+
+/// Most alerts that a receiver remembers, told ones included.
+const MAX_ALERTS: usize = 10_000;
+/// Further news follows in the next message.
+const MAX_MESSAGE_ALERTS: usize = 500;
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
+/// The time that rules get after a restart to send their alerts again.
+const RESTART_GRACE: Duration = Duration::from_secs(300);
+
+pub(crate) struct Route {
+    tenant: TenantId,
+    all: Arc<Destinations>,
+    index: usize,
+}
+
+impl Route {
+    fn receiver(&self) -> &Receiver {
+        &self.all.receivers[self.index]
+    }
+}
+
+/// Returns true if the receiver wants an alert. The labels include the external ones.
+pub(crate) fn is_match(receiver: &Receiver, tenant: &TenantId, labels: &Pairs) -> bool {
+    receiver.matches.iter().all(|(name, wanted)| {
+        let fallback = if name == "tenant" { tenant.as_str() } else { "" };
+        labels.get(name).map_or(fallback, String::as_str) == wanted
+    })
+}
+
+/// One firing of an alert, from its start until its resolution is told. Times are Unix nanoseconds.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    rule: RuleName,
+    labels: Pairs,
+    annotations: Pairs,
+    starts_at: i64,
+    ends_at: i64,
+    generator_url: String,
+    page_url: String,
+    lines: Vec<String>,
+    is_resolved: bool,
+    is_muted: bool,
+    /// True if the receiver knows that it has fired.
+    is_told: bool,
+    received: i64,
+}
+
+impl Entry {
+    fn new(alert: &Alert, labels: Pairs, now: Now) -> Self {
+        Self {
+            rule: alert.rule.clone(),
+            labels,
+            annotations: alert.annotations.clone(),
+            starts_at: alert.starts_at.nanos(),
+            ends_at: alert.ends_at.nanos(),
+            generator_url: alert.generator_url.clone(),
+            page_url: alert.page_url.clone(),
+            lines: alert.lines.clone(),
+            is_resolved: alert.is_resolved,
+            is_muted: alert.is_muted,
+            is_told: false,
+            received: now.time.nanos(),
+        }
+    }
+
+    fn key(&self) -> Key {
+        Key { fingerprint: fingerprint(&self.labels), starts_at: self.starts_at }
+    }
+
+    fn is_news(&self) -> bool {
+        !self.is_told || self.is_resolved
+    }
+
+    /// The state that the next message has.
+    fn shows_resolved(&self) -> bool {
+        self.is_told && self.is_resolved
+    }
+
+    fn bytes(&self) -> usize {
+        let rule = &self.rule;
+        let texts = [&rule.namespace, &rule.group, &rule.rule, &self.generator_url, &self.page_url];
+        let text_bytes: usize = texts.into_iter().chain(&self.lines).map(|text| text.len() + OVERHEAD_BYTES).sum();
+        text_bytes + pairs_bytes(&self.labels) + pairs_bytes(&self.annotations)
+    }
+}
+
+/// The hash by which Alertmanager identifies labels: FNV-1a, with `0xff` after each text.
+fn fingerprint(labels: &Pairs) -> u64 {
+    let texts = labels.iter().flat_map(|(name, value)| [name, value]);
+    let bytes = texts.flat_map(|text| text.bytes().chain([0xff]));
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    fingerprint: u64,
+    starts_at: i64,
+}
+
+/// The last message. It had `age` at the time `at`; an earlier owner may have sent it.
+#[derive(Clone, Copy)]
+struct LastMessage {
+    at: Instant,
+    age: Duration,
+}
+
+/// The alerts of one rule.
+#[derive(Default)]
+struct Group {
+    entries: BTreeMap<Key, Entry>,
+    /// The sum of [`Entry::bytes`].
+    bytes: usize,
+    /// The number of entries that are news.
+    news: usize,
+    /// The state of the latest sending.
+    is_muted: bool,
+    /// The time of the next message, if there is news that no current request has.
+    news_time: Option<Instant>,
+    told: Option<LastMessage>,
+    /// Set while there is news.
+    save_time: Option<Instant>,
+}
+
+impl Group {
+    fn insert(&mut self, entry: Entry) {
+        let key = entry.key();
+        self.remove(key);
+        self.bytes += entry.bytes();
+        self.news += usize::from(entry.is_news());
+        self.entries.insert(key, entry);
+    }
+
+    fn remove(&mut self, key: Key) -> Option<Entry> {
+        let entry = self.entries.remove(&key)?;
+        self.bytes -= entry.bytes();
+        self.news -= usize::from(entry.is_news());
+        Some(entry)
+    }
+
+    fn update(&mut self, mut entry: Entry, is_new: bool, receiver: &Receiver, now: Now) {
+        let was_muted = std::mem::replace(&mut self.is_muted, entry.is_muted);
+        let known = self.remove(entry.key());
+        let was_news = known.as_ref().is_some_and(Entry::is_news);
+
+        let is_kept = match known {
+            // A sending that comes after the resolution changes nothing.
+            Some(known) if known.is_resolved => {
+                entry = known;
+                true
+            }
+            Some(known) => {
+                entry.is_told = known.is_told;
+                if entry.lines.is_empty() {
+                    entry.lines = known.lines;
+                }
+                let is_worth_telling = if known.is_told { is_new } else { !known.is_muted && !entry.is_muted };
+                !entry.is_resolved || is_worth_telling
+            }
+            None if entry.is_resolved => {
+                entry.is_told = true;
+                is_new && !entry.is_muted
+            }
+            None => {
+                let replaces_news = self.remove_earlier_firings(entry.key());
+                entry.is_told = !is_new && !entry.is_muted && !replaces_news;
+                true
+            }
+        };
+
+        if is_kept {
+            if entry.is_told && self.told.is_none() {
+                // The repetitions stay on the schedule of the member that has told the firing.
+                let age = now.time.since(Timestamp(entry.starts_at)).as_nanos() % receiver.repeat.as_nanos().max(1);
+                self.told = Some(LastMessage { at: now.instant, age: Duration::from_nanos(age as u64) });
+            }
+            if entry.is_news() && !was_news {
+                self.schedule(receiver.group_wait, now);
+            }
+            self.insert(entry);
+        }
+
+        if was_muted && !self.is_muted {
+            self.news_time = None;
+            self.schedule(receiver.group_wait, now);
+        }
+        self.settle();
+    }
+
+    /// Removes firings of the same labels whose resolution another member has got. Returns true if
+    /// one of them was not told.
+    fn remove_earlier_firings(&mut self, key: Key) -> bool {
+        let earlier = self.entries.range(Key { starts_at: i64::MIN, ..key }..key);
+        let firing: Vec<Key> = earlier.filter(|(_, entry)| !entry.is_resolved).map(|(key, _)| *key).collect();
+
+        let news = self.news;
+        for key in firing {
+            self.remove(key);
+        }
+        self.news < news
+    }
+
+    /// Plans a message. News that is sure to wait is saved at once, because no rule repeats it.
+    fn schedule(&mut self, wait: Duration, now: Now) {
+        self.news_time.get_or_insert(now.after(wait));
+        self.save_time.get_or_insert(if wait < SAVE_DELAY { now.after(SAVE_DELAY) } else { now.instant });
+    }
+
+    /// Cancels the plans for news that is gone.
+    fn settle(&mut self) {
+        if self.news == 0 {
+            self.news_time = None;
+            self.save_time = None;
+        }
+    }
+
+    fn due(&self, repeat: Duration, is_closing: bool, now: Now) -> Option<Instant> {
+        if self.is_muted {
+            return None;
+        }
+        if is_closing {
+            return (self.news > 0).then_some(now.instant);
+        }
+
+        if self.news_time.is_some() || repeat.is_zero() {
+            return self.news_time;
+        }
+
+        self.told.map(|told| Now { instant: told.at, ..now }.after(repeat.saturating_sub(told.age)))
+    }
+
+    /// Forgets the alerts that nobody sends any more. Returns the number of those that were news.
+    fn expire(&mut self, now: Now) -> usize {
+        let is_gone = |entry: &Entry| {
+            let is_owed = entry.is_resolved || (!entry.is_told && !self.is_muted);
+            if is_owed { now.has_expired(entry.received) } else { entry.ends_at < now.time.nanos() }
+        };
+        let gone: Vec<Key> = self.entries.iter().filter(|(_, entry)| is_gone(entry)).map(|(key, _)| *key).collect();
+
+        let news = self.news;
+        for key in gone {
+            self.remove(key);
+        }
+        self.settle();
+        if self.is_muted { 0 } else { news - self.news }
+    }
+
+    fn message<'a>(&'a self, rule: &'a RuleName, route: &'a Route) -> Message<'a> {
+        let mut current: Vec<(&Key, &Entry)> = self.entries.iter().collect();
+        current.dedup_by_key(|(key, _)| key.fingerprint);
+        current.sort_by_key(|(_, entry)| (!entry.is_news(), entry.shows_resolved(), &entry.labels));
+
+        let mut alerts = Vec::new();
+        let mut bytes = 0;
+        for (_, entry) in current.iter().take(MAX_MESSAGE_ALERTS) {
+            if bytes > MAX_MESSAGE_BYTES {
+                break;
+            }
+            bytes += entry.bytes();
+            alerts.push(*entry);
+        }
+
+        let firing = current.iter().filter(|(_, entry)| !entry.shows_resolved()).count();
+        Message { route, rule, truncated: current.len() - alerts.len(), firing, alerts }
+    }
+}
+
+/// The content of one request.
+struct Message<'a> {
+    route: &'a Route,
+    rule: &'a RuleName,
+    /// News comes first.
+    alerts: Vec<&'a Entry>,
+    /// The number of further alerts of the rule.
+    truncated: usize,
+    /// The number of firing alerts, truncated ones included.
+    firing: usize,
+}
+
+/// An alert in the current request.
+struct Sent {
+    key: Key,
+    is_resolved: bool,
+    is_news: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct ReceiverQueue {
+    groups: BTreeMap<RuleName, Group>,
+    current: Option<(RuleName, Vec<Sent>)>,
+}
+
+impl ReceiverQueue {
+    fn remove_empty_groups(&mut self) {
+        self.groups.retain(|_, group| !group.entries.is_empty());
+    }
+}
+
+impl Queue for ReceiverQueue {
+    const KIND: &'static str = "receiver";
+    const TITLE: &'static str = "receiver";
+    const ITEM: &'static str = "alert";
+
+    type Input = Alert;
+    type Route = Route;
+    type Saved = Entry;
+
+    fn routes(tenant: &TenantId, all: &Arc<Destinations>, _: &Discovery) -> BTreeMap<String, Route> {
+        let route = |index: usize| Route { tenant: tenant.clone(), all: Arc::clone(all), index };
+        all.receivers.iter().enumerate().map(|(index, receiver)| (receiver.name.clone(), route(index))).collect()
+    }
+
+    fn backoff(_: &Route) -> Backoff {
+        BACKOFF
+    }
+
+    fn push(&mut self, route: &Route, alerts: &[Alert], now: Now) {
+        for alert in alerts {
+            let labels = with_external_labels(&alert.labels, &route.all);
+            if is_match(route.receiver(), &route.tenant, &labels) {
+                let group = self.groups.entry(alert.rule.clone()).or_default();
+                group.update(Entry::new(alert, labels, now), alert.is_new, route.receiver(), now);
+            }
+        }
+        self.remove_empty_groups();
+    }
+
+    fn evict(&mut self, _: &Route) -> usize {
+        let mut count: usize = self.groups.values().map(|group| group.entries.len()).sum();
+        let mut bytes: usize = self.groups.values().map(|group| group.bytes).sum();
+        let fits = |count: usize, bytes: usize| count <= MAX_ALERTS && bytes <= MAX_QUEUE_BYTES;
+        if fits(count, bytes) {
+            return 0;
+        }
+
+        // Told alerts go first: their next sending brings them back.
+        let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
+        let mut order = Vec::new();
+        for (index, group) in groups.iter().enumerate() {
+            order.extend(group.entries.iter().map(|(key, entry)| (entry.is_news(), entry.received, index, *key)));
+        }
+        order.sort_unstable();
+
+        let mut dropped = 0;
+        for (is_news, _, index, key) in order {
+            if fits(count, bytes) {
+                break;
+            }
+            count -= 1;
+            bytes -= groups[index].remove(key).map_or(0, |entry| entry.bytes());
+            groups[index].settle();
+            dropped += usize::from(is_news);
+        }
+        self.remove_empty_groups();
+        dropped
+    }
+
+    fn expire(&mut self, now: Now) -> usize {
+        let dropped = self.groups.values_mut().map(|group| group.expire(now)).sum();
+        self.remove_empty_groups();
+        dropped
+    }
+
+    fn due(&self, route: &Route, is_closing: bool, now: Now) -> Option<Instant> {
+        self.groups.values().filter_map(|group| group.due(route.receiver().repeat, is_closing, now)).min()
+    }
+
+    fn begin(&mut self, route: &Route, is_closing: bool, now: Now) -> Option<Request> {
+        let receiver = route.receiver();
+        let planned = self.groups.iter_mut().filter_map(|(rule, group)| {
+            let due = group.due(receiver.repeat, is_closing, now)?;
+            Some((due, rule, group))
+        });
+        let (_, rule, group) = planned.min_by_key(|(due, ..)| *due)?;
+
+        let message = group.message(rule, route);
+        let body = match receiver.kind {
+            ReceiverKind::Webhook => webhook::body(&message),
+            ReceiverKind::Slack => slack::body(&message),
+        };
+        let sent =
+            |entry: &&Entry| Sent { key: entry.key(), is_resolved: entry.shows_resolved(), is_news: entry.is_news() };
+        self.current = Some((rule.clone(), message.alerts.iter().map(sent).collect()));
+        group.news_time = None;
+
+        let mut request = Request::new(receiver.url.clone(), "application/json", body.to_string().into(), TIMEOUT);
+        if receiver.kind == ReceiverKind::Webhook {
+            request = request.with_tenant(&route.tenant);
+        }
+        Some(Request { is_receiver: true, ..request })
+    }
+
+    fn finish(&mut self, failure: Option<&Failure>, now: Now) -> Settled {
+        let Some((rule, alerts)) = self.current.take() else { return Settled::default() };
+        let Some(group) = self.groups.get_mut(&rule) else { return Settled::default() };
+
+        // The retry goes behind the other rules that are due, so that it does not hold them up.
+        if failure.is_some_and(|failure| !failure.is_about_content()) {
+            if group.news > 0 {
+                group.news_time = Some(now.instant);
+            } else {
+                group.told = Some(LastMessage { at: now.instant, age: Duration::MAX });
+            }
+            return Settled::default();
+        }
+
+        for sent in &alerts {
+            if let Some(entry) = group.remove(sent.key)
+                && !sent.is_resolved
+            {
+                group.insert(Entry { is_told: true, ..entry });
+            }
+        }
+        group.told = Some(LastMessage { at: now.instant, age: Duration::ZERO });
+        group.news_time.get_or_insert(now.instant);
+        group.settle();
+        self.remove_empty_groups();
+
+        match failure {
+            Some(_) => Settled { sent: 0, refused: alerts.iter().filter(|sent| sent.is_news).count() },
+            None => Settled { sent: alerts.len(), refused: 0 },
+        }
+    }
+
+    fn waiting(&self) -> usize {
+        self.groups.values().filter(|group| !group.is_muted).map(|group| group.news).sum()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.groups.is_empty()
+    }
+
+    fn save_time(&self) -> Option<Instant> {
+        self.groups.values().filter_map(|group| group.save_time).min()
+    }
+
+    /// Told alerts are saved beside news, so that a message after a restart has the right status.
+    fn save(&self) -> Vec<Entry> {
+        let mut saved = Vec::new();
+        for group in self.groups.values().filter(|group| group.news > 0) {
+            saved.extend(group.entries.values().map(|entry| Entry { is_muted: group.is_muted, ..entry.clone() }));
+        }
+        saved
+    }
+
+    fn restore(&mut self, saved: Vec<Entry>, now: Now) {
+        for mut entry in saved {
+            if !entry.is_resolved {
+                entry.ends_at = entry.ends_at.max(now.time.saturating_add(RESTART_GRACE).nanos());
+            }
+
+            let group = self.groups.entry(entry.rule.clone()).or_default();
+            group.is_muted = entry.is_muted;
+            if entry.is_news() {
+                group.news_time = Some(now.instant);
+                group.save_time = Some(now.instant);
+            }
+            group.insert(entry);
+        }
+    }
+
+    fn inherit(&mut self, route: &Route, mut saved: Vec<Entry>, now: Now) -> usize {
+        saved.retain(|entry| is_match(route.receiver(), &route.tenant, &entry.labels));
+
+        let count = saved.iter().filter(|entry| entry.is_news() && !entry.is_muted).count();
+        self.restore(saved, now);
+        count
+    }
+}
