@@ -10,7 +10,7 @@ import { closest, fill, h } from './page/dom.js';
 import { dateTime } from './page/format.js';
 import { copyRows, resolveIdLink } from './page/line-view.js';
 import { watchLoading } from './page/loading.js';
-import { loadPart } from './page/parts.js';
+import { loadPart, loadRules } from './page/parts.js';
 import { currentRoute, go, hrefOf, parseRoute, routeEvents, visit } from './page/route.js';
 import { changeSettings, loadSettings } from './page/settings.js';
 import { forgetViews } from './page/views.js';
@@ -105,6 +105,8 @@ function show() {
       ({ sessionScreen }) => context.signal.aborted || mount(sessionScreen(context)),
       onLoadError,
     );
+  } else if (route.rule !== undefined) {
+    loadRules().then(({ rulesScreen }) => context.signal.aborted || mount(rulesScreen(context)), onLoadError);
   } else if (route.view) {
     loadPart('explore', { styles: true }).then(
       ({ exploreScreen }) => context.signal.aborted || mount(exploreScreen(context)),

@@ -22,7 +22,7 @@ test('a hidden tab closes its tail, keeps its alert, and returns without a gap',
   await server.pushNumbered('viewed', 0, 10);
   const tab = await (await Tab.create(browser, t)).follow(server, 'app=watched');
   await tab.press('A');
-  await tab.sees('.toolbar', /Alert on/);
+  await tab.sees('.toolbar', /Alert on(?! this)/);
   await tab.enter('/', 'app=viewed');
   await tab.shows(10);
   await tab.page.reload();

@@ -82,6 +82,11 @@ export const VIEWS = {
     await tab.sees('.slot.typed', /rate/);
     await tab.sees('.legend tbody', /gateway/);
   },
+  async 'alert-on-this'(tab) {
+    await tab.click('Alert on this');
+    await tab.sees('.backtest p', /^Would/);
+    await tab.page.getByText('As a rule file').click();
+  },
   async patterns(tab, server) {
     await tab.page.goto(`${server.url}/ui/?view=patterns&since=15m`);
     await tab.sees('.shape-list tbody th', /payment/);
@@ -89,6 +94,10 @@ export const VIEWS = {
   async comparison(tab, server) {
     await tab.page.goto(`${server.url}/ui/?view=chart&since=6m&compare.from=-3m`);
     await tab.sees('.halves p', /\w/);
+  },
+  async alerts(tab) {
+    await tab.press('!');
+    await tab.sees('.rule-list h1', /rule/);
   },
 };
 

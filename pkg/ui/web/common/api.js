@@ -129,6 +129,11 @@ export class Api {
     throw new ApiError(response.status, reason || `${response.status} ${response.statusText}`);
   }
 
+  /** The header that names the tenant, if the address has one. */
+  get tenantHeader() {
+    return { ...(this.tenant && { 'X-Scope-OrgID': this.tenant }) };
+  }
+
   /** Proves the origin of a tail or POST, also behind a proxy that rewrites `Host`. */
   async pass() {
     return (await this.text(new URL('pass', this.page))).trim();
@@ -151,10 +156,7 @@ export class Api {
    */
   async json(endpoint, params, onWarning = this.addWarning) {
     const url = this.url(endpoint, params);
-    const headers = {
-      'X-Loki-Response-Encoding-Flags': 'categorize-labels',
-      ...(this.tenant && { 'X-Scope-OrgID': this.tenant }),
-    };
+    const headers = { 'X-Loki-Response-Encoding-Flags': 'categorize-labels', ...this.tenantHeader };
     const body = JSON.parse(
       await (url.search.length > MAX_GET_LENGTH
         ? this.text(this.url(endpoint, { pass: await this.pass() }), {
@@ -174,7 +176,7 @@ export class Api {
    */
   async capture(request) {
     const url = new URL(`../api/v1/capture?${new URLSearchParams({ pass: await this.pass() })}`, this.page);
-    const headers = { ...(this.tenant && { 'X-Scope-OrgID': this.tenant }) };
+    const headers = this.tenantHeader;
     const response = await this.#fetch(url, { method: 'POST', headers, body: new URLSearchParams(request) });
     return {
       part: await response.blob().catch(lost),

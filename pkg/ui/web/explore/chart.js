@@ -34,9 +34,10 @@ import { formOf } from './units.js';
 
 /** @import { Term } from '../common/filter.js' */
 /** @import { Schema } from '../common/logql.js' */
+/** @import { Origin } from '../rules/subject.js' */
 /** @import { Explorer } from './explorer.js' */
 /** @import { Fields, Question } from './fields.js' */
-/** @import { Plot, Source, Span } from './plot.js' */
+/** @import { Plot, Span } from './plot.js' */
 
 const QUESTIONS = 3;
 const PROBE_LINES = 100;
@@ -55,6 +56,15 @@ export class ChartView {
   #questions = h('div', 'asked');
   #empty = h('div', { class: 'empty', hidden: true });
   #isCompared = false;
+  /** @type {(origin: Origin) => void} */
+  #setOrigin = () => {};
+  /**
+   * The subject of the chart, as a rule needs it.
+   * @type {Promise<Origin>}
+   */
+  origin = new Promise((resolve) => {
+    this.#setOrigin = resolve;
+  });
 
   /** @param {Explorer} explorer */
   constructor(explorer) {
@@ -65,6 +75,7 @@ export class ChartView {
     this.sentence = sentence;
     this.problem = problem;
     this.metric = metricQueryOf(terms);
+    this.lacksField = !this.metric && !sentence.of && measureOf(sentence).reads !== 'lines';
     this.title = this.metric ? 'Chart' : sentenceTitle(sentence);
 
     // A comparison holds for fixed times, so its chart does not move.
@@ -99,6 +110,7 @@ export class ChartView {
       button('button', () => this.explorer.commands.link.run(), 'Copy link'),
       button({ class: 'button', title: 'Save the points as CSV' }, () => this.save('points'), 'CSV'),
       button('button edged', () => this.askTime(), 'Before and after'),
+      button('button edged', () => this.explorer.commands.newRule.run(), 'Alert on this'),
     );
   }
 
@@ -138,7 +150,7 @@ export class ChartView {
     const { sentence, metric } = this;
     if (!this.slots.restoreFocus()) this.explorer.focusContent();
     this.sample.then((sample) => this.#drawQuestions(questionsOf(sample)));
-    if (!metric && !sentence.of && measureOf(sentence).reads !== 'lines') {
+    if (this.lacksField) {
       status.drawState({ style: '', title: 'No field is chosen' });
       return this.#showEmpty('Choose a field in the sentence above.');
     }
@@ -150,6 +162,7 @@ export class ChartView {
       : this.explorer.schema);
     const source = await this.explorer.persist(() => this.#loadSource(schema));
     this.#schema = schema;
+    this.#setOrigin(source instanceof QuerySource ? { query: source.query } : source.subject);
     this.#feed = new Feed(screen.api, source, this.range, () => this.#draw());
 
     const { signal } = screen;
@@ -162,7 +175,6 @@ export class ChartView {
   /**
    * The newest lines tell how to read the values of a field, and how exact the times are.
    * @param {Schema} schema
-   * @returns {Promise<Source>}
    */
   async #loadSource(schema) {
     const { screen, terms, lineTerms } = this.explorer;

@@ -14,7 +14,7 @@ import { h } from '../page/dom.js';
 import { go, goBack, hrefOf } from '../page/route.js';
 import { filterTitle } from '../viewer/chips.js';
 import { openLogql } from '../viewer/dialogs.js';
-import { searchedFigure } from '../viewer/lazy.js';
+import { openNewRule, searchedFigure } from '../viewer/lazy.js';
 import { Toolbar } from '../viewer/toolbar.js';
 import { ChartView } from './chart.js';
 import { patterns } from './patterns.js';
@@ -51,6 +51,7 @@ function explorerCommands(explorer) {
     around: onChart('Compare before and after a time', 'c', (chart) => chart.cursor.compareAround() || chart.askTime()),
     points: onChart('Save the points as CSV', 's', (chart) => chart.save('points')),
     table: onChart('Save the table as CSV', '', (chart) => chart.save('table')),
+    newRule: command('Alert on this', '', /** @returns {unknown} */ () => explorer.openNewRule()),
     link: command('Copy link to this view', 'Y', /** @returns {unknown} */ () => explorer.copyLink()),
     logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(explorer, explorer.chart?.logql)),
     back: command('Take back a step', 'Esc', goBack),
@@ -162,7 +163,17 @@ export class Explorer {
   openMenu(anchor) {
     const all = this.commands;
     const chart = this.chart ? [[all.around, all.points, all.table]] : [];
-    openMenu(anchor, [[all.range, all.logql, all.link, all.saveView], ...chart, [all.display, all.palette, all.help]]);
+    openMenu(anchor, [
+      [all.range, all.logql, all.link, all.saveView, all.newRule],
+      ...chart,
+      [all.display, all.palette, all.help],
+    ]);
+  }
+
+  openNewRule() {
+    const { chart, terms } = this;
+    if (chart?.lacksField) return this.status.say('Choose a field in the sentence first');
+    openNewRule(this, chart ? chart.origin : this.schema.then((schema) => ({ terms, schema })));
   }
 
   focusContent() {

@@ -31,14 +31,14 @@ const millisecondsOf = (text) => Math.round(secondsOf(text) * (text.startsWith('
  * The query with blanks for its comments.
  * @param {string} query
  */
-const withoutComments = (query) =>
+export const withoutComments = (query) =>
   query.replace(STRING_OR_COMMENT, (found) => (found[0] === '#' ? ' '.repeat(found.length) : found));
 
 /**
  * A text of the same length in which strings have no content.
  * @param {string} query
  */
-const masked = (query) => withoutComments(query).replace(STRING_OR_COMMENT, (found) => '"'.repeat(found.length));
+export const masked = (query) => withoutComments(query).replace(STRING_OR_COMMENT, (found) => '"'.repeat(found.length));
 
 /**
  * @param {string} query
@@ -95,7 +95,7 @@ export function replaceLeaves(query, replace) {
 }
 
 /** @param {Leaf} leaf */
-function unwrapped({ unwrap }) {
+export function unwrapped({ unwrap }) {
   const [, conversion = '', converted, plain, filters = ''] = UNWRAP.exec(unwrap) ?? [];
   /** @type {ValueForm} */
   const form = conversion ? (conversion.toLowerCase() === 'bytes' ? 'size' : 'duration') : 'number';

@@ -13,6 +13,8 @@ import { number } from '../page/format.js';
 /** @typedef {{ size: number, name: string }} Scale */
 
 const MAX_AXIS_MARKS = 6;
+const AMOUNT = /^(-?(?:[1-9]\d{0,2}(?:,\d{3})+|\d+|(?=\.))(?:\.\d+)?(?:e[-+]?\d+)?) ?([a-zµμ%]*)$/i;
+const UNIT_SPELLINGS = new Map(Object.entries({ us: 'µs', μs: 'µs', sec: 's', m: 'min' }));
 
 /** @type {(sizes: Record<string, number>) => Scale[]} */
 const scales = (sizes) => Object.entries(sizes).map(([name, size]) => ({ name, size }));
@@ -127,6 +129,33 @@ export function formatValue(value, unit) {
   if (value === null) return '–';
   if (unit.kind === 'count') return number(value);
   return inScale(value * unit.factor, scaleOf(value * unit.factor, unit), unit);
+}
+
+/**
+ * The value of a text such as `1.5 s` or `2,000`, or NaN. A bare number is in the unit of the values.
+ * @param {string} text
+ * @param {Unit} unit
+ */
+export function parseValue(text, unit) {
+  const [, digits, written] = AMOUNT.exec(text.trim().replace(/ ?\/s$/, '')) ?? [];
+  if (!digits) return Number.NaN;
+
+  const amount = Number(digits.replaceAll(',', ''));
+  if (!written) return Number.isFinite(amount) ? amount : Number.NaN;
+
+  const name = UNIT_SPELLINGS.get(written) ?? written;
+  const scale = SCALES[unit.kind].find((one) => one.name.toLowerCase() === name.toLowerCase());
+  return scale ? Number(((amount * scale.size) / unit.factor).toPrecision(12)) : Number.NaN;
+}
+
+/**
+ * A value as `formatValue` writes it, or with all its digits if that would round it.
+ * @param {number} value
+ * @param {Unit} unit
+ */
+export function formatExactly(value, unit) {
+  const text = formatValue(value, unit);
+  return parseValue(text, unit) === value ? text : String(value);
 }
 
 /**

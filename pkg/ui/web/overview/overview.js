@@ -18,9 +18,10 @@ import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
 import { explainNoLogs } from '../page/no-logs.js';
 import { openTenant, signIn } from '../page/pickers.js';
 import { suggestIn } from '../page/query-field.js';
-import { go, hrefOf, OVERVIEW_SINCE } from '../page/route.js';
+import { go, hrefOf, OVERVIEW_SINCE, rulesHref } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
 import { chooseListed, Errors, LevelMix } from './errors.js';
+import { Firing } from './firing.js';
 import { Services } from './services.js';
 import { Survey } from './survey.js';
 
@@ -33,6 +34,7 @@ const COUNT_INTERVAL = 15 * SECOND;
 const NEWEST_LINES = 11;
 
 export class Overview {
+  #firing = new Firing();
   #errors = new Errors();
   #mix = new LevelMix();
   #lines = h('ol', 'log');
@@ -115,9 +117,11 @@ export class Overview {
       this.#lines,
     );
     this.sections = [this.#errors.element, this.#mix.element, this.services.element, newest];
-    arrange(this.#main, [this.#banner, access.banner, ...this.sections]);
+    arrange(this.#main, [this.#banner, access.banner, this.#firing.element, ...this.sections]);
     const sessions = h('a', { class: 'button to-sessions', href: hrefOf({ session: '' }) }, 'Sessions');
-    const toolbar = h('header', 'toolbar', h('span', 'brand', icon('mark'), 'Tailwater'), sessions, query, tools);
+    const rules = h('a', { class: 'button', href: rulesHref() }, 'Alerts');
+    const brand = h('span', 'brand', icon('mark'), 'Tailwater');
+    const toolbar = h('header', 'toolbar', brand, rules, sessions, query, tools);
     this.element = h('div', 'first', toolbar, this.#main);
     suggestIn({ input, parent: toolbar, screen, range: this.range, terms: [], submit });
 
@@ -156,6 +160,7 @@ export class Overview {
     const drawing = (isDue || !route.to) && this.#drawNewest(this.#survey);
     // Counting may take long, and the newest lines go on meanwhile.
     if (isDue) this.#count(this.#survey).catch((error) => this.#fail(error));
+    this.#firing.refresh(api);
     await drawing;
   }
 
@@ -202,7 +207,12 @@ export class Overview {
     this.#names = new Set(groups.map((group) => group.name));
     if (!groups.length && !this.#empty.isConnected)
       fill(this.#empty, h('h1', 'unseen', 'Overview'), ...(await explainNoLogs(api)));
-    arrange(this.#main, [this.#banner, access.banner, ...(groups.length ? this.sections : [this.#empty])]);
+    arrange(this.#main, [
+      this.#banner,
+      access.banner,
+      this.#firing.element,
+      ...(groups.length ? this.sections : [this.#empty]),
+    ]);
     const errors = this.#errors.drawCounts(chart);
     if (!api.closed) alerts.setTitle(errors ? counted(errors, 'error') : 'no errors');
     this.#mix.draw(chart);

@@ -6,7 +6,7 @@ import { itemButton, openDialog } from './dialog.js';
 import { button, closest, fill, form, h, textInput } from './dom.js';
 import { openDisplay, openRange, openSaveView, openTenant } from './pickers.js';
 import { openPodTree, openResources } from './resources.js';
-import { currentRoute, go, OVERVIEW_SINCE } from './route.js';
+import { currentRoute, go, OVERVIEW_SINCE, rulesHref, visit } from './route.js';
 import { settings } from './settings.js';
 
 /** @import { Api } from '../common/api.js' */
@@ -171,6 +171,12 @@ export function withCommonCommands(own, api, range) {
       isOffered: hasSessions,
       run: () => hasSessions() && go({ session: '' }),
     },
+    rules: {
+      name: 'Alerts and their rules',
+      keys: ['!'],
+      isOffered: () => !currentRoute().embed,
+      run: () => currentRoute().embed || visit(rulesHref()),
+    },
     range: { name: 'Time range', isOffered: hasRange, run: () => range && openRange(range) },
     earlier: { name: 'Earlier range', keys: ['['], isOffered: hasRange, run: () => range && go(shifted(range, -1)) },
     later: { name: 'Later range', keys: [']'], isOffered: hasRange, run: () => range?.to && go(shifted(range, 1)) },
@@ -180,7 +186,11 @@ export function withCommonCommands(own, api, range) {
     tenant: { name: 'Tenant', isOffered: hasTenantChoice, run: openTenant },
     role: { name: 'Role, sign out', isOffered: () => !access.button.hidden, run: () => access.button.click() },
     palette: { name: 'All commands', keys: [':', 'Ctrl-K'], run: () => openPalette(all) },
-    help: { name: 'Keys and filters', keys: ['?'], run: () => openHelp(all, range !== null) },
+    help: {
+      name: 'Keys and filters',
+      keys: ['?'],
+      run: () => openHelp(all, range !== null && currentRoute().rule === undefined),
+    },
   };
   all.push(...Object.values(commands));
   return commands;

@@ -177,6 +177,12 @@ function timeOfDay({ hour = '0', minute = '00', second = '00', fraction = '', ha
 }
 
 /**
+ * Milliseconds of `90s` or `2 hours`, or NaN.
+ * @param {string} text in lower case
+ */
+export const parseLength = (text) => parseDuration(text.replace(UNIT_NAMES, '$1$2$3$4$5$6'));
+
+/**
  * @param {string} text in lower case
  * @param {number} reference
  * @param {number} latest a later clock without a day is of the day before
@@ -184,7 +190,7 @@ function timeOfDay({ hour = '0', minute = '00', second = '00', fraction = '', ha
 function readTime(text, reference, latest) {
   if (text === 'now') return now();
   const [, back, ago] = /^(?:now ?)?- ?(.+)$|^(.+) ago$/.exec(text) ?? [];
-  if (back || ago) return now() - parseDuration((back ?? ago).replace(UNIT_NAMES, '$1$2$3$4$5$6'));
+  if (back || ago) return now() - parseLength(back ?? ago);
   if (/^\d{10}(\d{3}){0,3}$/.test(text)) return Number(text.padEnd(13, '0').slice(0, 13));
 
   const dayFirst = text.replace(/^(\d[\d:.]*(?: ?[ap]m)?) ((?:last )?(?!utc)[a-z]{3,9})$/, '$2 $1');

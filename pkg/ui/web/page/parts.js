@@ -22,6 +22,12 @@ export async function loadPart(name, { styles = false } = {}) {
   return part;
 }
 
+/**
+ * The list of rules and the dialog that makes one. Their styles are among those of charts.
+ * @returns {Promise<typeof import('../rules.js')>}
+ */
+export const loadRules = () => Promise.all([loadPart('rules'), loadStyles('explore')]).then(([part]) => part);
+
 /** @param {string} name */
 async function loadScript(name) {
   const attempt = failures.get(name) ?? 0;

@@ -36,6 +36,8 @@ import { notATime, parseEnd, parseTime } from './format.js';
  * @property {number} [to]
  * @property {string} [line] `<ns>.<hash>.<n>`, or a time alone
  * @property {string} [by] the label by which the overview groups
+ * @property {string} [rule] the text that narrows the list of rules, or '' for all; goes before the
+ *   above
  * @property {string} [session] the ID of a session, or '' for the list; goes before the above
  * @property {string} tenant
  */
@@ -72,7 +74,9 @@ export function parseRoute(search) {
   const nameList = (name) => params.get(name)?.split(',').filter(Boolean).map(labelName);
   const embed = params.get('embed') === '1';
   const view = VIEWS.find((name) => name === params.get('view'));
+  const rule = params.get('view') === 'alerts' ? (params.get('rule') ?? '') : undefined;
   if (view) params.delete('view');
+  if (rule !== undefined) for (const name of ['view', 'rule']) params.delete(name);
   if (embed) for (const name of ['embed', 'session', 'sessions']) params.delete(name);
   const columns = nameList('lines.columns') ?? [];
   const names = [...new Set(params.keys())].filter((name) => !OWN_PARAMETERS.test(name));
@@ -87,7 +91,7 @@ export function parseRoute(search) {
   const comparedFrom = time('compare.from');
   /** @type {Route} */
   const route = {
-    terms: params.has('q') || labels.length || view || embed ? terms : null,
+    terms: embed || (rule === undefined && (params.has('q') || labels.length || view)) ? terms : null,
     view: metricQueryOf(terms) ? 'chart' : embed ? undefined : view,
     chart: Object.fromEntries(CHART_PARTS.map((part) => [part, params.get(`chart.${part}`) ?? undefined])),
     compare:
@@ -104,6 +108,7 @@ export function parseRoute(search) {
     to: time('to', from),
     line: /^\d{1,19}(\.[\da-f]{8}\.\d+)?$/.exec(params.get('line') ?? '')?.[0],
     by: params.get('by') ? labelName(params.get('by') ?? '') : undefined,
+    rule: embed ? undefined : rule,
     // An ID becomes part of a path. Chat programs add punctuation to the end of a link.
     session: params.get('session')?.replace(/\W/g, '') ?? (params.has('sessions') ? '' : undefined),
     tenant: params.get('tenant') ?? '',
@@ -189,20 +194,22 @@ export function hrefOf(changes) {
   const current = currentRoute();
   // A view that is opened from the overview has its range, so that the counts agree.
   if (!current.terms && changes.terms) current.since ??= OVERVIEW_SINCE;
-  if ('terms' in changes) current.session = undefined;
+  if ('terms' in changes) Object.assign(current, { session: undefined, rule: undefined });
   if (leavesService(current.terms ?? [], changes.terms ?? [])) current.columns = [];
   if ('from' in changes) current.compare = undefined;
   if (!staysWithin(current, changes)) current.searched = undefined;
   if (changes.line && !('view' in changes)) current.view = undefined;
   const route = { ...current, line: undefined, ...changes };
-  const { terms, since, from, to, line, by, session, tenant } = route;
+  const { terms, since, from, to, line, by, rule, session, tenant } = route;
   if (session !== undefined && !route.embed) {
     const rest = tenant && `&${new URLSearchParams({ tenant })}`;
     return new URL(`?${session ? `session=${session}` : 'sessions'}${rest}`, location.href).href;
   }
   const params = new URLSearchParams();
-  if (terms) params.set('q', writeFilter(terms));
+  if (rule !== undefined) params.set('view', 'alerts');
+  else if (terms) params.set('q', writeFilter(terms));
   else if (by) params.set('by', by);
+  if (rule) params.set('rule', rule);
   if (route.searched && terms?.some(searchesAttributes)) params.set('text.in', route.searched.join(','));
   if (terms && route.view) params.set('view', route.view);
   if (terms && route.view === 'chart') writeChart(params, route);
@@ -225,6 +232,12 @@ export function chartHref(name, value = '') {
   const chart = isMeasure(name, value) ? { show: 'p95', of: name } : { by: name };
   return hrefOf({ view: 'chart', chart, compare: undefined });
 }
+
+/**
+ * The address of the list of rules, with its own range.
+ * @param {string} [rule] the text that narrows it
+ */
+export const rulesHref = (rule = '') => hrefOf({ terms: null, rule, embed: false, ...lastRange(undefined) });
 
 /**
  * @param {string} href

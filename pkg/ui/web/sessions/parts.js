@@ -1,10 +1,10 @@
-// Small parts that the list and the view of a session share.
+// Small parts that the screens of sessions and the list of rules share.
 
 import { button, fill, h, icon } from '../page/dom.js';
 import { openTenant } from '../page/pickers.js';
 
+/** @import { Screen } from '../main.js' */
 /** @import { Child } from '../page/dom.js' */
-/** @import { Context } from '../sessions.js' */
 
 /**
  * The content of each element that `redraw` has filled.
@@ -39,7 +39,7 @@ export function table(style, label, columns, body) {
 
 /**
  * The right end of the toolbar.
- * @param {Context} context
+ * @param {Screen} screen
  * @param {Child[]} children
  */
 export const tools = ({ alerts, route }, ...children) =>

@@ -18,7 +18,7 @@ import { changeSettings, settings } from '../page/settings.js';
 import { filterTitle } from './chips.js';
 import { placeOf } from './cursor.js';
 import { openGoTo, openLogql, openSave } from './dialogs.js';
-import { withReports } from './lazy.js';
+import { openNewRule, withReports } from './lazy.js';
 import { hasTraceViewer, traceLink } from './trace-link.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -100,15 +100,26 @@ async function copyLines(viewer, all) {
 }
 
 /**
+ * The filters with a further term, and their schema.
+ * @param {Viewer} viewer
+ * @param {Term | null} added
+ */
+async function filterWith(viewer, added) {
+  const { api } = viewer.screen;
+  const terms = addTerms(viewer.terms, added ? [added] : []);
+  const { start, end } = boundsOf(viewer.range);
+  const isText = added !== null && searchesAttributes(added);
+  const schema = await (isText ? loadSchema(api, start, end, terms).catch(() => viewer.schema) : viewer.schema);
+  return { terms, schema };
+}
+
+/**
  * @param {Viewer} viewer
  * @param {Term | null} added
  */
 async function toggleAlert(viewer, added) {
   const { alerts, api } = viewer.screen;
-  const terms = addTerms(viewer.terms, added ? [added] : []);
-  const { start, end } = boundsOf(viewer.range);
-  const isText = added !== null && searchesAttributes(added);
-  const schema = await (isText ? loadSchema(api, start, end, terms).catch(() => viewer.schema) : viewer.schema);
+  const { terms, schema } = await filterWith(viewer, added);
   // An alert reads only new lines, so attributes cost it little.
   const attributes = schema.attributes ?? schema.checkedAttributes;
   viewer.statusLine.say(alerts.toggle(api, terms, { ...schema, attributes }, filterTitle(terms)));
@@ -179,7 +190,7 @@ export function openMainMenu({ commands: all, isLive, toolbar, scroller }, ancho
   openMenu(anchor, [
     [...(isNarrow ? [all.range, all.logql] : []), all.errorsOnly, all.fields, all.columns, all.shapes, all.goTo],
     [all.viewLink, all.saveView, all.copyAll, all.save, all.capture],
-    [all.alert, ...(isLive ? [all.clear, all.stop] : [])],
+    [all.newRule, all.alert, ...(isLive ? [all.clear, all.stop] : [])],
     [all.order, all.wrap, all.display, all.palette, all.help],
   ]);
 }
@@ -301,8 +312,18 @@ export function viewerCommands(viewer) {
       copyAll: command('Copy all loaded lines', '', () => copyLines(viewer, true)),
       save: command('Save as a file', 's', () => openSave(viewer)),
       capture: command('Save as capture', '', () => openSave(viewer, true)),
-      alert: command('Alert on this filter', 'A', () => toggleAlert(viewer, searchOf(viewer.toolbar.input.value))),
-      alertAlike: onLine('Alert on lines alike', '', (line) =>
+      newRule: {
+        ...command(
+          'Alert on this',
+          '',
+          /** @returns {unknown} */ () => openNewRule(viewer, filterWith(viewer, searchOf(viewer.toolbar.input.value))),
+        ),
+        isOffered: () => !viewer.screen.route.embed,
+      },
+      alert: command('Notify this tab of new lines', 'A', () =>
+        toggleAlert(viewer, searchOf(viewer.toolbar.input.value)),
+      ),
+      alertAlike: onLine('Notify this tab of lines alike', '', (line) =>
         withShape(viewer, line, false, (term) => toggleAlert(viewer, term)),
       ),
       wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),

@@ -1,11 +1,12 @@
-// The viewer's side of `../reports.js`, which loads when it is first used.
+// The viewer's side of `../reports.js` and `../rules.js`, which load when they are first used.
 
 import { searchesAttributes } from '../common/logql.js';
 import { button, h, setText } from '../page/dom.js';
 import { counted } from '../page/format.js';
-import { loadPart, reportUnloaded } from '../page/parts.js';
+import { loadPart, loadRules, reportUnloaded } from '../page/parts.js';
 
 /** @import { Schema } from '../common/logql.js' */
+/** @import { Origin } from '../rules/subject.js' */
 /** @import { Searching } from './searched.js' */
 
 /**
@@ -18,6 +19,18 @@ export function withReports({ screen: { signal } }, use, onFailure = () => repor
   loadPart('reports').then(
     ({ reports }) => signal.aborted || use(reports),
     () => signal.aborted || onFailure(),
+  );
+}
+
+/**
+ * Opens the dialog "Alert on this".
+ * @param {Pick<Searching, 'screen'>} view
+ * @param {Origin | Promise<Origin>} origin
+ */
+export function openNewRule({ screen: { api, signal } }, origin) {
+  Promise.all([loadRules(), origin]).then(
+    ([part, known]) => signal.aborted || part.alertOn(api, known),
+    () => signal.aborted || reportUnloaded('Alert on this'),
   );
 }
 

@@ -27,7 +27,7 @@ import { viewTabs } from './tabs.js';
  *   'screen' | 'terms' | 'range' | 'schema' | 'setFilter' | 'openMenu' | 'focusContent'
  * > & {
  *   commands: Record<
- *     'resources' | 'display' | 'range' | 'tenant' | 'logql' | 'overview' | 'earlier' | 'later',
+ *     'resources' | 'display' | 'range' | 'tenant' | 'logql' | 'newRule' | 'overview' | 'earlier' | 'later',
  *     MenuItem
  *   >,
  *   lineTerms?: Term[],
@@ -101,6 +101,7 @@ export class Toolbar {
         'tools',
         screen.alerts.element,
         screen.route.tenant && button('button optional tenant', commands.tenant.run, screen.route.tenant, icon('down')),
+        finder && button('button optional', commands.newRule.run, 'Alert on this'),
         button('button optional', commands.logql.run, 'LogQL'),
         range.to !== undefined && iconButton('button optional', 'back', commands.earlier.name, commands.earlier.run),
         rangeButton,

@@ -1,0 +1,84 @@
+// The requests that change rules and mutes (docs/rules.md).
+//
+// Invariant: a group is written only over the text that its author has seen, or where none is.
+
+import { ApiError, failureOf } from '../common/api.js';
+
+/** @import { Api } from '../common/api.js' */
+
+/** @typedef {{ namespace: string, group: string }} Place */
+
+/**
+ * The server decodes a name twice. An address would lose `.` and `..`, so dots are encoded too.
+ * @param {string} name
+ */
+const segment = (name) => encodeURIComponent(encodeURIComponent(name).replace(/^\./, '%2E'));
+
+/** @param {Place} place */
+const groupPath = ({ namespace, group }) => `loki/api/v1/rules/${segment(namespace)}/${segment(group)}`;
+
+/**
+ * @param {Api} api
+ * @param {'POST' | 'DELETE'} method
+ * @param {string} path
+ * @param {{ params?: Record<string, string>, body?: string }} [request]
+ */
+async function change(api, method, path, { params, body } = {}) {
+  const url = new URL(`../${path}?${new URLSearchParams({ ...params, pass: await api.pass() })}`, api.page);
+  const headers = { ...api.tenantHeader, ...(body && { 'Content-Type': 'application/yaml' }) };
+  await api.text(url, { method, headers, body });
+}
+
+/**
+ * The YAML of a group, or null if there is none.
+ * @param {Api} api
+ * @param {Place} place
+ */
+export const loadGroup = (api, place) =>
+  api
+    .text(new URL(`../${groupPath(place)}`, api.page), { headers: api.tenantHeader })
+    .catch((error) => (error instanceof ApiError && error.status === 404 ? null : Promise.reject(error)));
+
+/**
+ * @param {Api} api
+ * @param {Place} place
+ * @param {{ seen: string | null, yaml: string }} texts `seen` is null for a new group
+ */
+export async function saveGroup(api, place, { seen, yaml }) {
+  if ((await loadGroup(api, place)) !== seen) {
+    const taken = `There is a rule “${place.group}” already. Choose another name, or edit that rule under Alerts`;
+    const changed = 'Somebody has changed or deleted this group meanwhile. Copy your text, and open it again';
+    throw new Error(seen === null ? taken : changed);
+  }
+
+  await change(api, 'POST', `loki/api/v1/rules/${segment(place.namespace)}`, { body: yaml });
+}
+
+/**
+ * @param {Api} api
+ * @param {Place} place
+ */
+export const deleteGroup = (api, place) => change(api, 'DELETE', groupPath(place));
+
+/**
+ * @param {Api} api
+ * @param {string} name
+ * @param {string} length such as `2h`
+ */
+export const mute = (api, name, length) => change(api, 'POST', 'api/v1/rules/mute', { params: { name, for: length } });
+
+/**
+ * @param {Api} api
+ * @param {string} name
+ */
+export const unmute = (api, name) => change(api, 'DELETE', 'api/v1/rules/mute', { params: { name } });
+
+/**
+ * The reason of a failure, as a sentence.
+ * @param {unknown} error
+ */
+export function reasonOf(error) {
+  const { kind, text } = failureOf(error);
+  const isTheServers = error instanceof ApiError && kind !== 'lost';
+  return `${isTheServers ? 'The server says: ' : ''}${text.replace(/\.?$/, '.')}`;
+}
