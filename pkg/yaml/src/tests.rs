@@ -129,3 +129,15 @@ fn set_creates_maps_and_replaces_values() {
     assert_eq!(root.get("list").unwrap().items().len(), 1);
     assert!(!root.get("a").unwrap().pairs()[0].1.position.is_known());
 }
+
+#[test]
+fn second_document_is_found_unless_empty() {
+    for (text, expected) in [
+        ("---\na: '---'\n...\n", None),
+        ("a: 1\n---\n# nothing\n---\n", None),
+        ("a: 1\n---\n---\n  b: 2\n", Some("4:3")),
+        ("---\n---\n- b\n", Some("3:1")),
+    ] {
+        assert_eq!(second_document(text).map(|position| position.to_string()).as_deref(), expected, "{text:?}");
+    }
+}

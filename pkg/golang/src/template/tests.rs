@@ -381,6 +381,7 @@ fn work_output_and_depth_are_bounded() {
             "exceeded maximum template depth (250)",
         ),
         ("{{ printf \"%1000000d%1000000d%1000000d%1000000d%1000000d%1000000d\" 1 1 1 1 1 1 }}", "text too long"),
+        ("{{ printf \"%1000000v\" (fromJson (print \"[\" (repeat 50000 \"1,\") \"1]\")) }}", "text too long"),
         ("{{ replace \"\" (repeat 10000 \"b\") (repeat 10000 \"a\") }}", "text too long"),
         ("{{ regexReplaceAll \"\" (repeat 10000 \"a\") (repeat 10000 \"b\") }}", "text too long"),
     ] {

@@ -104,6 +104,14 @@ fn namespaces_are_a_map_of_lists() {
 }
 
 #[test]
+fn example_of_the_manual_is_valid() {
+    let page = include_str!("../../../../docs/rule-files.md");
+    let example = page.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
+
+    assert_eq!(parse_file(example).unwrap().groups[0].rules.len(), 2);
+}
+
+#[test]
 fn bom_and_crlf_change_nothing() {
     assert_eq!(parse_file(&format!("\u{feff}{}", FILE.replace('\n', "\r\n"))), parse_file(FILE));
 }

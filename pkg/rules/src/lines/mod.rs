@@ -240,7 +240,8 @@ pub(crate) fn of_series(expr: &Expr, series: &Pairs) -> Option<SeriesLines> {
         return None;
     }
 
-    let mut filters = aggregation.unwrap.as_ref().map(unwrap_filters).unwrap_or_default();
+    let unwrap = aggregation.unwrap.as_ref().filter(|unwrap| print::is_name(&unwrap.label));
+    let mut filters = unwrap.map(unwrap_filters).unwrap_or_default();
     filters.extend(trace.filters(&aggregation.log));
     let query = print::query(&aggregation.log, &filters);
     Some(SeriesLines { query, window: aggregation.range, offset: offset(aggregation) })
@@ -254,7 +255,7 @@ fn unwrap_filters(unwrap: &Unwrap) -> Vec<LabelFilter> {
         return filters;
     }
 
-    // This comparison passes every line, and sets `__error__` where the conversion of `unwrap` does.
+    // This comparison passes every line, and sets `__error__` where `unwrap` would.
     let compare = |op| {
         let name = unwrap.label.clone();
         Box::new(match unwrap.conversion {

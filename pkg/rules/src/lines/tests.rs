@@ -1,5 +1,10 @@
 //! Tests of the queries of a series' lines.
 
+use std::sync::Arc;
+
+use tailwater_logql::LogQuery;
+use tailwater_model::{Labels, Timestamp};
+
 use super::*;
 use crate::testing::pairs;
 
@@ -8,7 +13,7 @@ fn lines(query: &str, series: &Pairs) -> Option<SeriesLines> {
     let query =
         query.replace('L', r#"count_over_time({job="l"}[1m])"#).replace('R', r#"rate({job="r"}[5m] offset 1h)"#);
     let lines = of_series(&tailwater_logql::parse(&query).unwrap(), series)?;
-    tailwater_logql::LogQuery::parse(&lines.query).unwrap();
+    LogQuery::parse(&lines.query).unwrap();
     Some(lines)
 }
 
@@ -79,6 +84,7 @@ fn absence_and_numbers_have_no_lines() {
 #[test]
 fn unwrap_selects_the_lines_with_a_sample() {
     assert_queries(&[
+        (r#"sum(rate({job="l"} | unwrap ! [1m]))"#, "", r#"{job="l"}"#),
         (
             r#"max_over_time({job="l"} | logfmt | unwrap n [1m]) by (pod)"#,
             "pod=a",
@@ -101,4 +107,26 @@ fn numbers_and_texts_stay_exact() {
 
     let series = Pairs::from([("by".to_owned(), "\"} or `\\\n".to_owned()), ("a.b".to_owned(), "1".to_owned())]);
     assert_eq!(lines("L", &series).unwrap().query, r#"{job="l"} | by="\"} or `\\\n""#);
+}
+
+#[test]
+fn query_passes_exactly_the_counted_lines() {
+    let rule = r#"sum by (pod, trace, user, zone) (sum_over_time({job="l"} | logfmt | unwrap n | __error__="" [1m]))"#;
+    let query = lines(rule, &pairs("pod=a trace=t user=u")).unwrap().query;
+    let mut runner = Arc::new(LogQuery::parse(&query).unwrap()).runner(false);
+
+    for (pod, trace, line, is_counted) in [
+        ("a", "t", "user=u n=1", true),
+        ("a", "t", "user=u n=-7.5", true),
+        ("b", "t", "user=u n=1", false),
+        ("a", "other", "user=u n=1", false),
+        ("a", "t", "user=other n=1", false),
+        ("a", "t", "user=u n=1 zone=z", false),
+        ("a", "t", "user=u n=many", false),
+        ("a", "t", "user=u", false),
+    ] {
+        runner.set_stream(&Labels::from_pairs(vec![("job".into(), "l".into()), ("pod".into(), pod.into())]));
+        let matched = runner.run(Timestamp(1), line.as_bytes(), &[("trace", trace)]);
+        assert_eq!(matched.is_some(), is_counted, "{pod} {trace} {line}");
+    }
 }
