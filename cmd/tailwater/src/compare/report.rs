@@ -78,8 +78,10 @@ impl Report<'_> {
             let row = fields.get(best.index)?;
             let after = format_share(row.lines, range.lines);
             let before = format_share(row.baseline_lines, baseline.lines);
+            let has_fallen =
+                (row.lines as f64 / range.lines as f64) < (row.baseline_lines as f64 / baseline.lines as f64);
             return Some(Explanation {
-                subject: conditions(row),
+                subject: if has_fallen { fall(&conditions(row), row.lines) } else { conditions(row) },
                 figures: format!(
                     "{after} of the lines after ({}), {before} before ({})",
                     format_number(row.lines),
@@ -90,16 +92,16 @@ impl Report<'_> {
         }
 
         let row = messages.get(best.index)?;
-        let change = match row.change.as_str() {
-            "more" => "more frequent",
-            "fewer" => "less frequent",
-            "gone" => "missing",
-            other => other,
+        let message = format!("message \"{}\"", row.shape);
+        let subject = match row.change.as_str() {
+            "more" => format!("more frequent {message}"),
+            "fewer" | "gone" => fall(&format!("the {message}"), row.lines),
+            other => format!("{other} {message}"),
         };
         let after = per_minute(row.lines, range);
         let before = per_minute(row.baseline_lines, baseline);
         Some(Explanation {
-            subject: format!("{change} message \"{}\"", row.shape),
+            subject,
             figures: format!(
                 "{after} per minute after ({}), {before} before ({})",
                 format_count(row.lines, "line"),
@@ -146,6 +148,7 @@ impl Report<'_> {
         let mut table = TextTable::new(&[
             ("before/min", Align::Right),
             ("after/min", Align::Right),
+            ("lines after", Align::Right),
             ("change", Align::Whole),
             ("level", Align::Whole),
             ("message", Align::Left),
@@ -154,7 +157,8 @@ impl Report<'_> {
         for row in changed {
             let level = row.level.clone().filter(|level| level != "unknown").unwrap_or_default();
             let before = per_minute(row.baseline_lines, baseline);
-            table.push_row(vec![before, per_minute(row.lines, range), row.change.clone(), level, row.shape.clone()]);
+            let after = per_minute(row.lines, range);
+            table.push_row(vec![before, after, format_number(row.lines), row.change.clone(), level, row.shape.clone()]);
             commands.push(self.spans.command_for(&row.query, row.lines));
         }
         self.write_table(out, table, &commands)
@@ -217,7 +221,21 @@ impl Report<'_> {
 }
 
 fn per_minute(lines: u64, span: &Span) -> String {
-    format_value(if lines == 0 { 0.0 } else { lines as f64 * 60.0 / span.seconds })
+    let rate = lines as f64 * 60.0 / span.seconds;
+    match rate {
+        _ if lines == 0 => "0".to_owned(),
+        ..0.1 => "<0.1".to_owned(),
+        _ => format_value((rate * 10.0).round() / 10.0),
+    }
+}
+
+/// Says that the lines with a property have become fewer, or have ended.
+fn fall(property: &str, lines_after: u64) -> String {
+    if lines_after == 0 {
+        format!("the lines with {property} are gone")
+    } else {
+        format!("fewer lines with {property}")
+    }
 }
 
 /// Writes the conditions of a row as a filter.

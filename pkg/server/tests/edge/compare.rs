@@ -73,7 +73,29 @@ impl Shop {
             let app = ["api", "cart", "edge"][pod as usize % 3];
             json!({"stream": {"cluster": "prod", "app": app, "pod": format!("{app}-{pod}")}, "values": values})
         };
-        let body = json!({"streams": pods.into_iter().map(stream).collect::<Value>()}).to_string();
+        Self::push(server, start, pods.into_iter().map(stream).collect()).await
+    }
+
+    /// Writes each text so many times in the baseline and in the range. `#` stands for a counter.
+    async fn with_counts(texts: &[(&str, u64, u64)]) -> Self {
+        let server = TestServer::start("").await;
+        let start = u64::try_from(now() / 1_000_000_000).unwrap() - 3 * HALF;
+
+        let mut values = Vec::new();
+        for (text, before, after) in texts.iter().copied() {
+            for (first, count) in [(start, before), (start + HALF, after)] {
+                for index in 0..count {
+                    let millis = first * 1000 + index * HALF * 1000 / count;
+                    let line = format!("msg=served {text} request_id=r#").replace('#', &values.len().to_string());
+                    values.push(json!([format!("{millis}000000"), line]));
+                }
+            }
+        }
+        Self::push(server, start, json!([{"stream": {"cluster": "prod"}, "values": values}])).await
+    }
+
+    async fn push(server: TestServer, start: u64, streams: Value) -> Self {
+        let body = json!({"streams": streams}).to_string();
         let headers = [("Content-Type", "application/json")];
         assert_eq!(server.send("POST", "/loki/api/v1/push", &headers, body.as_bytes()).await.status, 204);
         Self { server, start }
@@ -100,11 +122,12 @@ impl Shop {
 
         let best = &data[data["best"]["list"].as_str().unwrap()][0];
         assert_eq!(data["best"]["index"], 0, "{data}");
-        let text = |condition: &Value| ["name", "op", "value"].map(|key| condition[key].as_str().unwrap()).concat();
-        match best["conditions"].as_array() {
-            Some(conditions) => conditions.iter().map(text).collect::<Vec<_>>().join(" "),
-            None => format!("{}: {}", best["change"].as_str().unwrap(), best["shape"].as_str().unwrap()),
-        }
+        title(best)
+    }
+
+    /// Returns the rows of `fields` or `messages` as texts.
+    async fn titles(&self, list: &str) -> Vec<String> {
+        self.compare(&[]).await[list].as_array().unwrap().iter().map(title).collect()
     }
 
     /// Counts the lines of a query in the half that ends at a second.
@@ -113,6 +136,14 @@ impl Shop {
         let answer =
             self.server.ask("/loki/api/v1/query", &[("query", &query), ("time", &self.time(end))]).await.json();
         answer["data"]["result"][0]["value"][1].as_str().map_or(0, |count| count.parse().unwrap())
+    }
+}
+
+fn title(row: &Value) -> String {
+    let text = |condition: &Value| ["name", "op", "value"].map(|key| condition[key].as_str().unwrap()).concat();
+    match row["conditions"].as_array() {
+        Some(conditions) => conditions.iter().map(text).collect::<Vec<_>>().join(" "),
+        None => format!("{}: {}", row["change"].as_str().unwrap(), row["shape"].as_str().unwrap()),
     }
 }
 
@@ -165,6 +196,99 @@ async fn version_ranks_before_its_errors_and_messages() {
         }
     };
     assert_eq!(Shop::new(1, plant).await.explanation().await, "version=4.19.0");
+}
+
+/// The lines are errors, of a service and of its proxy. In the second case the release is older.
+#[tokio::test]
+async fn version_ranks_before_values_that_a_proxy_logs_too() {
+    for earlier in [0, 40] {
+        let errors = [
+            ("method=GET version=2.3.9", 45, 25),
+            ("method=GET version=2.4.0", 0, 20),
+            ("method=POST version=2.4.0", earlier, 180),
+            ("method=GET", 45, 45),
+            ("method=POST", earlier + 4, 184),
+            ("", earlier + 14, 194),
+        ];
+        assert_eq!(Shop::with_counts(&errors).await.titles("fields").await[..2], ["version=2.4.0", "method=POST"]);
+    }
+}
+
+#[tokio::test]
+async fn version_ranks_before_errors_that_a_proxy_logs_too() {
+    let lines = [
+        ("level=info version=2.3.9", 400, 200),
+        ("level=info version=2.4.0", 0, 20),
+        ("level=error version=2.4.0", 0, 180),
+        ("level=info", 400, 220),
+        ("level=error", 0, 180),
+    ];
+    assert_eq!(Shop::with_counts(&lines).await.explanation().await, "version=2.4.0");
+}
+
+#[tokio::test]
+async fn version_does_not_explain_what_others_have_too() {
+    let of_both_versions = [
+        ("method=GET version=2.3.9", 90, 45),
+        ("method=GET version=2.4.0", 0, 45),
+        ("method=POST version=2.3.9", 4, 180),
+        ("method=POST version=2.4.0", 0, 180),
+    ];
+    let of_another_service =
+        [("method=GET version=2.3.9", 90, 0), ("method=GET version=2.4.0", 0, 95), ("method=POST", 4, 360)];
+
+    for errors in [&of_both_versions[..], &of_another_service] {
+        assert_eq!(Shop::with_counts(errors).await.explanation().await, "method=POST");
+    }
+}
+
+#[tokio::test]
+async fn share_that_others_push_down_explains_nothing() {
+    let lines = [("method=GET", 88, 96), ("method=POST", 83, 372), ("", 54, 193)];
+    assert_eq!(Shop::with_counts(&lines).await.titles("fields").await, ["method=POST"]);
+
+    let lines = [("queue=mail job=j#", 100, 100), ("", 20, 900)];
+    assert_eq!(Shop::with_counts(&lines).await.titles("fields").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn share_that_remains_when_others_end_explains_nothing() {
+    let errors = [
+        ("status=504 took_ms=3000.#", 164, 0),
+        ("status=503 took_ms=50.#", 56, 44),
+        ("status=500 took_ms=60.#", 48, 30),
+    ];
+    assert_eq!(Shop::with_counts(&errors).await.titles("fields").await, ["status=504"]);
+}
+
+#[tokio::test]
+async fn pods_that_rose_alike_are_listed_both() {
+    let errors = [("pod=a", 76, 76), ("pod=b", 76, 76), ("pod=c", 70, 287), ("pod=d", 82, 276), ("", 304, 553)];
+    assert_eq!(Shop::with_counts(&errors).await.titles("fields").await, ["pod=c", "pod=d"]);
+}
+
+#[tokio::test]
+async fn value_is_not_repeated_with_its_symptom() {
+    let lines = [("level=info path=/p#", 4200, 4200), ("level=warn path=/admin.php", 0, 600)];
+    assert_eq!(Shop::with_counts(&lines).await.titles("fields").await, ["path=/admin.php", "detected_level=warn"]);
+}
+
+#[tokio::test]
+async fn rare_new_messages_follow_real_changes() {
+    let lines = [
+        ("error=stray", 0, 2),
+        ("error=refused", 2, 300),
+        ("error=slow", 80, 0),
+        ("error=expired", 0, 60),
+        ("", 500, 500),
+    ];
+    let data = Shop::with_counts(&lines).await.compare(&[]).await;
+
+    let rows = data["messages"].as_array().unwrap().iter().map(|row| format!("{} {}", row["change"], row["lines"]));
+    assert_eq!(
+        rows.collect::<Vec<_>>(),
+        [r#""new" 60"#, r#""more" 300"#, r#""gone" 0"#, r#""new" 2"#, r#""same" 500"#]
+    );
 }
 
 #[tokio::test]
@@ -278,7 +402,7 @@ async fn single_new_lines_do_not_displace_the_explanation() {
     let data = Shop::new(12, plant).await.compare(&[("limit", "4"), ("query", &format!("{ALL} | context 2"))]).await;
 
     let best = &data["messages"][data["best"]["index"].as_u64().unwrap() as usize];
-    assert_eq!([&best["shape"], &best["change"], &data["messages"][0]["change"]], ["order <_> paid", "more", "new"]);
+    assert_eq!([&best["shape"], &best["change"], &data["messages"][3]["change"]], ["order <_> paid", "more", "new"]);
     assert!(best["query"].as_str().unwrap().contains("| context 2 | context 0 | detect"));
 }
 

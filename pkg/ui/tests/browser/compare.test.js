@@ -70,6 +70,24 @@ const hasLines = (tab, count) => tab.sees('.counts dd', new RegExp(` of ${count.
 /** @param {Tab} tab */
 const isTooWide = (tab) => tab.page.evaluate(() => document.documentElement.scrollWidth > screen.width);
 
+test('the headline says what fell or ended', async (t) => {
+  const tab = await Tab.create(browser, t);
+  for (const [tenant, period, headline] of /** @type {const} */ ([
+    ['ended', Infinity, /^Most of all, the lines with outcome=timeout are gone: in none of /],
+    ['fell', 100, /^Most of all, fewer lines have outcome=timeout: in 1(\.0)? % of /],
+  ])) {
+    /** @type {Value[]} */
+    const values = Array.from({ length: 3000 }, (_, n) => {
+      const ms = range.from + 400 * n;
+      const isDuring = ms >= incident.from && ms < incident.to;
+      return [nanos(ms), `msg=served outcome=${n % (isDuring ? period : 10) ? 'fine' : 'timeout'}`];
+    });
+    await server.push('api', values, tenant);
+    await openComparison(tab, tenant);
+    await tab.sees('.headline', headline);
+  }
+});
+
 test('the headline names the planted cause', async (t) => {
   const tab = await Tab.create(browser, t);
   for (const cause of CAUSES) {

@@ -71,6 +71,19 @@ function fieldList(opening, names) {
   return fill(element, `${opening}: ${names.slice(0, NAMED_FIELDS).join(', ')} and `, more);
 }
 
+/**
+ * The words of the headline before its figures.
+ * @param {Child[]} subject
+ * @param {Row} row
+ * @param {boolean} hasFallen
+ */
+function openingOf(subject, { lines }, hasFallen) {
+  if (!hasFallen) return ['Most of all ', ...subject];
+  return lines
+    ? ['Most of all, fewer lines have ', ...subject]
+    : ['Most of all, the lines with ', ...subject, ' are gone'];
+}
+
 class Panel {
   /** @type {Map<Row, HTMLElement>} */
   #rowLinks = new Map();
@@ -215,17 +228,15 @@ class Panel {
       const [here, there] = [best.lines / range.seconds, best.baseline_lines / baseline.seconds];
       const there60 = there ? `${rate(60 * there)} a minute` : 'none';
       const amounts = there ? `${rate(60 * here)} a minute` : counted(best.lines, 'line');
-      const opening = `Most of all the ${best.change === 'new' ? 'new ' : ''}message `;
-      return [opening, h('b', 'mono', ...shapeParts(best)), `: ${amounts} here, and ${there60} in `, slot];
+      const message = [`the ${best.change === 'new' ? 'new ' : ''}message `, h('b', 'mono', ...shapeParts(best))];
+      const opening = openingOf(message, best, ['fewer', 'gone'].includes(best.change));
+      return [...opening, `: ${amounts} here, and ${there60} in `, slot];
     }
     const here = best.lines ? share(best.lines, range.lines) : 'none';
     const there = best.baseline_lines ? share(best.baseline_lines, baseline.lines) : 'none';
-    return [
-      'Most of all ',
-      h('b', 'mono', conditionsTitle(best)),
-      `: in ${here} of the lines here, and in ${there} of `,
-      slot,
-    ];
+    const hasFallen = best.lines / range.lines < best.baseline_lines / baseline.lines;
+    const opening = openingOf([h('b', 'mono', conditionsTitle(best))], best, hasFallen);
+    return [...opening, `: in ${here} of the lines here, and in ${there} of `, slot];
   }
 
   /**

@@ -15,7 +15,8 @@ use tailwater_meaning::{Level, is_time, level};
 use super::condition::{Condition, Test};
 use super::count::Sides;
 use super::names::Kind;
-use super::shares::Counts;
+use super::release::Growth;
+use super::shares::{Counts, is_beyond_chance};
 
 /// Most values of one field that are listed.
 const MAX_VALUES_PER_FIELD: usize = 3;
@@ -134,7 +135,7 @@ impl FieldRanking {
             }
             let of_values = field.differences(seconds);
             if of_values.as_ref().is_none_or(Vec::is_empty)
-                && let Some(presence) = field.presence()
+                && let Some(presence) = field.presence(seconds)
             {
                 ranking.differences.push(presence);
                 continue;
@@ -172,7 +173,26 @@ impl FieldRanking {
             self.skipped.remove(&condition.name);
         }
 
-        self.differences.push(difference);
+        // A symptom that all lines of a value have selects nothing further.
+        let has_same_lines = |known: &&mut Difference| {
+            known.counts == difference.counts && difference.conditions.starts_with(&known.conditions)
+        };
+        match self.differences.iter_mut().find(has_same_lines) {
+            Some(known) => known.score = known.score.max(difference.score),
+            None => self.differences.push(difference),
+        }
+        self.sort();
+    }
+
+    /// Puts each release before the `others` that it explains. The tallies have their lines.
+    pub(super) fn lift_releases(&mut self, others: &[Difference], tallies: &Sides<Tally>, seconds: Sides<f64>) {
+        for difference in &mut self.differences {
+            if difference.counts.excess(self.totals) > 0.0
+                && let Some(growth) = Growth::of(difference, tallies, seconds)
+            {
+                difference.score = difference.score.max(growth.score_before(others));
+            }
+        }
         self.sort();
     }
 
@@ -187,6 +207,11 @@ impl FieldRanking {
             }
         }
     }
+}
+
+/// Returns true if two rates are about the same, or differ only by chance.
+fn is_steady(counts: Counts, seconds: Sides<f64>) -> bool {
+    STEADY_RATES.contains(&counts.rate_factor(seconds)) || !is_beyond_chance(counts.g(seconds), 1)
 }
 
 /// Returns true if more lines that pass the test are worse.
@@ -271,6 +296,12 @@ impl<'a> Field<'a> {
         let quantities = quantities.filter(|(unit, histograms)| has_order && !self.drifts(*unit, histograms));
         let bound = quantities.as_ref().and_then(|(unit, histograms)| self.best_bound(*unit, histograms));
 
+        // When lines with large values end, the share of the small ones rises by itself.
+        let is_remainder = |bound: &Difference| {
+            matches!(bound.conditions[..], [Condition { test: Test::Below(_), .. }]) && is_steady(bound.counts, seconds)
+        };
+        let bound = bound.filter(|bound| !is_remainder(bound));
+
         let floor = self.turnover_floor();
         let values = if self.is_exact() { self.best_values(floor, seconds) } else { Vec::new() };
         let best_value = values.first().map_or(0.0, |value| value.score);
@@ -285,7 +316,7 @@ impl<'a> Field<'a> {
     }
 
     /// Returns the lines with the field, if it has appeared or vanished.
-    fn presence(&self) -> Option<Difference> {
+    fn presence(&self, seconds: Sides<f64>) -> Option<Difference> {
         let lines = self.lines();
         let shares = lines.shares(self.totals);
         let has_jumped = shares.range.max(shares.baseline) >= PRESENCE_FACTOR * shares.range.min(shares.baseline);
@@ -293,7 +324,13 @@ impl<'a> Field<'a> {
             return None;
         }
 
-        Some(self.difference(Test::Present, lines, PRESENCE_WEIGHT * lines.score(self.totals)))
+        let score = PRESENCE_WEIGHT * lines.score(self.totals);
+        (!self.is_diluted(lines, seconds)).then(|| self.difference(Test::Present, lines, score))
+    }
+
+    /// Returns true if a share has fallen only because there are more other lines.
+    fn is_diluted(&self, counts: Counts, seconds: Sides<f64>) -> bool {
+        counts.excess(self.totals) < 0.0 && counts.rate_factor(seconds) >= STEADY_RATES.start
     }
 
     /// Returns the lines that a value needs to stand out in a field with turnover, and otherwise 0.
@@ -307,7 +344,8 @@ impl<'a> Field<'a> {
         if is_many && is_much && self.lines().range > 0 { TURNOVER_FACTOR.saturating_mul(most) } else { 0 }
     }
 
-    fn best_values(&self, floor: u64, seconds: Sides<f64>) -> Vec<Difference> {
+    /// Returns the values that differ and have `floor` lines in the range, the best first.
+    fn differing_values(&self, floor: u64) -> Vec<Difference> {
         let difference = |value: &str| {
             let counts = self.lines_of(value);
             let score = self.score(counts).filter(|_score| counts.range >= floor)?;
@@ -315,12 +353,24 @@ impl<'a> Field<'a> {
         };
         let mut found: Vec<Difference> = self.values().into_iter().filter_map(difference).collect();
         found.sort_by(Difference::rank);
+        found
+    }
+
+    fn best_values(&self, floor: u64, seconds: Sides<f64>) -> Vec<Difference> {
+        if self.differing_values(floor).is_empty() {
+            return Vec::new();
+        }
+
+        // The field is now known to differ, so only its own values count as tries.
+        let alone = Self { tries: self.tries.min(self.values().len()), ..*self };
+        let mut found = alone.differing_values(floor);
+        found.retain(|difference| !self.is_diluted(difference.counts, seconds));
 
         // When a source falls silent, the shares of the others rise although they do nothing new.
         let excess = |difference: &Difference| difference.counts.excess(self.totals);
         let rate_factor = |difference: &Difference| difference.counts.rate_factor(seconds);
         if found.iter().any(|difference| rate_factor(difference) < STEADY_RATES.start) {
-            found.retain(|difference| !STEADY_RATES.contains(&rate_factor(difference)));
+            found.retain(|difference| !is_steady(difference.counts, seconds));
         }
 
         // A fall is no news beside the rise that makes up for it.
@@ -333,12 +383,14 @@ impl<'a> Field<'a> {
     /// Returns `None` if the share is about the same. That includes a share that only follows the
     /// share of the lines that have the field at all, as when one service logs more.
     fn score(&self, counts: Counts) -> Option<f64> {
-        if !counts.differs(self.totals, self.tries) {
+        // Services without a version can hide the change of a release among all lines.
+        let lines = self.lines();
+        let is_rollout = self.kind == Kind::Release && lines.baseline > 0 && counts.differs(lines, self.tries);
+        if !is_rollout && !counts.differs(self.totals, self.tries) {
             return None;
         }
 
         let score = counts.score(self.totals);
-        let lines = self.lines();
         let is_dominant = |count: u64, of_field: u64| count as f64 >= DOMINANT_SHARE * of_field as f64;
         let is_presence = is_dominant(counts.range, lines.range) && is_dominant(counts.baseline, lines.baseline);
         if lines.range == 0 || lines.baseline == 0 || (is_presence && self.kind != Kind::Id) {

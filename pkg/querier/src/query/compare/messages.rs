@@ -73,6 +73,7 @@ struct Message<'a> {
     /// Rate in the range, divided by that in the baseline.
     factor: f64,
     /// Its worth as an explanation. It is 0 if only its rate has changed, or its share has fallen.
+    /// It is `None` if chance may explain the change.
     score: Option<f64>,
 }
 
@@ -99,7 +100,7 @@ pub(super) fn rank(
         all.retain(|message| message.counts.range > 0);
         all.sort_by_key(|message| Reverse(message.counts.range));
     } else {
-        all.sort_by(|a, b| a.change.cmp(&b.change).then(b.weight().total_cmp(&a.weight())));
+        all.sort_by(|a, b| a.group().cmp(&b.group()).then(b.weight().total_cmp(&a.weight())));
     }
 
     // The best explanations have a place wherever they stand, and in a curve's list so do new ones.
@@ -174,6 +175,11 @@ impl<'a> Message<'a> {
         let size = |of: &Self| of.counts.range.abs_diff(of.counts.baseline);
         let by_worth = worth(self).total_cmp(&worth(other));
         by_worth.then(size(self).cmp(&size(other))).then(other.tally.first.cmp(&self.tally.first))
+    }
+
+    /// Returns the part of the list that it is in. Changes that chance may explain come last.
+    fn group(&self) -> (bool, Change) {
+        (self.score.is_none(), self.change)
     }
 
     /// Returns its rank among the messages with the same change.

@@ -4,6 +4,7 @@
 //! 2. [`fields`] and [`messages`] rank the differences that chance does not explain.
 //! 3. A difference such as more errors is a *symptom*. Its lines are counted again, to find the
 //!    one value in which it is concentrated ([`cause`]).
+//! 4. A [`release`] moves before the differences whose additional lines it accounts for.
 //!
 //! Invariant: the counts of a finding are those of the lines that its stages select, in the spans
 //! that were read. [`Comparison::sample`] says when that does not hold, or not all spans were read.
@@ -14,6 +15,7 @@ mod count;
 mod fields;
 mod messages;
 mod names;
+mod release;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -124,7 +126,7 @@ pub struct Comparison {
     pub same_fields: Vec<String>,
     /// Names of the fields that differ in any two ranges, such as times and IDs, sorted.
     pub skipped_fields: Vec<String>,
-    /// New messages first.
+    /// In the order of [`Change`], but new ones that chance explains follow those that are gone.
     pub messages: Vec<MessageFinding>,
     /// Number of different messages in both, or with a curve in the range.
     pub messages_total: usize,
@@ -155,10 +157,18 @@ impl Querier {
             let stages = condition::stages(&symptom.conditions, has_requests);
             let of_symptom =
                 counting.tallies(&stages, TallyOptions { fields: true, ..TallyOptions::default() }).await?;
-            for cause in run_blocking(|| cause::find(&symptom, &tallies, &of_symptom)) {
-                ranking.add(cause);
+            let mut effects = run_blocking(|| cause::find(&symptom, &tallies, &of_symptom));
+            for cause in &effects {
+                ranking.add(cause.clone());
             }
+
+            effects.push(symptom);
+            ranking.lift_releases(&effects, &of_symptom, coverage.seconds());
         }
+
+        let mut others = ranking.differences.clone();
+        others.retain(|difference| difference.kind != Kind::Release);
+        ranking.lift_releases(&others, &tallies, coverage.seconds());
 
         let messages = run_blocking(|| messages::rank(&tallies, &coverage, request.options.curve, request.limit));
         ranking.differences.truncate(request.limit);

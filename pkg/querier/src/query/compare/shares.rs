@@ -32,6 +32,11 @@ impl Counts {
         (self.range as f64 / seconds.range) / (self.baseline as f64 / seconds.baseline)
     }
 
+    /// Returns the lines that the range has beyond the rate of the baseline.
+    pub(super) fn additional(self, seconds: Sides<f64>) -> f64 {
+        self.range as f64 - self.baseline as f64 * seconds.range / seconds.baseline
+    }
+
     /// Returns the difference of the shares, times the part of the larger one that it makes up. A
     /// share that rises from 0 to 9 % thus explains more than one that rises from 30 to 40 %.
     pub(super) fn score(self, totals: Self) -> f64 {
