@@ -39,7 +39,14 @@ import { formOf } from './units.js';
 /** @import { Fields, Question } from './fields.js' */
 /** @import { Plot, Span } from './plot.js' */
 
-const QUESTIONS = 3;
+const QUESTIONS = 4;
+
+/**
+ * The filters, as text, that the last chosen question has added. A sample of the lines that pass
+ * them may not lead to that question again.
+ * @type {string[]}
+ */
+let askedFilters = [];
 const PROBE_LINES = 100;
 const WIDER_RANGES = [HOUR, DAY, 7 * DAY];
 const RANGE_NAMES = new Map([
@@ -217,15 +224,20 @@ export class ChartView {
         sentenceTitle(readSentence(chart).sentence) === this.title &&
         filter.every((term) => written.includes(writeTerm(term))),
     );
-    const own = current?.filter.map(writeTerm) ?? [];
+    askedFilters = askedFilters.filter((text) => written.includes(text));
+    const own = [...askedFilters, ...(current?.filter.map(writeTerm) ?? [])];
     const kept = terms.filter((term) => !own.includes(writeTerm(term)));
 
     const links = questions
       .filter((question) => question !== current)
       .slice(0, QUESTIONS)
-      .map(({ title, chart, filter }) =>
-        h('a', { class: 'offer', href: hrefOf({ terms: addTerms(kept, filter), chart }) }, title),
-      );
+      .map(({ title, chart, filter }) => {
+        const link = h('a', { class: 'offer', href: hrefOf({ terms: addTerms(kept, filter), chart }) }, title);
+        link.addEventListener('click', () => {
+          askedFilters = filter.map(writeTerm).filter((text) => !kept.map(writeTerm).includes(text));
+        });
+        return link;
+      });
     fill(this.#questions, links.length > 0 && h('span', '', 'Or show'), ...links);
   }
 

@@ -136,6 +136,20 @@ function routeAmong(fields, names) {
   return route && route.lines >= MIN_COVERAGE * detected.lines ? route : detected;
 }
 
+/**
+ * The fields to split requests by: the best, and a second if many lines have only that one, as
+ * when a service logs routes and its proxy paths.
+ * @param {Fields[]} requests
+ */
+function routesOf(requests) {
+  const best = routeAmong(describeFields(requests), URL_NAMES);
+  if (!best) return [];
+
+  const missed = describeFields(requests.filter((line) => !line.has(best.name)));
+  const second = routeAmong(missed, ROUTE_NAMES.slice(0, 1));
+  return second && second.lines > (1 - MIN_COVERAGE) * requests.length ? [best, second] : [best];
+}
+
 /** @param {FieldInfo} field */
 const isDuration = ({ name, unit }) => unit?.kind === 'time' || DURATION_NAME.test(spelling(name));
 
@@ -181,8 +195,7 @@ export function questionsOf(sample) {
 
   const statuses = fields.filter(({ values }) => /^[1-5]\d\d$/.test(values[0]));
   const status = named(statuses, STATUS_NAMES);
-  const url = status && routeAmong(beside(status), URL_NAMES);
-  if (url) {
+  for (const url of status ? routesOf(sample.filter((line) => line.has(status.name))) : []) {
     const filter = [fieldTerm(status.name, ['500'], '>=')];
     questions.push({ title: `5xx by ${fieldTitle(url.name)}`, chart: { by: url.name, top: '10' }, filter });
   }

@@ -94,8 +94,8 @@ export function figuresOf(plot, size) {
     ...(plot.kind === 'query' ? [] : [{ name: 'counted', text: counted(lines, 'line'), isOptional: true }]),
     ...(undrawn.length ? [drawn] : []),
     ...without.map(({ name, lines: count, terms }) => ({
-      name: `without ${name}`,
-      text: number(count),
+      name: `left out (no ${name})`,
+      text: counted(count, 'line'),
       href: linesHref(plot, terms),
     })),
   ];
