@@ -89,8 +89,9 @@ impl Selection {
         }
 
         let text = match &self.schema.attributes[..] {
-            [] => "searching the text of lines, and no attribute".to_owned(),
-            names => format!("searching the text of lines, and of attributes only {}", names.join(", ")),
+            [] => "looking for the text in each line, but not in its attributes".to_owned(),
+            [name] => format!("looking for the text in each line, and in its attribute {name}"),
+            names => format!("looking for the text in each line, and in its attributes {}", names.join(", ")),
         };
         print_status(&screen.err.dim(escape::one_line(&text)).to_string());
     }

@@ -118,6 +118,16 @@ async fn query_command_pages_by_matches() {
     assert_eq!(is_marked, [true, false, true]);
 }
 
+#[tokio::test]
+async fn query_command_says_that_the_limit_ends_context() {
+    let (server, _) = filled().await;
+    let mut command = command(["query", "--addr", &server.url(), "-C", "1", "--limit", "2", HITS]);
+    let output = within("a query", command.stdin(Stdio::null()).output()).await.unwrap();
+
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(notes.contains("2 matching lines (--limit reached, so context ends before the next match;"), "{notes}");
+}
+
 /// Asserts that lines for people are [`RESULT`], marked and separated as by grep.
 fn assert_like_grep(lines: &[String]) {
     let ends = ["- b", ": hit 1", "- c", ": hit 2", ": hit 3", "- d", "--", "- f", ": hit 4", "- g"];

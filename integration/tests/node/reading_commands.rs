@@ -203,6 +203,9 @@ async fn empty_results_say_what_was_meant() {
         (["query", r#"{app="chekout"}"#], "did you mean checkout?"),
         (["query", r#"rate({ap="web"}[1m])"#], "did you mean app?"),
         (["query", "stauts>=500"], "did you mean status?"),
+        (["query", "status=5xx"], "did you mean status=5*?"),
+        (["query", "50X"], "did you mean status=50*?"),
+        (["query", "URL=/cart"], r#"did you mean detected_route="/cart"?"#),
         (["query", "user:ada"], "did you mean user=ada?"),
         (["query", r#"app="web" |= "x""#], "LogQL begins with a selector"),
         (["labels", "pods"], "did you mean pod?"),
@@ -242,12 +245,12 @@ async fn query_finds_a_text_in_an_attribute_that_no_sample_has() {
 
     let found = shop.run(&["query", "-oraw", "zx9981"]).await;
     assert_eq!(found.stdout, b"rare\n", "{found:?}");
-    assert!(errors(&found).contains("of attributes only voucher, "), "{found:?}");
+    assert!(errors(&found).contains("and in its attributes voucher, "), "{found:?}");
     assert_eq!(shop.out(&["query", "-q", "-ocsv", "app=bulk ZX9981"]).await.lines().count(), 2);
     assert_eq!(shop.out(&["query", "-l", "error", "ZX9981"]).await, "");
 
     let absent = errors(&shop.run(&["query", "app=bulk ZX0000"]).await);
-    assert!(absent.contains("and no attribute\nno other attribute has the text\n0 lines"), "{absent}");
+    assert!(absent.contains("but not in its attributes\nno other attribute has the text\n0 lines"), "{absent}");
 }
 
 #[tokio::test]
@@ -257,7 +260,7 @@ async fn tail_finds_a_text_in_the_first_exception() {
     let mut tail = command(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut notes = BufReader::new(tail.stderr.take().unwrap()).lines();
     let note = within("the note", notes.next_line()).await.unwrap().unwrap();
-    assert!(note.contains("of attributes only exception_message"), "{note}");
+    assert!(note.contains("and in its attributes exception_message"), "{note}");
 
     let record = Batch::new().with_metadata(r#"{app="web"}"#, now_ns(), "failed", &[("exception_message", "SMTP 421")]);
     shop.server.client().push_ok(&record).await;
@@ -355,4 +358,27 @@ async fn compare_names_a_planted_cause_and_its_lines() {
     assert_eq!([&data["baseline"]["lines"], &data["range"]["lines"]], [200, 400]);
     assert_eq!(data["fields"][0]["conditions"][0]["value"], VERSION);
     assert_eq!(shop.run(&["compare", "app=api", "--at", "now+1h"]).await.status.code(), Some(2));
+}
+
+#[tokio::test]
+async fn compare_says_what_fell_or_ended() {
+    let shop = Shop::start().await;
+    let mut lines = Batch::new().line(r#"{app="ended"}"#, shop.start + 400 * SECOND, "msg=stray");
+    for n in 0..2000_i64 {
+        for (stream, period_after) in [(r#"{app="ended"}"#, i64::MAX), (r#"{app="fell"}"#, 100)] {
+            let has_timed_out = n % if n < 1000 { 10 } else { period_after } == 0;
+            let line = format!("msg=served outcome={}", if has_timed_out { "timeout" } else { "fine" });
+            lines = lines.line(stream, shop.start + n * SECOND * 3 / 10, &line);
+        }
+    }
+    shop.server.client().push_ok(&lines).await;
+    let at = rfc3339(shop.start + 300 * SECOND);
+
+    let text = shop.out(&["compare", "app=fell", "--at", &at, "--before", "5m", "--after", "5m"]).await;
+    assert!(text.starts_with("Best explanation: fewer lines with outcome=timeout\n"), "{text}");
+
+    let text = shop.out(&["compare", "app=ended", "--at", &at, "--before", "5m", "--after", "5m"]).await;
+    assert!(text.starts_with("Best explanation: the lines with outcome=timeout are gone\n"), "{text}");
+    let stray = text.lines().find(|row| row.ends_with("stray")).unwrap();
+    assert_eq!(stray.split_whitespace().collect::<Vec<_>>(), ["0", "0.2", "1", "new", "stray"]);
 }

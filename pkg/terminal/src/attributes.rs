@@ -4,7 +4,7 @@
 //! cannot use the index of the text, so it is taken only where it finds more or costs little.
 //!
 //! Invariant: the web page decides by the same names and samples
-//! (docs/web-page.md#text-in-attributes).
+//! (docs/web-page.md#text-in-attributes). Both pass pkg/ui/tests/attribute-cases.json.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -193,6 +193,23 @@ impl Lookup {
         match decode_response(&self.http, body.as_ref(), &mut self.warnings)? {
             QueryResult::Streams(entries) => Ok(entries),
             _ => Ok(Vec::new()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_judged_as_in_the_page() {
+        let cases: serde_json::Value =
+            serde_json::from_str(include_str!("../../ui/tests/attribute-cases.json")).unwrap();
+
+        for (list, expected) in [("ofRecord", true), ("ofSender", false)] {
+            for name in cases[list].as_array().unwrap() {
+                assert_eq!(is_attribute(name.as_str().unwrap()), expected, "{name}");
+            }
         }
     }
 }

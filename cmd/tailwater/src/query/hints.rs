@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tailwater_client::query::pages::Warnings;
-use tailwater_filter::language::{Kind, Operator, Schema, Term, is_detected, to_logql};
+use tailwater_filter::language::{Kind, Operator, ROUTE, Schema, Term, is_detected, to_logql};
 use tailwater_filter::query_text::{QueryKind, first_selector};
 use tailwater_filter::{MatchOp, Matcher, label_name};
 use tailwater_model::format::format_count;
@@ -131,6 +131,11 @@ async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -
         let name_meant = nearest(name, &labels).unwrap_or(name);
         return Ok(vec![format!("{name}:{value} was searched as text; did you mean {name_meant}={value}?")]);
     }
+    if let Some(text) = terms.iter().find_map(|term| term.value_of(Kind::Text))
+        && let Some(wildcard) = status_wildcard(text)
+    {
+        return Ok(vec![format!("{text} was searched as text; did you mean status={wildcard}?")]);
+    }
 
     let fields = terms.iter().filter(|term| matches!(term, Term::Field { name, .. } if !is_detected(name)));
     let (of_streams, of_lines): (Vec<_>, Vec<_>) =
@@ -147,9 +152,20 @@ async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -
     let mut hints = Vec::new();
     for term in &of_lines {
         let Term::Field { name, op, values } = term else { continue };
+        if *op == Operator::EQUAL && values.iter().any(|value| status_wildcard(value).is_some()) {
+            let meant: Vec<_> =
+                values.iter().map(|value| status_wildcard(value).unwrap_or_else(|| value.clone())).collect();
+            hints.push(format!("x is no wildcard; did you mean {name}={}?", meant.join(",")));
+            continue;
+        }
+
         match sample.fields.get(name) {
             None if sample.lines > 0 => {
                 hints.push(format!("{subject} a label or field {name}; {}", advice(name, &names, "tailwater fields")));
+                if name.eq_ignore_ascii_case("url") {
+                    let meant = Term::Field { name: ROUTE.to_owned(), op: *op, values: values.clone() };
+                    hints.push(format!("the URL of a request is the field {ROUTE}; did you mean {meant}?"));
+                }
             }
             Some(field) if *op == Operator::EQUAL && !values.iter().any(|value| field.values.contains_key(value)) => {
                 let known: Vec<_> = field.values.keys().cloned().collect();
@@ -159,6 +175,13 @@ async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -
         }
     }
     Ok(hints)
+}
+
+/// Returns `5*` for a class of status codes such as `5xx` or `50x`.
+fn status_wildcard(text: &str) -> Option<String> {
+    let digits = text.trim_end_matches(['x', 'X']);
+    let is_class = text.len() == 3 && matches!(digits.as_bytes(), [b'1'..=b'5'] | [b'1'..=b'5', b'0'..=b'9']);
+    is_class.then(|| format!("{digits}*"))
 }
 
 /// Names the nearest text, or all of a few, or the command that lists them.

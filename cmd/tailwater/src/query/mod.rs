@@ -150,6 +150,9 @@ async fn print_lines(
     if !args.quiet {
         let more = match printed {
             0 => args.range.advice(),
+            1.. if printed == args.limit && renderer.context.is_some() => {
+                " (--limit reached, so context ends before the next match; 0 prints all)".to_owned()
+            }
             1.. if printed == args.limit => " (--limit reached; 0 prints all)".to_owned(),
             _ => String::new(),
         };

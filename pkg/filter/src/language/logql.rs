@@ -40,8 +40,10 @@ const FOUND_LABEL: &str = "in_line";
 pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 /// The label in which `| detect` gives the shape of a line.
 pub const SHAPE: &str = SHAPE_LABEL;
+/// The field with the path of a request, without its query and IDs.
+pub const ROUTE: &str = ROUTE_LABEL;
 /// The labels that only `| detect` makes.
-const DETECTED_LABELS: [&str; 5] = [SHAPE, "detected_message", "detected_error", "detected_id", ROUTE_LABEL];
+const DETECTED_LABELS: [&str; 5] = [SHAPE, "detected_message", "detected_error", "detected_id", ROUTE];
 
 /// The use of the stage `| detect`, which is slower than the parsers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,8 @@ mod syntax;
 use regex::Regex;
 
 pub use self::logql::{
-    Detection, REQUEST_FIELDS, SHAPE, Schema, attribute_patterns, id_in_metadata, is_detected, to_filter, to_logql,
+    Detection, REQUEST_FIELDS, ROUTE, SHAPE, Schema, attribute_patterns, id_in_metadata, is_detected, to_filter,
+    to_logql,
 };
 pub use self::operators::{STRAY_OR, has_stray_or};
 pub use self::syntax::{parse, unquote, without_colons, write};

@@ -102,6 +102,32 @@ test('two clicks find the ten URLs with most 5xx among over 500', async (t) => {
   await assertAccessible(tab);
 });
 
+test('a question replaces the filter of the one before it, and keeps the others', async (t) => {
+  await server.push('both', [
+    ...times(40, (n) => at(n, `route=/pay status=${n % 4 ? 200 : 500} duration_ms=${n}`)),
+    ...times(30, (n) => at(n, access(`/pay/${n}`, n % 2 ? 200 : 502))),
+  ]);
+  const tab = await open(t, { q: 'app=both', view: 'chart' });
+  const filters = () => new URL(tab.page.url()).searchParams.get('q');
+
+  await clickLink(tab, '5xx by route')();
+  await tab.sees('.counts', /counted10 linesleft out \(no route\)15 lines/);
+  await clickLink(tab, '5xx by URL')();
+  await seesRows(tab, ['/pay/<_> 15']);
+  assert.equal(filters(), 'app=both status>=500');
+
+  await choose(tab, 'Split by', 'level');
+  await seesRows(tab, ['error 15', 'no level 10']);
+  await clickLink(tab, 'p95 of duration_ms by route')();
+  await tab.sees('.counts', /counted40 lines/);
+  assert.equal(filters(), 'app=both');
+});
+
+test('a filter by URL leads to the name of that field', async (t) => {
+  const tab = await open(t, { q: 'app=nginx URL=/fine' });
+  await tab.sees('.corrections', /^Did you mean detected_route="\/fine"1,200 lines/);
+});
+
 test('a low limit of series leaves the ranking whole', async (t) => {
   const strict = await new Server({ limits: { max_query_series: 12 } }).start();
   t.after(() => strict.close());
@@ -129,11 +155,11 @@ test('two clicks chart p95 by route, and lines without a number or a route are c
   const rows = ['/checkout 1.57 s 600', '/cart 100 ms 600', '/item/2 12 ms 200', 'other 11 ms 400'];
   await seesRows(tab, rows, '.whole, .final');
   await tab.sees('.grid', /^00\.5 s1 s1\.5 s2 s$/);
-  await tab.sees('.counts', /without duration_ms18without route4/);
+  await tab.sees('.counts', /left out \(no duration_ms\)18 linesleft out \(no route\)4 lines/);
   await leadsTo(tab, clickLink(tab, '/checkout'), 600);
   await leadsTo(tab, clickLink(tab, 'other'), 400);
-  await leadsTo(tab, clickLink(tab, '18'), 18);
-  await leadsTo(tab, clickLink(tab, '4'), 4);
+  await leadsTo(tab, clickLink(tab, '18 lines'), 18);
+  await leadsTo(tab, clickLink(tab, '4 lines'), 4);
 
   await tab.page.mouse.move(...(await placeOf(tab, 60.5 / 120, 0.3)));
   await tab.sees('.tip', /^1\.3 s \/checkout.*Show these 5 lines/);

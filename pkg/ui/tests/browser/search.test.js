@@ -238,6 +238,7 @@ test('an empty result names what may have been meant', async (t) => {
     ['stauts>=500', 'Did you mean status>=50068 lines'],
     ['ordr=o6-99', 'Did you mean order=o6-991 line'],
     ['status=5xx', 'Did you mean status=5*68 lines'],
+    ['5xx', 'Did you mean status=5*68 lines'],
     ['queue:mail', 'Did you mean queue=mail293 lines'],
     ['"card timeout"i', 'Lines with each word, anywhere42 lines'],
     ['{ap="chekout"} |= "refused"', 'Did you mean {app="checkout"} |= "refused"21 lines'],

@@ -1,8 +1,10 @@
 // Magnitudes, trace IDs, the layout in links, and the filters of the Kubernetes tree.
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { chooseAttributes } from '../../web/common/attribute-search.js';
+import { attributeNames } from '../../web/common/attributes.js';
 import { parseFilter, writeFilter } from '../../web/common/filter.js';
 import { Line } from '../../web/common/line.js';
 import { magnitudeOf, operandOf } from '../../web/common/magnitude.js';
@@ -86,4 +88,10 @@ test('the filter of a workload selects no neighbour', () => {
   ]);
   assert.equal(filterOf('api'), 'namespace=a app=api');
   assert.equal(filterOf('web'), 'namespace=a pod=web-7d9f6c5b8-x2x8q');
+});
+
+test('attributes of a record are told from those of its sender as in the terminal', () => {
+  const { ofRecord, ofSender } = JSON.parse(readFileSync(new URL('../attribute-cases.json', import.meta.url), 'utf8'));
+  const metadata = Object.fromEntries([...ofSender, ...ofRecord].map((name) => [name, 'x']));
+  assert.deepEqual(attributeNames([{ metadata }]), ofRecord);
 });

@@ -15,6 +15,7 @@ import {
 import { LEVELS } from '../common/levels.js';
 import { DETECTED_LABEL } from '../common/logql.js';
 import { magnitudeOf, NUMBER, operandOf } from '../common/magnitude.js';
+import { ROUTE } from '../common/request.js';
 import { fieldTerm } from '../common/terms.js';
 import { formOf, unitOf } from '../explore/units.js';
 import { rewritesOf } from './habits.js';
@@ -110,6 +111,8 @@ export async function nearTerms(term, scope, catalog) {
   const names = exists ? [term.name] : nearNames(term.name, known).slice(0, MAX_CORRECTIONS);
   /** @type {Term[]} */
   const found = [];
+  // The page shows this field as URL.
+  if (!exists && /^url$/i.test(term.name)) found.push({ ...term, name: ROUTE });
   for (const name of names) {
     const renamed = { ...term, name };
     if (!isList || name === 'level') {

@@ -51,13 +51,15 @@ const withEquals = (text, names) =>
   });
 
 /**
- * `status=5xx`
+ * `status=5xx`, and `5xx` alone
  * @param {string} text
  */
 const withWildcards = (text) =>
-  mapTokens(text, (tokens, at) =>
-    tokens[at].term.kind === 'field' ? tokens[at].text.replace(/(?<=[=,]\d\d?)x+(?=,|$)/gi, '*') : undefined,
-  );
+  mapTokens(text, (tokens, at) => {
+    const { term, text: written } = tokens[at];
+    if (/^[1-5][\dx]x$/i.test(written)) return `status=${written.replace(/x+$/i, '*')}`;
+    return term.kind === 'field' ? written.replace(/(?<=[=,]\d\d?)x+(?=,|$)/gi, '*') : undefined;
+  });
 
 /**
  * `time*out`
