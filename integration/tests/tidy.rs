@@ -432,12 +432,14 @@ async fn commands_of_documents_exist() {
                 let flags =
                     ours.iter().filter(|word| word.starts_with("--")).map(|word| word.split('=').next().unwrap());
                 let flags = flags.map(str::to_owned).collect::<Vec<_>>();
-                let name_len =
-                    if matches!(ours.first(), Some(&("capture" | "config" | "kube" | "sessions" | "storage"))) {
-                        2
-                    } else {
-                        1
-                    };
+                let name_len = if matches!(
+                    ours.first(),
+                    Some(&("capture" | "config" | "kube" | "rules" | "sessions" | "storage"))
+                ) {
+                    2
+                } else {
+                    1
+                };
                 used.insert((ours[..name_len.min(ours.len())].join(" "), flags, document.clone()));
             }
         }

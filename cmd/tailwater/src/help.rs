@@ -5,10 +5,11 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// Each heading with its commands. A test checks that no visible command is missing.
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Start", &["demo", "stream", "open", "serve"]),
     ("Read", &["view", "tail", "query", "request", "sessions", "login", "logout"]),
     ("Explore", &["labels", "series", "fields", "compare"]),
+    ("Alert", &["rules"]),
     ("Send", &["push", "agent"]),
     ("Capture", &["capture", "kube"]),
     ("Operate", &["config", "storage", "cluster", "token", "bench", "completions"]),

@@ -26,6 +26,7 @@ mod promtail;
 mod push;
 mod query;
 mod request;
+mod rules;
 mod runtime;
 mod selection;
 mod serve;
@@ -56,6 +57,7 @@ Examples:
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
   tailwater labels app                               the values of a label
   tailwater compare app=web --at 11:41               what is different since then
+  tailwater rules backtest shop.yaml --since 7d      when its alerts would have fired
   some-program | tailwater push --label app=web      send lines to a server
   tailwater sessions start edge-01 --level error     the errors of an agent, for 5 minutes
   tailwater capture record '{app=\"web\"}' --for 5m    a folder of lines to share and open anywhere
@@ -89,6 +91,7 @@ enum Command {
     Labels(listing::LabelsArgs),
     Series(listing::SeriesArgs),
     Fields(listing::FieldsArgs),
+    Rules(Box<rules::RulesArgs>),
     Push(push::PushArgs),
     Bench(bench::BenchArgs),
     Storage(storage::StorageArgs),
@@ -142,6 +145,7 @@ fn main() -> ExitCode {
             Command::Labels(args) => Box::pin(listing::list_labels(args, &mut project)).await,
             Command::Series(args) => Box::pin(listing::list_series(args, &mut project)).await,
             Command::Fields(args) => Box::pin(listing::list_fields(args, &mut project)).await,
+            Command::Rules(args) => Box::pin(rules::run(*args)).await,
             Command::Push(args) => push::run(args).await,
             Command::Bench(args) => bench::run(args).await,
             Command::Storage(args) => storage::run(args).await,

@@ -22,13 +22,18 @@ pub(crate) struct PartialArgs {
     is_partial: Arc<AtomicBool>,
 }
 
+/// Returns true if a warning may mean that lines are missing. Any unknown one does, because Loki
+/// and later releases have their own wordings.
+pub(crate) fn means_partial(warning: &str) -> bool {
+    !warning.starts_with(OTHER_TENANTS_HINT)
+}
+
 impl PartialArgs {
     /// Returns warnings that are printed, and that count for [`Self::judge`].
     pub(crate) fn warnings(&self, screen: Screen) -> Warnings {
         let is_partial = Arc::clone(&self.is_partial);
         Warnings::new(move |text| {
-            // Any other warning counts, because Loki and later releases have their own wordings.
-            if !text.starts_with(OTHER_TENANTS_HINT) {
+            if means_partial(text) {
                 is_partial.store(true, Ordering::Relaxed);
             }
             print_warning(screen, text);

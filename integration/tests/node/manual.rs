@@ -15,7 +15,7 @@ use tailwater_integration::server::command;
 use tailwater_integration::{ReservedPort, binary, eventually, skip};
 
 /// Pages, each with the commands that come before its own.
-const PAGES: [(&str, &str); 14] = [
+const PAGES: [(&str, &str); 15] = [
     ("README.md", ""),
     ("docs/tutorial.md", SERVER),
     ("docs/install.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
@@ -28,6 +28,7 @@ const PAGES: [(&str, &str); 14] = [
     ("docs/api.md", SERVER),
     ("docs/captures.md", SERVER),
     ("docs/sessions.md", SERVER),
+    ("docs/rules-commands.md", SERVER),
     ("docs/terminal.md", SERVER),
     ("docs/promtail.md", PROMTAIL),
 ];

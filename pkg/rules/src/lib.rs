@@ -1,16 +1,20 @@
 //! Alerting and recording rules: their files, their templates, and the states of alerts. No I/O.
 
 pub mod alerts;
+pub mod backtest;
 mod compiled;
 mod error;
 mod file;
 mod group;
 mod lines;
+pub mod lint;
 pub mod object;
+mod replay;
 mod rising;
 mod template;
 #[cfg(test)]
 mod testing;
+pub mod unit_test;
 
 pub use compiled::CompiledRule;
 pub use error::Error;

@@ -134,6 +134,11 @@ impl Warnings {
         Self { report: Box::new(report), reported: Vec::new() }
     }
 
+    /// The warnings that have been reported.
+    pub fn reported(&self) -> &[String] {
+        &self.reported
+    }
+
     /// Reports a warning, unless it has been reported.
     pub fn add(&mut self, text: String) {
         if self.reported.contains(&text) {

@@ -21,7 +21,7 @@ use crate::RuleGroup;
 /// Maximum size of a file, and of a group in a request.
 pub const MAX_FILE_BYTES: usize = 8 << 20;
 
-const START: Position = Position { line: 1, column: 1 };
+pub(crate) const START: Position = Position { line: 1, column: 1 };
 
 /// A fault in a text.
 #[derive(Clone, Debug, PartialEq, Eq)]

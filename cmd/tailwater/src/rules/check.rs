@@ -1,0 +1,136 @@
+//! `tailwater rules check`: the errors of files, and the rules that will not do what they seem to.
+
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use serde_json::{Value, json};
+use tailwater_model::format::format_count;
+use tailwater_rules::Problem;
+use tailwater_rules::lint::{self, Check, Severity};
+use tailwater_terminal::style::Palette;
+use tailwater_terminal::{Screen, escape, print_status};
+
+use super::files::{self, Loaded};
+use super::{IntervalArgs, ReportFormat, conclude, print_json};
+use crate::error::Error;
+
+const EXAMPLES: &str = "\
+Examples:
+  tailwater rules check shop.yaml
+  tailwater rules check /etc/loki/rules                a folder with those of its tenants
+  tailwater rules check --strict --ignore loki rules/  in CI, for rules that only Tailwater runs
+
+Exit codes: 0 no errors, 1 errors, or warnings with --strict, 2 bad usage.";
+
+/// Find mistakes in files of rules, without a server
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct CheckArgs {
+    /// Files, or folders that are searched with their subfolders
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<PathBuf>,
+    /// Exit with code 1 also for warnings
+    #[arg(long)]
+    strict: bool,
+    /// Leave out the warnings and notes of this check (repeatable)
+    #[arg(long, value_name = "CHECK", value_delimiter = ',')]
+    #[arg(value_parser = PossibleValuesParser::new(Check::ALL.map(Check::name)))]
+    ignore: Vec<String>,
+    #[command(flatten)]
+    interval: IntervalArgs,
+    /// Format of the findings
+    #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
+    output: ReportFormat,
+}
+
+struct Row<'a> {
+    path: &'a Path,
+    problem: Problem,
+    severity: Severity,
+    /// Errors have none.
+    check: Option<Check>,
+}
+
+pub(super) fn run(args: &CheckArgs) -> Result<(), Error> {
+    let loaded = files::load(&args.paths)?;
+    let rows: Vec<_> = loaded.iter().flat_map(|file| rows_of(file, args)).collect();
+
+    let count = |severity| rows.iter().filter(|row| row.severity == severity).count() as u64;
+    let errors = count(Severity::Error);
+    let warnings = count(Severity::Warning);
+    let groups = loaded.iter().filter_map(|file| file.content.as_ref().ok()).flat_map(|file| &file.groups);
+    let rules: usize = groups.map(|group| group.rules.len()).sum();
+
+    let printed = match args.output {
+        ReportFormat::Json => print_json(&json!({
+            "files": loaded.len(),
+            "rules": rules,
+            "errors": errors,
+            "warnings": warnings,
+            "findings": rows.iter().map(as_json).collect::<Value>(),
+        })),
+        ReportFormat::Text => print_rows(&rows, Screen::detect(false).out),
+    };
+
+    if args.output == ReportFormat::Text {
+        print_status(&format!(
+            "{} in {}: {}, {}",
+            format_count(rules as u64, "valid rule"),
+            format_count(loaded.len() as u64, "file"),
+            format_count(errors, "error"),
+            format_count(warnings, "warning"),
+        ));
+    }
+    conclude(errors == 0 && (warnings == 0 || !args.strict), printed)
+}
+
+fn rows_of<'a>(file: &'a Loaded, args: &CheckArgs) -> Vec<Row<'a>> {
+    let path = &file.path;
+
+    match &file.content {
+        Err(problems) => {
+            let row =
+                |problem: &Problem| Row { path, problem: problem.clone(), severity: Severity::Error, check: None };
+            problems.iter().map(row).collect()
+        }
+        Ok(rules) => lint::check(rules, args.interval.evaluation_interval)
+            .into_iter()
+            .chain(file.emptiness.clone())
+            .filter(|finding| !args.ignore.iter().any(|name| name == finding.check.name()))
+            .map(|found| Row { path, problem: found.problem, severity: found.severity, check: Some(found.check) })
+            .collect(),
+    }
+}
+
+fn as_json(row: &Row<'_>) -> Value {
+    let position = Some(row.problem.position).filter(|position| position.is_known());
+
+    json!({
+        "file": row.path.to_string_lossy(),
+        "line": position.map(|position| position.line),
+        "column": position.map(|position| position.column),
+        "severity": row.severity.name(),
+        "check": row.check.map(Check::name),
+        "message": row.problem.message,
+    })
+}
+
+fn print_rows(rows: &[Row<'_>], palette: Palette) -> io::Result<()> {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+
+    for row in rows {
+        let place = escape::one_line(&files::place(row.path, row.problem.position));
+        let message = escape::one_line(&row.problem.message);
+        let check = row.check.map(|check| format!(" [{}]", check.name())).unwrap_or_default();
+        let severity = match row.severity {
+            Severity::Error => palette.failure(row.severity.name()),
+            Severity::Warning => palette.warning(row.severity.name()),
+            Severity::Note => palette.dim(row.severity.name()),
+        };
+
+        writeln!(out, "{}: {severity}: {message}{}", palette.bold(place), palette.dim(check))?;
+    }
+    out.flush()
+}
