@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tailwater_logql::metric::{Grid, MAX_STEPS, Steps};
+use tailwater_logql::metric::{Grid, Steps};
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
@@ -189,8 +189,9 @@ pub(super) fn encode_grid(grid: &Grid) -> proto::Grid {
 
 pub(super) fn decode_grid(grid: Option<proto::Grid>) -> Result<Grid, Status> {
     let grid = grid.ok_or_else(|| Status::invalid_argument("no grid"))?;
-    if grid.count == 0 || grid.count > MAX_STEPS {
-        return Err(Status::invalid_argument("too many steps, or none"));
+    // Metric tails count their steps from 1970. The memory limit of the request bounds the panes.
+    if grid.count == 0 {
+        return Err(Status::invalid_argument("no steps"));
     }
     let steps = Steps { start: Timestamp(grid.start), step: grid.step, count: grid.count };
     Ok(Grid::new(steps, grid.range, grid.offset))

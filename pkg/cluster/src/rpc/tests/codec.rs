@@ -213,7 +213,7 @@ proptest! {
     #[test]
     fn requests_round_trip(
         numbers in any::<[u64; 3]>(), times in any::<[i64; 3]>(), flag in any::<bool>(), after in prop::option::of(any::<u64>()),
-        name in prop::option::of(text()), count in 1_u32..11_000, settled in prop::option::of(any::<i64>()),
+        name in prop::option::of(text()), count in prop_oneof![1_u32..11_000, Just(u32::MAX)], settled in prop::option::of(any::<i64>()),
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let queries = queries::CompiledQueries::default();
