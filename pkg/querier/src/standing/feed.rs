@@ -277,6 +277,10 @@ impl Feed {
         if progress.has_missed_lines {
             self.dispatcher.on_missed_lines(now);
         }
+        if progress.has_returned {
+            // Loads would take the log for unavailable.
+            self.context.querier.flushed_positions().expire();
+        }
 
         let backfill = progress.lines.as_ref().map_or(&[][..], |lines| &lines.backfill);
         for aggregation in self.aggregations.iter_mut() {

@@ -10,6 +10,8 @@
 //! * a part of a push without its witness, after the lines have left the latest ones;
 //! * a line that was dated ahead, if its first copy is older than all witnesses and its timestamp
 //!   is not.
+//!
+//! A load counts as an instant query does at that time, which in a cluster may be twice.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher as _;

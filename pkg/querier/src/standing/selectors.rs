@@ -139,7 +139,8 @@ mod tests {
         };
         let queries: Vec<_> = logs.iter().map(|log| compile(log.as_ref())).collect();
         let reads = union_queries(&queries.iter().collect::<Vec<_>>());
-        reads.iter().map(|query| query.canonical().to_owned()).collect()
+        let as_received = |query: &Arc<LogQuery>| LogQuery::from_bytes(&query.to_bytes()).unwrap();
+        reads.iter().map(|query| as_received(query).canonical().to_owned()).collect()
     }
 
     #[test]

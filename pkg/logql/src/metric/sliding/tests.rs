@@ -1,5 +1,7 @@
 //! Sliding windows against instant queries over the same lines.
 
+use std::sync::LazyLock;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -30,19 +32,17 @@ fn query(text: &str) -> Arc<SampleQuery> {
     Arc::new(SampleQuery::compile(leaf.aggregation, leaf.pushed.as_ref()).unwrap())
 }
 
-fn stream() -> Labels {
-    Labels::from_pairs(vec![("a".into(), "1".into())])
-}
+static STREAM: LazyLock<Labels> = LazyLock::new(|| Labels::from_pairs(vec![("a".into(), "1".into())]));
 
 fn push(window: &mut SlidingWindow, key: SampleKey, line: &str) -> bool {
-    window.set_stream(&stream());
+    window.set_stream(&STREAM);
     let sample = window.sample(Timestamp(key.timestamp), line.as_bytes(), &[]).unwrap();
     window.add(sample, key)
 }
 
 fn columns(query: &Arc<SampleQuery>, grid: &Grid, lines: &[(SampleKey, String)]) -> Vec<(Labels, Column)> {
     let mut runner = query.runner(false);
-    runner.set_stream(&stream());
+    runner.set_stream(&STREAM);
     let mut columns = Vec::new();
     for (key, line) in lines {
         let (number, value) = runner.run(Timestamp(key.timestamp), line.as_bytes(), &[]).unwrap();

@@ -190,7 +190,6 @@ impl FlushedPositions {
     }
 
     /// Makes the next query refresh the cache.
-    #[cfg(test)]
     pub(crate) fn expire(&self) {
         self.state.lock().at = None;
     }

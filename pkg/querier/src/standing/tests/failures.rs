@@ -1,5 +1,8 @@
 //! Logs that fail, come and go, slow loads, backfill and deletes.
 
+use tailwater_logql::LogQuery;
+use tailwater_model::{Seq, SeqRange};
+
 use super::*;
 
 const HOURLY: &str = r#"sum(count_over_time({app="a"}[1h]))"#;
@@ -154,6 +157,31 @@ async fn backfill_reloads_only_its_windows() {
 
     node.push_as(PushMode::Backfill, &[world.line(-1800, "old")]).await;
     assert_eq!((next_count(&mut set).await, world.metrics().loads.get()), (1.0, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn logs_and_blocks_report_skipped_backfill() {
+    let (world, node) = World::with_node();
+    let unselected = TestLine { stream: r#"{app="b"}"#.to_owned(), ..world.line(-900, "other") };
+    let lines = [world.line(-300, "first"), world.line(-100, "last"), unselected];
+    node.push_as(PushMode::Backfill, &lines).await;
+
+    let request = ReadRequest {
+        view: world.views.of(&tenant()),
+        query: Arc::new(LogQuery::parse(r#"{app="a"}"#).unwrap()),
+        detect_level: false,
+        range: SeqRange::new(Seq::BEGINNING, Seq::new(1)),
+        max_bytes: 1000,
+    };
+    let from_log = node.read(request.clone()).await.unwrap();
+    world.flush(&node).await;
+    let blocks = world.members.blocks.through(Arc::default(), node.log_id(), std::time::Instant::now());
+
+    for chunk in [from_log, blocks.read(request).await.unwrap()] {
+        let [span] = chunk.backfill.spans() else { panic!("{chunk:?}") };
+        assert_eq!(span.stream.as_ref().and_then(|stream| stream.get("app")), Some("a"));
+        assert_eq!((span.first, span.last, chunk.batch.lines.len()), (lines[0].time, lines[1].time, 0));
+    }
 }
 
 #[tokio::test(start_paused = true)]

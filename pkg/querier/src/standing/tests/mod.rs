@@ -70,6 +70,8 @@ struct Node {
     fails_samples: AtomicBool,
     /// Seconds that a request for the samples of a range of an hour or more takes.
     long_samples_delay: AtomicU64,
+    /// Requests for the state wait while this is locked.
+    gate: Arc<tokio::sync::Mutex<()>>,
     _folder: tempfile::TempDir,
 }
 
@@ -115,6 +117,15 @@ impl LogReader for Node {
         self.ingester.log_id()
     }
 
+    fn state(&self, request: StateRequest) -> LogFuture<LogState> {
+        let gate = Arc::clone(&self.gate);
+        let ingester = Arc::clone(&self.ingester);
+        self.call(Box::pin(async move {
+            drop(gate.lock().await);
+            ingester.state(request).await
+        }))
+    }
+
     fn follow(&self, request: FollowRequest) -> FollowStream {
         self.ingester.follow(request)
     }
@@ -135,7 +146,6 @@ impl LogReader for Node {
     }
 
     forward! {
-        state(StateRequest) -> LogState;
         read(ReadRequest) -> ReadChunk;
         select(SelectRequest) -> SelectedLines;
         labels(LabelsRequest) -> Partial<Vec<String>>;
@@ -249,6 +259,7 @@ impl World {
             is_away: AtomicBool::new(false),
             fails_samples: AtomicBool::new(false),
             long_samples_delay: AtomicU64::new(0),
+            gate: Arc::default(),
             _folder: folder,
         })
     }

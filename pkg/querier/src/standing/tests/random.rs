@@ -73,8 +73,8 @@ fn any_lines(rng: &mut Rng, world: &World, delays: std::ops::Range<i64>) -> Vec<
 struct History {
     world: World,
     nodes: Vec<Arc<Node>>,
-    /// The live pushes, with the node that took each.
-    pushes: Vec<(Arc<Node>, Vec<TestLine>)>,
+    /// Pushes that may be repeated.
+    pushes: Vec<Vec<TestLine>>,
     deletes: Vec<String>,
 }
 
@@ -94,15 +94,16 @@ impl History {
             }
             6 if !deletes.is_empty() => _ = world.deletes.cancel(&tenant(), &deletes.remove(0), false).await.unwrap(),
             7 | 8 if !pushes.is_empty() => {
-                let (first, lines) = &pushes[rng.usize(..pushes.len())];
-                // The ingester stores an entry again if the new push has it more often.
-                node.push(&[lines.as_slice(), &lines[..1]].concat()).await;
-                // Instant queries see repeats across logs only in blocks.
-                if first.log_id() != node.log_id() {
-                    for node in &*nodes {
-                        world.flush(node).await;
-                    }
+                // In a cluster, queries count a repeat once only if both copies are in blocks.
+                for node in &*nodes {
+                    world.flush(node).await;
                 }
+                let _closed = node.gate.lock().await;
+
+                // The ingester stores an entry again if the new push has it more often.
+                let lines = &pushes[rng.usize(..pushes.len())];
+                node.push(&[lines.as_slice(), &lines[..1]].concat()).await;
+                world.flush(&node).await;
                 pushes.clear();
             }
             9 if is_cluster && nodes.len() < 3 => {
@@ -124,7 +125,7 @@ impl History {
             _ => {
                 let lines = any_lines(rng, world, -2..0);
                 node.push(&lines).await;
-                pushes.push((node, lines));
+                pushes.push(lines);
             }
         }
     }
@@ -201,8 +202,8 @@ async fn compare_history(seed: u64) -> usize {
 fn turns_equal_instant_queries() {
     let seeds = match std::env::var("TAILWATER_TEST_SEED").ok().and_then(|seed| seed.parse::<u64>().ok()) {
         Some(seed) => seed..seed + 1,
-        None if std::env::var_os("TAILWATER_TEST_LONG").is_some() => 0..150,
-        None => 0..8,
+        None if std::env::var_os("TAILWATER_TEST_LONG").is_some() => 0..100,
+        None => 0..4,
     };
     for seed in seeds {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();

@@ -165,7 +165,7 @@ async fn forgotten_push_is_recognized_by_its_witness() {
 async fn restricted_view_counts_only_visible_lines() {
     let (mut world, node) = World::with_node();
     let mut all = world.stand(&[COUNT]);
-    let role = RestrictionConfig { lines: Some(r#"!= "secret""#.to_owned()), ..RestrictionConfig::default() };
+    let role = RestrictionConfig { lines: r#"!= "secret""#.to_owned(), ..RestrictionConfig::default() };
     let restriction = Restriction::of_role(&role, &Patterns::default()).unwrap().map(Arc::new);
     world.views = Views::new(world.views.tenants().clone(), restriction);
 

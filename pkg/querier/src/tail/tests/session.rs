@@ -232,6 +232,21 @@ async fn tail_limit_of_tenant_is_enforced() {
     assert!(matches!(w.querier.tail(future).await, Err(Error::PastLookback { .. })));
 }
 
+#[tokio::test(start_paused = true)]
+async fn internal_tails_have_no_limits() {
+    let w = world(1, Config { tail_max_duration: Duration::from_secs(10), ..Config::default() });
+    let mut open = Vec::new();
+    for _ in 0..4 {
+        open.push(w.querier.tail(TailRequest { is_internal: true, ..request(Duration::ZERO) }).await.unwrap());
+    }
+    let _listed = w.querier.tail(request(Duration::ZERO)).await.unwrap();
+    assert_eq!(w.querier.tails().len(), 1);
+
+    assert!(tokio::time::timeout(Duration::from_secs(30), open[0].next()).await.is_err());
+    push(&w, 0..3);
+    assert!(matches!(open[0].next().await, SessionEvent::Frame(_)));
+}
+
 #[tokio::test]
 async fn interval_applies_after_limit() {
     let w = world(2, Config::default());
