@@ -138,17 +138,18 @@ def free_port() -> int:
         return int(listener.getsockname()[1])
 
 
-def configure(product: Product, folder: Path, port: int) -> list[str]:
-    """Writes the configuration, and returns the arguments of the server."""
+def configure(product: Product, folder: Path, port: int, sections: str) -> list[str]:
+    """Writes the configuration with some further sections, and returns the arguments of the server."""
     data = folder / "data"
     config = folder / "config.yaml"
     address = f"{LOOPBACK}:{port}"
     match product:
         case Product.TAILWATER:
-            config.write_text(TAILWATER_CONFIG)
+            config.write_text(TAILWATER_CONFIG + sections)
             return ["serve", "--config", str(config), "--http-listen", address, "--data-dir", str(data)]
         case Product.LOKI:
-            config.write_text(LIMITS + LOKI_CONFIG % {"http_port": port, "grpc_port": free_port(), "data": data})
+            own = LOKI_CONFIG % {"http_port": port, "grpc_port": free_port(), "data": data}
+            config.write_text(LIMITS + own + sections)
             return [f"-config.file={config}"]
         case Product.VICTORIALOGS:
             return [
@@ -172,10 +173,12 @@ def wait_until_ready(server: Server, log: Path) -> None:
 
 
 @contextmanager
-def running(contender: Contender, folder: Path, variables: Mapping[str, str] | None = None) -> Iterator[Server]:
+def running(
+    contender: Contender, folder: Path, variables: Mapping[str, str] | None = None, sections: str = ""
+) -> Iterator[Server]:
     """Runs a server whose configuration, log and data are in the folder."""
     port = free_port()
-    command = [str(contender.binary), *configure(contender.product, folder, port)]
+    command = [str(contender.binary), *configure(contender.product, folder, port, sections)]
     # The user's AWS settings and proxies must not lead requests away from loopback.
     environment = {
         name: value

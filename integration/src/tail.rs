@@ -184,8 +184,8 @@ impl Tail {
         all
     }
 
-    /// Reads slowly while `work` runs, and returns the frames. A tail with a small buffer thus falls
-    /// behind, but is not closed as stalled, however long the work takes.
+    /// Reads slowly while `work` runs, and returns the frames. A tail with a small buffer thus
+    /// falls behind, but is not closed as stalled, however long the work takes.
     ///
     /// # Panics
     /// If the tail ends.

@@ -9,7 +9,7 @@ use clap::Args;
 use tailwater_bench::demo::{DemoShop, DemoSource};
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
-use tailwater_client::{Endpoint, EndpointOptions};
+use tailwater_client::{Endpoint, EndpointOptions, HttpClient};
 use tailwater_config::Config;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
@@ -92,6 +92,11 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     let mut source = DemoSource::new(Arc::clone(&endpoint), DemoShop::new(seed, args.rate), stop.clone());
     source.push_history().await;
+    let rules = tailwater_bench::demo::RULES.into();
+    HttpClient::new(Arc::clone(&endpoint))
+        .post("/loki/api/v1/rules/demo", "application/yaml", rules)
+        .await?
+        .success_body()?;
 
     // The tail starts after the history, which would flood the terminal.
     let start = Timestamp::now();

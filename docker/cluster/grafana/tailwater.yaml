@@ -8,8 +8,6 @@ datasources:
     isDefault: true
     jsonData:
       maxLines: 1000
-      # Tailwater has no ruler.
-      manageAlerts: false
   - name: Prometheus
     type: prometheus
     access: proxy

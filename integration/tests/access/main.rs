@@ -21,6 +21,7 @@ mod metrics_reference;
 mod privacy;
 mod redaction;
 mod routes;
+mod rules;
 mod scope;
 mod sessions;
 mod support;

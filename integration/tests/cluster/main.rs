@@ -19,6 +19,7 @@ mod power;
 mod replicas;
 mod resume;
 mod roster;
+mod rules;
 mod sizes;
 mod stores;
 

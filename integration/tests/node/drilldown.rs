@@ -155,13 +155,14 @@ async fn feature_endpoints_report_what_is_supported() {
         (&limits["limits"]["retention_period"], &limits["limits"]["query_timeout"]),
         (&json!("0s"), &json!("1m"))
     );
-    // The alerting page interprets this as a disabled ruler.
-    for path in ["/api/prom/rules", "/api/prom/rules/test/test", "/loki/api/v1/rules", "/loki/api/v1/rules/ns/group"] {
+    // The alerting page takes these texts to mean that rules can be edited.
+    for (path, text) in
+        [("/api/prom/rules", "no rule groups found"), ("/api/prom/rules/test/test", "group does not exist")]
+    {
         let reply = client.get(path).await;
-        assert_eq!((reply.status, reply.text().as_str()), (404, "404 page not found\n"), "{path}");
+        assert_eq!((reply.status, reply.text().as_str()), (404, text), "{path}");
     }
-    let rules = client.get("/prometheus/api/v1/rules").await.json();
-    assert_eq!(rules, json!({"status": "success", "data": {"groups": []}}));
+    assert_eq!(client.get("/prometheus/api/v1/rules").await.json()["data"]["groups"], json!([]));
     let alerts = client.get("/prometheus/api/v1/alerts").await.json();
     assert_eq!(alerts, json!({"status": "success", "data": {"alerts": []}}));
     let reply = client

@@ -24,6 +24,7 @@ mod partial_pushes;
 mod push;
 mod queries;
 mod reading_commands;
+mod rules;
 mod rules_commands;
 mod slow_tails;
 mod tail;

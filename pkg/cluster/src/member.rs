@@ -74,6 +74,8 @@ pub struct Member {
     /// The first digits of the SHA-256 of the node's tokens file, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<String>,
+    /// True if the node runs rules.
+    pub has_ruler: bool,
     /// True if gossip has heard of the node lately. This is a hint: a silent node may be up, and
     /// one that is listed as alive may be down.
     pub alive: bool,

@@ -98,7 +98,9 @@ impl CompiledRule {
     pub fn instance(&self, series: Pairs, value: f64, lines: &[String], context: &TemplateContext<'_>) -> Instance {
         let mut labels = series.clone();
         labels.remove(METRIC_NAME);
-        labels.extend(self.label_templates.expand(&series, value, &[], context));
+        // The link changes with the time, and so would the identity of the alert.
+        let without_link = TemplateContext { link: &|_| String::new(), ..*context };
+        labels.extend(self.label_templates.expand(&series, value, &[], &without_link));
         labels.insert(ALERT_NAME.to_owned(), self.rule.name.clone());
         labels.retain(|_, value| !value.is_empty());
 
@@ -132,8 +134,13 @@ mod tests {
 
     fn instance(rule: &str, lines: &[String]) -> Instance {
         let query = |_: &str| Err("no queries".to_owned());
-        let context =
-            TemplateContext { time: Timestamp(0), external_url: "", external_labels: &Pairs::new(), query: &query };
+        let context = TemplateContext {
+            time: Timestamp(0),
+            external_url: "",
+            external_labels: &Pairs::new(),
+            query: &query,
+            link: &|_| String::new(),
+        };
         compile(rule).instance(pairs("job=mail pod=a team=dev"), 4.0, lines, &context)
     }
 

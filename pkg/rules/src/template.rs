@@ -4,6 +4,8 @@
 //! * Lines and the labels of series are data. They are never parsed as templates.
 //! * An expansion cannot fail: the reason becomes its text.
 
+use std::cell::OnceCell;
+
 use tailwater_golang::template::{AlertData, AlertTemplate, LabelLookup, QueryFunction};
 use tailwater_model::Timestamp;
 
@@ -18,6 +20,7 @@ const MAX_EXPANSION_BYTES: usize = 64 << 10;
 
 const LINE: &str = "__line__";
 const LINES: &str = "__lines__";
+const LINK: &str = "__link__";
 
 /// The input of templates that is the same for all series of a turn.
 #[derive(Clone, Copy)]
@@ -30,6 +33,8 @@ pub struct TemplateContext<'a> {
     pub external_labels: &'a Pairs,
     /// The function `query`: returns the labels and the value of each series of a LogQL query.
     pub query: &'a QueryFunction<'a>,
+    /// Returns `$labels.__link__`, the address of a series' lines in the web page.
+    pub link: &'a dyn Fn(&Pairs) -> String,
 }
 
 /// The value of a label or an annotation.
@@ -80,7 +85,8 @@ impl Templates {
         let newest = &lines[lines.len().saturating_sub(MAX_LINES)..];
         let shown: Vec<_> =
             newest.iter().map(|line| cut(line.trim_end_matches(['\r', '\n']), MAX_LINE_BYTES)).collect();
-        let labels = SeriesLabels { series, line: shown.last().unwrap_or(&""), lines: &shown.join("\n") };
+        let line = shown.last().unwrap_or(&"");
+        let labels = SeriesLabels { series, line, lines: &shown.join("\n"), link: OnceCell::new(), context };
 
         let data = AlertData {
             labels: &labels,
@@ -112,11 +118,13 @@ fn cut(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }
 
-/// `$labels`. The lines can be asked for by name, but are no members.
+/// `$labels`. The lines and their link can be asked for by name, but are no members.
 struct SeriesLabels<'a> {
     series: &'a Pairs,
     line: &'a str,
     lines: &'a str,
+    link: OnceCell<String>,
+    context: &'a TemplateContext<'a>,
 }
 
 impl LabelLookup for SeriesLabels<'_> {
@@ -125,6 +133,7 @@ impl LabelLookup for SeriesLabels<'_> {
             (Some(value), _) => Some(value.as_bytes()),
             (None, LINE) => Some(self.line.as_bytes()),
             (None, LINES) => Some(self.lines.as_bytes()),
+            (None, LINK) => Some(self.link.get_or_init(|| (self.context.link)(self.series)).as_bytes()),
             (None, _) => None,
         }
     }

@@ -256,16 +256,6 @@ fn named_tenant(app: &App, caller: &Caller, headers: &HeaderMap) -> Result<Tenan
     tenant.map_err(ApiError::with_newline)
 }
 
-/// `/prometheus/api/v1/rules`: always empty.
-pub(crate) async fn no_rules() -> Response {
-    response::ok("application/json", json!({ "status": "success", "data": { "groups": [] } }).to_string())
-}
-
-/// `/prometheus/api/v1/alerts`: always empty.
-pub(crate) async fn no_alerts() -> Response {
-    response::ok("application/json", json!({ "status": "success", "data": { "alerts": [] } }).to_string())
-}
-
 /// Responds to all unknown paths.
 pub(crate) async fn not_found(request: Request) -> Response {
     let mut error = ApiError::not_found();

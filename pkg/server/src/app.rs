@@ -22,6 +22,7 @@ use crate::push::PushReceiver;
 use crate::push::distributor::Distributor;
 use crate::read::RecentStats;
 use crate::read::queue::QueryQueue;
+use crate::rules::Rules;
 use crate::sessions::Hub;
 use crate::storage::Storage;
 use crate::tail::Bookmarks;
@@ -39,6 +40,7 @@ pub(crate) struct App {
     pub(crate) cluster: Option<Cluster>,
     pub(crate) storage: Storage,
     pub(crate) querier: Arc<Querier>,
+    pub(crate) rules: Rules,
     pub(crate) sessions: Arc<Hub>,
     pub(crate) passes: Passes,
     /// The rules for web pages at the HTTP port.
@@ -63,6 +65,7 @@ impl App {
         cluster: Option<Cluster>,
         storage: Storage,
         querier: Arc<Querier>,
+        rules: Rules,
         passes: Passes,
         browsers: Guard,
         registry: Registry,
@@ -79,6 +82,7 @@ impl App {
             cluster,
             storage,
             querier,
+            rules,
             sessions,
             passes,
             browsers,

@@ -35,6 +35,7 @@ mod request_id;
 mod response;
 mod resume_secret;
 mod routes;
+mod rules;
 mod server;
 mod sessions;
 mod stopped_log;

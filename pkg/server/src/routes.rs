@@ -35,7 +35,7 @@ use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
 use crate::sessions::{agents, api, viewer};
-use crate::{admin, delete, origin, push, tail, ui};
+use crate::{admin, delete, origin, push, rules, tail, ui};
 
 const READY_PATH: &str = "/ready";
 
@@ -105,6 +105,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
     const READ: Need = Need::Right(Right::Read);
     const TAIL: Need = Need::Socket(Right::Read);
     const STREAM: Need = Need::Right(Right::Stream);
+    const RULES: Need = Need::Right(Right::Rules);
     const SERVER: Need = Need::Global(Right::Admin);
 
     let pushes = push::http::ROUTES.map(|(path, format)| {
@@ -145,8 +146,9 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/api/prom/tail", TAIL, tail()),
         Route("/api/v1/capture", READ, get(read::capture).post(read::capture)),
         Route("/api/v1/tails", READ, get(tail::list)),
-        Route("/prometheus/api/v1/rules", Need::Any, get(admin::no_rules)),
-        Route("/prometheus/api/v1/alerts", Need::Any, get(admin::no_alerts)),
+        Route("/prometheus/api/v1/rules", Need::Any, get(rules::status::rules)),
+        Route("/prometheus/api/v1/alerts", Need::Any, get(rules::status::alerts)),
+        Route("/api/v1/rules/mute", RULES, post(rules::mute::set).delete(rules::mute::end)),
         Route("/loki/api/v1/delete", Need::Right(Right::Admin), delete),
         Route("/ws/logs", TAIL, get(viewer::all_logs)),
         Route("/api/v1/stream/start", STREAM, post(api::start)),
@@ -181,7 +183,17 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/ui/{*file}", Need::Open, get(ui::file)),
         Route(ui::PASS_PATH, Need::Open, get(ui::pass)),
     ];
-    pushes.into_iter().chain(others).collect()
+    let groups = rules::groups::PATHS.into_iter().flat_map(|[all, namespace, group]| {
+        use rules::groups::{delete, list, set, show};
+        [
+            Route(all, READ, get(list)),
+            Route(namespace, READ, get(list)),
+            Route(namespace, RULES, post(set).delete(delete)),
+            Route(group, READ, get(show)),
+            Route(group, RULES, routing::delete(delete)),
+        ]
+    });
+    pushes.into_iter().chain(others).chain(groups).collect()
 }
 
 fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {

@@ -33,6 +33,7 @@ use crate::process_metrics::ProcessCollector;
 use crate::push::distributor::Distributor;
 use crate::push::{PushReceiver, grpc};
 use crate::routes::Routes;
+use crate::rules::{self, RuleStores, Rules};
 use crate::sessions::Hub;
 use crate::storage::Storage;
 use crate::tls::Certificates;
@@ -124,13 +125,17 @@ impl Server {
             metrics.clone(),
         )?);
 
+        let rule_stores = RuleStores::open(&config, &storage);
         let mut secret = None;
+        let mut local_peer = None;
         let (cluster, nodes) = if config.is_clustered() {
+            let pusher = grpc::pusher(&receiver);
             let (options, local) =
-                JoinOptions::from_config(&config, http, &certificates, &storage, grpc::pusher(&receiver)).await?;
+                JoinOptions::from_config(&config, http, &certificates, &storage, pusher, rule_stores.is_ok()).await?;
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
             let peer_service =
                 LocalPeer::new(&config, Arc::clone(&distributor), &storage, Arc::clone(&sessions), access.clone());
+            local_peer = Some(Arc::clone(&peer_service));
             let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
             distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
             if let Some(versions) = storage.block_versions() {
@@ -171,8 +176,20 @@ impl Server {
         };
         warn_if_open(&config, addrs);
 
+        let components = rules::Components {
+            querier: &querier,
+            cluster: cluster.as_ref(),
+            receiver: &receiver,
+            clock: &clock,
+            page_url: page_url(&config, http),
+        };
+        let rules = Rules::new(&config, rule_stores, components, &mut registry);
+        if let (Some(local_peer), Ok(ruler)) = (local_peer, &rules.ruler) {
+            local_peer.ruler.get_or_init(|| Arc::downgrade(ruler));
+        }
+
         let browsers = crate::origin::guard(&config, http);
-        let app = App::new(config, &receiver, clock, cluster, storage, querier, passes, browsers, registry);
+        let app = App::new(config, &receiver, clock, cluster, storage, querier, rules, passes, browsers, registry);
         let app = Arc::new(app);
         let mut listeners = vec![(listener, Routes::http(Arc::clone(&app), Arc::clone(&receiver)))];
         if let Some(listener) = pusher {
@@ -206,13 +223,7 @@ impl Server {
     /// The URL of the web page, for a browser on this machine.
     #[must_use]
     pub fn page_url(&self) -> String {
-        let mut address = self.addrs.http;
-        // Browsers refuse the wildcard address.
-        if address.ip().is_unspecified() {
-            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
-        }
-        let scheme = if self.app.config.server.http_tls.is_on() { "https" } else { "http" };
-        format!("{scheme}://{address}/ui/")
+        page_url(&self.app.config, self.addrs.http)
     }
 
     /// Returns a receiver that sees a change after every 4 MiB of lines that the server stores, or
@@ -253,7 +264,10 @@ impl Server {
         tracing::info!(%addrs, "listening");
 
         let recovered = Arc::clone(&app);
-        app.storage.recover(async move { recovered.activate().await });
+        app.storage.recover(async move {
+            recovered.activate().await;
+            recovered.rules.start();
+        });
         let watching = tokio::spawn(async move { certificates.watch().await });
         let following = app.access.clone().map(|access| {
             let app = Arc::clone(&app);
@@ -285,6 +299,8 @@ impl Server {
 
             let deadline = Instant::now() + app.config.server.graceful_shutdown_timeout;
             tracing::info!("going down");
+            // Rules end first, so that none takes the closing of the querier for an outage.
+            let rules = app.rules.stop(deadline);
             app.stop();
             // The flush runs beside the drain, which a slow client can extend to the deadline.
             let flush = flush_deadline(&app, deadline).map(|until| {
@@ -297,6 +313,7 @@ impl Server {
                 () = drain_tails(&app, deadline) => {}
                 _ = &mut accept => {}
             }
+            rules.await;
             (deadline, flush)
         };
 
@@ -329,6 +346,15 @@ impl Server {
             cluster.leave().await;
         }
     }
+}
+
+fn page_url(config: &Config, mut address: SocketAddr) -> String {
+    // Browsers refuse the wildcard address.
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    let scheme = if config.server.http_tls.is_on() { "https" } else { "http" };
+    format!("{scheme}://{address}/ui/")
 }
 
 /// Warns if other machines can reach the HTTP port, and nothing asks who they are.
@@ -395,7 +421,7 @@ fn querier_config(config: &Config, resume_secret: Option<Vec<u8>>) -> tailwater_
         feed_ring_bytes: mebibytes(config.querier.feed_ring_mb),
         feed_merge_bytes: mebibytes(config.querier.feed_merge_mb),
         query_memory_bytes: mebibytes(config.querier.query_memory_mb),
-        standing_memory_bytes: 512 << 20,
+        standing_memory_bytes: config.ruler.max_memory,
         allow_partial: config.querier.allow_partial,
         resume_secret,
     }

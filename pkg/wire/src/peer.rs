@@ -56,6 +56,11 @@ pub trait PeerService: Send + Sync + 'static {
         Box::pin(async { Ok(FlushOutcome { error, store: String::new() }) })
     }
 
+    /// Answers a request to the ruler, or says why not. Both are opaque to the transport.
+    fn ask_ruler(&self, _request: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>> {
+        Box::pin(async { Err("it has no ruler".to_owned()) })
+    }
+
     /// Creates a replica of a log, or opens the existing one.
     ///
     /// # Errors

@@ -160,7 +160,7 @@ pub(super) const KEPT: [&str; 2] = ["instance", "node"];
 impl Role {
     pub(super) fn all() -> [Self; 4] {
         let role = |name, mut config: Value, sees: fn(&Entry) -> bool| {
-            config["rights"] = json!(["read"]);
+            config["rights"] = json!(["read", "rules"]);
             Self { name, config, sees, given: BTreeSet::new() }
         };
         [

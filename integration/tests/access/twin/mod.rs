@@ -6,6 +6,7 @@
 mod answers;
 mod entries;
 mod requests;
+mod rules;
 
 use futures_util::future::join_all;
 use serde_json::Value;

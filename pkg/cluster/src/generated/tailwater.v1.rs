@@ -1,4 +1,4 @@
-// Generated from proto/ 8c96e450e0dfbfb7 by proto/generate.
+// Generated from proto/ 13f91845f0579c9c by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1372,6 +1372,11 @@ pub mod node_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RulerMessage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub json: ::prost::bytes::Bytes,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FlushRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1676,6 +1681,24 @@ pub mod host_client {
             req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Host", "Flush"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn ruler(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RulerMessage>,
+        ) -> std::result::Result<tonic::Response<super::RulerMessage>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tailwater.v1.Host/Ruler");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Host", "Ruler"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod host_server {
@@ -1715,6 +1738,10 @@ pub mod host_server {
             &self,
             request: tonic::Request<super::FlushRequest>,
         ) -> std::result::Result<tonic::Response<super::FlushAnswer>, tonic::Status>;
+        async fn ruler(
+            &self,
+            request: tonic::Request<super::RulerMessage>,
+        ) -> std::result::Result<tonic::Response<super::RulerMessage>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct HostServer<T> {
@@ -1985,6 +2012,49 @@ pub mod host_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FlushSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tailwater.v1.Host/Ruler" => {
+                    #[allow(non_camel_case_types)]
+                    struct RulerSvc<T: Host>(pub Arc<T>);
+                    impl<T: Host> tonic::server::UnaryService<super::RulerMessage>
+                    for RulerSvc<T> {
+                        type Response = super::RulerMessage;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RulerMessage>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Host>::ruler(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RulerSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -26,6 +26,7 @@ pub(super) const STATE: &str = "state";
 pub(super) const LOGS: &str = "logs";
 pub(super) const FLUSHED: &str = "flushed";
 pub(super) const TOKENS: &str = "tokens";
+const RULER: &str = "ruler";
 const PROTOCOL: &str = "protocol";
 const MAX_BLOCK_VERSION: &str = "max_block_version";
 
@@ -37,6 +38,7 @@ pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
         ("version", member.version.clone()),
         (PROTOCOL, member.protocol.to_string()),
         (MAX_BLOCK_VERSION, member.max_block_version.to_string()),
+        (RULER, member.has_ruler.to_string()),
         ("http", member.http.clone()),
         ("grpc", member.grpc.to_string()),
         (LOGS, logs(&member.logs)),
@@ -107,6 +109,7 @@ pub(super) fn parse<'a>(
         logs: logs.split(',').filter(|log| !log.is_empty()).map(|log| log.parse().ok()).collect::<Option<_>>()?,
         flushed: value(FLUSHED).and_then(|head| head.parse().ok()).map(Seq::new),
         tokens: value(TOKENS).map(str::to_owned),
+        has_ruler: value(RULER) == Some("true"),
         alive: false,
     })
 }

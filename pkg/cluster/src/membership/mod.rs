@@ -191,6 +191,7 @@ impl Membership {
             logs: Vec::new(),
             flushed: None,
             tokens: None,
+            has_ruler: false,
             alive: true,
         };
         let (published, members) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));

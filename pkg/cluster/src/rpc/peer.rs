@@ -254,6 +254,24 @@ impl Peer {
         })
     }
 
+    /// Passes a request to the peer's ruler, and returns the answer.
+    ///
+    /// # Errors
+    /// The peer cannot be reached, has no ruler, or refuses the request.
+    pub fn ask_ruler(self: &Arc<Self>, json: bytes::Bytes) -> LogFuture<bytes::Bytes> {
+        let peer = Arc::clone(self);
+        Box::pin(async move {
+            let description = peer.description();
+            let client = peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
+
+            let mut client = client.max_decoding_message_size(MAX_RULER_ANSWER_BYTES);
+            let response = client.ruler(proto::RulerMessage { json }).await;
+            response
+                .map(|answer| answer.into_inner().json)
+                .map_err(|status| peer.call_error(&status, NO_LOG, &description))
+        })
+    }
+
     /// Makes the peer flush its own log. Returns `None` if its release lacks this call.
     ///
     /// # Errors
@@ -422,6 +440,9 @@ impl Peer {
         Ok(Err(attempt))
     }
 }
+
+/// Largest answer of a ruler, which has all alerts of a tenant on that node.
+const MAX_RULER_ANSWER_BYTES: usize = 128 << 20;
 
 /// Log ID in errors that concern no log.
 const NO_LOG: LogId = LogId::from_u128(0);

@@ -276,6 +276,11 @@ impl proto::host_server::Host for Services {
         Ok(Response::new(proto::HostInfo { name: self.host.name(), logs, values }))
     }
 
+    async fn ruler(&self, request: Request<proto::RulerMessage>) -> Result<Response<proto::RulerMessage>, Status> {
+        let json = self.host.ask_ruler(request.into_inner().json).await.map_err(Status::failed_precondition)?;
+        Ok(Response::new(proto::RulerMessage { json }))
+    }
+
     async fn flush(&self, _: Request<proto::FlushRequest>) -> Result<Response<proto::FlushAnswer>, Status> {
         let outcome = self.host.flush().await.map_err(|error| errors::to_status(&error))?;
         Ok(Response::new(proto::FlushAnswer { error: outcome.error, store: outcome.store }))

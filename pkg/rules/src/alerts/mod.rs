@@ -10,6 +10,7 @@
 //! * An alert is resolved only after it has been sent. An incident among turns that are evaluated
 //!   late thus fires once.
 
+pub mod stored;
 #[cfg(test)]
 mod tests;
 
@@ -17,12 +18,22 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
 use crate::{Pairs, Rule};
 
 /// Time for which a resolved alert is sent again.
 const RESOLVED_RETENTION: Duration = Duration::from_mins(15);
+
+/// Time without a line after which an alert on a log query ends, unless `keep_firing_for` is set.
+pub const DEFAULT_LINE_ALERT_DURATION: Duration = Duration::from_mins(5);
+
+/// Most streams of a log query that get an alert each, unless the group has a `limit`.
+pub const DEFAULT_LINE_ALERT_LIMIT: u64 = 100;
+
+/// The only label of the series that counts the lines of all further streams. Its value is `true`.
+pub const OVERFLOW_LABEL: &str = "other_streams";
 
 /// The phase of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +59,7 @@ impl State {
 }
 
 /// A series of a turn's result, with the rule's templates expanded.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Instance {
     /// Labels of the alert.
     pub labels: Pairs,
@@ -57,23 +68,30 @@ pub struct Instance {
     /// Labels of the series, which select its lines.
     pub series: Pairs,
     /// Value of the series.
+    #[serde(with = "stored::value")]
     pub value: f64,
 }
 
 /// An alert.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Alert {
     /// Its series at the last turn that had it.
+    #[serde(flatten)]
     pub instance: Instance,
     /// Time of its first turn.
+    #[serde(with = "stored::time")]
     pub active_at: Timestamp,
     /// Time at which it began to fire.
+    #[serde(with = "stored::optional_time")]
     pub fired_at: Option<Timestamp>,
     /// Time of the first turn without its series, while it fires on.
+    #[serde(with = "stored::optional_time")]
     pub missing_since: Option<Timestamp>,
     /// Time of its end.
+    #[serde(with = "stored::optional_time")]
     pub resolved_at: Option<Timestamp>,
     /// Time of the last sending of its present state.
+    #[serde(with = "stored::optional_time")]
     pub sent_at: Option<Timestamp>,
 }
 
@@ -223,6 +241,10 @@ impl Alerts {
                 let alert = known.into_mut();
                 alert.instance = instance;
                 alert.missing_since = None;
+                // A turn from history may show that it began earlier.
+                if alert.fired_at.is_none() {
+                    alert.active_at = alert.active_at.min(time);
+                }
                 alert
             }
             entry => entry.insert_entry(Alert::new(instance, time)).into_mut(),
@@ -240,6 +262,13 @@ impl Alerts {
         self.by_labels.retain(|_, alert| alert.state() != State::Pending);
         for alert in self.by_labels.values_mut().filter(|alert| alert.state() == State::Firing) {
             alert.resolve(time);
+        }
+    }
+
+    /// Makes the alerts due that have been sent, without making them new.
+    pub fn repeat_sendings(&mut self) {
+        for sent_at in self.by_labels.values_mut().filter_map(|alert| alert.sent_at.as_mut()) {
+            *sent_at = Timestamp(0);
         }
     }
 

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::forward::{ForwardError, ForwardTarget};
 use super::roster_sync::{OwnLog, RosterSync};
-use super::{ClusterHandles, Dialer, JoinOptions, RequestFlush};
+use super::{AskRuler, ClusterHandles, Dialer, JoinOptions, RequestFlush};
 use crate::access::SendKeys;
 use crate::sessions::SendRecords;
 use crate::{Error, request_id};
@@ -152,6 +152,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         Box::pin(async move { merged.await.map_err(|error| error.to_string()) })
     });
     let request_flush = flush_requests(&peers);
+    let ask_ruler = ruler_requests(&peers);
     let pick_target = Box::new(move || forward_target(&directory, &peers));
 
     let stating = Arc::clone(&membership);
@@ -174,6 +175,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         send_records,
         send_keys,
         request_flush,
+        ask_ruler,
         set_state: Box::new(move |state| {
             // Once the state is `Active`, the other members treat the announced set of logs as
             // complete.
@@ -211,6 +213,14 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 fn confirmer(peers: &Arc<Peers>) -> Confirmer {
     let peers = Arc::clone(peers);
     Confirmer(Arc::new(move |address| peers.candidate(address).info()))
+}
+
+fn ruler_requests(peers: &Arc<Peers>) -> AskRuler {
+    let peers = Arc::clone(peers);
+    Arc::new(move |address, request| {
+        let answer = peers.peer(address).ask_ruler(request);
+        Box::pin(async move { answer.await.map_err(reason) })
+    })
 }
 
 fn flush_requests(peers: &Arc<Peers>) -> RequestFlush {

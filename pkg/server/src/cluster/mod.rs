@@ -21,6 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
@@ -62,6 +63,9 @@ pub(crate) type JoinFn =
 pub(crate) type RequestFlush =
     Box<dyn Fn(SocketAddr) -> BoxFuture<'static, Result<Option<FlushOutcome>, String>> + Send + Sync>;
 
+/// Passes a request to the ruler of the member at a gRPC address.
+pub(crate) type AskRuler = Arc<dyn Fn(SocketAddr, Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
+
 /// The properties and components of a process that joins a cluster.
 pub(crate) struct JoinOptions {
     pub(crate) cluster_id: String,
@@ -83,6 +87,8 @@ pub(crate) struct JoinOptions {
     pub(crate) secret: Option<Secret>,
     /// True if calls without a proof of the secret are refused.
     pub(crate) has_access_control: bool,
+    /// True if this process runs rules.
+    pub(crate) has_ruler: bool,
     pub(crate) gossip_interval: Duration,
     /// Number of members that store each log.
     pub(crate) replication_factor: usize,
@@ -115,6 +121,7 @@ pub(crate) struct ClusterHandles {
     /// Sends the keys that verify cookies.
     pub(crate) send_keys: SendKeys,
     pub(crate) request_flush: RequestFlush,
+    pub(crate) ask_ruler: AskRuler,
     /// Announces the state of this process.
     pub(crate) set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     /// Announces the digest of the tokens file.
@@ -152,6 +159,7 @@ pub(crate) struct Cluster {
     pub(crate) send_records: SendRecords,
     pub(crate) send_keys: SendKeys,
     pub(crate) request_flush: RequestFlush,
+    pub(crate) ask_ruler: AskRuler,
     set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     set_tokens: Box<dyn Fn(String) + Send + Sync>,
     leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
@@ -169,6 +177,7 @@ impl JoinOptions {
         certificates: &Certificates,
         storage: &Storage,
         client_routes: axum::Router,
+        has_ruler: bool,
     ) -> Result<(Self, LocalMember), Error> {
         let host = match config.server.grpc_listen_address.as_str() {
             "" => &config.server.http_listen_address,
@@ -204,6 +213,7 @@ impl JoinOptions {
             seeds: config.memberlist.join_members.clone(),
             secret: addresses::secret(config)?,
             has_access_control: config.auth.is_on(),
+            has_ruler,
             gossip_interval: config.cluster.gossip_interval,
             replication_factor: config.common.replication_factor,
             allow_partial: config.querier.allow_partial,
@@ -246,6 +256,7 @@ impl JoinOptions {
             logs: self.own_log().into_iter().collect(),
             flushed: None,
             tokens: None,
+            has_ruler: self.has_ruler,
             alive: true,
         }
     }
@@ -267,6 +278,7 @@ impl Cluster {
             send_records,
             send_keys,
             request_flush,
+            ask_ruler,
             set_state,
             set_tokens,
             leave,
@@ -283,6 +295,7 @@ impl Cluster {
             send_records,
             send_keys,
             request_flush,
+            ask_ruler,
             set_state,
             set_tokens,
             leave,

@@ -1,10 +1,13 @@
 //! The services of this process for other members: its own log, its replicas, and forwarded pushes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tailwater_config::Config;
 use tailwater_ingester::{Ingester, ReplicaStore};
 use tailwater_model::LogId;
+use tailwater_ruler::Ruler;
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
 
@@ -21,6 +24,8 @@ pub(crate) struct LocalPeer {
     access: Option<Arc<Access>>,
     /// `None` if this process creates no blocks.
     flushing: Option<Arc<Ingester>>,
+    /// Set once this process has a ruler. That holds the cluster, which holds this.
+    pub(crate) ruler: OnceLock<Weak<Ruler>>,
     /// Location of the blocks.
     store: String,
 }
@@ -39,6 +44,7 @@ impl LocalPeer {
             sessions,
             access,
             flushing: storage.flushing_ingester(),
+            ruler: OnceLock::new(),
             store: config.resolved_storage_url(),
         })
     }
@@ -78,6 +84,14 @@ impl PeerService for LocalPeer {
         let Some(access) = &self.access else { return false };
         access.keyring.merge(keys);
         true
+    }
+
+    fn ask_ruler(&self, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let ruler = self.ruler.get().and_then(Weak::upgrade);
+        Box::pin(async move {
+            let ruler = ruler.ok_or("its ruler does not run")?;
+            ruler.answer(&request).await.map_err(|error| error.to_string())
+        })
     }
 
     fn flush(&self) -> LogFuture<FlushOutcome> {

@@ -138,6 +138,7 @@ impl TestCluster {
             send_records: Box::new(|_, _| Box::pin(async { Ok(()) })),
             send_keys: Box::new(|_, _| Box::pin(async { Ok(true) })),
             request_flush: Box::new(|_| Box::pin(async { Ok(None) })),
+            ask_ruler: Arc::new(|_, _| Box::pin(async { Err("no ruler".to_owned()) })),
             set_tokens: Box::new(drop),
             leave: Box::new(move || {
                 leave_world.announce(&leave_name, &"left");

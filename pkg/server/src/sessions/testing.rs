@@ -69,6 +69,7 @@ pub(crate) fn members(names: &[&str]) -> Arc<Members> {
         logs: Vec::new(),
         flushed: None,
         tokens: None,
+        has_ruler: false,
         alive: true,
     };
     Arc::new(Members { members: names.iter().map(member).collect() })

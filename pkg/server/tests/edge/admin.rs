@@ -38,14 +38,14 @@ async fn small_endpoints_have_lokis_format() {
     assert_eq!(names.join(" "), wanted);
     assert_eq!(limits["limits"]["max_query_length"], "30d1h");
     let rules = server.get("/prometheus/api/v1/rules").await.json();
-    assert_eq!(rules, json!({"status": "success", "data": {"groups": []}}));
+    assert_eq!(rules["data"]["groups"], json!([]));
     assert_eq!(server.get("/api/v1/tails").await.json(), json!({"tails": []}));
 }
 
 #[tokio::test]
 async fn unknown_paths_are_404_and_wrong_methods_405() {
     let server = TestServer::start("").await;
-    for path in ["/", "/loki/api/v1/nope", "/loki/api/v2alpha/tail", "/loki/api/v1/rules", "/api/prom/rules"] {
+    for path in ["/", "/loki/api/v1/nope", "/loki/api/v2alpha/tail"] {
         server.get(path).await.fails(404, "404 page not found\n");
     }
     for (method, path) in [

@@ -182,7 +182,19 @@ impl Writer<'_> {
         let copies = iter(days).map(|(tenant, day)| self.copy_day(tenant, day));
         copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
         self.copy_losses().await?;
+        self.copy_rules().await?;
         self.copy_marker().await
+    }
+
+    /// Adds the posted groups of rules, and their mutes. Their states would be outdated.
+    async fn copy_rules(&self) -> Result<(), Error> {
+        let objects = self.catalog.objects();
+        let listed = objects.list(names::RULE_GROUPS_FOLDER).chain(objects.list(names::RULE_MUTES_FOLDER));
+        let copy = |object: ListedObject| async move {
+            let Some((content, _)) = objects.get(&object.path).await? else { return Ok(()) };
+            self.add_document(object.path, content).await
+        };
+        listed.try_for_each_concurrent(MAX_CONCURRENT_COPIES, copy).await
     }
 
     /// Adds the list of losses, so that a restored store warns of them too.

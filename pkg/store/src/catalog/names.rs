@@ -30,6 +30,15 @@ pub const LOSSES_PATH: &str = ".losses.json";
 /// Path of the secret that signs resume tokens.
 pub const RESUME_SECRET_PATH: &str = ".resume-secret";
 
+/// Folder of the groups of rules that were posted, unless they have a store of their own.
+pub const RULE_GROUPS_FOLDER: &str = ".rules/groups";
+
+/// Folder of the mutes of rules.
+pub const RULE_MUTES_FOLDER: &str = ".rules/mutes";
+
+/// Folder of the states of groups.
+pub const RULE_STATES_FOLDER: &str = ".rules/states";
+
 /// Path of a held block.
 #[must_use]
 pub fn held_block_path(id: Ulid) -> String {

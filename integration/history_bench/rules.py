@@ -1,0 +1,245 @@
+"""Measures what 1,000 rules add to a server under load, and prints a Markdown table.
+
+  rules-bench tailwater=BINARY loki=BINARY
+
+Each server gets a day of history, and then a steady load: first without rules, and then with the same
+files of rules. The exit code is 1 if a rule of Tailwater is not healthy.
+"""
+
+import argparse
+import base64
+import json
+import os
+import random
+import re
+import socket
+import statistics
+import sys
+import tempfile
+import threading
+import time
+import urllib.parse
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from .servers import LOOPBACK, Contender, Product, RequestError, Server, running
+
+SERVICES = 100
+PODS = 3
+PUSHES_PER_SECOND = 40
+NANOS = 10**9
+PUSH_PATH = "/loki/api/v1/push"
+TURN_SECONDS = 60
+PROBE = re.compile(rb"probe (\d+)")
+
+# The rules of each service. `$S` is its selector.
+QUERIES = [
+    'sum(count_over_time($S |= "payment failed" [5m])) > 500',
+    'sum by (pod) (count_over_time($S |= "timeout" [15m])) > 500',
+    'sum(count_over_time($S |~ "panic|fatal" [24h])) > 0',
+    "sum by (pod) (rate($S [5m])) > 1000",
+    "sum(bytes_over_time($S [24h])) > 1e13",
+    "absent_over_time($S [10m])",
+    'sum(rate($S |= `"level":"error"` [1h])) / sum(rate($S [1h])) > 0.5',
+    'sum by (route) (count_over_time($S |= `"status":5` | json | status >= 500 | __error__="" [6h])) > 100000',
+    'max(max_over_time($S | json ms | unwrap ms | __error__="" [30m]) by (pod)) > 60000',
+    'sum by (pod) (count_over_time($S != "health" [12h])) > 1e9',
+]
+
+
+@dataclass
+class Phase:
+    """Measurements under the steady load. Latencies are in seconds."""
+
+    cores: float = 0
+    resident_mb: float = 0
+    lines_per_second: float = 0
+    pushes: list[float] = field(default_factory=list)
+    tails: list[float] = field(default_factory=list)
+
+
+def make_lines() -> list[str]:
+    """Returns lines as JSON strings, of which 2 % are errors."""
+    rng = random.Random(1)
+    lines = []
+    for number in range(10_007):
+        is_error = number % 50 == 0
+        record = {
+            "level": "error" if is_error else "info",
+            "msg": rng.choice(["payment failed", "upstream timeout"]) if is_error else "request served",
+            "route": rng.choice(["/cart", "/search", "/orders", "/checkout", "/health"]),
+            "status": 502 if is_error else 200,
+            "ms": int(rng.expovariate(1 / 80)),
+            "user": f"u{rng.randrange(10**6)}",
+            "trace_id": f"{rng.getrandbits(128):032x}",
+        }
+        lines.append(json.dumps(json.dumps(record, separators=(",", ":"))))
+    return lines
+
+
+class Pusher:
+    """Makes pushes as the agent of a node does, with one pod of every service."""
+
+    def __init__(self, server: Server) -> None:
+        self.server = server
+        self.lines = make_lines()
+        self.count = 0
+
+    def body(self, pod: int, nanos: int, lines_per_stream: int, probe: bool) -> bytes:
+        streams = []
+        for service in range(SERVICES):
+            values = ",".join(
+                f'["{nanos + index}",{self.lines[(self.count + index) % len(self.lines)]}]'
+                for index in range(lines_per_stream)
+            )
+            self.count += lines_per_stream
+            streams.append(f'{{"stream":{{"app":"s{service}","pod":"s{service}-{pod}"}},"values":[{values}]}}')
+        if probe:
+            streams.append(f'{{"stream":{{"app":"probe"}},"values":[["{nanos}","probe {time.monotonic_ns()}"]]}}')
+        return f'{{"streams":[{",".join(streams)}]}}'.encode()
+
+    def push_history(self) -> None:
+        """Gives every pod lines in every minute of the last day, so that all windows are full."""
+        start = time.time_ns() - 86_400 * NANOS
+        for minute in range(1440):
+            for pod in range(PODS):
+                self.server.request(PUSH_PATH, body=self.body(pod, start + minute * 60 * NANOS, 2, probe=False))
+
+    def push_steadily(self, rate: int, seconds: float, phase: Phase) -> None:
+        lines_per_stream = max(1, rate // PUSHES_PER_SECOND // SERVICES)
+        start = time.monotonic()
+        number = 0
+        while time.monotonic() < start + seconds:
+            time.sleep(max(0, start + number / PUSHES_PER_SECOND - time.monotonic()))
+            body = self.body(number % PODS, time.time_ns(), lines_per_stream, probe=True)
+            sent = time.monotonic()
+            self.server.request(PUSH_PATH, body=body)
+            phase.pushes.append(time.monotonic() - sent)
+            number += 1
+        phase.lines_per_second = number * lines_per_stream * SERVICES / (time.monotonic() - start)
+
+
+def follow_probes(connection: socket.socket, latencies: list[float]) -> None:
+    """Reads a tail until it is shut down. A server's frames are not masked, so their text can be searched."""
+    opened = time.monotonic_ns()
+    while data := connection.recv(1 << 16):
+        now = time.monotonic_ns()
+        latencies.extend((now - int(sent)) / NANOS for sent in PROBE.findall(data) if int(sent) > opened)
+
+
+def open_tail(server: Server) -> socket.socket:
+    query = urllib.parse.urlencode({"query": '{app="probe"}', "start": time.time_ns()})
+    key = base64.b64encode(os.urandom(16)).decode()
+    connection = socket.create_connection((LOOPBACK, server.port))
+    connection.sendall(
+        f"GET /loki/api/v1/tail?{query} HTTP/1.1\r\nHost: {LOOPBACK}\r\nConnection: Upgrade\r\n"
+        f"Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\n\r\n".encode()
+    )
+    return connection
+
+
+def resident_mb(server: Server) -> float:
+    pages = int(Path(f"/proc/{server.process.pid}/statm").read_text().split()[1])
+    return pages * os.sysconf("SC_PAGE_SIZE") / 1e6
+
+
+def measure(pusher: Pusher, rate: int, turns: int) -> Phase:
+    """Runs the load for one turn, in which windows are read, and measures the turns after it."""
+    pusher.push_steadily(rate, TURN_SECONDS, Phase())
+
+    phase = Phase()
+    with open_tail(pusher.server) as tail:
+        reader = threading.Thread(target=follow_probes, args=(tail, phase.tails))
+        reader.start()
+        cpu_before = pusher.server.cpu_seconds()
+        start = time.monotonic()
+        try:
+            pusher.push_steadily(rate, turns * TURN_SECONDS, phase)
+        finally:
+            tail.shutdown(socket.SHUT_RDWR)
+            reader.join()
+
+    phase.cores = (pusher.server.cpu_seconds() - cpu_before) / (time.monotonic() - start)
+    phase.resident_mb = resident_mb(pusher.server)
+    return phase
+
+
+def write_rules(folder: Path) -> None:
+    for service in range(SERVICES):
+        selector = f'{{app="s{service}"}}'
+        rules = [{"alert": f"Rule{index}", "expr": query.replace("$S", selector)} for index, query in enumerate(QUERIES)]
+        staged = folder / ".staged"
+        staged.write_text(json.dumps({"groups": [{"name": f"s{service}", "rules": rules}]}))
+        staged.rename(folder / f"s{service}.yaml")
+
+
+def count_healthy(server: Server) -> int:
+    """Counts the rules that have had a turn without an error in the last two intervals."""
+    oldest = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(time.time() - 2 * TURN_SECONDS))
+    groups = json.loads(server.request("/prometheus/api/v1/rules"))["data"]["groups"]
+    rules = [rule for group in groups for rule in group["rules"]]
+    return sum(rule["health"] == "ok" and rule["lastEvaluation"] >= oldest for rule in rules)
+
+
+def milliseconds(latencies: list[float]) -> str:
+    if len(latencies) < 2:
+        return "none arrived"
+    return f"{statistics.median(latencies) * 1e3:.2f}, {statistics.quantiles(latencies, n=100)[98] * 1e3:.1f}"
+
+
+def print_row(name: str, rules: str, phase: Phase) -> None:
+    figures = f"{phase.lines_per_second:.0f} | {phase.cores:.3f} | {phase.resident_mb:.0f}"
+    print(f"| {name} | {rules} | {figures} | {milliseconds(phase.pushes)} | {milliseconds(phase.tails)} |", flush=True)
+
+
+def run(contender: Contender, rate: int, turns: int) -> bool:
+    """Returns true if all rules are healthy at the end."""
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        (folder / "rules/fake").mkdir(parents=True)
+        storage = {"type": "local", "local": {"directory": str(folder / "rules")}}
+        ruler = {"storage": storage, "rule_path": str(folder / "scratch"), "poll_interval": "10s"}
+
+        with running(contender, folder, sections=f"ruler: {json.dumps(ruler)}\n") as server:
+            pusher = Pusher(server)
+            pusher.push_history()
+            server.request("/flush", body=b"")
+            server.settle(TURN_SECONDS)
+            print_row(contender.name, "none", measure(pusher, rate, turns))
+
+            write_rules(folder / "rules/fake")
+            try:
+                phase = measure(pusher, rate, turns)
+                healthy = count_healthy(server)
+            except RequestError as error:
+                print(f"| {contender.name} | failed: {error} | | | | | |")
+                return False
+            finally:
+                # Loki would flush for minutes.
+                server.process.kill()
+
+    total = SERVICES * len(QUERIES)
+    print_row(contender.name, f"{healthy} of {total} healthy", phase)
+    return healthy == total
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("servers", nargs="+", metavar="SERVER", help="tailwater=BINARY or loki=BINARY")
+    parser.add_argument("--rate", type=int, default=20_000, help="lines per second (20,000)")
+    parser.add_argument("--turns", type=int, default=2, help="measured minutes of each phase (2)")
+    args = parser.parse_args()
+
+    contenders = []
+    for text in args.servers:
+        name, _, binary = text.partition("=")
+        if name not in (Product.TAILWATER.value, Product.LOKI.value) or not Path(binary).is_file():
+            parser.error(f"{text} is not tailwater=BINARY or loki=BINARY")
+        contenders.append(Contender(name, Product(name), Path(binary).resolve()))
+
+    print("| server | rules | lines/s | cores | MB | push: median, p99 ms | tail: median, p99 ms |")
+    print("|---|---|---|---|---|---|---|")
+    failures = [contender for contender in contenders if not run(contender, args.rate, args.turns)]
+    for contender in failures:
+        print(f"WARNING: {contender.name} has not kept up with its rules", file=sys.stderr)
+    return int(any(contender.product is Product.TAILWATER for contender in failures))

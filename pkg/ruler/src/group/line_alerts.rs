@@ -1,0 +1,280 @@
+//! Alerts on log queries: a tail of the query, and the streams whose lines have arrived lately.
+//!
+//! Invariants:
+//! * The position changes together with the lines before it, so a saved state misses no line.
+//! * Only a bounded number of streams is told apart. One series counts the lines of the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tailwater_logql::LogQuery;
+use tailwater_logql::ast::LogExpr;
+use tailwater_model::Timestamp;
+use tailwater_querier::{OnSlow, Querier, ResumeMode, Session, SessionEvent, TailRequest};
+use tailwater_rules::alerts::{DEFAULT_LINE_ALERT_LIMIT, OVERFLOW_LABEL, stored};
+use tailwater_rules::{MAX_LINES, Pairs};
+use tailwater_wire::frame::{CATEGORIZE_LABELS, Notice, TailEncoding, TailFrame, decode_tail};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::context::Context;
+use super::history::Vector;
+use super::lookups::shorten;
+
+/// Shortest time between two events of a tail. Lines in between are counted together.
+const EVENT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time after which a quiet tail reports its position.
+const QUIET_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Time until a tail that has failed is opened again.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// The lines of one stream since its alert began.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Hits {
+    stream: Pairs,
+    count: u64,
+    /// Timestamp of the earliest line.
+    #[serde(with = "stored::time")]
+    earliest: Timestamp,
+    /// Time at which the last line was seen.
+    #[serde(with = "stored::time")]
+    seen_at: Timestamp,
+    /// The newest lines, oldest first.
+    lines: Vec<String>,
+}
+
+/// The streams with lines, and the position after those lines.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct LineState {
+    /// A resume token.
+    position: Option<String>,
+    /// Sorted by stream.
+    streams: Vec<Hits>,
+}
+
+impl LineState {
+    pub(super) fn is_empty(&self) -> bool {
+        self.position.is_none() && self.streams.is_empty()
+    }
+
+    fn find(&self, stream: &Pairs) -> Result<usize, usize> {
+        self.streams.binary_search_by(|hits| hits.stream.cmp(stream))
+    }
+
+    fn add(&mut self, mut hits: Hits, limit: usize) {
+        let named = self.streams.iter().filter(|known| !known.stream.contains_key(OVERFLOW_LABEL)).count();
+        if self.find(&hits.stream).is_err() && named >= limit {
+            hits.stream = Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]);
+        }
+
+        match self.find(&hits.stream) {
+            Err(index) => self.streams.insert(index, hits),
+            Ok(index) => {
+                let known = &mut self.streams[index];
+                known.count += hits.count;
+                known.earliest = known.earliest.min(hits.earliest);
+                known.seen_at = hits.seen_at;
+                known.lines.append(&mut hits.lines);
+                known.lines.drain(..known.lines.len().saturating_sub(MAX_LINES));
+            }
+        }
+    }
+
+    /// Adds the later lines of the same tail.
+    pub(super) fn append(&mut self, later: Self, limit: usize) {
+        self.position = later.position.or(self.position.take());
+        for hits in later.streams {
+            self.add(hits, limit);
+        }
+    }
+
+    /// Adds the streams that only another process has seen. The own tail finds the same lines.
+    pub(super) fn merge(&mut self, other: Self) {
+        for hits in other.streams {
+            if let Err(index) = self.find(&hits.stream) {
+                self.streams.insert(index, hits);
+            }
+        }
+    }
+
+    /// Forgets the streams that have had no line after a time.
+    pub(super) fn expire(&mut self, time: Timestamp) {
+        self.streams.retain(|hits| hits.seen_at > time);
+    }
+
+    pub(super) fn vector(&self) -> Vector {
+        self.streams.iter().map(|hits| (hits.stream.clone(), hits.count as f64)).collect()
+    }
+
+    pub(super) fn lines_of(&self, stream: &Pairs) -> &[String] {
+        self.find(stream).map_or(&[], |index| &self.streams[index].lines)
+    }
+
+    pub(super) fn earliest_of(&self, stream: &Pairs) -> Option<Timestamp> {
+        self.find(stream).ok().map(|index| self.streams[index].earliest)
+    }
+}
+
+/// Returns the number of streams that get an alert of their own.
+pub(super) fn limit_of(context: &Context) -> usize {
+    let limit = if context.group.limit == 0 { DEFAULT_LINE_ALERT_LIMIT } else { context.group.limit };
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+/// The news of a tail since its last event.
+#[derive(Default)]
+pub(super) struct LineEvent {
+    pub(super) lines: LineState,
+    /// The reason why lines may be late now.
+    pub(super) delay: Option<String>,
+    /// True if lines were lost for good.
+    pub(super) has_lost: bool,
+}
+
+impl LineEvent {
+    pub(super) fn has_lines(&self) -> bool {
+        !self.lines.streams.is_empty()
+    }
+}
+
+/// The tail of one rule.
+pub(super) struct Tail {
+    context: Context,
+    request: Result<TailRequest, String>,
+    position: Option<String>,
+    /// The logs that are unavailable.
+    away: BTreeMap<String, String>,
+    event: LineEvent,
+}
+
+impl Tail {
+    /// Prepares a tail after the saved position. Without a valid one it begins now.
+    pub(super) async fn new(context: &Context, expr: LogExpr, state: &mut LineState) -> Self {
+        let querier = &context.ruler.environment.querier;
+        let request = request(context, &expr);
+
+        if let Ok(request) = &request {
+            state.position.take_if(|token| querier.verify_token(request, token).is_err());
+            if state.position.is_none() {
+                state.position = Box::pin(querier.position(request)).await.ok().flatten();
+            }
+        }
+        let position = state.position.clone();
+        Self { context: context.clone(), request, position, away: BTreeMap::new(), event: LineEvent::default() }
+    }
+
+    /// Sends events until the group ends.
+    pub(super) async fn follow(mut self, rule: usize, events: mpsc::Sender<(usize, LineEvent)>) {
+        let querier = Arc::clone(&self.context.ruler.environment.querier);
+        loop {
+            let reason = match self.open(&querier).await {
+                Ok(session) => self.read(session, rule, &events).await,
+                Err(reason) => reason,
+            };
+
+            self.event.delay = Some(reason);
+            if events.send((rule, std::mem::take(&mut self.event))).await.is_err() {
+                return;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn open(&mut self, querier: &Arc<Querier>) -> Result<Session, String> {
+        let mut request = self.request.clone()?;
+        request.start = self.context.now();
+        if let Some(token) = self.position.as_ref().and_then(|token| querier.verify_token(&request, token).ok()) {
+            request.resume = ResumeMode::From(token);
+        }
+
+        self.away.clear();
+        Box::pin(querier.tail(request)).await.map_err(|error| error.to_string())
+    }
+
+    /// Returns the reason why the session has ended.
+    async fn read(&mut self, mut session: Session, rule: usize, events: &mpsc::Sender<(usize, LineEvent)>) -> String {
+        let mut last_event = Instant::now();
+        let mut due = last_event + EVENT_INTERVAL;
+        loop {
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(due) => {}
+                event = session.next() => {
+                    let SessionEvent::Frame(frame) = event else { return "the tail of the query has ended".to_owned() };
+                    self.take(decode_tail(&frame).unwrap_or_default());
+                    due = due.min(last_event + EVENT_INTERVAL);
+                    continue;
+                }
+            }
+
+            if let Some(token) = session.take_progress().and_then(|progress| progress.token) {
+                self.move_to(token.to_string());
+            }
+            let reasons: BTreeSet<&str> = self.away.values().map(String::as_str).collect();
+            self.event.delay = (!reasons.is_empty()).then(|| Vec::from_iter(reasons).join("; "));
+            if events.send((rule, std::mem::take(&mut self.event))).await.is_err() {
+                return "the group has ended".to_owned();
+            }
+
+            last_event = Instant::now();
+            due = last_event + QUIET_INTERVAL;
+        }
+    }
+
+    fn move_to(&mut self, token: String) {
+        self.position = Some(token.clone());
+        self.event.lines.position = Some(token);
+    }
+
+    fn take(&mut self, frame: TailFrame) {
+        let now = self.context.now();
+        let limit = limit_of(&self.context);
+        for stream in frame.streams {
+            let Some(earliest) = stream.entries.iter().map(|entry| entry.timestamp).min() else { continue };
+            let newest = &stream.entries[stream.entries.len().saturating_sub(MAX_LINES)..];
+            let lines = newest.iter().map(|entry| shorten(&entry.line)).collect();
+            let count = stream.entries.len() as u64;
+            self.event.lines.add(Hits { stream: stream.labels, count, earliest, seen_at: now, lines }, limit);
+        }
+
+        self.event.has_lost |= !frame.dropped.is_empty() || frame.resumed == Some(false);
+        for notice in frame.notices {
+            match notice {
+                Notice::Away { reason, .. } if reason.starts_with("it has ended") => self.event.has_lost = true,
+                Notice::Away { reason, .. } if reason.starts_with("the history is incomplete") => {}
+                Notice::Away { what, reason, member } => {
+                    let text = format!("ingester {} is unavailable: {reason}", member.as_ref().unwrap_or(&what));
+                    self.away.insert(what, text);
+                }
+                Notice::Back { what, .. } => drop(self.away.remove(&what)),
+                Notice::Draining { .. } | Notice::NoToken { .. } => {}
+            }
+        }
+
+        if let Some(token) = frame.resume {
+            self.move_to(token);
+        }
+    }
+}
+
+fn request(context: &Context, expr: &LogExpr) -> Result<TailRequest, String> {
+    let expr = expr.without_context();
+    Ok(TailRequest {
+        views: context.views.clone()?,
+        query: Arc::new(LogQuery::compile(&expr).map_err(|error| error.to_string())?),
+        expr,
+        limit: 0,
+        start: context.now(),
+        delay_for: Duration::ZERO,
+        encoding: TailEncoding::v1([CATEGORIZE_LABELS]),
+        on_slow: OnSlow::Wait,
+        resume: ResumeMode::WithTokens,
+        notices: true,
+        owner: None,
+        is_internal: true,
+    })
+}

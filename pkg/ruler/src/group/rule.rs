@@ -1,0 +1,459 @@
+//! One running rule: the effect of turns, early results and lines on its state.
+//!
+//! A rule *holds* while lines may be missing. It then ends no alert and writes no sample, and only
+//! a rising rule starts alerts. The turns of a hold are evaluated from history afterwards.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tailwater_logql::ast::{Expr, LogExpr, MetricExpr};
+use tailwater_logql::metric::Evaluated;
+use tailwater_model::Timestamp;
+use tailwater_querier::{Lateness, TurnResult};
+use tailwater_rules::alerts::{Alert, Basis, DEFAULT_LINE_ALERT_DURATION, Instance, Policy, ResultError, State};
+use tailwater_rules::{CompiledRule, Pairs, Rule, RuleKind};
+
+use super::context::Context;
+use super::history::{self, Failure, MissedTurns, Vector, vector_at};
+use super::line_alerts::{self, LineEvent};
+use super::lookups::{self, Evidence, Fetch};
+use super::output::{self, Details};
+use super::state::RuleState;
+use crate::status::{AlertStatus, Health, RuleStatus, format_time, format_value};
+
+/// Name of the alert about a rule that fails or holds.
+const FAILING_ALERT: &str = "TailwaterRuleFailing";
+
+/// Time after which that alert fires.
+const FAILING_DELAY: Duration = Duration::from_mins(10);
+
+/// Time in which agents send the lines that they have kept during an outage of this process.
+const AGENT_GRACE: Duration = Duration::from_mins(2);
+
+/// Turns for which missed ones may be incomplete although the present is not. Then they are skipped.
+const MAX_REPLAY_ATTEMPTS: u32 = 10;
+
+/// Time for which an alert waits for its lines, out of turn and at a turn.
+const EARLY_EVIDENCE_TIMEOUT: Duration = Duration::from_millis(700);
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The facts of the last turn.
+#[derive(Default)]
+struct LastTurn {
+    time: Option<Timestamp>,
+    error: Option<String>,
+    is_incomplete: bool,
+    is_polled: bool,
+    late: Lateness,
+    took: Duration,
+}
+
+pub(super) struct RuleRun {
+    pub(super) state: RuleState,
+    /// True if the state should be saved soon.
+    pub(super) has_changed: bool,
+    /// The rule, or the reason why it cannot run.
+    compiled: Result<CompiledRule, String>,
+    generator_url: String,
+    last_turn: LastTurn,
+    evidence: Evidence,
+    /// The reason why the lines of a log query may be late.
+    line_delay: Option<String>,
+    /// The end of the wait for agents.
+    grace_until: Option<Timestamp>,
+    replay_attempts: u32,
+    was_muted: bool,
+}
+
+impl RuleRun {
+    pub(super) fn new(context: &Context, rule: &Rule, state: RuleState) -> Self {
+        let compiled = compile(context, rule);
+        let query = compiled.as_ref().map_or_else(|_| rule.expr.clone(), |compiled| compiled.expr.to_string());
+        let mut run = Self {
+            state,
+            has_changed: false,
+            last_turn: LastTurn { error: compiled.as_ref().err().cloned(), ..LastTurn::default() },
+            compiled,
+            generator_url: output::generator_url(context, &query),
+            evidence: Evidence::default(),
+            line_delay: Some("the tail of the query has not begun".to_owned()),
+            grace_until: None,
+            replay_attempts: 0,
+            was_muted: false,
+        };
+
+        let started_at = context.ruler.started_at;
+        let follows_outage = run.state.complete_through.is_some_and(|turn| turn < started_at);
+        if follows_outage && run.state.is_alerting && run.metric_expr().is_some_and(history::fires_on_silence) {
+            run.grace_until = Some(started_at.saturating_add(AGENT_GRACE));
+        }
+        run
+    }
+
+    pub(super) fn metric_expr(&self) -> Option<&MetricExpr> {
+        match &self.compiled.as_ref().ok()?.expr {
+            Expr::Metric(expr) => Some(expr),
+            Expr::Log(_) => None,
+        }
+    }
+
+    pub(super) fn log_expr(&self) -> Option<&LogExpr> {
+        match &self.compiled.as_ref().ok()?.expr {
+            Expr::Log(expr) => Some(expr),
+            Expr::Metric(_) => None,
+        }
+    }
+
+    pub(super) fn is_rising(&self) -> bool {
+        self.compiled.as_ref().is_ok_and(CompiledRule::is_rising)
+    }
+
+    pub(super) fn has_missed_turns(&self, context: &Context, turn: Timestamp) -> bool {
+        self.state.complete_through.is_some_and(|last| context.turn_after(last) < turn)
+    }
+
+    /// Applies a turn. Only a metric query has a result.
+    pub(super) async fn apply_turn(&mut self, context: &Context, time: Timestamp, result: Option<TurnResult>) {
+        self.last_turn.time = Some(time);
+        let outcome = match (result, &self.compiled) {
+            (_, Err(reason)) => Err(Failure::Lasting(reason.clone())),
+            (None, _) => self.expire_lines(context, time).await,
+            (Some(TurnResult { value, warnings, is_polled, late, took }), _) => {
+                self.last_turn = LastTurn { is_polled, late, took, ..std::mem::take(&mut self.last_turn) };
+                match value {
+                    Ok(value) => self.apply_value(context, time, &value, &warnings).await,
+                    Err(error) => Err(error.into()),
+                }
+            }
+        };
+
+        if !matches!(outcome, Err(Failure::Incomplete(_))) {
+            self.state.complete_through = self.state.complete_through.max(Some(time));
+        }
+        self.finish_turn(context, time, outcome);
+    }
+
+    async fn apply_value(
+        &mut self,
+        context: &Context,
+        time: Timestamp,
+        value: &Evaluated,
+        warnings: &[String],
+    ) -> Result<(), Failure> {
+        if self.state.complete_through >= Some(time) {
+            return Ok(());
+        }
+        if self.grace_until.is_some_and(|until| time < until) {
+            let reason = "after a restart, agents have two minutes to send the lines that they have kept";
+            return Err(Failure::Incomplete(reason.to_owned()));
+        }
+
+        let vector = vector_at(value, 0);
+        let fetch = Fetch { turn: time, fresh_since: time, timeout: EVIDENCE_TIMEOUT };
+        let caught_up = if warnings.is_empty() { self.replay(context, time).await } else { Err(warnings.join("; ")) };
+        let Err(reason) = caught_up else { return self.apply_complete(context, vector, fetch).await };
+
+        if self.is_rising() {
+            self.update_alerts(context, time, &vector, Some(fetch), Basis::Partial).await?;
+        }
+        Err(Failure::Incomplete(reason))
+    }
+
+    /// Applies the turns that are missing before one. The error says why that must wait.
+    async fn replay(&mut self, context: &Context, next: Timestamp) -> Result<(), String> {
+        let metrics = &context.ruler.metrics;
+        let (Some(last), Some(expr)) = (self.state.complete_through, self.metric_expr()) else { return Ok(()) };
+        let MissedTurns { recent, too_old } = MissedTurns::between(context, last, next);
+        let mut skipped = too_old;
+
+        if let Some(turns) = recent {
+            match history::evaluate(context, expr, turns).await {
+                Ok(value) => {
+                    for step in 0..turns.count {
+                        let turn = turns.time(step);
+                        let fetch = Fetch { turn, fresh_since: Timestamp::MIN, timeout: EARLY_EVIDENCE_TIMEOUT };
+                        let outcome = self.apply_complete(context, vector_at(&value, step), fetch).await;
+                        metrics.failures.inc_by(outcome.is_err().into());
+                    }
+                    metrics.replayed_turns.inc_by(turns.count.into());
+                }
+                Err(Failure::Incomplete(reason)) if self.replay_attempts < MAX_REPLAY_ATTEMPTS => {
+                    self.replay_attempts += 1;
+                    return Err(reason);
+                }
+                Err(_) => skipped += u64::from(turns.count),
+            }
+        }
+
+        if skipped > 0 {
+            let rule = &self.state.name;
+            tracing::warn!(tenant = %context.id.tenant, rule, turns = skipped, "missed turns of a rule are not evaluated");
+            metrics.skipped_turns.inc_by(skipped);
+        }
+        self.replay_attempts = 0;
+        Ok(())
+    }
+
+    async fn apply_complete(&mut self, context: &Context, vector: Vector, fetch: Fetch) -> Result<(), Failure> {
+        let series = if self.state.is_alerting {
+            self.update_alerts(context, fetch.turn, &vector, Some(fetch), Basis::Complete).await?;
+            output::series_of_alerts(&self.state.alerts)
+        } else {
+            self.recorded_series(context, vector)?
+        };
+
+        output::write_series(context, &mut self.state.written, fetch.turn, series);
+        Ok(())
+    }
+
+    fn recorded_series(&self, context: &Context, vector: Vector) -> Result<Vector, Failure> {
+        let rule = self.compiled.as_ref().map_err(|reason| Failure::Lasting(reason.clone()))?;
+        let series: Vector = vector.into_iter().map(|(labels, value)| (rule.recorded_labels(&labels), value)).collect();
+
+        let limit = context.group.limit;
+        let count = series.len();
+        if series.iter().map(|(labels, _)| labels).collect::<BTreeSet<_>>().len() < count {
+            return Err(ResultError::SameLabels.into());
+        }
+        if limit > 0 && count as u64 > limit {
+            return Err(ResultError::Limit { limit, count, unit: "series" }.into());
+        }
+        Ok(series)
+    }
+
+    /// Applies series to the alerts. Those of a log query have their lines already, and no `fetch`.
+    async fn update_alerts(
+        &mut self,
+        context: &Context,
+        time: Timestamp,
+        vector: &Vector,
+        fetch: Option<Fetch>,
+        basis: Basis,
+    ) -> Result<(), Failure> {
+        let rule = self.compiled.as_ref().map_err(|reason| Failure::Lasting(reason.clone()))?;
+        let policy = match fetch {
+            Some(_) => Policy::of(&rule.rule, context.group.limit),
+            // The streams have their own limit and duration.
+            None => Policy { pending_for: rule.rule.pending_for, ..Policy::default() },
+        };
+
+        if let Some(fetch) = fetch
+            && !vector.is_empty()
+            && (rule.asks_for_lines() || !context.limits().destinations.receivers.is_empty())
+        {
+            self.evidence.fetch(context, rule, vector, fetch).await;
+        }
+        let instances = lookups::instances(context, rule, time, vector, |series| self.lines_of(series)).await;
+
+        let outcome = self.state.alerts.apply(policy, time, instances, basis);
+        let active: BTreeSet<&Pairs> = self.state.alerts.active().map(|alert| &alert.instance.series).collect();
+        self.evidence.retain(|series| active.contains(series));
+        self.has_changed |= outcome?;
+        Ok(())
+    }
+
+    fn lines_of(&self, series: &Pairs) -> &[String] {
+        if self.log_expr().is_some() { self.state.lines.lines_of(series) } else { self.evidence.lines_of(series) }
+    }
+
+    /// Starts the alerts that the next turn is certain to have.
+    pub(super) async fn apply_early(&mut self, context: &Context, now: Timestamp, value: Evaluated) {
+        let active: BTreeSet<&Pairs> = self.state.alerts.active().map(|alert| &alert.instance.series).collect();
+        let mut vector = vector_at(&value, 0);
+        let limit = context.group.limit;
+        // The turn reports that error.
+        if limit > 0 && vector.len() as u64 > limit {
+            return;
+        }
+
+        vector.retain(|(series, _)| !active.contains(series));
+        let turn = context.turn_after(now);
+        let fetch = Fetch { turn, fresh_since: turn, timeout: EARLY_EVIDENCE_TIMEOUT };
+        let _reported_by_the_turn = self.update_alerts(context, now, &vector, Some(fetch), Basis::Partial).await;
+    }
+
+    /// Starts and renews the alerts of a log query.
+    pub(super) async fn apply_lines(&mut self, context: &Context, now: Timestamp, event: LineEvent) {
+        let has_lines = event.has_lines();
+        self.state.lines.append(event.lines, line_alerts::limit_of(context));
+        self.line_delay = event.delay;
+
+        if event.has_lost {
+            let rule = &self.state.name;
+            tracing::warn!(tenant = %context.id.tenant, rule, "lines were lost before a rule on them could see them");
+            context.ruler.metrics.failures.inc();
+        }
+        if has_lines {
+            let vector = self.state.lines.vector();
+            let _reported_by_the_turn = self.update_alerts(context, now, &vector, None, Basis::Partial).await;
+        }
+    }
+
+    /// Ends the alerts of the streams that have had no line for a while.
+    async fn expire_lines(&mut self, context: &Context, time: Timestamp) -> Result<(), Failure> {
+        if self.line_delay.is_none() {
+            let duration = self.compiled.as_ref().map_or(Duration::ZERO, |rule| rule.rule.keep_firing_for);
+            let duration = if duration.is_zero() { DEFAULT_LINE_ALERT_DURATION } else { duration };
+            self.state.lines.expire(time.saturating_sub(duration));
+        }
+
+        let vector = self.state.lines.vector();
+        if let Some(reason) = self.line_delay.clone() {
+            self.update_alerts(context, time, &vector, None, Basis::Partial).await?;
+            return Err(Failure::Incomplete(reason));
+        }
+
+        self.update_alerts(context, time, &vector, None, Basis::Complete).await?;
+        let series = output::series_of_alerts(&self.state.alerts);
+        output::write_series(context, &mut self.state.written, time, series);
+        Ok(())
+    }
+
+    /// Records that a turn has not come.
+    pub(super) fn apply_silence(&mut self, context: &Context, now: Timestamp) {
+        let reason = "the lines in the windows of this group are still being read".to_owned();
+        self.finish_turn(context, now, Err(Failure::Incomplete(reason)));
+    }
+
+    fn finish_turn(&mut self, context: &Context, time: Timestamp, outcome: Result<(), Failure>) {
+        let metrics = &context.ruler.metrics;
+        let was_healthy = self.last_turn.error.is_none();
+        metrics.evaluations.inc();
+
+        self.last_turn.is_incomplete = matches!(outcome, Err(Failure::Incomplete(_)));
+        self.last_turn.error = outcome.err().map(|failure| match failure {
+            Failure::Incomplete(reason) => {
+                metrics.holds.inc();
+                format!("lines may be missing, so no alert ends: {reason}")
+            }
+            Failure::Lasting(reason) => {
+                metrics.failures.inc();
+                reason
+            }
+        });
+
+        // The error is left out of the log, because it may quote lines.
+        if was_healthy && self.last_turn.error.is_some() && !self.last_turn.is_incomplete {
+            let rule = &self.state.name;
+            tracing::warn!(tenant = %context.id.tenant, rule, "a rule fails; `tailwater rules list` shows the reason");
+        }
+
+        let instances = self.last_turn.error.iter().map(|error| self.failing_instance(context, error)).collect();
+        let policy = Policy { pending_for: FAILING_DELAY, ..Policy::default() };
+        self.has_changed |= self.state.failure.apply(policy, time, instances, Basis::Complete) == Ok(true);
+    }
+
+    /// The alert has the rule's plain labels, so that it reaches the same people.
+    fn failing_instance(&self, context: &Context, error: &str) -> Instance {
+        let name = &self.state.name;
+        let mut labels = self.state.labels.clone();
+        labels.retain(|_, value| !value.is_empty() && !value.contains("{{"));
+        for (label, value) in [
+            ("alertname", FAILING_ALERT),
+            ("rule_namespace", &context.id.namespace),
+            ("rule_group", &context.id.name),
+            ("rule_name", name),
+        ] {
+            labels.insert(label.to_owned(), value.to_owned());
+        }
+
+        let summary = format!("The rule {name} has had no complete evaluation for ten minutes");
+        let annotations = [("summary", summary), ("description", lookups::shorten(error))];
+        let annotations = annotations.map(|(key, text)| (key.to_owned(), text)).into();
+        Instance { labels, annotations, series: Pairs::new(), value: 1.0 }
+    }
+
+    pub(super) fn send_due(&mut self, context: &Context, time: Timestamp) {
+        let mut alerts = std::mem::take(&mut self.state.alerts);
+        // Receivers learn of a mute only by a sending.
+        let is_muted = context.is_muted(&self.state.name);
+        if std::mem::replace(&mut self.was_muted, is_muted) != is_muted {
+            alerts.repeat_sendings();
+        }
+
+        output::send_alerts(context, &self.state.name, &mut alerts, time, |alert| Details {
+            generator_url: self.generator_url.clone(),
+            page_url: match self.lines_query(alert) {
+                Some(query) => output::lines_url(context, &query, self.lines_from(context, alert), alert.resolved_at),
+                None => output::list_url(context),
+            },
+            lines: self.lines_of(&alert.instance.series).to_vec(),
+        });
+        self.state.alerts = alerts;
+
+        let generator_url = &self.generator_url;
+        output::send_alerts(context, &self.state.name, &mut self.state.failure, time, |_| Details {
+            generator_url: generator_url.clone(),
+            page_url: output::list_url(context),
+            lines: Vec::new(),
+        });
+    }
+
+    fn lines_query(&self, alert: &Alert) -> Option<String> {
+        let mut series = alert.instance.series.clone();
+        if self.log_expr().is_some() {
+            series.remove(tailwater_rules::alerts::OVERFLOW_LABEL);
+        }
+        self.compiled.as_ref().ok()?.lines_query(&series)
+    }
+
+    /// Returns the timestamp of the first line that can be behind an alert.
+    fn lines_from(&self, context: &Context, alert: &Alert) -> Timestamp {
+        let window = self.compiled.as_ref().map_or(Duration::ZERO, |rule| rule.window() + rule.offset());
+        let of_window = alert.active_at.saturating_sub(window.max(context.interval) + context.offset);
+        self.state.lines.earliest_of(&alert.instance.series).unwrap_or(of_window)
+    }
+
+    pub(super) fn describe(&self, context: &Context, status: &mut RuleStatus) {
+        let LastTurn { time, error, is_incomplete, is_polled, late, took } = &self.last_turn;
+        status.health = match (error, time) {
+            (Some(_), _) => Health::Err,
+            (None, Some(_)) => Health::Ok,
+            (None, None) => Health::Unknown,
+        };
+        status.last_error = error.clone().unwrap_or_default();
+        if let Some(time) = time {
+            status.last_evaluation = format_time(*time);
+        }
+        status.evaluation_time = took.as_secs_f64();
+        status.incomplete = *is_incomplete;
+        status.polled = *is_polled;
+        status.late_lines = late.lines;
+        status.suggested_query_offset = late.offset_p99.as_secs_f64();
+
+        let Some(alerting) = &mut status.alerting else { return };
+        let highest = self.state.alerts.active().map(Alert::state).max();
+        if let Some(state) = highest.or(time.map(|_time| State::Resolved)) {
+            state.name().clone_into(&mut alerting.state);
+        }
+        alerting.alerts = self.state.alerts.active().map(|alert| self.describe_alert(context, alert)).collect();
+    }
+
+    fn describe_alert(&self, context: &Context, alert: &Alert) -> AlertStatus {
+        AlertStatus {
+            labels: alert.instance.labels.clone(),
+            annotations: alert.instance.annotations.clone(),
+            state: alert.state().name().to_owned(),
+            active_at: format_time(alert.active_at),
+            value: format_value(alert.instance.value),
+            fired_at: alert.fired_at.map(format_time),
+            lines_query: self.lines_query(alert),
+            lines_from: format_time(self.lines_from(context, alert)),
+        }
+    }
+}
+
+impl From<ResultError> for Failure {
+    fn from(error: ResultError) -> Self {
+        Self::Lasting(error.to_string())
+    }
+}
+
+fn compile(context: &Context, rule: &Rule) -> Result<CompiledRule, String> {
+    context.views.as_ref().map_err(Clone::clone)?;
+    let compiled = CompiledRule::new(&context.group, rule).map_err(|error| error.to_string())?;
+    if rule.kind == RuleKind::Record && matches!(compiled.expr, Expr::Log(_)) {
+        return Err("a recording rule needs a metric query, such as count_over_time(…)".to_owned());
+    }
+    Ok(compiled)
+}
