@@ -13,9 +13,6 @@ use tailwater_visibility::Views;
 
 use crate::Peers;
 
-/// Shortest time between turns. Steps are numbered since 1970, and shorter ones would overflow.
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Settings for all tenants.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -50,8 +47,7 @@ impl Config {
     }
 
     pub(crate) fn interval_of(&self, group: &RuleGroup) -> Duration {
-        let interval = if group.interval.is_zero() { self.evaluation_interval } else { group.interval };
-        interval.max(MIN_INTERVAL)
+        group.interval_or(self.evaluation_interval)
     }
 
     /// Returns the role under which a group runs.

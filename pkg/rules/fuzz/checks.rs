@@ -50,7 +50,13 @@ fn check_stored(group: &RuleGroup) {
 fn run(rule: &CompiledRule) {
     let series = Pairs::from([("pod".to_owned(), "a\"\n".to_owned())]);
     let query = |_: &str| Ok(vec![(series.clone(), 1.5)]);
-    let context = TemplateContext { time: Timestamp(1), external_url: "/x", external_labels: &series, query: &query };
+    let context = TemplateContext {
+        time: Timestamp(1),
+        external_url: "/x",
+        external_labels: &series,
+        query: &query,
+        link: &|_| String::new(),
+    };
 
     let instance = rule.instance(series.clone(), 2.0, &["line".to_owned()], &context);
     assert_eq!(instance.labels["alertname"], rule.rule.name);

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Shortest time between turns. Steps are numbered since 1970, and shorter ones would overflow.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Labels or annotations.
 pub type Pairs = BTreeMap<String, String>;
 
@@ -26,6 +29,12 @@ pub struct RuleGroup {
 }
 
 impl RuleGroup {
+    /// Returns the time between its turns. `default` applies if it has no `interval`.
+    #[must_use]
+    pub fn interval_or(&self, default: Duration) -> Duration {
+        if self.interval.is_zero() { default } else { self.interval }.max(MIN_INTERVAL)
+    }
+
     /// Returns the labels of a rule together with those of the group.
     #[must_use]
     pub fn labels_of(&self, rule: &Rule) -> Pairs {

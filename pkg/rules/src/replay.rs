@@ -6,22 +6,14 @@ use std::time::Duration;
 
 use tailwater_model::{Category, LabelSet, Timestamp};
 
-use crate::alerts::{Alert, Alerts, Basis, Instance, Policy, ResultError, State};
+use crate::alerts::{
+    Alert, Alerts, Basis, DEFAULT_LINE_ALERT_DURATION, DEFAULT_LINE_ALERT_LIMIT, Instance, OVERFLOW_LABEL, Policy,
+    ResultError, State,
+};
 use crate::{CompiledRule, MAX_LINES, Pairs, RuleGroup};
-
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The `keep_firing_for` and the `limit` of a rule on a log query that has none.
-const DEFAULT_QUIET: Duration = Duration::from_mins(5);
-const DEFAULT_STREAMS: u64 = 100;
 
 /// Expands the templates for a time, a series, its value and its newest lines.
 pub(crate) type Expand<'a> = &'a dyn Fn(Timestamp, Pairs, f64, &[String]) -> Instance;
-
-/// Returns the time between the turns of a group.
-pub(crate) fn interval_of(group: &RuleGroup, default: Duration) -> Duration {
-    if group.interval.is_zero() { default } else { group.interval }.max(MIN_INTERVAL)
-}
 
 /// Returns the labels by which lines of a log query belong to one alert.
 pub(crate) fn stream_of(labels: &LabelSet) -> Pairs {
@@ -49,11 +41,11 @@ pub(crate) struct Replay {
 impl Replay {
     pub(crate) fn new(group: &RuleGroup, rule: &CompiledRule) -> Self {
         let mut policy = Policy::of(&rule.rule, group.limit);
-        let max_streams = if group.limit == 0 { DEFAULT_STREAMS } else { group.limit };
+        let max_streams = if group.limit == 0 { DEFAULT_LINE_ALERT_LIMIT } else { group.limit };
 
         let mut quiet = Duration::ZERO;
         if matches!(rule.expr, tailwater_logql::ast::Expr::Log(_)) {
-            quiet = if policy.keep_firing_for.is_zero() { DEFAULT_QUIET } else { policy.keep_firing_for };
+            quiet = if policy.keep_firing_for.is_zero() { DEFAULT_LINE_ALERT_DURATION } else { policy.keep_firing_for };
             policy = Policy { keep_firing_for: Duration::ZERO, limit: 0, ..policy };
         }
         Self { policy, alerts: Alerts::default(), changes: Vec::new(), quiet, max_streams, bursts: BTreeMap::new() }
@@ -81,12 +73,12 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies a line of a log query. Streams beyond the limit share an alert without their labels.
+    /// Applies a line of a log query. Streams beyond the limit share one alert.
     pub(crate) fn line(&mut self, time: Timestamp, stream: Pairs, text: &str, expand: Expand<'_>) {
         self.advance(time);
 
         let has_room = self.bursts.contains_key(&stream) || (self.bursts.len() as u64) < self.max_streams;
-        let stream = if has_room { stream } else { Pairs::new() };
+        let stream = if has_room { stream } else { Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]) };
         let new = || Burst { count: 0, last_at: time, newest: Vec::new(), instance: Instance::default() };
         let burst = self.bursts.entry(stream.clone()).or_insert_with(new);
 

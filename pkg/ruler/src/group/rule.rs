@@ -243,7 +243,12 @@ impl RuleRun {
         {
             self.evidence.fetch(context, rule, vector, fetch).await;
         }
-        let instances = lookups::instances(context, rule, time, vector, |series| self.lines_of(series)).await;
+        let mut instances = lookups::instances(context, rule, time, vector, |series| self.lines_of(series)).await;
+        if fetch.is_none() {
+            // Streams that the rule's labels make equal share an alert.
+            instances.sort_by(|a, b| a.labels.cmp(&b.labels));
+            instances.dedup_by(|a, b| a.labels == b.labels);
+        }
 
         let outcome = self.state.alerts.apply(policy, time, instances, basis);
         let active: BTreeSet<&Pairs> = self.state.alerts.active().map(|alert| &alert.instance.series).collect();

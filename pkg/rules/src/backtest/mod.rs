@@ -19,7 +19,7 @@ use tailwater_model::{LabelSet, Timestamp};
 
 use crate::alerts::{Basis, Instance, ResultError};
 use crate::compiled::METRIC_NAME;
-use crate::replay::{Replay, interval_of, stream_of};
+use crate::replay::{Replay, stream_of};
 use crate::{CompiledRule, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
 
 /// Most steps that servers answer in one range query.
@@ -159,7 +159,7 @@ impl Backtest {
         let rule = CompiledRule::new(group, &rule).map_err(|error| error.to_string())?;
         let replay = Replay::new(group, &rule);
         let offset = group.query_offset.unwrap_or_default();
-        let step = interval_of(group, default_interval);
+        let step = group.interval_or(default_interval);
 
         let start = match rule.rule.kind {
             RuleKind::Alert => range.start.saturating_sub(replay.memory()).saturating_sub(step),
@@ -327,7 +327,13 @@ impl Backtest {
 
 fn expand(rule: &CompiledRule, time: Timestamp, series: Pairs, value: f64) -> Instance {
     let query = |_: &str| Err("a backtest runs no queries of templates".to_owned());
-    let context = TemplateContext { time, external_url: "", external_labels: &Pairs::new(), query: &query };
+    let context = TemplateContext {
+        time,
+        external_url: "",
+        external_labels: &Pairs::new(),
+        query: &query,
+        link: &|_| String::new(),
+    };
     rule.instance(series, value, &[], &context)
 }
 

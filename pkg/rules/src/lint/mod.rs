@@ -13,7 +13,6 @@ use tailwater_logql::ast::Expr;
 use tailwater_yaml::{Dialect, Position, Yaml};
 
 use crate::file::START;
-use crate::replay::interval_of;
 use crate::{GroupPositions, Problem, Rule, RuleFile, RuleGroup, RuleKind, RulePositions};
 
 /// A kind of finding. Its name is part of the output, and stays.
@@ -173,7 +172,7 @@ pub fn check(file: &RuleFile, default_interval: Duration) -> Vec<Finding> {
         for (rule, places) in group.rules.iter().zip(&places.rules) {
             let key = if rule.kind == RuleKind::Alert { "alert" } else { "record" };
             findings.subject = format!("group {:?}, {key} {:?}: ", group.name, rule.name);
-            findings.add(Some(&places.expr), &of_query(rule, interval_of(group, default_interval)));
+            findings.add(Some(&places.expr), &of_query(rule, group.interval_or(default_interval)));
             if rule.kind == RuleKind::Alert {
                 check_alert(rule, places, &mut findings);
             }

@@ -11,7 +11,7 @@ use super::clock_text;
 use super::file::{FiringAlert, Test};
 use super::lines::{Lines, Match};
 use crate::alerts::{Basis, Instance, State};
-use crate::replay::{Replay, interval_of};
+use crate::replay::Replay;
 use crate::{CompiledRule, MAX_LINES, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
 
 const MAX_TURNS: u32 = 1_000_000;
@@ -77,7 +77,7 @@ impl<'a> Simulation<'a> {
         Ok(Self {
             replay: Replay::new(group, &rule),
             subject: Subject { test, lines, rule, offset },
-            interval: interval_of(group, default_interval),
+            interval: group.interval_or(default_interval),
             next_turn: Timestamp(0),
             early_turns,
             arrivals,
@@ -172,6 +172,7 @@ impl Subject<'_> {
             external_url: &self.test.external_url,
             external_labels: &self.test.external_labels,
             query: &query,
+            link: &|_| String::new(),
         };
         self.rule.instance(series, value, lines, &context)
     }
