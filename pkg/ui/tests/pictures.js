@@ -48,6 +48,21 @@ try {
   await tab.press('h', 'ArrowLeft', 'PageUp', 'PageUp', 'PageUp', 'PageUp');
   await tab.sees('.tip', /Show th/);
   await take('images/chart.png');
+
+  const slow = 'quantile_over_time(0.95, {service_name="api"} | json | logfmt | unwrap ms | __error__="" [1m]) by ()';
+  const rules = [
+    { alert: 'ApiSlow', expr: `${slow} > 1000`, for: '10m' },
+    { alert: 'NoStockUpdates', expr: '(sum(count_over_time({service_name="inventory"} [1m])) or vector(0)) < 50' },
+  ];
+  const body = JSON.stringify({ name: 'shop', interval: '5s', rules });
+  await fetch(`${server.url}/loki/api/v1/rules/examples`, { method: 'POST', body });
+  await page.setViewportSize({ width: 1200, height: 830 });
+  await page.goto(`${server.url}/ui/?view=alerts&since=15m`);
+  await tab.sees('.because a', /Show all \d/);
+  await tab.sees('.rule.calm .now', /^\d+ lower limit/m);
+  await tab.sees('.rule.pending', /ApiSlow/);
+  await page.mouse.move(0, 0);
+  await take('images/alerts.png');
 } finally {
   await Promise.all([browser.close(), server.close()]);
 }

@@ -97,7 +97,9 @@ export const VIEWS = {
   },
   async alerts(tab) {
     await tab.press('!');
-    await tab.sees('.rule-list h1', /rule/);
+    await tab.sees('.rule h2', /PaymentsRefused/);
+    await tab.enter('/', 'PaymentsRefused');
+    await tab.sees('.rule.open .because', /query/);
   },
 };
 

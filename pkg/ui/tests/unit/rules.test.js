@@ -9,6 +9,7 @@ import { COUNT, formatExactly, parseValue, unitOf } from '../../web/explore/unit
 import { parseRoute } from '../../web/page/route.js';
 import { verdictOf } from '../../web/page/rule-states.js';
 import { envelopeOf, proposedLimit, simulate } from '../../web/rules/backtest.js';
+import { causeOf } from '../../web/rules/cause.js';
 import { partsBeyond } from '../../web/rules/curve.js';
 import {
   annotationsFor,
@@ -235,6 +236,20 @@ test('a rule that cannot tell is never calm', () => {
     [{ lastEvaluation: new Date(Date.now() - 10 * MINUTE).toISOString() }, 'unknown'],
   ];
   for (const [fields, verdict] of cases) assert.equal(verdictOf(rule(fields), group), verdict, JSON.stringify(fields));
+});
+
+test('a row says why its rule cannot tell', () => {
+  const group = { name: 'g', file: 'f', interval: 60, rules: [] };
+  /** @param {Partial<Rule>} fields */
+  const cause = (fields) =>
+    causeOf({ key: '', group, rule: rule(fields), verdict: verdictOf(rule(fields), group) }, false);
+  assert.equal(cause({}), '');
+  assert.equal(cause({ health: 'unknown' }), 'It has not been checked yet. Checks come every 1 min.');
+  assert.equal(cause({ health: 'unknown', state: 'firing' }), '');
+  assert.equal(
+    cause({ health: 'err', incomplete: true, state: 'firing', lastError: 'a log is away' }),
+    'Data is incomplete: a log is away. Its alerts are held.',
+  );
 });
 
 test('a backtest waits for the duration, and begins again after a gap', () => {

@@ -132,7 +132,7 @@ export function formatValue(value, unit) {
 }
 
 /**
- * The value of a text such as `1.5 s` or `2,000`, or NaN. A bare number is in the unit of the values.
+ * The value of `1.5 s` or `2,000`, or NaN. A bare number is in the unit of the values.
  * @param {string} text
  * @param {Unit} unit
  */

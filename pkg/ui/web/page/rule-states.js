@@ -43,8 +43,14 @@ import { MINUTE, now, SECOND } from '../common/time.js';
  */
 
 /**
- * `file` is the namespace.
- * @typedef {{ name: string, file: string, interval: number, queryOffset?: number, member?: string, rules: Rule[] }} Group
+ * @typedef {object} Group
+ * @property {string} name
+ * @property {string} file its namespace
+ * @property {number} interval
+ * @property {number} [queryOffset]
+ * @property {string} [member]
+ * @property {string} [role]
+ * @property {Rule[]} rules
  */
 
 /**
@@ -60,7 +66,7 @@ import { MINUTE, now, SECOND } from '../common/time.js';
 
 /** @typedef {'firing' | 'pending' | 'failing' | 'unknown' | 'calm'} Verdict */
 
-/** A rule is overdue after three turns and this long, in which its group can move to another member. */
+/** A rule is overdue after three turns and this long, in which its group can change members. */
 const HANDOVER = 2 * MINUTE;
 
 /**

@@ -2,6 +2,7 @@
 
 import { sum } from '../common/steps.js';
 import { DAY, now } from '../common/time.js';
+import { leavesOf } from '../explore/metric-text.js';
 import { axisMarks, formatExactly, formatValue } from '../explore/units.js';
 import { timeTicks } from '../page/chart.js';
 import { button, fill, h, svg } from '../page/dom.js';
@@ -204,7 +205,8 @@ export class BacktestView {
  */
 function firingRow({ measured, window, unit, policy }, { labels, activeAt, firedAt, resolvedAt, worst }) {
   const value = linesBehind(measured, labels);
-  const range = { from: activeAt - window, to: resolvedAt };
+  const offset = leavesOf(measured)[0]?.offset ?? 0;
+  const range = { from: activeAt - offset - window, to: resolvedAt && resolvedAt - offset };
   const href =
     value && hrefOf({ terms: [{ kind: 'logql', value, not: false }], view: undefined, searched: [], ...range });
   const cells = [

@@ -165,6 +165,7 @@ export class RuleDetails {
       checkedAt > 0 && `last at ${moment(checkedAt)}`,
       group.queryOffset && `${length(group.queryOffset)} in the past`,
       group.member && `by ${group.member}`,
+      group.role && `under the role ${group.role}`,
       keepFiringFor && `keeps firing for ${length(keepFiringFor)}`,
       rule.polled && 'by a query of its whole window',
     ];

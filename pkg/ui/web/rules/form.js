@@ -105,7 +105,7 @@ class RuleForm {
   #loading;
   /** @type {ReturnType<typeof setTimeout> | undefined} */
   #timer;
-  /** The query with more series than the server answers. Only those beyond the limit are asked for. */
+  /** A query with too many series for one answer. Only those beyond the limit are asked for. */
   #crowded = '';
   #isNamed = false;
   #isLimited = false;
@@ -352,7 +352,10 @@ class RuleForm {
     const step = edited?.draft.interval ?? intervalFor(choice.window);
     const query = isOnlyBeyond ? expressionFor(subject, choice) : measured;
     const { history, failure } = this.#load(query, step);
-    if (failure) return this.#backtest.say(h('b', '', 'The rule could not be tested.'), ` ${failure}`);
+    if (failure) {
+      const again = button('offer', () => this.#retry(), 'Try again');
+      return this.#backtest.say(h('b', '', 'The rule could not be tested.'), ` ${failure} `, again);
+    }
     if (!history) return this.#backtest.sayTesting(this.#span);
     if (choice.condition && !this.#isLimited && !isOnlyBeyond) this.#propose(history, isFloor(choice.condition));
 
@@ -394,7 +397,7 @@ class RuleForm {
   }
 
   /**
-   * The state of a query's history. Another query cancels the one before, and waits for more typing.
+   * The state of a query's history. Another query cancels the last, and waits for more typing.
    * @param {string} query
    * @param {number} step
    */
@@ -421,6 +424,12 @@ class RuleForm {
     this.#loading = loading;
     this.#timer = setTimeout(run, delay);
     return loading;
+  }
+
+  #retry() {
+    this.#loading = undefined;
+    this.#op.focus();
+    this.#draw();
   }
 
   #stopLoading() {

@@ -45,7 +45,7 @@ const ORDER = ['firing', 'pending', 'failing', 'unknown', 'calm'];
  * @param {boolean} isStale
  * @returns {Entry[]}
  */
-export function entriesOf({ groups }, isStale) {
+function entriesOf({ groups }, isStale) {
   /** @type {Map<string, number>} */
   const repeats = new Map();
   const entries = groups.flatMap((group) =>
@@ -379,7 +379,7 @@ export class RuleList {
       h('p', '', 'An alert tells you within seconds when certain lines appear, and shows them.'),
       h('p', '', 'Open ', lines, ' or ', chart, ', set the filters, and press ', h('b', '', 'Alert on this'), '.'),
       h('p', '', files),
-      this.states.writable && h('pre', '', `tailwater rules sync${serverFlags(this.api)} FOLDER`),
+      this.states.writable && h('pre', '', `tailwater rules sync${serverFlags(this.api)} FILE`),
     ];
   }
 }

@@ -1,12 +1,13 @@
 // One rule of the list: its state, its words, its value and its curve.
 
-import { now, SECOND } from '../common/time.js';
+import { now } from '../common/time.js';
 import { formatExactly, formatValue } from '../explore/units.js';
 import { button, closest, h, setText, update } from '../page/dom.js';
 import { counted, moment } from '../page/format.js';
 import { sinceOf } from '../page/rule-states.js';
 import { redraw } from '../sessions/parts.js';
 import { numberOf } from './backtest.js';
+import { causeOf } from './cause.js';
 import { RuleDetails } from './details.js';
 import { describe, isFloor } from './expression.js';
 import { Spark } from './sparks.js';
@@ -17,25 +18,6 @@ import { Spark } from './sparks.js';
 /** @typedef {{ key: string, group: Group, rule: Rule, verdict: Verdict }} Entry */
 
 const TITLES = { firing: 'Firing', pending: 'Pending', failing: 'Failing', unknown: 'Unknown', calm: 'Quiet' };
-
-/**
- * The sentence that says why a rule cannot tell, or when it will fire; else ''.
- * @param {Entry} entry
- * @param {boolean} isStale the server has not answered since
- */
-export function causeOf({ rule, verdict }, isStale) {
-  const { health, incomplete, lastError = '', lastEvaluation, duration = 0, state } = rule;
-  const held = state === 'firing' || state === 'pending' ? ' Its alerts are held.' : '';
-  const reason = lastError.replace(/\.?$/, '.');
-  if (health === 'err') return `${incomplete ? 'Data is incomplete' : 'The rule cannot run'}: ${reason}${held}`;
-  if (health !== 'ok') return 'It has not been checked yet.';
-  if (verdict === 'unknown')
-    return `${isStale ? 'Its last known check was' : 'It was last checked'} at ${moment(Date.parse(lastEvaluation))}.`;
-
-  const firesAt = sinceOf(rule, 'pending') + duration * SECOND;
-  if (verdict !== 'pending' || firesAt === Infinity) return '';
-  return firesAt > now() ? `Fires at ${moment(firesAt)} if it stays.` : 'Fires at its next check if it stays.';
-}
 
 export class RuleRow {
   #verdict = h('b');
