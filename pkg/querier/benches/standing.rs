@@ -156,8 +156,8 @@ fn second_of_20_000_lines(bencher: Bencher<'_, '_>) {
     bencher.bench_local_values(|()| server.run_for(Duration::from_secs(1)));
 }
 
-/// A minute with one turn of all rules and 20 new lines per service. Every minute of the last day has
-/// lines.
+/// A minute with one turn of all rules and 20 new lines per service. Every minute of the last day
+/// has lines.
 #[divan::bench(args = ["1m", "24h"], sample_count = 30, sample_size = 1)]
 fn turn_of_1_000_rules(bencher: Bencher<'_, '_>, range: &str) {
     let server = Server::new();

@@ -207,7 +207,7 @@ impl Aggregation {
         for Line { matched, text, metadata, novelty } in lines.iter().filter(|line| line.novelty != Novelty::Repeat) {
             let time = matched.timestamp;
             let Some(sample) = self.window.sample(time, text, metadata) else { continue };
-            let delay = matched.accepted_at.since(Timestamp(time.nanos().saturating_add(own_offset)));
+            let delay = matched.accepted_at.nanos().saturating_sub(time.nanos().saturating_add(own_offset));
             self.delays.count(delay, time <= self.settled);
             if time < first {
                 continue;
@@ -274,8 +274,8 @@ impl Aggregation {
         Ok(self.window.series()?)
     }
 
-    /// Moves the window to the next turn unless an earlier one waits, and restarts it if that is due.
-    /// `positions` is `None` while they are unknown.
+    /// Moves the window to the next turn unless an earlier one waits, and restarts it if that is
+    /// due. `positions` is `None` while they are unknown.
     pub(super) fn maintain(&mut self, next_step: u32, positions: Option<&Positions>, limits: &Limits, now: Instant) {
         let is_awaited = std::mem::take(&mut self.is_awaited);
         if !is_awaited {

@@ -81,12 +81,18 @@ impl Dispatcher {
         aggregations: &mut Aggregations,
     ) {
         // A push has few lines of each stream. Sorted, a runner gets many lines in a row.
-        let with_batch = new.batches.iter().flat_map(|batch| batch.lines.iter().map(move |line| (batch, line)));
-        let mut found: Vec<_> = with_batch.filter(|(_, line)| line.seq <= new.through).collect();
-        found.sort_unstable_by_key(|(_, line)| (line.stream_hash, line.seq, line.index));
-        found.dedup_by_key(|(_, line)| (line.seq, line.index));
+        let mut found = Vec::new();
+        for batch in &new.batches {
+            let wanted = batch.lines.iter().filter(|line| line.seq <= new.through);
+            found.extend(wanted.map(|line| (line.stream_hash, batch, line)));
+        }
+        if new.batches.len() > 1 {
+            found.sort_by_key(|(_, _, line)| (line.seq, line.index));
+            found.dedup_by_key(|(_, _, line)| (line.seq, line.index));
+        }
+        found.sort_by_key(|(stream, _, _)| *stream);
 
-        let mut lines: Vec<_> = found.into_iter().map(|(batch, line)| stored_line(batch, line)).collect();
+        let mut lines: Vec<_> = found.into_iter().map(|(_, batch, line)| stored_line(batch, line)).collect();
         self.repeats.classify(new.log, &mut lines, context.standing().memory.fingerprint_bytes());
         context.metrics().lines.inc_by(lines.len() as u64);
 

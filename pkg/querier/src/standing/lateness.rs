@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Lateness;
 
 /// Upper bounds of the buckets in milliseconds. The last bucket also takes all longer delays.
-const BOUNDS: [u64; 20] = [
+const BOUNDS: [u32; 20] = [
     0, 100, 250, 500, 1_000, 2_000, 3_000, 5_000, 10_000, 15_000, 30_000, 60_000, 120_000, 300_000, 600_000, 900_000,
     1_800_000, 3_600_000, 21_600_000, 86_400_000,
 ];
@@ -18,10 +18,11 @@ pub(super) struct Delays {
 }
 
 impl Delays {
-    /// Counts a line that an offset of `delay` would have caught.
-    pub(super) fn count(&mut self, delay: Duration, is_late: bool) {
-        let bucket = BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < delay);
-        self.buckets[bucket.min(BOUNDS.len() - 1)] += 1;
+    /// Counts a line that an offset of `delay` nanoseconds would have caught.
+    pub(super) fn count(&mut self, delay: i64, is_late: bool) {
+        // Most delays are short, so this is quicker than a binary search.
+        let bucket = BOUNDS.iter().position(|bound| delay <= i64::from(*bound) * 1_000_000);
+        self.buckets[bucket.unwrap_or(BOUNDS.len() - 1)] += 1;
         self.late_lines += u64::from(is_late);
     }
 
@@ -34,7 +35,7 @@ impl Delays {
         let mut offset_p99 = Duration::ZERO;
         for (count, bound) in counts.zip(BOUNDS) {
             if left > 0 {
-                offset_p99 = Duration::from_millis(bound);
+                offset_p99 = Duration::from_millis(bound.into());
             }
             left = left.saturating_sub(count);
         }
@@ -52,13 +53,13 @@ mod tests {
         assert_eq!(delays.since(&Delays::default()), Lateness::default());
 
         for _ in 0..99 {
-            delays.count(Duration::from_millis(1500), false);
+            delays.count(1_500_000_000, false);
         }
-        delays.count(Duration::from_secs(40), true);
+        delays.count(40_000_000_000, true);
         assert_eq!(delays.since(&Delays::default()), Lateness { lines: 1, offset_p99: Duration::from_secs(2) });
 
         let earlier = delays;
-        delays.count(Duration::from_secs(40), true);
+        delays.count(40_000_000_000, true);
         assert_eq!(delays.since(&earlier), Lateness { lines: 1, offset_p99: Duration::from_secs(60) });
     }
 }

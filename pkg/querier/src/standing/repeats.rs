@@ -13,10 +13,10 @@
 //!
 //! A load counts as an instant query does at that time, which in a cluster may be twice.
 
-use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher as _;
 
 use foldhash::quality::RandomState;
+use foldhash::{HashMap, HashSet};
 use tailwater_model::{LogId, Occurrences, Timestamp};
 
 use super::dispatch::Line;
@@ -74,8 +74,8 @@ impl Repeats {
     pub(super) fn classify(&mut self, log: LogId, lines: &mut [Line<'_>], max_bytes: usize) {
         self.rotate((max_bytes / BYTES_PER_LINE).clamp(MIN_GENERATION, MAX_GENERATION));
 
-        let mut new_witnesses = HashMap::new();
-        let mut repeated_batches = HashSet::new();
+        let mut new_witnesses = HashMap::default();
+        let mut repeated_batches = HashSet::default();
         for line in &mut *lines {
             let matched = line.matched;
             let fingerprint = self.hasher.hash_one((matched.stream_hash, matched.timestamp, line.text, &line.metadata));

@@ -110,7 +110,13 @@ struct Panes<T> {
 impl<T: PaneCell> Panes<T> {
     /// Returns the index of the first cell at or after a pane.
     fn index_of(&self, pane: u64) -> usize {
-        self.cells.partition_point(|(known, _)| *known < pane)
+        // Nearly all searches end among the newest cells. The others are not in the processor's
+        // cache.
+        let newest = self.cells.iter().rev().take(2 * OPEN_PANES as usize);
+        match newest.enumerate().find(|(_, (known, _))| *known < pane) {
+            Some((later, _)) => self.cells.len() - later,
+            None => self.cells.partition_point(|(known, _)| *known < pane),
+        }
     }
 
     fn flush(&mut self) {

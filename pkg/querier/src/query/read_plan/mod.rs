@@ -274,8 +274,8 @@ impl Querier {
         self.query_as_of(None, request).await
     }
 
-    /// Like [`Querier::query_all`], with the plan for `as_of`. Each request must end at the position
-    /// of its reader's log.
+    /// Like [`Querier::query_all`], with the plan for `as_of`. Each request must end at the
+    /// position of its reader's log.
     pub(crate) async fn query_as_of<T>(
         &self,
         as_of: Option<&[(LogId, Seq)]>,
