@@ -207,7 +207,7 @@ async fn backtest_prints_when_alerts_would_have_fired() {
     assert_eq!(incident(&with_group_key("query_offset: 45s"), "1h").await, [at(240), at(420)]);
     assert_eq!(incident(&with_group_key("interval: 1s"), "4h").await, [at(150), at(330)]);
     let on_lines = r#"groups: [{name: g, rules: [{alert: Line, expr: '{app="shop"} |= "error"'}]}]"#;
-    assert_eq!(incident(on_lines, "1h").await, [at(30), at(510)]);
+    assert_eq!(incident(on_lines, "1h").await, [at(30), at(540)]);
     assert_eq!(incident(SHOP, "7d").await, [at(180), at(360)]);
 
     let run = project.ok(&["backtest", "shop.yaml"]).await;

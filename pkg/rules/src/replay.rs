@@ -1,16 +1,19 @@
 //! Drives the alerts of one rule through given times, for tests and backtests. Every alert counts
 //! as sent once it fires.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tailwater_model::{Category, LabelSet, Timestamp};
 
 use crate::alerts::{
     Alert, Alerts, Basis, DEFAULT_LINE_ALERT_DURATION, DEFAULT_LINE_ALERT_LIMIT, Instance, OVERFLOW_LABEL, Policy,
-    ResultError, State,
+    ResultError,
 };
 use crate::{CompiledRule, MAX_LINES, Pairs, RuleGroup};
+
+/// The resolution of times.
+pub(crate) const TICK: Duration = Duration::from_nanos(1);
 
 /// Expands the templates for a time, a series, its value and its newest lines.
 pub(crate) type Expand<'a> = &'a dyn Fn(Timestamp, Pairs, f64, &[String]) -> Instance;
@@ -18,6 +21,31 @@ pub(crate) type Expand<'a> = &'a dyn Fn(Timestamp, Pairs, f64, &[String]) -> Ins
 /// Returns the labels by which lines of a log query belong to one alert.
 pub(crate) fn stream_of(labels: &LabelSet) -> Pairs {
     labels.in_category(Category::Stream).map(|pair| (pair.name.to_string(), pair.value.to_string())).collect()
+}
+
+/// Returns the first turn at or after a time.
+pub(crate) fn turn_from(time: Timestamp, interval: Duration) -> Timestamp {
+    let step = i64::try_from(interval.as_nanos()).unwrap_or(i64::MAX).max(1);
+    let rest = (step - time.nanos().rem_euclid(step)) % step;
+    Timestamp(time.nanos().saturating_add(rest))
+}
+
+/// Returns the labels under which a recording rule writes the series of a turn.
+pub(crate) fn recorded_labels<'a>(
+    rule: &CompiledRule,
+    limit: u64,
+    series: impl Iterator<Item = &'a Pairs>,
+) -> Result<Vec<Pairs>, ResultError> {
+    let labels: Vec<_> = series.map(|series| rule.recorded_labels(series)).collect();
+
+    let count = labels.len();
+    if BTreeSet::from_iter(&labels).len() < count {
+        return Err(ResultError::SameLabels);
+    }
+    if limit > 0 && count as u64 > limit {
+        return Err(ResultError::Limit { limit, count, unit: "series" });
+    }
+    Ok(labels)
 }
 
 /// The lines of a stream since its alert began.
@@ -35,11 +63,14 @@ pub(crate) struct Replay {
     /// Time without a line after which the alert of a stream ends. 0 for a metric query.
     quiet: Duration,
     max_streams: u64,
+    interval: Duration,
+    /// The time up to which the turns of a log query have run.
+    clock: Timestamp,
     bursts: BTreeMap<Pairs, Burst>,
 }
 
 impl Replay {
-    pub(crate) fn new(group: &RuleGroup, rule: &CompiledRule) -> Self {
+    pub(crate) fn new(group: &RuleGroup, rule: &CompiledRule, interval: Duration) -> Self {
         let mut policy = Policy::of(&rule.rule, group.limit);
         let max_streams = if group.limit == 0 { DEFAULT_LINE_ALERT_LIMIT } else { group.limit };
 
@@ -48,7 +79,16 @@ impl Replay {
             quiet = if policy.keep_firing_for.is_zero() { DEFAULT_LINE_ALERT_DURATION } else { policy.keep_firing_for };
             policy = Policy { keep_firing_for: Duration::ZERO, limit: 0, ..policy };
         }
-        Self { policy, alerts: Alerts::default(), changes: Vec::new(), quiet, max_streams, bursts: BTreeMap::new() }
+        Self {
+            policy,
+            alerts: Alerts::default(),
+            changes: Vec::new(),
+            quiet,
+            max_streams,
+            interval,
+            clock: Timestamp::MIN,
+            bursts: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn alerts(&self) -> &Alerts {
@@ -75,9 +115,10 @@ impl Replay {
 
     /// Applies a line of a log query. Streams beyond the limit share one alert.
     pub(crate) fn line(&mut self, time: Timestamp, stream: Pairs, text: &str, expand: Expand<'_>) {
-        self.advance(time);
+        self.advance(time.saturating_sub(TICK), expand);
 
-        let has_room = self.bursts.contains_key(&stream) || (self.bursts.len() as u64) < self.max_streams;
+        let named = self.bursts.keys().filter(|stream| !stream.contains_key(OVERFLOW_LABEL));
+        let has_room = self.bursts.contains_key(&stream) || (named.count() as u64) < self.max_streams;
         let stream = if has_room { stream } else { Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]) };
         let new = || Burst { count: 0, last_at: time, newest: Vec::new(), instance: Instance::default() };
         let burst = self.bursts.entry(stream.clone()).or_insert_with(new);
@@ -90,38 +131,36 @@ impl Replay {
         burst.newest.push(text.to_owned());
         burst.instance = expand(time, stream, burst.count as f64, &burst.newest);
 
-        let instances = vec![burst.instance.clone()];
-        self.apply_bursts(time, instances, Basis::Partial);
+        self.apply_bursts(time, Basis::Partial);
     }
 
-    /// Lets time pass without lines, up to and including `end`.
-    pub(crate) fn advance(&mut self, end: Timestamp) {
-        let mut previous = Timestamp::MIN;
+    /// Runs the turns of a log query up to and including `end`. Only a turn ends an alert.
+    pub(crate) fn advance(&mut self, end: Timestamp, expand: Expand<'_>) {
+        while self.clock < end && self.alerts.active().next().is_some() {
+            let time = turn_from(self.clock.saturating_add(TICK), self.interval);
+            if time > end {
+                break;
+            }
 
-        while let Some(time) = self.next_event(previous).filter(|time| *time <= end) {
-            let quiet = self.quiet;
-            self.bursts.retain(|_, burst| burst.last_at.saturating_add(quiet) > time);
+            let expired = time.saturating_sub(self.quiet);
+            self.bursts.retain(|_, burst| burst.last_at > expired);
+            for (stream, burst) in &mut self.bursts {
+                burst.instance = expand(time, stream.clone(), burst.count as f64, &burst.newest);
+            }
 
-            // Streams whose alerts have equal labels share one.
-            let by_labels: BTreeMap<_, _> =
-                self.bursts.values().map(|burst| (&burst.instance.labels, &burst.instance)).collect();
-            let instances = by_labels.into_values().cloned().collect();
-            self.apply_bursts(time, instances, Basis::Complete);
-            previous = time;
+            self.apply_bursts(time, Basis::Complete);
+            self.clock = time;
         }
+        self.clock = self.clock.max(end);
     }
 
-    /// Returns the first time after `previous` at which a burst ends, or has lasted for `for`.
-    fn next_event(&self, previous: Timestamp) -> Option<Timestamp> {
-        let first_end = self.bursts.values().map(|burst| burst.last_at.saturating_add(self.quiet)).min()?;
-        let pending = self.alerts.iter().filter(|alert| alert.state() == State::Pending);
-        let due = pending.map(|alert| alert.active_at.saturating_add(self.policy.pending_for));
+    fn apply_bursts(&mut self, time: Timestamp, basis: Basis) {
+        // Streams that the rule's labels make equal share the alert of the first.
+        let mut instances: Vec<_> = self.bursts.values().map(|burst| burst.instance.clone()).collect();
+        instances.sort_by(|a, b| a.labels.cmp(&b.labels));
+        instances.dedup_by(|a, b| a.labels == b.labels);
 
-        due.chain([first_end]).filter(|time| *time > previous).min()
-    }
-
-    fn apply_bursts(&mut self, time: Timestamp, instances: Vec<Instance>, basis: Basis) {
-        // The labels are unique, and the policy has no limit.
+        // The labels are unique now, and the policy has no limit.
         let _infallible = self.turn(time, instances, basis);
     }
 }

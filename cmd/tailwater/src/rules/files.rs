@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tailwater_rules::lint::{Finding, check_empty};
 use tailwater_rules::unit_test::is_test_file;
-use tailwater_rules::{Problem, RuleFile, parse_file};
+use tailwater_rules::{MAX_FILE_BYTES, Problem, RuleFile, parse_file};
 use tailwater_terminal::{escape, print_status};
 use tailwater_yaml::Position;
 
@@ -32,13 +32,10 @@ pub(super) fn place(path: &Path, position: Position) -> String {
     if position.is_known() { format!("{}:{position}", path.display()) } else { path.display().to_string() }
 }
 
-/// Reads a file as people save it. The error does not name the file.
+/// Reads a file as a server does.
 pub(super) fn read(path: &Path) -> Result<String, Problem> {
-    tailwater_source::read_text(path).map_err(|error| {
-        let text = error.to_string();
-        let message = text.strip_prefix(&format!("{}: ", path.display())).unwrap_or(&text).to_owned();
-        Problem { position: Position::default(), message }
-    })
+    tailwater_config::read_text(path, MAX_FILE_BYTES as u64)
+        .map_err(|reason| Problem { position: Position::default(), message: format!("the file {reason}") })
 }
 
 /// Reads the files that paths, folders and patterns select, each once.

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tailwater_model::{LabelSet, Timestamp};
 
 use crate::alerts::{Basis, Instance, ResultError};
 use crate::compiled::METRIC_NAME;
-use crate::replay::{Replay, stream_of};
+use crate::replay::{Replay, recorded_labels, stream_of};
 use crate::{CompiledRule, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
 
 /// Most steps that servers answer in one range query.
@@ -157,14 +157,15 @@ impl Backtest {
         // Annotations change no state, and expanding them would take most of the time.
         let rule = Rule { annotations: Pairs::new(), ..rule.clone() };
         let rule = CompiledRule::new(group, &rule).map_err(|error| error.to_string())?;
-        let replay = Replay::new(group, &rule);
         let offset = group.query_offset.unwrap_or_default();
         let step = group.interval_or(default_interval);
+        let replay = Replay::new(group, &rule, step);
 
         let start = match rule.rule.kind {
             RuleKind::Alert => range.start.saturating_sub(replay.memory()).saturating_sub(step),
             RuleKind::Record => range.start,
         };
+        let parts = parts(start, range.end, step)?;
         let plan = match &rule.expr {
             Expr::Log(_) if rule.rule.kind == RuleKind::Record => {
                 return Err("a log query has no samples; write count_over_time(… [5m]) around it".to_owned());
@@ -175,7 +176,7 @@ impl Backtest {
             Expr::Log(_) => Plan::Lines { query: rule.rule.expr.clone(), range: start..range.end },
             Expr::Metric(expr) => {
                 let query = if offset.is_zero() { rule.rule.expr.clone() } else { moved_back(expr, offset) };
-                Plan::Series { query, parts: parts(start, range.end, step)? }
+                Plan::Series { query, parts }
             }
         };
 
@@ -248,19 +249,12 @@ impl Backtest {
         result: &[(&Pairs, f64)],
         recorded: &mut BTreeMap<Pairs, Vec<(Timestamp, f64)>>,
     ) -> Result<(), ResultError> {
-        let count = result.len();
-        let labels: Vec<_> = result.iter().map(|(series, _)| self.rule.recorded_labels(series)).collect();
-        if BTreeSet::from_iter(&labels).len() < count {
-            return Err(ResultError::SameLabels);
-        }
-        if self.limit > 0 && count as u64 > self.limit {
-            return Err(ResultError::Limit { limit: self.limit, count, unit: "series" });
-        }
+        let labels = recorded_labels(&self.rule, self.limit, result.iter().map(|(series, _)| *series))?;
 
         for (labels, (_, value)) in labels.into_iter().zip(result) {
             recorded.entry(labels).or_default().push((time.saturating_sub(self.offset), *value));
         }
-        self.samples += count as u64;
+        self.samples += result.len() as u64;
         Ok(())
     }
 
@@ -304,7 +298,10 @@ impl Backtest {
     /// Returns the result, once all answers have been added.
     #[must_use]
     pub fn finish(mut self) -> Report {
-        self.replay.advance(self.range.end);
+        let rule = &self.rule;
+        if matches!(self.plan, Plan::Lines { .. }) {
+            self.replay.advance(self.range.end, &|time, series, value, _| expand(rule, time, series, value));
+        }
         self.note_changes();
 
         let mut incidents = self.ended;

@@ -5,6 +5,9 @@ use super::{Check, Remark};
 
 const COMPARISONS: [&str; 6] = ["eq", "ne", "lt", "le", "gt", "ge"];
 
+/// The names in `$labels` that Loki does not have.
+const OWN_LABELS: [&str; 3] = ["__line__", "__lines__", "__link__"];
+
 pub(super) fn of_label(name: &str, template: &str) -> Vec<Remark> {
     let words = words(template);
     let mut remarks = of_any(&format!("label `{name}`"), &words);
@@ -27,10 +30,10 @@ pub(super) fn of_annotation(name: &str, template: &str) -> Vec<Remark> {
     let words = words(template);
     let mut remarks = of_any(&format!("annotation `{name}`"), &words);
 
-    if words.iter().any(|word| is_line(word)) {
+    if let Some(special) = words.iter().map(|word| last_name(word)).find(|name| OWN_LABELS.contains(name)) {
         let text = format!(
-            "Loki leaves the lines in annotation `{name}` empty; there, put the text around them into \
-             `{{{{ with $labels.__line__ }}}}…{{{{ end }}}}`"
+            "Loki leaves `{special}` in annotation `{name}` empty; there, put the text around it into \
+             `{{{{ with $labels.{special} }}}}…{{{{ end }}}}`"
         );
         remarks.push(Remark::warning(Check::Loki, text));
     }
@@ -66,8 +69,12 @@ fn is_value(word: &str) -> bool {
 }
 
 fn is_line(word: &str) -> bool {
-    let name = word.trim_matches(['"', '`']).rsplit('.').next();
-    matches!(name, Some("__line__" | "__lines__"))
+    matches!(last_name(word), "__line__" | "__lines__")
+}
+
+/// Returns `b` for `$a.b` and for `"b"`.
+fn last_name(word: &str) -> &str {
+    word.trim_matches(['"', '`']).rsplit('.').next().unwrap_or_default()
 }
 
 fn is_punctuation(word: &str) -> bool {

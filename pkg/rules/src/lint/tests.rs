@@ -169,7 +169,7 @@ fn differences_from_loki_are_named() {
         (r#"count_over_time({app="shop"} | detect [5m])"#, "", "no stage `detect`"),
         ("COUNT", "keep_firing_for: 5m", "ignores `keep_firing_for`"),
         ("COUNT", "annotations: {a: '{{ $externalURL }}'}", "write `externalURL`"),
-        ("COUNT", "annotations: {a: '{{ $labels.__lines__ }}'}", "leaves the lines"),
+        ("COUNT", "annotations: {a: '{{ $labels.__lines__ }}'}", "leaves `__lines__`"),
     ] {
         assert_warns(&of_rule(expr, more), "loki", advice);
     }

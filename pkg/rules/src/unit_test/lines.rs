@@ -63,6 +63,8 @@ pub(super) struct Lines<'a> {
     cache: RefCell<HashMap<String, Rc<Samples>>>,
     cached_samples: Cell<usize>,
     reads: Cell<usize>,
+    /// Later lines have not arrived yet.
+    clock: Cell<Timestamp>,
 }
 
 impl<'a> Lines<'a> {
@@ -84,7 +86,19 @@ impl<'a> Lines<'a> {
         }
         entries.sort_by_key(|entry| entry.time);
 
-        Self { entries, limits, cache: RefCell::default(), cached_samples: Cell::new(0), reads: Cell::new(0) }
+        Self {
+            entries,
+            limits,
+            cache: RefCell::default(),
+            cached_samples: Cell::new(0),
+            reads: Cell::new(0),
+            clock: Cell::default(),
+        }
+    }
+
+    /// Hides the lines after a time from queries.
+    pub(super) fn set_clock(&self, time: Timestamp) {
+        self.clock.set(time);
     }
 
     /// Counts work towards the bound of a test.
@@ -128,7 +142,7 @@ impl<'a> Lines<'a> {
 
         let mut columns: BTreeMap<&Labels, Column> = BTreeMap::new();
         if let Some((first, last)) = grid.bounds() {
-            let window = within(samples, |sample| sample.key.timestamp, &(first..=last));
+            let window = within(samples, |sample| sample.key.timestamp, &(first..=last.min(self.clock.get().nanos())));
             self.charge(window.len())?;
 
             let mut room = usize::MAX;

@@ -110,6 +110,7 @@ impl QueryCase {
     fn judge(&self, lines: &Lines<'_>) -> Option<Problem> {
         let failure = |message| Some(Problem { position: self.position, message });
         let time = format_prometheus(self.time);
+        lines.set_clock(clock(self.time));
         let found = match lines.query(&self.expr, clock(self.time)) {
             Ok(found) => found,
             Err(error) => return failure(format!("the query fails at {time}: {}", error.trim_end())),

@@ -1,6 +1,6 @@
 //! One rule under the simulated clock.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tailwater_logql::ast::{Expr, MetricExpr};
@@ -10,8 +10,8 @@ use tailwater_model::format::format_number;
 use super::clock_text;
 use super::file::{FiringAlert, Test};
 use super::lines::{Lines, Match};
-use crate::alerts::{Basis, Instance, State};
-use crate::replay::Replay;
+use crate::alerts::{Alerts, Basis, Instance, State};
+use crate::replay::{Replay, TICK, recorded_labels, turn_from};
 use crate::{CompiledRule, MAX_LINES, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
 
 const MAX_TURNS: u32 = 1_000_000;
@@ -33,6 +33,7 @@ struct Subject<'a> {
     lines: &'a Lines<'a>,
     rule: CompiledRule,
     offset: Duration,
+    limit: u64,
 }
 
 pub(super) struct Simulation<'a> {
@@ -58,6 +59,7 @@ impl<'a> Simulation<'a> {
         let failed = |error: String| format!("at once: {error}");
         let rule = CompiledRule::new(group, rule).map_err(|error| failed(error.to_string()))?;
         let offset = group.query_offset.unwrap_or_default();
+        let interval = group.interval_or(default_interval);
 
         let mut early_turns = VecDeque::new();
         let mut arrivals = VecDeque::new();
@@ -68,16 +70,18 @@ impl<'a> Simulation<'a> {
             Expr::Log(expr) => {
                 arrivals = lines.matches(expr, &(Timestamp::MIN..=Timestamp::MAX), usize::MAX).map_err(failed)?.into();
             }
-            Expr::Metric(expr) if rule.is_rising() && offset.is_zero() => {
-                early_turns = wakeups(&lines.times_of(expr).map_err(failed)?);
+            Expr::Metric(expr) if rule.is_rising() => {
+                let mut times = lines.times_of(expr).map_err(failed)?;
+                times.retain(|time| *time <= turn_from(*time, interval).saturating_sub(offset));
+                early_turns = wakeups(&times);
             }
             Expr::Metric(_) => {}
         }
 
         Ok(Self {
-            replay: Replay::new(group, &rule),
-            subject: Subject { test, lines, rule, offset },
-            interval: group.interval_or(default_interval),
+            replay: Replay::new(group, &rule, interval),
+            subject: Subject { test, lines, rule, offset, limit: group.limit },
+            interval,
             next_turn: Timestamp(0),
             early_turns,
             arrivals,
@@ -86,40 +90,43 @@ impl<'a> Simulation<'a> {
 
     /// Moves the clock to `end`, and includes what happens at that time.
     pub(super) fn run_until(&mut self, end: Timestamp) -> Result<(), String> {
-        let subject = &self.subject;
-
-        let Expr::Metric(expr) = &subject.rule.expr else {
-            while let Some(line) = self.arrivals.pop_front_if(|line| line.time <= end) {
-                let expand = |time, series, value, lines: &[String]| subject.instance(time, series, value, lines);
-                self.replay.line(line.time, line.stream, &line.text, &expand);
-                self.replay.take_changes();
-            }
-            self.replay.advance(end);
-            return Ok(());
-        };
-
         if end.since(Timestamp(0)) > self.interval.saturating_mul(MAX_TURNS) {
             let limit = format_number(MAX_TURNS.into());
             return Err(format!("at once: it has more than {limit} turns before an `eval_time`; write an earlier one"));
         }
 
+        let subject = &self.subject;
+        let Expr::Metric(expr) = &subject.rule.expr else {
+            let expand = |time, series, value, lines: &[String]| subject.instance(time, series, value, lines);
+            while let Some(line) = self.arrivals.pop_front_if(|line| line.time <= end) {
+                self.replay.line(line.time, line.stream, &line.text, &expand);
+                self.replay.take_changes();
+            }
+            self.replay.advance(end, &expand);
+            return Ok(());
+        };
+
         loop {
-            let early = self.early_turns.pop_front_if(|time| *time < self.next_turn && *time <= end);
-            let time = early.unwrap_or(self.next_turn);
-            if time > end || time == Timestamp::MAX {
+            let turn = self.next_turn;
+            self.replay.take_changes();
+
+            if let Some(now) = self.early_turns.pop_front_if(|time| *time < turn && *time <= end) {
+                // The turn itself reports a failure.
+                if let Ok(instances) = subject.certain_alerts(expr, now, turn, self.replay.alerts()) {
+                    let _reported_by_the_turn = self.replay.turn(now, instances, Basis::Partial);
+                }
+                continue;
+            }
+            if turn > end || turn == Timestamp::MAX {
                 return Ok(());
             }
 
-            let failed = |error: String| format!("at {}: {}", clock_text(time), error.trim_end());
-            let instances = subject.evaluate(expr, time).map_err(failed)?;
-            let basis = if early.is_some() { Basis::Partial } else { Basis::Complete };
-            self.replay.turn(time, instances, basis).map_err(|error| failed(error.to_string()))?;
-            self.replay.take_changes();
+            let failed = |error: String| format!("at {}: {}", clock_text(turn), error.trim_end());
+            let instances = subject.alerts(expr, turn).map_err(failed)?;
+            self.replay.turn(turn, instances, Basis::Complete).map_err(|error| failed(error.to_string()))?;
 
-            if early.is_none() {
-                self.early_turns.pop_front_if(|early| *early == time);
-                self.next_turn = time.saturating_add(self.interval);
-            }
+            self.early_turns.pop_front_if(|early| *early == turn);
+            self.next_turn = turn.saturating_add(self.interval);
         }
     }
 
@@ -137,36 +144,69 @@ impl<'a> Simulation<'a> {
 
 impl Subject<'_> {
     /// Returns the alerts of a turn. A recording rule has none.
-    fn evaluate(&self, expr: &MetricExpr, time: Timestamp) -> Result<Vec<Instance>, String> {
-        let result = self.lines.evaluate(expr, time.saturating_sub(self.offset))?;
+    fn alerts(&self, expr: &MetricExpr, turn: Timestamp) -> Result<Vec<Instance>, String> {
+        let result = self.evaluate(expr, turn, turn)?;
+
         if self.rule.rule.kind == RuleKind::Record {
+            let series = result.iter().map(|(series, _)| series);
+            return recorded_labels(&self.rule, self.limit, series)
+                .map(|_| Vec::new())
+                .map_err(|error| error.to_string());
+        }
+        self.instances(result, turn, turn)
+    }
+
+    /// Returns the new alerts that a coming turn will have, whatever lines follow.
+    fn certain_alerts(
+        &self,
+        expr: &MetricExpr,
+        now: Timestamp,
+        turn: Timestamp,
+        known: &Alerts,
+    ) -> Result<Vec<Instance>, String> {
+        let mut result = self.evaluate(expr, now, turn)?;
+        if self.limit > 0 && result.len() as u64 > self.limit {
             return Ok(Vec::new());
         }
 
+        let active: BTreeSet<_> = known.active().map(|alert| &alert.instance.series).collect();
+        result.retain(|(series, _)| !active.contains(series));
+        self.instances(result, now, turn)
+    }
+
+    /// Runs the query of a turn on the lines that have arrived by `now`.
+    fn evaluate(&self, expr: &MetricExpr, now: Timestamp, turn: Timestamp) -> Result<Vec<(Pairs, f64)>, String> {
+        self.lines.set_clock(now);
+        self.lines.evaluate(expr, turn.saturating_sub(self.offset))
+    }
+
+    fn instances(&self, result: Vec<(Pairs, f64)>, now: Timestamp, turn: Timestamp) -> Result<Vec<Instance>, String> {
         let mut instances = Vec::new();
         for (series, value) in result {
-            let lines = self.evidence(&series, time)?;
-            instances.push(self.instance(time, series, value, &lines));
+            let lines = self.evidence(&series, now, turn)?;
+            instances.push(self.instance(now, series, value, &lines));
         }
         Ok(instances)
     }
 
     /// Returns the newest lines behind a series, if the rule asks for them.
-    fn evidence(&self, series: &Pairs, time: Timestamp) -> Result<Vec<String>, String> {
+    fn evidence(&self, series: &Pairs, now: Timestamp, turn: Timestamp) -> Result<Vec<String>, String> {
         if !self.rule.asks_for_lines() {
             return Ok(Vec::new());
         }
         let Some(behind) = self.rule.lines_of(series) else { return Ok(Vec::new()) };
 
         let expr = tailwater_logql::parse_log(&behind.query).map_err(|error| error.to_string())?;
-        let last = time.saturating_sub(self.offset).saturating_sub(behind.offset);
-        let first = last.saturating_sub(behind.window).saturating_add(Duration::from_nanos(1));
+        let last = turn.saturating_sub(self.offset).saturating_sub(behind.offset);
+        let first = last.saturating_sub(behind.window).saturating_add(TICK);
 
-        Ok(self.lines.matches(&expr, &(first..=last), MAX_LINES)?.into_iter().map(|line| line.text).collect())
+        let matches = self.lines.matches(&expr, &(first..=last.min(now)), MAX_LINES)?;
+        Ok(matches.into_iter().map(|line| line.text).collect())
     }
 
     fn instance(&self, time: Timestamp, series: Pairs, value: f64, lines: &[String]) -> Instance {
-        let query = |text: &str| self.lines.query(text, time);
+        self.lines.set_clock(time);
+        let query = |text: &str| self.lines.query(text, time.saturating_sub(self.offset));
         let context = TemplateContext {
             time,
             external_url: &self.test.external_url,

@@ -54,6 +54,10 @@ fn rising_rules_fire_between_turns() {
 
     assert_eq!(firing_at(&rules("", "expr: 'ERRORS > 2'"), lines, &["29s", "30s", "2m59s", "3m"]), ["30s", "2m59s"]);
     assert_eq!(firing_at(&rules("", "expr: 'ERRORS == 3'"), lines, &["30s", "1m"]), ["1m"]);
+
+    // No turn has all three lines in its window.
+    let apart = "{at: 50s, line: error}, {at: 2m10s, line: error, count: 2, every: 1s}";
+    assert_eq!(firing_at(&rules("", "expr: 'ERRORS > 2'"), apart, &["2m20s", "3m"]), [""; 0]);
 }
 
 #[test]
@@ -123,7 +127,28 @@ fn log_queries_count_lines_until_they_are_quiet() {
     assert_eq!(firing_at(&rule, lines, &["9s", "8m59s", "10m"]), ["8m59s"]);
 
     let brief = rules("", r#"expr: '{app="shop"} |= "panic"', keep_firing_for: 1m"#);
-    assert_eq!(firing_at(&brief, lines, &["1m", "2m", "4m"]), ["1m", "4m"]);
+    assert_eq!(firing_at(&brief, lines, &["1m59s", "2m", "4m"]), ["1m59s", "4m"]);
+
+    let patient = rules("", r#"expr: '{app="shop"} |= "panic"', for: 1m"#);
+    assert_eq!(firing_at(&patient, lines, &["1m59s", "2m"]), ["2m"]);
+}
+
+#[test]
+fn streams_beyond_the_limit_share_an_alert() {
+    let rule = rules("limit: 1,", r#"expr: '{app="shop"}', annotations: {n: '{{ $value }}'}"#);
+    let test = "
+  input_lines:
+    - {labels: {app: shop, pod: a}, lines: [x]}
+    - {labels: {app: shop, pod: b}, lines: [x]}
+    - {labels: {app: shop, pod: c}, lines: [x]}
+  alert_rule_test:
+    - alertname: A
+      exp_alerts:
+        - {exp_labels: {app: shop, pod: a, service_name: shop}, exp_annotations: {n: 1}}
+        - {exp_labels: {OVERFLOW: true}, exp_annotations: {n: 2}}
+";
+
+    assert_eq!(failures(&rule, &test.replace("OVERFLOW", crate::alerts::OVERFLOW_LABEL)), [""; 0]);
 }
 
 #[test]
