@@ -202,6 +202,7 @@ impl Querier {
         let mut feeds = standing.feeds.lock();
         let open = feeds.get(&request.views).filter(|commands| !commands.is_closed()).cloned();
         let commands = open.unwrap_or_else(|| {
+            #[expect(clippy::disallowed_methods, reason = "a set sends two commands, and its drop cannot wait")]
             let (commands, receiver) = mpsc::unbounded_channel();
             tokio::spawn(Feed::new(Arc::clone(self), request.views.clone()).run(receiver));
             feeds.insert(request.views.clone(), commands.clone());
