@@ -45,7 +45,7 @@ impl Engine {
         let engine = Self { port, _process: process, _folder: folder };
         let client = engine.client();
         let is_ready =
-            async || client.try_send("GET", "/-/ready", &[], "").await.is_ok_and(|reply| reply.status == 200);
+            async || client.try_send("GET", "/-/ready", &[], "".into()).await.is_ok_and(|reply| reply.status == 200);
         eventually(&format!("{program} to be ready"), is_ready).await;
         Some(engine)
     }

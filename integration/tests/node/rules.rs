@@ -65,6 +65,8 @@ async fn rising_rule_fires_out_of_turn_with_its_lines() {
     let text = sink.bodies("/slack")[0]["text"].to_string();
     assert!(text.contains("payment failed &lt;!channel&gt;"), "{text}");
 
+    assert_eq!(client.get(STATUS_PATH).await.json()["data"]["receiverLabels"], json!({"chat": {"team": "pay"}}));
+
     let status = wait_for(&client, "Payments", "state", "firing").await;
     let lines = client.lines(status["alerts"][0]["linesQuery"].as_str().unwrap()).await;
     assert!(lines.len() > 2 && lines.iter().all(|found| found.line == line), "{lines:?}");
@@ -103,6 +105,20 @@ async fn state_and_mutes_outlast_restarts() {
     sink.wait_for("Muted", "firing").await;
     assert_eq!(client.send("DELETE", "/loki/api/v1/rules/tests/fires", &[], "").await.status, 202);
     sink.wait_for("Fires", "resolved").await;
+}
+
+#[tokio::test]
+async fn new_receiver_learns_of_firing_alerts() {
+    let sink = Sink::start().await;
+    let without_receivers = ServerConfig::new("ruler: {resend_delay: 1s}");
+    let server = without_receivers.start().await;
+    post_group(&server.client(), &group("g", &json!({"alert": "Always", "expr": "vector(1)"}))).await;
+    wait_for_turns(&server.client(), "Always").await;
+    server.terminate().await;
+
+    let yaml = format!("ruler: {}", json!({"receivers": [{"name": "hook", "webhook_url": sink.url("/hook")}]}));
+    let _server = ServerConfig::new(&yaml).data_dir(without_receivers.data()).start().await;
+    sink.wait_for("Always", "firing").await;
 }
 
 #[tokio::test]

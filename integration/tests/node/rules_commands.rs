@@ -290,12 +290,19 @@ async fn sync_changes_nothing_unless_all_files_are_valid() {
     project.write("rules/a.yaml", SHOP);
     project.write("rules/b.yaml", &SHOP.replace("[2m]", "[2m"));
     project.write("other/a.yml", SHOP);
+    project.write("blank.yaml", "");
+    project.write("two.yaml", &format!("{SHOP}\n---\n{SHOP}"));
+    project.write("linked/a.yaml", SHOP);
+    std::os::unix::fs::symlink("gone", project.folder.path().join("linked/b.yaml")).unwrap();
     fs::create_dir(project.folder.path().join("empty")).unwrap();
 
     for (paths, expected) in [
         (["rules", "rules"], "rules/b.yaml:5:"),
         (["rules/a.yaml", "other"], "both have the namespace a"),
         (["empty", "--prune"], "the folder has no files of rules"),
+        (["blank.yaml", "--prune"], "the file is empty"),
+        (["two.yaml", "--prune"], "only its first YAML document"),
+        (["linked", "--prune"], "b.yaml: the link leads to no file"),
     ] {
         let run = project.run(&["sync", paths[0], paths[1]]).await;
         assert!(run.code == 1 && run.err.contains(expected), "{run:?}");

@@ -37,6 +37,8 @@ pub struct Alert {
     /// True for the first sending of this state by any member. Receivers ignore the others until
     /// `repeat` has passed, so that a restart notifies nobody twice.
     pub is_new: bool,
+    /// The receivers that were added or changed since the last sending. A firing is new to them.
+    pub new_receivers: Vec<String>,
     /// True while its rule is muted. That concerns receivers, and not Alertmanagers.
     pub is_muted: bool,
     /// The link for Alertmanagers.

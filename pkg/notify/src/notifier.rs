@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
-use tailwater_model::TenantId;
+use tailwater_model::{TenantId, Timestamp};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use crate::receiver::{self, ReceiverQueue};
 use crate::remote_write::SampleQueue;
 use crate::request::Url;
 use crate::settings::Destinations;
-use crate::{Alert, Sample};
+use crate::{Alert, RuleName, Sample};
 
 /// Returns the current destinations of a tenant. It is asked often, and must be cheap.
 pub type DestinationsOf = Arc<dyn Fn(&TenantId) -> Arc<Destinations> + Send + Sync>;
@@ -87,6 +87,29 @@ impl Notifier {
 
         let labels = with_external_labels(labels, &all);
         all.receivers.iter().any(|one| receiver::is_match(one, tenant, &labels))
+    }
+
+    /// Returns the receivers that take only some alerts of a tenant, each with the labels that a rule
+    /// has to add.
+    pub fn needed_labels(&self, tenant: &TenantId) -> BTreeMap<String, BTreeMap<String, String>> {
+        let all = (self.context.destinations)(tenant);
+        let given = with_external_labels(&BTreeMap::new(), &all);
+
+        let mut by_receiver = BTreeMap::new();
+        for one in &all.receivers {
+            let mut needed = one.matches.clone();
+            needed.retain(|name, wanted| receiver::value_of(name, tenant, &given) != wanted);
+            if !needed.is_empty() {
+                by_receiver.insert(one.name.clone(), needed);
+            }
+        }
+        by_receiver
+    }
+
+    /// Returns the time of the earliest firing or resolution of a rule that a receiver has yet to
+    /// get.
+    pub fn undelivered_since(&self, tenant: &TenantId, rule: &RuleName) -> Option<Timestamp> {
+        self.receivers.min_of(tenant, |queue| queue.oldest_news(rule))
     }
 
     /// The destinations that fail now, and recent losses. The texts have no secrets and no labels.

@@ -9,6 +9,9 @@ pub enum Error {
         /// Loki's name of the operation.
         operation: &'static str,
     },
+    /// One group was asked for, as an editor does, but the rules are files.
+    #[error("{}", Self::Folder { operation: "GetRuleGroup" })]
+    GroupInFolder,
     /// No store can keep the change.
     #[error("{0}")]
     ReadOnly(String),

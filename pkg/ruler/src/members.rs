@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::definitions::GroupId;
+use crate::status::GroupStatus;
 
 /// Time limit of a call to another member.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,10 +36,19 @@ pub trait Peers: Send + Sync + 'static {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "snake_case")]
 pub(crate) enum Call {
-    /// Asks for the list of the tenant's groups that it evaluates.
+    /// Asks for its [`Report`] on a tenant.
     Status { tenant: String },
     /// Tells it that the tenant's rules or mutes have changed.
     Reload { tenant: String },
+}
+
+/// The share of one member in the state of a tenant's rules.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// The groups that it evaluates.
+    pub(crate) groups: Vec<GroupStatus>,
+    /// The failures of its deliveries.
+    pub(crate) problems: Vec<String>,
 }
 
 impl Call {

@@ -13,7 +13,7 @@ use tailwater_rules::{RuleGroup, RuleKind};
 use tokio::sync::{Semaphore, watch};
 
 use crate::definitions::{Definitions, GroupId, Namespaces, RuleStore, Source, TenantRules};
-use crate::members::Call;
+use crate::members::{Call, Report};
 use crate::metrics::Metrics;
 use crate::mutes::Mutes;
 use crate::status::{GroupStatus, Status, format_time};
@@ -171,10 +171,10 @@ impl Ruler {
     /// Returns one group.
     ///
     /// # Errors
-    /// [`Error::NoGroup`]; [`Error::Folder`], by which Grafana knows that it cannot edit rules.
+    /// [`Error::NoGroup`]; [`Error::GroupInFolder`], by which Grafana knows that it cannot edit rules.
     pub async fn group(&self, scope: &Scope, namespace: &str, name: &str) -> Result<Arc<RuleGroup>, Error> {
         if matches!(self.source, Source::Folder(_)) {
-            return Err(Error::Folder { operation: "GetRuleGroup" });
+            return Err(Error::GroupInFolder);
         }
 
         let groups = self.groups(scope).await?.remove(namespace).unwrap_or_default();
@@ -271,18 +271,19 @@ impl Ruler {
 
         let mut problems = [&definitions.problems[..], &rules.problems].concat();
         let mut groups = Vec::new();
-        if !self.config.is_enabled(tenant) && !rules.namespaces.is_empty() {
-            problems.push("the rules do not run: see ruler.enabled_tenants and ruler.disabled_tenants".to_owned());
-        } else if !rules.namespaces.is_empty() {
+        if self.config.is_enabled(tenant) && !rules.namespaces.is_empty() {
             groups = self.group_statuses(tenant, &rules, &mut problems).await;
         }
 
         groups.retain(|group| scope.has(group.role.as_deref()));
-        problems.extend(limits.refusal);
         problems.extend(self.environment.notifier.problems(tenant));
         if scope.is_restricted {
             // They name the files and rules of others.
             problems.clear();
+        }
+        problems.extend(limits.refusal);
+        if !rules.namespaces.is_empty() {
+            problems.extend(self.reason_not_to_run(tenant).map(|reason| format!("the rules do not run: {reason}")));
         }
         problems.extend(self.delivery_problems(tenant, &groups));
 
@@ -291,7 +292,18 @@ impl Ruler {
         if !destinations.alertmanagers.urls.is_empty() {
             receivers.push("Alertmanager".to_owned());
         }
-        Status { groups, problems, receivers, writable: matches!(self.source, Source::Bucket(_)), may_mute: true }
+        let receiver_labels = self.environment.notifier.needed_labels(tenant);
+        let writable = matches!(self.source, Source::Bucket(_));
+        Status { groups, problems, receivers, receiver_labels, writable, may_mute: true }
+    }
+
+    fn reason_not_to_run(&self, tenant: &TenantId) -> Option<&'static str> {
+        if !self.config.is_enabled(tenant) {
+            return Some("see ruler.enabled_tenants and ruler.disabled_tenants");
+        }
+
+        let has_no_owner = self.environment.peers.as_ref().is_some_and(|peers| peers.owners().borrow().is_empty());
+        has_no_owner.then_some("no active member can evaluate them")
     }
 
     async fn group_statuses(
@@ -306,7 +318,10 @@ impl Ruler {
             for (member, answer) in (Call::Status { tenant: tenant.to_string() }).broadcast(peers.as_ref()).await {
                 let parse = |bytes: Bytes| serde_json::from_slice(&bytes).map_err(|error| error.to_string());
                 match answer.and_then(parse) {
-                    Ok(statuses) => running.extend::<Vec<GroupStatus>>(statuses),
+                    Ok(Report { groups, problems: failures }) => {
+                        running.extend(groups);
+                        problems.extend(failures.iter().map(|failure| format!("on {member}: {failure}")));
+                    }
                     Err(reason) => {
                         is_any_silent = true;
                         problems.push(format!("the state of the rules on {member} is unknown: {reason}"));
@@ -388,7 +403,10 @@ impl Ruler {
             self.load(&tenant).await?;
             return Ok(Bytes::new());
         }
-        Ok(serde_json::to_vec(&self.own_statuses(&tenant)).expect("plain data is always JSON").into())
+
+        let report =
+            Report { groups: self.own_statuses(&tenant), problems: self.environment.notifier.problems(&tenant) };
+        Ok(serde_json::to_vec(&report).expect("plain data is always JSON").into())
     }
 
     /// Returns the name of this member. Empty outside a cluster.

@@ -1,5 +1,7 @@
 //! Groups, rules and alerts as `/prometheus/api/v1/rules` lists them. Members exchange the same.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use tailwater_golang::number;
 use tailwater_model::Timestamp;
@@ -20,6 +22,8 @@ pub struct Status {
     pub problems: Vec<String>,
     /// Names of the receivers.
     pub receivers: Vec<String>,
+    /// The labels that a rule must give its alerts to reach a receiver, if it needs any.
+    pub receiver_labels: BTreeMap<String, Pairs>,
     /// True if the caller may change groups.
     pub writable: bool,
     /// True if the caller may mute rules.

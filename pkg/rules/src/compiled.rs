@@ -86,6 +86,14 @@ impl CompiledRule {
         lines::first_aggregation(&self.expr).map_or(Duration::ZERO, |aggregation| aggregation.range)
     }
 
+    /// Returns true if lines may start its alerts between turns. With an offset the next result is
+    /// known before it holds, so an early start would shorten the wait of `for`.
+    #[must_use]
+    pub fn starts_early(&self, query_offset: Duration) -> bool {
+        let has_offset = !query_offset.is_zero() || !self.offset().is_zero();
+        self.is_rising() && (self.rule.pending_for.is_zero() || !has_offset)
+    }
+
     /// Returns the offset that belongs to [`Self::window`]. A negative one counts as 0.
     #[must_use]
     pub fn offset(&self) -> Duration {

@@ -25,6 +25,8 @@ pub(super) struct Loaded {
 pub(super) struct Valid {
     pub(super) path: PathBuf,
     pub(super) rules: RuleFile,
+    /// True if it has no content at all, as after a failed command that should have written it.
+    pub(super) is_blank: bool,
 }
 
 /// Returns `FILE:LINE:COLUMN`, or the file alone if there is no position.
@@ -82,7 +84,7 @@ pub(super) fn load_valid(arguments: &[PathBuf]) -> Result<Vec<Valid>, Error> {
     let mut valid = Vec::new();
     let mut mistakes = String::new();
 
-    for Loaded { path, content, .. } in load(arguments)? {
+    for Loaded { path, content, emptiness } in load(arguments)? {
         let describe =
             |problem: &Problem| escape::one_line(&format!("{}: {}", place(&path, problem.position), problem.message));
         match content {
@@ -90,7 +92,7 @@ pub(super) fn load_valid(arguments: &[PathBuf]) -> Result<Vec<Valid>, Error> {
                 for note in &rules.notes {
                     print_status(&format!("warning: {}", describe(note)));
                 }
-                valid.push(Valid { path, rules });
+                valid.push(Valid { path, rules, is_blank: emptiness.is_some() });
             }
             Err(problems) => mistakes.extend(problems.iter().map(|problem| format!("\n  {}", describe(problem)))),
         }
@@ -132,6 +134,9 @@ fn list(argument: &Path) -> Result<Vec<PathBuf>, Error> {
     let listing = tailwater_source::list_files(&argument.to_string_lossy(), &[])?;
     if let Some((path, error)) = listing.errors.first() {
         return Err(Error::Failed(format!("{}: {error}", path.display())));
+    }
+    if let Some(path) = listing.broken_links.first() {
+        return Err(Error::Failed(format!("{}: the link leads to no file; repair or remove it", path.display())));
     }
     if listing.files.len() > MAX_FILES {
         return Err(Error::Failed(format!("{}: it has more than {MAX_FILES} files; name fewer", argument.display())));

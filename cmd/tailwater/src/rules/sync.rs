@@ -73,8 +73,24 @@ impl Change<'_> {
     }
 }
 
+/// Refuses a file whose missing groups would be deleted by accident.
+fn check_is_whole(file: &Valid) -> Result<(), Error> {
+    let reason = if file.is_blank {
+        "the file is empty; write `groups: []` to delete all groups of its namespace"
+    } else if !file.rules.notes.is_empty() {
+        "only its first YAML document is read; put all groups into one, or split the file"
+    } else {
+        return Ok(());
+    };
+    Err(Error::Failed(format!("{}: {reason}", file.path.display())))
+}
+
 pub(super) async fn run(args: &SyncArgs) -> Result<(), Error> {
     let valid = files::load_valid(&args.paths)?;
+    for file in &valid {
+        check_is_whole(file)?;
+    }
+
     let by_namespace = by_namespace(&valid)?;
     let mut wanted = GroupTexts::new();
     for (namespace, file) in &by_namespace {

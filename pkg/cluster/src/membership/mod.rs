@@ -101,6 +101,8 @@ pub struct MembershipConfig {
     pub version: String,
     /// Number of the newest version of blocks that the node reads.
     pub max_block_version: u32,
+    /// True if the node can evaluate rules.
+    pub has_ruler: bool,
     /// URL of the HTTP API as other nodes reach it: `http://10.0.0.7:3100`.
     pub http: String,
     /// Address of the gRPC services as other nodes reach it.
@@ -191,7 +193,7 @@ impl Membership {
             logs: Vec::new(),
             flushed: None,
             tokens: None,
-            has_ruler: false,
+            has_ruler: config.has_ruler,
             alive: true,
         };
         let (published, members) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));

@@ -21,6 +21,14 @@ pub(super) fn host(address: &str) -> Option<String> {
     (matches!(uri.scheme_str()?, "http" | "https") && has_valid_port).then(|| host.to_owned())
 }
 
+/// Cuts a key at its first unusual character. After a typo, the rest may be a secret value.
+pub(super) fn plain_start(key: &str) -> String {
+    match key.find(|c: char| !c.is_alphanumeric() && !"_.-[]".contains(c)) {
+        Some(end) => format!("{}…", &key[..end]),
+        None => key.to_owned(),
+    }
+}
+
 fn address(text: &str) -> Result<Secret, String> {
     let text = text.trim();
     if text.contains(HIDDEN) {
@@ -112,6 +120,7 @@ impl ValueFormat for Headers {
         for (name, value) in Labels::parse(node)? {
             let name = name.trim();
             if HeaderName::try_from(name).is_err() {
+                let name = plain_start(name);
                 return Err(format!("{name:?} is no name of a header; allowed: letters, digits, - and _"));
             }
             if HeaderValue::try_from(value.trim()).is_err() {

@@ -6,6 +6,7 @@ use tailwater_notify::settings::Receiver;
 use tailwater_yaml::Yaml;
 
 use super::destinations::{AlertmanagerConfig, ClientConfig, ReceiverConfig};
+use super::formats::plain_start;
 use super::keys::{ALERTMANAGER, CLIENT, OLDER_CLIENT_LIMITS, RECEIVER, Schema, TENANT};
 use super::keys::{TENANT_ALERTMANAGER, TENANT_CLIENTS};
 use super::{Entry, RemoteWriteConfig, TenantConfig};
@@ -80,6 +81,8 @@ impl Reader {
         }
 
         let Setting { key_at, path, .. } = &entry.setting;
+        let path =
+            path.strip_suffix(name).map_or_else(|| plain_start(path), |start| start.to_owned() + &plain_start(name));
         let hint =
             suggest::nearest(name, known).map_or(String::new(), |key| format!("; the nearest known key is {key:?}"));
         self.report.warnings.push(format!("{key_at}: unknown key {path:?} has no effect{hint}"));

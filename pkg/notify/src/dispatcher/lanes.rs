@@ -320,6 +320,11 @@ impl<Q: Queue> Lanes<Q> {
         self.lanes.iter().map(|(name, lane)| (name.clone(), lane.queue.save())).collect()
     }
 
+    /// The queues of the destinations that are in the settings.
+    pub(super) fn queues(&self) -> impl Iterator<Item = &Q> {
+        self.lanes.values().filter(|lane| lane.route.is_some()).map(|lane| &lane.queue)
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.lanes.values().all(|lane| lane.queue.is_idle() && !lane.is_sending) && self.problems().next().is_none()
     }

@@ -118,6 +118,12 @@ impl<Q: Queue> Dispatchers<Q> {
         problems
     }
 
+    /// Returns the least value that any queue of a tenant has.
+    pub(crate) fn min_of<T: Ord>(&self, tenant: &TenantId, value: impl Fn(&Q) -> Option<T>) -> Option<T> {
+        let shared = self.running.lock().tenants.get(tenant).cloned()?;
+        shared.lanes.lock().queues().filter_map(value).min()
+    }
+
     /// Refuses further pushes, and returns the tasks, which end when the context closes.
     pub(crate) fn stop(&self) -> JoinSet<()> {
         self.running.lock().tasks.take().unwrap_or_default()

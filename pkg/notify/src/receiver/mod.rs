@@ -51,10 +51,13 @@ impl Route {
 
 /// Returns true if the receiver wants an alert. The labels include the external ones.
 pub(crate) fn is_match(receiver: &Receiver, tenant: &TenantId, labels: &Pairs) -> bool {
-    receiver.matches.iter().all(|(name, wanted)| {
-        let fallback = if name == "tenant" { tenant.as_str() } else { "" };
-        labels.get(name).map_or(fallback, String::as_str) == wanted
-    })
+    receiver.matches.iter().all(|(name, wanted)| value_of(name, tenant, labels) == wanted)
+}
+
+/// Returns the value with which a receiver's `match` is compared.
+pub(crate) fn value_of<'a>(name: &str, tenant: &'a TenantId, labels: &'a Pairs) -> &'a str {
+    let fallback = if name == "tenant" { tenant.as_str() } else { "" };
+    labels.get(name).map_or(fallback, String::as_str)
 }
 
 /// One firing of an alert, from its start until its resolution is told. Times are Unix nanoseconds.
@@ -320,6 +323,13 @@ pub(crate) struct ReceiverQueue {
 }
 
 impl ReceiverQueue {
+    /// Returns the time of the earliest firing or resolution of a rule that waits to be told.
+    pub(crate) fn oldest_news(&self, rule: &RuleName) -> Option<Timestamp> {
+        let group = self.groups.get(rule).filter(|group| group.news > 0 && !group.is_muted)?;
+        let news = group.entries.values().filter(|entry| entry.is_news());
+        news.map(|entry| Timestamp(if entry.is_told { entry.ends_at } else { entry.starts_at })).min()
+    }
+
     fn remove_empty_groups(&mut self) {
         self.groups.retain(|_, group| !group.entries.is_empty());
     }
@@ -348,7 +358,9 @@ impl Queue for ReceiverQueue {
             let labels = with_external_labels(&alert.labels, &route.all);
             if is_match(route.receiver(), &route.tenant, &labels) {
                 let group = self.groups.entry(alert.rule.clone()).or_default();
-                group.update(Entry::new(alert, labels, now), alert.is_new, route.receiver(), now);
+                let is_new =
+                    alert.is_new || (!alert.is_resolved && alert.new_receivers.contains(&route.receiver().name));
+                group.update(Entry::new(alert, labels, now), is_new, route.receiver(), now);
             }
         }
         self.remove_empty_groups();

@@ -218,6 +218,7 @@ fn firing(pod: &str) -> Alert {
         ends_at: Timestamp::now().saturating_add(HOUR),
         is_resolved: false,
         is_new: true,
+        new_receivers: Vec::new(),
         is_muted: false,
         generator_url: "https://grafana.example/explore".to_owned(),
         page_url: String::new(),

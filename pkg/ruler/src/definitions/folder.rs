@@ -96,6 +96,8 @@ impl Folder {
     fn read_files(&self, folder: &Path, files: &mut BTreeMap<String, File>, problems: &mut Vec<String>) {
         let names = match visible_names(folder) {
             Ok(names) => names,
+            // The whole folder is being replaced, or is not mounted. `load_all` reports that.
+            Err(_) if !self.root.is_dir() => return,
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Vec::new(),
             Err(error) => return problems.push(format!("{} cannot be read: {error}", folder.display())),
         };
@@ -195,5 +197,19 @@ mod tests {
         for (problem, part) in problems.iter().zip(expected) {
             assert!(problem.contains(part), "{problem}");
         }
+    }
+
+    #[test]
+    fn missing_folder_keeps_its_rules() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join("shop")).unwrap();
+        std::fs::write(root.path().join("shop/rules.yaml"), VALID).unwrap();
+        let folder = Folder::new(root.path().to_owned(), |path, _| Ok(std::fs::read_to_string(path).unwrap()));
+        let before = folder.load_all();
+
+        root.close().unwrap();
+        let after = folder.load_all();
+        assert_eq!((after.groups().count(), after.problems.len()), (1, 1));
+        assert_eq!(after.tenants, before.tenants);
     }
 }

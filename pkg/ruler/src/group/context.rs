@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
+use tailwater_notify::RuleName;
 use tailwater_rules::RuleGroup;
 use tailwater_visibility::Views;
 
@@ -49,6 +50,16 @@ impl Context {
 
     pub(super) fn role(&self) -> Option<&str> {
         self.ruler.config.role_of(&self.group)
+    }
+
+    /// Returns true if the group may keep the alerts that have started under a role. They have the
+    /// content of that role's lines.
+    pub(super) fn sees_alerts_of(&self, role: Option<&str>) -> bool {
+        role == self.role() || self.views.as_ref().is_ok_and(|views| views.restriction().is_none())
+    }
+
+    pub(super) fn name_of(&self, rule: &str) -> RuleName {
+        RuleName { namespace: self.id.namespace.clone(), group: self.id.name.clone(), rule: rule.to_owned() }
     }
 
     pub(super) fn is_muted(&self, rule: &str) -> bool {

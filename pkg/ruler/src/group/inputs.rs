@@ -52,7 +52,7 @@ impl Inputs {
 
         for (index, rule) in rules.iter_mut().enumerate() {
             if let Some(expr) = rule.metric_expr() {
-                queries.push(StandingQuery { expr: expr.clone(), is_early: rule.is_rising() });
+                queries.push(StandingQuery { expr: expr.clone(), is_early: rule.starts_early(context) });
                 metric_rules.push(index);
             } else if let Some(expr) = rule.log_expr().cloned() {
                 let tail = line_alerts::Tail::new(context, expr, &mut rule.state.lines).await;

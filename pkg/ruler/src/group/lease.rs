@@ -28,10 +28,10 @@ const VERSION: u32 = 1;
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Time limit of a read that delays a notification.
-const READ_TIMEOUT: Duration = Duration::from_millis(700);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Time limit of a write.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit of a write, and of the read that it needs.
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest wait for a living owner to release the group.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,9 +114,9 @@ impl Lease {
     }
 
     /// Returns the state if another process has written it since the last read or write.
-    pub(super) async fn read_changes(&mut self) -> Option<GroupState> {
+    pub(super) async fn read_changes(&mut self, limit: Duration) -> Option<GroupState> {
         let is_first = !self.is_read();
-        let document = self.read(READ_TIMEOUT).await?;
+        let document = self.read(limit).await?;
 
         // A write whose answer did not come in time may have happened.
         let is_own = document.owner == self.ruler.member() && document.owner_started_at == self.ruler.started_at;
@@ -128,10 +128,15 @@ impl Lease {
     }
 
     fn take_over(&self, document: Document<GroupState>) -> GroupState {
-        let Document { mut state, owner, saved_at, is_released, .. } = document;
-        // The outbox of this member has what it has not delivered itself.
-        if owner != self.ruler.member() {
-            state.repeat_undelivered(saved_at, !is_released);
+        let Document { mut state, owner, is_released, .. } = document;
+        let is_own = owner == self.ruler.member();
+        if !is_own {
+            state.repeat_last_samples();
+        }
+
+        // After a clean stop, the outbox of this member has what it has not delivered.
+        if !(is_own && is_released) {
+            state.repeat_undelivered();
         }
         state
     }
@@ -176,7 +181,7 @@ impl Lease {
     /// Saves the state for the next owner, unless another member has taken the group already.
     pub(super) async fn release(&mut self, state: &GroupState) {
         let mut outcome = self.write(state, true).await;
-        if matches!(outcome, Ok(false)) && self.read_changes().await.is_none() {
+        if matches!(outcome, Ok(false)) && self.read_changes(READ_TIMEOUT).await.is_none() {
             outcome = self.write(state, true).await;
         }
         tracing::debug!(tenant = %self.id.tenant, group = self.id.name, ?outcome, "released a group of rules");
@@ -210,9 +215,11 @@ impl Lease {
         Ok(true)
     }
 
-    /// Deletes the object. If that fails, the scheduler finds it again.
+    /// Deletes the object if it has been read. The scheduler finds one that stays.
     pub(super) async fn delete(&mut self) {
-        let _counted_and_logged = self.within(WRITE_TIMEOUT, self.objects().delete(&self.path)).await;
+        if matches!(self.known, Known::Present(_)) {
+            let _counted_and_logged = self.within(WRITE_TIMEOUT, self.objects().delete(&self.path)).await;
+        }
     }
 
     async fn within<T>(
@@ -233,7 +240,7 @@ impl Lease {
     fn report(&self, error: &Error) {
         self.ruler.metrics.state_failures.inc();
         if let Some(suppressed) = FAILURES.allow() {
-            tracing::warn!(%error, suppressed, "rules go on without their saved state, so a restart may repeat alerts");
+            tracing::warn!(%error, suppressed, "rules go on without their saved state, so alerts may repeat or be late");
         }
     }
 }

@@ -244,8 +244,8 @@ impl Tail {
         self.event.has_lost |= !frame.dropped.is_empty() || frame.resumed == Some(false);
         for notice in frame.notices {
             match notice {
-                Notice::Away { reason, .. } if reason.starts_with("it has ended") => self.event.has_lost = true,
-                Notice::Away { reason, .. } if reason.starts_with("the history is incomplete") => {}
+                Notice::Away { reason, .. } if reason == Notice::ENDED_LOG => self.event.has_lost = true,
+                Notice::Away { reason, .. } if reason.starts_with(Notice::INCOMPLETE_HISTORY) => {}
                 Notice::Away { what, reason, member } => {
                     let text = format!("ingester {} is unavailable: {reason}", member.as_ref().unwrap_or(&what));
                     self.away.insert(what, text);

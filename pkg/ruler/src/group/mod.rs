@@ -3,8 +3,8 @@
 //! Invariants:
 //! * Each rule applies complete turns in ascending order, each once. It evaluates missed ones from
 //!   history first.
-//! * A new state of an alert is sent before it is saved. A crash can thus repeat a notification,
-//!   but cannot lose it.
+//! * A new state of an alert is sent before it is saved, and the saved state says what the
+//!   receivers have yet to get. A crash can thus repeat a notification, but cannot lose it.
 //! * In a cluster, the saved state is read before such a sending. A member that was paused thus
 //!   does not repeat what another has sent meanwhile.
 //! * The group goes on while the store is away.
@@ -19,12 +19,13 @@ mod output;
 mod rule;
 mod state;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
 use tailwater_querier::{Turn, TurnResult};
-use tailwater_rules::RuleGroup;
+use tailwater_rules::{Pairs, RuleGroup};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -44,6 +45,9 @@ const SAVE_INTERVAL: Duration = Duration::from_mins(1);
 /// Time until a failed save is repeated.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// Time between looks at the notifications that wait for a receiver.
+const DELIVERY_POLL: Duration = Duration::from_millis(250);
+
 /// The scheduler's wish for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -59,12 +63,21 @@ pub(crate) enum Order {
 pub(crate) async fn run(ruler: Arc<Ruler>, id: GroupId, mut orders: watch::Receiver<Order>) {
     let mut lease = Lease::new(Arc::clone(&ruler), id.clone());
     let mut state = lease.acquire().await.unwrap_or_default();
+    let mut inputs = None;
 
     loop {
         let order = orders.borrow_and_update().clone();
         let group = match order {
             Order::Run(group) => group,
-            Order::Release => return lease.release(&state).await,
+            Order::Release => {
+                // This process still delivers what waits, unless a destination fails.
+                if ruler.environment.notifier.problems(&id.tenant).is_empty() {
+                    for rule in &mut state.rules {
+                        rule.undelivered_since = None;
+                    }
+                }
+                return lease.release(&state).await;
+            }
             Order::Remove => {
                 let context = Context::new(Arc::clone(&ruler), id, Arc::default());
                 for rule in state.rules {
@@ -75,7 +88,9 @@ pub(crate) async fn run(ruler: Arc<Ruler>, id: GroupId, mut orders: watch::Recei
         };
 
         let mut task = GroupTask::new(Context::new(Arc::clone(&ruler), id.clone(), group), &mut lease, state);
-        task.run(&mut orders).await;
+        // The earlier inputs end after the new ones have begun, so unchanged rules keep their windows.
+        let opened = Inputs::open(&task.context, &mut task.rules).await;
+        task.run(inputs.insert(opened), &mut orders).await;
         state = task.state();
     }
 }
@@ -84,6 +99,10 @@ struct GroupTask<'a> {
     context: Context,
     lease: &'a mut Lease,
     rules: Vec<RuleRun>,
+    /// See [`GroupState::receivers`].
+    receivers: BTreeMap<String, Pairs>,
+    /// True if the rules have gone back to a saved state, so that their inputs must open again.
+    is_rewound: bool,
     /// The status before the first turn.
     blank_status: GroupStatus,
     last_turn: Option<Timestamp>,
@@ -93,13 +112,12 @@ struct GroupTask<'a> {
 impl<'a> GroupTask<'a> {
     fn new(context: Context, lease: &'a mut Lease, mut state: GroupState) -> Self {
         let Context { ruler, id, group, .. } = &context;
-        // The alerts of another role have the content of another view.
-        let is_same_role = state.role.as_deref() == context.role();
+        let is_visible = context.sees_alerts_of(state.role.as_deref());
 
         let mut rules = Vec::new();
         for rule in &group.rules {
             let blank = RuleState::new(group, rule);
-            let known = if is_same_role { state.take_like(&blank) } else { None };
+            let known = if is_visible { state.take_like(&blank) } else { None };
             rules.push(RuleRun::new(&context, rule, known.unwrap_or(blank)));
         }
         for rule in state.rules {
@@ -109,24 +127,40 @@ impl<'a> GroupTask<'a> {
         let mut blank_status = GroupStatus::unknown(&ruler.config, &id.namespace, group);
         blank_status.query_offset = context.offset.as_secs_f64();
         blank_status.member = ruler.environment.peers.as_ref().map(|peers| peers.name().to_owned());
-        Self { context, lease, rules, blank_status, last_turn: None, next_save: Instant::now() }
+        let receivers = state.receivers;
+        Self {
+            context,
+            lease,
+            rules,
+            receivers,
+            is_rewound: false,
+            blank_status,
+            last_turn: None,
+            next_save: Instant::now(),
+        }
     }
 
     fn state(&self) -> GroupState {
         let rules = self.rules.iter().map(|rule| rule.state.clone()).collect();
-        GroupState { role: self.context.role().map(str::to_owned), rules }
+        GroupState { role: self.context.role().map(str::to_owned), receivers: self.receivers.clone(), rules }
     }
 
     /// Runs until the order, or a setting of the tenant, changes.
-    async fn run(&mut self, orders: &mut watch::Receiver<Order>) {
-        let mut inputs = Inputs::open(&self.context, &mut self.rules).await;
+    async fn run(&mut self, inputs: &mut Inputs, orders: &mut watch::Receiver<Order>) {
+        // The last sendings of the earlier owner may be near the end of their validity.
+        self.send(self.context.now()).await;
         self.publish_status();
 
-        while self.context.is_current() {
+        while self.context.is_current() && !self.is_rewound {
+            let is_delivering = self.rules.iter().any(|rule| rule.state.undelivered_since.is_some());
             let input = tokio::select! {
                 _ = orders.changed() => return,
                 () = tokio::time::sleep_until(self.next_save) => {
                     self.save().await;
+                    continue;
+                }
+                () = tokio::time::sleep(DELIVERY_POLL), if is_delivering => {
+                    self.note_changes();
                     continue;
                 }
                 input = inputs.next() => input,
@@ -158,7 +192,7 @@ impl<'a> GroupTask<'a> {
         // Another member may have evaluated the turns that this one has missed.
         let has_missed = |rule: &RuleRun| rule.has_missed_turns(&self.context, time);
         if !self.lease.is_read() || (self.context.is_clustered() && self.rules.iter().any(has_missed)) {
-            self.adopt_changes().await;
+            self.adopt_changes(lease::READ_TIMEOUT).await;
         }
 
         let mut results = results.into_iter();
@@ -174,11 +208,34 @@ impl<'a> GroupTask<'a> {
 
     async fn send(&mut self, time: Timestamp) {
         if self.context.is_clustered() && self.rules.iter().any(|rule| rule.state.has_unsent()) {
-            self.adopt_changes().await;
+            self.adopt_changes(lease::READ_TIMEOUT).await;
         }
 
+        let new_receivers = self.follow_receivers();
         for rule in &mut self.rules {
-            rule.send_due(&self.context, time);
+            rule.send_due(&self.context, time, &new_receivers);
+        }
+        self.note_changes();
+    }
+
+    /// Returns the names of the receivers that were added or changed since the last sending.
+    fn follow_receivers(&mut self) -> Vec<String> {
+        let destinations = self.context.limits().destinations;
+        let current = destinations.receivers.iter().map(|receiver| (receiver.name.clone(), receiver.matches.clone()));
+        let earlier = std::mem::replace(&mut self.receivers, current.collect());
+
+        let new = self.receivers.iter().filter(|(name, matches)| earlier.get(*name) != Some(matches));
+        new.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Plans a save if an alert has changed, or its notification has been delivered.
+    fn note_changes(&mut self) {
+        let Context { ruler, id, .. } = &self.context;
+        for rule in &mut self.rules {
+            let since =
+                ruler.environment.notifier.undelivered_since(&id.tenant, &self.context.name_of(&rule.state.name));
+            rule.has_changed |= std::mem::replace(&mut rule.state.undelivered_since, since) != since;
+
             if std::mem::take(&mut rule.has_changed) && self.lease.is_healthy() {
                 self.next_save = Instant::now();
             }
@@ -186,28 +243,30 @@ impl<'a> GroupTask<'a> {
     }
 
     /// Takes over what another process has saved since this one has last read or written the state.
-    async fn adopt_changes(&mut self) {
-        let Some(mut saved) = self.lease.read_changes().await else { return };
-        if saved.role.as_deref() != self.context.role() {
+    async fn adopt_changes(&mut self, timeout: Duration) {
+        let is_first = !self.lease.is_read();
+        let Some(mut saved) = self.lease.read_changes(timeout).await else { return };
+        if !self.context.sees_alerts_of(saved.role.as_deref()) {
             return;
         }
 
         for rule in &mut self.rules {
-            if let Some(other) = saved.take_like(&rule.state) {
-                rule.state.merge(other);
+            match saved.take_like(&rule.state) {
+                Some(other) if is_first => rule.state.continue_from(other),
+                Some(other) => rule.state.merge(other),
+                None => {}
             }
         }
+        self.is_rewound |= is_first;
     }
 
     async fn save(&mut self) {
         let state = self.state();
         let delay = match self.lease.save(&state).await {
-            // A further save tells the next owner that the notifications have left this member.
-            Ok(true) if state.has_recent_change(self.context.now()) => state::DELIVERY_TIME,
             Ok(true) => self.time_until_regular_save(),
             Ok(false) => {
-                self.adopt_changes().await;
-                Duration::from_secs(1)
+                self.adopt_changes(lease::WRITE_TIMEOUT).await;
+                if self.lease.is_read() { Duration::from_secs(1) } else { SAVE_RETRY_DELAY }
             }
             Err(_counted_and_logged) => SAVE_RETRY_DELAY,
         };

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tailwater_golang::quote::write_json;
 use tailwater_model::Timestamp;
-use tailwater_notify::{RuleName, STALE, Sample};
+use tailwater_notify::{STALE, Sample};
 use tailwater_rules::Pairs;
 use tailwater_rules::alerts::{Alert, Alerts, Sending};
 
@@ -28,6 +28,7 @@ pub(super) struct Details {
     pub(super) generator_url: String,
     pub(super) page_url: String,
     pub(super) lines: Vec<String>,
+    pub(super) new_receivers: Vec<String>,
 }
 
 /// Sends the alerts that are due.
@@ -47,10 +48,10 @@ pub(super) fn send_alerts(
     let valid_until =
         time.saturating_add(context.interval.max(ruler.config.resend_delay).saturating_mul(VALIDITY_FACTOR));
     let is_muted = context.is_muted(name);
-    let rule = RuleName { namespace: id.namespace.clone(), group: id.name.clone(), rule: name.to_owned() };
+    let rule = context.name_of(name);
 
     let message = |Sending { alert, is_new }| {
-        let Details { generator_url, page_url, lines } = details_of(&alert);
+        let Details { generator_url, page_url, lines, new_receivers } = details_of(&alert);
         tailwater_notify::Alert {
             rule: rule.clone(),
             labels: alert.instance.labels,
@@ -59,6 +60,7 @@ pub(super) fn send_alerts(
             ends_at: alert.resolved_at.unwrap_or(valid_until),
             is_resolved: alert.resolved_at.is_some(),
             is_new,
+            new_receivers,
             is_muted,
             generator_url,
             page_url,

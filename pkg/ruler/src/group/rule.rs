@@ -27,6 +27,9 @@ const FAILING_ALERT: &str = "TailwaterRuleFailing";
 /// Time after which that alert fires.
 const FAILING_DELAY: Duration = Duration::from_mins(10);
 
+/// Time for which lost lines count as an error of their rule.
+const LOSS_SHOWN: Duration = Duration::from_mins(5);
+
 /// Time in which agents send the lines that they have kept during an outage of this process.
 const AGENT_GRACE: Duration = Duration::from_mins(2);
 
@@ -59,6 +62,8 @@ pub(super) struct RuleRun {
     evidence: Evidence,
     /// The reason why the lines of a log query may be late.
     line_delay: Option<String>,
+    /// The last time at which the tail of a log query has reported lost lines.
+    lost_at: Option<Timestamp>,
     /// The end of the wait for agents.
     grace_until: Option<Timestamp>,
     replay_attempts: u32,
@@ -77,6 +82,7 @@ impl RuleRun {
             generator_url: output::generator_url(context, &query),
             evidence: Evidence::default(),
             line_delay: Some("the tail of the query has not begun".to_owned()),
+            lost_at: None,
             grace_until: None,
             replay_attempts: 0,
             was_muted: false,
@@ -104,8 +110,8 @@ impl RuleRun {
         }
     }
 
-    pub(super) fn is_rising(&self) -> bool {
-        self.compiled.as_ref().is_ok_and(CompiledRule::is_rising)
+    pub(super) fn starts_early(&self, context: &Context) -> bool {
+        self.compiled.as_ref().is_ok_and(|rule| rule.starts_early(context.offset))
     }
 
     pub(super) fn has_missed_turns(&self, context: &Context, turn: Timestamp) -> bool {
@@ -153,7 +159,7 @@ impl RuleRun {
         let caught_up = if warnings.is_empty() { self.replay(context, time).await } else { Err(warnings.join("; ")) };
         let Err(reason) = caught_up else { return self.apply_complete(context, vector, fetch).await };
 
-        if self.is_rising() {
+        if self.compiled.as_ref().is_ok_and(CompiledRule::is_rising) {
             self.update_alerts(context, time, &vector, Some(fetch), Basis::Partial).await?;
         }
         Err(Failure::Incomplete(reason))
@@ -286,7 +292,7 @@ impl RuleRun {
         if event.has_lost {
             let rule = &self.state.name;
             tracing::warn!(tenant = %context.id.tenant, rule, "lines were lost before a rule on them could see them");
-            context.ruler.metrics.failures.inc();
+            self.lost_at = Some(now);
         }
         if has_lines {
             let vector = self.state.lines.vector();
@@ -311,6 +317,10 @@ impl RuleRun {
         self.update_alerts(context, time, &vector, None, Basis::Complete).await?;
         let series = output::series_of_alerts(&self.state.alerts);
         output::write_series(context, &mut self.state.written, time, series);
+
+        if self.lost_at.is_some_and(|lost_at| time.since(lost_at) <= LOSS_SHOWN.max(context.interval)) {
+            return Err(Failure::Lasting("lines were lost before this rule could see them".to_owned()));
+        }
         Ok(())
     }
 
@@ -368,12 +378,13 @@ impl RuleRun {
         Instance { labels, annotations, series: Pairs::new(), value: 1.0 }
     }
 
-    pub(super) fn send_due(&mut self, context: &Context, time: Timestamp) {
+    pub(super) fn send_due(&mut self, context: &Context, time: Timestamp, new_receivers: &[String]) {
         let mut alerts = std::mem::take(&mut self.state.alerts);
-        // Receivers learn of a mute only by a sending.
+        // Receivers learn of a mute, and new ones of an alert, only by a sending.
         let is_muted = context.is_muted(&self.state.name);
-        if std::mem::replace(&mut self.was_muted, is_muted) != is_muted {
+        if std::mem::replace(&mut self.was_muted, is_muted) != is_muted || !new_receivers.is_empty() {
             alerts.repeat_sendings();
+            self.state.failure.repeat_sendings();
         }
 
         output::send_alerts(context, &self.state.name, &mut alerts, time, |alert| Details {
@@ -383,6 +394,7 @@ impl RuleRun {
                 None => output::list_url(context),
             },
             lines: self.lines_of(&alert.instance.series).to_vec(),
+            new_receivers: new_receivers.to_vec(),
         });
         self.state.alerts = alerts;
 
@@ -391,6 +403,7 @@ impl RuleRun {
             generator_url: generator_url.clone(),
             page_url: output::list_url(context),
             lines: Vec::new(),
+            new_receivers: new_receivers.to_vec(),
         });
     }
 

@@ -10,14 +10,17 @@ use tailwater_rules::{Pairs, Rule, RuleGroup, RuleKind};
 
 use super::line_alerts::LineState;
 
-/// Time within which the notifier usually delivers what it is given.
-pub(super) const DELIVERY_TIME: Duration = Duration::from_secs(20);
+/// Time within which the notifier usually writes the samples that it is given.
+const DELIVERY_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct GroupState {
     /// The role under which the rules ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) role: Option<String>,
+    /// The receivers that know of the firing alerts, with the labels that each one matches.
+    #[serde(default)]
+    pub(super) receivers: BTreeMap<String, Pairs>,
     pub(super) rules: Vec<RuleState>,
 }
 
@@ -31,33 +34,31 @@ impl GroupState {
         Some(self.rules.remove(index))
     }
 
-    pub(super) fn has_recent_change(&self, now: Timestamp) -> bool {
-        self.rules.iter().flat_map(RuleState::all_alerts).any(|alert| is_recent(alert, now))
+    /// Prepares to repeat what the process that has saved this state may not have delivered.
+    pub(super) fn repeat_undelivered(&mut self) {
+        for rule in &mut self.rules {
+            rule.alerts = unsend(&rule.alerts, rule.undelivered_since);
+            rule.failure = unsend(&rule.failure, rule.undelivered_since);
+        }
     }
 
-    /// Prepares to repeat what another member may not have delivered. It has saved this state at
-    /// `saved_at`, and may have crashed afterwards.
-    pub(super) fn repeat_undelivered(&mut self, saved_at: Timestamp, has_crashed: bool) {
-        for rule in &mut self.rules {
-            // Its last samples may arrive after ours, and would then be refused as too old.
-            if !rule.is_alerting {
-                rule.complete_through = rule.complete_through.map(|turn| turn.saturating_sub(DELIVERY_TIME));
-            }
-
-            if has_crashed {
-                let unsend = |alert: &Alert| Alert {
-                    sent_at: alert.sent_at.filter(|_time| !is_recent(alert, saved_at)),
-                    ..alert.clone()
-                };
-                rule.alerts = rule.alerts.iter().map(unsend).collect();
-            }
+    /// Prepares to write the last samples of another member again. They may arrive after ours, and
+    /// would then be refused as too old.
+    pub(super) fn repeat_last_samples(&mut self) {
+        for rule in self.rules.iter_mut().filter(|rule| !rule.is_alerting) {
+            rule.complete_through = rule.complete_through.map(|turn| turn.saturating_sub(DELIVERY_TIME));
         }
     }
 }
 
-/// Returns true if an alert has fired or ended so lately that its notification may still wait.
-fn is_recent(alert: &Alert, now: Timestamp) -> bool {
-    alert.resolved_at.or(alert.fired_at).is_some_and(|time| now.since(time) < DELIVERY_TIME)
+/// Makes all alerts due, and those new that have fired or ended since a time.
+fn unsend(alerts: &Alerts, since: Option<Timestamp>) -> Alerts {
+    let is_delivered = |alert: &Alert| since.is_none() || alert.resolved_at.or(alert.fired_at) < since;
+    let unsent = |alert: &Alert| Alert { sent_at: alert.sent_at.filter(|_time| is_delivered(alert)), ..alert.clone() };
+
+    let mut alerts: Alerts = alerts.iter().map(unsent).collect();
+    alerts.repeat_sendings();
+    alerts
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -74,6 +75,9 @@ pub(super) struct RuleState {
     /// The alert that says that this rule fails.
     #[serde(default)]
     pub(super) failure: Alerts,
+    /// The time of the earliest firing or resolution that a receiver has yet to get.
+    #[serde(default, with = "stored::optional_time")]
+    pub(super) undelivered_since: Option<Timestamp>,
     /// The series of the last turn that was written. Those that end get a marker.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) written: BTreeSet<Pairs>,
@@ -93,6 +97,18 @@ impl RuleState {
 
     pub(super) fn has_unsent(&self) -> bool {
         self.all_alerts().any(|alert| alert.state() != State::Pending && alert.sent_at.is_none())
+    }
+
+    /// Goes back to a saved state that could not be read at the start, and keeps the alerts since.
+    pub(super) fn continue_from(&mut self, saved: Self) {
+        let complete_through = saved.complete_through.or(self.complete_through);
+        let lines = saved.lines.clone();
+        self.merge(saved);
+
+        self.complete_through = complete_through;
+        if !lines.is_empty() {
+            self.lines = lines;
+        }
     }
 
     /// Takes over the work of another process on the same rule.
@@ -168,16 +184,42 @@ mod tests {
     }
 
     #[test]
-    fn only_a_crash_soon_after_a_change_repeats_it() {
+    fn only_undelivered_changes_are_repeated() {
         let mut rule = RuleState { is_alerting: true, ..RuleState::default() };
         turn(&mut rule, 10, true);
         rule.alerts.take_due(at(10), RESEND);
-        let state = GroupState { role: None, rules: vec![rule] };
 
-        for (saved_at, has_crashed, is_repeated) in [(11, true, true), (11, false, false), (40, true, false)] {
-            let mut taken = reloaded(&state);
-            taken.repeat_undelivered(at(saved_at), has_crashed);
-            assert_eq!(taken.rules[0].has_unsent(), is_repeated);
+        for (since, is_repeated) in [(Some(9), true), (Some(10), true), (Some(11), false), (None, false)] {
+            let rules = vec![RuleState { undelivered_since: since.map(at), ..rule.clone() }];
+            let mut taken = reloaded(&GroupState { rules, ..GroupState::default() });
+            taken.repeat_undelivered();
+            assert_eq!(taken.rules[0].has_unsent(), is_repeated, "{since:?}");
         }
+    }
+
+    #[test]
+    fn resolution_in_missed_turns_waits_for_its_sending() {
+        let mut rule = RuleState::default();
+        turn(&mut rule, 10, true);
+        rule.alerts.take_due(at(10), RESEND);
+
+        for minute in 1..60 {
+            turn(&mut rule, minute * 60, false);
+        }
+        let due = rule.alerts.take_due(at(3600), RESEND);
+        assert_eq!(due.iter().map(|sending| sending.alert.resolved_at).collect::<Vec<_>>(), [Some(at(60))]);
+    }
+
+    #[test]
+    fn state_that_is_read_late_brings_its_missed_turns_back() {
+        let mut saved = RuleState::default();
+        turn(&mut saved, 10, false);
+
+        let mut running = RuleState::default();
+        turn(&mut running, 90, true);
+        running.continue_from(saved);
+
+        assert_eq!(running.complete_through, Some(at(10)));
+        assert_eq!(running.alerts.active().count(), 1);
     }
 }

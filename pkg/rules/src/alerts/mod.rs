@@ -290,7 +290,8 @@ impl Alerts {
 /// Advances an alert whose series is not in a complete result. Returns false if it is forgotten.
 fn age_missing(alert: &mut Alert, policy: Policy, time: Timestamp) -> bool {
     if let Some(resolved_at) = alert.resolved_at {
-        return time.since(resolved_at) <= RESOLVED_RETENTION;
+        // Turns from history can pass that time before anything is sent.
+        return alert.sent_at.is_none() || time.since(resolved_at) <= RESOLVED_RETENTION;
     }
     let Some(fired_at) = alert.fired_at else { return false };
 

@@ -70,7 +70,7 @@ impl<'a> Simulation<'a> {
             Expr::Log(expr) => {
                 arrivals = lines.matches(expr, &(Timestamp::MIN..=Timestamp::MAX), usize::MAX).map_err(failed)?.into();
             }
-            Expr::Metric(expr) if rule.is_rising() => {
+            Expr::Metric(expr) if rule.starts_early(offset) => {
                 let mut times = lines.times_of(expr).map_err(failed)?;
                 times.retain(|time| *time <= turn_from(*time, interval).saturating_sub(offset));
                 early_turns = wakeups(&times);

@@ -61,6 +61,17 @@ fn rising_rules_fire_between_turns() {
 }
 
 #[test]
+fn early_alerts_are_those_of_the_next_turn() {
+    let divided_burst = "{at: 1m50s, line: error, count: 4, every: 5s}";
+    assert_eq!(firing_at(&rules("interval: 2m,", "expr: 'ERRORS > 3'"), divided_burst, &["2m10s", "4m"]), [""; 0]);
+
+    let line = "{at: 10s, line: error}";
+    assert_eq!(firing_at(&rules("query_offset: 30s,", "expr: 'ERRORS > 0'"), line, &["9s", "10s"]), ["10s"]);
+    let waiting = rules("query_offset: 30s,", "expr: 'ERRORS > 0', for: 30s");
+    assert_eq!(firing_at(&waiting, line, &["1m", "2m"]), ["2m"]);
+}
+
+#[test]
 fn lines_without_a_time_follow_the_previous_one() {
     let lines = input("first, {line: second, count: 2}, {at: 1h, line: third, count: 2, every: 1s}, fourth");
     let count = |time: &str, value: u32| {

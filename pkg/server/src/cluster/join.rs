@@ -69,6 +69,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         zone: me.zone.clone(),
         version: me.version.clone(),
         max_block_version: me.max_block_version,
+        has_ruler: me.has_ruler,
         http: me.http.clone(),
         grpc: me.grpc,
         gossip_listen: options.gossip_listen,

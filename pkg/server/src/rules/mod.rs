@@ -203,10 +203,11 @@ fn audit(app: &App, caller: &Caller, event: &str, scope: &Scope, names: &[(&str,
     access.audit.record(event, caller.credential(), &fields)
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
 fn api_error(error: Error) -> ApiError {
     let status = match &error {
         // Grafana and lokitool expect these statuses of Loki.
-        Error::Folder { operation: "GetRuleGroup" } | Error::Invalid(_) => StatusCode::BAD_REQUEST,
+        Error::GroupInFolder | Error::Invalid(_) => StatusCode::BAD_REQUEST,
         Error::Folder { .. } | Error::ReadOnly(_) | Error::Unreadable { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         Error::NoGroup | Error::NoNamespace | Error::NoRule(_) => StatusCode::NOT_FOUND,
         Error::OtherRole => StatusCode::FORBIDDEN,

@@ -15,6 +15,8 @@ pub struct FileListing {
     pub files: Vec<(PathBuf, Metadata)>,
     /// The paths that cannot be examined.
     pub errors: Vec<(PathBuf, io::Error)>,
+    /// The links whose target is missing.
+    pub broken_links: Vec<PathBuf>,
 }
 
 /// Lists the files of a path, a folder or a pattern, as a source does.
@@ -24,7 +26,7 @@ pub struct FileListing {
 pub fn list_files(text: &str, excludes: &[String]) -> Result<FileListing, Error> {
     let pattern = Pattern::parse(text, excludes).map_err(|what| Error::Usage(format!("{text}: {what}")))?;
     let listing = pattern.list();
-    Ok(FileListing { files: listing.files, errors: listing.errors })
+    Ok(FileListing { files: listing.files, errors: listing.errors, broken_links: listing.broken_links })
 }
 
 /// Returns true if content with this beginning is no text.

@@ -35,6 +35,8 @@ pub(crate) struct Pattern {
 pub(super) struct Listing {
     pub(super) files: Vec<(PathBuf, Metadata)>,
     pub(super) errors: Vec<(PathBuf, io::Error)>,
+    /// Selected links whose target is missing.
+    pub(super) broken_links: Vec<PathBuf>,
     /// The folders above the current entry, because links may form a cycle.
     ancestors: Vec<(u64, u64)>,
     entries: usize,
@@ -173,10 +175,10 @@ impl Pattern {
             Ok(_) if depth == 0 => Err(io::Error::other("it is not a file or folder")),
             other => other.map(drop),
         };
-        if let Err(error) = result
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            listing.errors.push((path, error));
+        match result {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => listing.errors.push((path, error)),
+            Err(_) if is_selected && path.is_symlink() => listing.broken_links.push(path),
+            _ => {}
         }
     }
 

@@ -115,6 +115,7 @@ fn local(name: &str, seeds: Vec<String>) -> MembershipConfig {
         zone: ingester.zone,
         version: ingester.version,
         max_block_version: ingester.max_block_version,
+        has_ruler: ingester.has_ruler,
         http: ingester.http,
         grpc: ingester.grpc,
         gossip_listen: ([127, 0, 0, 1], 0).into(),

@@ -28,6 +28,7 @@ fn config(node: usize, seeds: &[usize]) -> MembershipConfig {
         zone: Some(format!("z{}", node % 3)),
         version: "0.1.0".to_owned(),
         max_block_version: 2,
+        has_ruler: false,
         http: format!("http://node-{node}:3100"),
         grpc: ([10, 1, 0, 1], 9095).into(),
         gossip_listen: address(node),

@@ -18,6 +18,14 @@ fn refusals_name_position_key_and_remedy() {
 }
 
 #[test]
+fn key_that_has_swallowed_its_value_is_not_quoted() {
+    let LoadedConfig { warnings, .. } = load_with("ruler: {receivers: [{name: b, slack_url:http://chat/hush}]}", &[]);
+
+    let text = warnings.join("\n");
+    assert!(text.contains("slack_url…") && !text.contains("hush"), "{text}");
+}
+
+#[test]
 fn unusable_settings_are_refusals() {
     let of_clients = [
         ("url: 'http://m', sigv4: {region: eu}", "clients.a.sigv4: it is not supported"),
@@ -29,6 +37,7 @@ fn unusable_settings_are_refusals() {
         ("url: 'http://m', basic_auth: {password: '${UNSET}'}", "does not set UNSET"),
         ("url: 'http://m', tls_config: {cert_file: a}", "cert_file and key_file"),
         ("url: 'http://m', headers: {a b: hush}", "no name of a header"),
+        ("url: 'http://m', headers: {'Authorization: Bearer hush': x}", "\"Authorization…\" is no name"),
         ("url: 'http://m', write_relabel_configs: [{regex: '('}]", "rule 1"),
         ("url: 'ftp://a:hush@m'", "clients.a.url: it is no address"),
         ("remote_timeout: 1s", "it has no url"),

@@ -158,7 +158,8 @@ impl SlidingWindow {
 
     /// Returns the series at the current step, each with one value.
     ///
-    /// # Errors Returns an error if counted lines have an error.
+    /// # Errors
+    /// Counted lines have an error.
     pub fn series(&mut self) -> Result<Vec<Series>, PipelineError> {
         let query = self.runner.query();
         let window = Window::new(query, &self.grid, self.step);
