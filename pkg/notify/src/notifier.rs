@@ -89,8 +89,8 @@ impl Notifier {
         all.receivers.iter().any(|one| receiver::is_match(one, tenant, &labels))
     }
 
-    /// Returns the receivers that take only some alerts of a tenant, each with the labels that a rule
-    /// has to add.
+    /// Returns the receivers that take only some alerts of a tenant, each with the labels that a
+    /// rule has to add.
     pub fn needed_labels(&self, tenant: &TenantId) -> BTreeMap<String, BTreeMap<String, String>> {
         let all = (self.context.destinations)(tenant);
         let given = with_external_labels(&BTreeMap::new(), &all);

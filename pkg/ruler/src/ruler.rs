@@ -171,7 +171,8 @@ impl Ruler {
     /// Returns one group.
     ///
     /// # Errors
-    /// [`Error::NoGroup`]; [`Error::GroupInFolder`], by which Grafana knows that it cannot edit rules.
+    /// [`Error::NoGroup`]; [`Error::GroupInFolder`], by which Grafana knows that it cannot edit
+    /// rules.
     pub async fn group(&self, scope: &Scope, namespace: &str, name: &str) -> Result<Arc<RuleGroup>, Error> {
         if matches!(self.source, Source::Folder(_)) {
             return Err(Error::GroupInFolder);

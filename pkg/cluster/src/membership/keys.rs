@@ -154,7 +154,7 @@ mod tests {
     fn member_with_a_missing_or_invalid_value_is_ignored() {
         let values: BTreeMap<_, _> = encode(&member("a", Role::All, None, &[1])).into_iter().collect();
         assert!(parse_values("a", &values).is_some());
-        for key in values.keys().filter(|key| ![PROTOCOL, MAX_BLOCK_VERSION].contains(&key.as_str())) {
+        for key in values.keys().filter(|key| ![PROTOCOL, MAX_BLOCK_VERSION, RULER].contains(&key.as_str())) {
             let mut incomplete = values.clone();
             incomplete.remove(key);
             assert_eq!(parse_values("a", &incomplete), None, "without {key}");

@@ -88,7 +88,8 @@ pub(crate) async fn run(ruler: Arc<Ruler>, id: GroupId, mut orders: watch::Recei
         };
 
         let mut task = GroupTask::new(Context::new(Arc::clone(&ruler), id.clone(), group), &mut lease, state);
-        // The earlier inputs end after the new ones have begun, so unchanged rules keep their windows.
+        // The earlier inputs end after the new ones have begun, so unchanged rules keep their
+        // windows.
         let opened = Inputs::open(&task.context, &mut task.rules).await;
         task.run(inputs.insert(opened), &mut orders).await;
         state = task.state();

@@ -33,7 +33,8 @@ const LOSS_SHOWN: Duration = Duration::from_mins(5);
 /// Time in which agents send the lines that they have kept during an outage of this process.
 const AGENT_GRACE: Duration = Duration::from_mins(2);
 
-/// Turns for which missed ones may be incomplete although the present is not. Then they are skipped.
+/// Turns for which missed ones may be incomplete although the present is not. Then they are
+/// skipped.
 const MAX_REPLAY_ATTEMPTS: u32 = 10;
 
 /// Time for which an alert waits for its lines, out of turn and at a turn.

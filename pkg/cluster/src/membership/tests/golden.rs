@@ -53,7 +53,9 @@ fn gossip_keys_match_the_release() {
     let member = ingester();
     let mut sent = keys::encode(&member);
     // The release ignores keys that it does not know.
-    sent.retain(|(key, value)| !matches!((key.as_str(), value.as_str()), ("protocol" | "max_block_version", "1")));
+    sent.retain(|(key, value)| {
+        !matches!((key.as_str(), value.as_str()), ("protocol" | "max_block_version", "1") | ("ruler", "false"))
+    });
     assert_eq!(sent, released.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let get = |key: &str| released.iter().find(|(name, _)| *name == key).map(|(_, value)| *value);
     assert_eq!(keys::parse((&member.name, member.generation, member.gossip), get), Some(member));
