@@ -33,16 +33,21 @@ async fn restricted_role_has_only_its_own_groups() {
     assert_eq!(names(&holder(&server, "read")).await, ["own", "secret"]);
     assert!(!support.get(GROUPS).await.text().contains("secret"));
     assert_refused(&support.get(&format!("{GROUPS}/tests/secret")).await, 404, "group does not exist");
-    assert_refused(&support.send("DELETE", &format!("{GROUPS}/tests/secret"), &[], "").await, 404, "does not exist");
+    assert_refused(
+        &support.send("DELETE", &format!("{GROUPS}/tests/secret"), &[], "").await,
+        404,
+        "group does not exist",
+    );
     assert_refused(
         &support.send("POST", "/api/v1/rules/mute?name=secret&for=1h", &[], "").await,
         404,
-        "no alerting rule",
+        r#"no alerting rule is named "secret"; `tailwater rules list` shows the names"#,
     );
     let post =
         async |client: &Client| client.send("POST", &format!("{GROUPS}/tests"), &[], group("secret").to_string()).await;
-    assert_refused(&post(&support).await, 403, "choose another");
-    assert_refused(&post(&holder(&server, "blind")).await, 403, "may not read");
+    assert_refused(&post(&support).await, 403, "this role may not use the name of that group; choose another one");
+    let refused = post(&holder(&server, "blind")).await;
+    assert!(refused.status == 403 && refused.text().contains("may not read"), "{}", refused.text());
 
     let empty = json!({"status": "success", "data": {"groups": []}});
     assert_eq!(holder(&server, "push").get(STATUS_PATH).await.json(), empty);

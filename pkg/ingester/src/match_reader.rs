@@ -56,8 +56,8 @@ pub(crate) struct MatchReader {
     scan: Option<BatchScan>,
     text: Vec<u8>,
     lines: Vec<MatchedLine>,
-    /// `None` unless [`MatchReader::note_backfill`] was called.
-    backfill: Option<SkippedBackfill>,
+    /// `None` unless [`MatchReader::note_backfill`] was called. Boxed, so that tails stay small.
+    backfill: Option<Box<SkippedBackfill>>,
 }
 
 /// A position in the log, with the counts needed to continue from there.
@@ -129,12 +129,12 @@ impl MatchReader {
 
     /// Makes the reader note the backfill of selected streams that it skips.
     pub(crate) fn note_backfill(&mut self) {
-        self.backfill = Some(SkippedBackfill::default());
+        self.backfill = Some(Box::default());
     }
 
     /// Returns the noted backfill.
     pub(crate) fn into_backfill(self) -> SkippedBackfill {
-        self.backfill.unwrap_or_default()
+        *self.backfill.unwrap_or_default()
     }
 
     /// Position up to which all matching lines have been returned.

@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use serde_json::json;
 use tailwater_golang::duration::parse_prometheus;
+use tailwater_ruler::Scope;
 use tailwater_ruler::status::format_time;
 
 use super::{api_error, audit, ruler, scope};
@@ -27,12 +28,13 @@ pub(crate) async fn set(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Response, ApiError> {
+    let scope = scope(&app, &caller, &headers)?;
     let form = Form::parse(b"", uri.query().unwrap_or_default()).map_err(ApiError::bad_request)?;
     let text = form.get("for");
     let duration = parse_prometheus(text).ok().filter(|duration| !duration.is_zero() && *duration <= MAX_DURATION);
     let invalid = || ApiError::bad_request(format!("for has {text:?}; write a duration of up to a year, such as 2h"));
 
-    change(&app, &caller, &headers, form.get("name"), Some(duration.ok_or_else(invalid)?)).await
+    change(&app, &caller, &scope, form.get("name"), Some(duration.ok_or_else(invalid)?)).await
 }
 
 /// `DELETE`
@@ -42,24 +44,24 @@ pub(crate) async fn end(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Response, ApiError> {
+    let scope = scope(&app, &caller, &headers)?;
     let form = Form::parse(b"", uri.query().unwrap_or_default()).map_err(ApiError::bad_request)?;
-    change(&app, &caller, &headers, form.get("name"), None).await
+    change(&app, &caller, &scope, form.get("name"), None).await
 }
 
 async fn change(
     app: &App,
     caller: &Caller,
-    headers: &HeaderMap,
+    scope: &Scope,
     name: &str,
     duration: Option<Duration>,
 ) -> Result<Response, ApiError> {
     let ruler = ruler(app)?;
-    let scope = scope(app, caller, headers)?;
     let until = duration.map(|duration| app.clock.now().saturating_add(duration));
 
     let event = if until.is_some() { "rules.muted" } else { "rules.unmuted" };
-    audit(app, caller, event, &scope, &[("rule", Audit::typed(name)), ("until", until.map(format_time).into())])?;
-    ruler.mute(&scope, name, until).await.map_err(api_error)?;
+    audit(app, caller, event, scope, &[("rule", Audit::typed(name)), ("until", until.map(format_time).into())])?;
+    ruler.mute(scope, name, until).await.map_err(api_error)?;
 
     let data = json!({"name": name, "mutedUntil": until.map(format_time)});
     Ok(response::ok("application/json", json!({"status": "success", "data": data}).to_string()))
