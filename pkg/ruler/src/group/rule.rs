@@ -135,6 +135,8 @@ impl RuleRun {
         };
 
         if !matches!(outcome, Err(Failure::Incomplete(_))) {
+            // Missed turns are evaluated only after a saved one.
+            self.has_changed |= self.state.complete_through.is_none();
             self.state.complete_through = self.state.complete_through.max(Some(time));
         }
         self.finish_turn(context, time, outcome);
