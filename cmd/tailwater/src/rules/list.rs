@@ -107,12 +107,17 @@ fn warn_of_failure(screen: Screen, rule: &Value) {
 
 fn rule_row(group: &Value, rule: &Value) -> Vec<String> {
     let is_recording = rule["type"] == "recording";
+    let state = match (is_recording, rule["health"] == "err") {
+        (true, true) => "failing",
+        (true, false) => "recording",
+        (false, _) => text(&rule["state"]),
+    };
 
     vec![
         text(&group["file"]).to_owned(),
         text(&group["name"]).to_owned(),
         text(&rule["name"]).to_owned(),
-        if is_recording { "recording" } else { text(&rule["state"]) }.to_owned(),
+        state.to_owned(),
         if is_recording { "-".to_owned() } else { items(&rule["alerts"]).len().to_string() },
         rule["mutedUntil"].as_str().map_or_else(|| "-".to_owned(), whole_seconds),
         problem(rule),
@@ -148,7 +153,7 @@ fn alert_row(rule: &Value, alert: &Value) -> Vec<String> {
     ]
 }
 
-fn whole_seconds(time: &str) -> String {
+pub(super) fn whole_seconds(time: &str) -> String {
     time.parse::<jiff::Timestamp>().map_or_else(|_| time.to_owned(), |time| format!("{time:.0}"))
 }
 

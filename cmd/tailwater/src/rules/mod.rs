@@ -130,12 +130,12 @@ pub(crate) async fn run(args: RulesArgs) -> Result<(), Error> {
         Action::Delete { namespace, group, server } => delete(Api::new(&server)?, &namespace, group.as_deref()).await,
         Action::Mute { name, duration, server } => {
             let end = Api::new(&server)?.mute(&name, duration).await?;
-            print_status(&escape::one_line(&format!("{name} is muted until {end}")));
+            print_status(&escape::one_line(&format!("{name} is muted until {}", list::whole_seconds(&end))));
             Ok(())
         }
         Action::Unmute { name, server } => {
             Api::new(&server)?.unmute(&name).await?;
-            print_status(&escape::one_line(&format!("{name} is not muted")));
+            print_status(&escape::one_line(&format!("{name} is unmuted")));
             Ok(())
         }
     }

@@ -353,7 +353,7 @@ impl RuleRun {
         // The error is left out of the log, because it may quote lines.
         if was_healthy && self.last_turn.error.is_some() && !self.last_turn.is_incomplete {
             let rule = &self.state.name;
-            tracing::warn!(tenant = %context.id.tenant, rule, "a rule fails; `tailwater rules list` shows the reason");
+            tracing::warn!(tenant = %context.id.tenant, rule, "a rule fails; `tailwater rules list` shows the reason while it does");
         }
 
         let instances = self.last_turn.error.iter().map(|error| self.failing_instance(context, error)).collect();

@@ -139,7 +139,7 @@ export class BacktestView {
     const extreme = formatValue(isLow ? Math.min(...values) : Math.max(...values), unit);
     const detail = history.series.length
       ? `The ${isLow ? 'lowest' : 'highest'} value was ${extreme}.`
-      : 'No line matches.';
+      : 'No line matches, unless it has come since the last turn.';
     const title = history.warning
       ? `No firing was found in ${spanName(span)}.`
       : `Would not have fired in ${spanName(span)}.`;
