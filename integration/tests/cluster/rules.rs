@@ -7,6 +7,8 @@ use serde_json::json;
 use tailwater_integration::cluster::Cluster;
 use tailwater_integration::cluster_load::{ClusterLoad, ClusterLoadOptions};
 use tailwater_integration::prometheus::Engine;
+use tailwater_integration::push::rfc3339;
+use tailwater_integration::read::metric;
 use tailwater_integration::rules::{Sink, post_group, states, wait_for};
 use tailwater_integration::{Batch, Client, eventually, now_ns};
 
@@ -15,8 +17,8 @@ use crate::{S3_SERVER, finish, flush, shared};
 /// Groups, each with an alert for its own incident. Both queriers own some, nearly always.
 const GROUPS: usize = 8;
 
-/// Time after which a member has saved that its notifications are delivered.
-const DELIVERY_TIME: Duration = Duration::from_secs(24);
+/// Time after which a member has saved that its notifications are delivered, also after a failure.
+const SAVE_TIME: Duration = Duration::from_secs(20);
 
 fn incidents(number: usize) -> String {
     format!(r#"sum by (incident) (count_over_time({{app="planted", group="{number}"}}[1h]))"#)
@@ -34,12 +36,30 @@ async fn wait_for_incident(sink: &Sink, incident: &str) {
     eventually(&format!("the alerts of the incident {incident}"), async || (0..GROUPS).all(has_it)).await;
 }
 
-/// Waits until all rules are healthy on exactly these members.
-async fn wait_for_owners(client: &Client, members: &[&str]) {
+/// Waits until each group runs on one of these members only, and has had further healthy turns. A
+/// member that was paused shows its old states at first, and a group that moves reads the store.
+async fn wait_for_owners(cluster: &Cluster, members: &[&str]) {
+    let client = cluster.tenant("i0", "a");
+    let mut settled_turn = None;
+
     eventually(&format!("healthy rules on {members:?}"), async || {
-        let states = states(client).await;
+        let mut running = 0.0;
+        for member in members {
+            running += metric(&cluster.tenant(member, "a"), "tailwater_ruler_groups").await.unwrap_or_default();
+        }
+
+        let states = states(&client).await;
         let owners: BTreeSet<&str> = states.values().filter_map(|rule| rule["member"].as_str()).collect();
-        states.values().all(|rule| rule["health"] == "ok") && owners.iter().eq(members)
+        if running as usize != GROUPS
+            || !owners.iter().eq(members)
+            || states.values().any(|rule| rule["health"] != "ok")
+        {
+            settled_turn = None;
+            return false;
+        }
+
+        let settled_turn = settled_turn.get_or_insert_with(|| rfc3339(now_ns() + 2_000_000_000));
+        states.values().all(|rule| rule["lastEvaluation"].as_str() > Some(settled_turn.as_str()))
     })
     .await;
 }
@@ -72,7 +92,7 @@ async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
         ]);
         post_group(&client, &json!({"name": format!("g{number}"), "interval": "2s", "rules": rules})).await;
     }
-    wait_for_owners(&client, &["q0", "q1"]).await;
+    wait_for_owners(&cluster, &["q0", "q1"]).await;
 
     // Only i1 has these lines, so they are missing while it is dead.
     plant(&cluster.tenant("i1", "a"), "first").await;
@@ -82,30 +102,29 @@ async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
     wait_for(&client, "Incident0", "incomplete", true).await;
     plant(&client, "without-ingester").await;
     wait_for_incident(&sink, "without-ingester").await;
-    let last_change = tokio::time::Instant::now();
     cluster.run("i1").await;
-    wait_for_owners(&client, &["q0", "q1"]).await;
+    wait_for_owners(&cluster, &["q0", "q1"]).await;
     flush(&client).await;
 
-    // A crash soon after a notification may repeat it.
-    tokio::time::sleep_until(last_change + DELIVERY_TIME).await;
     cluster.pause("q1").await;
     plant(&client, "during-pause").await;
     wait_for_incident(&sink, "during-pause").await;
-    wait_for_owners(&client, &["q0"]).await;
+    wait_for_owners(&cluster, &["q0"]).await;
     cluster.resume("q1").await;
-    wait_for_owners(&client, &["q0", "q1"]).await;
+    wait_for_owners(&cluster, &["q0", "q1"]).await;
 
     cluster.store().set_fault("down").await;
     plant(&client, "without-store").await;
     wait_for_incident(&sink, "without-store").await;
     cluster.store().set_fault("ok").await;
 
-    tokio::time::sleep(DELIVERY_TIME).await;
+    // A crash before the state is saved may repeat a notification.
+    tokio::time::sleep(SAVE_TIME).await;
+    wait_for_owners(&cluster, &["q0", "q1"]).await;
     cluster.kill("q0").await;
     plant(&client, "without-owner").await;
     wait_for_incident(&sink, "without-owner").await;
-    wait_for_owners(&client, &["q1"]).await;
+    wait_for_owners(&cluster, &["q1"]).await;
 
     let end = now_ns() as f64 / 1e9;
     for number in 0..GROUPS {
@@ -113,7 +132,7 @@ async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
         let rule = format!("Incident{number}");
         let messages: Vec<_> =
             sink.bodies("/hook").into_iter().filter(|body| body["commonLabels"]["alertname"] == rule).collect();
-        assert_eq!(messages.len(), 5, "{messages:#?}");
+        assert_eq!(messages.len(), 5, "{}", json!(messages));
 
         let alerts = sink.alerts(&rule);
         let starts: BTreeSet<String> =

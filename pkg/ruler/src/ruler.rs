@@ -46,7 +46,7 @@ impl Scope {
     }
 }
 
-/// See the [crate](crate).
+/// See the [crate].
 pub struct Ruler {
     pub(crate) config: Config,
     pub(crate) environment: Environment,

@@ -158,7 +158,12 @@ impl RuleRun {
         }
 
         let vector = vector_at(value, 0);
-        let fetch = Fetch { turn: time, fresh_since: time, timeout: EVIDENCE_TIMEOUT };
+        // A group that is behind keeps the lines that it has, so that it can catch up.
+        let fetch = if context.now().since(time) > context.interval {
+            Fetch { turn: time, fresh_since: Timestamp::MIN, timeout: EARLY_EVIDENCE_TIMEOUT }
+        } else {
+            Fetch { turn: time, fresh_since: time, timeout: EVIDENCE_TIMEOUT }
+        };
         let caught_up = if warnings.is_empty() { self.replay(context, time).await } else { Err(warnings.join("; ")) };
         let Err(reason) = caught_up else { return self.apply_complete(context, vector, fetch).await };
 
