@@ -64,6 +64,16 @@ async fn wait_for_owners(cluster: &Cluster, members: &[&str]) {
     .await;
 }
 
+/// Waits until all recorded series have reached the present.
+async fn wait_for_samples(prometheus: &Engine) {
+    let now = now_ns() as f64 / 1e9;
+    for number in 0..GROUPS {
+        let name = format!("planted{number}");
+        let has_new = async || prometheus.samples(&name).await.last().is_some_and(|(time, _)| *time > now);
+        eventually("the last samples", has_new).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
     let Some(prometheus) = Engine::prometheus("incidents_fire_once_through_kills_pauses_and_an_outage").await else {
@@ -110,6 +120,7 @@ async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
     plant(&client, "during-pause").await;
     wait_for_incident(&sink, "during-pause").await;
     wait_for_owners(&cluster, &["q0"]).await;
+    wait_for_samples(&prometheus).await;
     cluster.resume("q1").await;
     wait_for_owners(&cluster, &["q0", "q1"]).await;
 
@@ -126,7 +137,7 @@ async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
     wait_for_incident(&sink, "without-owner").await;
     wait_for_owners(&cluster, &["q1"]).await;
 
-    let end = now_ns() as f64 / 1e9;
+    wait_for_samples(&prometheus).await;
     for number in 0..GROUPS {
         // Each message has all firing alerts of its rule, and must be caused by a new one.
         let rule = format!("Incident{number}");
@@ -139,12 +150,7 @@ async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
             alerts.iter().map(|alert| format!("{} {}", alert["labels"], alert["startsAt"])).collect();
         assert!(starts.len() == 5 && alerts.iter().all(|alert| alert["status"] == "firing"), "{alerts:#?}");
 
-        let name = format!("planted{number}");
-        eventually("the last samples", async || {
-            prometheus.samples(&name).await.last().is_some_and(|(time, _)| *time > end)
-        })
-        .await;
-        let samples = prometheus.samples(&name).await;
+        let samples = prometheus.samples(&format!("planted{number}")).await;
         assert!(
             samples.array_windows().all(|[(a, before), (b, after)]| b - a == 2.0 && before <= after),
             "{samples:?}"

@@ -123,7 +123,11 @@ impl Lease {
         match (is_first, is_own) {
             (true, _) => Some(self.take_over(document)),
             (false, true) => None,
-            (false, false) => Some(document.state),
+            (false, false) => {
+                let mut state = document.state;
+                state.repeat_last_samples();
+                Some(state)
+            }
         }
     }
 
