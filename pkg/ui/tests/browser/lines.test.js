@@ -128,7 +128,8 @@ test('hostile lines and labels stay text', async (t) => {
     .context()
     .on(
       'request',
-      (request) => /^\/(ui|loki|prometheus)\//.test(new URL(request.url()).pathname) || tab.problems.push(request.url()),
+      (request) =>
+        /^\/(ui|loki|prometheus)\//.test(new URL(request.url()).pathname) || tab.problems.push(request.url()),
     );
   const isHarmless = async () => {
     assert.equal(
