@@ -36,7 +36,7 @@ impl Loss {
             Self::Full => "its queue is full",
             Self::Expired => "they have waited for a day",
             Self::Refused => "it refuses them",
-            Self::Removed => "it is no longer a destination",
+            Self::Removed => "it is not in the settings",
             Self::Stopped => "the server stops and cannot save them",
         }
     }

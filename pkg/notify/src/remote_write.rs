@@ -29,7 +29,7 @@ use crate::settings::{Destinations, RemoteWrite, SecretSource};
 /// The least bound of a queue. In Prometheus, `capacity` is a buffer in front of a log on disk, so
 /// the values in people's files are too low for the only place in which samples wait.
 const MIN_CAPACITY: usize = 500_000;
-/// Samples wait no longer for others, so that they leave before they would have to be saved.
+/// Longest wait of samples for others, so that they leave before they would have to be saved.
 const MAX_BATCH_WAIT: Duration = Duration::from_millis(250);
 /// A chunk or a request takes no further samples above this size before compression.
 const MAX_BATCH_BYTES: usize = 4 << 20;

@@ -20,7 +20,7 @@ use crate::definitions::{Definitions, GroupId};
 use crate::group::{self, Order};
 use crate::members::owner_of;
 
-/// Time between searches for the states of groups that no longer exist.
+/// Time between searches for the states of removed groups.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Time before the first search, in which the members find each other.

@@ -309,7 +309,7 @@ impl Aggregation {
     }
 
     fn restart(&mut self, positions: Positions, limits: &Limits, now: Instant) {
-        // A queued window keeps its delay, and turns wait no longer for it than before.
+        // A queued window keeps its delay, and the time for which turns wait for it.
         let not_before = if let Load::Queued { not_before, .. } = self.load {
             not_before
         } else {

@@ -6,7 +6,7 @@
 //! * A log has at most one read in flight. A slow log delays no other.
 //! * A log that is listed later and has no blocks is read from its beginning. Any other is read
 //!   from its head, because loads may have read its blocks as those of a log without an owner.
-//! * A log that is no longer listed is read to its end. Its lines count as missed if that fails, or
+//! * A log that leaves the list is read to its end. Its lines count as missed if that fails, or
 //!   if they are not in blocks.
 
 use std::sync::Arc;

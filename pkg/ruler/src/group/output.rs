@@ -99,7 +99,7 @@ pub(super) fn series_of_alerts(alerts: &Alerts) -> Vector {
     vector
 }
 
-/// Resolves the alerts and ends the series of a rule that no longer exists.
+/// Resolves the alerts and ends the series of a removed rule.
 pub(super) fn retire(context: &Context, mut state: RuleState) {
     let now = context.now();
     for alerts in [&mut state.alerts, &mut state.failure] {
