@@ -154,6 +154,25 @@ async fn check_reads_tenant_folders_and_config_maps() {
 }
 
 #[tokio::test]
+async fn check_warns_of_files_that_a_server_ignores() {
+    let project = Project::new();
+    for name in ["rules/stray.yaml", "rules/team-a/shop.yaml", "rules/team-a/old/deep.yaml", "flat/shop.yaml"] {
+        project.write(name, SHOP);
+    }
+
+    for folder in ["rules", "./rules/"] {
+        let run = project.run(&["check", "--strict", folder, "flat"]).await;
+        let mut places: Vec<_> = run.out.lines().filter_map(|line| line.split(": warning: ").next()).collect();
+        places.sort_unstable();
+        assert_eq!(places, ["rules/stray.yaml", "rules/team-a/old/deep.yaml"]);
+        assert!(run.code == 1 && run.out.lines().all(|line| line.ends_with(" [misplaced]")), "{run:?}");
+    }
+
+    project.ok(&["check", "--strict", "--ignore", "misplaced", "rules"]).await;
+    project.ok(&["check", "--strict", "rules/stray.yaml", "rules/team-a/shop.yaml"]).await;
+}
+
+#[tokio::test]
 async fn test_finds_rules_beside_its_file_and_shows_differences() {
     let project = Project::new();
     let test = "rule_files: ['../rules/*.yaml']

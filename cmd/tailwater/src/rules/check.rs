@@ -11,6 +11,7 @@ use tailwater_rules::Problem;
 use tailwater_rules::lint::{self, Check, Severity};
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::{Screen, escape, print_status};
+use tailwater_yaml::Position;
 
 use super::files::{self, Loaded};
 use super::{IntervalArgs, ReportFormat, conclude, print_json};
@@ -23,6 +24,9 @@ Examples:
   tailwater rules check --strict --ignore loki rules/  in CI, for rules that only Tailwater runs
 
 Exit codes: 0 no errors, 1 errors, or warnings with --strict, 2 bad usage.";
+
+/// The number of names in `TENANT/FILE`.
+const TENANT_FILE_DEPTH: usize = 2;
 
 /// Find mistakes in files of rules, without a server
 #[derive(Args, Debug)]
@@ -55,7 +59,11 @@ struct Row<'a> {
 
 pub(super) fn run(args: &CheckArgs) -> Result<(), Error> {
     let loaded = files::load(&args.paths)?;
-    let rows: Vec<_> = loaded.iter().flat_map(|file| rows_of(file, args)).collect();
+    let mut rows: Vec<_> = loaded.iter().flat_map(|file| rows_of(file, args)).collect();
+    for folder in args.paths.iter().filter(|path| path.is_dir()) {
+        rows.extend(misplaced_files(folder, &loaded));
+    }
+    rows.retain(|row| row.check.is_none_or(|check| !args.ignore.iter().any(|name| name == check.name())));
 
     let count = |severity| rows.iter().filter(|row| row.severity == severity).count() as u64;
     let errors = count(Severity::Error);
@@ -98,10 +106,41 @@ fn rows_of<'a>(file: &'a Loaded, args: &CheckArgs) -> Vec<Row<'a>> {
         Ok(rules) => lint::check(rules, args.interval.evaluation_interval)
             .into_iter()
             .chain(file.emptiness.clone())
-            .filter(|finding| !args.ignore.iter().any(|name| name == finding.check.name()))
             .map(|found| Row { path, problem: found.problem, severity: found.severity, check: Some(found.check) })
             .collect(),
     }
+}
+
+/// Warns of the files that a server skips in a folder, because they are not at `TENANT/FILE`. A
+/// folder without any file at such a place is not taken for that of a server.
+fn misplaced_files<'a>(folder: &Path, loaded: &'a [Loaded]) -> Vec<Row<'a>> {
+    if !loaded.iter().any(|file| depth_in(folder, &file.path) == Some(TENANT_FILE_DEPTH)) {
+        return Vec::new();
+    }
+
+    let mut rows = Vec::new();
+    for file in loaded {
+        let advice = match depth_in(folder, &file.path) {
+            None | Some(TENANT_FILE_DEPTH) => continue,
+            Some(1) => "move it into the folder of its tenant, which is `fake` if there are no tenants",
+            Some(_) => "move it up into the folder of its tenant",
+        };
+
+        let message = format!("a server whose folder of rules is {} ignores this file; {advice}", folder.display());
+        let problem = Problem { position: Position::default(), message };
+        rows.push(Row { path: &file.path, problem, severity: Severity::Warning, check: Some(Check::Misplaced) });
+    }
+    rows
+}
+
+/// Returns the number of names that lead from a folder to a file below it.
+fn depth_in(folder: &Path, file: &Path) -> Option<usize> {
+    let folder = std::path::absolute(folder).ok()?;
+    let file = std::path::absolute(file).ok()?;
+    let below = file.strip_prefix(folder).ok()?;
+
+    let is_inside = !below.starts_with("..");
+    is_inside.then_some(below.components().count())
 }
 
 fn as_json(row: &Row<'_>) -> Value {

@@ -38,13 +38,15 @@ pub enum Check {
     RoundedSize,
     /// A part of the file is not read.
     Unread,
+    /// A file lies where a server does not look for rules.
+    Misplaced,
     /// Loki refuses or ignores something.
     Loki,
 }
 
 impl Check {
     /// All checks.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::NeverFires,
         Self::AlwaysFires,
         Self::AlwaysFails,
@@ -55,6 +57,7 @@ impl Check {
         Self::ParserErrors,
         Self::RoundedSize,
         Self::Unread,
+        Self::Misplaced,
         Self::Loki,
     ];
 
@@ -72,6 +75,7 @@ impl Check {
             Self::ParserErrors => "parser-errors",
             Self::RoundedSize => "rounded-size",
             Self::Unread => "unread",
+            Self::Misplaced => "misplaced",
             Self::Loki => "loki",
         }
     }
