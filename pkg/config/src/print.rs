@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use tailwater_model::Limits;
-use tailwater_private::url::hide_secrets;
+use tailwater_private::url::{HIDDEN, hide_secrets};
 
 use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
 use super::{Config, ruler};
@@ -73,8 +73,27 @@ impl Config {
 pub(super) fn without_url_secrets(key: &str, value: Value) -> Value {
     let is_address = key.ends_with("url") || key.ends_with("endpoint");
     match value {
-        Value::String(text) if is_address && text.contains("://") => hide_secrets(&text).into(),
+        Value::String(text) if is_address && text.contains("://") => shown_address(&text).into(),
         other => other,
+    }
+}
+
+/// Returns an address without its secrets. In `http://user:123/abc@host`, the password reads as a
+/// port and a path, so all between a port and a later `@` counts as a secret too.
+pub(super) fn shown_address(address: &str) -> String {
+    let shown = hide_secrets(address);
+    let Some((scheme, rest)) = shown.split_once("://") else { return shown };
+
+    let authority = rest.split('/').next().unwrap_or_default();
+    let has_port = authority.contains(':') && !authority.contains(['@', '[']);
+    if !has_port || !address.contains('@') {
+        return shown;
+    }
+
+    match rest.rsplit_once('@') {
+        Some((_, host)) => format!("{scheme}://{HIDDEN}@{host}"),
+        // The host was hidden as a part of the query.
+        None => format!("{scheme}://{HIDDEN}"),
     }
 }
 

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use http::{HeaderName, HeaderValue, Uri};
 use serde_json::Value;
 use tailwater_private::Secret;
-use tailwater_private::url::{HIDDEN, hide_secrets, without_user};
+use tailwater_private::url::{HIDDEN, without_user};
 use tailwater_relabel::Relabel;
 use tailwater_yaml::Yaml;
 
 use crate::formats::{Text, TextList, ValueFormat};
+use crate::print::shown_address;
 
 /// The host of an address, if requests can be sent to it.
 pub(super) fn host(address: &str) -> Option<String> {
@@ -51,7 +52,7 @@ impl ValueFormat for Address {
     }
 
     fn to_json(value: &Secret) -> Value {
-        hide_secrets(value.reveal()).into()
+        shown_address(value.reveal()).into()
     }
 }
 
@@ -81,7 +82,7 @@ impl ValueFormat for Addresses {
     }
 
     fn to_json(value: &Vec<Secret>) -> Value {
-        value.iter().map(|url| hide_secrets(url.reveal())).collect::<Vec<_>>().join(",").into()
+        value.iter().map(|url| shown_address(url.reveal())).collect::<Vec<_>>().join(",").into()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-use tailwater_private::url::{HIDDEN, hide_secrets};
+use tailwater_private::url::HIDDEN;
 use tailwater_store::objects::BucketOptions;
 
 use super::destinations::{ClientConfig, ReceiverConfig};
@@ -11,7 +11,7 @@ use super::keys::{ALERTMANAGER, CLIENT, CLIENTS, FOLDER, RECEIVER, RECEIVERS, RU
 use super::keys::{TENANT_ALERTMANAGER, TENANT_CLIENTS};
 use super::{RuleStorage, RulerConfig, TenantConfig};
 use crate::formats::{FilePath, ValueFormat};
-use crate::print::{insert, without_url_secrets};
+use crate::print::{insert, shown_address, without_url_secrets};
 
 /// All settings but the overrides, by path. Keys of a store appear only if it is in use.
 pub(crate) fn printed(ruler: &RulerConfig) -> BTreeMap<String, Value> {
@@ -107,7 +107,7 @@ fn bucket(url: &str, options: &BucketOptions) -> Vec<(&'static str, String)> {
         ("backend", backend.to_owned()),
         (key, name.to_owned()),
         ("storage_prefix", prefix.to_owned()),
-        ("s3.endpoint", options.endpoint.as_deref().map(hide_secrets).unwrap_or_default()),
+        ("s3.endpoint", options.endpoint.as_deref().map(shown_address).unwrap_or_default()),
         ("s3.region", options.region.clone().unwrap_or_default()),
         ("s3.access_key_id", options.access_key_id.clone().unwrap_or_default()),
         ("s3.secret_access_key", if options.secret_access_key.is_some() { HIDDEN } else { "" }.to_owned()),

@@ -187,3 +187,19 @@ proptest! {
         prop_assert_eq!(config, Config::default());
     }
 }
+
+#[test]
+fn password_that_reads_as_a_port_is_not_printed() {
+    for (address, expected) in [
+        ("http://user:123/abc@host/", "http://********@host/"),
+        ("http://user:123/a?bc@host/", "http://********"),
+        ("http://host:123/abc", "http://host:123/abc"),
+        ("http://[::1]:123/a@b", "http://[::1]:123/a@b"),
+    ] {
+        let alertmanager = load(&format!("ruler: {{alertmanager_url: '{address}'}}")).ruler;
+        assert_eq!(crate::ruler::printed(&alertmanager)["ruler.alertmanager_url"], expected);
+
+        let writer = load(&client(&format!("url: '{address}'"))).ruler;
+        assert_eq!(crate::ruler::printed(&writer)["ruler.remote_write.clients"]["a"]["url"], expected);
+    }
+}
