@@ -197,6 +197,32 @@ test('the backtest has the times of the server', async () => {
   assert.deepEqual(new Set(firings.map((one) => `${one.labels.part} ${one.firedAt} ${one.resolvedAt}`)), resolved);
 });
 
+test('a burst of this moment is in the backtest, and creating its rule fails no request', async (t) => {
+  await server.pushTexts('burst', errors(1, 'usual'), Date.now() - 10 * MINUTE);
+  const tab = await (await Tab.create(browser, t)).follow(server, 'service_name=burst');
+  /** @type {string[]} */
+  const failed = [];
+  tab.page.on('response', (response) => response.status() >= 400 && failed.push(response.url()));
+  await server.pushTexts('burst', errors(9, 'sudden'));
+  await openForm(tab);
+  await fillIn(tab, { Limit: '5', Name: 'Burst' });
+  await tab.sees('.backtest', /^Would have fired once.*up to 9/);
+  await tab.click('Create alert');
+  await tab.sees('.rule.open h2', /^Burst$/);
+  assert.deepEqual(failed, []);
+});
+
+test('the value of a recording rule is newer than its curve', async (t) => {
+  const expr = 'sum(count_over_time({service_name="tally"} [1h]))';
+  await postGroup('tally', { name: 'g', interval: '1s', rules: [{ record: 'tally:lines', expr }] });
+  await server.pushTexts('tally', errors(2, 'first'));
+  // The curve of a week has steps of many minutes.
+  const tab = await open(t, 'view=alerts&rule=tally&since=7d');
+  await tab.sees('.rule .now b', /^2$/);
+  await server.pushTexts('tally', errors(3, 'later'));
+  await tab.sees('.rule .now b', /^5$/);
+});
+
 test('keys lead through the worst rules first, and mute one behind a proxy', async (t) => {
   await server.pushTexts('shop', errors(4, 'no stock'));
   const count = 'sum(count_over_time({service_name="shop"} [1h]))';

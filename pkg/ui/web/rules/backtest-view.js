@@ -133,13 +133,13 @@ export class BacktestView {
    * @param {Trial} trial
    * @param {(number | null)[]} points
    */
-  #calm({ history, span, policy, unit, isOnlyBeyond }, points) {
+  #calm({ history, span, policy, unit, countsLines, isOnlyBeyond }, points) {
     const isLow = isFloor(policy.condition);
     const values = points.filter((point) => point !== null);
     const extreme = formatValue(isLow ? Math.min(...values) : Math.max(...values), unit);
     const detail = history.series.length
       ? `The ${isLow ? 'lowest' : 'highest'} value was ${extreme}.`
-      : 'No line matches, unless it has come since the last turn.';
+      : `No line matches${countsLines && !isLow ? '' : ', unless it has come since the last turn'}.`;
     const title = history.warning
       ? `No firing was found in ${spanName(span)}.`
       : `Would not have fired in ${spanName(span)}.`;

@@ -3,6 +3,7 @@
 // Invariants, which are those of the server:
 // * Turns are multiples of the interval.
 // * An alert is pending from the first turn with its series, and fires once `for` has passed.
+// * Without `for`, a count above its limit fires before the turn.
 // * A turn without the series ends a pending alert, and a firing one after `keep_firing_for`.
 
 import { DAY, HOUR, SECOND, toTs } from '../common/time.js';
@@ -15,6 +16,7 @@ import { isBeyond, isFloor } from './expression.js';
 /** @typedef {{ labels: Labels, values: [time: number, value: number][] }} Series */
 /**
  * The values of a query at the turns from `first` to `last`. With a warning, lines may be missing.
+ * A value after `last` is what the coming turn has counted so far.
  * @typedef {{ first: number, last: number, step: number, series: Series[], warning: string }} History
  */
 /** @typedef {{ condition?: Condition, pendingFor: number, keepFiringFor: number }} Policy */
@@ -30,23 +32,27 @@ const MAX_STEPS = 10_800;
  * One range query, or one after another if the turns are too many for it.
  * @param {Api} api
  * @param {string} query
- * @param {{ from: number, to: number, step: number }} range
+ * @param {{ from: number, to: number, step: number, hasComingTurn?: boolean }} range
  * @returns {Promise<History>}
  */
-export async function loadHistory(api, query, { from, to, step }) {
+export async function loadHistory(api, query, { from, to, step, hasComingTurn }) {
   const last = Math.floor(to / step) * step;
   const first = Math.min(Math.ceil(from / step) * step, last);
+  const final = hasComingTurn ? last + step : last;
+  const present = Math.max(to, last + 1);
   /** @type {Map<string, Series>} */
   const found = new Map();
   let warning = '';
-  for (let start = first; start <= last; start += MAX_STEPS * step) {
-    const end = Math.min(last, start + (MAX_STEPS - 1) * step);
+  for (let start = first; start <= final; start += MAX_STEPS * step) {
+    const end = Math.min(final, start + (MAX_STEPS - 1) * step);
     const params = { query, start: toTs(start), end: toTs(end), step: `${step}ms` };
     const { data } = await api.json('query_range', params, (text) => (warning ||= text));
     for (const { metric, values } of /** @type {{ metric: Labels, values: [number, string][] }[]} */ (data.result)) {
       const key = JSON.stringify(Object.entries(metric).sort());
       const series = found.get(key) ?? { labels: metric, values: [] };
-      for (const [time, value] of values) series.values.push([Math.round(time * SECOND), numberOf(value)]);
+      for (const [time, value] of values) {
+        series.values.push([Math.min(Math.round(time * SECOND), present), numberOf(value)]);
+      }
       found.set(key, series);
     }
   }
@@ -85,7 +91,8 @@ export function simulate({ series, step, last }, { condition, pendingFor, keepFi
       }
       alert.seenAt = time;
       alert.worst = worse(alert.worst, value);
-      if (time - alert.activeAt >= pendingFor) alert.firedAt ??= time;
+      const mayFire = time <= last || !pendingFor;
+      if (mayFire && time - alert.activeAt >= pendingFor) alert.firedAt ??= time;
     }
 
     for (const { activeAt, firedAt, seenAt, worst } of alerts) {

@@ -3,6 +3,7 @@
 // Invariant: a group is written only over the text that its author has seen, or where none is.
 
 import { ApiError, failureOf } from '../common/api.js';
+import { loadStates } from '../page/rule-states.js';
 
 /** @import { Api } from '../common/api.js' */
 
@@ -40,12 +41,27 @@ export const loadGroup = (api, place) =>
     .catch((error) => (error instanceof ApiError && error.status === 404 ? null : Promise.reject(error)));
 
 /**
+ * True if the running rules show that there is no such group. Asking for the group itself would
+ * leave an error in the browser's console.
+ * @param {Api} api
+ * @param {Place} place
+ */
+async function isVacant(api, { namespace, group }) {
+  const filter = new URLSearchParams({ file: namespace, rule_group: group });
+  const states = await loadStates(api, `?${filter}`).catch(() => undefined);
+  // Rules that cannot be read, do not run or have an unknown state may be missing.
+  const isComplete = states?.problems?.every((problem) => !/\bthe rules\b/.test(problem));
+  return isComplete && !states?.groups.length;
+}
+
+/**
  * @param {Api} api
  * @param {Place} place
  * @param {{ seen: string | null, yaml: string }} texts `seen` is null for a new group
  */
 export async function saveGroup(api, place, { seen, yaml }) {
-  if ((await loadGroup(api, place)) !== seen) {
+  const isNew = seen === null && (await isVacant(api, place));
+  if (!isNew && (await loadGroup(api, place)) !== seen) {
     const taken = `There is a rule “${place.group}” already. Choose another name, or edit that rule under Alerts`;
     const changed = 'Somebody has changed or deleted this group meanwhile. Copy your text, and open it again';
     throw new Error(seen === null ? taken : changed);

@@ -351,7 +351,7 @@ class RuleForm {
 
     const step = edited?.draft.interval ?? intervalFor(choice.window);
     const query = isOnlyBeyond ? expressionFor(subject, choice) : measured;
-    const { history, failure } = this.#load(query, step);
+    const { history, failure } = this.#load(query, step, subject.countsLines && !isFloor(choice.condition));
     if (failure) {
       const again = button('offer', () => this.#retry(), 'Try again');
       return this.#backtest.say(h('b', '', 'The rule could not be tested.'), ` ${failure} `, again);
@@ -400,9 +400,10 @@ class RuleForm {
    * The state of a query's history. Another query cancels the last, and waits for more typing.
    * @param {string} query
    * @param {number} step
+   * @param {boolean} hasComingTurn true if further lines cannot take back a value beyond the limit
    */
-  #load(query, step) {
-    const key = JSON.stringify([query, step, this.#span]);
+  #load(query, step, hasComingTurn) {
+    const key = JSON.stringify([query, step, hasComingTurn, this.#span]);
     if (this.#loading?.key === key) return this.#loading;
 
     const delay = this.#loading ? TYPING_PAUSE : 0;
@@ -412,7 +413,7 @@ class RuleForm {
     const run = async () => {
       const to = now() - SECOND;
       try {
-        loading.history = await loadHistory(loading.api, query, { from: to - this.#span, to, step });
+        loading.history = await loadHistory(loading.api, query, { from: to - this.#span, to, step, hasComingTurn });
       } catch (error) {
         loading.failure = reasonOf(error);
         const isMeasured = query === measuredBy(this.subject, this.#choice);

@@ -76,6 +76,7 @@ export class RuleRow {
   draw(entry, isOpen) {
     const { rule, verdict } = entry;
     if (verdict !== this.entry.verdict && this.spark.dueAt < Infinity) this.spark.dueAt = 0;
+    if (rule.lastEvaluation !== this.rule.lastEvaluation && !rule.alerts?.length) this.spark.isOutdated = true;
     this.entry = entry;
 
     const since = verdict === 'firing' || verdict === 'pending' ? sinceOf(rule, verdict) : Infinity;
@@ -105,7 +106,7 @@ export class RuleRow {
     return this.element;
   }
 
-  /** The worst value of its alerts, or else the end of its curve. */
+  /** The worst value of its alerts, or else the present value of its query. */
   #drawValue() {
     const { rule, verdict } = this.entry;
     const { condition, meaning, latest } = this.spark;

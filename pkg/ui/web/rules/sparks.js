@@ -3,11 +3,11 @@
 import { countable } from '../common/api.js';
 import { spanOf, startOf } from '../common/range.js';
 import { stepSize } from '../common/steps.js';
-import { DAY, MINUTE, now, restAfter, SECOND, writeDuration } from '../common/time.js';
+import { DAY, now, restAfter, SECOND, toTs, writeDuration } from '../common/time.js';
 import { leavesOf, meaningOf } from '../explore/metric-text.js';
 import { COUNT } from '../explore/units.js';
 import { fill, svg, update } from '../page/dom.js';
-import { envelopeOf, loadHistory } from './backtest.js';
+import { envelopeOf, loadHistory, numberOf } from './backtest.js';
 import { reasonOf } from './client.js';
 import { curveWithLimit } from './curve.js';
 import { expressionOf, isBeyond, isFloor, isLogQuery, split, withoutZero } from './expression.js';
@@ -31,10 +31,13 @@ export class Spark {
   element = svg('svg', { class: 'spark', role: 'img', 'aria-label': 'The curve is not loaded yet' });
   dueAt = 0;
   /**
-   * The value of the present, if the curve has it.
+   * The value of the present. The end of the curve can be minutes older.
    * @type {number | null}
    */
   latest = null;
+  /** The rule has had a turn since the value was loaded. */
+  isOutdated = false;
+  #valueRestsUntil = 0;
 
   /**
    * @param {Rule} rule
@@ -68,18 +71,57 @@ export class Spark {
     return { query: leaves.length ? `${isFloor(condition) ? 'min' : 'max'}(${measured}\n)` : measured, step };
   }
 
+  /** The time from which its curve or its value needs loading. */
+  get nextAt() {
+    return Math.min(this.dueAt, this.isOutdated ? this.#valueRestsUntil : Infinity);
+  }
+
   /**
    * @param {Api} api
    * @param {TimeRange} range
    */
   async load(api, range) {
+    this.isOutdated = false;
+    this.#valueRestsUntil = Infinity;
+    if (this.dueAt <= now()) await this.#loadCurve(api, range);
+
+    const begin = now();
+    if (!this.isLog) this.latest = await this.#loadValue(api, range).catch(() => null);
+    this.#valueRestsUntil = now() + restAfter(now() - begin);
+    this.onLoad();
+  }
+
+  /**
+   * @param {Api} api
+   * @param {TimeRange} range
+   */
+  async #loadValue(api, range) {
+    const params = { query: this.#request(spanOf(range)).query, time: toTs(now()) };
+    let isIncomplete = false;
+    const { data } = await api.json('query', params, () => (isIncomplete = true));
+    if (isIncomplete) return null;
+
+    const sample = data.resultType === 'scalar' ? data.result : data.result[0]?.value;
+    return sample ? numberOf(sample[1]) : this.#missing;
+  }
+
+  /** The number that stands for no value. */
+  get #missing() {
+    const { condition, meaning, isLog, isAlerting } = this;
+    return meaning.countsLines && !isFloor(condition) && (condition || isLog || !isAlerting) ? 0 : null;
+  }
+
+  /**
+   * @param {Api} api
+   * @param {TimeRange} range
+   */
+  async #loadCurve(api, range) {
     const begin = now();
     const { query, step } = this.#request(spanOf(range));
     this.dueAt = Infinity;
-    this.latest = null;
     try {
       const history = await loadHistory(api, query, { from: startOf(range), to: range.to ?? begin, step });
-      this.#draw(history, range.to === undefined && step <= MINUTE);
+      this.#draw(history);
     } catch (error) {
       const reason = `No curve. ${reasonOf(error)}`;
       update(this.element, { 'aria-label': reason });
@@ -88,21 +130,14 @@ export class Spark {
 
     const rest = Math.max(MIN_REST, spanOf(range) / POINTS, restAfter(now() - begin));
     if (range.to === undefined) this.dueAt = now() + rest;
-    this.onLoad();
   }
 
-  /**
-   * @param {History} history
-   * @param {boolean} isCurrent
-   */
-  #draw(history, isCurrent) {
+  /** @param {History} history */
+  #draw(history) {
     const { condition } = this;
     const isLow = isFloor(condition);
-    const missing = this.meaning.countsLines && !isLow && (condition || this.isLog || !this.isAlerting) ? 0 : null;
-    const points = envelopeOf(history, { most: POINTS + 1, isLow, missing });
+    const points = envelopeOf(history, { most: POINTS + 1, isLow, missing: this.#missing });
     const values = points.filter((point) => point !== null);
-    const [time, value] = history.series[0]?.values.at(-1) ?? [];
-    if (isCurrent && !history.warning && !this.isLog) this.latest = time === history.last ? (value ?? null) : missing;
 
     const lowest = Math.min(0, condition?.limit ?? 0, ...values);
     const highest = Math.max(0, (condition?.limit ?? 0) * HEADROOM, ...values) || (lowest ? 0 : 1);
@@ -166,8 +201,10 @@ export class Sparks {
   loadDue() {
     if (this.api.closed || document.hidden) return;
 
-    const due = [...this.#watched.values()].filter((spark) => this.#visible.has(spark.element) && spark.dueAt <= now());
-    due.sort((a, b) => a.dueAt - b.dueAt);
+    const due = [...this.#watched.values()].filter(
+      (spark) => this.#visible.has(spark.element) && spark.nextAt <= now(),
+    );
+    due.sort((a, b) => a.nextAt - b.nextAt);
     for (const spark of due.slice(0, MAX_LOADING - this.#loading)) {
       this.#loading++;
       spark.load(this.api, this.range).then(() => {
