@@ -276,9 +276,16 @@ async fn demo_runs_and_stops() {
         let history = command(["query", "--addr", &address, "--from", from, "--to", to, query]).output().await.unwrap();
         assert!(history.status.success() && !history.stdout.is_empty(), "{query}: {history:?}");
     }
+    tokio::spawn(async move { while matches!(shown.next_line().await, Ok(Some(_))) {} });
+
+    let mut awaited = vec!["Alert PaymentsRefused is firing: ", "Alert CheckoutOutOfMemory is firing: checkout-"];
+    while !awaited.is_empty() {
+        let line = within("an alert of the demo", welcome.next_line()).await.unwrap().unwrap();
+        awaited.retain(|start| !line.starts_with(*start));
+    }
+
     signal(demo.id().unwrap(), "INT").await;
-    let drain = async { while matches!(shown.next_line().await, Ok(Some(_))) {} };
-    let (status, ()) = within("the demo to stop", async { tokio::join!(demo.wait(), drain) }).await;
+    let status = within("the demo to stop", demo.wait()).await;
     assert_eq!(status.unwrap().code(), Some(0));
 }
 

@@ -17,8 +17,10 @@ try {
     await page.screenshot({ path: join(folder, name) });
   };
 
+  await page.setViewportSize({ width: 1400, height: 980 });
   await tab.overview(server);
   await tab.sees('main', /What is different: /);
+  await tab.sees('.alarms', /CheckoutOutOfMemory/);
   await take('web-page.png');
 
   await page.setViewportSize({ width: 1200, height: 680 });

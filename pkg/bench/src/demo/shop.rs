@@ -22,6 +22,9 @@ const INCIDENT_SECONDS: u64 = 7 * 60;
 /// Time from the start of an incident to the start of the next.
 const INCIDENT_PERIOD_SECONDS: u64 = 11 * 60;
 
+/// Other crashes are rare, and a visitor should see the alert of one without waiting.
+const CERTAIN_CRASH: Duration = HISTORY.saturating_add(Duration::from_secs(15));
+
 /// Keeps times in range at tiny rates.
 const MAX_DELAY_SECONDS: f64 = 86_400.0;
 
@@ -48,6 +51,10 @@ pub(super) fn pick(random: &mut Rng, from: &[&'static str]) -> &'static str {
     from[random.usize(..from.len())]
 }
 
+fn crash_text(heap_mb: u32) -> String {
+    format!("level=fatal msg=\"out of memory, restarting\" heap_mb={heap_mb} limit_mb=512 thread=payment-retry")
+}
+
 /// An endless iterator over lines in time order. Times count from the start of the history.
 pub struct DemoShop {
     random: Rng,
@@ -71,7 +78,9 @@ impl Iterator for DemoShop {
 impl DemoShop {
     /// Creates a shop that writes about `rate` lines per second.
     pub fn new(seed: u64, rate: f64) -> Self {
-        Self { random: Rng::with_seed(seed), rate, next_event: Duration::ZERO, scheduled: BTreeMap::new() }
+        let crash = DemoLine::new(&mut Rng::with_seed(seed), "checkout", crash_text(512));
+        let scheduled = BTreeMap::from([(CERTAIN_CRASH, crash)]);
+        Self { random: Rng::with_seed(seed), rate, next_event: Duration::ZERO, scheduled }
     }
 
     fn schedule_event(&mut self) {
@@ -175,10 +184,7 @@ impl DemoShop {
     }
 
     fn crash_line(&mut self) -> DemoLine {
-        let text = format!(
-            "level=fatal msg=\"out of memory, restarting\" heap_mb={} limit_mb=512 thread=payment-retry",
-            self.random.u32(505..530)
-        );
+        let text = crash_text(self.random.u32(505..530));
         self.line("checkout", text)
     }
 
@@ -261,6 +267,15 @@ mod tests {
         assert!((18..23).contains(&(history / 3600)), "{history}");
         assert!((450..560).contains(&((times.len() - history) / 60)), "{}", times.len());
         assert_eq!(DemoShop::new(4, f64::MIN_POSITIVE).take(100).count(), 100);
+    }
+
+    #[test]
+    fn checkout_crashes_soon_after_the_start() {
+        for seed in 0..20 {
+            let live = DemoShop::new(seed, 0.5).skip_while(|(at, _)| *at < HISTORY);
+            let mut early = live.take_while(|(at, _)| *at < HISTORY + MINUTE / 2);
+            assert!(early.any(|(_, line)| line.app == "checkout" && line.text.contains("out of memory")), "{seed}");
+        }
     }
 
     #[test]

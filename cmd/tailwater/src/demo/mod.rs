@@ -1,5 +1,7 @@
 //! `tailwater demo`: runs a server, a source of logs and a tail in one terminal.
 
+mod webhook;
+
 use std::io::{self, BufWriter};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use tailwater_bench::demo::{DemoShop, DemoSource};
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::{Endpoint, EndpointOptions, HttpClient};
-use tailwater_config::Config;
+use tailwater_config::{Config, RulerConfig};
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
@@ -81,7 +83,10 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     let stop = stop_on_signal()?;
     let screen = Screen::detect(args.output.no_color);
 
-    let StartedServer { server, port_taken } = start_server(args.http_listen.as_ref()).await?;
+    let has_viewer = args.view && tailwater_viewer::is_available();
+    let ruler = webhook::start(!has_viewer).await?;
+
+    let StartedServer { server, port_taken } = Box::pin(start_server(args.http_listen.as_ref(), ruler)).await?;
     let address = server.addrs().http;
     let page = server.page_url();
     let stop_server = CancellationToken::new();
@@ -104,7 +109,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
     print_status(&welcome(screen.err, address, &page, port_taken, seed, &args));
     let pushing = tokio::spawn(source.push_live(stop.clone()));
 
-    let outcome = if args.view && tailwater_viewer::is_available() {
+    let outcome = if has_viewer {
         let terms = if args.query == ALL_LINES { None } else { Some(tailwater_filter::language::parse(&args.query)) };
         let options = tailwater_viewer::Options {
             no_color: args.output.no_color,
@@ -177,13 +182,14 @@ struct StartedServer {
     port_taken: bool,
 }
 
-async fn start_server(listen: Option<&ListenAddr>) -> Result<StartedServer, Error> {
+async fn start_server(listen: Option<&ListenAddr>, ruler: RulerConfig) -> Result<StartedServer, Error> {
     tailwater_server::raise_open_file_limit();
 
     let mut config = Config::default();
     // The demo keeps no data.
     config.ingester.wal.enabled = false;
     config.limits.ingestion_burst_size_mb = BURST_MB;
+    config.ruler = ruler;
     config.server.http_listen_address = listen.map_or_else(|| "127.0.0.1".to_owned(), |l| l.host.clone());
     config.server.http_listen_port = listen.map_or(DEFAULT_PORT, |l| l.port);
 
