@@ -2,8 +2,9 @@
 
   rules-bench tailwater=BINARY loki=BINARY
 
-Each server gets a day of history, and then a steady load: first without rules, and then with the same
-files of rules. The exit code is 1 if a rule of Tailwater is not healthy.
+Each server runs twice on an empty folder, without rules and with the same files of rules. Both runs get
+a day of history and then a steady load, for the same time. The exit code is 1 if a rule of Tailwater is
+not healthy.
 """
 
 import argparse
@@ -52,7 +53,7 @@ class Phase:
     """Measurements under the steady load. Latencies are in seconds."""
 
     cores: float = 0
-    resident_mb: float = 0
+    resident_mb: list[float] = field(default_factory=list)
     lines_per_second: float = 0
     pushes: list[float] = field(default_factory=list)
     tails: list[float] = field(default_factory=list)
@@ -115,6 +116,8 @@ class Pusher:
             sent = time.monotonic()
             self.server.request(PUSH_PATH, body=body)
             phase.pushes.append(time.monotonic() - sent)
+            if number % PUSHES_PER_SECOND == 0:
+                phase.resident_mb.append(resident_mb(self.server))
             number += 1
         phase.lines_per_second = number * lines_per_stream * SERVICES / (time.monotonic() - start)
 
@@ -160,7 +163,6 @@ def measure(pusher: Pusher, rate: int, turns: int) -> Phase:
             reader.join()
 
     phase.cores = (pusher.server.cpu_seconds() - cpu_before) / (time.monotonic() - start)
-    phase.resident_mb = resident_mb(pusher.server)
     return phase
 
 
@@ -188,12 +190,13 @@ def milliseconds(latencies: list[float]) -> str:
 
 
 def print_row(name: str, rules: str, phase: Phase) -> None:
-    figures = f"{phase.lines_per_second:.0f} | {phase.cores:.3f} | {phase.resident_mb:.0f}"
+    memory = f"{statistics.mean(phase.resident_mb):.0f}, {max(phase.resident_mb):.0f}"
+    figures = f"{phase.lines_per_second:.0f} | {phase.cores:.3f} | {memory}"
     print(f"| {name} | {rules} | {figures} | {milliseconds(phase.pushes)} | {milliseconds(phase.tails)} |", flush=True)
 
 
-def run(contender: Contender, rate: int, turns: int) -> bool:
-    """Returns true if all rules are healthy at the end."""
+def run(contender: Contender, rate: int, turns: int, has_rules: bool) -> bool:
+    """Prints one row, and returns true if the server has kept up."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "rules/fake").mkdir(parents=True)
@@ -205,12 +208,12 @@ def run(contender: Contender, rate: int, turns: int) -> bool:
             pusher.push_history()
             server.request("/flush", body=b"")
             server.settle(TURN_SECONDS)
-            print_row(contender.name, "none", measure(pusher, rate, turns))
+            if has_rules:
+                write_rules(folder / "rules/fake")
 
-            write_rules(folder / "rules/fake")
             try:
                 phase = measure(pusher, rate, turns)
-                healthy = count_healthy(server)
+                healthy = count_healthy(server) if has_rules else 0
             except RequestError as error:
                 print(f"| {contender.name} | failed: {error} | | | | | |")
                 return False
@@ -218,8 +221,8 @@ def run(contender: Contender, rate: int, turns: int) -> bool:
                 # Loki would flush for minutes.
                 server.process.kill()
 
-    total = SERVICES * len(QUERIES)
-    print_row(contender.name, f"{healthy} of {total} healthy", phase)
+    total = SERVICES * len(QUERIES) if has_rules else 0
+    print_row(contender.name, f"{healthy} of {total} healthy" if has_rules else "none", phase)
     return healthy == total
 
 
@@ -227,7 +230,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("servers", nargs="+", metavar="SERVER", help="tailwater=BINARY or loki=BINARY")
     parser.add_argument("--rate", type=int, default=20_000, help="lines per second (20,000)")
-    parser.add_argument("--turns", type=int, default=2, help="measured minutes of each phase (2)")
+    parser.add_argument("--turns", type=int, default=2, help="measured minutes of each run (2)")
     args = parser.parse_args()
 
     contenders = []
@@ -237,9 +240,14 @@ def main() -> int:
             parser.error(f"{text} is not tailwater=BINARY or loki=BINARY")
         contenders.append(Contender(name, Product(name), Path(binary).resolve()))
 
-    print("| server | rules | lines/s | cores | MB | push: median, p99 ms | tail: median, p99 ms |")
+    print("| server | rules | lines/s | cores | MB: mean, highest | push: median, p99 ms | tail: median, p99 ms |")
     print("|---|---|---|---|---|---|---|")
-    failures = [contender for contender in contenders if not run(contender, args.rate, args.turns)]
+    failures = []
+    for contender in contenders:
+        for has_rules in (False, True):
+            if not run(contender, args.rate, args.turns, has_rules):
+                failures.append(contender)
+
     for contender in failures:
         print(f"WARNING: {contender.name} has not kept up with its rules", file=sys.stderr)
     return int(any(contender.product is Product.TAILWATER for contender in failures))

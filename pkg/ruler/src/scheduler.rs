@@ -6,9 +6,11 @@
 //!   removed while no member ran.
 
 use std::collections::{BTreeSet, HashMap};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tailwater_rules::RuleGroup;
 use tokio::sync::watch;
@@ -25,6 +27,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Time before the first search, in which the members find each other.
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(10);
+
+/// Time before a group starts again after its task has panicked.
+const RESTART_DELAY: Duration = Duration::from_secs(10);
 
 struct Scheduler<'a> {
     ruler: &'a Arc<Ruler>,
@@ -108,7 +113,12 @@ impl Scheduler<'_> {
 
     fn start(&mut self, id: GroupId, order: Order) {
         let (orders, receiver) = watch::channel(order);
-        let task = self.tasks.spawn(Box::pin(group::run(Arc::clone(self.ruler), id.clone(), receiver)));
+        let run = Box::pin(group::run(Arc::clone(self.ruler), id.clone(), receiver));
+        let task = self.tasks.spawn(async {
+            if AssertUnwindSafe(run).catch_unwind().await.is_err() {
+                tokio::time::sleep(RESTART_DELAY).await;
+            }
+        });
         self.groups_of_tasks.insert(task.id(), id.clone());
         self.orders.insert(id, orders);
     }

@@ -263,10 +263,13 @@ impl Aggregation {
         Some(WindowResult::Series(Partial { value: self.series(), warnings }))
     }
 
-    /// Returns true if the window is at a step, has no line too many, and waits for no load.
+    /// Returns true if the window takes lines, is at a step, and has no line too many.
     pub(super) fn is_current_at(&self, step: u32) -> bool {
-        let is_loaded = matches!(self.load, Load::Done) || self.failure.is_some();
-        is_loaded && !self.is_stale && self.window.step() == step
+        !matches!(self.load, Load::Absent) && !self.is_stale && self.window.step() == step
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        matches!(self.load, Load::Done)
     }
 
     /// Returns the series of the next turn as far as they are known.

@@ -173,8 +173,12 @@ impl Feed {
                     changes.extend(std::iter::from_fn(|| commands.try_recv().ok()));
                     None
                 }
-                // Only cancelled tasks have no result.
-                Some(joined) = self.tasks.join_next_with_id() => joined.ok(),
+                Some(joined) = self.tasks.join_next_with_id() => match joined {
+                    Ok(done) => Some(done),
+                    Err(error) if error.is_cancelled() => None,
+                    // Its window or log would wait for ever.
+                    Err(error) => std::panic::resume_unwind(error.into_panic()),
+                },
                 () = sleep_until(wake_at) => None,
             };
 

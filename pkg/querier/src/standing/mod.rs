@@ -145,6 +145,12 @@ impl StandingSet {
             () = self.commands.closed() => None,
         }
     }
+
+    /// Returns true if no further turn will come, because the querier is closed or has failed.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.commands.is_closed()
+    }
 }
 
 impl Drop for StandingSet {

@@ -4,7 +4,8 @@
 //! * A set has at most one open turn. Turns that become due meanwhile are skipped.
 //! * An open turn takes the series of each window as soon as it has them. A window that other sets
 //!   share therefore moves on.
-//! * No early result is sent while a turn is open.
+//! * An early result may lack lines, but has none too many. One that rests on a window which is
+//!   still loading, or that an open turn may replace, is evaluated again afterwards.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -38,6 +39,8 @@ struct Query {
     leaves: Option<Vec<AggregationId>>,
     /// Sum of [`Aggregation::news`] at the last early evaluation.
     seen_news: u64,
+    /// The last early evaluation was during a load or an open turn.
+    is_provisional: bool,
     evaluated_early_at: Option<Instant>,
 }
 
@@ -112,7 +115,7 @@ impl Set {
                 compiled.order.iter().map(share).collect()
             });
 
-            let mut query = Query { expr, is_early, leaves, seen_news: 0, evaluated_early_at: None };
+            let mut query = Query { expr, is_early, leaves, seen_news: 0, is_provisional: false, evaluated_early_at: None };
             query.seen_news = query.news(aggregations);
             for (id, aggregation) in query.aggregations(aggregations) {
                 set.earlier_delays.insert(id, aggregation.delays);
@@ -214,20 +217,25 @@ impl Set {
         aggregations: &mut Aggregations,
         now: Instant,
     ) {
-        if self.turn.is_some() {
-            return;
-        }
-
         for (index, query) in self.queries.iter_mut().enumerate().filter(|(_, query)| query.is_early) {
             if query.evaluated_early_at.is_some_and(|at| now < at + EARLY_INTERVAL) {
                 continue;
             }
+
             let news = query.news(aggregations);
-            if news == query.seen_news || !query.aggregations(aggregations).all(|(_, of)| of.is_current_at(next_step)) {
+            let has_news = news != query.seen_news;
+            if !has_news && !query.is_provisional {
+                continue;
+            }
+
+            let is_final = self.turn.is_none() && query.aggregations(aggregations).all(|(_, of)| of.is_loaded());
+            if !(has_news || is_final) || !query.aggregations(aggregations).all(|(_, of)| of.is_current_at(next_step)) {
                 continue;
             }
             query.seen_news = news;
-            query.evaluated_early_at = Some(now);
+            query.is_provisional = !is_final;
+            // The end of a load should not wait for an evaluation that has found nothing.
+            query.evaluated_early_at = is_final.then_some(now);
 
             // The next turn reports an error.
             let series = query.leaves.iter().flatten().filter_map(|id| Some(aggregations.get_mut(*id)?.series()));
@@ -238,6 +246,7 @@ impl Set {
             if let Ok(value) = value
                 && !matches!(&value, Evaluated::Series(series) if series.is_empty())
             {
+                query.evaluated_early_at = Some(now);
                 context.metrics().early_results.inc();
                 self.mailbox.send_early(index, value);
             }

@@ -75,6 +75,11 @@ impl Inputs {
         inputs
     }
 
+    /// Returns true if the standing queries have ended, so that turns need new inputs.
+    pub(super) fn have_ended(&self) -> bool {
+        self.standing.as_ref().is_some_and(StandingSet::has_ended)
+    }
+
     fn expect_next_turn(&mut self) {
         let now = self.context.now();
         let timeout = if self.standing.is_some() { TURN_TIMEOUT } else { Duration::ZERO };

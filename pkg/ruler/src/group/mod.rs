@@ -167,9 +167,13 @@ impl<'a> GroupTask<'a> {
                 input = inputs.next() => input,
             };
 
+            let needs_new_inputs = matches!(input, Input::Silence) && inputs.have_ended();
             let time = self.apply(input).await;
             self.send(time).await;
             self.publish_status();
+            if needs_new_inputs {
+                return;
+            }
         }
     }
 

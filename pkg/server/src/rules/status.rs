@@ -55,7 +55,13 @@ pub(crate) async fn alerts(
     let status = status(&app, &caller, &headers).await?.unwrap_or_default();
     let rules = status.groups.into_iter().flat_map(|group| group.rules);
     let alerts: Vec<_> = rules.filter_map(|rule| rule.alerting).flat_map(|alerting| alerting.alerts).collect();
-    Ok(success(&json!({"alerts": alerts})))
+
+    let mut data = json!({"alerts": alerts});
+    // The list lacks the alerts of a member that does not answer.
+    if !status.problems.is_empty() {
+        data["problems"] = json!(status.problems);
+    }
+    Ok(success(&data))
 }
 
 /// Returns `None` for a caller that may not read. Grafana asks with any credential.

@@ -96,6 +96,35 @@ async fn loads_and_backfill_are_not_reported_early() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_lines_are_reported_while_their_window_loads() {
+    let (world, node) = World::with_node();
+    node.push(&[world.line(-5, "before")]).await;
+    node.long_samples_delay.store(20, Ordering::Relaxed);
+    let mut set = early_set(&world, &COUNT.replace("10m", "1h"), 0);
+    assert_eq!(early_within(&mut set, 2000).await, None);
+
+    node.push(&[world.line(0, "new")]).await;
+    assert_eq!(early_within(&mut set, 1000).await, Some(1.0));
+    assert_eq!(early_within(&mut set, 20_000).await, Some(2.0), "the load has ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn turn_that_waits_for_a_load_delays_no_other_early_result() {
+    let (world, node) = World::with_node();
+    node.push(&[world.line(-5, "before")]).await;
+    node.long_samples_delay.store(100, Ordering::Relaxed);
+    let mut request = world.request(&[COUNT, &COUNT.replace("10m", "1h")], 60);
+    request.queries[0].is_early = true;
+    let mut set = world.querier.stand(request);
+    assert_eq!(early_within(&mut set, 70_000).await, None);
+
+    node.push(&[world.line(0, "new")]).await;
+    assert_eq!(early_within(&mut set, 1000).await, Some(2.0));
+    assert_eq!(next_count(&mut set).await, 1.0);
+    assert_eq!(early_within(&mut set, 1000).await, Some(2.0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn line_beyond_the_next_window_is_reported_later() {
     let (world, node) = World::with_node();
     let mut set = early_set(&world, COUNT, 30);
