@@ -60,6 +60,27 @@ async fn restricted_role_has_only_its_own_groups() {
 }
 
 #[tokio::test]
+async fn restricted_role_inherits_no_alert_of_another() {
+    let setup = with_support();
+    let with_role = |role: &str, folder: &std::path::Path| {
+        let ruler = json!({"role": role, "storage": {"type": "local", "local": {"directory": folder}}});
+        ServerConfig::new(&format!("{}\nruler: {ruler}", setup.yaml()))
+    };
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("shop")).unwrap();
+    std::fs::write(folder.path().join("shop/rules.yaml"), json!({"groups": [group("Always")]}).to_string()).unwrap();
+
+    let unrestricted = with_role("read", folder.path());
+    let server = unrestricted.start().await;
+    let before = wait_for(&admin(&server, "shop"), "Always", "state", "firing").await;
+    server.terminate().await;
+
+    let server = with_role("support", folder.path()).data_dir(unrestricted.data()).start().await;
+    let after = wait_for(&holder(&server, "support"), "Always", "state", "firing").await;
+    assert_ne!(after["alerts"][0]["activeAt"], before["alerts"][0]["activeAt"]);
+}
+
+#[tokio::test]
 async fn group_of_a_removed_role_stops_with_an_error() {
     let before = with_support();
     let config = before.config();

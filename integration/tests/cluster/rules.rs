@@ -9,7 +9,7 @@ use tailwater_integration::cluster_load::{ClusterLoad, ClusterLoadOptions};
 use tailwater_integration::prometheus::Engine;
 use tailwater_integration::push::rfc3339;
 use tailwater_integration::read::metric;
-use tailwater_integration::rules::{Sink, post_group, states, wait_for};
+use tailwater_integration::rules::{STATUS_PATH, Sink, post_group, states, wait_for};
 use tailwater_integration::{Batch, Client, eventually, now_ns};
 
 use crate::{S3_SERVER, finish, flush, shared};
@@ -160,4 +160,36 @@ async fn incidents_fire_once_through_kills_pauses_and_an_outage() {
 
     let report = pushers.stop().await;
     finish(&mut cluster, &ledger, &report).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn undelivered_notification_moves_with_its_group() {
+    let sink = Sink::start().await;
+    sink.set_down(true);
+    let receivers = json!([{"name": "hook", "webhook_url": sink.url("/hook"), "group_wait": "10ms"}]);
+    let settings = tailwater_integration::cluster::Settings::new().set("ruler", &format!("receivers: {receivers}"));
+    let mut cluster = Cluster::start(S3_SERVER, settings, 1, 2).await;
+    let client = cluster.tenant("i0", "a");
+    let group = |expr: &str| json!({"name": "g", "interval": "1s", "rules": [{"alert": "Moves", "expr": expr}]});
+
+    post_group(&client, &group("vector(1)")).await;
+    let owner = wait_for(&client, "Moves", "state", "firing").await["member"].as_str().unwrap().to_owned();
+    eventually("the failure on the owner", async || {
+        client.get(STATUS_PATH).await.json()["data"]["problems"].to_string().contains(&format!("on {owner}: receiver"))
+    })
+    .await;
+    cluster.terminate(&owner).await;
+
+    sink.set_down(false);
+    sink.wait_for("Moves", "firing").await;
+    post_group(&client, &group("vector(1) > 1")).await;
+    sink.wait_for("Moves", "resolved").await;
+
+    cluster.run(&owner).await;
+    wait_for(&client, "Moves", "member", owner.as_str()).await;
+    wait_for(&client, "Moves", "health", "ok").await;
+    assert_eq!(
+        Vec::from_iter(sink.alerts("Moves").iter().map(|alert| alert["status"].clone())),
+        ["firing", "resolved"]
+    );
 }

@@ -108,6 +108,27 @@ async fn state_and_mutes_outlast_restarts() {
 }
 
 #[tokio::test]
+async fn resolution_during_a_mute_comes_after_it_despite_a_restart() {
+    let sink = Sink::start().await;
+    let config = config(&sink, json!({}));
+    let server = config.start().await;
+    post_group(&server.client(), &group("g", &json!({"alert": "Ends", "expr": "vector(1)"}))).await;
+    sink.wait_for("Ends", "firing").await;
+    assert_eq!(server.client().send("POST", "/api/v1/rules/mute?name=Ends&for=2h", &[], "").await.status, 200);
+    server.terminate().await;
+
+    let server = config.start().await;
+    let client = server.client();
+    post_group(&client, &group("g", &json!({"alert": "Ends", "expr": "vector(1) > 1"}))).await;
+    wait_for(&client, "Ends", "state", "inactive").await;
+    wait_for_turns(&client, "Ends").await;
+    assert_eq!(sink.alerts("Ends").len(), 1);
+
+    assert_eq!(client.send("DELETE", "/api/v1/rules/mute?name=Ends", &[], "").await.status, 200);
+    sink.wait_for("Ends", "resolved").await;
+}
+
+#[tokio::test]
 async fn new_receiver_learns_of_firing_alerts() {
     let sink = Sink::start().await;
     let without_receivers = ServerConfig::new("ruler: {resend_delay: 1s}");

@@ -3,6 +3,7 @@
 //! Invariants:
 //! * A sending replaces the waiting one of the same alert, start and state, and takes its place.
 //! * A resolution replaces a waiting firing only if an earlier sending of that was delivered.
+//! * No firing is posted after the end of its validity, because it would resolve its alert.
 //! * A request has each set of labels once, so Alertmanager sees the states in their order.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -30,8 +31,7 @@ const MAX_BATCH_ALERTS: usize = 256;
 /// A request takes no further alert above this size.
 const MAX_BATCH_BYTES: usize = 2 << 20;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-/// The least validity of a late firing whose resolution follows. Without it, Alertmanager would
-/// take the firing for a resolution.
+/// The validity of a late firing. Without it, Alertmanager would take the firing for a resolution.
 const LATE_VALIDITY: Duration = Duration::from_secs(60);
 
 pub(crate) struct Route {
@@ -218,6 +218,15 @@ impl Queue for AlertQueue {
     }
 
     fn expire(&mut self, now: Now) -> usize {
+        // A repetition tells nothing, and another member may have resolved its alert meanwhile.
+        let is_outdated = |Item { sending, .. }: &Item| {
+            !sending.is_first && !sending.is_resolved && sending.ends_at <= now.time.nanos()
+        };
+        let outdated = self.items.iter().filter(|(_, item)| is_outdated(item));
+        for number in Vec::from_iter(outdated.map(|(number, _)| *number)) {
+            self.remove(number);
+        }
+
         let old = self.items.iter().filter(|(_, item)| now.has_expired(item.sending.received));
         let numbers: Vec<u64> = old.map(|(number, _)| *number).collect();
         for number in &numbers {
@@ -246,7 +255,9 @@ impl Queue for AlertQueue {
             }
 
             let mut ends_at = item.sending.ends_at;
-            if !item.key.is_resolved && self.numbers.contains_key(&Key { is_resolved: true, ..item.key }) {
+            let is_late =
+                ends_at <= now.time.nanos() || self.numbers.contains_key(&Key { is_resolved: true, ..item.key });
+            if !item.key.is_resolved && is_late {
                 ends_at = ends_at.max(now.time.saturating_add(LATE_VALIDITY).nanos());
             }
             alerts.push(item.sending.to_json(ends_at));

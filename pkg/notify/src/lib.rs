@@ -20,4 +20,4 @@ pub mod settings;
 mod tests;
 
 pub use message::{Alert, RuleName, STALE, Sample};
-pub use notifier::{DestinationsOf, Notifier};
+pub use notifier::{DestinationsOf, Notifier, OutboxConfig};

@@ -34,9 +34,12 @@ pub struct Alert {
     pub ends_at: Timestamp,
     /// True if it has ended.
     pub is_resolved: bool,
-    /// True for the first sending of this state by any member. Receivers ignore the others until
-    /// `repeat` has passed, so that a restart notifies nobody twice.
+    /// True for the first sending of this state by any member, and for the first after a mute that
+    /// has hidden it. Receivers ignore the others until `repeat` has passed, so that a restart
+    /// notifies nobody twice.
     pub is_new: bool,
+    /// True if receivers have been given its firing. Otherwise they get that before a resolution.
+    pub is_announced: bool,
     /// The receivers that were added or changed since the last sending. A firing is new to them.
     pub new_receivers: Vec<String>,
     /// True while its rule is muted. That concerns receivers, and not Alertmanagers.

@@ -15,7 +15,7 @@ use crate::discovery::{Discovery, Resolver};
 use crate::dispatcher::{Context, Dispatchers};
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
-use crate::queue::with_external_labels;
+use crate::queue::{Now, with_external_labels};
 use crate::receiver::{self, ReceiverQueue};
 use crate::remote_write::SampleQueue;
 use crate::request::Url;
@@ -24,6 +24,16 @@ use crate::{Alert, RuleName, Sample};
 
 /// Returns the current destinations of a tenant. It is asked often, and must be cheap.
 pub type DestinationsOf = Arc<dyn Fn(&TenantId) -> Arc<Destinations> + Send + Sync>;
+
+/// The place of what is unsent. Without a folder, nothing survives a restart.
+#[derive(Clone, Debug, Default)]
+pub struct OutboxConfig {
+    /// The folder.
+    pub folder: Option<PathBuf>,
+    /// Leaves out the alerts for receivers. In a cluster, another member repeats those, and they
+    /// may be outdated when this one returns.
+    pub skips_receivers: bool,
+}
 
 /// Delivers the alerts and samples of all tenants. Dropping it ends its work without saving.
 pub struct Notifier {
@@ -34,16 +44,15 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Reads the folder `outbox`, and begins to send its content. Without a folder, nothing
-    /// survives a restart. The call must be made inside a runtime.
-    pub fn start(destinations: DestinationsOf, outbox: Option<PathBuf>, registry: &mut Registry) -> Arc<Self> {
+    /// Reads the outbox, and begins to send its content. The call must be made inside a runtime.
+    pub fn start(destinations: DestinationsOf, outbox: OutboxConfig, registry: &mut Registry) -> Arc<Self> {
         Self::start_with(destinations, outbox, registry, None)
     }
 
     /// Like [`Self::start`], with a resolver in place of the one of this machine.
     pub(crate) fn start_with(
         destinations: DestinationsOf,
-        outbox: Option<PathBuf>,
+        outbox: OutboxConfig,
         registry: &mut Registry,
         resolver: Option<Resolver>,
     ) -> Arc<Self> {
@@ -52,14 +61,19 @@ impl Notifier {
 
         let context = Arc::new(Context {
             destinations,
-            discovery: Discovery::new(resolver, metrics.discovery_failures.clone()),
-            outbox: outbox.map(|folder| Outbox::new(folder, metrics.outbox_failures.clone())),
+            discovery: Arc::new(Discovery::new(resolver, metrics.discovery_failures.clone())),
+            outbox: outbox.folder.map(|folder| Arc::new(Outbox::new(folder, metrics.outbox_failures.clone()))),
             closing: watch::Sender::new(None),
             runtime: Handle::current(),
         });
+        let mut of_receivers = Context::clone(&context);
+        if outbox.skips_receivers {
+            of_receivers.outbox = None;
+        }
+
         Arc::new(Self {
             alertmanagers: Dispatchers::start(&context, &metrics),
-            receivers: Dispatchers::start(&context, &metrics),
+            receivers: Dispatchers::start(&Arc::new(of_receivers), &metrics),
             remote_write: Dispatchers::start(&context, &metrics),
             context,
         })
@@ -110,6 +124,21 @@ impl Notifier {
     /// get.
     pub fn undelivered_since(&self, tenant: &TenantId, rule: &RuleName) -> Option<Timestamp> {
         self.receivers.min_of(tenant, |queue| queue.oldest_news(rule))
+    }
+
+    /// Returns the time of the samples of a tenant that have waited longest.
+    pub fn unwritten_since(&self, tenant: &TenantId) -> Option<Timestamp> {
+        self.remote_write.min_of(tenant, SampleQueue::oldest)
+    }
+
+    /// Sends the changes of a rule to receivers without waiting for further ones.
+    pub fn hurry(&self, tenant: &TenantId, rule: &RuleName) {
+        self.receivers.change(tenant, |queue| queue.hurry(rule, Now::read()));
+    }
+
+    /// Stops telling receivers about a rule, because another member does.
+    pub fn withdraw(&self, tenant: &TenantId, rule: &RuleName) {
+        self.receivers.change(tenant, |queue| queue.withdraw(rule));
     }
 
     /// The destinations that fail now, and recent losses. The texts have no secrets and no labels.

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use prost::Message as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use tailwater_model::{Backoff, TenantId};
+use tailwater_model::{Backoff, TenantId, Timestamp};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -102,6 +102,9 @@ pub(crate) struct Chunk {
     received: i64,
     /// Identifies the rules that the samples have passed.
     relabel_hash: String,
+    /// The time of the samples. `None` after a restart.
+    #[serde(skip)]
+    time: Option<Timestamp>,
     #[serde(skip, default = "Instant::now")]
     send_time: Instant,
     #[serde(skip, default = "Instant::now")]
@@ -152,6 +155,11 @@ pub(crate) struct SampleQueue {
 }
 
 impl SampleQueue {
+    /// Returns the time of the samples that have waited longest.
+    pub(crate) fn oldest(&self) -> Option<Timestamp> {
+        self.chunks.front().map(|chunk| chunk.time.unwrap_or(Timestamp(chunk.received)))
+    }
+
     fn push_back(&mut self, chunk: Chunk) {
         self.samples += chunk.samples;
         self.bytes += chunk.bytes();
@@ -227,6 +235,7 @@ impl Queue for SampleQueue {
                     samples,
                     received: now.time.nanos(),
                     relabel_hash: relabel_hash.clone(),
+                    time: turn.first().map(|sample| sample.time),
                     send_time: now.after(client.batch_send_deadline.min(MAX_BATCH_WAIT)),
                     save_time: now.after(SAVE_DELAY),
                     is_alone: false,

@@ -25,6 +25,13 @@ const MAX_REPLAYS: usize = 2;
 /// Most queries for lines and templates that run at once.
 const MAX_LOOKUPS: usize = 8;
 
+/// Most expansions of templates, and most requests for states in a folder, that run at once. Each
+/// takes a thread, and a busy server keeps its threads with some megabytes each.
+const MAX_THREADS: usize = 4;
+
+/// Most requests for states in a bucket that run at once.
+const MAX_BUCKET_REQUESTS: usize = 64;
+
 /// Time until the next attempt to read the rules, if that is shorter than the interval.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -57,6 +64,8 @@ pub struct Ruler {
     pub(crate) statuses: Mutex<HashMap<GroupId, Arc<GroupStatus>>>,
     pub(crate) replays: Semaphore,
     pub(crate) lookups: Semaphore,
+    pub(crate) expansions: Semaphore,
+    pub(crate) state_requests: Semaphore,
     pub(crate) started_at: Timestamp,
     source: Source,
     /// Held from a reading of the source until its result is published, so that results keep their
@@ -68,6 +77,7 @@ impl Ruler {
     /// Creates a ruler that has read nothing.
     #[must_use]
     pub fn new(config: Config, store: RuleStore, environment: Environment, registry: &mut Registry) -> Arc<Self> {
+        let max_state_requests = if environment.objects.is_local() { MAX_THREADS } else { MAX_BUCKET_REQUESTS };
         Arc::new(Self {
             config,
             metrics: Metrics::register(registry),
@@ -76,6 +86,8 @@ impl Ruler {
             statuses: Mutex::default(),
             replays: Semaphore::new(MAX_REPLAYS),
             lookups: Semaphore::new(MAX_LOOKUPS),
+            expansions: Semaphore::new(MAX_THREADS),
+            state_requests: Semaphore::new(max_state_requests),
             started_at: environment.clock.now(),
             source: Source::new(store),
             loading: tokio::sync::Mutex::default(),

@@ -108,7 +108,8 @@ impl Replay {
     /// Applies the result of a metric query.
     pub(crate) fn turn(&mut self, time: Timestamp, instances: Vec<Instance>, basis: Basis) -> Result<(), ResultError> {
         if self.alerts.apply(self.policy, time, instances, basis)? {
-            self.changes.extend(self.alerts.take_due(time, Duration::MAX).into_iter().map(|sending| sending.alert));
+            let due = self.alerts.take_due(time, Duration::MAX, false);
+            self.changes.extend(due.into_iter().map(|sending| sending.alert));
         }
         Ok(())
     }

@@ -234,6 +234,15 @@ impl<Q: Queue> Lanes<Q> {
         self.count_waiting();
     }
 
+    pub(super) fn change(&mut self, change: impl Fn(&mut Q)) {
+        for lane in self.lanes.values_mut() {
+            change(&mut lane.queue);
+        }
+
+        self.is_changed = true;
+        self.count_waiting();
+    }
+
     /// Removes the content, connections and problems whose time is over.
     pub(super) fn expire(&mut self, now: Now) {
         let is_older = |at: Instant, limit: Duration| now.instant.saturating_duration_since(at) > limit;

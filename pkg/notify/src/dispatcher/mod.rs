@@ -21,11 +21,12 @@ use crate::metrics::{KindMetrics, Loss, Metrics};
 use crate::outbox::{Content, Outbox};
 use crate::queue::{Now, Queue};
 
-/// The parts that all dispatchers use.
+/// The parts that all dispatchers of a kind use.
+#[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) destinations: DestinationsOf,
-    pub(crate) discovery: Discovery,
-    pub(crate) outbox: Option<Outbox>,
+    pub(crate) discovery: Arc<Discovery>,
+    pub(crate) outbox: Option<Arc<Outbox>>,
     /// The deadline, once the server stops.
     pub(crate) closing: watch::Sender<Option<Instant>>,
     pub(crate) runtime: Handle,
@@ -122,6 +123,13 @@ impl<Q: Queue> Dispatchers<Q> {
     pub(crate) fn min_of<T: Ord>(&self, tenant: &TenantId, value: impl Fn(&Q) -> Option<T>) -> Option<T> {
         let shared = self.running.lock().tenants.get(tenant).cloned()?;
         shared.lanes.lock().queues().filter_map(value).min()
+    }
+
+    /// Changes all queues of a tenant.
+    pub(crate) fn change(&self, tenant: &TenantId, change: impl Fn(&mut Q)) {
+        let Some(shared) = self.running.lock().tenants.get(tenant).cloned() else { return };
+        shared.lanes.lock().change(change);
+        shared.pushed.notify_one();
     }
 
     /// Refuses further pushes, and returns the tasks, which end when the context closes.

@@ -3,8 +3,8 @@
 //! Invariants:
 //! * A message is about one rule, and has each set of labels once.
 //! * A firing is told before its resolution, in an earlier message.
-//! * A muted rule has no messages. An alert that is resolved before it was told is then forgotten.
-//! * A sending that is not new has been told by another member, unless its rule is muted.
+//! * A muted sending only ends the repetitions of its alert. Its rule sends it again afterwards.
+//! * A sending that is not new has been told by another member.
 //! * An alert without sendings is forgotten, but not before its news is told: the next owner of
 //!   its rule will not take it for new.
 
@@ -72,9 +72,11 @@ pub(crate) struct Entry {
     page_url: String,
     lines: Vec<String>,
     is_resolved: bool,
-    is_muted: bool,
     /// True if the receiver knows that it has fired.
     is_told: bool,
+    /// The time of this process's last message with the firing, or 0.
+    #[serde(skip)]
+    told_at: i64,
     received: i64,
 }
 
@@ -90,8 +92,8 @@ impl Entry {
             page_url: alert.page_url.clone(),
             lines: alert.lines.clone(),
             is_resolved: alert.is_resolved,
-            is_muted: alert.is_muted,
             is_told: false,
+            told_at: 0,
             received: now.time.nanos(),
         }
     }
@@ -145,8 +147,6 @@ struct Group {
     bytes: usize,
     /// The number of entries that are news.
     news: usize,
-    /// The state of the latest sending.
-    is_muted: bool,
     /// The time of the next message, if there is news that no current request has.
     news_time: Option<Instant>,
     told: Option<LastMessage>,
@@ -170,8 +170,15 @@ impl Group {
         Some(entry)
     }
 
-    fn update(&mut self, mut entry: Entry, is_new: bool, receiver: &Receiver, now: Now) {
-        let was_muted = std::mem::replace(&mut self.is_muted, entry.is_muted);
+    fn update(&mut self, mut entry: Entry, alert: &Alert, receiver: &Receiver, now: Now) {
+        if alert.is_muted {
+            if self.entries.get(&entry.key()).is_some_and(|known| !known.is_news()) {
+                self.remove(entry.key());
+            }
+            return;
+        }
+
+        let is_new = alert.is_new || (!alert.is_resolved && alert.new_receivers.contains(&receiver.name));
         let known = self.remove(entry.key());
         let was_news = known.as_ref().is_some_and(Entry::is_news);
 
@@ -183,19 +190,22 @@ impl Group {
             }
             Some(known) => {
                 entry.is_told = known.is_told;
+                entry.told_at = known.told_at;
                 if entry.lines.is_empty() {
                     entry.lines = known.lines;
                 }
-                let is_worth_telling = if known.is_told { is_new } else { !known.is_muted && !entry.is_muted };
-                !entry.is_resolved || is_worth_telling
+
+                // A member that was paused may tell a firing after another has told its end.
+                let is_told_late = known.told_at > entry.ends_at;
+                !entry.is_resolved || is_new || !known.is_told || is_told_late
             }
             None if entry.is_resolved => {
-                entry.is_told = true;
-                is_new && !entry.is_muted
+                entry.is_told = alert.is_announced;
+                is_new
             }
             None => {
                 let replaces_news = self.remove_earlier_firings(entry.key());
-                entry.is_told = !is_new && !entry.is_muted && !replaces_news;
+                entry.is_told = !is_new && !replaces_news;
                 true
             }
         };
@@ -210,11 +220,6 @@ impl Group {
                 self.schedule(receiver.group_wait, now);
             }
             self.insert(entry);
-        }
-
-        if was_muted && !self.is_muted {
-            self.news_time = None;
-            self.schedule(receiver.group_wait, now);
         }
         self.settle();
     }
@@ -247,9 +252,6 @@ impl Group {
     }
 
     fn due(&self, repeat: Duration, is_closing: bool, now: Now) -> Option<Instant> {
-        if self.is_muted {
-            return None;
-        }
         if is_closing {
             return (self.news > 0).then_some(now.instant);
         }
@@ -264,8 +266,7 @@ impl Group {
     /// Forgets the alerts that nobody sends any more. Returns the number of those that were news.
     fn expire(&mut self, now: Now) -> usize {
         let is_gone = |entry: &Entry| {
-            let is_owed = entry.is_resolved || (!entry.is_told && !self.is_muted);
-            if is_owed { now.has_expired(entry.received) } else { entry.ends_at < now.time.nanos() }
+            if entry.is_news() { now.has_expired(entry.received) } else { entry.ends_at < now.time.nanos() }
         };
         let gone: Vec<Key> = self.entries.iter().filter(|(_, entry)| is_gone(entry)).map(|(key, _)| *key).collect();
 
@@ -274,7 +275,7 @@ impl Group {
             self.remove(key);
         }
         self.settle();
-        if self.is_muted { 0 } else { news - self.news }
+        news - self.news
     }
 
     fn message<'a>(&'a self, rule: &'a RuleName, route: &'a Route) -> Message<'a> {
@@ -325,9 +326,21 @@ pub(crate) struct ReceiverQueue {
 impl ReceiverQueue {
     /// Returns the time of the earliest firing or resolution of a rule that waits to be told.
     pub(crate) fn oldest_news(&self, rule: &RuleName) -> Option<Timestamp> {
-        let group = self.groups.get(rule).filter(|group| group.news > 0 && !group.is_muted)?;
+        let group = self.groups.get(rule).filter(|group| group.news > 0)?;
         let news = group.entries.values().filter(|entry| entry.is_news());
         news.map(|entry| Timestamp(if entry.is_told { entry.ends_at } else { entry.starts_at })).min()
+    }
+
+    /// Ends the `group_wait` of a rule.
+    pub(crate) fn hurry(&mut self, rule: &RuleName, now: Now) {
+        if let Some(time) = self.groups.get_mut(rule).and_then(|group| group.news_time.as_mut()) {
+            *time = now.instant;
+        }
+    }
+
+    /// Forgets the alerts of a rule.
+    pub(crate) fn withdraw(&mut self, rule: &RuleName) {
+        self.groups.remove(rule);
     }
 
     fn remove_empty_groups(&mut self) {
@@ -358,9 +371,7 @@ impl Queue for ReceiverQueue {
             let labels = with_external_labels(&alert.labels, &route.all);
             if is_match(route.receiver(), &route.tenant, &labels) {
                 let group = self.groups.entry(alert.rule.clone()).or_default();
-                let is_new =
-                    alert.is_new || (!alert.is_resolved && alert.new_receivers.contains(&route.receiver().name));
-                group.update(Entry::new(alert, labels, now), is_new, route.receiver(), now);
+                group.update(Entry::new(alert, labels, now), alert, route.receiver(), now);
             }
         }
         self.remove_empty_groups();
@@ -449,7 +460,7 @@ impl Queue for ReceiverQueue {
             if let Some(entry) = group.remove(sent.key)
                 && !sent.is_resolved
             {
-                group.insert(Entry { is_told: true, ..entry });
+                group.insert(Entry { is_told: true, told_at: now.time.nanos(), ..entry });
             }
         }
         group.told = Some(LastMessage { at: now.instant, age: Duration::ZERO });
@@ -464,7 +475,7 @@ impl Queue for ReceiverQueue {
     }
 
     fn waiting(&self) -> usize {
-        self.groups.values().filter(|group| !group.is_muted).map(|group| group.news).sum()
+        self.groups.values().map(|group| group.news).sum()
     }
 
     fn is_idle(&self) -> bool {
@@ -477,11 +488,8 @@ impl Queue for ReceiverQueue {
 
     /// Told alerts are saved beside news, so that a message after a restart has the right status.
     fn save(&self) -> Vec<Entry> {
-        let mut saved = Vec::new();
-        for group in self.groups.values().filter(|group| group.news > 0) {
-            saved.extend(group.entries.values().map(|entry| Entry { is_muted: group.is_muted, ..entry.clone() }));
-        }
-        saved
+        let with_news = self.groups.values().filter(|group| group.news > 0);
+        with_news.flat_map(|group| group.entries.values().cloned()).collect()
     }
 
     fn restore(&mut self, saved: Vec<Entry>, now: Now) {
@@ -491,7 +499,6 @@ impl Queue for ReceiverQueue {
             }
 
             let group = self.groups.entry(entry.rule.clone()).or_default();
-            group.is_muted = entry.is_muted;
             if entry.is_news() {
                 group.news_time = Some(now.instant);
                 group.save_time = Some(now.instant);
@@ -503,7 +510,7 @@ impl Queue for ReceiverQueue {
     fn inherit(&mut self, route: &Route, mut saved: Vec<Entry>, now: Now) -> usize {
         saved.retain(|entry| is_match(route.receiver(), &route.tenant, &entry.labels));
 
-        let count = saved.iter().filter(|entry| entry.is_news() && !entry.is_muted).count();
+        let count = saved.iter().filter(|entry| entry.is_news()).count();
         self.restore(saved, now);
         count
     }

@@ -125,6 +125,19 @@ async fn invalid_alerts_do_not_block_later_ones() {
 }
 
 #[tokio::test]
+async fn late_firing_does_not_resolve_its_alert() {
+    let mock = Mock::start(200).await;
+    let rig = Rig::start(to_alertmanagers(&[mock.url("")]));
+    let now = crate::queue::format_millis(Timestamp::now().nanos());
+
+    rig.send([again(firing("repeated")), firing("first")].map(|alert| Alert { ends_at: START, ..alert }));
+
+    let alerts = mock.take(1).await[0].json();
+    assert_eq!(pods(&alerts), ["first"]);
+    assert!(alerts[0]["endsAt"].as_str() > Some(now.as_str()), "{alerts}");
+}
+
+#[tokio::test]
 async fn new_address_inherits_what_waits() {
     let old = Mock::start(503).await;
     let new = Mock::start(200).await;

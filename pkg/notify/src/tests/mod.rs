@@ -154,7 +154,8 @@ impl Rig {
 
         // Without a server of its own, a test has none.
         let resolver = name_server.unwrap_or(Resolver { servers: Vec::new(), search: Vec::new(), ndots: 1 });
-        let notifier = Notifier::start_with(destinations, outbox.map(Path::to_owned), &mut registry, Some(resolver));
+        let outbox = crate::OutboxConfig { folder: outbox.map(Path::to_owned), skips_receivers: false };
+        let notifier = Notifier::start_with(destinations, outbox, &mut registry, Some(resolver));
         Self { notifier, settings, registry }
     }
 
@@ -218,6 +219,7 @@ fn firing(pod: &str) -> Alert {
         ends_at: Timestamp::now().saturating_add(HOUR),
         is_resolved: false,
         is_new: true,
+        is_announced: true,
         new_receivers: Vec::new(),
         is_muted: false,
         generator_url: "https://grafana.example/explore".to_owned(),

@@ -91,22 +91,6 @@ async fn deadline_ends_a_silent_request() {
 }
 
 #[tokio::test]
-async fn muted_alert_is_told_after_a_restart() {
-    let mock = Mock::start(200).await;
-    let folder = tempfile::tempdir().unwrap();
-    let start = || Rig::start_with(to_receiver(ReceiverKind::Webhook, &mock.url("/")), Some(folder.path()), None);
-    let rig = start();
-    rig.send([muted(firing("a"))]);
-    rig.close().await;
-    assert!(mock.posts().is_empty());
-
-    let rig = start();
-    rig.send([again(firing("a"))]);
-
-    assert_eq!(changes(&mock.take(1).await[0].json()), "+a");
-}
-
-#[tokio::test]
 async fn prompt_deliveries_write_nothing() {
     let mock = Mock::start(200).await;
     let folder = tempfile::tempdir().unwrap();
@@ -178,7 +162,7 @@ async fn files_of_version_1_open() {
     let request = "FVAKEwoGCgFhEgFiEgkJAAAAAAAA8D8=";
     let bodies = [
         format!(r#"{{"http://old":[{{{labels},"is_first":true,{received}}}]}}"#),
-        format!(r#"{{"team":[{{{rule},{labels},"is_muted":false,"is_told":true,{received}}}]}}"#),
+        format!(r#"{{"team":[{{{rule},{labels},"is_told":true,{received}}}]}}"#),
         format!(r#"{{"main":[{{"request":"{request}","samples":1,"relabel_hash":"",{received}}}]}}"#),
     ];
     let folder = tempfile::tempdir().unwrap();

@@ -116,18 +116,37 @@ async fn next_owner_continues_the_schedule() {
 }
 
 #[tokio::test]
-async fn mute_holds_firings_and_hides_those_that_end() {
+async fn muted_sendings_cause_no_message() {
     let mut simulation = Simulation::new();
     simulation.send([firing("told")]);
     assert_eq!(simulation.after(5), ["+told"]);
 
-    simulation
-        .send([firing("lasts"), firing("ends"), firing("ends-later"), resolved("ends"), resolved("told")].map(muted));
+    simulation.send([firing("lasts"), firing("ends"), resolved("ends"), resolved("told")].map(muted));
     assert_eq!(simulation.after(2000), NOTHING);
     assert_eq!(simulation.queue.waiting(), 0);
 
-    simulation.send([again(firing("lasts")), again(resolved("ends")), resolved("ends-later")]);
+    simulation.send([firing("lasts"), again(resolved("ends")), resolved("told")]);
     assert_eq!(simulation.after(5), ["+lasts -told"]);
+}
+
+#[tokio::test]
+async fn firing_that_nobody_has_told_comes_before_its_resolution() {
+    let mut simulation = Simulation::new();
+
+    simulation.send([Alert { is_announced: false, ..resolved("a") }]);
+
+    assert_eq!(simulation.after(5), ["+a", "-a"]);
+}
+
+#[tokio::test]
+async fn firing_that_is_told_after_its_end_gets_a_resolution() {
+    let mut simulation = Simulation::new();
+    simulation.send([firing("a")]);
+    assert_eq!(simulation.after(600), ["+a"]);
+
+    simulation.send([again(resolved("a"))]);
+
+    assert_eq!(simulation.after(5), ["-a"]);
 }
 
 #[tokio::test]

@@ -115,7 +115,8 @@ impl Set {
                 compiled.order.iter().map(share).collect()
             });
 
-            let mut query = Query { expr, is_early, leaves, seen_news: 0, is_provisional: false, evaluated_early_at: None };
+            let mut query =
+                Query { expr, is_early, leaves, seen_news: 0, is_provisional: false, evaluated_early_at: None };
             query.seen_news = query.news(aggregations);
             for (id, aggregation) in query.aggregations(aggregations) {
                 set.earlier_delays.insert(id, aggregation.delays);

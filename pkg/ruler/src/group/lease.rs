@@ -120,26 +120,18 @@ impl Lease {
 
         // A write whose answer did not come in time may have happened.
         let is_own = document.owner == self.ruler.member() && document.owner_started_at == self.ruler.started_at;
-        match (is_first, is_own) {
-            (true, _) => Some(self.take_over(document)),
-            (false, true) => None,
-            (false, false) => {
-                let mut state = document.state;
-                state.repeat_last_samples();
-                Some(state)
-            }
-        }
+        (is_first || !is_own).then(|| self.take_over(document))
     }
 
     fn take_over(&self, document: Document<GroupState>) -> GroupState {
         let Document { mut state, owner, is_released, .. } = document;
-        let is_own = owner == self.ruler.member();
-        if !is_own {
+        let has_outbox = self.ruler.environment.peers.is_none() && owner == self.ruler.member();
+        if !has_outbox {
             state.repeat_last_samples();
         }
 
-        // After a clean stop, the outbox of this member has what it has not delivered.
-        if !(is_own && is_released) {
+        // After a clean stop, the outbox has all that was not delivered.
+        if !(has_outbox && is_released) {
             state.repeat_undelivered();
         }
         state
@@ -183,12 +175,14 @@ impl Lease {
     }
 
     /// Saves the state for the next owner, unless another member has taken the group already.
-    pub(super) async fn release(&mut self, state: &GroupState) {
+    /// Returns true if it is saved.
+    pub(super) async fn release(&mut self, state: &GroupState) -> bool {
         let mut outcome = self.write(state, true).await;
         if matches!(outcome, Ok(false)) && self.read_changes(READ_TIMEOUT).await.is_none() {
             outcome = self.write(state, true).await;
         }
         tracing::debug!(tenant = %self.id.tenant, group = self.id.name, ?outcome, "released a group of rules");
+        matches!(outcome, Ok(true))
     }
 
     async fn write(&mut self, state: &GroupState, is_released: bool) -> Result<bool, Error> {
@@ -231,7 +225,11 @@ impl Lease {
         limit: Duration,
         operation: impl Future<Output = Result<T, tailwater_store::Error>>,
     ) -> Result<T, Error> {
-        let outcome = match timeout(limit, operation).await {
+        let request = async {
+            let _permit = self.ruler.state_requests.acquire().await;
+            operation.await
+        };
+        let outcome = match timeout(limit, request).await {
             Ok(outcome) => outcome.map_err(Error::from),
             Err(_elapsed) => Err(Error::Unreadable {
                 url: self.objects().url_of(&self.path),

@@ -140,6 +140,7 @@ pub(super) async fn instances<'a>(
             answers.insert(query, answer.unwrap_or_else(|_elapsed| Err("the query has timed out".to_owned())));
         }
 
+        let _permit = context.ruler.expansions.acquire().await;
         expanded = run_blocking(|| expand(context, rule, time, vector, &lines_of, &answers));
         if expanded.asked.is_empty() {
             break;

@@ -48,6 +48,9 @@ const SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Time between looks at the notifications that wait for a receiver.
 const DELIVERY_POLL: Duration = Duration::from_millis(250);
 
+/// Time for which a group that leaves this member waits for those notifications.
+const LAST_DELIVERY_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The scheduler's wish for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -69,15 +72,7 @@ pub(crate) async fn run(ruler: Arc<Ruler>, id: GroupId, mut orders: watch::Recei
         let order = orders.borrow_and_update().clone();
         let group = match order {
             Order::Run(group) => group,
-            Order::Release => {
-                // This process still delivers what waits, unless a destination fails.
-                if ruler.environment.notifier.problems(&id.tenant).is_empty() {
-                    for rule in &mut state.rules {
-                        rule.undelivered_since = None;
-                    }
-                }
-                return lease.release(&state).await;
-            }
+            Order::Release => return release(&Context::new(ruler, id, Arc::default()), lease, state).await,
             Order::Remove => {
                 let context = Context::new(Arc::clone(&ruler), id, Arc::default());
                 for rule in state.rules {
@@ -93,6 +88,37 @@ pub(crate) async fn run(ruler: Arc<Ruler>, id: GroupId, mut orders: watch::Recei
         let opened = Inputs::open(&task.context, &mut task.rules).await;
         task.run(inputs.insert(opened), &mut orders).await;
         state = task.state();
+    }
+}
+
+/// Saves the state for the next owner. In a cluster, that one also takes over the notifications
+/// which this member cannot deliver at once.
+async fn release(context: &Context, mut lease: Lease, mut state: GroupState) {
+    if !context.is_clustered() {
+        lease.release(&state).await;
+        return;
+    }
+
+    let notifier = &context.ruler.environment.notifier;
+    let tenant = &context.id.tenant;
+    let names: Vec<_> = state.rules.iter().map(|rule| context.name_of(&rule.name)).collect();
+    for name in &names {
+        notifier.hurry(tenant, name);
+    }
+
+    let deadline = Instant::now() + LAST_DELIVERY_TIMEOUT;
+    while Instant::now() < deadline && names.iter().any(|name| notifier.undelivered_since(tenant, name).is_some()) {
+        tokio::time::sleep(DELIVERY_POLL).await;
+    }
+
+    state.unwritten_since = notifier.unwritten_since(tenant);
+    for (rule, name) in state.rules.iter_mut().zip(&names) {
+        rule.undelivered_since = notifier.undelivered_since(tenant, name);
+    }
+    if lease.release(&state).await {
+        for name in &names {
+            notifier.withdraw(tenant, name);
+        }
     }
 }
 
@@ -143,7 +169,9 @@ impl<'a> GroupTask<'a> {
 
     fn state(&self) -> GroupState {
         let rules = self.rules.iter().map(|rule| rule.state.clone()).collect();
-        GroupState { role: self.context.role().map(str::to_owned), receivers: self.receivers.clone(), rules }
+        let role = self.context.role().map(str::to_owned);
+        let unwritten_since = self.context.ruler.environment.notifier.unwritten_since(&self.context.id.tenant);
+        GroupState { role, receivers: self.receivers.clone(), unwritten_since, rules }
     }
 
     /// Runs until the order, or a setting of the tenant, changes.

@@ -40,14 +40,14 @@ pub(super) fn send_alerts(
     details_of: impl Fn(&Alert) -> Details,
 ) {
     let Context { ruler, id, .. } = context;
-    let due = alerts.take_due(time, ruler.config.resend_delay);
+    let is_muted = context.is_muted(name);
+    let due = alerts.take_due(time, ruler.config.resend_delay, is_muted);
     if due.is_empty() {
         return;
     }
 
     let valid_until =
         time.saturating_add(context.interval.max(ruler.config.resend_delay).saturating_mul(VALIDITY_FACTOR));
-    let is_muted = context.is_muted(name);
     let rule = context.name_of(name);
 
     let message = |Sending { alert, is_new }| {
@@ -60,6 +60,7 @@ pub(super) fn send_alerts(
             ends_at: alert.resolved_at.unwrap_or(valid_until),
             is_resolved: alert.resolved_at.is_some(),
             is_new,
+            is_announced: alert.is_announced,
             new_receivers,
             is_muted,
             generator_url,
@@ -87,7 +88,7 @@ pub(super) fn write_series(context: &Context, written: &mut BTreeSet<Pairs>, tur
 /// Returns the series `ALERTS` and `ALERTS_FOR_STATE` of some alerts.
 pub(super) fn series_of_alerts(alerts: &Alerts) -> Vector {
     let mut vector = Vector::new();
-    for alert in alerts.active() {
+    for alert in alerts.active().filter(|alert| alert.ended_at.is_none()) {
         let mut labels = alert.instance.labels.clone();
         labels.insert("__name__".to_owned(), "ALERTS_FOR_STATE".to_owned());
         vector.push((labels.clone(), alert.active_at.nanos().div_euclid(NANOS_PER_SECOND) as f64));

@@ -69,6 +69,8 @@ pub(super) struct RuleRun {
     grace_until: Option<Timestamp>,
     replay_attempts: u32,
     was_muted: bool,
+    /// The receivers that were added or changed during a mute.
+    waiting_receivers: BTreeSet<String>,
 }
 
 impl RuleRun {
@@ -87,6 +89,7 @@ impl RuleRun {
             grace_until: None,
             replay_attempts: 0,
             was_muted: false,
+            waiting_receivers: BTreeSet::new(),
         };
 
         let started_at = context.ruler.started_at;
@@ -264,6 +267,7 @@ impl RuleRun {
             instances.dedup_by(|a, b| a.labels == b.labels);
         }
 
+        let policy = Policy { undelivered_since: self.state.undelivered_since, ..policy };
         let outcome = self.state.alerts.apply(policy, time, instances, basis);
         let active: BTreeSet<&Pairs> = self.state.alerts.active().map(|alert| &alert.instance.series).collect();
         self.evidence.retain(|series| active.contains(series));
@@ -362,7 +366,8 @@ impl RuleRun {
         }
 
         let instances = self.last_turn.error.iter().map(|error| self.failing_instance(context, error)).collect();
-        let policy = Policy { pending_for: FAILING_DELAY, ..Policy::default() };
+        let policy =
+            Policy { pending_for: FAILING_DELAY, undelivered_since: self.state.undelivered_since, ..Policy::default() };
         self.has_changed |= self.state.failure.apply(policy, time, instances, Basis::Complete) == Ok(true);
     }
 
@@ -390,7 +395,12 @@ impl RuleRun {
         let mut alerts = std::mem::take(&mut self.state.alerts);
         // Receivers learn of a mute, and new ones of an alert, only by a sending.
         let is_muted = context.is_muted(&self.state.name);
-        if std::mem::replace(&mut self.was_muted, is_muted) != is_muted || !new_receivers.is_empty() {
+        self.waiting_receivers.extend(new_receivers.iter().cloned());
+        let new_receivers =
+            if is_muted { Vec::new() } else { Vec::from_iter(std::mem::take(&mut self.waiting_receivers)) };
+        let has_mute_changed = std::mem::replace(&mut self.was_muted, is_muted) != is_muted;
+        self.has_changed |= has_mute_changed;
+        if has_mute_changed || !new_receivers.is_empty() {
             alerts.repeat_sendings();
             self.state.failure.repeat_sendings();
         }
@@ -402,7 +412,7 @@ impl RuleRun {
                 None => output::list_url(context),
             },
             lines: self.lines_of(&alert.instance.series).to_vec(),
-            new_receivers: new_receivers.to_vec(),
+            new_receivers: new_receivers.clone(),
         });
         self.state.alerts = alerts;
 
@@ -411,7 +421,7 @@ impl RuleRun {
             generator_url: generator_url.clone(),
             page_url: output::list_url(context),
             lines: Vec::new(),
-            new_receivers: new_receivers.to_vec(),
+            new_receivers: new_receivers.clone(),
         });
     }
 

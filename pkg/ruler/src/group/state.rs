@@ -21,6 +21,9 @@ pub(super) struct GroupState {
     /// The receivers that know of the firing alerts, with the labels that each one matches.
     #[serde(default)]
     pub(super) receivers: BTreeMap<String, Pairs>,
+    /// The time of the tenant's samples that have waited longest for remote write.
+    #[serde(default, with = "stored::optional_time")]
+    pub(super) unwritten_since: Option<Timestamp>,
     pub(super) rules: Vec<RuleState>,
 }
 
@@ -46,15 +49,20 @@ impl GroupState {
     /// would then be refused as too old.
     pub(super) fn repeat_last_samples(&mut self) {
         for rule in self.rules.iter_mut().filter(|rule| !rule.is_alerting) {
-            rule.complete_through = rule.complete_through.map(|turn| turn.saturating_sub(DELIVERY_TIME));
+            let first_unwritten = rule.complete_through.min(self.unwritten_since.or(rule.complete_through));
+            rule.complete_through = first_unwritten.map(|turn| turn.saturating_sub(DELIVERY_TIME));
         }
     }
 }
 
 /// Makes all alerts due, and those new that have fired or ended since a time.
 fn unsend(alerts: &Alerts, since: Option<Timestamp>) -> Alerts {
-    let is_delivered = |alert: &Alert| since.is_none() || alert.resolved_at.or(alert.fired_at) < since;
-    let unsent = |alert: &Alert| Alert { sent_at: alert.sent_at.filter(|_time| is_delivered(alert)), ..alert.clone() };
+    let unsent = |alert: &Alert| {
+        if since.is_none() || alert.resolved_at.or(alert.fired_at) < since {
+            return alert.clone();
+        }
+        Alert { sent_at: None, is_announced: alert.fired_at < since, ..alert.clone() }
+    };
 
     let mut alerts: Alerts = alerts.iter().map(unsent).collect();
     alerts.repeat_sendings();
@@ -172,7 +180,7 @@ mod tests {
     fn paused_member_does_not_repeat_the_sending_of_another() {
         let mut other = RuleState::default();
         turn(&mut other, 10, true);
-        other.alerts.take_due(at(10), RESEND);
+        other.alerts.take_due(at(10), RESEND, false);
 
         let mut paused = RuleState::default();
         turn(&mut paused, 12, true);
@@ -187,7 +195,7 @@ mod tests {
     fn only_undelivered_changes_are_repeated() {
         let mut rule = RuleState { is_alerting: true, ..RuleState::default() };
         turn(&mut rule, 10, true);
-        rule.alerts.take_due(at(10), RESEND);
+        rule.alerts.take_due(at(10), RESEND, false);
 
         for (since, is_repeated) in [(Some(9), true), (Some(10), true), (Some(11), false), (None, false)] {
             let rules = vec![RuleState { undelivered_since: since.map(at), ..rule.clone() }];
@@ -198,15 +206,40 @@ mod tests {
     }
 
     #[test]
+    fn undelivered_firing_is_repeated_with_its_resolution() {
+        let mut rule = RuleState { is_alerting: true, undelivered_since: Some(at(10)), ..RuleState::default() };
+        for (seconds, is_present) in [(10, true), (20, false)] {
+            turn(&mut rule, seconds, is_present);
+            rule.alerts.take_due(at(seconds), RESEND, false);
+        }
+
+        let mut taken = reloaded(&GroupState { rules: vec![rule], ..GroupState::default() });
+        taken.repeat_undelivered();
+
+        let due = taken.rules[0].alerts.take_due(at(30), RESEND, false).remove(0);
+        assert!(due.is_new && !due.alert.is_announced && due.alert.resolved_at == Some(at(20)), "{due:?}");
+    }
+
+    #[test]
+    fn unwritten_samples_are_evaluated_again() {
+        for (since, through) in [(None, 280), (Some(100), 80), (Some(400), 280)] {
+            let rules = vec![RuleState { complete_through: Some(at(300)), ..RuleState::default() }];
+            let mut taken = reloaded(&GroupState { rules, unwritten_since: since.map(at), ..GroupState::default() });
+            taken.repeat_last_samples();
+            assert_eq!(taken.rules[0].complete_through, Some(at(through)));
+        }
+    }
+
+    #[test]
     fn resolution_in_missed_turns_waits_for_its_sending() {
         let mut rule = RuleState::default();
         turn(&mut rule, 10, true);
-        rule.alerts.take_due(at(10), RESEND);
+        rule.alerts.take_due(at(10), RESEND, false);
 
         for minute in 1..60 {
             turn(&mut rule, minute * 60, false);
         }
-        let due = rule.alerts.take_due(at(3600), RESEND);
+        let due = rule.alerts.take_due(at(3600), RESEND, false);
         assert_eq!(due.iter().map(|sending| sending.alert.resolved_at).collect::<Vec<_>>(), [Some(at(60))]);
     }
 

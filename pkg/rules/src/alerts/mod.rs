@@ -8,14 +8,14 @@
 //! * The labels of an alert are its identity.
 //! * A turn that fails, or that may lack lines, ends no alert.
 //! * An alert is resolved only after it has been sent. An incident among turns that are evaluated
-//!   late thus fires once.
+//!   late thus fires once, and then gets its true end.
+//! * A resolution is kept until receivers have got it, also if its labels have a new alert.
 
 pub mod stored;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -87,17 +87,32 @@ pub struct Alert {
     /// Time of the first turn without its series, while it fires on.
     #[serde(with = "stored::optional_time")]
     pub missing_since: Option<Timestamp>,
+    /// Time of its end, while its firing has yet to be sent.
+    #[serde(default, with = "stored::optional_time")]
+    pub ended_at: Option<Timestamp>,
     /// Time of its end.
     #[serde(with = "stored::optional_time")]
     pub resolved_at: Option<Timestamp>,
     /// Time of the last sending of its present state.
     #[serde(with = "stored::optional_time")]
     pub sent_at: Option<Timestamp>,
+    /// True from the first sending of its firing outside a mute until such a sending of its end.
+    #[serde(default)]
+    pub is_announced: bool,
 }
 
 impl Alert {
     fn new(instance: Instance, time: Timestamp) -> Self {
-        Self { instance, active_at: time, fired_at: None, missing_since: None, resolved_at: None, sent_at: None }
+        Self {
+            instance,
+            active_at: time,
+            fired_at: None,
+            missing_since: None,
+            ended_at: None,
+            resolved_at: None,
+            sent_at: None,
+            is_announced: false,
+        }
     }
 
     /// Returns its phase.
@@ -111,17 +126,39 @@ impl Alert {
     }
 
     fn resolve(&mut self, time: Timestamp) {
-        self.resolved_at = Some(time);
+        self.resolved_at = self.ended_at.take().or(Some(time));
         self.sent_at = None;
+    }
+
+    /// Returns true if a destination may still lack its resolution.
+    fn is_owed(&self, policy: Policy) -> bool {
+        let is_undelivered = policy.undelivered_since.is_some_and(|since| self.resolved_at >= Some(since));
+        self.sent_at.is_none() || self.is_announced || is_undelivered
+    }
+
+    /// Records a sending if its state is new, or was last sent more than `resend_delay` ago.
+    fn take_due(&mut self, time: Timestamp, resend_delay: Duration, is_muted: bool) -> Option<Sending> {
+        let is_firing = self.state() == State::Firing;
+        let is_new = self.sent_at.is_none() || (!is_muted && self.is_announced != is_firing);
+        if !is_new && self.sent_at.is_some_and(|sent_at| time.since(sent_at) <= resend_delay) {
+            return None;
+        }
+
+        self.sent_at = Some(time);
+        let sending = Sending { alert: self.clone(), is_new };
+        if !is_muted {
+            self.is_announced = is_firing;
+        }
+        Some(sending)
     }
 }
 
 /// An alert that is due to be sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sending {
-    /// The alert.
+    /// The alert. Its `is_announced` is that before this sending.
     pub alert: Alert,
-    /// True if its present state has not been sent before.
+    /// True if its present state has not been sent before, or only during a mute.
     pub is_new: bool,
 }
 
@@ -161,13 +198,15 @@ pub struct Policy {
     pub keep_firing_for: Duration,
     /// Most alerts. 0: no limit.
     pub limit: u64,
+    /// The time of the earliest change that a receiver has yet to get.
+    pub undelivered_since: Option<Timestamp>,
 }
 
 impl Policy {
     /// Returns the policy of a rule in a group with this limit.
     #[must_use]
     pub fn of(rule: &Rule, limit: u64) -> Self {
-        Self { pending_for: rule.pending_for, keep_firing_for: rule.keep_firing_for, limit }
+        Self { pending_for: rule.pending_for, keep_firing_for: rule.keep_firing_for, limit, undelivered_since: None }
     }
 }
 
@@ -175,18 +214,27 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Alerts {
     by_labels: BTreeMap<Pairs, Alert>,
+    /// Resolved alerts that are owed, and whose labels have got a new alert.
+    replaced: BTreeMap<Pairs, Alert>,
 }
 
 impl FromIterator<Alert> for Alerts {
     fn from_iter<I: IntoIterator<Item = Alert>>(alerts: I) -> Self {
-        Self { by_labels: alerts.into_iter().map(|alert| (alert.instance.labels.clone(), alert)).collect() }
+        let mut all = Self::default();
+        for alert in alerts {
+            if let Some(earlier) = all.by_labels.insert(alert.instance.labels.clone(), alert) {
+                all.replaced.insert(earlier.instance.labels.clone(), earlier);
+            }
+        }
+        all
     }
 }
 
 impl Alerts {
-    /// Returns all alerts, also the resolved ones, ordered by their labels.
+    /// Returns all alerts, also the resolved ones. Of two with equal labels, the earlier comes
+    /// first.
     pub fn iter(&self) -> impl Iterator<Item = &Alert> {
-        self.by_labels.values()
+        self.replaced.values().chain(self.by_labels.values())
     }
 
     /// Returns the alerts that are pending or firing.
@@ -218,6 +266,7 @@ impl Alerts {
 
         let mut has_changed = false;
         if basis == Basis::Complete {
+            self.replaced.retain(|_, alert| alert.is_owed(policy));
             self.by_labels.retain(|labels, alert| {
                 let state = alert.state();
                 let stays = present.contains_key(labels) || age_missing(alert, policy, time);
@@ -234,26 +283,34 @@ impl Alerts {
 
     /// Returns true if the alert of a series is new, or begins to fire.
     fn renew(&mut self, policy: Policy, time: Timestamp, instance: Instance) -> bool {
-        let mut has_changed = true;
-        let alert = match self.by_labels.entry(instance.labels.clone()) {
-            Entry::Occupied(known) if known.get().state() != State::Resolved => {
-                has_changed = false;
-                let alert = known.into_mut();
-                alert.instance = instance;
-                alert.missing_since = None;
-                // A turn from history may show that it began earlier.
-                if alert.fired_at.is_none() {
-                    alert.active_at = alert.active_at.min(time);
-                }
-                alert
+        let labels = instance.labels.clone();
+        let mut has_changed = false;
+        let mut alert = match self.by_labels.remove(&labels) {
+            Some(known) if known.state() != State::Resolved => {
+                Alert { instance, missing_since: None, ended_at: None, ..known }
             }
-            entry => entry.insert_entry(Alert::new(instance, time)).into_mut(),
+            resolved => {
+                has_changed = true;
+                // Receivers wait for the end of the alert that they know of.
+                if let Some(resolved) = resolved.filter(|alert| alert.is_owed(policy))
+                    && !self.replaced.get(&labels).is_some_and(|earlier| earlier.is_announced)
+                {
+                    self.replaced.insert(labels.clone(), resolved);
+                }
+                Alert::new(instance, time)
+            }
         };
 
+        // A turn from history may show that it began earlier.
+        if alert.fired_at.is_none() {
+            alert.active_at = alert.active_at.min(time);
+        }
         if alert.fired_at.is_none() && time.since(alert.active_at) >= policy.pending_for {
             alert.fired_at = Some(time);
             has_changed = true;
         }
+
+        self.by_labels.insert(labels, alert);
         has_changed
     }
 
@@ -274,31 +331,29 @@ impl Alerts {
 
     /// Returns the alerts whose state is new, or was last sent more than `resend_delay` ago, and
     /// records their sending.
-    pub fn take_due(&mut self, time: Timestamp, resend_delay: Duration) -> Vec<Sending> {
-        let mut due = Vec::new();
-        for alert in self.by_labels.values_mut().filter(|alert| alert.state() != State::Pending) {
-            if alert.sent_at.is_none_or(|sent_at| time.since(sent_at) > resend_delay) {
-                let is_new = alert.sent_at.is_none();
-                alert.sent_at = Some(time);
-                due.push(Sending { alert: alert.clone(), is_new });
-            }
-        }
-        due
+    pub fn take_due(&mut self, time: Timestamp, resend_delay: Duration, is_muted: bool) -> Vec<Sending> {
+        // A repeated resolution would end the later alert of its labels in Alertmanager.
+        let replaced = self.replaced.values_mut().filter_map(|alert| alert.take_due(time, Duration::MAX, is_muted));
+        let current = self.by_labels.values_mut().filter(|alert| alert.state() != State::Pending);
+        replaced.chain(current.filter_map(|alert| alert.take_due(time, resend_delay, is_muted))).collect()
     }
 }
 
 /// Advances an alert whose series is not in a complete result. Returns false if it is forgotten.
 fn age_missing(alert: &mut Alert, policy: Policy, time: Timestamp) -> bool {
     if let Some(resolved_at) = alert.resolved_at {
-        // Turns from history can pass that time before anything is sent.
-        return alert.sent_at.is_none() || time.since(resolved_at) <= RESOLVED_RETENTION;
+        return alert.is_owed(policy) || time.since(resolved_at) <= RESOLVED_RETENTION;
     }
     let Some(fired_at) = alert.fired_at else { return false };
 
     let missing_since = *alert.missing_since.get_or_insert(time);
     // An alert can start out of turn, and so be younger than a turn that is evaluated late.
-    if time.since(missing_since) >= policy.keep_firing_for && alert.sent_at.is_some() && time > fired_at {
-        alert.resolve(time);
+    if time.since(missing_since) >= policy.keep_firing_for && time > fired_at {
+        if alert.sent_at.is_some() {
+            alert.resolve(time);
+        } else {
+            alert.ended_at.get_or_insert(time);
+        }
     }
     true
 }

@@ -17,6 +17,7 @@ fn policy(pending_for: u64, keep_firing_for: u64) -> Policy {
         pending_for: Duration::from_secs(pending_for),
         keep_firing_for: Duration::from_secs(keep_firing_for),
         limit: 2,
+        undelivered_since: None,
     }
 }
 
@@ -30,7 +31,7 @@ fn states(policy: Policy, turns: &str) -> String {
         let basis = if turn == '?' { Basis::Partial } else { Basis::Complete };
         alerts.apply(policy, at(second), instances, basis).unwrap();
 
-        let is_new = alerts.take_due(at(second), RESEND).iter().any(|sending| sending.is_new);
+        let is_new = alerts.take_due(at(second), RESEND, false).iter().any(|sending| sending.is_new);
         let letter = alerts.iter().next().and_then(|alert| alert.state().name().chars().next()).unwrap_or('-');
         letters.push(if is_new { letter.to_ascii_uppercase() } else { letter });
     }
@@ -55,10 +56,64 @@ fn incident_among_late_turns_fires_once() {
     alerts.apply(policy(0, 0), at(1), vec![instance("a")], Basis::Complete).unwrap();
     alerts.apply(policy(0, 0), at(2), Vec::new(), Basis::Complete).unwrap();
     let states = |due: Vec<Sending>| due.iter().map(|sending| sending.alert.state()).collect::<Vec<_>>();
-    assert_eq!(states(alerts.take_due(at(2), RESEND)), [State::Firing]);
+    assert_eq!(states(alerts.take_due(at(2), RESEND, false)), [State::Firing]);
 
     alerts.apply(policy(0, 0), at(3), Vec::new(), Basis::Complete).unwrap();
-    assert_eq!(states(alerts.take_due(at(3), RESEND)), [State::Resolved]);
+    let due = alerts.take_due(at(3), RESEND, false);
+    assert_eq!(due[0].alert.resolved_at, Some(at(2)));
+    assert_eq!(states(due), [State::Resolved]);
+}
+
+/// Applies a turn, and returns the new sendings as `+POD` and `-POD`.
+fn news(alerts: &mut Alerts, second: i64, pods: &[&str], is_muted: bool) -> String {
+    alerts.apply(policy(0, 0), at(second), pods.iter().copied().map(instance).collect(), Basis::Complete).unwrap();
+    *alerts = alerts.iter().cloned().collect();
+
+    let mut text = String::new();
+    for Sending { alert, .. } in alerts.take_due(at(second), RESEND, is_muted).iter().filter(|due| due.is_new) {
+        text.push(if alert.state() == State::Firing { '+' } else { '-' });
+        text.push_str(&alert.instance.labels["pod"]);
+    }
+    text
+}
+
+#[test]
+fn end_of_a_mute_brings_what_receivers_have_missed() {
+    let mut alerts = Alerts::default();
+    assert_eq!(news(&mut alerts, 0, &["ends", "returns"], false), "+ends+returns");
+
+    for (hour, pods) in [(1, &["short"][..]), (2, &["returns"]), (3, &[]), (4, &["lasts", "returns"])] {
+        news(&mut alerts, hour * 3600, pods, true);
+    }
+
+    assert_eq!(news(&mut alerts, 5 * 3600, &["lasts", "returns"], false), "-returns-ends+lasts+returns");
+    assert_eq!(news(&mut alerts, 6 * 3600, &["lasts", "returns"], false), "");
+    assert_eq!(alerts.iter().count(), 2);
+}
+
+#[test]
+fn resolution_among_late_turns_outlasts_a_pending_alert() {
+    let mut alerts = Alerts::default();
+    news(&mut alerts, 0, &["a"], false);
+
+    for (second, instances) in [(1, Vec::new()), (2, vec![instance("a")]), (3, Vec::new())] {
+        alerts.apply(policy(60, 0), at(second), instances, Basis::Complete).unwrap();
+    }
+
+    assert_eq!(news(&mut alerts, 4, &[], false), "-a");
+}
+
+#[test]
+fn undelivered_resolution_is_kept() {
+    let mut alerts = Alerts::default();
+    news(&mut alerts, 0, &["a"], false);
+    news(&mut alerts, 1, &[], false);
+
+    for (since, count) in [(Some(at(1)), 1), (None, 0)] {
+        let policy = Policy { undelivered_since: since, ..Policy::default() };
+        alerts.apply(policy, at(3600), Vec::new(), Basis::Complete).unwrap();
+        assert_eq!(alerts.iter().count(), count);
+    }
 }
 
 #[test]
@@ -66,7 +121,7 @@ fn alerts_are_sent_again_after_more_than_the_delay() {
     let mut alerts = Alerts::default();
     alerts.apply(policy(0, 0), at(0), vec![instance("a")], Basis::Complete).unwrap();
 
-    let sent: Vec<i64> = (0..10).filter(|second| !alerts.take_due(at(*second), RESEND).is_empty()).collect();
+    let sent: Vec<i64> = (0..10).filter(|second| !alerts.take_due(at(*second), RESEND, false).is_empty()).collect();
     assert_eq!(sent, [0, 4, 8]);
 }
 

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tailwater_access::Right;
 use tailwater_config::Config;
 use tailwater_model::{Clock, TenantId, TenantIds};
-use tailwater_notify::Notifier;
+use tailwater_notify::{Notifier, OutboxConfig};
 use tailwater_querier::Querier;
 use tailwater_ruler::{Environment, Error, Limits, Ruler, Scope, ViewsOf};
 use tailwater_visibility::Views;
@@ -114,7 +114,8 @@ fn new_ruler(config: &Config, stores: RuleStores, components: Components<'_>, re
 
     let destinations_of = Arc::clone(&limits_of);
     let destinations = Arc::new(move |tenant: &TenantId| Arc::clone(&destinations_of(tenant).destinations));
-    let outbox = config.ingester.wal.enabled.then(|| config.data_dir.join(OUTBOX_FOLDER));
+    let folder = config.ingester.wal.enabled.then(|| config.data_dir.join(OUTBOX_FOLDER));
+    let outbox = OutboxConfig { folder, skips_receivers: cluster.is_some() };
 
     let environment = Environment {
         querier: Arc::clone(querier),
