@@ -1,0 +1,66 @@
+"""Shared parts of the tests on a real node. They run in its namespaces, where services have names."""
+
+import json
+import os
+import secrets
+import subprocess
+import time
+import unittest
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+BINARY = os.environ["TAILWATER_BIN"]
+IMAGE = os.environ["TAILWATER_TEST_IMAGE"]
+BUSYBOX = "busybox:test"
+TOP = Path(__file__).resolve().parents[2]
+
+# Pods reach programs on the node at this address.
+NODE_ADDRESS = "10.244.0.1"
+PATIENCE_SECONDS = 180
+
+Object = dict[str, Any]
+T = TypeVar("T")
+
+
+def run(*command: str | Path, stdin: str = "", check: bool = True) -> subprocess.CompletedProcess[str]:
+    result = subprocess.run(
+        command, input=stdin, capture_output=True, text=True, timeout=2 * PATIENCE_SECONDS, check=False
+    )
+    if check and result.returncode != 0:
+        raise AssertionError(f"{command} ends with {result.returncode}:\n{result.stdout}{result.stderr}")
+    return result
+
+
+def wait_for(what: str, find: Callable[[], T | None]) -> T:
+    """Returns the first result of `find` that is true."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not (found := find()):
+        if time.monotonic() > deadline:
+            raise AssertionError(f"waited in vain for {what}")
+        time.sleep(0.5)
+    return found
+
+
+class Namespace:
+    """A new namespace, which ends with its test."""
+
+    def __init__(self, test: unittest.TestCase, pod_security: str = "privileged") -> None:
+        self.name = f"test-{secrets.token_hex(4)}"
+        labels = {"pod-security.kubernetes.io/enforce": pod_security}
+        self.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.name, "labels": labels}})
+        test.addCleanup(run, "kubectl", "delete", "namespace", self.name, "--wait=false")
+        wait_for("the default account", lambda: self.items("serviceaccounts"))
+
+    def kubectl(self, *arguments: str | Path, stdin: str = "") -> str:
+        return run("kubectl", "--namespace", self.name, *arguments, stdin=stdin).stdout
+
+    def apply(self, *objects: Object) -> None:
+        items = {"apiVersion": "v1", "kind": "List", "items": objects}
+        self.kubectl("apply", "--filename", "-", stdin=json.dumps(items))
+
+    def items(self, kind: str, *arguments: str) -> list[Object]:
+        return list(json.loads(self.kubectl("get", kind, *arguments, "--output", "json"))["items"])
+
+    def address_of(self, service: str, port: int = 3100) -> str:
+        return f"http://{service}.{self.name}.svc.cluster.local:{port}"
