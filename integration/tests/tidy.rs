@@ -57,7 +57,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("oidc", "client model private"),
     ("terminal", "client filter meaning model text wire"),
     ("bench", "client model terminal wire"),
-    ("source", "meaning model private yaml"),
+    ("source", "meaning model net private yaml"),
     ("recorder", "capture client model net"),
     ("kube", "capture client model private recorder source"),
     ("agent", "client logql meaning model net private sessions source visibility wire"),

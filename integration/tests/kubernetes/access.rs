@@ -40,6 +40,17 @@ async fn aliases_of_a_kubeconfig_are_bounded() {
 }
 
 #[tokio::test]
+async fn server_without_a_scheme_is_named() {
+    let api = ApiServer::start().await;
+    let kubeconfig = std::fs::read_to_string(api.kubeconfig()).unwrap();
+    std::fs::write(api.kubeconfig(), kubeconfig.replace("http://", "")).unwrap();
+
+    let process = read_once(&api, &["k8s:"], 1).await;
+    assert_notices(&process, "`server` must be a URL such as https://HOST:6443", 1);
+    assert_notices(&process, "panicked", 0);
+}
+
+#[tokio::test]
 async fn missing_context_and_login_program_are_named() {
     let api = ApiServer::start().await;
     read_once(&api, &["k8s:", "--context", "absent"], 1).await.wait_for_stderr("absent").await;

@@ -1,12 +1,14 @@
 //! Requests to the API server. The crate `kube` finds the cluster and logs in.
 
+mod client;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -15,7 +17,7 @@ use tokio::sync::Semaphore;
 use super::objects::PodList;
 use crate::KubernetesOptions;
 use crate::context::SourceError;
-use crate::http::{self, Body, escape, root_cause, target};
+use crate::http::{self, Body, escape, target};
 
 /// Most requests that wait for the head of their response.
 const MAX_OPENING: usize = 10;
@@ -58,9 +60,9 @@ async fn load(options: &KubernetesOptions) -> Result<Config, SourceError> {
         });
 
         let invalid =
-            |error: &dyn std::error::Error| SourceError::permanent(format!("the API server's settings: {error}"));
+            |error: &dyn std::fmt::Display| SourceError::permanent(format!("the API server's settings: {error}"));
         let file = serde_json::from_value(file).map_err(|error| invalid(&error))?;
-        return Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(|e| invalid(&e));
+        return choose(file, None).await.map_err(|error| invalid(&error));
     }
 
     let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
@@ -96,8 +98,23 @@ async fn load(options: &KubernetesOptions) -> Result<Config, SourceError> {
         return Err(invalid(format!("it has no context {wanted:?}; --context takes: {}", contexts.join(", "))));
     }
 
-    let choice = KubeConfigOptions { context: options.context.clone(), ..KubeConfigOptions::default() };
-    Config::from_custom_kubeconfig(merged, &choice).await.map_err(|error| invalid(error.to_string()))
+    choose(merged, options.context.clone()).await.map_err(invalid)
+}
+
+/// The settings of a context, or of the current one.
+async fn choose(file: Kubeconfig, context: Option<String>) -> Result<Config, String> {
+    const EXPECTED: &str = "`server` must be a URL such as https://HOST:6443";
+
+    let choice = KubeConfigOptions { context, ..KubeConfigOptions::default() };
+    let config = Config::from_custom_kubeconfig(file, &choice).await.map_err(|error| match error {
+        KubeconfigError::ParseClusterUrl(_) | KubeconfigError::MissingClusterUrl => EXPECTED.to_owned(),
+        other => other.to_string(),
+    })?;
+
+    match config.cluster_url.scheme_str() {
+        Some("http" | "https") => Ok(config),
+        _ => Err(EXPECTED.to_owned()),
+    }
 }
 
 /// Bounds the aliases of a kubeconfig, and leaves its other faults to `kube`. That reads the file
@@ -112,11 +129,7 @@ fn check_aliases(file: &Path) -> Result<(), String> {
     tailwater_yaml::check_aliases(&text).map_err(|error| format!("at {}: {error}", error.position))
 }
 
-async fn log_in(mut config: Config) -> Result<Client, SourceError> {
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
-    // Retries are reported, so they are ours.
-    config.default_retry = false;
-
+async fn log_in(config: Config) -> Result<Client, SourceError> {
     let means = match (&config.auth_info.exec, &config.auth_info.auth_provider) {
         (Some(exec), _) => format!(" with the program {:?}", exec.command.as_deref().unwrap_or_default()),
         (_, Some(provider)) => {
@@ -126,7 +139,7 @@ async fn log_in(mut config: Config) -> Result<Client, SourceError> {
     };
 
     let failed = |error: String| SourceError::permanent(format!("cannot log in to the cluster{means}: {error}"));
-    let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(|error| error.to_string())).await;
+    let client = tokio::task::spawn_blocking(|| client::build(config).map_err(|error| error.to_string())).await;
     client.map_err(|error| error.to_string()).flatten().map_err(failed)
 }
 
@@ -228,9 +241,9 @@ impl Api {
         right: &str,
         namespace: &str,
     ) -> Result<Response<kube::client::Body>, SourceError> {
-        let failed = |error: &dyn std::error::Error| {
+        let failed = |error: &(dyn std::error::Error + 'static)| {
             let url = tailwater_private::url::hide_secrets(&self.url);
-            SourceError::temporary(format!("cannot reach the cluster at {url}: {}", root_cause(error)))
+            SourceError::temporary(format!("cannot reach the cluster at {url}: {}", client::describe(error)))
         };
         let _permit = self.opening.acquire().await;
         let body = if body.is_empty() { kube::client::Body::empty() } else { body.into() };
