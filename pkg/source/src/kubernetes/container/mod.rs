@@ -72,6 +72,12 @@ fn is_recent(end: &StateDetails) -> bool {
     parse_time(end.finished_at.as_bytes()).is_none_or(|time| Timestamp::now().since(time) < RECENT_CRASH)
 }
 
+/// Returns true for the end that the kubelet makes up for a waiting container when its pod ends.
+fn was_never_created(status: &ContainerStatus) -> bool {
+    let is_made_up = status.state.terminated.as_ref().is_some_and(|end| end.reason == "ContainerStatusUnknown");
+    is_made_up && status.container_id.is_empty() && status.restart_count == 0 && status.last_state.terminated.is_none()
+}
+
 impl ContainerReader {
     pub(super) fn new(
         context: &Arc<Context>,
@@ -235,8 +241,13 @@ impl ContainerReader {
         }
     }
 
-    fn has_unread_lines(&self, ContainerStatus { state, last_state, restart_count, .. }: &ContainerStatus) -> bool {
+    fn has_unread_lines(&self, status: &ContainerStatus) -> bool {
         let position = &self.input.position;
+        if position.run.is_none() && self.announced.is_none() && was_never_created(status) {
+            return false;
+        }
+
+        let ContainerStatus { state, last_state, restart_count, .. } = status;
         let is_read = position.ended && position.run >= Some(*restart_count) && !self.input.repeats_history;
         match state.running {
             Some(_) => !(is_read && self.has_pod_ended()),
@@ -275,7 +286,8 @@ impl ContainerReader {
             self.input.tail = None;
         }
 
-        if self.announced.is_none() && self.origin == Origin::New {
+        let could_not_start = status.state.terminated.as_ref().is_some_and(|end| end.reason == "StartError");
+        if self.announced.is_none() && self.origin == Origin::New && !could_not_start {
             self.input.notify(NoticeKind::Started, "container started");
         }
 

@@ -165,3 +165,35 @@ async fn waiting_container_is_explained_without_requests() {
     assert_eq!(outcome.notices, ["cannot start: ErrImagePull: no such image"]);
     assert!(outcome.requests.is_empty());
 }
+
+/// The status of each container that has not ended when the kubelet gives up its pod.
+fn given_up(container_id: &str) -> Arc<Pod> {
+    let end = json!({"exitCode": 137, "reason": "ContainerStatusUnknown"});
+    pod(json!({"containerID": container_id, "state": {"terminated": end}}))
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_container_that_never_ran_is_no_gap() {
+    let of_deleted_pod = watch::Sender::new(given_up("")).subscribe();
+    let outcome = follow(of_deleted_pod, Origin::New, Vec::new()).await;
+
+    assert!(outcome.notices.is_empty(), "{:?}", outcome.notices);
+    assert!(outcome.requests.is_empty());
+    assert_eq!(outcome.gaps, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_container_that_ran_unread_is_a_gap() {
+    let of_deleted_pod = watch::Sender::new(given_up("containerd://1")).subscribe();
+    let outcome = follow(of_deleted_pod, Origin::New, vec![identity("2")]).await;
+
+    assert_eq!(outcome.gaps, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_command_is_not_called_a_start() {
+    let sender = watch::Sender::new(pod(json!({"state": {"terminated": {"exitCode": 128, "reason": "StartError"}}})));
+    let outcome = follow(sender.subscribe(), Origin::New, vec![(CurrentLog, 200, String::new())]).await;
+
+    assert_eq!(outcome.notices, ["container ended with exit code 128, StartError"]);
+}
