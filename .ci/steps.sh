@@ -14,7 +14,8 @@ use_engines() {
     export TAILWATER_TEST_MINIO=${TAILWATER_TEST_MINIO:-$target/minio/bin/minio}
     export TAILWATER_TEST_AZURITE=${TAILWATER_TEST_AZURITE:-$target/azurite/node_modules/.bin/azurite-blob}
     export TAILWATER_TEST_COMPOSE=${TAILWATER_TEST_COMPOSE:-$target/engines/bin/docker-compose}
-    export TAILWATER_TEST_KUBECTL=${TAILWATER_TEST_KUBECTL:-$target/engines/bin/kubectl}
+    export KUBE_TOOLS=${KUBE_TOOLS:-$target/kubernetes}
+    export TAILWATER_TEST_KUBECTL=${TAILWATER_TEST_KUBECTL:-$KUBE_TOOLS/bin/kubectl}
     # Root has all engines and can create namespaces, so no test may be skipped.
     export TAILWATER_TEST_REQUIRE_ALL=${TAILWATER_TEST_REQUIRE_ALL-1}
 }

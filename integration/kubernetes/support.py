@@ -1,4 +1,4 @@
-"""Shared parts of the tests on a real node. They run in its namespaces, where services have names."""
+"""Shared parts of the tests. They run in the node's namespaces, where services have names."""
 
 import json
 import os
@@ -8,12 +8,15 @@ import time
 import unittest
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 BINARY = os.environ["TAILWATER_BIN"]
 IMAGE = os.environ["TAILWATER_TEST_IMAGE"]
 BUSYBOX = "busybox:test"
 TOP = Path(__file__).resolve().parents[2]
+
+# The folder of the node, with its certificates in pki/ and the logs of its programs in logs/.
+NODE = Path(os.environ["TAILWATER_TEST_NODE"])
 
 # Pods reach programs on the node at this address.
 NODE_ADDRESS = "10.244.0.1"
@@ -24,6 +27,7 @@ T = TypeVar("T")
 
 
 def run(*command: str | Path, stdin: str = "", check: bool = True) -> subprocess.CompletedProcess[str]:
+    """Runs a program to its end. With `check`, its failure fails the test."""
     result = subprocess.run(
         command, input=stdin, capture_output=True, text=True, timeout=2 * PATIENCE_SECONDS, check=False
     )
@@ -45,11 +49,18 @@ def wait_for(what: str, find: Callable[[], T | None]) -> T:
 class Namespace:
     """A new namespace, which ends with its test."""
 
+    # A failure describes these.
+    existing: ClassVar[list["Namespace"]] = []
+
     def __init__(self, test: unittest.TestCase, pod_security: str = "privileged") -> None:
         self.name = f"test-{secrets.token_hex(4)}"
         labels = {"pod-security.kubernetes.io/enforce": pod_security}
         self.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.name, "labels": labels}})
         test.addCleanup(run, "kubectl", "delete", "namespace", self.name, "--wait=false")
+
+        Namespace.existing.append(self)
+        test.addCleanup(Namespace.existing.remove, self)
+
         wait_for("the default account", lambda: self.items("serviceaccounts"))
 
     def kubectl(self, *arguments: str | Path, stdin: str = "") -> str:
