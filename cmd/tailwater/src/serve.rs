@@ -67,6 +67,10 @@ pub(crate) struct ServeArgs {
     /// Member to join by gossip, HOST or HOST:PORT; names are resolved repeatedly (repeatable)
     #[arg(long, value_name = "ADDR", value_delimiter = ',')]
     join: Vec<String>,
+    /// In Kubernetes: take the member's zone from this label of the node in the variable NODE_NAME,
+    /// unless the configuration names a zone
+    #[arg(long, value_name = "KEY")]
+    zone_label: Option<String>,
     /// Folder for data that must survive a restart [default: ./data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
@@ -118,7 +122,7 @@ enum LogFormat {
 /// The configuration is invalid, or the server cannot listen on an address.
 pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     let loaded = Config::load(args.config.as_deref(), environment(), &args.overrides());
-    let LoadedConfig { config, warnings, relocation } = loaded.map_err(|error| Error::Usage(error.to_string()))?;
+    let LoadedConfig { mut config, warnings, relocation } = loaded.map_err(|error| Error::Usage(error.to_string()))?;
     logging::init(&config);
     raise_open_file_limit();
 
@@ -136,6 +140,12 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
         } else {
             tracing::error!("{notice}");
         }
+    }
+
+    if let Some(label) = &args.zone_label
+        && config.common.instance_availability_zone.is_empty()
+    {
+        config.common.instance_availability_zone = Box::pin(find_zone(label)).await?;
     }
 
     // Signals must be handled before the server listens, because clients may stop it as soon as it
@@ -162,6 +172,34 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     print_status(&format!("web page: {}", server.page_url()));
     server.run_until(async move { stop.cancelled().await }).await;
     Ok(())
+}
+
+/// Returns the zone of this pod's node. It is empty if it is unknown: a zone only guides the choice
+/// of replicas, so an outage of Kubernetes must not keep an ingester from starting.
+#[cfg(feature = "kubernetes")]
+async fn find_zone(label: &str) -> Result<String, Error> {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+    let Some(node) = std::env::var("NODE_NAME").ok().filter(|name| !name.is_empty()) else {
+        return Err(Error::Usage("--zone-label needs the variable NODE_NAME; set it from spec.nodeName".to_owned()));
+    };
+
+    let options = tailwater_source::KubernetesOptions::default();
+    let asking = async {
+        let cluster = tailwater_kube::Cluster::connect(&options, TIMEOUT, |_| ()).await?;
+        tailwater_kube::zone_of(&cluster, &node, label).await
+    };
+    match asking.await {
+        Ok(Some(zone)) => return Ok(zone),
+        Ok(None) => tracing::info!("this member has no zone, because the node {node} has no label {label}"),
+        Err(error) => tracing::warn!("this member has no zone until its next start: {error}"),
+    }
+    Ok(String::new())
+}
+
+#[cfg(not(feature = "kubernetes"))]
+async fn find_zone(_: &str) -> Result<String, Error> {
+    Err(Error::Usage("--zone-label: this build lacks the feature `kubernetes`".to_owned()))
 }
 
 /// Returns true if a server did not start because another program listens on its port.

@@ -4,6 +4,8 @@
 //! that to workloads, or run a follower beside them. [`check()`] and [`status()`] only read.
 //! [`Receiver`] is the pod that takes the lines, and `tunnel` the way to it from outside.
 //! [`Fetcher`] copies its lines to this machine.
+//!
+//! [`RuleMaps`] and [`zone_of()`] are for servers that run in a cluster.
 
 mod check;
 mod cluster;
@@ -16,6 +18,7 @@ mod quantity;
 mod rbac;
 mod receiver;
 mod rollout;
+mod rule_maps;
 mod status;
 mod tap;
 mod tapped;
@@ -24,6 +27,7 @@ mod template;
 mod tunnel;
 mod untap;
 mod workload;
+mod zone;
 
 pub use check::{Check, check};
 pub use cluster::{Cluster, Output};
@@ -31,12 +35,14 @@ pub use deploy::{CleanupOptions, Deployed, cleanup, deploy, find_adoptable};
 pub use fetch::{Attachment, Fetcher};
 pub use quantity::Quantity;
 pub use receiver::{Owner, Receiver, ReceiverSpec};
+pub use rule_maps::{Mirrored, RuleMaps};
 pub use status::{Status, status};
 pub use tap::{TapOptions, tap};
 pub use target::Target;
 pub use template::{Forwarder, Sidecar};
 pub use untap::{UntapOptions, untap};
 pub use workload::{Kind, WorkloadSelector};
+pub use zone::zone_of;
 
 /// The cause of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@ mod backtest;
 mod check;
 mod files;
 mod list;
+mod mirror;
 mod sync;
 mod test;
 
@@ -60,6 +61,7 @@ enum Action {
     Backtest(backtest::BacktestArgs),
     List(list::ListArgs),
     Sync(sync::SyncArgs),
+    Mirror(mirror::MirrorArgs),
     /// Delete a group from the server, or all groups of a namespace
     #[command(after_help = DELETE_EXAMPLES)]
     Delete {
@@ -127,6 +129,7 @@ pub(crate) async fn run(args: RulesArgs) -> Result<(), Error> {
         Action::Backtest(args) => Box::pin(backtest::run(&args)).await,
         Action::List(args) => list::run(&args).await,
         Action::Sync(args) => sync::run(&args).await,
+        Action::Mirror(args) => Box::pin(mirror::run(args)).await,
         Action::Delete { namespace, group, server } => delete(Api::new(&server)?, &namespace, group.as_deref()).await,
         Action::Mute { name, duration, server } => {
             let end = Api::new(&server)?.mute(&name, duration).await?;

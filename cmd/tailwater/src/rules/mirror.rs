@@ -1,0 +1,111 @@
+//! `tailwater rules mirror`: keeps a folder equal to the ConfigMaps with rules, beside a server.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use tailwater_model::TenantId;
+
+use crate::error::Error;
+
+const EXAMPLES: &str = "\
+Examples:
+  tailwater rules mirror /rules --once    fill the folder before the server starts
+  tailwater rules mirror /rules -A        follow the ConfigMaps of all namespaces
+
+Each key becomes the file FOLDER/TENANT/NAMESPACE_NAME_KEY. The command lists the ConfigMaps every
+10 seconds, and needs no other right. While the cluster does not answer, the files stay.";
+
+/// Copy the rules in ConfigMaps of Kubernetes into the folder that a server reads
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct MirrorArgs {
+    /// The server's ruler_storage.local.directory; it must be empty at the first run
+    folder: PathBuf,
+    /// Labels of the ConfigMaps, such as loki_rule=yes
+    #[arg(short = 'l', long, value_name = "LABELS", default_value = "loki_rule")]
+    selector: String,
+    /// Annotation with a folder, whose last part is the tenant of a ConfigMap
+    #[arg(long, value_name = "KEY", default_value = "k8s-sidecar-target-directory")]
+    folder_annotation: String,
+    /// Tenant of ConfigMaps without that annotation
+    #[arg(long, default_value = "fake", value_parser = TenantId::parse)]
+    tenant: TenantId,
+    /// Namespace [default: that of the pod or the context]
+    #[arg(short = 'n', long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Search all namespaces
+    #[arg(short = 'A', long, conflicts_with = "namespace")]
+    all_namespaces: bool,
+    /// Copy the present rules and exit
+    #[arg(long)]
+    once: bool,
+}
+
+#[cfg(not(feature = "kubernetes"))]
+pub(super) async fn run(_: MirrorArgs) -> Result<(), Error> {
+    Err(Error::Failed("this build lacks the feature `kubernetes`".to_owned()))
+}
+
+#[cfg(feature = "kubernetes")]
+pub(super) async fn run(args: MirrorArgs) -> Result<(), Error> {
+    use std::time::Duration;
+
+    use tailwater_kube::{Cluster, RuleMaps};
+    use tailwater_source::KubernetesOptions;
+    use tailwater_terminal::signals::stop_on_signal;
+    use tailwater_terminal::{escape, print_status};
+
+    const INTERVAL: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    let MirrorArgs { folder, selector, folder_annotation, tenant, namespace, all_namespaces, once } = args;
+    let maps = RuleMaps { folder, selector, folder_annotation, tenant };
+    let options = KubernetesOptions { namespace, all_namespaces, ..KubernetesOptions::default() };
+    maps.claim_folder()?;
+
+    // An exit would make the server's pod unready, so even the first connection is retried.
+    let mut connected = None;
+    let mut mirror = async || {
+        let cluster = match &connected {
+            Some(cluster) => cluster,
+            None => &*connected.insert(Cluster::connect(&options, TIMEOUT, |_| ()).await?),
+        };
+        cluster.renew_limit();
+        maps.mirror(cluster).await
+    };
+
+    let stop = stop_on_signal()?;
+    let mut reported = Vec::new();
+    while let Some(result) = stop.run_until_cancelled(Box::pin(mirror())).await {
+        let problems = match result {
+            Ok(mirrored) => {
+                for change in &mirrored.changes {
+                    print_status(&escape::one_line(change));
+                }
+                mirrored.problems
+            }
+            Err(error) if once => return Err(error.into()),
+            Err(error) => vec![format!("the rules stay as they are: {error}")],
+        };
+
+        for problem in problems.iter().filter(|problem| !reported.contains(*problem)) {
+            print_status(&format!("warning: {}", escape::one_line(problem)));
+        }
+        reported = problems;
+
+        if once || stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(feature = "kubernetes")]
+impl From<tailwater_kube::Error> for Error {
+    fn from(error: tailwater_kube::Error) -> Self {
+        match error.kind {
+            tailwater_kube::ErrorKind::Usage => Self::Usage(error.to_string()),
+            _ => Self::Failed(error.to_string()),
+        }
+    }
+}
