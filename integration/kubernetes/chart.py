@@ -1,10 +1,12 @@
-"""Releases of the chart that fit on the one node, and a bucket for them."""
+"""Releases of the chart that fit on the one node, their rendering, and a bucket for them."""
 
 import json
 import os
 import socket
 import subprocess
 import tempfile
+import textwrap
+import time
 import unittest
 import urllib.error
 import urllib.parse
@@ -81,6 +83,48 @@ def wait_for_services(namespace: Namespace) -> None:
     wait_for("the services", lambda: all(request(f"{address}/ready")[0] == 200 for address in addresses))
 
 
+def objects_of(text: str) -> list[Object]:
+    """Parses documents of YAML, as kubectl does."""
+    rest = run("kubectl", "annotate", "--local", "--filename", "-", "--output", "json", "none-", stdin=text).stdout
+    objects = []
+    while rest := rest.lstrip():
+        found, end = json.JSONDecoder().raw_decode(rest)
+        objects.append(found)
+        rest = rest[end:]
+    return objects
+
+
+def parse_yaml(text: str) -> Any:
+    return objects_of(f"apiVersion: v1\nkind: Text\nmetadata: {{name: a}}\nspec:\n{textwrap.indent(text, '  ')}")[0][
+        "spec"
+    ]
+
+
+def template(*values: Object, namespace: str = "logs", release: str = RELEASE) -> subprocess.CompletedProcess[str]:
+    command = ["helm", "template", release, str(CHART), "--namespace", namespace, "--values", "-"]
+    return run(*command, stdin=json.dumps(merged(*values)), check=False)
+
+
+def render(*values: Object, namespace: str = "logs", release: str = RELEASE) -> dict[str, Object]:
+    """Returns the objects of the chart by KIND/NAME."""
+    result = template(*values, namespace=namespace, release=release)
+    if result.returncode != 0:
+        raise AssertionError(result.stderr)
+    return by_name(objects_of(result.stdout))
+
+
+def by_name(objects: list[Object]) -> dict[str, Object]:
+    return {f"{item['kind']}/{item['metadata']['name']}": item for item in objects}
+
+
+def as_stored(namespace: Namespace, objects: list[Object]) -> dict[str, Object]:
+    """Lets the API server check objects and fill in their defaults. A warning is a failure too."""
+    options = ["--dry-run=server", "--validate=strict", "--warnings-as-errors", "--output", "json"]
+    text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    stored = run("kubectl", "apply", "--namespace", namespace.name, *options, "--filename", "-", stdin=text).stdout
+    return by_name(json.loads(stored)["items"])
+
+
 def secret_of(namespace: Namespace, name: str = f"{RELEASE}-credentials") -> dict[str, str]:
     data = json.loads(namespace.kubectl("get", "secret", name, "--output", "json"))["data"]
     return {key: b64decode(value).decode() for key, value in data.items()}
@@ -102,6 +146,13 @@ def request(url: str, token: str = "", body: Object | None = None, tenant: str =
         return error.code, error.read().decode()
     except OSError as error:
         return 0, str(error)
+
+
+def push(address: str, job: str, lines: list[str], token: str = "", tenant: str = "", now: int = 0) -> None:
+    """Pushes lines, and again until they are acknowledged. `now` is the time of the first."""
+    now = now or time.time_ns()
+    body = {"streams": [{"stream": {"job": job}, "values": [[str(now + at), line] for at, line in enumerate(lines)]}]}
+    wait_for(f"a push to {address}", lambda: request(f"{address}/loki/api/v1/push", token, body, tenant)[0] == 204)
 
 
 def streams_of(address: str, query: str, token: str = "", tenant: str = "") -> list[Any]:

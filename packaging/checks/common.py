@@ -18,7 +18,7 @@ LOCAL = "http://127.0.0.1:3100"
 PATIENCE_SECONDS = 120
 
 # The programs under test get no proxy, credentials or settings of the user.
-ENVIRONMENT = {"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "KUBECONFIG": "/dev/null"}
+ENVIRONMENT = {"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8"}
 
 Word = str | Path
 
@@ -117,7 +117,7 @@ def expect_stored(tailwater: Sequence[Word], job: str, url: str = LOCAL) -> None
     expect(found == lines_of(job), f"a query of {job} returns other lines than were pushed:\n{found[:300]}")
 
 
-def push_tail_query(tailwater: Sequence[Word], job: str, url: str = LOCAL, push_url: str | None = None) -> None:
+def push_tail_query(tailwater: Sequence[Word], job: str, url: str = LOCAL) -> None:
     """Pushes lines with the command `tailwater`. An open tail and a query must return them."""
     with tempfile.NamedTemporaryFile("r", encoding="utf-8") as tailed, open(tailed.name, "w") as output:
         # The tail may open before or after the push, because its history joins the live lines.
@@ -126,7 +126,7 @@ def push_tail_query(tailwater: Sequence[Word], job: str, url: str = LOCAL, push_
             [*command, f'{{job="{job}"}}'], stdin=subprocess.DEVNULL, stdout=output, env=ENVIRONMENT
         ) as tail:
             try:
-                run(*tailwater, "push", "--addr", push_url or url, "--label", f"job={job}", stdin=lines_of(job))
+                run(*tailwater, "push", "--addr", url, "--label", f"job={job}", stdin=lines_of(job))
                 wait_for(f"the tail of {job}", lambda: Path(tailed.name).read_bytes() == lines_of(job).encode())
             finally:
                 # nsenter passes on no signal, and an orphan would keep its container from ending.

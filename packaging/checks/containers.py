@@ -5,7 +5,6 @@ import os
 import shlex
 from typing import Any
 
-from . import kubernetes
 from .common import (
     ENVIRONMENT,
     TOP,
@@ -91,4 +90,3 @@ def check(setup: Setup) -> None:
         check_any_user()
         check_dockerfile(setup)
         check_compose()
-        kubernetes.check(setup)

@@ -38,6 +38,7 @@ spec:
       containers:
         - name: tailwater
           image: tailwater
+          terminationMessagePolicy: FallbackToLogsOnError
           args: [serve, --config, /etc/tailwater/tailwater.yaml, --target, ingester]
           envFrom:
             - secretRef: {name: tailwater}

@@ -11,3 +11,4 @@ spec:
   ports:
     - {name: gossip, port: 7946, targetPort: gossip, protocol: UDP}
     - {name: grpc, port: 9095, targetPort: grpc}
+    - {name: http, port: 3100, targetPort: http}

@@ -22,6 +22,8 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -32,6 +34,7 @@ spec:
       containers:
         - name: tailwater
           image: tailwater
+          terminationMessagePolicy: FallbackToLogsOnError
           args: [serve, --config, /etc/tailwater/tailwater.yaml, --target, querier]
           envFrom:
             - secretRef: {name: tailwater}
@@ -64,9 +67,12 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/tailwater, readOnly: true}
+            - {name: data, mountPath: /var/lib/tailwater}
       volumes:
         - name: config
           configMap: {name: tailwater}
+        # Sessions and the public keys of cookies.
+        - {name: data, emptyDir: {}}
 ---
 # The address for Grafana, the web page and other readers. Queriers forward pushes.
 apiVersion: v1

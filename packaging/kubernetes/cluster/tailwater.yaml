@@ -23,3 +23,11 @@ ingester:
   wal:
     max_mb: 6144
   copies_max_mb: 12288
+
+# All pods of a cluster share one tenant, so the program's own limits would be too low.
+limits_config:
+  ingestion_rate_mb: 64
+  ingestion_burst_size_mb: 128
+  per_stream_rate_limit: 16MB
+  per_stream_rate_limit_burst: 64MB
+  max_global_streams_per_user: 100000

@@ -28,6 +28,7 @@ spec:
       containers:
         - name: tailwater
           image: tailwater
+          terminationMessagePolicy: FallbackToLogsOnError
           args: [serve, --config, /etc/tailwater/tailwater.yaml]
           envFrom:
             - secretRef: {name: tailwater, optional: true}

@@ -12,4 +12,12 @@ ingester:
     max_mb: 4096
 storage:
   # The oldest blocks are deleted at this size.
-  max_bytes: 35GB
+  max_bytes: 35840MB
+
+# All pods of a cluster share one tenant, so the program's own limits would be too low.
+limits_config:
+  ingestion_rate_mb: 64
+  ingestion_burst_size_mb: 128
+  per_stream_rate_limit: 16MB
+  per_stream_rate_limit_burst: 64MB
+  max_global_streams_per_user: 100000

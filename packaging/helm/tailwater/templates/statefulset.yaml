@@ -10,12 +10,13 @@ spec:
   {{- if $isCluster }}
   replicas: {{ int $own.replicas }}
   serviceName: {{ include "tailwater.fullname" . }}-members
-  podManagementPolicy: Parallel
   minReadySeconds: {{ int $own.minReadySeconds }}
   {{- else }}
   replicas: 1
   serviceName: {{ include "tailwater.fullname" . | quote }}
   {{- end }}
+  {{- /* With the default policy, an upgrade never replaces a pod that cannot start. */}}
+  podManagementPolicy: Parallel
   {{- /* An ingester that could not flush has lines that are nowhere else. */}}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
@@ -26,6 +27,7 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
+        labels: {app.kubernetes.io/name: tailwater}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with $own.persistence.storageClass }}
