@@ -1,5 +1,5 @@
-//! `check`: rights, quotas, leftovers and candidates. Its JSON is that of logtap, and scripts rely
-//! on it.
+//! `check`: rights, quotas, taps, leftovers and candidates. Its JSON is that of logtap, and scripts
+//! rely on it. There, `orphans` has both the taps and the leftovers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use tailwater_model::format::format_duration;
 
 use crate::cluster::{PODS, QUOTAS, REVIEWS, name_of, text};
-use crate::tapped::{Tapped, reach_all, tapped};
+use crate::tapped::{Tapped, reach_all, remnants, tapped};
 use crate::template::{self, TAPPED, annotation};
 use crate::workload::Workload;
-use crate::{Cluster, Error, Quantity, WorkloadSelector, preflight, receiver};
+use crate::{Cluster, Error, Owner, Quantity, Receiver, Target, WorkloadSelector, follower, preflight, rbac, receiver};
 
 /// The rights that the commands need: group, resources and verbs.
 const RIGHTS: [(&str, &str, &str); 8] = [
@@ -65,7 +65,10 @@ impl Check {
             }
             Err(error) => vec![format!("cannot be read: {error}")],
         };
+        self.add_rows(title, empty, &rows);
+    }
 
+    fn add_rows(&mut self, title: &str, empty: &str, rows: &[String]) {
         self.lines.push(format!("{title:12}{}", rows.first().map_or(empty, String::as_str)));
         self.lines.extend(rows.iter().skip(1).map(|row| format!("{:12}{row}", "")));
     }
@@ -85,10 +88,13 @@ pub async fn check(cluster: &Cluster, memory: Quantity) -> Check {
 
     let workloads = WorkloadSelector::All.find(cluster).await;
     let found = match &workloads {
-        Ok(workloads) => leftovers(cluster, workloads).await,
+        Ok(workloads) => Box::pin(traces(cluster, workloads)).await,
         Err(error) => Err(error.clone()),
     };
-    check.add("orphans", "Leftovers:", "none", found);
+    if let Ok(traces) = &found {
+        check.add_rows("Taps:", "none", &traces.in_use);
+    }
+    check.add("orphans", "Leftovers:", "none", found.map(|traces| traces.leftovers));
     check.add("candidates", "Candidates:", "none", workloads.map(|all| candidates(all, memory)));
     check
 }
@@ -166,18 +172,34 @@ async fn quotas(cluster: &Cluster) -> Result<Section, Error> {
     Ok(Section { json: objects.into(), rows })
 }
 
-async fn leftovers(cluster: &Cluster, workloads: &[Workload]) -> Result<Section, Error> {
+/// The objects of taps in a namespace.
+struct Traces {
+    /// The rows of the taps and the receiver that are at work.
+    in_use: Vec<String>,
+    leftovers: Section,
+}
+
+async fn traces(cluster: &Cluster, workloads: &[Workload]) -> Result<Traces, Error> {
     let is_stale =
         |one: &Tapped| one.followers.is_empty() && template::container_sessions(one.workload.template()).count() == 0;
     let (stale, running): (Vec<_>, Vec<_>) = tapped(cluster, workloads).await?.into_iter().partition(is_stale);
     let reached = reach_all(cluster, &running).await;
+    let mut in_use = Vec::new();
     let mut rows = Vec::new();
 
     let mut sidecars = Vec::new();
-    for Tapped { workload, sessions, target, .. } in &running {
+    for Tapped { workload, sessions, target, followers } in &running {
+        for pod in followers.iter().filter(|pod| follower::is_gone(pod)) {
+            let id = annotation(pod, TAPPED);
+            rows.push(format!("the follower of {workload} is gone; `untap --session {id}` removes the rest"));
+        }
+        if workload.sessions().is_empty() && followers.iter().all(follower::is_gone) {
+            continue;
+        }
+
         let Some(reach) = reached.get(target) else { continue };
         let is_reachable = reach.counters().is_some();
-        rows.push(format!("{workload} is tapped (session {}), target {target} ({reach})", sessions.join(",")));
+        in_use.push(format!("{workload} is tapped (session {}), target {target} ({reach})", sessions.join(",")));
         sidecars.push(json!({
                 "workload": workload,
                 "sessions": sessions,
@@ -193,17 +215,38 @@ async fn leftovers(cluster: &Cluster, workloads: &[Workload]) -> Result<Section,
         stale_workloads.push(json!({"workload": workload, "annotation": ids}));
     }
 
+    rows.extend(remnants(cluster, workloads).await?.iter().map(ToString::to_string));
+    if rbac::is_left_over(cluster).await {
+        rows.push(format!("no tap needs Role/{} and its binding; `deploy --cleanup` removes them", rbac::NAME));
+    }
+
+    let is_used = is_receiver_used(cluster, &running).await;
     let mut receivers = Vec::new();
     for pod in cluster.list(PODS, &format!("app.kubernetes.io/name={}", receiver::NAME)).await.unwrap_or_default() {
         let name = name_of(&pod);
         let created = text(&pod["metadata"]["creationTimestamp"]).parse().unwrap_or_else(|_| Timestamp::now());
         let age = Timestamp::now().duration_since(created).try_into().unwrap_or(Duration::ZERO);
-        rows.push(format!("the receiver Pod/{name} is {} old; `deploy --cleanup` removes it", format_duration(age)));
+        let row = format!("the receiver Pod/{name} is {} old", format_duration(age));
+        if is_used {
+            in_use.push(row);
+        } else {
+            rows.push(format!("{row}; `deploy --cleanup` removes it"));
+        }
         receivers.push(json!({"pod_name": name, "namespace": cluster.namespace(), "age": age.as_nanos() as u64}));
     }
 
     let json = json!({"sidecars": sidecars, "stale_workloads": stale_workloads, "receivers": receivers});
-    Ok(Section { json, rows })
+    Ok(Traces { in_use, leftovers: Section { json, rows } })
+}
+
+/// Returns true if the namespace's receiver lives, and a tap or a `recv --in-cluster` uses it.
+async fn is_receiver_used(cluster: &Cluster, taps: &[Tapped]) -> bool {
+    let Ok(Some(found)) = Receiver::find(cluster).await else { return false };
+
+    let namespace = cluster.namespace();
+    let mut targets = taps.iter().flat_map(Tapped::targets).filter_map(|text| text.parse::<Target>().ok());
+    let has_sender = targets.any(|target| target.receiver_namespace(namespace) == Some(namespace));
+    found.end_reason().is_none() && (has_sender || found.owner() == Some(Owner::Recv))
 }
 
 /// The workloads without a sidecar, with the memory that one would add.

@@ -1,13 +1,15 @@
 //! Requests to a namespace within the time limit of a command, and the command's output.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tailwater_model::format::format_duration;
 use tailwater_source::kubernetes::{Api, path};
 use tailwater_source::{KubernetesOptions, SourceError, request_target};
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use crate::{Error, ErrorKind};
 
@@ -15,6 +17,7 @@ use crate::{Error, ErrorKind};
 const MAX_ATTEMPTS: u32 = 20;
 const CONFLICT_DELAY: Duration = Duration::from_millis(20);
 const PAGE_SIZE: &str = "500";
+const DEFAULT_WAIT_LIMIT: Duration = Duration::from_secs(90);
 
 /// The text that a command prints. It may contain text of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +58,7 @@ pub(crate) const LIMIT_RANGES: Resource = Resource::new("", "limitranges");
 pub(crate) const NAMESPACES: Resource = Resource::new("", "namespaces");
 pub(crate) const NODES: Resource = Resource::new("", "nodes");
 pub(crate) const QUOTAS: Resource = Resource::new("", "resourcequotas");
+pub(crate) const REPLICA_SETS: Resource = Resource::new("apps", "replicasets");
 pub(crate) const REVIEWS: Resource = Resource::new("authorization.k8s.io", "selfsubjectaccessreviews");
 
 /// The text of a string value. Empty for any other value.
@@ -89,6 +93,8 @@ pub struct Cluster {
     pub(crate) api: Arc<Api>,
     limit: Duration,
     deadline: Cell<Instant>,
+    wait_limit: Duration,
+    interrupt: RefCell<CancellationToken>,
     print: Box<dyn Fn(Output<'_>)>,
 }
 
@@ -106,7 +112,48 @@ impl Cluster {
         let connecting = Box::pin(Api::connect(options));
         let api = timeout_at(deadline, connecting).await.map_err(|_| timed_out(limit))??;
 
-        Ok(Self { api: Arc::new(api), limit, deadline: Cell::new(deadline), print: Box::new(print) })
+        Ok(Self {
+            api: Arc::new(api),
+            limit,
+            deadline: Cell::new(deadline),
+            wait_limit: DEFAULT_WAIT_LIMIT,
+            interrupt: RefCell::default(),
+            print: Box::new(print),
+        })
+    }
+
+    /// Sets the time for which pods may make no progress. Zero turns the waits for pods off.
+    #[must_use]
+    pub fn with_wait_limit(self, limit: Option<Duration>) -> Self {
+        Self { wait_limit: limit.unwrap_or(DEFAULT_WAIT_LIMIT), ..self }
+    }
+
+    /// Sets the signal that ends a wait. Requests are never interrupted, so their effect is known.
+    #[must_use]
+    pub fn with_interrupt(self, interrupt: CancellationToken) -> Self {
+        Self { interrupt: RefCell::new(interrupt), ..self }
+    }
+
+    pub(crate) fn interrupt(&self) -> CancellationToken {
+        self.interrupt.borrow().clone()
+    }
+
+    /// Lets the waits of a rollback run, although the user has interrupted the command.
+    pub(crate) fn ignore_interrupt(&self) {
+        self.interrupt.take();
+    }
+
+    pub(crate) fn wait_limit(&self) -> Duration {
+        self.wait_limit
+    }
+
+    pub(crate) fn waits(&self) -> bool {
+        !self.wait_limit.is_zero()
+    }
+
+    /// The end of a message about a wait that has reached its limit.
+    pub(crate) fn wait_advice(&self) -> String {
+        format!("after {}; --wait allows more", format_duration(self.wait_limit))
     }
 
     /// The name of the namespace.
@@ -206,6 +253,23 @@ impl Cluster {
         self.call("POST", &self.collection(resource), Some(object), &resource.right("create")).await
     }
 
+    /// Asks whether the cluster would create an object.
+    pub(crate) async fn try_create(&self, resource: Resource, object: &Value) -> Result<(), Error> {
+        let target = request_target(&self.collection(resource), &[("dryRun", "All")]);
+        self.call("POST", &target, Some(object), &resource.right("create")).await.map(drop)
+    }
+
+    pub(crate) async fn last_lines(&self, pod: &str, container: &str, count: u32) -> Result<String, Error> {
+        let request = Box::pin(self.api.last_lines(pod, container, count));
+        Ok(timeout_at(self.deadline.get(), request).await.map_err(|_| timed_out(self.limit))??)
+    }
+
+    /// Deletes an object if it exists, without a grace period.
+    pub(crate) async fn delete_at_once(&self, resource: Resource, name: &str) -> Result<(), Error> {
+        let target = request_target(&self.object(resource, name)?, &[("gracePeriodSeconds", "0")]);
+        if_found(self.call("DELETE", &target, None, &resource.right("delete")).await).map(drop)
+    }
+
     /// Deletes an object if it exists. With a `uid`, another object of its name is an error.
     pub(crate) async fn delete(&self, resource: Resource, name: &str, uid: &str) -> Result<bool, Error> {
         let options = (!uid.is_empty())
@@ -259,7 +323,7 @@ fn diffable_yaml(object: &Value) -> String {
 }
 
 fn timed_out(limit: Duration) -> Error {
-    let limit = tailwater_model::format::format_duration(limit);
+    let limit = format_duration(limit);
     Error::new(
         ErrorKind::Network,
         format!("timed out: the cluster has not answered within {limit}; --timeout allows more"),

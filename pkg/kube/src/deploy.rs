@@ -10,7 +10,7 @@ use tailwater_recorder::{Receiver as LocalReceiver, ReceiverOptions, Reporter};
 
 use crate::fetch::{DRAIN_TIMEOUT, Drain, State, receiver_stays};
 use crate::tapped::wait_for_senders;
-use crate::{Cluster, Error, ErrorKind, Fetcher, Owner, Receiver, ReceiverSpec};
+use crate::{Cluster, Error, ErrorKind, Fetcher, Owner, Receiver, ReceiverSpec, rbac};
 
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
@@ -22,11 +22,30 @@ pub struct Deployed {
     pub is_new: bool,
 }
 
-/// Starts a receiver, unless an equal one runs. Errors recommend `cleanup_command`.
+/// Starts a receiver, unless an equal one runs, and waits until it takes lines. Errors recommend
+/// `cleanup_command`.
 ///
 /// # Errors
-/// Another receiver is there, or the cluster refuses.
+/// Another receiver is there, the cluster refuses, or the pod does not run. A new one is deleted
+/// then.
 pub async fn deploy(cluster: &Cluster, wanted: &ReceiverSpec, cleanup_command: &str) -> Result<Deployed, Error> {
+    let mut deployed = find_or_create(cluster, wanted, cleanup_command).await?;
+    if !cluster.waits() {
+        return Ok(deployed);
+    }
+
+    let Err(error) = deployed.receiver.wait_while(cluster, Receiver::not_ready_reason).await else {
+        return Ok(deployed);
+    };
+    if deployed.is_new
+        && let Err(later) = deployed.receiver.delete(cluster).await
+    {
+        cluster.warn(format!("{later}; `{cleanup_command}` removes the receiver"));
+    }
+    Err(error)
+}
+
+async fn find_or_create(cluster: &Cluster, wanted: &ReceiverSpec, cleanup_command: &str) -> Result<Deployed, Error> {
     let Some(found) = Receiver::find(cluster).await? else {
         return Ok(Deployed { receiver: Receiver::create(cluster, wanted).await?, is_new: true });
     };
@@ -82,7 +101,25 @@ pub struct CleanupOptions {
 /// # Errors
 /// The receiver belongs to another command, lines would be lost, or the cluster refuses.
 pub async fn cleanup(cluster: &Cluster, options: &CleanupOptions) -> Result<(), Error> {
+    remove_receiver(cluster, options).await?;
+    if !options.is_dry_run {
+        rbac::remove_left_over(cluster).await;
+    }
+    Ok(())
+}
+
+fn nothing_to_fetch(reason: &str) -> Error {
+    Error::failed(format!(
+        "lines cannot be fetched, because the receiver has lost its capture: {reason}. \
+         Without --dir, the command removes what is left of it"
+    ))
+}
+
+async fn remove_receiver(cluster: &Cluster, options: &CleanupOptions) -> Result<(), Error> {
     let Some(receiver) = Receiver::find(cluster).await? else {
+        if options.dir.is_some() && Receiver::has_service(cluster).await? {
+            return Err(nothing_to_fetch("its pod is gone"));
+        }
         if options.is_dry_run || !Receiver::delete_service(cluster).await? {
             cluster.note(format!("There is no receiver in the namespace {}", cluster.namespace()));
         }
@@ -96,6 +133,14 @@ pub async fn cleanup(cluster: &Cluster, options: &CleanupOptions) -> Result<(), 
              --force deletes it with its capture",
             options.recv_command
         )));
+    }
+    if let Some(reason) = receiver.end_reason()
+        && receiver.has_started()
+        && options.dir.is_some()
+        // An earlier cleanup has deleted the pod with its service.
+        && (!receiver.is_terminating() || Receiver::has_service(cluster).await?)
+    {
+        return Err(nothing_to_fetch(&reason));
     }
     if options.is_dry_run {
         cluster.note("[dry-run] would fetch the capture, and delete Pod/logtap-receiver and Service/logtap-receiver");
@@ -139,6 +184,10 @@ async fn fetch_capture(cluster: &Cluster, receiver: &Receiver, options: &Cleanup
     let (mut fetcher, has_lines) = match connecting.await {
         Ok(connected) => connected,
         Err(error) if needs_all_lines => return Err(receiver_stays(error)),
+        // The lines are still on the volume of a container that is about to be started again.
+        Err(error) if is_restarting(cluster).await => {
+            return Err(receiver_stays(error).reworded(|text| format!("{text}, and --force deletes it")));
+        }
         Err(error) => {
             cluster.warn(format!("the capture cannot be fetched and is deleted with the pod: {error}"));
             return Ok(());
@@ -153,6 +202,9 @@ async fn fetch_capture(cluster: &Cluster, receiver: &Receiver, options: &Cleanup
     let drained = fetcher.drain(&local, Drain::Close).await;
     let lines = tokio::task::block_in_place(|| local.stop())?.lines_written;
     drained.map_err(receiver_stays)?;
+    if needs_all_lines && fetcher.is_lost() {
+        return Err(nothing_to_fetch("it has ended while its lines were fetched"));
+    }
     fetcher.forget();
 
     if is_new_folder && !has_lines && lines == 0 && options.dir.is_none() {
@@ -161,6 +213,11 @@ async fn fetch_capture(cluster: &Cluster, receiver: &Receiver, options: &Cleanup
         cluster.note(format!("Fetched {} into {}", count(lines, "line"), dir.display()));
     }
     Ok(())
+}
+
+async fn is_restarting(cluster: &Cluster) -> bool {
+    cluster.renew_limit();
+    matches!(Receiver::find(cluster).await, Ok(Some(receiver)) if receiver.is_restarting())
 }
 
 /// `./capture`, unless that has lines of another origin.

@@ -7,7 +7,8 @@ use crate::Target;
 use crate::cluster::{items, text};
 use crate::template::push;
 
-const PREFIX: &str = "logtap-fb-";
+pub(crate) const PREFIX: &str = "logtap-fb-";
+pub(crate) const PROGRAM: &str = "/fluent-bit/bin/fluent-bit";
 
 pub(crate) fn config_map_name(session: &str) -> String {
     format!("{PREFIX}{session}")
@@ -49,9 +50,8 @@ pub(crate) fn config_map(session: &str, target: &Target) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"fluent-bit.conf": configuration}})
 }
 
-/// Gives a container its command, and a pod the volumes for it.
+/// Gives a container its arguments, and a pod the volumes for it.
 pub(crate) fn mount(container: &mut Value, spec: &mut Value, session: &str) {
-    container["command"] = json!(["/fluent-bit/bin/fluent-bit"]);
     container["args"] = json!(["-c", "/fluent-bit/etc/fluent-bit.conf"]);
 
     for (kind, path, mut volume) in [
@@ -67,20 +67,17 @@ pub(crate) fn mount(container: &mut Value, spec: &mut Value, session: &str) {
     }
 }
 
-/// Removes those of our volumes that no container mounts. Returns true if some remain.
-pub(crate) fn remove_unused_volumes(spec: &mut Value) -> bool {
-    let mounts = items(&spec["containers"]).iter().flat_map(|container| items(&container["volumeMounts"]));
-    let mounted = mounts.map(|mount| mount["name"].clone());
-    let used: Vec<_> = mounted.filter(|name| text(name).starts_with(PREFIX)).collect();
+/// Returns true if a container of a pod with this `spec` is Fluent Bit.
+pub(crate) fn is_in(spec: &Value) -> bool {
+    items(&spec["containers"]).iter().any(is_container)
+}
 
-    if let Some(volumes) = spec.get_mut("volumes").and_then(Value::as_array_mut).filter(|volumes| !volumes.is_empty()) {
-        volumes.retain(|volume| !text(&volume["name"]).starts_with(PREFIX) || used.contains(&volume["name"]));
-        if volumes.is_empty()
-            && let Some(spec) = spec.as_object_mut()
-        {
-            spec.remove("volumes");
-        }
-    }
+pub(crate) fn is_container(container: &Value) -> bool {
+    items(&container["volumeMounts"]).iter().any(|mount| text(&mount["name"]).starts_with(PREFIX))
+}
 
-    !used.is_empty()
+/// The names of the config maps of a template or a pod.
+pub(crate) fn config_maps(pod: &Value) -> impl Iterator<Item = &str> {
+    let names = items(&pod["spec"]["volumes"]).iter().map(|volume| text(&volume["configMap"]["name"]));
+    names.filter(|name| name.starts_with(PREFIX))
 }

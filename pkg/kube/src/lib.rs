@@ -1,7 +1,8 @@
 //! Taps: the collection of a workload's logs from inside a Kubernetes cluster, and the way back.
 //!
 //! `template` changes and restores a pod template and has no I/O. [`tap()`] and [`untap()`] apply
-//! that to workloads, or run a follower beside them. [`check()`] and [`status()`] only read.
+//! that to workloads, or run a follower beside them. `trial` tries a tap before the change, and
+//! `rollout` and `restore` watch the pods after it. [`check()`] and [`status()`] only read.
 //! [`Receiver`] is the pod that takes the lines, and `tunnel` the way to it from outside.
 //! [`Fetcher`] copies its lines to this machine.
 //!
@@ -13,10 +14,13 @@ mod deploy;
 mod fetch;
 mod fluent_bit;
 mod follower;
+mod health;
+mod pod;
 mod preflight;
 mod quantity;
 mod rbac;
 mod receiver;
+mod restore;
 mod rollout;
 mod rule_maps;
 mod status;
@@ -24,8 +28,10 @@ mod tap;
 mod tapped;
 mod target;
 mod template;
+mod trial;
 mod tunnel;
 mod untap;
+mod wait;
 mod workload;
 mod zone;
 
@@ -33,14 +39,15 @@ pub use check::{Check, check};
 pub use cluster::{Cluster, Output};
 pub use deploy::{CleanupOptions, Deployed, cleanup, deploy, find_adoptable};
 pub use fetch::{Attachment, Fetcher};
+pub use health::Health;
 pub use quantity::Quantity;
 pub use receiver::{Owner, Receiver, ReceiverSpec};
 pub use rule_maps::{Mirrored, RuleMaps};
 pub use status::{Status, status};
-pub use tap::{TapOptions, tap};
+pub use tap::{TapOptions, find_receiver, tap};
 pub use target::Target;
 pub use template::{Forwarder, Sidecar};
-pub use untap::{UntapOptions, untap};
+pub use untap::{SessionSelector, UntapOptions, untap};
 pub use workload::{Kind, WorkloadSelector};
 pub use zone::zone_of;
 
@@ -55,6 +62,8 @@ pub enum ErrorKind {
     Conflict,
     /// The user lacks a right.
     Permission,
+    /// A quota, a limit or a policy of the cluster forbids an object.
+    Refused,
     /// The cluster or the receiver does not answer.
     Network,
     /// Any other.
@@ -100,6 +109,12 @@ impl From<tailwater_capture::Error> for Error {
 
 impl From<tailwater_source::SourceError> for Error {
     fn from(error: tailwater_source::SourceError) -> Self {
+        if error.status == Some(403) && is_of_admission(&error.text) {
+            // Advice on rights would mislead.
+            let reason = error.text.split(". Check with: ").next().unwrap_or_default();
+            return Self::new(ErrorKind::Refused, reason);
+        }
+
         let kind = match error.status {
             Some(401 | 403) => ErrorKind::Permission,
             Some(404) => ErrorKind::NotFound,
@@ -111,4 +126,10 @@ impl From<tailwater_source::SourceError> for Error {
         };
         Self { kind, text: error.text }
     }
+}
+
+/// Returns true if the text of a status 403 is about the object. One about rights names the user.
+fn is_of_admission(text: &str) -> bool {
+    let names_user = text.to_lowercase().contains("forbidden: user \"");
+    !names_user && (text.contains(" is forbidden: ") || text.contains(" denied the request"))
 }

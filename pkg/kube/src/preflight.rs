@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cluster::{LIMIT_RANGES, NAMESPACES, NODES, QUOTAS, items, name_of, text};
+use crate::cluster::{LIMIT_RANGES, NAMESPACES, NODES, QUOTAS, Resource, items, name_of, text};
 use crate::{Cluster, Error, ErrorKind, Quantity, Sidecar};
 
 /// Refuses a namespace that is production, or of which that cannot be known.
@@ -29,21 +29,30 @@ pub(crate) async fn guard(cluster: &Cluster) -> Result<(), Error> {
     Ok(())
 }
 
-/// The warnings for `count` further containers. Lists that cannot be read give none.
+/// The objects of a kind. `skipped` gets `name` if they cannot be read.
+async fn list(
+    cluster: &Cluster,
+    resource: Resource,
+    name: &'static str,
+    skipped: &mut Vec<&'static str>,
+) -> Vec<Value> {
+    cluster.list(resource, "").await.unwrap_or_else(|_| {
+        skipped.push(name);
+        Vec::new()
+    })
+}
+
+/// The warnings for `count` further containers. Lists that cannot be read give a note.
 pub(crate) async fn warnings(cluster: &Cluster, sidecar: &Sidecar, count: u64) -> Vec<String> {
     let amounts = [("memory", sidecar.memory), ("cpu", sidecar.cpu)];
     let mut all = Vec::new();
+    let mut skipped = Vec::new();
 
-    for quota in cluster.list(QUOTAS, "").await.unwrap_or_default() {
-        for (name, amount) in amounts {
-            let requested = amount.times(count);
-            all.extend(quota_warning(&quota, name, requested));
-            all.extend(quota_warning(&quota, &format!("requests.{name}"), requested));
-            all.extend(quota_warning(&quota, &format!("limits.{name}"), amount.times(2 * count)));
-        }
+    for quota in list(cluster, QUOTAS, "resourcequotas", &mut skipped).await {
+        all.extend(quota_warnings(&quota, sidecar, count));
     }
 
-    for range in cluster.list(LIMIT_RANGES, "").await.unwrap_or_default() {
+    for range in list(cluster, LIMIT_RANGES, "limitranges", &mut skipped).await {
         for limit in items(&range["spec"]["limits"]).iter().filter(|limit| limit["type"] == "Container") {
             for (name, amount) in amounts {
                 all.extend(limit_warning(name_of(&range), limit, name, amount));
@@ -51,11 +60,33 @@ pub(crate) async fn warnings(cluster: &Cluster, sidecar: &Sidecar, count: u64) -
         }
     }
 
-    for node in cluster.list(NODES, "").await.unwrap_or_default() {
+    for node in list(cluster, NODES, "nodes", &mut skipped).await {
         let has_pressure =
             |condition: &&Value| text(&condition["type"]).ends_with("Pressure") && condition["status"] == "True";
         let pressures = items(&node["status"]["conditions"]).iter().filter(has_pressure);
         all.extend(pressures.map(|condition| format!("the node {} has {}", name_of(&node), text(&condition["type"]))));
+    }
+
+    if !skipped.is_empty() {
+        cluster.note(format!("Skipped checks of resources: they need `list` on {}", skipped.join(", ")));
+    }
+    all
+}
+
+/// The reason why a quota that counts all pods has no room for `count` further containers.
+pub(crate) async fn shortage(cluster: &Cluster, sidecar: &Sidecar, count: u64) -> Option<String> {
+    let counts_all = |quota: &&Value| quota["spec"]["scopes"].is_null() && quota["spec"]["scopeSelector"].is_null();
+    let quotas = cluster.list(QUOTAS, "").await.ok()?;
+    quotas.iter().filter(counts_all).flat_map(|quota| quota_warnings(quota, sidecar, count)).next()
+}
+
+fn quota_warnings(quota: &Value, sidecar: &Sidecar, count: u64) -> Vec<String> {
+    let mut all = Vec::new();
+    for (name, amount) in [("memory", sidecar.memory), ("cpu", sidecar.cpu)] {
+        let requested = amount.times(count);
+        all.extend(quota_warning(quota, name, requested));
+        all.extend(quota_warning(quota, &format!("requests.{name}"), requested));
+        all.extend(quota_warning(quota, &format!("limits.{name}"), amount.times(2 * count)));
     }
     all
 }

@@ -1,14 +1,17 @@
 //! The role with which forwarders read pods and their logs, and its binding. Both exist once in a
-//! namespace, for as long as something in it is tapped.
+//! namespace, for as long as something in it is tapped or a pod still has a forwarder.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
 use crate::cluster::{Resource, if_found, items, metadata, text};
-use crate::{Cluster, Error, ErrorKind, WorkloadSelector, follower};
+use crate::template::annotation;
+use crate::{Cluster, Error, ErrorKind, WorkloadSelector, follower, tapped};
 
 pub(crate) const NAME: &str = "logtap-forwarder";
+/// Marks a binding for which `tap` has also created the account [`NAME`].
+pub(crate) const OWNS_ACCOUNT: &str = "logtap.dev/owns-account";
 const GROUP: &str = "rbac.authorization.k8s.io";
 pub(crate) const ROLES: Resource = Resource::new(GROUP, "roles");
 pub(crate) const BINDINGS: Resource = Resource::new(GROUP, "rolebindings");
@@ -16,6 +19,10 @@ pub(crate) const ACCOUNTS: Resource = Resource::new("", "serviceaccounts");
 
 fn subject(cluster: &Cluster, account: &str) -> Value {
     json!({"kind": "ServiceAccount", "name": account, "namespace": cluster.namespace()})
+}
+
+fn binds(binding: &Value, account: &str) -> bool {
+    items(&binding["subjects"]).iter().any(|known| known["kind"] == "ServiceAccount" && known["name"] == account)
 }
 
 /// Lets service accounts read the logs of the namespace.
@@ -40,8 +47,7 @@ pub(crate) async fn grant(cluster: &Cluster, accounts: &BTreeSet<&str>) -> Resul
 
     let add = |binding: &mut Value| {
         for account in accounts {
-            let is_bound = |known: &Value| known["kind"] == "ServiceAccount" && known["name"] == *account;
-            if !items(&binding["subjects"]).iter().any(is_bound) {
+            if !binds(binding, account) {
                 crate::template::push(&mut binding["subjects"], subject(cluster, account));
             }
         }
@@ -50,21 +56,71 @@ pub(crate) async fn grant(cluster: &Cluster, accounts: &BTreeSet<&str>) -> Resul
     cluster.update(BINDINGS, NAME, add).await.map(drop)
 }
 
-/// Takes the rights from the accounts that no tap needs, and removes everything after the last tap.
-pub(crate) async fn release(cluster: &Cluster) -> Result<(), Error> {
+/// Returns true if an account is known to lack the role.
+pub(crate) async fn is_missing(cluster: &Cluster, account: &str) -> bool {
+    let lacks_binding = match if_found(cluster.get(BINDINGS, NAME).await) {
+        Ok(binding) => binding.is_none_or(|binding| !binds(&binding, account)),
+        Err(_) => false,
+    };
+    lacks_binding || matches!(if_found(cluster.get(ROLES, NAME).await), Ok(None))
+}
+
+/// The accounts of the taps, and of the pods that still have a forwarder.
+async fn needed_accounts(cluster: &Cluster) -> Result<BTreeSet<String>, Error> {
     let workloads = WorkloadSelector::All.find(cluster).await?;
-    let followers = follower::list(cluster).await?;
-
     let tapped = workloads.iter().filter(|workload| !workload.sessions().is_empty());
-    let of_followers = followers.iter().map(|pod| text(&pod["spec"]["serviceAccountName"]));
-    let needed: BTreeSet<_> = tapped.map(|workload| workload.service_account()).chain(of_followers).collect();
+    let mut needed: BTreeSet<_> = tapped.map(|workload| workload.service_account().to_owned()).collect();
 
-    // Only a user who has made the account for a follower has the right to look for it.
-    if !needed.contains(NAME)
-        && let Ok(account) = cluster.get(ACCOUNTS, NAME).await
-        && account["metadata"]["labels"]["app.kubernetes.io/name"] == follower::ROLE
-    {
+    for pod in tapped::forwarder_pods(cluster).await? {
+        needed.insert(text(&pod["spec"]["serviceAccountName"]).to_owned());
+    }
+    // The binding has the record of a follower that is gone.
+    if follower::list(cluster).await?.iter().any(follower::is_gone) {
+        needed.insert(NAME.to_owned());
+    }
+    Ok(needed)
+}
+
+/// Returns true if a tap has made the role, and nothing needs it any more.
+pub(crate) async fn is_left_over(cluster: &Cluster) -> bool {
+    let role = cluster.get(ROLES, NAME).await.unwrap_or_default();
+    role["metadata"]["labels"]["app.kubernetes.io/name"] == NAME
+        && needed_accounts(cluster).await.is_ok_and(|needed| needed.is_empty())
+}
+
+/// Removes the role that an interrupted `untap` has left.
+pub(crate) async fn remove_left_over(cluster: &Cluster) {
+    cluster.renew_limit();
+    if is_left_over(cluster).await && release(cluster).await.is_ok() {
+        cluster.note(format!("Deleted Role/{NAME} and its binding, which an ended tap had left"));
+    }
+}
+
+/// Deletes the account of followers, if a tap has created it.
+async fn delete_account(cluster: &Cluster) -> Result<(), Error> {
+    let is_ours = match cluster.get(ACCOUNTS, NAME).await {
+        Ok(account) => account["metadata"]["labels"]["app.kubernetes.io/name"] == follower::ROLE,
+        Err(error) if error.kind == ErrorKind::Permission => {
+            let binding = cluster.get(BINDINGS, NAME).await.unwrap_or_default();
+            !annotation(&binding, OWNS_ACCOUNT).is_empty() && binds(&binding, NAME)
+        }
+        Err(_) => false,
+    };
+
+    if is_ours {
         cluster.delete(ACCOUNTS, NAME, "").await?;
+    }
+    Ok(())
+}
+
+/// Takes the rights from the accounts that no forwarder needs, and removes everything after the
+/// last one.
+pub(crate) async fn release(cluster: &Cluster) -> Result<(), Error> {
+    let needed = needed_accounts(cluster).await?;
+    if !needed.contains(NAME)
+        && let Err(error) = delete_account(cluster).await
+    {
+        cluster.warn(format!("ServiceAccount/{NAME} remains: {error}"));
     }
 
     if needed.is_empty() {

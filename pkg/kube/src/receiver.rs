@@ -5,6 +5,7 @@
 //!   has a name of its own for each receiver instead.
 //! * The pod shows only the hash of the key to its capture, unless the account has no rights on
 //!   secrets.
+//! * A container that ends is started again, because the volume lasts only as long as the pod.
 
 use std::time::Duration;
 
@@ -12,23 +13,22 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Value, json};
 use tailwater_recorder::handover::{HASH_PREFIX, KEY_HEADER, token_of_key};
-use tokio::time::{Instant, sleep};
+use tailwater_source::kubernetes::path;
+use tokio::time::sleep;
 
 use crate::cluster::{NAMESPACES, PODS, Resource, SECRETS, SERVICES, if_found, items, metadata, text};
 use crate::template::{annotation, security_context};
 use crate::tunnel::Tunnel;
-use crate::{Cluster, Error, ErrorKind};
+use crate::wait::Wait;
+use crate::{Cluster, Error, ErrorKind, Quantity, pod};
 
 pub(crate) const NAME: &str = "logtap-receiver";
 const OWNER: &str = "logtap.dev/owner";
 /// Marks a receiver whose namespace was made for it.
 const OWNS_NAMESPACE: &str = "logtap.dev/owns-namespace";
 const TOKEN_FLAG: &str = "--fetch-token";
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Reasons of a waiting container that no waiting repairs.
-const FATAL_REASONS: [&str; 4] =
-    ["ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull", "CreateContainerConfigError"];
+const CONTAINER: &str = "receiver";
 
 /// The command that ends a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +52,10 @@ pub struct ReceiverSpec {
     pub flags: Vec<String>,
     /// The time after which the cluster ends it.
     pub ttl: Option<Duration>,
+    /// The request of memory, whose limit is twice that. `None` for the default.
+    pub memory: Option<Quantity>,
+    /// The same for processor time.
+    pub cpu: Option<Quantity>,
     /// The secret with which its capture is fetched.
     pub key: String,
 }
@@ -65,7 +69,7 @@ impl ReceiverSpec {
         let mut secret = [0; 16];
         SystemRandom::new().fill(&mut secret).map_err(|_| Error::failed("the system has no random numbers"))?;
 
-        Ok(Self { owner, image, port, flags, ttl: None, key: tailwater_capture::hex(&secret) })
+        Ok(Self { owner, image, port, flags, ttl: None, memory: None, cpu: None, key: tailwater_capture::hex(&secret) })
     }
 
     fn service(&self) -> Value {
@@ -79,6 +83,19 @@ impl ReceiverSpec {
         token_of_key(self.key.as_bytes())
     }
 
+    /// The defaults fit on a small node, and leave room for the bursts of a load test.
+    fn resources(&self) -> Value {
+        let mut resources =
+            json!({"requests": {"memory": "128Mi", "cpu": "50m"}, "limits": {"memory": "512Mi", "cpu": "1"}});
+        for (name, amount) in [("memory", self.memory), ("cpu", self.cpu)] {
+            if let Some(amount) = amount {
+                resources["requests"][name] = amount.to_string().into();
+                resources["limits"][name] = amount.times(2).to_string().into();
+            }
+        }
+        resources
+    }
+
     fn pod(&self, token: &str, owns_namespace: bool) -> Value {
         let listen = format!(":{}", self.port);
         let mut args = vec!["recv", "--headless", "--listen", &listen, "--dir", "/data"];
@@ -87,23 +104,25 @@ impl ReceiverSpec {
 
         let probe = |path, delay, period| {
             let request = json!({"path": path, "port": self.port});
-            json!({"httpGet": request, "initialDelaySeconds": delay, "periodSeconds": period})
+            json!({"httpGet": request, "initialDelaySeconds": delay, "periodSeconds": period, "timeoutSeconds": 5})
         };
         let container = json!({
-            "name": "receiver",
+            "name": CONTAINER,
             "image": self.image,
             "args": args,
             "ports": [{"name": "http", "containerPort": self.port}],
             "volumeMounts": [{"name": "data", "mountPath": "/data"}],
             "livenessProbe": probe("/healthz", 5, 10),
-            "readinessProbe": probe("/readyz", 2, 5),
+            "readinessProbe": probe("/readyz", 0, 2),
+            "resources": self.resources(),
+            "terminationMessagePolicy": "FallbackToLogsOnError",
             "securityContext": security_context(false),
         });
 
         let mut spec = json!({
             "containers": [container],
             "volumes": [{"name": "data", "emptyDir": {}}],
-            "restartPolicy": "Never",
+            "restartPolicy": "Always",
             "automountServiceAccountToken": false,
         });
         if let Some(ttl) = self.ttl {
@@ -132,7 +151,7 @@ fn secret_name(token: &str) -> Option<String> {
     token.strip_prefix(HASH_PREFIX).map(|hash| format!("{NAME}-{hash:.16}"))
 }
 
-fn is_ours(object: &Value) -> bool {
+pub(crate) fn is_ours(object: &Value) -> bool {
     object["metadata"]["labels"]["app.kubernetes.io/managed-by"] == "logtap"
 }
 
@@ -146,8 +165,13 @@ impl Receiver {
     /// # Errors
     /// Pods cannot be read, or another program's pod has the name.
     pub(crate) async fn find(cluster: &Cluster) -> Result<Option<Self>, Error> {
-        match if_found(cluster.get(PODS, NAME).await)? {
-            Some(pod) if !is_ours(&pod) => Err(taken(cluster, "Pod")),
+        Self::find_in(cluster, cluster.namespace()).await
+    }
+
+    pub(crate) async fn find_in(cluster: &Cluster, namespace: &str) -> Result<Option<Self>, Error> {
+        let target = format!("{}/{NAME}", path("", namespace, "pods"));
+        match if_found(cluster.call("GET", &target, None, "get pods").await)? {
+            Some(pod) if !is_ours(&pod) => Err(taken(namespace, "Pod")),
             pod => Ok(pod.map(Self)),
         }
     }
@@ -187,7 +211,12 @@ impl Receiver {
         }
     }
 
-    /// The image that it runs, which taps can use too.
+    /// The image for forwarders. `None` if logtap has started it, whose image has none.
+    pub fn forwarder_image(&self) -> Option<&str> {
+        self.owner().map(|_| self.image())
+    }
+
+    /// The image that it runs.
     pub fn image(&self) -> &str {
         text(&self.0["spec"]["containers"][0]["image"])
     }
@@ -227,27 +256,59 @@ impl Receiver {
     }
 
     /// The address under which pods reach it, for `--target`.
-    pub fn address(&self, cluster: &Cluster) -> String {
-        format!("{NAME}.{}:{}", cluster.namespace(), self.port())
+    pub fn address(&self) -> String {
+        format!("{NAME}.{}:{}", text(&self.0["metadata"]["namespace"]), self.port())
+    }
+
+    fn container_status(&self) -> &Value {
+        pod::status_of(&self.0, CONTAINER)
+    }
+
+    pub(crate) fn restarts(&self) -> u64 {
+        self.container_status()["restartCount"].as_u64().unwrap_or(0)
+    }
+
+    pub(crate) fn is_terminating(&self) -> bool {
+        pod::is_terminating(&self.0)
+    }
+
+    /// Returns true between a crash of its container and the next start.
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.has_started() && self.end_reason().is_none() && !pod::is_running(self.container_status())
     }
 
     /// The reason why it has ended, or will never run.
     pub(crate) fn end_reason(&self) -> Option<String> {
-        if !self.0["metadata"]["deletionTimestamp"].is_null() {
+        if self.is_terminating() {
             return Some("it is being deleted".to_owned());
+        }
+        if !self.has_started() {
+            return pod::start_failure(self.container_status());
+        }
+        if !pod::has_ended(&self.0) {
+            return None;
         }
 
         let status = &self.0["status"];
-        let state = &status["containerStatuses"][0]["state"];
-        let reason = |part: &Value| format!("{} {}", text(&part["reason"]), text(&part["message"])).trim().to_owned();
-        match text(&status["phase"]) {
-            "Failed" | "Succeeded" if status["reason"].is_null() => Some(format!(
-                "it has ended with exit code {}; `kubectl logs {NAME}` may say why",
-                state["terminated"]["exitCode"]
-            )),
-            "Failed" | "Succeeded" => Some(reason(status)),
-            _ => FATAL_REASONS.contains(&text(&state["waiting"]["reason"])).then(|| reason(&state["waiting"])),
+        let of_container = if status["reason"].is_null() { pod::last_end(self.container_status()) } else { None };
+        Some(of_container.unwrap_or_else(|| pod::explanation(status)))
+    }
+
+    /// The reason why its container does not run at this moment.
+    pub(crate) fn not_running_reason(&self) -> Option<String> {
+        let status = self.container_status();
+        if pod::is_running(status) {
+            return None;
         }
+
+        let reason = pod::failure(status).or_else(|| pod::unschedulable_reason(&self.0));
+        Some(reason.unwrap_or_else(|| "it is starting".to_owned()))
+    }
+
+    /// The reason why its service sends it no lines at this moment.
+    pub(crate) fn not_ready_reason(&self) -> Option<String> {
+        let is_refusing = self.container_status()["ready"] == false;
+        self.not_running_reason().or_else(|| is_refusing.then(|| "it is starting, or cannot write".to_owned()))
     }
 
     /// Returns true if its container runs or has run, so that it may have lines.
@@ -266,19 +327,30 @@ impl Receiver {
         Ok(())
     }
 
-    /// Waits until it runs.
+    /// Waits until `obstacle`, such as [`Self::not_ready_reason`], finds none.
     ///
     /// # Errors
-    /// It does not within a minute, or never will.
-    pub(crate) async fn started(&mut self, cluster: &Cluster) -> Result<(), Error> {
-        let deadline = Instant::now() + START_TIMEOUT;
+    /// It ends, crashes at its first start, or takes too long.
+    pub(crate) async fn wait_while(
+        &mut self,
+        cluster: &Cluster,
+        obstacle: fn(&Self) -> Option<String>,
+    ) -> Result<(), Error> {
+        let is_new = !self.has_started();
+        let mut wait = Wait::begin(cluster);
         let reason = loop {
-            match self.end_reason() {
-                Some(reason) => break reason,
-                None if self.has_started() => return Ok(()),
-                None if Instant::now() >= deadline => break "it is still pending after 60 s".to_owned(),
-                None => sleep(POLL_INTERVAL).await,
+            if let Some(reason) = self.end_reason() {
+                break reason;
             }
+            if is_new && let Some(reason) = pod::last_end(self.container_status()) {
+                break reason;
+            }
+
+            let Some(reason) = obstacle(self) else { return Ok(()) };
+            if wait.is_over() {
+                break format!("{reason} ({})", cluster.wait_advice());
+            }
+            wait.pause(&format!("Pod/{NAME} in the namespace {}: {reason}", cluster.namespace())).await?;
             self.refresh(cluster).await?;
         };
 
@@ -319,6 +391,11 @@ impl Receiver {
         Ok(())
     }
 
+    /// Returns true if the service of a receiver is there.
+    pub(crate) async fn has_service(cluster: &Cluster) -> Result<bool, Error> {
+        Ok(if_found(cluster.get(SERVICES, NAME).await)?.is_some_and(|service| is_ours(&service)))
+    }
+
     /// Returns true if there was a service of a receiver.
     ///
     /// # Errors
@@ -331,8 +408,7 @@ impl Receiver {
     }
 }
 
-fn taken(cluster: &Cluster, kind: &str) -> Error {
-    let namespace = cluster.namespace();
+fn taken(namespace: &str, kind: &str) -> Error {
     let text = format!(
         "{kind}/{NAME} exists in {namespace} and does not fit; it is left alone. Name another --namespace, or remove it"
     );
@@ -357,7 +433,7 @@ async fn create_objects(
 
     let service = match if_found(cluster.get(SERVICES, NAME).await)? {
         Some(service) if is_ours(&service) && service["spec"]["ports"][0]["port"] == spec.port => service,
-        Some(_) => return Err(taken(cluster, "Service")),
+        Some(_) => return Err(taken(name, "Service")),
         None => {
             let service = cluster.create(SERVICES, &spec.service()).await?;
             created.push((SERVICES, service.clone()));
@@ -376,9 +452,28 @@ async fn create_objects(
         }
     };
 
-    let pod = spec.pod(&token, lacks_namespace && spec.owner == Owner::Recv);
+    let mut pod = spec.pod(&token, lacks_namespace && spec.owner == Owner::Recv);
+    let refusal = match create_pod(cluster, &pod).await {
+        Err(error) if error.kind == ErrorKind::Refused => error,
+        result => return result,
+    };
+
+    // The namespace's limit range may have defaults that fit where ours do not.
+    if spec.memory.is_none() && spec.cpu.is_none() {
+        pod["spec"]["containers"][0]["resources"] = json!({});
+        if let Ok(pod) = create_pod(cluster, &pod).await {
+            cluster.note(format!("Pod/{NAME} has the resources that its namespace gives it: {refusal}"));
+            return Ok(pod);
+        }
+    }
+
+    let advice = "--receiver-memory and --receiver-cpu set its resources";
+    Err(refusal.reworded(|reason| format!("the cluster refuses the receiver: {reason}. {advice}")))
+}
+
+async fn create_pod(cluster: &Cluster, pod: &Value) -> Result<Value, Error> {
     loop {
-        match cluster.create(PODS, &pod).await {
+        match cluster.create(PODS, pod).await {
             // A new namespace gets its service account a moment later.
             Err(error) if error.text.contains("serviceaccount \"default\" not found") => sleep(POLL_INTERVAL).await,
             result => return result,

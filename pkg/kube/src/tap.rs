@@ -1,4 +1,4 @@
-//! `tap`: all checks first, then the rights, then the workloads one by one.
+//! `tap`: all checks first, then the rights, then the workloads one by one, then their pods.
 //!
 //! Invariant: a tap that fails leaves nothing behind, unless the user asks for that or is told.
 
@@ -7,11 +7,13 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::cluster::{CONFIG_MAPS, PODS, name_of};
+use crate::rollout::Rollout;
 use crate::target::Reachability;
+use crate::wait::Wait;
 use crate::workload::Workload;
 use crate::{
-    Cluster, Error, ErrorKind, Forwarder, Sidecar, WorkloadSelector, fluent_bit, follower, preflight, rbac, rollout,
-    template,
+    Cluster, Error, ErrorKind, Forwarder, Receiver, Sidecar, Target, WorkloadSelector, fluent_bit, follower, preflight,
+    rbac, restore, rollout, template, trial,
 };
 
 /// The arguments of [`tap()`].
@@ -33,37 +35,73 @@ pub struct TapOptions {
     pub rolls_back: bool,
 }
 
-/// Taps workloads, and returns the ID of the session.
+/// The objects that a tap may have changed or created.
+#[derive(Default)]
+struct Changes {
+    workloads: Vec<Workload>,
+    follower: Option<Value>,
+}
+
+/// Returns the receiver that `target` names, or else that of `namespace`. `None` if there is none,
+/// or the user may not see it.
 ///
 /// # Errors
-/// A check refuses, or a workload cannot be tapped.
+/// The cluster does not answer.
+pub async fn find_receiver(
+    cluster: &Cluster,
+    target: Option<&Target>,
+    namespace: &str,
+) -> Result<Option<Receiver>, Error> {
+    let Some(namespace) = target.map_or(Some(namespace), |target| target.receiver_namespace(namespace)) else {
+        return Ok(None);
+    };
+
+    match Receiver::find_in(cluster, namespace).await {
+        Err(error) if error.kind != ErrorKind::Network => Ok(None),
+        found => found,
+    }
+}
+
+/// Taps workloads, waits until their forwarders work, and returns the ID of the session.
+///
+/// # Errors
+/// A check refuses, a workload cannot be tapped, or the user interrupts.
 pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Error> {
-    let workloads = check(cluster, options).await?;
-    let sidecar = &options.sidecar;
+    let workloads = Box::pin(check(cluster, options)).await?;
     let session = format!("lt-{:016x}", fastrand::u64(..));
     if options.is_dry_run {
-        show(cluster, options, &workloads, &session);
+        show(cluster, options, &workloads, &session).await;
         return Ok(session);
     }
 
-    let mut touched = Vec::new();
+    if !options.follows && cluster.waits() {
+        let tried = Box::pin(try_sidecar(cluster, options, &workloads, &session)).await;
+        tried.map_err(|error| error.reworded(|text| format!("nothing is tapped: {text}")))?;
+    }
+
+    cluster.renew_limit();
+    let mut changes = Changes::default();
     let result = if options.follows {
-        follow(cluster, sidecar, &workloads, &session).await
+        Box::pin(follow(cluster, options, &workloads, &session, &mut changes)).await
     } else {
-        inject(cluster, sidecar, &workloads, &session, &mut touched).await
+        Box::pin(inject(cluster, options, &workloads, &session, &mut changes)).await
     };
     let Err(error) = result else { return Ok(session) };
 
     let untap = format!("untap --session {session} -n {}", cluster.namespace());
-    if !options.rolls_back && !touched.is_empty() {
-        return Err(error.reworded(|text| format!("{text}. The workloads before it stay tapped; `{untap}` ends that")));
+    if !options.rolls_back && !changes.workloads.is_empty() {
+        return Err(error.reworded(|text| format!("{text}. The changed workloads stay tapped; `{untap}` ends that")));
     }
 
+    if !changes.workloads.is_empty() {
+        cluster.note(format!("Rolling back: {error}"));
+    }
     cluster.renew_limit();
-    match roll_back(cluster, &touched, &session, sidecar.forwarder).await {
+    cluster.ignore_interrupt();
+    match Box::pin(roll_back(cluster, &changes, &session, options.sidecar.forwarder)).await {
         Ok(()) => Err(error),
         Err(later) => {
-            Err(error.reworded(|text| format!("{text}. The rollback has failed too ({later}); run `{untap}`")))
+            Err(error.reworded(|text| format!("{text}. The rollback is not complete ({later}); then run `{untap}`")))
         }
     }
 }
@@ -71,19 +109,12 @@ pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Erro
 /// The workloads, if all checks pass.
 async fn check(cluster: &Cluster, options: &TapOptions) -> Result<Vec<Workload>, Error> {
     let sidecar = &options.sidecar;
-    let target = &sidecar.target;
 
     if !options.allows_production {
         preflight::guard(cluster).await?;
     }
-
-    if !options.is_forced
-        && let Reachability::Failed(reason) = target.reach(cluster).await
-    {
-        let text = format!(
-            "the receiver {target} is unreachable: {reason}. Start it, or add --force if only the cluster reaches it"
-        );
-        return Err(Error::new(ErrorKind::Network, text));
+    if !options.is_forced {
+        check_receiver(cluster, &sidecar.target).await?;
     }
 
     let workloads = options.selector.find(cluster).await?;
@@ -106,10 +137,48 @@ async fn check(cluster: &Cluster, options: &TapOptions) -> Result<Vec<Workload>,
     Ok(workloads)
 }
 
+/// Waits for a receiver that is starting, and fails for one that takes no lines.
+async fn check_receiver(cluster: &Cluster, target: &Target) -> Result<(), Error> {
+    let mut wait = Wait::begin(cluster);
+    loop {
+        match target.reach(cluster).await {
+            Reachability::NotReady(reason) if !wait.is_over() => wait.pause(&format!("the receiver: {reason}")).await?,
+            Reachability::NotReady(reason) | Reachability::Failed(reason) => {
+                let advice = "Start it, or add --force if only the cluster reaches it";
+                let text = format!("the receiver {target} is unreachable: {reason}. {advice}");
+                return Err(Error::new(ErrorKind::Network, text));
+            }
+            Reachability::Service(None) => {
+                cluster.note(format!("Skipped the request to {target}, which only pods can reach"));
+                return Ok(());
+            }
+            Reachability::Direct(_) | Reachability::Service(Some(_)) => return Ok(()),
+        }
+    }
+}
+
+/// Fails if the sidecar is sure not to run.
+async fn try_sidecar(cluster: &Cluster, options: &TapOptions, all: &[Workload], session: &str) -> Result<(), Error> {
+    let sidecar = &options.sidecar;
+    if !options.is_forced {
+        let rolling = all.iter().filter(|workload| workload.no_rollout_reason().is_none());
+        let count = rolling.map(Workload::rolled_replicas).sum();
+        if count > 0
+            && let Some(reason) = preflight::shortage(cluster, sidecar, count).await
+        {
+            return Err(Error::failed(format!("{reason}. {}", trial::RESOURCES_ADVICE)));
+        }
+        trial::admit(cluster, sidecar, all, session).await?;
+    }
+
+    trial::run_image(cluster, sidecar, all, session).await
+}
+
 fn warn_of_side_effects(cluster: &Cluster, sidecar: &Sidecar, workload: &Workload) {
-    let has_token = workload.template()["spec"]["automountServiceAccountToken"] != false;
-    if !has_token && sidecar.forwarder == Forwarder::Agent {
-        cluster.warn(format!("{workload} mounts no token, so a sidecar cannot read its logs; --follow can"));
+    if template::is_guaranteed(workload.template()) {
+        cluster.warn(format!(
+            "the sidecar turns the Guaranteed pods of {workload} into Burstable ones; --follow does not"
+        ));
     }
 
     let pulling = template::pulling(workload.template());
@@ -121,9 +190,10 @@ fn warn_of_side_effects(cluster: &Cluster, sidecar: &Sidecar, workload: &Workloa
     }
 }
 
-fn show(cluster: &Cluster, TapOptions { sidecar, follows, .. }: &TapOptions, workloads: &[Workload], session: &str) {
-    if *follows {
-        let pod = follower::pod(sidecar, session, workloads, rbac::NAME);
+async fn show(cluster: &Cluster, options: &TapOptions, workloads: &[Workload], session: &str) {
+    let sidecar = &options.sidecar;
+    if options.follows {
+        let pod = follower::pod(cluster, sidecar, session, workloads, rbac::NAME).await;
         return cluster.show(&format!("Pod/{}", name_of(&pod)), &Value::Null, &pod);
     }
 
@@ -139,10 +209,26 @@ fn show(cluster: &Cluster, TapOptions { sidecar, follows, .. }: &TapOptions, wor
     }
 }
 
-async fn follow(cluster: &Cluster, sidecar: &Sidecar, workloads: &[Workload], session: &str) -> Result<(), Error> {
+async fn follow(
+    cluster: &Cluster,
+    options: &TapOptions,
+    workloads: &[Workload],
+    session: &str,
+    changes: &mut Changes,
+) -> Result<(), Error> {
     let account = follower::account(cluster).await?;
-    rbac::grant(cluster, &BTreeSet::from([account])).await?;
-    let pod = cluster.create(PODS, &follower::pod(sidecar, session, workloads, account)).await?;
+    let pod = follower::pod(cluster, &options.sidecar, session, workloads, account).await;
+
+    let created = cluster.create(PODS, &pod).await;
+    if may_have_effect(&created) {
+        changes.follower = Some(pod.clone());
+    }
+    created?;
+
+    follower::remember(cluster, &pod).await?;
+    if cluster.waits() {
+        rollout::await_follower(cluster, options, session, name_of(&pod)).await?;
+    }
 
     for workload in workloads {
         cluster.note(format!("Following {workload} (session {session})"));
@@ -151,58 +237,81 @@ async fn follow(cluster: &Cluster, sidecar: &Sidecar, workloads: &[Workload], se
     Ok(())
 }
 
-/// `touched` gets each workload that may have been changed.
+/// Returns true for a success, and for a request without an answer.
+fn may_have_effect<T>(result: &Result<T, Error>) -> bool {
+    result.as_ref().err().is_none_or(|error| matches!(error.kind, ErrorKind::Network | ErrorKind::Failed))
+}
+
 async fn inject(
     cluster: &Cluster,
-    sidecar: &Sidecar,
+    options: &TapOptions,
     all: &[Workload],
     session: &str,
-    touched: &mut Vec<Workload>,
+    changes: &mut Changes,
 ) -> Result<(), Error> {
+    let sidecar = &options.sidecar;
+    let accounts: BTreeSet<_> = all.iter().map(Workload::service_account).collect();
     match sidecar.forwarder {
-        Forwarder::Agent => rbac::grant(cluster, &all.iter().map(Workload::service_account).collect()).await?,
+        Forwarder::Agent => rbac::grant(cluster, &accounts).await?,
         Forwarder::FluentBit => {
             cluster.create(CONFIG_MAPS, &fluent_bit::config_map(session, &sidecar.target)).await?;
         }
     }
 
-    let started = jiff::Timestamp::now();
+    let mut rollouts = Vec::new();
     for workload in all {
+        rollouts.extend(Rollout::prepare(cluster, options, session, workload).await?);
+        if cluster.interrupt().is_cancelled() {
+            return Err(Error::failed(format!("interrupted before {workload} was changed")));
+        }
+
         let add = |object: &mut Value| {
             sidecar.add(&mut object["spec"]["template"], session);
             Ok(())
         };
         let result = cluster.update(workload.kind.resource(), workload.name(), add).await;
-
-        // A request without an answer may have had its effect.
-        let may_be_changed = match &result {
-            Ok(_) => true,
-            Err(error) => matches!(error.kind, ErrorKind::Network | ErrorKind::Failed),
-        };
-        if may_be_changed {
-            touched.push(workload.clone());
+        if may_have_effect(&result) {
+            changes.workloads.push(workload.clone());
         }
 
         result.map_err(|error| error.reworded(|text| format!("{workload} cannot be tapped: {text}")))?;
-        cluster.note(format!("Tapped {workload} (session {session})"));
+        cluster.note(format!("Added the sidecar to {workload} (session {session})"));
     }
 
-    let Some((workload, reason)) = rollout::first_refused(cluster, all, started).await else { return Ok(()) };
-    let advice = "Raise the quota or limit, lower --sidecar-memory and --sidecar-cpu, or use --follow";
-    Err(Error::failed(format!("{workload} cannot start a pod with the sidecar: {reason}. {advice}")))
+    // Another command's `untap` may have seen no need for the rights before the change.
+    if sidecar.forwarder == Forwarder::Agent {
+        rbac::grant(cluster, &accounts).await?;
+    }
+    rollout::await_all(cluster, rollouts).await?;
+
+    for workload in all {
+        cluster.note(format!("Tapped {workload} (session {session})"));
+    }
+    Ok(())
 }
 
-async fn roll_back(cluster: &Cluster, touched: &[Workload], session: &str, forwarder: Forwarder) -> Result<(), Error> {
+async fn roll_back(cluster: &Cluster, changes: &Changes, session: &str, forwarder: Forwarder) -> Result<(), Error> {
     let mut result = Ok(());
-    for workload in touched.iter().rev() {
+    let mut restored = Vec::new();
+    for workload in changes.workloads.iter().rev() {
         match crate::untap::remove(cluster, workload, &[session.to_owned()]).await {
-            Ok(true) => cluster.note(format!("Rolled back {workload}")),
-            Ok(false) => {}
+            Ok(was_changed) => {
+                if was_changed {
+                    cluster.note(format!("Rolled back {workload}"));
+                }
+                restored.push(workload.clone());
+            }
             Err(error) => result = result.and(Err(error)),
         }
     }
-    result?;
+    result.and(restore::await_workloads(cluster, &restored).await)?;
 
+    if let Some(pod) = &changes.follower {
+        follower::delete(cluster, pod).await?;
+        restore::await_follower(cluster, name_of(pod)).await?;
+    }
+
+    cluster.renew_limit();
     let cleanup = match forwarder {
         Forwarder::Agent => rbac::release(cluster).await,
         Forwarder::FluentBit => cluster.delete(CONFIG_MAPS, &fluent_bit::config_map_name(session), "").await.map(drop),
@@ -210,7 +319,7 @@ async fn roll_back(cluster: &Cluster, touched: &[Workload], session: &str, forwa
 
     match cleanup {
         // A user who could not create them cannot remove them either.
-        Err(error) if touched.is_empty() && error.kind == ErrorKind::Permission => Ok(()),
+        Err(error) if changes.workloads.is_empty() && error.kind == ErrorKind::Permission => Ok(()),
         result => result,
     }
 }

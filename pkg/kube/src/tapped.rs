@@ -1,17 +1,18 @@
 //! The taps that exist in a namespace, as its workloads and followers show them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use serde_json::Value;
 use tailwater_source::kubernetes::FORWARDER_PREFIX;
 
-use crate::cluster::{PODS, items, name_of, text};
+use crate::cluster::{PODS, name_of, text};
 use crate::target::Reachability;
-use crate::template::{TAPPED, TARGET, annotation};
+use crate::template::{self, TAPPED, TARGET, annotation};
 use crate::workload::Workload;
-use crate::{Cluster, Error, Target, WorkloadSelector, follower, receiver};
+use crate::{Cluster, Error, ErrorKind, Target, WorkloadSelector, follower, pod, receiver};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,6 +25,58 @@ pub(crate) struct Tapped {
     /// The pods of the sessions that follow from outside.
     #[serde(skip)]
     pub(crate) followers: Vec<Value>,
+}
+
+impl Tapped {
+    /// The receivers of all its sessions.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &str> {
+        let of_sidecars = self.sessions.iter().filter_map(|id| template::target_of(self.workload.template(), id));
+        let of_followers = self.followers.iter().map(|pod| annotation(pod, TARGET));
+        of_sidecars.chain(of_followers).chain([self.target.as_str()])
+    }
+}
+
+/// A pod that still has the sidecar of a session that its workload no longer has.
+pub(crate) struct Remnant<'a> {
+    pub(crate) workload: &'a Workload,
+    pub(crate) pod: Value,
+}
+
+impl Remnant<'_> {
+    pub(crate) fn sessions(&self) -> Vec<&str> {
+        self.workload.ended_sessions(&self.pod)
+    }
+}
+
+impl fmt::Display for Remnant<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = if pod::is_ready(&self.pod) { "" } else { " is not ready and" };
+        let session = self.sessions().first().copied().unwrap_or_default();
+        write!(
+            f,
+            "Pod/{} of {}{state} still has the sidecar of an ended tap; `untap --session {session}` finishes that",
+            name_of(&self.pod),
+            self.workload
+        )
+    }
+}
+
+/// The pods that have a forwarder and have not ended. A user who may not list pods has none.
+pub(crate) async fn forwarder_pods(cluster: &Cluster) -> Result<Vec<Value>, Error> {
+    let mut pods = match cluster.list(PODS, "").await {
+        Err(error) if error.kind == ErrorKind::Permission => return Ok(Vec::new()),
+        pods => pods?,
+    };
+    pods.retain(|pod| !pod::has_ended(pod) && template::container_sessions(pod).next().is_some());
+    Ok(pods)
+}
+
+pub(crate) async fn remnants<'a>(cluster: &Cluster, workloads: &'a [Workload]) -> Result<Vec<Remnant<'a>>, Error> {
+    let remnant = |pod: Value| {
+        let workload = workloads.iter().find(|workload| workload.owns(&pod))?;
+        workload.has_ended_sidecar(&pod).then_some(Remnant { workload, pod })
+    };
+    Ok(forwarder_pods(cluster).await?.into_iter().filter_map(remnant).collect())
 }
 
 /// Returns those of `workloads` that have a sidecar or a follower.
@@ -53,10 +106,10 @@ pub(crate) async fn tapped(cluster: &Cluster, workloads: &[Workload]) -> Result<
 
 /// The state of each distinct receiver, by its address.
 pub(crate) async fn reach_all(cluster: &Cluster, all: &[Tapped]) -> BTreeMap<String, Reachability> {
-    let targets: BTreeSet<_> = all.iter().map(|tapped| &tapped.target).collect();
-    let reach = async |text: &String| match text.parse::<Target>() {
-        Ok(target) => (text.clone(), target.reach(cluster).await),
-        Err(problem) => (text.clone(), Reachability::Failed(problem)),
+    let targets: BTreeSet<_> = all.iter().flat_map(Tapped::targets).collect();
+    let reach = async |text: &str| match text.parse::<Target>() {
+        Ok(target) => (text.to_owned(), target.reach(cluster).await),
+        Err(problem) => (text.to_owned(), Reachability::Failed(problem)),
     };
     let reached = futures_util::future::join_all(targets.into_iter().map(reach)).await;
     // A receiver that does not answer must not take the time of the other requests.
@@ -76,7 +129,7 @@ pub(crate) async fn wait_for_senders(cluster: &Cluster, timeout: Duration) -> Ve
 
     let is_ending = |container: &Value| {
         let session = text(&container["name"]).strip_prefix(FORWARDER_PREFIX);
-        container["state"]["running"].is_object()
+        pod::is_running(container)
             && session.is_some_and(|id| !taps.iter().any(|tap| tap.sessions.iter().any(|active| active == id)))
     };
 
@@ -86,7 +139,7 @@ pub(crate) async fn wait_for_senders(cluster: &Cluster, timeout: Duration) -> Ve
         let mut pods = cluster.list(PODS, "").await.unwrap_or_default();
         cluster.renew_limit();
 
-        pods.retain(|pod| items(&pod["status"]["containerStatuses"]).iter().any(is_ending));
+        pods.retain(|pod| pod::statuses(pod).iter().any(is_ending));
         if pods.is_empty() || began.elapsed() >= timeout {
             return pods.iter().map(|pod| name_of(pod).to_owned()).collect();
         }

@@ -8,11 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::HeaderMap;
+use serde_json::Value;
 use tailwater_client::{Endpoint, HttpClient, TlsOptions};
-use tailwater_source::kubernetes::path;
+use tailwater_source::kubernetes::{path, selector_text};
+use tailwater_source::request_target;
 
+use crate::cluster::{items, name_of};
 use crate::tunnel::Tunnel;
-use crate::{Cluster, ErrorKind, receiver};
+use crate::{Cluster, ErrorKind, Receiver, pod, receiver};
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -56,6 +59,9 @@ impl fmt::Display for Target {
 /// The samples of a receiver by their names, without the prefix `logtap_`.
 pub(crate) type Counters = BTreeMap<String, String>;
 
+/// The key in [`Counters`] of the number of restarts, each of which has reset the others.
+pub(crate) const RESTARTS: &str = "restarts";
+
 /// The state of a receiver as this machine sees it.
 #[derive(Clone, Debug)]
 pub(crate) enum Reachability {
@@ -64,6 +70,8 @@ pub(crate) enum Reachability {
     /// The host is a service in the cluster, which has answered with these counters or could
     /// not be asked.
     Service(Option<Counters>),
+    /// Its pod takes no lines for this reason, which may pass.
+    NotReady(String),
     Failed(String),
 }
 
@@ -72,7 +80,15 @@ impl Reachability {
     pub(crate) fn counters(&self) -> Option<&Counters> {
         match self {
             Self::Direct(counters) | Self::Service(Some(counters)) => Some(counters),
-            Self::Service(None) | Self::Failed(_) => None,
+            Self::Service(None) | Self::NotReady(_) | Self::Failed(_) => None,
+        }
+    }
+
+    /// The reason why the receiver takes no lines.
+    pub(crate) fn problem(&self) -> Option<&str> {
+        match self {
+            Self::NotReady(reason) | Self::Failed(reason) => Some(reason),
+            Self::Direct(_) | Self::Service(_) => None,
         }
     }
 }
@@ -82,7 +98,7 @@ impl fmt::Display for Reachability {
         match self {
             Self::Direct(_) | Self::Service(Some(_)) => f.write_str("reachable"),
             Self::Service(None) => f.write_str("a service of the cluster; its counters cannot be read from here"),
-            Self::Failed(reason) => write!(f, "unreachable: {reason}"),
+            Self::NotReady(reason) | Self::Failed(reason) => write!(f, "unreachable: {reason}"),
         }
     }
 }
@@ -118,34 +134,112 @@ impl Target {
         }
     }
 
-    pub(crate) async fn reach(&self, cluster: &Cluster) -> Reachability {
-        // A name of the cluster is not looked up here, where it may be that of another host.
-        let mut absence = String::new();
-        if let Some((name, namespace)) = self.service(cluster.namespace()) {
-            let service = format!("{}/{name}", path("", namespace, "services"));
-            match cluster.call("GET", &service, None, "get services").await {
-                Ok(_) => return Reachability::Service(self.counters_of_service(cluster, name, namespace).await),
-                Err(error) if error.kind == ErrorKind::NotFound => {
-                    absence = format!(", and the namespace {namespace} has no service {name}");
-                }
-                Err(_) => {}
-            }
-        }
+    /// Returns true if the host has the name that `deploy` gives a receiver.
+    pub fn names_receiver(&self) -> bool {
+        self.receiver_namespace("").is_some()
+    }
 
-        match request_counters(&self.url()).await {
-            Ok(counters) => Reachability::Direct(counters),
-            Err(reason) => Reachability::Failed(reason + &absence),
+    /// The namespace of the receiver that the host names, for pods of `namespace`.
+    pub(crate) fn receiver_namespace<'a>(&'a self, namespace: &'a str) -> Option<&'a str> {
+        let (name, namespace) = self.service(namespace)?;
+        (name == receiver::NAME && !self.is_tls).then_some(namespace)
+    }
+
+    /// Returns true if the host cannot be a name outside the cluster.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.service("").is_some() && (self.names_receiver() || self.host.split('.').count() != 2)
+    }
+
+    pub(crate) async fn reach(&self, cluster: &Cluster) -> Reachability {
+        let Some((name, namespace)) = self.service(cluster.namespace()) else { return self.reach_directly("").await };
+
+        let service_path = format!("{}/{name}", path("", namespace, "services"));
+        let service = match cluster.call("GET", &service_path, None, "get services").await {
+            Ok(service) => Some(service),
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                return self.reach_directly(&format!(", and the namespace {namespace} has no service {name}")).await;
+            }
+            Err(_) => None,
+        };
+
+        if self.names_receiver() && service.as_ref().is_none_or(receiver::is_ours) {
+            return self.reach_receiver(cluster, namespace).await;
+        }
+        match service {
+            // A name of the cluster is not looked up here, where it may be that of another host.
+            Some(service) => self.reach_service(cluster, namespace, &service).await,
+            None => match self.reach_directly("").await {
+                Reachability::Failed(_) if self.is_internal() => Reachability::Service(None),
+                reached => reached,
+            },
         }
     }
 
-    /// Asks the receiver behind a service, if that is ours and a tunnel is allowed.
-    async fn counters_of_service(&self, cluster: &Cluster, name: &str, namespace: &str) -> Option<Counters> {
-        if name != receiver::NAME || self.is_tls {
-            return None;
+    async fn reach_directly(&self, remark: &str) -> Reachability {
+        match request_counters(&self.url()).await {
+            Ok(counters) => Reachability::Direct(counters),
+            Err(reason) => Reachability::Failed(reason + remark),
+        }
+    }
+
+    /// Looks at the ports and the pods of another program's service.
+    async fn reach_service(&self, cluster: &Cluster, namespace: &str, service: &Value) -> Reachability {
+        let name = name_of(service);
+        let spec = &service["spec"];
+        let is_proxied = spec["clusterIP"].is_string() && spec["clusterIP"] != "None";
+        if is_proxied && !items(&spec["ports"]).iter().any(|port| port["port"] == self.port) {
+            return Reachability::Failed(format!("Service/{name} has no port {}", self.port));
         }
 
-        let tunnel = Tunnel::open(cluster, namespace, receiver::NAME, self.port).await.ok()?;
-        request_counters(&format!("http://{}", tunnel.address())).await.ok()
+        if spec["selector"].is_object() && spec["publishNotReadyAddresses"] != true {
+            let labels = selector_text(&serde_json::json!({"matchLabels": spec["selector"]}));
+            let request = request_target(&path("", namespace, "pods"), &[("labelSelector", &labels)]);
+            if let Ok(list) = cluster.call("GET", &request, None, "list pods").await
+                && !items(&list["items"]).iter().any(|pod| pod::is_ready(pod) && !pod::is_terminating(pod))
+            {
+                let reason = format!("Service/{name} has no ready pod");
+                let is_starting = !items(&list["items"]).is_empty();
+                return if is_starting { Reachability::NotReady(reason) } else { Reachability::Failed(reason) };
+            }
+        }
+        Reachability::Service(None)
+    }
+
+    /// Looks at the pod of our receiver, and asks it if a tunnel is allowed.
+    async fn reach_receiver(&self, cluster: &Cluster, namespace: &str) -> Reachability {
+        let name = receiver::NAME;
+        let found = match Receiver::find_in(cluster, namespace).await {
+            Ok(Some(found)) => found,
+            Ok(None) => return Reachability::Failed(format!("Pod/{name} is gone, and its lines with it")),
+            Err(_) => return Reachability::Service(None),
+        };
+
+        if let Some(reason) = found.end_reason() {
+            return Reachability::Failed(format!("Pod/{name} is dead: {reason}"));
+        }
+        if found.port() != self.port {
+            return Reachability::Failed(format!("Pod/{name} has the port {}", found.port()));
+        }
+        if let Some(reason) = found.not_ready_reason() {
+            return Reachability::NotReady(format!("Pod/{name} is not ready: {reason}"));
+        }
+
+        let Ok(tunnel) = Tunnel::open(cluster, namespace, name, self.port).await else {
+            return Reachability::Service(None);
+        };
+        match request_counters(&format!("http://{}", tunnel.address())).await {
+            Ok(mut counters) => {
+                if found.restarts() > 0 {
+                    counters.insert(RESTARTS.to_owned(), found.restarts().to_string());
+                }
+                Reachability::Service(Some(counters))
+            }
+            // The status of a pod lags behind a crash.
+            Err(_) if tunnel.failure().is_some_and(|error| error.text.contains("connection refused")) => {
+                Reachability::NotReady(format!("Pod/{name} refuses connections"))
+            }
+            Err(_) => Reachability::Service(None),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use tailwater_source::kubernetes::FORWARDER_PREFIX;
 
 use crate::cluster::{items, text};
-use crate::{Quantity, Target, fluent_bit};
+use crate::{Quantity, Target, fluent_bit, pod};
 
 pub(crate) const TAPPED: &str = "logtap.dev/tapped";
 pub(crate) const TARGET: &str = "logtap.dev/target";
@@ -18,6 +18,9 @@ const RESTORE: &str = "logtap.dev/restore";
 const LINKERD_PORTS: &str = "config.linkerd.io/skip-outbound-ports";
 const ISTIO_PORTS: &str = "traffic.sidecar.istio.io/excludeOutboundPorts";
 const HEALTH_PORT: u16 = 9091;
+const TOKEN_VOLUME: &str = "logtap-forwarder-token";
+/// The folder in which clients of Kubernetes look for their credentials.
+const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The program in a sidecar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,11 +82,64 @@ pub(crate) fn container_sessions(template: &Value) -> impl Iterator<Item = &str>
     containers.filter_map(|container| text(&container["name"]).strip_prefix(FORWARDER_PREFIX))
 }
 
+/// The container of a session in a template or a pod. `Null` if there is none.
+pub(crate) fn container_of<'a>(template: &'a Value, session: &str) -> &'a Value {
+    let name = pod::forwarder_name(session);
+    items(&template["spec"]["containers"]).iter().find(|container| container["name"] == *name).unwrap_or(&Value::Null)
+}
+
 /// The receiver of a session's container.
 pub(crate) fn target_of<'a>(template: &'a Value, session: &str) -> Option<&'a str> {
-    let name = format!("{FORWARDER_PREFIX}{session}");
-    let container = items(&template["spec"]["containers"]).iter().find(|container| container["name"] == *name)?;
-    items(&container["env"]).iter().find(|variable| variable["name"] == "LOGTAP_TARGET")?["value"].as_str()
+    let variables = items(&container_of(template, session)["env"]);
+    variables.iter().find(|variable| variable["name"] == "LOGTAP_TARGET")?["value"].as_str()
+}
+
+/// Returns true if a container of a pod has credentials for the API server.
+pub(crate) fn has_token(container: &Value) -> bool {
+    items(&container["volumeMounts"]).iter().any(|mount| mount["mountPath"] == TOKEN_PATH)
+}
+
+/// Gives a container the credentials of the pod's account, even if the other containers get none.
+fn mount_token(container: &mut Value, spec: &mut Value) {
+    push(&mut container["volumeMounts"], json!({"name": TOKEN_VOLUME, "mountPath": TOKEN_PATH, "readOnly": true}));
+    if items(&spec["volumes"]).iter().any(|volume| volume["name"] == TOKEN_VOLUME) {
+        return;
+    }
+
+    let sources = json!([
+        {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}},
+        {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
+        {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}}]}},
+    ]);
+    push(&mut spec["volumes"], json!({"name": TOKEN_VOLUME, "projected": {"sources": sources}}));
+}
+
+/// Removes those of our volumes that no container mounts.
+fn remove_unused_volumes(spec: &mut Value) {
+    let mounts = items(&spec["containers"]).iter().flat_map(|container| items(&container["volumeMounts"]));
+    let mounted: Vec<_> = mounts.map(|mount| mount["name"].clone()).collect();
+    let is_ours = |name: &str| name == TOKEN_VOLUME || name.starts_with(fluent_bit::PREFIX);
+
+    if let Some(volumes) = spec.get_mut("volumes").and_then(Value::as_array_mut).filter(|volumes| !volumes.is_empty()) {
+        volumes.retain(|volume| !is_ours(text(&volume["name"])) || mounted.contains(&volume["name"]));
+        if volumes.is_empty()
+            && let Some(spec) = spec.as_object_mut()
+        {
+            spec.remove("volumes");
+        }
+    }
+}
+
+/// Returns true if the pods of a template have the class Guaranteed, which a sidecar ends.
+pub(crate) fn is_guaranteed(template: &Value) -> bool {
+    let is_fixed = |resources: &Value, name: &str| {
+        let limit = &resources["limits"][name];
+        !limit.is_null() && resources["requests"].get(name).is_none_or(|request| request == limit)
+    };
+
+    let spec = &template["spec"];
+    let mut containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
+    containers.all(|container| ["cpu", "memory"].iter().all(|name| is_fixed(&container["resources"], name)))
 }
 
 /// The containers that pull their image at each start.
@@ -123,7 +179,7 @@ impl Sidecar {
         };
 
         let mut container = json!({
-            "name": format!("{FORWARDER_PREFIX}{session}"),
+            "name": pod::forwarder_name(session),
             "image": self.image,
             "env": [
                 {"name": "LOGTAP_TARGET", "value": self.target.to_string()},
@@ -132,8 +188,10 @@ impl Sidecar {
                 field("LOGTAP_NAMESPACE", "metadata.namespace"),
             ],
             "resources": {"requests": amounts(1), "limits": amounts(2)},
+            "terminationMessagePolicy": "FallbackToLogsOnError",
         });
         if self.forwarder == Forwarder::FluentBit {
+            container["command"] = json!([fluent_bit::PROGRAM]);
             return container;
         }
 
@@ -146,7 +204,9 @@ impl Sidecar {
             push(&mut container["env"], json!({"name": "LOGTAP_HEALTH_ADDR", "value": "off"}));
         } else {
             let request = json!({"path": "/healthz", "port": HEALTH_PORT});
-            container["livenessProbe"] = json!({"httpGet": request, "initialDelaySeconds": 5, "periodSeconds": 10});
+            // A restart makes the whole pod unready, so a throttled forwarder gets time to answer.
+            container["livenessProbe"] =
+                json!({"httpGet": request, "initialDelaySeconds": 5, "periodSeconds": 10, "timeoutSeconds": 5});
         }
         container
     }
@@ -204,8 +264,9 @@ impl Sidecar {
         template["metadata"]["annotations"][RESTORE] = serde_json::to_string(&former).unwrap_or_default().into();
 
         let mut container = self.container(session, &template["spec"]);
-        if self.forwarder == Forwarder::FluentBit {
-            fluent_bit::mount(&mut container, &mut template["spec"], session);
+        match self.forwarder {
+            Forwarder::Agent => mount_token(&mut container, &mut template["spec"]),
+            Forwarder::FluentBit => fluent_bit::mount(&mut container, &mut template["spec"], session),
         }
         push(&mut template["spec"]["containers"], container);
     }
@@ -257,7 +318,8 @@ pub(crate) fn remove(template: &mut Value, removed: &[String]) {
         containers.retain(|container| !is_removed(text(&container["name"])));
     }
 
-    let has_fluent_bit = fluent_bit::remove_unused_volumes(&mut template["spec"]);
+    remove_unused_volumes(&mut template["spec"]);
+    let has_fluent_bit = fluent_bit::is_in(&template["spec"]);
     let newest = ids.last().and_then(|id| target_of(template, id)).map(str::to_owned);
     if ids.is_empty() {
         set_pull_policy(template, &former.pinned, "IfNotPresent", "Always");

@@ -1,19 +1,33 @@
 //! `untap`: removes sessions from workloads, and everything that only they needed.
+//!
+//! Invariant: a forwarder keeps its rights and its configuration for as long as its pod exists.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::cluster::{CONFIG_MAPS, PODS, if_found, items, name_of, text};
+use crate::cluster::{CONFIG_MAPS, if_found, name_of};
+use crate::tapped::{self, Remnant};
 use crate::template::{self, TAPPED, annotation};
 use crate::workload::Workload;
-use crate::{Cluster, Error, ErrorKind, WorkloadSelector, fluent_bit, follower, rbac};
+use crate::{Cluster, Error, ErrorKind, WorkloadSelector, fluent_bit, follower, rbac, restore};
+
+/// The sessions that an [`untap()`] ends.
+#[derive(Clone, Debug)]
+pub enum SessionSelector {
+    /// The one with this ID.
+    Named(String),
+    /// The only one of the workloads.
+    Only,
+    /// All of the workloads.
+    All,
+}
 
 /// The arguments of [`untap()`].
 #[derive(Clone, Debug)]
 pub struct UntapOptions {
-    /// The session. `None` for all.
-    pub session: Option<String>,
+    /// The sessions.
+    pub sessions: SessionSelector,
     /// The workloads to look at.
     pub selector: WorkloadSelector,
     /// Show the changes, and make none.
@@ -31,31 +45,108 @@ pub(crate) async fn remove(cluster: &Cluster, workload: &Workload, sessions: &[S
     Ok(stored.flatten().is_some())
 }
 
-/// The names of the config maps of Fluent Bit that a workload has.
-fn config_maps(workload: &Workload) -> impl Iterator<Item = &str> {
-    let volumes =
-        items(&workload.template()["spec"]["volumes"]).iter().map(|volume| text(&volume["configMap"]["name"]));
-    volumes.filter(|name| name.starts_with(&fluent_bit::config_map_name("")))
-}
-
-/// Untaps workloads. One that fails does not stop the others.
+/// Untaps workloads, and waits until their forwarders have ended. One that fails does not stop the
+/// others.
 ///
 /// # Errors
-/// The session does not exist, or something could not be removed.
+/// The session does not exist, something could not be removed, or the user interrupts.
 pub async fn untap(cluster: &Cluster, options: &UntapOptions) -> Result<(), Error> {
     let workloads = options.selector.find(cluster).await?;
-    let followers = followers_to_end(cluster, options, &workloads).await?;
-    if options.is_dry_run {
-        show(cluster, options, &workloads, &followers);
-        return Ok(());
+    let mut remnants = tapped::remnants(cluster, &workloads).await?;
+    let mut followers = follower::list(cluster).await?;
+
+    let names: Vec<_> = workloads.iter().map(ToString::to_string).collect();
+    let is_selected = |name: &&str| {
+        matches!(options.selector, WorkloadSelector::All) || names.iter().any(|selected| selected == name)
+    };
+    followers.retain(|pod| follower::workloads(pod).iter().any(is_selected));
+
+    let sessions = match sessions_to_end(cluster, &options.sessions, &workloads, &followers, &remnants) {
+        Err(error) if error.kind == ErrorKind::NotFound && !options.is_dry_run => {
+            // The pods may have been replaced since an earlier command has stopped waiting.
+            rbac::remove_left_over(cluster).await;
+            return Err(error);
+        }
+        sessions => sessions?,
+    };
+    remnants.retain(|remnant| remnant.sessions().iter().any(|id| sessions.contains(*id)));
+    followers.retain(|pod| sessions.contains(annotation(pod, TAPPED)));
+
+    if let Some(pod) = followers.iter().find(|pod| !follower::workloads(pod).iter().all(is_selected)) {
+        let id = annotation(pod, TAPPED);
+        let all = follower::workloads(pod).join(", ");
+        let text = format!("one pod follows {all}; end it as a whole with only --session {id}");
+        return Err(Error::new(ErrorKind::Usage, text));
     }
 
+    let ending = Ending { sessions, workloads: &workloads, followers, remnants };
+    if options.is_dry_run {
+        show(cluster, &ending);
+        return Ok(());
+    }
+    Box::pin(end(cluster, &ending)).await
+}
+
+/// The subjects of an `untap`.
+struct Ending<'a> {
+    sessions: BTreeSet<String>,
+    /// The selected workloads, whether they have one of the sessions or not.
+    workloads: &'a [Workload],
+    followers: Vec<Value>,
+    /// The pods that an earlier `untap` of the sessions has left.
+    remnants: Vec<Remnant<'a>>,
+}
+
+impl Ending<'_> {
+    fn sessions_of(&self, workload: &Workload) -> Vec<String> {
+        workload.sessions().into_iter().filter(|id| self.sessions.contains(id)).collect()
+    }
+}
+
+/// Fails if the session is unknown or ambiguous.
+fn sessions_to_end(
+    cluster: &Cluster,
+    wanted: &SessionSelector,
+    workloads: &[Workload],
+    followers: &[Value],
+    remnants: &[Remnant<'_>],
+) -> Result<BTreeSet<String>, Error> {
+    let mut active: BTreeSet<_> = workloads.iter().flat_map(Workload::sessions).collect();
+    active.extend(followers.iter().map(|pod| annotation(pod, TAPPED).to_owned()));
+    let mut known = active.clone();
+    known.extend(remnants.iter().flat_map(Remnant::sessions).map(str::to_owned));
+
+    let namespace = cluster.namespace();
+    let listed = if active.is_empty() { "none".to_owned() } else { Vec::from_iter(active.clone()).join(", ") };
+    match wanted {
+        SessionSelector::Named(id) if known.contains(id) => Ok(BTreeSet::from([id.clone()])),
+        SessionSelector::Named(id) => {
+            let text = format!("session {id} not found in the namespace {namespace} (-n); there are: {listed}");
+            Err(Error::new(ErrorKind::NotFound, text))
+        }
+        SessionSelector::Only if known.is_empty() => {
+            let text = format!("no tap found on these workloads in the namespace {namespace} (-n); `status` lists all");
+            Err(Error::new(ErrorKind::NotFound, text))
+        }
+        SessionSelector::Only if active.len() > 1 => {
+            let text = format!("nothing is untapped; add --session with one of {listed}, or --all --force");
+            Err(Error::new(ErrorKind::Usage, text))
+        }
+        SessionSelector::Only | SessionSelector::All => Ok(known),
+    }
+}
+
+async fn end(cluster: &Cluster, ending: &Ending<'_>) -> Result<(), Error> {
     let mut ended_sessions = BTreeSet::new();
     let mut changed_workloads = BTreeSet::new();
+    let mut restored = Vec::new();
     let mut first_error = None;
-    for workload in &workloads {
-        let ids = options.sessions_to_end(workload);
+    for workload in ending.workloads {
+        let ids = ending.sessions_of(workload);
         if ids.is_empty() {
+            if ending.remnants.iter().any(|remnant| workload.owns(&remnant.pod)) {
+                restored.push(workload.clone());
+            }
             continue;
         }
 
@@ -66,14 +157,15 @@ pub async fn untap(cluster: &Cluster, options: &UntapOptions) -> Result<(), Erro
                     ended_sessions.insert(id);
                 }
                 changed_workloads.insert(workload.to_string());
+                restored.push(workload.clone());
             }
             Err(error) if first_error.is_none() => first_error = Some(error),
             Err(error) => cluster.warn(error.to_string()),
         }
     }
 
-    for pod in &followers {
-        cluster.delete(PODS, name_of(pod), text(&pod["metadata"]["uid"])).await?;
+    for pod in &ending.followers {
+        follower::delete(cluster, pod).await?;
 
         let id = annotation(pod, TAPPED);
         for name in follower::workloads(pod) {
@@ -83,63 +175,26 @@ pub async fn untap(cluster: &Cluster, options: &UntapOptions) -> Result<(), Erro
         ended_sessions.insert(id.to_owned());
     }
 
-    if let Err(error) = delete_unused_objects(cluster, &workloads).await {
+    let mut waited = restore::await_workloads(cluster, &restored).await;
+    for pod in &ending.followers {
+        waited = waited.and(restore::await_follower(cluster, name_of(pod)).await);
+    }
+
+    cluster.renew_limit();
+    if let Err(error) = delete_unused_objects(cluster, ending).await {
         cluster.warn(format!("the role, binding or config map of the tap may remain: {error}"));
     }
     cluster.note(format!("Removed {} session(s) from {} workload(s)", ended_sessions.len(), changed_workloads.len()));
-    first_error.map_or(Ok(()), Err)
-}
 
-impl UntapOptions {
-    fn ends(&self, id: &str) -> bool {
-        self.session.as_deref().is_none_or(|wanted| wanted == id)
-    }
-
-    fn sessions_to_end(&self, workload: &Workload) -> Vec<String> {
-        workload.sessions().into_iter().filter(|id| self.ends(id)).collect()
-    }
-}
-
-/// Returns the pods to delete. Fails if the session is unknown, or if a pod also follows workloads
-/// that are not selected.
-async fn followers_to_end(
-    cluster: &Cluster,
-    options: &UntapOptions,
-    workloads: &[Workload],
-) -> Result<Vec<Value>, Error> {
-    let names: Vec<_> = workloads.iter().map(ToString::to_string).collect();
-    let is_selected = |name: &&str| {
-        matches!(options.selector, WorkloadSelector::All) || names.iter().any(|selected| selected == name)
-    };
-    let mut followers = follower::list(cluster).await?;
-    followers.retain(|pod| follower::workloads(pod).iter().any(is_selected));
-
-    let mut known: BTreeSet<_> = workloads.iter().flat_map(Workload::sessions).collect();
-    known.extend(followers.iter().map(|pod| annotation(pod, TAPPED).to_owned()));
-    if let Some(session) = &options.session
-        && !known.contains(session)
-    {
-        let known = if known.is_empty() { "none".to_owned() } else { Vec::from_iter(known).join(", ") };
-        let text =
-            format!("session {session} not found in the namespace {} (-n); there are: {known}", cluster.namespace());
-        return Err(Error::new(ErrorKind::NotFound, text));
-    }
-
-    followers.retain(|pod| options.ends(annotation(pod, TAPPED)));
-    if let Some(pod) = followers.iter().find(|pod| !follower::workloads(pod).iter().all(is_selected)) {
-        let id = annotation(pod, TAPPED);
-        let all = follower::workloads(pod).join(", ");
-        let text = format!("one pod follows {all}; end it as a whole with only --session {id}");
-        return Err(Error::new(ErrorKind::Usage, text));
-    }
-    Ok(followers)
+    let advice = "The templates are restored; the same command waits again, and then removes the role";
+    first_error.map_or(Ok(()), Err).and(waited.map_err(|error| error.reworded(|text| format!("{text}. {advice}"))))
 }
 
 /// Prints the changes of a dry run.
-fn show(cluster: &Cluster, options: &UntapOptions, workloads: &[Workload], followers: &[Value]) {
-    let mut is_tapped = !followers.is_empty();
-    for workload in workloads {
-        let ids = options.sessions_to_end(workload);
+fn show(cluster: &Cluster, ending: &Ending<'_>) {
+    let mut is_tapped = !ending.followers.is_empty();
+    for workload in ending.workloads {
+        let ids = ending.sessions_of(workload);
         if !ids.is_empty() {
             let mut restored = workload.object.clone();
             template::remove(&mut restored["spec"]["template"], &ids);
@@ -148,24 +203,33 @@ fn show(cluster: &Cluster, options: &UntapOptions, workloads: &[Workload], follo
         }
     }
 
-    for pod in followers {
+    for pod in &ending.followers {
         cluster.show(&format!("Pod/{}", name_of(pod)), pod, &Value::Null);
+    }
+    for remnant in &ending.remnants {
+        cluster.note(format!("[dry-run] {remnant}"));
     }
     if !is_tapped {
         cluster.note("[dry-run] nothing is tapped");
     }
 }
 
-/// Deletes the config maps and rights that no tap needs any more. `before` has the workloads as
-/// they were.
-async fn delete_unused_objects(cluster: &Cluster, before: &[Workload]) -> Result<(), Error> {
-    let candidates: BTreeSet<_> = before.iter().flat_map(config_maps).collect();
-    if !candidates.is_empty() {
-        let present = WorkloadSelector::All.find(cluster).await?;
-        let used: BTreeSet<_> = present.iter().flat_map(config_maps).collect();
-        for name in candidates.difference(&used) {
-            cluster.delete(CONFIG_MAPS, name, "").await?;
-        }
+/// Deletes the config maps and rights that no forwarder needs any more.
+async fn delete_unused_objects(cluster: &Cluster, ending: &Ending<'_>) -> Result<(), Error> {
+    let pods = tapped::forwarder_pods(cluster).await?;
+    let present = WorkloadSelector::All.find(cluster).await?;
+
+    let before = ending.workloads.iter().map(Workload::template).chain(ending.remnants.iter().map(|one| &one.pod));
+    let candidates: BTreeSet<_> = before.flat_map(fluent_bit::config_maps).collect();
+    let used = present.iter().map(Workload::template).chain(&pods).flat_map(fluent_bit::config_maps).collect();
+    for name in candidates.difference(&used) {
+        cluster.delete(CONFIG_MAPS, name, "").await?;
+    }
+
+    let is_left = |pod: &&Value| present.iter().any(|workload| workload.owns(pod) && workload.has_ended_sidecar(pod));
+    if let Some(pod) = pods.iter().find(is_left) {
+        cluster
+            .note(format!("The role stays for Pod/{}; a later `untap` or `deploy --cleanup` removes it", name_of(pod)));
     }
 
     rbac::release(cluster).await

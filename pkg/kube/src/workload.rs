@@ -1,13 +1,14 @@
 //! Deployments, StatefulSets and DaemonSets.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use tailwater_source::kubernetes::selector_text;
 
-use crate::cluster::{Resource, name_of, text};
-use crate::{Cluster, Error, ErrorKind, template};
+use crate::cluster::{PODS, Resource, items, name_of, text};
+use crate::{Cluster, Error, ErrorKind, pod, template};
 
 /// Most names that a message lists.
 const MAX_NAMED: usize = 20;
@@ -86,6 +87,79 @@ impl Workload {
             Kind::DaemonSet => self.object["status"]["desiredNumberScheduled"].as_u64().unwrap_or(0),
             _ => self.object["spec"]["replicas"].as_u64().unwrap_or(1),
         }
+    }
+
+    /// The number of pods that a change of the template replaces.
+    pub(crate) fn rolled_replicas(&self) -> u64 {
+        let partition = self.object["spec"]["updateStrategy"]["rollingUpdate"]["partition"].as_u64();
+        self.replicas().saturating_sub(partition.unwrap_or(0))
+    }
+
+    /// The reason why it keeps its pods after a change.
+    pub(crate) fn no_rollout_reason(&self) -> Option<&'static str> {
+        match &self.object["spec"] {
+            spec if spec["paused"] == true => Some("it is paused"),
+            spec if spec["updateStrategy"]["type"] == "OnDelete" => Some("its update strategy is OnDelete"),
+            _ if self.replicas() == 0 => Some("it has no replicas"),
+            _ if self.rolled_replicas() == 0 => Some("its partition holds all pods back"),
+            _ => None,
+        }
+    }
+
+    /// The time that its settings allow for the end of one pod and the start of the next.
+    pub(crate) fn replacement_time(&self) -> Duration {
+        let number = |value: &Value| u64::from(value.as_u64().and_then(|n| u32::try_from(n).ok()).unwrap_or(0));
+        let start_seconds = |container: &Value| {
+            let startup = &container["startupProbe"];
+            let delays =
+                number(&startup["initialDelaySeconds"]) + number(&container["readinessProbe"]["initialDelaySeconds"]);
+            delays.saturating_add(number(&startup["periodSeconds"]) * number(&startup["failureThreshold"]))
+        };
+
+        let spec = &self.template()["spec"];
+        let start = items(&spec["containers"]).iter().map(start_seconds).max().unwrap_or(0);
+        let pauses = number(&spec["terminationGracePeriodSeconds"]) + number(&self.object["spec"]["minReadySeconds"]);
+        Duration::from_secs(start.saturating_add(pauses))
+    }
+
+    /// Returns true if its controller has seen its last change.
+    pub(crate) fn is_observed(&self) -> bool {
+        self.object["status"]["observedGeneration"].as_u64() >= self.object["metadata"]["generation"].as_u64()
+    }
+
+    pub(crate) async fn refresh(&mut self, cluster: &Cluster) -> Result<(), Error> {
+        self.object = cluster.get(self.kind.resource(), self.name()).await?;
+        Ok(())
+    }
+
+    /// Returns true if it controls a pod.
+    pub(crate) fn owns(&self, pod: &Value) -> bool {
+        let controller = pod::controller(pod);
+        let name = text(&controller["name"]);
+        match self.kind {
+            // A replica set has the name of its deployment and a hash.
+            Kind::Deployment => {
+                controller["kind"] == "ReplicaSet" && name.rsplit_once('-').is_some_and(|(own, _)| own == self.name())
+            }
+            kind => controller["kind"] == format!("{kind:?}") && name == self.name(),
+        }
+    }
+
+    /// Its pods that have not ended. The selector may also match those of other workloads.
+    pub(crate) async fn pods(&self, cluster: &Cluster) -> Result<Vec<Value>, Error> {
+        let mut pods = cluster.list(PODS, &self.selector()).await?;
+        pods.retain(|pod| self.owns(pod) && !pod::has_ended(pod));
+        Ok(pods)
+    }
+
+    /// The sessions whose sidecar is in one of its pods, but no longer in its template.
+    pub(crate) fn ended_sessions<'a>(&self, pod: &'a Value) -> Vec<&'a str> {
+        let is_ended = |id: &&str| !template::container_sessions(self.template()).any(|active| active == *id);
+        template::container_sessions(pod).filter(is_ended).collect()
+    }
+
+    pub(crate) fn has_ended_sidecar(&self, pod: &Value) -> bool {
+        !self.ended_sessions(pod).is_empty()
     }
 
     /// The labels of its pods.

@@ -85,6 +85,17 @@ pub(crate) struct ClusterArgs {
     pub(crate) kubeconfig: Option<PathBuf>,
 }
 
+#[derive(Args, Debug)]
+#[command(about = None, long_about = None)]
+pub(crate) struct ReceiverResourceArgs {
+    /// The receiver's request of memory; the limit is twice that [default: 128Mi, up to 512Mi]
+    #[arg(long, value_name = "QUANTITY")]
+    pub(crate) receiver_memory: Option<String>,
+    /// Its request of processor time; the limit is twice that [default: 50m, up to 1]
+    #[arg(long, value_name = "QUANTITY")]
+    pub(crate) receiver_cpu: Option<String>,
+}
+
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     tailwater_capture::parse_duration(text).ok_or_else(|| "write a length of time, such as 30s, 1h30m or 7d".to_owned())
 }

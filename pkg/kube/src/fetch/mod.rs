@@ -24,6 +24,8 @@ use crate::{Cluster, Error, ErrorKind, Receiver, ReceiverSpec};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+/// The status of a pod shows a crash within this time.
+const CRASH_DELAY: Duration = Duration::from_secs(10);
 /// The time for which a command tries to get the last lines.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -86,8 +88,9 @@ impl<'a> Fetcher<'a> {
 
         let mut fetcher = Self::open(cluster, remote, dir, is_new).await?;
         fetcher.copier.save()?;
-        let verb = if is_new { "Waiting for" } else { "Adopting" };
-        cluster.note(format!("{verb} Pod/logtap-receiver in the namespace {}", cluster.namespace()));
+        if !is_new {
+            cluster.note(format!("Adopting Pod/logtap-receiver in the namespace {}", cluster.namespace()));
+        }
 
         let Err(error) = fetcher.wait_until_usable(interrupt).await else { return Ok(fetcher) };
         if is_new {
@@ -101,7 +104,7 @@ impl<'a> Fetcher<'a> {
 
     async fn wait_until_usable(&mut self, interrupt: impl Future<Output = ()>) -> Result<(), Error> {
         tokio::select! {
-            result = self.remote.started(self.cluster) => result?,
+            result = self.remote.wait_while(self.cluster, Receiver::not_running_reason) => result?,
             () = interrupt => return Err(Error::failed("interrupted before the receiver has started")),
         }
 
@@ -156,9 +159,32 @@ impl<'a> Fetcher<'a> {
         self.copier.forget();
     }
 
-    /// Returns true if the receiver has lines that the folder lacks.
+    /// Returns true if the receiver has ended before its last lines were fetched.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_lost
+    }
+
+    /// Returns true if the receiver has lines that the folder lacks. Waits for one that has crashed.
     pub(crate) async fn has_new_lines(&mut self) -> Result<bool, Error> {
-        Ok(!self.request(LINES_PATH).await?.body.is_empty())
+        let mut deadline = Instant::now() + CRASH_DELAY;
+        let mut has_waited = false;
+        loop {
+            let error = match self.request(LINES_PATH).await {
+                Ok(piece) => return Ok(!piece.body.is_empty()),
+                Err(error) => error,
+            };
+            if error.kind == ErrorKind::Permission || Instant::now() >= deadline {
+                return Err(error);
+            }
+
+            sleep(POLL_INTERVAL).await;
+            self.remote.refresh(self.cluster).await?;
+            if self.remote.is_restarting() && !has_waited {
+                self.remote.wait_while(self.cluster, Receiver::not_running_reason).await?;
+                has_waited = true;
+                deadline = Instant::now() + DRAIN_TIMEOUT;
+            }
+        }
     }
 
     /// Sends a request through the tunnel. Cancel-safe.
@@ -233,6 +259,7 @@ impl<'a> Fetcher<'a> {
         let began = Instant::now();
         let mut last_success = began;
         let mut must_close = drain == Drain::Close;
+        let mut has_waited = false;
         let mut backoff = BACKOFF;
         block_in_place(|| local.mark_as_copy());
 
@@ -246,12 +273,20 @@ impl<'a> Fetcher<'a> {
                 self.copier.store(piece, local).await
             };
 
-            match attempt.await {
+            let result = attempt.await;
+            // A receiver that has been started again takes pushes again.
+            must_close |= result.is_err() && drain == Drain::Close;
+            match result {
                 Ok(false) => break,
                 // A receiver that stays open may never run out of lines.
                 Ok(true) if drain == Drain::LeaveOpen && began.elapsed() > DRAIN_TIMEOUT => break,
                 Ok(true) => last_success = Instant::now(),
                 Err(_) if self.has_ended(local).await => {}
+                Err(_) if self.remote.is_restarting() && !has_waited => {
+                    self.remote.wait_while(self.cluster, Receiver::not_running_reason).await?;
+                    has_waited = true;
+                    last_success = Instant::now();
+                }
                 Err(error) if last_success.elapsed() >= DRAIN_TIMEOUT || error.kind == ErrorKind::Permission => {
                     return Err(error);
                 }

@@ -5,6 +5,7 @@
 mod api;
 mod container;
 mod discovery;
+mod last_lines;
 mod objects;
 mod selection;
 

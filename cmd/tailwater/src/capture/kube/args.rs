@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::capture::flags::{ClusterArgs, JsonArgs, parse_duration, parse_size};
+use crate::capture::flags::{ClusterArgs, JsonArgs, ReceiverResourceArgs, parse_duration, parse_size};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  tailwater kube check                               rights, quotas and leftovers
-  tailwater capture recv --in-cluster --image IMAGE  a receiver whose lines go into ./capture
-  tailwater kube tap --deployment shop --target logtap-receiver.logtap:9000 --image IMAGE
+  tailwater kube check                             rights, quotas and leftovers
+  tailwater kube deploy --image IMAGE              a receiver in the namespace
+  tailwater kube tap --deployment shop             sends the logs of shop to it
   tailwater kube status
-  tailwater kube untap --session lt-1f0c9a2b7d3e4f56
+  tailwater kube untap --deployment shop
+  tailwater kube deploy --cleanup --dir ./capture  fetches the lines, and removes the receiver
 
 IMAGE is Tailwater's image, in a registry that the cluster can pull from. LOGTAP_TAP_IMAGE sets it.
 Exit codes: 0 success, 1 failure, 2 bad usage, 3 not found, 4 permission denied, 5 network.";
@@ -24,7 +25,7 @@ Exit codes: 0 success, 1 failure, 2 bad usage, 3 not found, 4 permission denied,
 pub(crate) struct KubeArgs {
     #[command(subcommand)]
     pub(crate) command: KubeCommand,
-    /// Time limit of all calls to the cluster together [default: 30s]
+    /// Time limit of all calls to the cluster together, apart from waits for pods [default: 30s]
     #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -35,7 +36,7 @@ pub(crate) enum KubeCommand {
     Untap(Box<UntapArgs>),
     /// Show the tapped workloads, their forwarders and the counters of their receivers
     Status(ReportArgs),
-    /// Show rights, quotas, leftovers of taps, and the workloads that can be tapped
+    /// Show rights, quotas, taps and their leftovers, and the workloads that can be tapped
     #[command(visible_alias = "doctor")]
     Check(ReportArgs),
     Deploy(Box<DeployArgs>),
@@ -59,6 +60,15 @@ pub(crate) struct WorkloadArgs {
     pub(crate) selector: Option<String>,
 }
 
+#[derive(Args, Debug)]
+#[command(about = None, long_about = None)]
+pub(crate) struct WaitArgs {
+    /// The time for which pods may make no progress; 0s neither tries pods nor waits for them
+    /// [default: 90s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) wait: Option<Duration>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ForwarderArg {
     #[value(alias = "tailwater")]
@@ -75,10 +85,11 @@ pub(crate) struct TapArgs {
     /// All workloads of the namespace; needs --force or --dry-run
     #[arg(long, conflicts_with = "workload")]
     pub(crate) all: bool,
-    /// The receiver or a server, as pods reach it: HOST:PORT or https://HOST:PORT
+    /// The receiver or a server, as pods reach it: HOST:PORT or https://HOST:PORT [default: the
+    /// receiver of the namespace]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) target: Option<String>,
-    /// The image of the forwarder [default: LOGTAP_TAP_IMAGE]
+    /// The image of the forwarder [default: LOGTAP_TAP_IMAGE, or that of the receiver]
     #[arg(long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,
     /// Run one pod that reads the logs through the API; no pod restarts
@@ -102,20 +113,23 @@ pub(crate) struct TapArgs {
     /// Also in a namespace that is production, or whose labels cannot be read
     #[arg(long)]
     pub(crate) allow_prod: bool,
-    /// Keep the workloads tapped if a later one fails
+    /// Keep the workloads tapped if the tap fails
     #[arg(long)]
     pub(crate) no_rollback: bool,
     /// Change imagePullPolicy Always to IfNotPresent until the untap
     #[arg(long)]
     pub(crate) pin_images: bool,
     #[command(flatten)]
+    pub(crate) waiting: WaitArgs,
+    #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
 
-/// End taps, and restore the workloads exactly
+/// End taps, restore the workloads exactly, and wait for their new pods
 #[derive(Args, Debug)]
 pub(crate) struct UntapArgs {
-    /// The session that `tap` has printed; `status` lists them
+    /// The session that `tap` has printed; `status` lists them [default: the only one of the named
+    /// workloads]
     #[arg(long, value_name = "ID")]
     pub(crate) session: Option<String>,
     /// All sessions; needs --force or --dry-run
@@ -129,6 +143,8 @@ pub(crate) struct UntapArgs {
     /// Confirm --all
     #[arg(long)]
     pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) waiting: WaitArgs,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
@@ -154,6 +170,10 @@ pub(crate) struct DeployArgs {
     /// Size of its capture at which the oldest files are deleted
     #[arg(long, value_name = "SIZE", default_value = "10GB", value_parser = checked_size)]
     pub(crate) max_disk: String,
+    #[command(flatten)]
+    pub(crate) resources: ReceiverResourceArgs,
+    #[command(flatten)]
+    pub(crate) waiting: WaitArgs,
     /// Print the objects, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,

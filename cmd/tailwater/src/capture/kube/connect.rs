@@ -1,18 +1,21 @@
 //! The cluster and the image of a command, from its flags and the settings.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use tailwater_capture::text::shell_word;
-use tailwater_kube::{Cluster, ErrorKind};
+use tailwater_kube::{Cluster, ErrorKind, ReceiverSpec};
 use tailwater_source::KubernetesOptions;
 use tailwater_terminal::{escape, print_status};
 
 use crate::capture::error::{Cause, CommandError};
-use crate::capture::flags::{ClusterArgs, parse_duration};
+use crate::capture::flags::{ClusterArgs, ReceiverResourceArgs, parse_duration};
 use crate::capture::output::{LOGTAP, Output, print, warn};
 use crate::capture::settings::Settings;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The namespace of `recv --in-cluster`, unless the user names another.
+pub(in crate::capture) const RECV_NAMESPACE: &str = "logtap";
 pub(super) const IMAGE_ADVICE: &str = "--image IMAGE, or LOGTAP_TAP_IMAGE. To make one, run `docker build -f docker/Dockerfile \
     -t REGISTRY/tailwater .` in Tailwater's sources, and push it to a registry that the cluster can pull from";
 
@@ -23,7 +26,7 @@ impl From<tailwater_kube::Error> for CommandError {
             ErrorKind::NotFound => Cause::NotFound,
             ErrorKind::Permission => Cause::Permission,
             ErrorKind::Network => Cause::Network,
-            ErrorKind::Conflict | ErrorKind::Failed => Cause::Internal,
+            ErrorKind::Conflict | ErrorKind::Refused | ErrorKind::Failed => Cause::Internal,
         };
         Self::new(cause, error.to_string())
     }
@@ -72,6 +75,19 @@ impl ClusterArgs {
             flags += &format!(" --kubeconfig {}", shell_word(&file.to_string_lossy()));
         }
         flags
+    }
+}
+
+pub(super) fn parsed<T: FromStr<Err = String>>(flag: &str, text: &str) -> Result<T, CommandError> {
+    text.parse().map_err(|problem| CommandError::usage(format!("{flag} {text:?}: {problem}")))
+}
+
+impl ReceiverResourceArgs {
+    /// Gives a receiver the resources that the flags name.
+    pub(in crate::capture) fn apply(&self, spec: ReceiverSpec) -> Result<ReceiverSpec, CommandError> {
+        let memory = self.receiver_memory.as_deref().map(|text| parsed("--receiver-memory", text)).transpose()?;
+        let cpu = self.receiver_cpu.as_deref().map(|text| parsed("--receiver-cpu", text)).transpose()?;
+        Ok(ReceiverSpec { memory, cpu, ..spec })
     }
 }
 

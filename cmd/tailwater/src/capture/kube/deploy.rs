@@ -1,8 +1,8 @@
 //! `kube deploy`: a receiver that stays in the cluster until `--cleanup`.
 
-use tailwater_capture::text::shell_word;
 use tailwater_kube::{CleanupOptions, Owner, ReceiverSpec};
 use tailwater_terminal::print_status;
+use tailwater_terminal::signals::stop_on_signal;
 
 use super::args::DeployArgs;
 use super::connect::{connect, receiver_image};
@@ -16,7 +16,9 @@ pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), CommandE
 
     let flags = vec!["--max-disk".to_owned(), args.max_disk];
     let wanted = ReceiverSpec::new(Owner::Deploy, receiver_image(args.image)?, args.port, flags)?;
+    let wanted = args.resources.apply(wanted)?;
     let cluster = connect(&args.cluster, None, output).await?;
+    let cluster = cluster.with_wait_limit(args.waiting.wait).with_interrupt(stop_on_signal()?);
     if args.dry_run {
         wanted.show(&cluster);
         return Ok(());
@@ -25,24 +27,24 @@ pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), CommandE
     let kube = output.kube_program();
     let capture = output.capture_program();
     let place = args.cluster.flags(&cluster);
-    let deployed = tailwater_kube::deploy(&cluster, &wanted, &format!("{kube} deploy --cleanup{place}")).await?;
+    let cleanup_command = format!("{kube} deploy --cleanup{place}");
+    let deployed = Box::pin(tailwater_kube::deploy(&cluster, &wanted, &cleanup_command)).await?;
 
     let verb = if deployed.is_new { "Deployed" } else { "Already running:" };
-    let address = deployed.receiver.address(&cluster);
+    let address = deployed.receiver.address();
     print_status(&format!(
         "{verb} Pod/logtap-receiver and its service in the namespace {}\n\n\
-         Tap:    {kube} tap --deployment NAME --target {address} --image {}\n\
+         Tap:    {kube} tap --deployment NAME --target {address}{place}\n\
          Watch:  {capture} recv --in-cluster{place}\n\
          Remove: {kube} deploy --cleanup{place}   (fetches the capture first)",
         cluster.namespace(),
-        shell_word(&wanted.image),
     ));
     let result = serde_json::json!({"namespace": cluster.namespace(), "name": "logtap-receiver", "target": address});
     if output.is_json { print_json_line(&result) } else { Ok(()) }
 }
 
 async fn cleanup(args: DeployArgs, output: Output) -> Result<(), CommandError> {
-    let cluster = connect(&args.cluster, None, output).await?;
+    let cluster = connect(&args.cluster, None, output).await?.with_wait_limit(args.waiting.wait);
     let options = CleanupOptions {
         dir: args.dir,
         is_dry_run: args.dry_run,

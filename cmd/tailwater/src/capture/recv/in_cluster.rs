@@ -13,16 +13,15 @@ use super::RecvArgs;
 use super::local::Local;
 use crate::capture::error::CommandError;
 use crate::capture::flags::{ClusterArgs, parse_bool};
-use crate::capture::kube::connect::{connect, receiver_image};
+use crate::capture::kube::connect::{RECV_NAMESPACE, connect, receiver_image};
 use crate::capture::output::{Output, warn};
 
-const NAMESPACE: &str = "logtap";
 const PORT: u16 = 9000;
 
 pub(super) async fn run(args: RecvArgs, local: Local, output: Output) -> Result<(), CommandError> {
     let flags = pod_flags(&args, &local.files);
     let cluster_args = ClusterArgs { namespace: args.namespace, context: args.context, kubeconfig: args.kubeconfig };
-    let cluster = connect(&cluster_args, Some(NAMESPACE.to_owned()), output).await?;
+    let cluster = connect(&cluster_args, Some(RECV_NAMESPACE.to_owned()), output).await?;
     let signal = stop_on_signal()?;
 
     let kube = output.kube_program();
@@ -31,7 +30,7 @@ pub(super) async fn run(args: RecvArgs, local: Local, output: Output) -> Result<
         Some(found) => Attachment::Adopt(found),
         None => {
             let spec = ReceiverSpec::new(Owner::Recv, receiver_image(args.image)?, PORT, flags)?;
-            Attachment::Create(ReceiverSpec { ttl: Some(args.ttl), ..spec })
+            Attachment::Create(ReceiverSpec { ttl: Some(args.ttl), ..args.resources.apply(spec)? })
         }
     };
 
@@ -41,7 +40,7 @@ pub(super) async fn run(args: RecvArgs, local: Local, output: Output) -> Result<
         Err(error) => return opened.abandon().and(Err(error.into())),
     };
 
-    let address = fetcher.remote().address(&cluster);
+    let address = fetcher.remote().address();
     print_status(&format!(
         "In the cluster:  {address}\nFrom here:       {}\nWriting to:      {}\n\
          Tap with:        {kube} tap --deployment NAME --target {address} --image {}\n\

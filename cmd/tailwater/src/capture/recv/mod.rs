@@ -20,7 +20,7 @@ use tailwater_terminal::signals::stop_on_signal;
 
 use self::local::Local;
 use super::error::CommandError;
-use super::flags::{parse_bool, parse_duration, parse_size};
+use super::flags::{ReceiverResourceArgs, parse_bool, parse_duration, parse_size};
 use super::output::{Output, REPORTER, warn};
 use super::settings::{Settings, read_rules};
 
@@ -104,6 +104,8 @@ pub(super) struct RecvArgs {
     /// Hand the capture over to requests with this secret; for the pod of --in-cluster and deploy
     #[arg(long, value_name = "SECRET", hide = true)]
     fetch_token: Option<String>,
+    #[command(flatten, next_help_heading = "Kubernetes")]
+    resources: ReceiverResourceArgs,
 }
 
 pub(super) async fn run(mut args: RecvArgs, output: Output) -> Result<(), CommandError> {

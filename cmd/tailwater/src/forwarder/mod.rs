@@ -3,6 +3,8 @@
 //!
 //! Nobody watches its output, so it sends its notices of lost lines to the receiver too.
 
+mod health;
+
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -20,7 +22,7 @@ use tailwater_kube::Target;
 use tailwater_model::format::format_number;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_net::prometheus::Page;
-use tailwater_source::kubernetes::{Api, path};
+use tailwater_source::kubernetes::{Api, FORWARDER_PREFIX, path};
 use tailwater_source::{
     Checkpoints, Chunk, Event, KubernetesOptions, NoticeKind, Options, Sink, Sources, Start, Stream, scrape,
 };
@@ -29,6 +31,7 @@ use tailwater_terminal::{Screen, print_status};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
+use self::health::{Monitor, RECEIVER};
 use crate::collect::default_state;
 use crate::collect::report::{Outcome, notice_line};
 use crate::error::Error;
@@ -169,6 +172,7 @@ struct Reporter {
     /// Size of the queue from which no notice is added to it.
     max_queue_bytes: usize,
     screen: Screen,
+    monitor: Monitor,
 }
 
 impl Reporter {
@@ -184,6 +188,7 @@ impl Reporter {
             stream: scrape::stream("forwarder", Some(labels)),
             max_queue_bytes: 2 * settings.buffer_bytes,
             screen: Screen::detect(false),
+            monitor: Monitor::start(),
         }
     }
 
@@ -201,6 +206,7 @@ impl Reporter {
             if let Some(line) = notice_line(&clock, &notice, false, self.screen.err) {
                 print_status(&line);
             }
+            self.monitor.observe(&notice);
 
             let is_loss = matches!(notice.kind, NoticeKind::Gap | NoticeKind::Error);
             if is_loss && self.sink.to_server.bytes() < self.max_queue_bytes {
@@ -242,7 +248,7 @@ async fn serve_metrics(fanout: &Arc<Fanout>) -> Result<(), Error> {
     Ok(())
 }
 
-fn start_agent(fanout: Arc<Fanout>, endpoint: Endpoint) -> Agent {
+fn start_agent(fanout: Arc<Fanout>, endpoint: Arc<Endpoint>) -> Agent {
     let processing = Processing { enricher: Enricher::none(), stages: None };
     let options = AgentOptions {
         // JSON is all that logtap's own receiver reads.
@@ -253,7 +259,7 @@ fn start_agent(fanout: Arc<Fanout>, endpoint: Endpoint) -> Agent {
         follows: true,
     };
 
-    let server = Server::new("receiver", HttpClient::with_dedicated_connection(Arc::new(endpoint)));
+    let server = Server::new(RECEIVER, HttpClient::with_dedicated_connection(endpoint));
     Agent::with_one_server(fanout, options, server).with_maintenance_interval(MAINTENANCE_INTERVAL)
 }
 
@@ -263,7 +269,7 @@ fn start_agent(fanout: Arc<Fanout>, endpoint: Endpoint) -> Agent {
 /// A variable is invalid.
 pub(crate) async fn run() -> Result<(), Error> {
     let settings = Settings::from_environment()?;
-    let endpoint = settings.endpoint()?;
+    let endpoint = Arc::new(settings.endpoint()?);
     let signal = stop_on_signal()?;
     let started = Instant::now();
 
@@ -284,11 +290,15 @@ pub(crate) async fn run() -> Result<(), Error> {
             sink.notify(NoticeKind::Gap, &settings.pod, text);
         }
     };
+    let container = format!("{FORWARDER_PREFIX}{}", settings.session);
+    let monitoring =
+        reporter.monitor.run(&fanout, Arc::clone(&endpoint), &options.kubernetes, &settings.pod, &container);
     let reading = async {
         let task = tokio::spawn(sources.run(Arc::clone(&sink), Vec::new()));
         tokio::select! {
             () = reporter.keep_reporting() => {}
             () = ending => {}
+            never = Box::pin(monitoring) => match never {},
         }
         sink.stop();
         let read = task.await;
@@ -315,7 +325,7 @@ async fn await_containers(options: &KubernetesOptions, pod: &str) -> bool {
     let signalled = tokio::time::Instant::now();
     let metadata = timeout(DRAIN_TIMEOUT, pod_metadata(options, pod)).await.ok().flatten().unwrap_or_default();
 
-    // `untap` takes the right to look at the pod before that ends.
+    // The `untap` of 0.2.0 takes the right to look at the pod before that ends.
     let is_ending = metadata.is_null() || !metadata["deletionTimestamp"].is_null();
     let grace = Duration::from_secs(metadata["deletionGracePeriodSeconds"].as_u64().unwrap_or(DEFAULT_GRACE_SECONDS));
     let deadline = signalled + if is_ending { grace.saturating_sub(DRAIN_TIMEOUT) } else { LINGER };

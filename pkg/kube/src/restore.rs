@@ -1,0 +1,244 @@
+//! The way back of the pods, after `untap` or a rollback has restored a template.
+//!
+//! Invariant: a pod is removed only if it has the sidecar of an ended session, is not ready, and
+//! its controller does not replace it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use tailwater_model::format::{format_count, format_duration};
+use tokio::time::Instant;
+
+use crate::cluster::{PODS, REPLICA_SETS, if_found, name_of, text};
+use crate::wait::Wait;
+use crate::workload::Workload;
+use crate::{Cluster, Error, ErrorKind, Kind, pod};
+
+/// The time that a controller gets to replace a pod whose sidecar cannot run.
+const BROKEN_TIME: Duration = Duration::from_secs(3);
+/// The same for a pod that may still become ready.
+const UNREADY_TIME: Duration = Duration::from_secs(15);
+
+/// The replacement of one workload's tapped pods.
+struct Restoration<'a> {
+    cluster: &'a Cluster,
+    workload: Workload,
+    /// The fewest pods with an ended sidecar that a look has found.
+    fewest_left: usize,
+    progressed_at: Instant,
+    /// By UID, the first of an unbroken series of looks at which such a pod was not ready.
+    unready_since: BTreeMap<String, Instant>,
+}
+
+impl Restoration<'_> {
+    /// Takes one look. Returns the subject of the further wait, if there is one.
+    async fn look(&mut self) -> Result<Option<String>, Error> {
+        if if_found(self.workload.refresh(self.cluster).await)?.is_none() {
+            return Ok(None);
+        }
+
+        let pods = self.workload.pods(self.cluster).await?;
+        let (left, others): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| self.workload.has_ended_sidecar(pod));
+        if left.len() < self.fewest_left {
+            self.fewest_left = left.len();
+            self.progressed_at = Instant::now();
+        }
+
+        let limit = self.cluster.wait_limit().saturating_add(self.workload.replacement_time());
+        let is_stalled = self.progressed_at.elapsed() >= limit;
+        let Some(first) = left.first() else { return Ok(self.unready_subject(&others, is_stalled)) };
+
+        // Before that, the controller would create the tapped pod again.
+        if self.workload.is_observed() {
+            self.remove_stuck(&left, &others).await?;
+        }
+
+        let workload = &self.workload;
+        let name = name_of(first);
+        if let Some(reason) = workload.no_rollout_reason()
+            && workload.replicas() > 0
+            && !left.iter().any(|pod| pod::is_terminating(pod) || self.is_removable(pod))
+        {
+            self.cluster.warn(format!("Pod/{name} keeps its sidecar until {workload} replaces it: {reason}"));
+            return Ok(None);
+        }
+        if is_stalled {
+            return Err(Error::failed(format!(
+                "Pod/{name} still has its sidecar, because {workload} has replaced no pod for {}; \
+                 `kubectl describe` says why, and --wait allows more time",
+                format_duration(limit)
+            )));
+        }
+        Ok(Some(format!("{workload} to replace {} with the sidecar", format_count(left.len() as u64, "pod"))))
+    }
+
+    /// Returns the subject of the wait for the new pods. One that fails by itself is only a warning.
+    fn unready_subject(&self, pods: &[&Value], is_stalled: bool) -> Option<String> {
+        let workload = &self.workload;
+        let ready = pods.iter().filter(|pod| pod::is_ready(pod) && !pod::is_terminating(pod)).count() as u64;
+        let is_paused = workload.object["spec"]["paused"] == true;
+        if ready >= workload.replicas() || is_paused {
+            return None;
+        }
+
+        let failure = |pod: &&Value| Some(format!("Pod/{}: {}", name_of(pod), pod::application_failure(pod)?));
+        let reason = match pods.iter().find_map(failure) {
+            Some(reason) => reason,
+            None if is_stalled => "`kubectl describe` says why".to_owned(),
+            None => return Some(format!("the pods of {workload} to become ready")),
+        };
+        self.cluster.warn(format!("{workload} is restored, but not all its pods are ready; {reason}"));
+        None
+    }
+
+    /// Returns true if a pod is not ready, and its removal would bring one without the sidecar.
+    fn is_removable(&self, pod: &Value) -> bool {
+        let is_rolling = self.workload.no_rollout_reason().is_none();
+        let helps = match self.workload.kind {
+            Kind::Deployment => is_rolling,
+            Kind::StatefulSet | Kind::DaemonSet => is_rolling || has_broken_sidecar(pod),
+        };
+        helps && !pod::is_ready(pod) && !pod::is_terminating(pod)
+    }
+
+    /// Removes the pods of `left` that block the rollout.
+    async fn remove_stuck(&mut self, left: &[&Value], others: &[&Value]) -> Result<(), Error> {
+        let mut unready_since = BTreeMap::new();
+        let mut stuck = Vec::new();
+        for &pod in left.iter().filter(|pod| self.is_removable(pod)) {
+            let since = self.unready_since.get(pod::uid(pod)).copied().unwrap_or_else(Instant::now);
+            if since.elapsed() >= if has_broken_sidecar(pod) { BROKEN_TIME } else { UNREADY_TIME } {
+                stuck.push(pod);
+            }
+            unready_since.insert(pod::uid(pod).to_owned(), since);
+        }
+        self.unready_since = unready_since;
+
+        if self.workload.kind != Kind::Deployment {
+            return self.delete_pods(&stuck).await;
+        }
+
+        // A deployment keeps its old pods for as long as the new ones fail too.
+        if let Some(first) = stuck.first()
+            && stuck.len() == left.len()
+            && others.iter().any(|pod| !pod::is_ready(pod))
+        {
+            self.scale_down(text(&pod::controller(first)["name"])).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_pods(&self, pods: &[&Value]) -> Result<(), Error> {
+        for pod in pods {
+            match self.cluster.delete(PODS, name_of(pod), pod::uid(pod)).await {
+                Ok(_) => self.cluster.note(format!("Deleted Pod/{}, which was not ready", name_of(pod))),
+                // Its successor has the name already.
+                Err(error) if error.kind == ErrorKind::Conflict => {}
+                Err(error) => {
+                    let names: Vec<_> = pods.iter().map(|pod| name_of(pod)).collect();
+                    return Err(self.needs_help(error, &format!("delete pod {}", names.join(" "))));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn scale_down(&self, name: &str) -> Result<(), Error> {
+        let change = |set: &mut Value| {
+            set["spec"]["replicas"] = 0.into();
+            Ok(())
+        };
+
+        match self.cluster.update(REPLICA_SETS, name, change).await {
+            Ok(Some(_)) => self.cluster.note(format!("Scaled down ReplicaSet/{name}, which had no ready pod")),
+            Ok(None) => {}
+            Err(error) => return Err(self.needs_help(error, &format!("scale replicaset {name} --replicas=0"))),
+        }
+        Ok(())
+    }
+
+    /// Words the refusal of a step for which somebody else can run `kubectl COMMAND`.
+    fn needs_help(&self, error: Error, command: &str) -> Error {
+        if error.kind == ErrorKind::Network {
+            return error;
+        }
+
+        let workload = &self.workload;
+        let namespace = self.cluster.namespace();
+        error.reworded(|reason| {
+            format!(
+                "{workload} does not replace a tapped pod that is not ready; \
+                 `kubectl {command} -n {namespace}` repairs that, which was refused here: {reason}"
+            )
+        })
+    }
+}
+
+fn has_broken_sidecar(pod: &Value) -> bool {
+    let mut sidecars = pod::statuses(pod).iter().filter(|status| pod::is_forwarder(status));
+    pod::unschedulable_reason(pod).is_some() || sidecars.any(|status| pod::failure(status).is_some())
+}
+
+/// Waits until the workloads have ready pods without the sidecars of ended sessions. One that fails
+/// does not stop the others.
+pub(crate) async fn await_workloads(cluster: &Cluster, workloads: &[Workload]) -> Result<(), Error> {
+    if !cluster.waits() {
+        return Ok(());
+    }
+
+    let begin = |workload: &Workload| Restoration {
+        cluster,
+        workload: workload.clone(),
+        fewest_left: usize::MAX,
+        progressed_at: Instant::now(),
+        unready_since: BTreeMap::new(),
+    };
+    let mut waiting: Vec<_> = workloads.iter().map(begin).collect();
+    let mut wait = Wait::begin(cluster);
+    let mut first_error = None;
+    loop {
+        let mut subjects = Vec::new();
+        for mut restoration in std::mem::take(&mut waiting) {
+            cluster.renew_limit();
+            let may_retry = restoration.progressed_at.elapsed() < cluster.wait_limit();
+            let subject = match restoration.look().await {
+                Ok(subject) => subject,
+                Err(error) if error.kind == ErrorKind::Network && may_retry => Some(format!("the cluster: {error}")),
+                // The first look has not got as far as the pods.
+                Err(error) if error.kind == ErrorKind::Permission && restoration.fewest_left == usize::MAX => {
+                    cluster.note(format!("Skipped the wait for {}: it needs `list pods`", restoration.workload));
+                    None
+                }
+                Err(error) if first_error.is_none() => {
+                    first_error = Some(error);
+                    None
+                }
+                Err(error) => {
+                    cluster.warn(error.to_string());
+                    None
+                }
+            };
+
+            if let Some(subject) = subject {
+                subjects.push(subject);
+                waiting.push(restoration);
+            }
+        }
+
+        let Some(subject) = subjects.first() else { return first_error.map_or(Ok(()), Err) };
+        wait.pause(subject).await?;
+    }
+}
+
+/// Waits until a follower that is being deleted has sent its last lines.
+pub(crate) async fn await_follower(cluster: &Cluster, name: &str) -> Result<(), Error> {
+    let mut wait = Wait::begin(cluster);
+    while cluster.waits() && cluster.get(PODS, name).await.is_ok_and(|pod| !pod::has_ended(&pod)) {
+        if wait.is_over() {
+            return Err(Error::failed(format!("Pod/{name} has not ended ({})", cluster.wait_advice())));
+        }
+        wait.pause(&format!("the last lines of Pod/{name}")).await?;
+    }
+    Ok(())
+}
