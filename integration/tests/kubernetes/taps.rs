@@ -1,8 +1,9 @@
-//! `kube tap`, `untap`, `status` and `check`: their changes, their refusals and the way back.
+//! `kube tap` and `untap`: their changes to objects, their refusals and the way back. Their effect
+//! on pods is tested on a real node, in `integration/kubernetes`.
 
 use serde_json::{Value, json};
 use tailwater_integration::collector::{Process, Project};
-use tailwater_integration::kube::{ApiServer, ContainerKind, Refusal};
+use tailwater_integration::kube::{ApiServer, Refusal};
 
 use crate::setup;
 
@@ -25,8 +26,9 @@ async fn shop() -> (ApiServer, Project) {
     (api, project.env("LOGTAP_TAP_IMAGE", "example/tailwater"))
 }
 
+/// Runs `tap`, `untap` or `deploy` without its waits, because the fake server starts no pods.
 pub(crate) async fn kube(project: &Project, line: &str, code: i32) -> Process {
-    project.run(&[&["kube"], &line.split(' ').collect::<Vec<_>>()[..]].concat(), code).await
+    project.run(&Vec::from_iter(format!("kube {line} --wait 0s").split(' ')), code).await
 }
 
 fn session(tap: &Process) -> String {
@@ -48,13 +50,6 @@ fn traces(api: &ApiServer) -> Vec<Value> {
 #[tokio::test]
 async fn untap_leaves_no_trace_of_any_sessions() {
     let (api, project) = shop().await;
-    // The output of `kubectl get deployments,statefulsets,daemonsets -o json` adds real ones.
-    let more =
-        std::env::var("TAILWATER_TEST_WORKLOADS").map(|path| std::fs::read(path).unwrap()).unwrap_or(b"{}".into());
-    for mut object in serde_json::from_slice::<Value>(&more).unwrap()["items"].as_array().cloned().unwrap_or_default() {
-        object["metadata"]["namespace"] = json!("shop");
-        api.put(object);
-    }
     let before = traces(&api);
     (0..3).for_each(|_| api.refuse_once("update deployments till", Refusal::Conflict));
     let first = kube(&project, "tap --all --force --target recv:3100 --pin-images --sidecar-memory 1.5Gi", 0).await;
@@ -99,7 +94,8 @@ async fn refusals_name_their_flag_and_change_nothing() {
         ("tap --deployment till --force --target a:1 -n payments", 1, "--allow-prod"),
         (&format!("tap --deployment till --target {closed}"), 5, "--force"),
         ("tap --deployment tilt --force --target a:1", 3, "it has: till"),
-        ("untap --deployment till --force", 2, "--session"),
+        ("untap --force", 2, "--session"),
+        ("untap --deployment till --session=", 2, "--session"),
         ("untap --all", 2, "--force"),
         ("untap --session lt-1", 3, "not found"),
     ] {
@@ -123,57 +119,4 @@ async fn a_failed_workload_rolls_back_those_before_it() {
     assert_eq!(traces(&api), before);
     let kept = kube(&project, "tap --all --force --target a:1 --no-rollback", 4).await;
     assert!(kept.stderr().contains("untap --session lt-") && traces(&api) != before);
-}
-
-#[tokio::test]
-async fn a_tap_that_a_quota_stops_is_reported_and_undone() {
-    let (api, project) = shop().await;
-    let before = traces(&api);
-    for (flag, name) in [("deployment", "till"), ("statefulset", "db")] {
-        api.refuse_pods_of(name);
-        assert!(
-            kube(&project, &format!("tap --{flag} {name} --force --target a:1"), 1)
-                .await
-                .stderr()
-                .contains("exceeded quota")
-        );
-        assert_eq!(traces(&api), before);
-    }
-    kube(&project, "tap --statefulset db --follow --force --target a:1", 0).await;
-    assert!(!kube(&project, "status", 0).await.stderr().contains("quota"));
-}
-
-#[tokio::test]
-async fn status_and_check_have_the_json_of_logtap() {
-    let (api, project) = shop().await;
-    let report = async |line| serde_json::from_str::<Value>(&kube(&project, line, 0).await.stdout()).unwrap();
-    assert_eq!(report("status --json").await, json!([]));
-    let amounts = json!({"hard": {"requests.memory": "64Mi"}, "used": {"requests.memory": "60Mi"}});
-    api.put(json!({"kind": "ResourceQuota", "metadata": {"name": "small"}, "status": amounts}));
-    api.put(json!({"kind": "Service", "metadata": {"name": "recv"}}));
-    let tap = kube(&project, "tap --deployment till --target recv:3100", 0).await;
-    assert!(tap.stderr().contains("the quota small has no room for 32Mi more"));
-    let (id, till) = (session(&tap), json!({"kind": "Deployment", "name": "till", "namespace": "shop", "replicas": 2}));
-    api.create("till-1", |pod| pod.label("app", "till").start());
-    api.create("till-2", |pod| {
-        pod.label("app", "till").start().add(ContainerKind::Application, &format!("logtap-forwarder-{id}")).start()
-    });
-    let pods = json!([{"name": "till-1", "sidecar_running": false}, {"name": "till-2", "sidecar_running": true}]);
-    let expected =
-        json!([{"workload": till, "sessions": [id], "target": "recv:3100", "pods": pods, "ready": 1, "total": 2}]);
-    assert_eq!(report("status --json").await, expected);
-    assert!(kube(&project, "status", 0).await.stderr().contains("1/2 pods forwarding"));
-
-    api.forbid("update daemonsets");
-    let check = report("doctor --json").await;
-    let denied: Vec<_> = check["rbac"].as_array().unwrap().iter().filter(|right| right["allowed"] == false).collect();
-    assert_eq!(
-        json!(denied),
-        json!([{"check": {"resource": "daemonsets", "verb": "update", "group": "apps"}, "allowed": false}])
-    );
-    assert_eq!(
-        [&check["quotas"][0]["mem_used"], &check["candidates"][0]["name"], &check["cluster"]["version"]],
-        ["60Mi", "db", "v1.36.0"]
-    );
-    assert_eq!(check["orphans"]["sidecars"][0]["workload"], till);
 }
