@@ -60,7 +60,7 @@ class Taps(TapTest):
         self.assertIn("Skipped the trial of the image", self.kube(f"tap --deployment shop {user}"))
         [tapped] = [pod["metadata"]["name"] for pod in self.pods() if len(pod["spec"]["containers"]) == 2]
 
-        self.namespace.kubectl("patch", "deployment", "shop", "-p", '{"spec":{"minReadySeconds":600}}')
+        self.namespace.kubectl("patch", "deployment", "shop", "-p", '{"spec":{"minReadySeconds":500}}')
         untap = self.background(f"kube untap --deployment shop {user}")
         untap.await_output("Waiting for Deployment/shop to replace 1 pod")
         untap.process.send_signal(signal.SIGINT)

@@ -70,16 +70,28 @@ class Faults(TapTest):
         self.assertNotIn("Tapped", output)
         self.assert_no_trace(before)
 
-    def test_target_that_pods_cannot_reach_is_rolled_back(self) -> None:
-        self.start(workload("StatefulSet", "db"))
+    def test_unreachable_target_and_broken_application_are_rolled_back(self) -> None:
+        # It crashes in a pod in which the forwarder answers.
+        fragile = workload("Deployment", "fragile", "sleep 2; nc -z localhost $((9000 + 91)) || exec sleep 999")
+        fragile["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = {
+            "exec": {"command": ["pgrep", "-f", "^sleep 999"]},
+            "periodSeconds": 2,
+        }
+        fragile["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 1
+        self.start(workload("DaemonSet", "probe"), fragile)
         before = self.templates()
-        tap = f"tap --statefulset db --image {IMAGE} --target {self.local_receiver()}"
 
-        self.assertIn("cannot send lines", self.kube(tap, 5))
+        unreachable = self.background(f"kube tap --daemonset probe --image {IMAGE} --target {self.local_receiver()}")
+        broken = self.background(f"kube tap --deployment fragile --image {IMAGE} {NOWHERE}")
+        self.assertEqual(unreachable.exit_code(), 5)
+        self.assertIn("cannot send lines", unreachable.output())
+        self.assertEqual(broken.exit_code(), 1)
+        self.assertIn("was started anew, and its container app fails", broken.output())
+
         self.assert_no_trace(before)
 
     def test_interrupt_and_quota_roll_back(self) -> None:
-        self.start(workload("Deployment", "shop", replicas=2, minReadySeconds=600), workload("StatefulSet", "db"))
+        self.start(workload("Deployment", "shop", replicas=2, minReadySeconds=500), workload("StatefulSet", "db"))
         before = self.templates()
 
         tap = self.background(f"kube tap --deployment shop {NOWHERE} --image {IMAGE}")

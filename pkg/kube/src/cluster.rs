@@ -138,9 +138,11 @@ impl Cluster {
         self.interrupt.borrow().clone()
     }
 
-    /// Lets the waits of a rollback run, although the user has interrupted the command.
-    pub(crate) fn ignore_interrupt(&self) {
-        self.interrupt.take();
+    /// Lets the waits of a rollback run if the user has interrupted the command before it.
+    pub(crate) fn forget_interrupt(&self) {
+        if self.interrupt().is_cancelled() {
+            self.interrupt.take();
+        }
     }
 
     pub(crate) fn wait_limit(&self) -> Duration {

@@ -312,7 +312,7 @@ impl<'a> Rollout<'a> {
     }
 
     /// Takes one look. Returns true if there is no need for another.
-    async fn advance(&mut self, is_late: bool) -> Result<bool, Error> {
+    async fn advance(&mut self, wait: &Wait<'_>) -> Result<bool, Error> {
         let proven_before = self.forwarders.proven.len();
         let progress = self.look().await.unwrap_or_else(|error| Progress::Blocked(error, RETRY_TIME));
         let proven = self.forwarders.proven.len();
@@ -330,6 +330,8 @@ impl<'a> Rollout<'a> {
             Progress::Busy => true,
             Progress::Blocked(..) => proven > 0 && self.blockage.duration() < SETTLE_TIME,
         };
+        // The first pod is worth the time that the workload itself allows for it.
+        let is_late = wait.is_over_by(if proven == 0 { workload.replacement_time() } else { Duration::ZERO });
         if is_late && is_moving {
             let text = format!("the rollout of {} goes on; `status` shows its progress", self.summary());
             self.forwarders.cluster.warn(text);
@@ -351,7 +353,7 @@ pub(crate) async fn await_all(cluster: &Cluster, mut rollouts: Vec<Rollout<'_>>)
 
         for mut rollout in std::mem::take(&mut rollouts) {
             cluster.renew_limit();
-            if !rollout.advance(wait.is_over()).await? {
+            if !rollout.advance(&wait).await? {
                 rollouts.push(rollout);
             }
         }

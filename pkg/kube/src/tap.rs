@@ -97,7 +97,7 @@ pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Erro
         cluster.note(format!("Rolling back: {error}"));
     }
     cluster.renew_limit();
-    cluster.ignore_interrupt();
+    cluster.forget_interrupt();
     match Box::pin(roll_back(cluster, &changes, &session, options.sidecar.forwarder)).await {
         Ok(()) => Err(error),
         Err(later) => {

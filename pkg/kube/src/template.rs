@@ -161,6 +161,12 @@ pub(crate) fn security_context(is_root: bool) -> Value {
     })
 }
 
+fn names_health_port(container: &Value) -> bool {
+    let fields = ["ports", "command", "args", "env", "livenessProbe", "readinessProbe", "startupProbe"];
+    let has_port = |text: String| text.split(|c: char| !c.is_ascii_digit()).any(|word| word.parse() == Ok(HEALTH_PORT));
+    !pod::is_forwarder(container) && fields.iter().any(|field| has_port(container[field].to_string()))
+}
+
 pub(crate) fn push(list: &mut Value, item: Value) {
     match list {
         Value::Array(items) => items.push(item),
@@ -198,9 +204,9 @@ impl Sidecar {
         container["args"] = json!(["agent"]);
         container["securityContext"] = security_context(spec["securityContext"]["runAsUser"] == 0);
 
-        // The probe must not reach another program that has the port.
-        let mut ports = items(&spec["containers"]).iter().flat_map(|container| items(&container["ports"]));
-        if ports.any(|port| port["containerPort"] == HEALTH_PORT) || spec["hostNetwork"] == true {
+        // The forwarder must not take the port from a program, which may name it only in a flag.
+        let mut others = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
+        if others.any(names_health_port) || spec["hostNetwork"] == true {
             push(&mut container["env"], json!({"name": "LOGTAP_HEALTH_ADDR", "value": "off"}));
         } else {
             let request = json!({"path": "/healthz", "port": HEALTH_PORT});
@@ -401,6 +407,18 @@ mod tests {
             }
             assert_eq!(template, original);
         }
+    }
+
+    #[test]
+    fn sidecar_leaves_its_port_to_an_application_that_names_it() {
+        let has_probe = |application: Value| {
+            let container = sidecar(Forwarder::Agent, "a:1").container("lt-1", &json!({"containers": [application]}));
+            container["livenessProbe"].is_object()
+        };
+
+        assert!(!has_probe(json!({"ports": [{"containerPort": 9091}]})));
+        assert!(!has_probe(json!({"args": ["--listen=:9091"]})));
+        assert!(has_probe(json!({"args": ["--listen=:19091"], "image": "shop:9091"})));
     }
 
     #[test]

@@ -27,7 +27,11 @@ impl<'a> Wait<'a> {
 
     /// Returns true once it has lasted for the time of `--wait`.
     pub(crate) fn is_over(&self) -> bool {
-        self.began.elapsed() >= self.cluster.wait_limit()
+        self.is_over_by(Duration::ZERO)
+    }
+
+    pub(crate) fn is_over_by(&self, extension: Duration) -> bool {
+        self.began.elapsed() >= self.cluster.wait_limit().saturating_add(extension)
     }
 
     /// Sleeps until the next look, whose requests get the whole time limit.
