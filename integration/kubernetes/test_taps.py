@@ -62,14 +62,14 @@ class Taps(TapTest):
 
         self.namespace.kubectl("patch", "deployment", "shop", "-p", '{"spec":{"minReadySeconds":500}}')
         untap = self.background(f"kube untap --deployment shop {user}")
-        untap.await_output("Waiting for Deployment/shop to replace 1 pod")
+        untap.await_output("Waiting for Deployment/shop to replace 1 tapped pod")
         untap.process.send_signal(signal.SIGINT)
         self.assertEqual(untap.exit_code(), 1)
         self.assertIn(f"The role stays for Pod/{tapped}", untap.output())
         self.assertRegex(self.kube("check"), f"Leftovers: +Pod/{tapped} ")
 
         untap = self.background(f"kube untap --deployment shop {user}")
-        untap.await_output("Waiting for Deployment/shop to replace 1 pod")
+        untap.await_output("Waiting for Deployment/shop to replace 1 tapped pod")
         self.namespace.kubectl("exec", tapped, "-c", "app", "--", "kill", "-USR1", "1")
         wait_for("the restart", lambda: "restarted" in self.namespace.kubectl("logs", tapped, "--all-containers"))
         self.namespace.kubectl("patch", "deployment", "shop", "-p", '{"spec":{"minReadySeconds":0}}')

@@ -57,7 +57,8 @@ class Faults(TapTest):
         # A stateful set is left with a pod that this user may not delete.
         self.kube(f"tap --statefulset db {NOWHERE} --image {MISSING_IMAGE} --no-rollback {user}", 1)
         self.assertIn("0/1 pods forwarding", self.kube("status"))
-        self.assertIn(f"kubectl delete pod db-0 -n {self.namespace.name}", self.kube(f"untap --statefulset db {user}", 4))
+        output = self.kube(f"untap --statefulset db {user}", 4)
+        self.assertIn(f"kubectl delete pod db-0 -n {self.namespace.name}", output)
         self.assertEqual(self.templates(), before)
         for command in ["status", "check"]:
             self.assertIn("Pod/db-0 of StatefulSet/db is not ready", self.kube(command))
@@ -70,7 +71,7 @@ class Faults(TapTest):
         self.assertNotIn("Tapped", output)
         self.assert_no_trace(before)
 
-    def test_unreachable_target_and_broken_application_are_rolled_back(self) -> None:
+    def test_unreachable_target_and_broken_applications_are_rolled_back(self) -> None:
         # It crashes in a pod in which the forwarder answers.
         fragile = workload("Deployment", "fragile", "sleep 2; nc -z localhost $((9000 + 91)) || exec sleep 999")
         fragile["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = {
@@ -79,15 +80,21 @@ class Faults(TapTest):
         }
         fragile["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 1
         self.start(workload("DaemonSet", "probe"), fragile)
+        self.namespace.apply(workload("StatefulSet", "db", "exit 3"))
+        wait_for("a crash", lambda: "CrashLoopBackOff" in self.namespace.kubectl("get", "pods"))
         before = self.templates()
 
         unreachable = self.background(f"kube tap --daemonset probe --image {IMAGE} --target {self.local_receiver()}")
         broken = self.background(f"kube tap --deployment fragile --image {IMAGE} {NOWHERE}")
+        self.assertIn("replaces no pod while Pod/db-0", self.kube(f"tap --statefulset db --image {IMAGE} {NOWHERE}", 1))
         self.assertEqual(unreachable.exit_code(), 5)
         self.assertIn("cannot send lines", unreachable.output())
         self.assertEqual(broken.exit_code(), 1)
         self.assertIn("was started anew, and its container app fails", broken.output())
 
+        self.assertEqual(self.templates(), before)
+        self.namespace.kubectl("delete", "statefulset", "db", "--cascade=foreground")
+        del before[1]
         self.assert_no_trace(before)
 
     def test_interrupt_and_quota_roll_back(self) -> None:

@@ -70,7 +70,7 @@ pub(crate) fn is_running(status: &Value) -> bool {
 
 /// The reason and the last line of the message of a state, a status or a condition.
 pub(crate) fn explanation(state: &Value) -> String {
-    let message = text(&state["message"]).trim().lines().last().unwrap_or_default();
+    let message = text(&state["message"]).trim().lines().next_back().unwrap_or_default();
     format!("{} {message}", text(&state["reason"])).trim().to_owned()
 }
 

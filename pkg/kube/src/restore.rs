@@ -70,10 +70,10 @@ impl Restoration<'_> {
                 format_duration(limit)
             )));
         }
-        Ok(Some(format!("{workload} to replace {} with the sidecar", format_count(left.len() as u64, "pod"))))
+        Ok(Some(format!("{workload} to replace {}", format_count(left.len() as u64, "tapped pod"))))
     }
 
-    /// Returns the subject of the wait for the new pods. One that fails by itself is only a warning.
+    /// Returns the subject of the wait for the new pods. One that fails is only a warning.
     fn unready_subject(&self, pods: &[&Value], is_stalled: bool) -> Option<String> {
         let workload = &self.workload;
         let ready = pods.iter().filter(|pod| pod::is_ready(pod) && !pod::is_terminating(pod)).count() as u64;
@@ -108,7 +108,8 @@ impl Restoration<'_> {
         let mut stuck = Vec::new();
         for &pod in left.iter().filter(|pod| self.is_removable(pod)) {
             let since = self.unready_since.get(pod::uid(pod)).copied().unwrap_or_else(Instant::now);
-            if since.elapsed() >= if has_broken_sidecar(pod) { BROKEN_TIME } else { UNREADY_TIME } {
+            let limit = if has_broken_sidecar(pod) { BROKEN_TIME } else { UNREADY_TIME };
+            if since.elapsed() >= limit {
                 stuck.push(pod);
             }
             unready_since.insert(pod::uid(pod).to_owned(), since);

@@ -16,7 +16,7 @@ use crate::wait::Wait;
 use crate::workload::Workload;
 use crate::{Cluster, Error, ErrorKind, Forwarder, Health, Kind, TapOptions, pod, template};
 
-/// A forwarder that crashes at its start, or whose first push is refused, shows it within this time.
+/// A forwarder that crashes at its start, or whose first push is refused, shows it in this time.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// The time for which controllers and forwarders may fail before that counts as lasting.
 const RETRY_TIME: Duration = Duration::from_secs(20);

@@ -52,12 +52,12 @@ impl fmt::Display for Remnant<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = if pod::is_ready(&self.pod) { "" } else { " is not ready and" };
         let session = self.sessions().first().copied().unwrap_or_default();
-        write!(
-            f,
-            "Pod/{} of {}{state} still has the sidecar of an ended tap; `untap --session {session}` finishes that",
-            name_of(&self.pod),
-            self.workload
-        )
+        write!(f, "Pod/{} of {}{state} still has the sidecar of an ended tap", name_of(&self.pod), self.workload)?;
+
+        match self.workload.no_rollout_reason() {
+            Some(reason) => write!(f, ", until that replaces it: {reason}"),
+            None => write!(f, "; `untap --session {session}` finishes that"),
+        }
     }
 }
 

@@ -164,7 +164,7 @@ impl<'a> Fetcher<'a> {
         self.is_lost
     }
 
-    /// Returns true if the receiver has lines that the folder lacks. Waits for one that has crashed.
+    /// Returns true if the receiver has lines that the folder lacks. Waits out a crash.
     pub(crate) async fn has_new_lines(&mut self) -> Result<bool, Error> {
         let mut deadline = Instant::now() + CRASH_DELAY;
         let mut has_waited = false;
