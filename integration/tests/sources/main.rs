@@ -10,6 +10,7 @@ mod files;
 mod journal;
 mod open;
 mod packed;
+mod pods;
 mod process;
 mod progress;
 mod promtail;

@@ -178,6 +178,19 @@ impl<M: Copy> Assembler<M> {
         self.outputs.extend(streams.iter().map(Output::new));
     }
 
+    /// Takes the entries of the input that this one continues. Held lines get `mark`.
+    #[cfg(feature = "kubernetes")]
+    pub(crate) fn take_over(&mut self, previous: &mut Self, mark: M) {
+        let streams: Vec<_> = self.outputs.iter().map(|output| Arc::clone(&output.stream)).collect();
+        std::mem::swap(self, previous);
+        self.set_streams(&streams);
+
+        for output in &mut self.outputs {
+            output.marks.fill(mark);
+            output.deadline = None;
+        }
+    }
+
     /// Declares that [`crate::Options::own_times`] applies to the lines of the present outputs.
     pub(crate) fn use_own_times(&mut self) {
         for output in &mut self.outputs {

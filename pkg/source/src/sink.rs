@@ -88,6 +88,11 @@ impl Sink {
         }
     }
 
+    #[cfg(feature = "kubernetes")]
+    pub(crate) fn prints_lines(&self) -> bool {
+        self.prints_lines
+    }
+
     fn queues(&self) -> impl Iterator<Item = &Queue> {
         std::iter::once(&self.to_server).chain(self.prints_lines.then_some(&self.to_terminal))
     }

@@ -24,6 +24,8 @@ enum Kind {
     Docker(docker::Selection),
     #[cfg(feature = "kubernetes")]
     Kubernetes(kubernetes::Selection),
+    #[cfg(feature = "kubernetes")]
+    Pods(file::kubelet::Selection),
     Journal(journal::Filter),
     Syslog(Vec<syslog::Address>),
 }
@@ -52,6 +54,11 @@ impl Source {
                 let namespace = if cluster.all_namespaces { Some("*".to_owned()) } else { cluster.namespace.clone() };
                 vec![path(&cluster.kubeconfig), cluster.context.clone(), namespace]
             }
+            #[cfg(feature = "kubernetes")]
+            Kind::Pods(selection) => {
+                let namespace = options.kubernetes.namespace.as_deref().unwrap_or("*");
+                return Some(format!("pods {} {namespace}", selection.pattern.path.display()));
+            }
             Kind::Journal(_) => vec![path(&options.journal_directory)],
         };
         Some(scope.into_iter().flatten().fold(text.clone(), |key, part| format!("{key} {part}")))
@@ -64,6 +71,8 @@ impl Source {
             Kind::Docker(selection) => selection.services(&self.options).await?,
             #[cfg(feature = "kubernetes")]
             Kind::Kubernetes(selection) => kubernetes::services(selection, &self.options).await?,
+            #[cfg(feature = "kubernetes")]
+            Kind::Pods(_) => return None,
             Kind::Pipe(_) | Kind::Journal(_) | Kind::Syslog(_) => return None,
         };
         (!names.is_empty()).then_some(names)
@@ -78,28 +87,38 @@ impl Sources {
     /// Adds a source as the user writes it, such as `docker:api` or `logs/*.log`.
     pub async fn add(&mut self, text: &str, options: &Arc<Options>) -> Result<(), Error> {
         let invalid = |what: String| Error::Usage(format!("{text}: {what}"));
+        let mut options = Arc::clone(options);
         let kind = match text.split_once(':').unwrap_or((text, "")) {
             ("", "") => return Err(Error::Usage("a source is empty".to_owned())),
             ("-" | "/dev/stdin", "") => Kind::Pipe(None),
             ("docker", rest) => Kind::Docker(docker::Selection::parse(rest).map_err(invalid)?),
-            ("compose", rest) => Kind::Docker(docker::Selection::compose(rest, options).await?),
+            ("compose", rest) => Kind::Docker(docker::Selection::compose(rest, &options).await?),
             #[cfg(feature = "kubernetes")]
             ("k8s", rest) => Kind::Kubernetes(kubernetes::Selection::parse(rest).map_err(invalid)?),
             #[cfg(not(feature = "kubernetes"))]
             ("k8s", _) => return Err(invalid("this build lacks the feature `kubernetes`".to_owned())),
+            #[cfg(feature = "kubernetes")]
+            ("pods", rest) if Self::names_pods(text) => {
+                options = Arc::new(file::kubelet::options(&options));
+                Kind::Pods(file::kubelet::Selection::parse(rest, &options).map_err(invalid)?)
+            }
+            #[cfg(not(feature = "kubernetes"))]
+            ("pods", _) if Self::names_pods(text) => {
+                return Err(invalid("this build lacks the feature `kubernetes`".to_owned()));
+            }
             ("journal", rest) => Kind::Journal(journal::Filter::parse(rest).map_err(invalid)?),
             ("syslog", rest) => Kind::Syslog(syslog::Address::parse(rest).map_err(invalid)?),
             (kind, _) => match std::fs::metadata(text) {
                 Ok(metadata) if metadata.file_type().is_fifo() => Kind::Pipe(Some(text.into())),
                 Err(_) if kind != text && kind.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
-                    let known = "docker, compose, k8s, journal and syslog";
+                    let known = "docker, compose, k8s, pods, journal and syslog";
                     return Err(invalid(format!("unknown kind of source; there are {known}. A file is ./{text}")));
                 }
                 _ => Kind::Files(file::Pattern::parse(text, &options.excludes).map_err(invalid)?),
             },
         };
 
-        let source = Source { text: text.to_owned(), kind, options: Arc::clone(options) };
+        let source = Source { text: text.to_owned(), kind, options: Arc::clone(&options) };
         let is_repeat = |known: &Source| {
             // Files report which of two equal sources with their own settings reads them.
             let is_rival = matches!(known.kind, Kind::Files(_)) && known.options.group != options.group;
@@ -109,6 +128,12 @@ impl Sources {
             self.0.push(source);
         }
         Ok(())
+    }
+
+    /// Returns true if a text is the source `pods:`. A file of that name goes first, and `pods`
+    /// without the colon is a file.
+    pub fn names_pods(text: &str) -> bool {
+        text.starts_with("pods:") && !Path::new(text).exists()
     }
 
     /// Adds the own pod of a sidecar.
@@ -177,6 +202,8 @@ impl Sources {
                 Kind::Docker(selection) => tasks.spawn(docker::run(context, selection)),
                 #[cfg(feature = "kubernetes")]
                 Kind::Kubernetes(selection) => tasks.spawn(kubernetes::run(context, selection)),
+                #[cfg(feature = "kubernetes")]
+                Kind::Pods(selection) => tasks.spawn(file::kubelet::run(context, selection)),
                 Kind::Journal(filter) => tasks.spawn(journal::run(context, filter)),
                 Kind::Syslog(addresses) => tasks.spawn(syslog::run(context, addresses)),
             };

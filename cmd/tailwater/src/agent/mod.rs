@@ -16,7 +16,7 @@ use tailwater_agent::{
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
-use tailwater_source::{Multiline, NoticeKind, Options, Program, Sink, Sources};
+use tailwater_source::{Multiline, NoticeKind, Options, Program, Sink, Sources, Start};
 use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::{Screen, escape, print_status};
 
@@ -34,6 +34,7 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater agent journal docker --addr http://logs:3100
   tailwater agent '/var/log/shop/*.log' --from-start --label env=prod --addr http://logs:3100
+  tailwater agent pods: --exclude 'kube-system_*' --addr http://logs:3100
   tailwater agent syslog --disk-buffer 1GiB --addr http://logs:3100
   tailwater agent app.log --stages '!= \"GET /health\"' --addr http://logs:3100
   tailwater agent --on-demand journal --name edge-01 --addr https://logs.example
@@ -103,6 +104,13 @@ struct GroupArgs {
 }
 
 impl GroupArgs {
+    /// The options of `pods:`, which joins stack traces and sends all that the node has kept.
+    fn pods_options(&self, collect: &CollectArgs, group: usize) -> Options {
+        let options = self.source.options(collect, Multiline::StackTraces);
+        let start = if self.source.has_start() { options.start } else { Start::default() };
+        Options { group, start, ..options }
+    }
+
     fn processing(&self) -> Result<Processing, Error> {
         // The level comes first, because `keep` would remove it.
         let level = self.level.and_then(level::filter_stage);
@@ -193,7 +201,12 @@ impl Inputs {
         let options =
             Arc::new(Options { group: self.processing.len(), ..args.source.options(collect, Multiline::Off) });
         for text in texts {
-            self.sources.add(text, &options).await?;
+            if Sources::names_pods(text) {
+                self.sources.add(text, &Arc::new(args.pods_options(collect, options.group))).await?;
+                self.has_own_times = true;
+            } else {
+                self.sources.add(text, &options).await?;
+            }
         }
 
         if !texts.is_empty() || program.is_some() {

@@ -20,6 +20,7 @@ Sources:
   docker  docker:api  docker:label=env=dev     containers
   compose  compose:api,worker                  services of a compose file
   k8s:  k8s:deploy/web  k8s:app=web            pods
+  pods:  pods:/var/log/pods                    the log files of all pods on this node
   journal  journal:nginx                       systemd's journal
   syslog  syslog:udp://0.0.0.0:1514            messages of syslog senders
   -- PROGRAM ARGS…                             both outputs of a program";
@@ -88,7 +89,8 @@ impl CollectArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Collecting")]
 pub(crate) struct SourceArgs {
-    /// Begin with this many lines of each input [default: 10; all with --no-follow]
+    /// Begin with this many lines of each input [default: 10; all with --no-follow, and for the
+    /// agent's pods:]
     #[arg(long, value_name = "N")]
     tail: Option<u64>,
     /// Begin with the lines of this period
@@ -144,7 +146,7 @@ pub(crate) struct SourceArgs {
     /// Address of the engine [default: as for the docker command]
     #[arg(long, value_name = "URL", help_heading = "Docker")]
     docker_host: Option<String>,
-    /// Namespace [default: that of the context]
+    /// Namespace [default: that of the context; all for pods:]
     #[arg(short, long, value_name = "NAME", help_heading = "Kubernetes")]
     namespace: Option<String>,
     /// Read the pods of all namespaces

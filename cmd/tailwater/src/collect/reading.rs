@@ -44,7 +44,7 @@ impl TimeArgs {
 /// The rule that joins lines into entries.
 #[derive(Args, Debug)]
 pub(crate) struct MultilineArgs {
-    /// Join the lines of stack traces; the default of stream, open and push --time auto
+    /// Join the lines of stack traces; the default of stream, open, pods: and push --time auto
     #[arg(long)]
     multiline: bool,
     /// Keep each line an entry of its own; the default of agent and push

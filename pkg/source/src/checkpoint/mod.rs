@@ -15,11 +15,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+#[cfg(feature = "kubernetes")]
+pub(crate) use self::position::PodLabels;
 pub(crate) use self::position::{
     FilePosition, Inode, JournalPosition, Naming, Position, SeenLine, StoredText, TimePosition, TimedRange,
 };
 use self::state_file::StateFile;
-use crate::{Chunk, Error, Sources};
+use crate::{Chunk, Error, Sources, file};
+
+/// Approximate memory of the labels in a position.
+const POD_LABELS_BYTES: usize = 768;
 
 type Positions = BTreeMap<Arc<str>, Position>;
 
@@ -55,7 +60,10 @@ impl Progress {
     pub(crate) fn bytes(&self) -> usize {
         match &self.position {
             Some(Position::Time(position)) => position.name.len() + position.recent.capacity() * size_of::<SeenLine>(),
-            Some(Position::File(position)) => position.path.len() + position.sent.capacity() * size_of::<TimedRange>(),
+            Some(Position::File(position)) => {
+                let labels = position.pod.as_ref().map_or(0, |_| POD_LABELS_BYTES);
+                position.path.len() + labels + position.sent.capacity() * size_of::<TimedRange>()
+            }
             Some(Position::Journal(position)) => position.cursor.len(),
             _ => 0,
         }
@@ -100,7 +108,7 @@ impl Checkpoints {
 
         for mut other in siblings {
             other.retain(|key, position| match position {
-                Position::File(file) => sources.selects(Path::new(&file.path)),
+                Position::File(file) if key.starts_with(file::KEY_PREFIX) => sources.selects(Path::new(&file.path)),
                 _ => keys.contains(&**key) || key.rsplit_once('#').is_some_and(|(source, _)| keys.contains(source)),
             });
 
@@ -126,6 +134,12 @@ impl Checkpoints {
         let id = file.agent_id.get_or_insert(new).clone();
         file.rewrite(&state.positions)?;
         Ok(id)
+    }
+
+    /// The folder of the state file, which the process can write to.
+    #[cfg(feature = "kubernetes")]
+    pub(crate) fn folder(&self) -> Option<PathBuf> {
+        Some(self.0.lock().file.as_ref()?.path.parent()?.to_owned())
     }
 
     /// Unlocks the state file. Later changes are not saved.
@@ -170,6 +184,7 @@ impl Checkpoints {
         for Progress { key, position } in batch {
             if let Some(Position::File(saved)) = state.positions.get_mut(key)
                 && let Some(Position::File(next)) = position
+                && saved.found == next.found
             {
                 saved.head = next.head;
                 for range in &next.sent {
@@ -188,9 +203,10 @@ impl Checkpoints {
         let mut state = self.0.lock();
         for Progress { key, position } in batch {
             let next = match (state.positions.remove(key), position) {
-                (Some(Position::File(mut saved)), Some(Position::File(next))) => {
+                // A container's position moves from file to file; `found` tells them apart.
+                (Some(Position::File(mut saved)), Some(Position::File(next))) if saved.found == next.found => {
                     saved.sent.retain(|range| range.end > next.offset);
-                    Some(Position::File(FilePosition { sent: saved.sent, path: saved.path, ..*next }))
+                    Some(Position::File(next.with_sent(saved.sent)))
                 }
                 (Some(Position::Time(mut saved)), Some(Position::Time(next))) => {
                     saved.recent.extend(&next.recent);

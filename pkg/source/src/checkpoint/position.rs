@@ -1,6 +1,6 @@
 //! The positions of inputs, as docs/formats/source-state.md describes them. Times are nanoseconds.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -108,6 +108,26 @@ pub(crate) struct FilePosition {
     /// The number of lines before `offset`, if all of them were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) lines: Option<u64>,
+    /// Set by the source `pods:` before the first line of the file is sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pod: Option<PodLabels>,
+}
+
+impl FilePosition {
+    /// A copy that has `sent` as the times of its unacknowledged lines.
+    pub(crate) fn with_sent(&self, sent: Vec<TimedRange>) -> Self {
+        Self { sent, path: self.path.clone(), pod: self.pod.clone(), ..*self }
+    }
+}
+
+/// The facts about the log of a container that its path does not have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PodLabels {
+    /// Empty if the API server has not described the pod.
+    pub(crate) labels: BTreeMap<String, String>,
+    /// True if its lines are left out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_excluded: bool,
 }
 
 /// Lines of a file that were read together. A line at `start + n` has the time `time + n`.

@@ -27,7 +27,7 @@ struct Header {
 }
 
 pub(super) struct StateFile {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     pub(super) agent_id: Option<String>,
     /// `None` after a failed write, until a rewrite succeeds.
     file: Option<File>,

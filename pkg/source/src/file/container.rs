@@ -8,15 +8,16 @@ use serde::Deserialize;
 use tailwater_model::Timestamp;
 
 use crate::Stream;
+use crate::checkpoint::FilePosition;
 use crate::context::Context;
 use crate::timed::{parse_time, split_time};
 
 /// The parts of `NAMESPACE_POD_UID/CONTAINER/N.log`.
 pub(super) struct PodFile {
-    namespace: String,
+    pub(super) namespace: String,
     pod: String,
-    uid: String,
-    container: String,
+    pub(super) uid: String,
+    pub(super) container: String,
     restart: String,
 }
 
@@ -26,7 +27,7 @@ impl PodFile {
         Self::parse(path).or_else(|| Self::parse(&path.read_link().ok()?))
     }
 
-    fn parse(path: &Path) -> Option<Self> {
+    pub(super) fn parse(path: &Path) -> Option<Self> {
         let mut parts = path.to_str()?.rsplit('/');
         let restart = parts.next()?.split_once(".log")?.0.parse::<u64>().ok()?.to_string();
         let container = parts.next()?.to_owned();
@@ -57,22 +58,29 @@ impl PodFile {
         name
     }
 
-    pub(super) fn stream(&self, context: &Context, filename: &str, output: &str) -> Arc<Stream> {
+    pub(super) fn stream(&self, context: &Context, position: &FilePosition, output: &str) -> Arc<Stream> {
         let job = format!("{}/{}", self.namespace, self.container);
         let node = std::env::var("NODE_NAME").unwrap_or_default();
-        let mut labels = vec![
-            ("service_name", self.app()),
-            ("app", self.app()),
-            ("job", &job),
+        let mut labels = vec![("service_name", self.app()), ("app", self.app())];
+        if let Some(pod) = &position.pod {
+            labels.extend(pod.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+            // The reader's own host changes with each pod of an agent.
+            labels.push(("host", node.trim()));
+        }
+        labels.extend([
+            ("job", job.as_str()),
             ("namespace", &self.namespace),
             ("container", &self.container),
-            ("node_name", &node),
+            ("node_name", node.trim()),
             ("stream", output),
-        ];
+        ]);
 
         let mut metadata = vec![("pod_uid", self.uid.as_str()), ("restart", &self.restart)];
         let per_pod = if context.options.kubernetes.pod_as_metadata { &mut metadata } else { &mut labels };
-        per_pod.extend([("pod", self.pod.as_str()), ("filename", filename)]);
+        per_pod.push(("pod", &self.pod));
+        if position.pod.is_none() {
+            per_pod.push(("filename", &position.path));
+        }
         context.stream(&self.name(), &labels, &metadata)
     }
 }

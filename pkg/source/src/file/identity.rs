@@ -67,6 +67,14 @@ impl Inode {
 }
 
 impl FilePosition {
+    /// The position before the first line of a text with this beginning.
+    #[cfg(feature = "kubernetes")]
+    pub(super) fn at_start(inode: Inode, head: &[u8]) -> Self {
+        let mut position = Self { inode, mark: xxh3_64(&[]), ..Self::default() };
+        position.set_head(head);
+        position
+    }
+
     /// The earliest time that the file system may give a write after the file was found.
     pub(super) fn known_since(&self) -> Timestamp {
         Timestamp(self.found).saturating_sub(CLOCK_SLACK)

@@ -11,6 +11,8 @@ pub(crate) mod compressed;
 pub(crate) mod container;
 mod folders;
 pub(crate) mod identity;
+#[cfg(feature = "kubernetes")]
+pub(crate) mod kubelet;
 pub(crate) mod listing;
 mod missed;
 mod names;
@@ -18,6 +20,7 @@ mod overlap;
 mod packed;
 mod packed_reader;
 mod pattern;
+mod problems;
 mod reader;
 mod rotation;
 mod scan;
@@ -28,8 +31,6 @@ mod tracked;
 mod zeros;
 
 use std::collections::{HashMap, HashSet};
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +44,7 @@ use self::identity::Version;
 use self::overlap::Selection;
 use self::packed::PackedFiles;
 pub(crate) use self::pattern::Pattern;
+use self::problems::Problems;
 use self::reader::Shared;
 use self::scan::Candidate;
 pub use self::service::service_name;
@@ -52,7 +54,7 @@ use crate::checkpoint::{FilePosition, Inode, Position};
 use crate::context::Context;
 use crate::{NoticeKind, Progress, Sink};
 
-const KEY_PREFIX: &str = "file#";
+pub(crate) const KEY_PREFIX: &str = "file#";
 /// All files are looked at on the same ticks, so that the thread wakes rarely.
 const TICK: Duration = Duration::from_millis(50);
 const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(100);
@@ -81,8 +83,7 @@ pub(crate) struct Files {
     undecided: Vec<Candidate>,
     /// The files that the last listing has found more than once.
     overlaps: HashMap<Inode, Vec<Selection>>,
-    /// Paths whose problem has been reported, with the last time it occurred.
-    reported: HashMap<PathBuf, Instant>,
+    problems: Problems,
     shared: Shared,
     scans: u64,
     /// The start of the scan, and a nanosecond more for each file that it has found.
@@ -118,7 +119,7 @@ impl Files {
             skipped: HashMap::new(),
             undecided: Vec::new(),
             overlaps: HashMap::new(),
-            reported: HashMap::new(),
+            problems: Problems::default(),
             shared: Shared::new(),
             scans: 0,
             next_found: 0,
@@ -170,9 +171,7 @@ impl Files {
             if self.has_replaced() || (follows && (is_last || now >= next_scan)) {
                 self.update_targets();
                 self.scan();
-                // A huge tree must leave time for reading.
-                let interval = (now.elapsed() * SCAN_SHARE).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
-                next_scan = now + interval.max(now.elapsed() * 4);
+                next_scan = now + scan_interval(now.elapsed());
             }
 
             if is_last {
@@ -282,43 +281,13 @@ impl Files {
         }
 
         for (path, error) in errors {
-            self.report_error(path, &error);
+            self.problems.report(&self.sink, path, &error);
         }
         !has_room || !behind.is_empty()
     }
-
-    /// Reports a problem once, for as long as it lasts.
-    fn report_error(&mut self, path: PathBuf, error: &io::Error) {
-        if error.kind() == io::ErrorKind::NotFound || self.reported.insert(path.clone(), Instant::now()).is_some() {
-            return;
-        }
-
-        let text = match error.kind() {
-            io::ErrorKind::PermissionDenied => format!("cannot be read: no permission. {}", permission_advice(&path)),
-            _ => format!("cannot be read: {error}"),
-        };
-        self.sink.notify(NoticeKind::Error, &path.into_os_string().to_string_lossy(), text);
-    }
 }
 
-/// Names the group or user that may read a path, or the folder that hides it.
-fn permission_advice(path: &Path) -> String {
-    const GROUP_MAY_READ: u32 = 0o040;
-
-    let name = |table: &str, id: u32| {
-        let table = std::fs::read_to_string(table).unwrap_or_default();
-        let id = id.to_string();
-        let row = table.lines().find(|row| row.split(':').nth(2) == Some(&id));
-        row.and_then(|row| row.split(':').next()).unwrap_or(&id).to_owned()
-    };
-
-    match path.ancestors().find_map(|path| Some((path, path.metadata().ok()?))) {
-        Some((_, metadata)) if metadata.mode() & GROUP_MAY_READ != 0 && metadata.gid() != 0 => {
-            format!("Join its group: sudo usermod -aG {} $USER, then log in again", name("/etc/group", metadata.gid()))
-        }
-        Some((path, metadata)) => {
-            format!("Only the user {} may read {}", name("/etc/passwd", metadata.uid()), path.display())
-        }
-        None => String::new(),
-    }
+/// The time from the start of one scan to the next. A huge tree must leave time for reading.
+fn scan_interval(scan_time: Duration) -> Duration {
+    (scan_time * SCAN_SHARE).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL).max(scan_time * 4)
 }

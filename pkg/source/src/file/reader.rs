@@ -113,7 +113,7 @@ impl FileReader {
         let pod = records.as_ref().and_then(|_| PodFile::of(path));
         let service = service_by(position.naming, path);
         let stream = |output: &&str| match &pod {
-            Some(pod) => pod.stream(context, &position.path, output),
+            Some(pod) => pod.stream(context, position, output),
             None => context.stream(
                 name,
                 &[("service_name", &service), ("job", "files"), ("filename", &position.path), ("stream", output)],
@@ -333,6 +333,12 @@ impl FileReader {
         self.complete_offset() < self.offset
     }
 
+    /// Returns true if lines or pieces wait for the rest of their entry.
+    pub(super) fn holds_lines(&self) -> bool {
+        let mut pieces = self.records.iter().flat_map(|records| &records.pieces);
+        self.assembler.held_lines() > 0 || pieces.any(|(pieces, _)| pieces.time.is_some())
+    }
+
     /// Completes the last line, although it has no newline.
     pub(super) fn finish(&mut self, shared: &mut Shared) {
         // The rest of the line may still come, and then has the same number.
@@ -343,6 +349,25 @@ impl FileReader {
         self.lines.seek(&self.head, self.offset);
         self.complete_records();
         self.assembler.release_all();
+    }
+
+    /// Continues the entries that the file before this one has left unfinished. They hold the
+    /// position at the start of this file until they are complete.
+    #[cfg(feature = "kubernetes")]
+    pub(super) fn take_over(&mut self, previous: &mut Self, shared: &mut Shared) {
+        previous.lines.end();
+        previous.push_lines(shared);
+        previous.lines.seek(&previous.head, previous.offset);
+
+        let mark = TimedRange { start: 0, end: 0, time: 0, ends_entry: false, is_after_pause: false };
+        self.assembler.take_over(&mut previous.assembler, mark);
+        std::mem::swap(&mut self.records, &mut previous.records);
+        if let Some(Records { pieces, latest: (_, first_with_latest_time), .. }) = &mut self.records {
+            *first_with_latest_time = 0;
+            for (_, start) in pieces {
+                *start = 0;
+            }
+        }
     }
 
     /// The offset before which all lines are in complete entries.

@@ -29,8 +29,6 @@ use crate::{NoticeKind, Start};
 const MANY_FILES: usize = 1000;
 /// Closed files that no pattern selects are searched for at every so many scans.
 const SEARCH_EVERY: u64 = 100;
-/// A problem that has not occurred for this time is reported again.
-const PROBLEM_LIFE: Duration = Duration::from_secs(30);
 /// A scan waits this long for a rotation to end, but not for ever in a busy folder.
 const SETTLE_TIME: Duration = Duration::from_millis(12);
 const MAX_ATTEMPTS: u32 = 10;
@@ -51,7 +49,7 @@ pub(super) struct Candidate {
 }
 
 /// Tells the user if a pattern selects no files at the start, or surprisingly many.
-fn report_first_listing(pattern: &Pattern, context: &Context, files: usize) {
+pub(super) fn report_first_listing(pattern: &Pattern, context: &Context, files: usize) {
     let notify = |kind, text: &str| context.sink.notify(kind, &context.name, text);
 
     if pattern.is_only_a_folder() {
@@ -72,7 +70,7 @@ fn report_first_listing(pattern: &Pattern, context: &Context, files: usize) {
 impl Files {
     pub(super) fn scan(&mut self) {
         self.tracked.retain(|file| file.status != Status::Forgotten);
-        self.reported.retain(|_, at| at.elapsed() < PROBLEM_LIFE);
+        self.problems.forget_ended();
         let mut attempt = 1;
         while !self.try_scan(attempt) {
             Handle::current().block_on(async { tokio::time::sleep(SETTLE_TIME).await });
@@ -205,7 +203,7 @@ impl Files {
         }
 
         for (path, error) in errors {
-            self.report_error(path, &error);
+            self.problems.report(&self.sink, path, &error);
         }
 
         // Reading our own output would never end.
@@ -347,7 +345,7 @@ impl Files {
                     self.tracked.push(file);
                 }
                 Ok(None) => {}
-                Err(error) => self.report_error(candidate.path, &error),
+                Err(error) => self.problems.report(&self.sink, candidate.path, &error),
             }
         }
     }

@@ -22,9 +22,9 @@ use crate::scrape::FileGauges;
 use crate::{NoticeKind, Progress, Start, Stream, lines};
 
 /// Silence after which the last line of a rotated or deleted file is complete.
-const QUIET: Duration = Duration::from_secs(5);
+pub(super) const QUIET: Duration = Duration::from_secs(5);
 /// Silence after which the writer is taken to have left a rotated file.
-const ROTATED_LIFE: Duration = Duration::from_secs(60);
+pub(super) const ROTATED_LIFE: Duration = Duration::from_secs(60);
 /// Time between two looks at a file whose writes the kernel reports.
 const HINTED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Lines of a file that began before `--since` and has changed after it.
@@ -43,9 +43,9 @@ pub(super) enum Status {
 
 pub(super) struct Tracked {
     pub(super) context: Arc<Context>,
-    key: Arc<str>,
+    pub(super) key: Arc<str>,
     pub(super) name: String,
-    is_named: bool,
+    pub(super) is_named: bool,
     /// The figures that the metrics of a job show.
     gauges: Option<Arc<FileGauges>>,
     /// The streams of the further targets that get its lines.
@@ -57,6 +57,10 @@ pub(super) struct Tracked {
     /// The last known path.
     pub(super) location: PathBuf,
     pub(super) position: FilePosition,
+    /// The position in the file before this one. It is saved while lines of that file are held.
+    pub(super) earlier: Option<FilePosition>,
+    /// True if the next file of the log takes over the unfinished entries.
+    pub(super) is_continued: bool,
     pub(super) status: Status,
     pub(super) absence: Option<Absence>,
     pub(super) reader: Option<FileReader>,
@@ -125,6 +129,8 @@ impl Tracked {
             family: without_rotation(&location).into(),
             location,
             position,
+            earlier: None,
+            is_continued: false,
             status: Status::Listed,
             absence: None,
             reader: None,
@@ -175,6 +181,23 @@ impl Tracked {
         Ok(())
     }
 
+    /// Moves on to the next file of a log that has one position for all its files.
+    #[cfg(feature = "kubernetes")]
+    pub(super) fn continue_with(&mut self, reader: FileReader, position: FilePosition) {
+        let previous = std::mem::replace(&mut self.position, position);
+        if previous.offset > 0 || self.earlier.is_none() {
+            self.earlier = Some(previous);
+        }
+
+        self.reader = Some(reader);
+        self.status = Status::Listed;
+        self.version = None;
+        self.backlog_end = 0;
+        self.is_still_written = false;
+        self.changed_at = Instant::now();
+        self.next_look = self.changed_at;
+    }
+
     /// Makes a look due if the kernel has reported a write.
     pub(super) fn take_hint(&mut self, changes: &Changes, now: Instant) {
         if let Some(FileReader { watch: Some(Some(watch)), .. }) = &self.reader
@@ -192,13 +215,20 @@ impl Tracked {
 
         let metadata = reader.file.metadata()?;
         let version = identity::version(&metadata);
-        if self.version == Some(version) && !reader.zeros.may_be_filled(&reader.file, reader.offset, version) {
-            reader.assembler.release_due();
-        } else {
+        if self.version != Some(version) || reader.zeros.may_be_filled(&reader.file, reader.offset, version) {
             self.read_change(shared, &metadata, now)?;
+        } else if !self.is_continued {
+            reader.assembler.release_due();
         }
 
-        if !matches!(self.status, Status::Replaced | Status::Forgotten) {
+        if matches!(self.status, Status::Replaced | Status::Forgotten) {
+            return Ok(());
+        }
+
+        if self.is_continued {
+            self.next_look = now;
+            self.send_entries();
+        } else {
             self.finish_look(shared, &metadata, now);
         }
         Ok(())
@@ -312,7 +342,13 @@ impl Tracked {
         chunk.repeat_for(&self.other_streams);
         let is_backlog = self.backlog_end > 0 && reader.offset <= self.backlog_end;
         chunk.backlog_until = is_backlog.then_some(Timestamp::MAX);
-        let position = FilePosition { sent, path: self.position.path.clone(), ..self.position };
+        if self.position.offset > 0 || !reader.holds_lines() {
+            self.earlier = None;
+        }
+        let position = match &self.earlier {
+            Some(earlier) => earlier.with_sent(Vec::new()),
+            None => self.position.with_sent(sent),
+        };
         chunk.progress = Progress::to(&self.key, Position::File(position));
         self.context.sink.send(chunk);
     }

@@ -6,29 +6,28 @@ mod api;
 mod container;
 mod discovery;
 mod last_lines;
+mod node;
 mod objects;
+mod pod_watch;
 mod selection;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-use tailwater_model::Backoff;
 use tailwater_model::format::format_count;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
 
 pub use self::api::{Api, Connection, path};
 use self::container::{ContainerReader, Handover};
 pub use self::discovery::{PodDiscovery, discover_pods};
+pub(crate) use self::node::{NodePod, NodePods};
 use self::objects::Pod;
 pub use self::objects::selector_text;
+use self::pod_watch::{Change, PodWatch};
 pub(crate) use self::selection::Selection;
-use crate::context::{BACKOFF, Context, SourceError};
-use crate::http::{JsonLines, parse, target};
+use crate::context::{Context, SourceError};
 use crate::sink::Claim;
 use crate::timed::{Origin, forget_missing};
 use crate::{NoticeKind, Options};
@@ -43,20 +42,6 @@ const MAX_IDLE_HANDOVERS: usize = 256;
 const GONE: u16 = 410;
 /// The beginning of the names of the containers of taps.
 pub const FORWARDER_PREFIX: &str = "logtap-forwarder-";
-
-#[derive(Deserialize)]
-struct WatchEvent {
-    #[serde(rename = "type")]
-    kind: String,
-    object: Box<RawValue>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    code: u16,
-    message: String,
-}
 
 /// A selected pod. Dropping it tells its readers that it is deleted.
 struct Known {
@@ -74,8 +59,7 @@ struct Supervisor {
     handovers: HashMap<String, Handover>,
     readers: JoinSet<()>,
     has_listed: bool,
-    may_watch: bool,
-    backoff: Backoff,
+    watch: PodWatch,
 }
 
 /// The names of the selected services and pods. `None` if they cannot be known.
@@ -98,7 +82,7 @@ pub(crate) async fn run(context: Arc<Context>, selection: Selection) {
     let mut supervisor = Supervisor::new(&context, selection);
 
     while let Some(Err(failure)) = context.sink.until_stopped(Box::pin(supervisor.follow())).await {
-        if !context.retry(&context.name, failure, &mut supervisor.backoff).await {
+        if !context.retry(&context.name, failure, &mut supervisor.watch.backoff).await {
             break;
         }
     }
@@ -109,14 +93,13 @@ impl Supervisor {
     fn new(context: &Arc<Context>, selection: Selection) -> Self {
         Self {
             context: Arc::clone(context),
+            watch: PodWatch::new(selection.field_selector()),
             selection,
             api: None,
             pods: HashMap::new(),
             handovers: HashMap::new(),
             readers: JoinSet::new(),
             has_listed: false,
-            may_watch: true,
-            backoff: BACKOFF,
         }
     }
 
@@ -126,50 +109,37 @@ impl Supervisor {
             Some(api) => Arc::clone(api),
             None => Arc::clone(self.api.insert(Arc::new(Api::connect(&self.context.options.kubernetes).await?))),
         };
-        let selector = self.selection.label_selector(&api).await?;
+        self.watch.restart(self.selection.label_selector(&api).await?);
 
         loop {
-            let failure = match self.compare_list(&api, &selector).await {
-                Ok(_) if !self.context.options.follow => return Ok(()),
-                Ok(_) if !self.may_watch => {
-                    sleep(LIST_INTERVAL).await;
-                    continue;
+            match self.watch.next(&api, &self.context).await? {
+                Change::Listed(pods) => self.compare_list(&api, pods).await?,
+                Change::Updated(pod) => self.apply(&api, *pod).await?,
+                Change::Deleted(pod) => {
+                    let uid = pod.metadata.uid.clone();
+                    self.apply(&api, *pod).await?;
+                    self.pods.remove(&uid);
                 }
-                Ok(version) => match self.watch(&api, &selector, version).await {
-                    Err(SourceError { status: Some(403 | 405), text, .. }) => {
-                        let text = format!("listing the pods every 5 s, without the right to watch them: {text}");
-                        self.context.sink.notify(NoticeKind::Warning, &self.context.name, text);
-                        self.may_watch = false;
-                        continue;
-                    }
-                    Err(failure) => failure,
-                },
-                Err(failure) => failure,
-            };
-
-            if failure.status != Some(GONE) {
-                return Err(failure);
             }
 
-            // The version is too old. Only a new list shows the deletions since.
-            sleep(self.backoff.next_delay()).await;
+            if !self.context.options.follow {
+                return Ok(());
+            }
         }
     }
 
-    /// Returns the version of the list.
-    async fn compare_list(&mut self, api: &Arc<Api>, selector: &str) -> Result<String, SourceError> {
-        let list = api.list_pods(selector, &self.selection.field_selector()).await?;
-        let uids: HashSet<_> = list.items.iter().map(|pod| pod.metadata.uid.as_str()).collect();
+    async fn compare_list(&mut self, api: &Arc<Api>, pods: Vec<Pod>) -> Result<(), SourceError> {
+        let uids: HashSet<_> = pods.iter().map(|pod| pod.metadata.uid.as_str()).collect();
         self.pods.retain(|uid, _| uids.contains(uid.as_str()));
 
         if !self.has_listed {
             forget_missing(&self.context, |id| uids.contains(id.split('/').next().unwrap_or(id)));
             if self.context.options.kubernetes.only_new {
-                self.pods.extend(old_pods(&list.items).map(|pod| (pod.metadata.uid.clone(), None)));
+                self.pods.extend(old_pods(&pods).map(|pod| (pod.metadata.uid.clone(), None)));
             }
         }
 
-        for pod in list.items {
+        for pod in pods {
             self.apply(api, pod).await?;
         }
 
@@ -177,7 +147,7 @@ impl Supervisor {
             self.has_listed = true;
             self.announce(&api.namespace);
         }
-        Ok(list.metadata.resource_version)
+        Ok(())
     }
 
     /// Tells the user what the first list has found.
@@ -192,54 +162,6 @@ impl Supervisor {
             _ => (NoticeKind::Started, format!("reading {} in {place}", format_count(pods as u64, "pod"))),
         };
         self.context.sink.notify(kind, &self.context.name, text);
-    }
-
-    /// Watches from `version` on, over any number of connections.
-    async fn watch(
-        &mut self,
-        api: &Arc<Api>,
-        selector: &str,
-        mut version: String,
-    ) -> Result<std::convert::Infallible, SourceError> {
-        loop {
-            let parameters = [
-                ("watch", "true"),
-                ("allowWatchBookmarks", "true"),
-                ("labelSelector", selector),
-                ("fieldSelector", &self.selection.field_selector()),
-                ("resourceVersion", &version),
-                ("timeoutSeconds", &WATCH_TIME.as_secs().to_string()),
-            ];
-
-            let body =
-                api.get(&target(&path("", &api.namespace, "pods"), &parameters), "watch pods", &api.namespace).await?;
-            let mut events = JsonLines::new(body);
-            let opened = Instant::now();
-
-            while let Ok(Ok(Some(WatchEvent { kind, object }))) =
-                timeout(WATCH_TIME + WATCH_MARGIN, events.next()).await
-            {
-                if kind == "ERROR" {
-                    let Status { code, message } = parse(object.get().as_bytes())?;
-                    return Err(SourceError::temporary(format!("the watch has failed: {message}")).with_status(code));
-                }
-
-                let pod: Pod = parse(object.get().as_bytes())?;
-                let uid = pod.metadata.uid.clone();
-                version.clone_from(&pod.metadata.resource_version);
-                self.backoff.reset();
-                if kind != "BOOKMARK" {
-                    self.apply(api, pod).await?;
-                }
-                if kind == "DELETED" {
-                    self.pods.remove(&uid);
-                }
-            }
-
-            if opened.elapsed() < LIST_INTERVAL {
-                sleep(self.backoff.next_delay()).await;
-            }
-        }
     }
 
     /// Passes the state of a pod to its readers, and starts those that it lacks.
@@ -263,10 +185,7 @@ impl Supervisor {
 
         let Some(Some(known)) = self.pods.get_mut(uid) else { return Ok(()) };
         known.pod.send_replace(Arc::clone(&pod));
-        let init = spec
-            .init_containers
-            .iter()
-            .filter(|init| !options.no_init || init.restart_policy.as_deref() == Some("Always"));
+        let init = spec.init_containers.iter().filter(|init| !options.no_init || init.is_sidecar());
 
         let origin = if self.has_listed { Origin::New } else { Origin::Existing };
         for container in init.chain(&spec.containers).chain(&spec.ephemeral_containers) {

@@ -32,6 +32,11 @@ pub(super) struct Metadata {
 struct Annotations {
     #[serde(rename = "resource.opentelemetry.io/service.name")]
     service_name: String,
+    #[serde(rename = "tailwater/exclude")]
+    exclude: String,
+    /// The UID that a static pod has on its node.
+    #[serde(rename = "kubernetes.io/config.mirror")]
+    mirrored_uid: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -74,8 +79,14 @@ pub(super) struct PodSpec {
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Container {
     pub(super) name: String,
-    /// `Always` makes an init container a sidecar.
-    pub(super) restart_policy: Option<String>,
+    restart_policy: Option<String>,
+}
+
+impl Container {
+    /// Returns true if an init container runs beside the others.
+    pub(super) fn is_sidecar(&self) -> bool {
+        self.restart_policy.as_deref() == Some("Always")
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -157,6 +168,17 @@ impl Pod {
 
     pub(super) fn service_name(&self) -> &str {
         first_of(&[&self.metadata.annotations.service_name, self.app()])
+    }
+
+    /// Returns true if its owner wants no agent of a node to read it.
+    pub(super) fn is_excluded(&self) -> bool {
+        self.metadata.annotations.exclude.trim().eq_ignore_ascii_case("true")
+    }
+
+    /// The name of the folder in which the kubelet keeps its logs.
+    pub(super) fn log_folder(&self) -> String {
+        let Metadata { namespace, name, uid, annotations, .. } = &self.metadata;
+        format!("{namespace}_{name}_{}", first_of(&[&annotations.mirrored_uid, uid]))
     }
 
     pub(super) fn status_of(&self, container: &str) -> Option<&ContainerStatus> {

@@ -1,4 +1,5 @@
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::testing::Call::{ListPods, WatchPods};
 use super::testing::{SCRIPT_TIME, Script, Step};

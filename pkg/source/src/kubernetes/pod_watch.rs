@@ -1,0 +1,150 @@
+//! Follows a set of pods by list and watch.
+//!
+//! Invariant: after a failure or a lost version, the next change is a whole list, because only that
+//! shows the deletions in between.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tailwater_model::Backoff;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::api::{Api, path};
+use super::objects::Pod;
+use super::{GONE, LIST_INTERVAL, WATCH_MARGIN, WATCH_TIME};
+use crate::NoticeKind;
+use crate::context::{BACKOFF, Context, SourceError};
+use crate::http::{JsonLines, parse, target};
+
+#[derive(Deserialize)]
+struct WatchEvent {
+    #[serde(rename = "type")]
+    kind: String,
+    object: Box<RawValue>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Status {
+    code: u16,
+    message: String,
+}
+
+pub(super) enum Change {
+    /// All pods that exist.
+    Listed(Vec<Pod>),
+    Updated(Box<Pod>),
+    /// The last state of a pod.
+    Deleted(Box<Pod>),
+}
+
+/// An open response of a watch.
+struct Events {
+    lines: JsonLines,
+    opened: Instant,
+}
+
+pub(super) struct PodWatch {
+    labels: String,
+    fields: String,
+    /// The version of the last change. `None` if a list is due.
+    version: Option<String>,
+    events: Option<Events>,
+    may_watch: bool,
+    /// Delays the attempts after a failure. An event resets it.
+    pub(super) backoff: Backoff,
+}
+
+impl PodWatch {
+    pub(super) fn new(fields: String) -> Self {
+        Self { labels: String::new(), fields, version: None, events: None, may_watch: true, backoff: BACKOFF }
+    }
+
+    /// Makes the next change a list of the pods with these labels.
+    pub(super) fn restart(&mut self, labels: String) {
+        self.labels = labels;
+        self.version = None;
+        self.events = None;
+    }
+
+    /// Waits for the next change. [`Self::restart`] must follow a failure or a cancellation.
+    pub(super) async fn next(&mut self, api: &Api, context: &Context) -> Result<Change, SourceError> {
+        loop {
+            let result = match self.version.take() {
+                None => self.list(api).await,
+                Some(_) if !self.may_watch => {
+                    sleep(LIST_INTERVAL).await;
+                    continue;
+                }
+                Some(version) => match self.watch(api, version).await {
+                    Err(SourceError { status: Some(403 | 405), text, .. }) => {
+                        let text = format!("listing the pods every 5 s, without the right to watch them: {text}");
+                        context.sink.notify(NoticeKind::Warning, &context.name, text);
+                        self.may_watch = false;
+                        continue;
+                    }
+                    result => result,
+                },
+            };
+
+            match result {
+                Err(SourceError { status: Some(GONE), .. }) => sleep(self.backoff.next_delay()).await,
+                result => return result,
+            }
+        }
+    }
+
+    async fn list(&mut self, api: &Api) -> Result<Change, SourceError> {
+        let list = api.list_pods(&self.labels, &self.fields).await?;
+        self.version = Some(list.metadata.resource_version);
+        Ok(Change::Listed(list.items))
+    }
+
+    /// Waits for the first change after `version`, over any number of connections.
+    async fn watch(&mut self, api: &Api, mut version: String) -> Result<Change, SourceError> {
+        loop {
+            let mut events = match self.events.take() {
+                Some(events) => events,
+                None => {
+                    let target = self.target(&api.namespace, &version);
+                    let body = api.get(&target, "watch pods", &api.namespace).await?;
+                    Events { lines: JsonLines::new(body), opened: Instant::now() }
+                }
+            };
+
+            let Ok(Ok(Some(WatchEvent { kind, object }))) =
+                timeout(WATCH_TIME + WATCH_MARGIN, events.lines.next()).await
+            else {
+                if events.opened.elapsed() < LIST_INTERVAL {
+                    sleep(self.backoff.next_delay()).await;
+                }
+                continue;
+            };
+            if kind == "ERROR" {
+                let Status { code, message } = parse(object.get().as_bytes())?;
+                return Err(SourceError::temporary(format!("the watch has failed: {message}")).with_status(code));
+            }
+
+            let pod: Box<Pod> = parse(object.get().as_bytes())?;
+            version.clone_from(&pod.metadata.resource_version);
+            self.events = Some(events);
+            self.backoff.reset();
+            if kind != "BOOKMARK" {
+                self.version = Some(version);
+                return Ok(if kind == "DELETED" { Change::Deleted(pod) } else { Change::Updated(pod) });
+            }
+        }
+    }
+
+    fn target(&self, namespace: &str, version: &str) -> String {
+        let parameters = [
+            ("watch", "true"),
+            ("allowWatchBookmarks", "true"),
+            ("labelSelector", &self.labels),
+            ("fieldSelector", &self.fields),
+            ("resourceVersion", version),
+            ("timeoutSeconds", &WATCH_TIME.as_secs().to_string()),
+        ];
+
+        target(&path("", namespace, "pods"), &parameters)
+    }
+}
