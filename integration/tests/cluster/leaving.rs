@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tailwater_integration::cluster::{Cluster, Settings};
 use tailwater_integration::cluster_load::{ClusterLoad, ClusterLoadOptions};
+use tailwater_integration::read::metric;
 use tailwater_integration::{Batch, ResumingTail, eventually, seeds};
 
 use crate::{LOAD, S3_SERVER, assert_exact, finish, note, shared, wait_for_acknowledged, wait_until_complete};
@@ -89,4 +90,44 @@ async fn notices_name_dead_member_but_not_leaving_one() {
         let members: Vec<_> = kept.notices.iter().map(|(_, notice)| &notice["member"]).collect();
         assert_eq!(members, ["i1"], "{:?}", kept.notices);
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn last_leaving_ingester_acknowledges_flushed_pushes() {
+    let settings = Settings::new()
+        .set("common", "replication_factor: 2")
+        .set("ingester", "replication_timeout: 10m")
+        .set("ingester", "wal: {flush_on_shutdown: true}");
+    let mut cluster = Cluster::start(S3_SERVER, settings, 2, 1).await;
+    let watch = ResumingTail::open(cluster.directory(), &["q0"], "a", LOAD).await;
+    let ingester = cluster.tenant("i0", "a");
+    let querier = cluster.tenant("q0", "a");
+    ingester.push_ok(&Batch::one(LOAD, "replicated")).await;
+    watch.until("a first token", |kept| kept.token.is_some()).await;
+    cluster.terminate("i1").await;
+
+    let direct = Batch::one(LOAD, "direct");
+    let forwarded = Batch::one(LOAD, "forwarded");
+    let leave = async {
+        let waiting = async || metric(&ingester, "tailwater_replication_waiting_pushes").await == Some(2.0);
+        eventually("two pushes that wait for a replica", waiting).await;
+        let (status, log) = cluster.terminate("i0").await;
+        assert_eq!(status.code(), Some(0), "{log}");
+    };
+    tokio::join!(ingester.push_ok(&direct), querier.push_ok(&forwarded), leave);
+
+    // The owner stays away, and the replica that returns ends before the two pushes.
+    cluster.run("i1").await;
+    cluster.converge().await;
+    let expected = ["direct", "forwarded", "replicated"];
+    for node in ["q0", "i1"] {
+        let mut lines: Vec<_> = cluster.tenant(node, "a").lines(LOAD).await.into_iter().map(|line| line.line).collect();
+        lines.sort();
+        assert_eq!(lines, expected, "{node}");
+    }
+
+    watch.until("all lines", |kept| kept.lines.len() >= expected.len()).await;
+    let mut lines: Vec<_> = watch.stop().await.lines.into_iter().map(|line| line.line).collect();
+    lines.sort();
+    assert_eq!(lines, expected);
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * A push succeeds only once its batch is readable, as durable as configured, and in as many
-//!   replicas as required.
+//!   replicas as required. During a shutdown, it may be in the store instead of the replicas.
 //! * A push that too few replicas confirm in time returns an error, but its batch stays in the log.
 //! * Any other failed push has changed nothing. Its charges to rate limits are refunded, and the
 //!   state of its streams is restored. A retry is therefore accepted entirely.

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * A batch that enough replicas had at any time stays acknowledged.
+//! * During a shutdown, blocks in the store stand in for the replicas.
 //! * Each waiting push receives one result: the acknowledgement, or a timeout. A timeout removes
 //!   nothing from the log.
 //! * At most [`MAX_WAITING`] wait. Further pushes are rejected before anything is stored.
@@ -15,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use tailwater_model::Seq;
 use tailwater_wire::peer::ReplicaState;
@@ -58,7 +59,7 @@ pub(crate) struct Quorum {
 
 #[derive(Debug, Default)]
 struct QuorumState {
-    /// Last batch that enough replicas have, together with all earlier ones.
+    /// Last batch that enough replicas or the store have, together with all earlier ones.
     acknowledged_through: Seq,
     replicas: Vec<ReplicaState>,
     last_id: u64,
@@ -108,7 +109,18 @@ impl Quorum {
                 state.acknowledged_through
             }
         };
-        let still_waiting = state.waiting.split_off(&(acknowledged_through.next(), 0));
+        self.notify_through(state, acknowledged_through);
+    }
+
+    /// Acknowledges the batches up to `through` without replicas, because the store has them.
+    pub(crate) fn set_stored(&self, through: Seq) {
+        let mut state = self.state.lock();
+        state.acknowledged_through = state.acknowledged_through.max(through);
+        self.notify_through(state, through);
+    }
+
+    fn notify_through(&self, mut state: MutexGuard<'_, QuorumState>, through: Seq) {
+        let still_waiting = state.waiting.split_off(&(through.next(), 0));
         let acknowledged = std::mem::replace(&mut state.waiting, still_waiting);
         drop(state);
         self.waiting.fetch_sub(acknowledged.len(), Ordering::Relaxed);

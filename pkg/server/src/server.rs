@@ -305,7 +305,7 @@ impl Server {
             // The flush runs beside the drain, which a slow client can extend to the deadline.
             let flush = flush_deadline(&app, deadline).map(|until| {
                 let app = Arc::clone(&app);
-                (until, tokio::spawn(async move { app.storage.flush_until(until).await }))
+                (until, tokio::spawn(async move { flush_for_shutdown(&app, until).await }))
             });
             // `/ready` must keep responding during the drain, so that load balancers see the
             // shutdown.
@@ -335,7 +335,7 @@ impl Server {
             && flush.await.unwrap_or(false)
         {
             // Pushes that were in progress may have added lines.
-            app.storage.flush_until(until).await;
+            flush_for_shutdown(&app, until).await;
         }
 
         if let Some(roster) = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref()) {
@@ -379,6 +379,22 @@ fn flush_deadline(app: &App, deadline: Instant) -> Option<Instant> {
         // No other process has the lines, so the flush is not cut short.
         None => Instant::now() + FLUSH_TIMEOUT,
     })
+}
+
+/// Flushes, and acknowledges the pushes that still wait for replicas. Returns true if the flush has
+/// succeeded.
+async fn flush_for_shutdown(app: &App, until: Instant) -> bool {
+    if !app.storage.flush_until(until).await {
+        return false;
+    }
+
+    // Blocks in a folder would be lost together with the log.
+    if !app.config.is_storage_local()
+        && let Some(ingester) = app.storage.flushing_ingester()
+    {
+        let _timeout = tokio::time::timeout_at(until, ingester.acknowledge_by_flushes()).await;
+    }
+    true
 }
 
 struct GrpcListeners {

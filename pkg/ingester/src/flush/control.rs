@@ -1,6 +1,7 @@
 //! Methods of [`Ingester`] that start, use and stop its flusher.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailwater_model::Timestamp;
 use tailwater_store::Error;
@@ -8,6 +9,9 @@ use tailwater_store::catalog::Catalog;
 
 use super::{FlushFailure, Flusher, FlusherConfig};
 use crate::Ingester;
+
+/// Time for a waiting push to become durable, so that the next flush includes it.
+const DURABILITY_PAUSE: Duration = Duration::from_millis(10);
 
 impl Ingester {
     /// Starts the flusher. Does nothing if the ingester has no write-ahead log.
@@ -31,6 +35,18 @@ impl Ingester {
         match self.flusher.get() {
             Some(flusher) => flusher.flush().await,
             None => Err(Arc::new(Error::Config { reason: "lines are not put into blocks here".into() })),
+        }
+    }
+
+    /// Flushes and acknowledges the pushes that wait for replicas, until none waits or a flush
+    /// fails. Must be called after [`Ingester::close`], and only if all members share the store.
+    ///
+    /// Members that shut down together leave each other without replicas. A refused push would be
+    /// sent again to another member, and tails would deliver its lines from both logs.
+    pub async fn acknowledge_by_flushes(&self) {
+        while self.quorum.waiting() > 0 && self.flush().await.is_ok() {
+            self.quorum.set_stored(self.log.listed_through());
+            tokio::time::sleep(DURABILITY_PAUSE).await;
         }
     }
 
