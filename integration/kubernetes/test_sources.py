@@ -361,8 +361,13 @@ class Lines(Case):
     def test_container_that_never_ran_is_no_gap(self) -> None:
         no_image = {"name": "app", "image": "absent:test", "imagePullPolicy": "Never"}
         no_secret = container("app", "true") | {"envFrom": [{"secretRef": {"name": "absent"}}]}
+        no_program = container("app", "") | {"command": ["absent"]}
 
         stream = self.follow("k8s:")
+        self.namespace.apply(pod("program", "", containers=[no_program], restartPolicy="Never"))
+        stream.wait_for_notice("StartError")
+        self.assertEqual(stream.notices("container started"), [])
+
         self.namespace.apply(pod("image", "", containers=[no_image]), pod("secret", "", containers=[no_secret]))
         stream.wait_for_notice("cannot start: ErrImageNeverPull")
         stream.wait_for_notice("cannot start: CreateContainerConfigError")

@@ -286,7 +286,8 @@ impl ContainerReader {
             self.input.tail = None;
         }
 
-        let could_not_start = status.state.terminated.as_ref().is_some_and(|end| end.reason == "StartError");
+        let last_end = status.state.terminated.as_ref().or(status.last_state.terminated.as_ref());
+        let could_not_start = has_ended && last_end.is_some_and(|end| end.reason == "StartError");
         if self.announced.is_none() && self.origin == Origin::New && !could_not_start {
             self.input.notify(NoticeKind::Started, "container started");
         }
