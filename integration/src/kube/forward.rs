@@ -1,5 +1,4 @@
-//! The two protocols of `pods/portforward`: channels in a WebSocket, and the SPDY that kubectl
-//! speaks.
+//! The two protocols of `pods/portforward`: channels in a WebSocket, and SPDY without its headers.
 
 use std::collections::HashMap;
 use std::io;
@@ -106,10 +105,7 @@ async fn spdy(connection: TokioIo<Upgraded>, to: Option<SocketAddr>) -> io::Resu
         let Some(id) = data.first_chunk().map(|id| u32::from_be_bytes(*id)).filter(|_| first == CONTROL | 1) else {
             continue;
         };
-        // No headers, as a stored block of the connection's zlib stream.
-        let start: &[u8] = if id == 1 { b"\x78\x01" } else { b"" };
-        let reply = [&data[..4], start, b"\0\x04\0\xfb\xff\0\0\0\0\0\0\0\xff\xff"].concat();
-        frames.send(frame(CONTROL | 2, 0, &reply)).await.map_err(io::Error::other)?;
+        frames.send(frame(CONTROL | 2, 0, &id.to_be_bytes())).await.map_err(io::Error::other)?;
         if id % 4 == 1 {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Connections, routes, rights, discovery and the forms of responses.
+//! Connections, routes, rights and the forms of responses.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -19,9 +19,6 @@ use super::{End, RETRY_AFTER, Refusal, State, forward, logs, objects, pods};
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain";
-
-/// Interval at which an idle stream checks its timeout.
-const TICK: Duration = Duration::from_secs(1);
 
 type Body = UnsyncBoxBody<Bytes, io::Error>;
 
@@ -58,23 +55,7 @@ impl Status {
     }
 
     pub(super) fn object(&self) -> Value {
-        let mut object = json!({
-            "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure",
-            "code": self.0, "message": self.1,
-        });
-        object["reason"] = json!(match self.0 {
-            400 => "BadRequest",
-            403 => "Forbidden",
-            404 => "NotFound",
-            405 => "MethodNotAllowed",
-            406 => "NotAcceptable",
-            409 if self.1.ends_with("exists") => "AlreadyExists",
-            409 => "Conflict",
-            410 => "Expired",
-            422 => "Invalid",
-            _ => return object,
-        });
-        object
+        json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": self.0, "message": self.1})
     }
 }
 
@@ -194,7 +175,7 @@ fn chunks(state: watch::Receiver<State>, steps: Steps) -> Body {
         loop {
             let step = steps(&state.borrow_and_update());
             match step {
-                Step::Wait => drop(tokio::time::timeout(TICK, state.changed()).await),
+                Step::Wait => state.changed().await.ok()?,
                 Step::Send(chunk) => return Some((Ok(Frame::data(chunk.into())), Some((state, steps)))),
                 Step::End(End::Normal, _) => return None,
                 Step::End(End::Cut, line) => {
@@ -208,18 +189,15 @@ fn chunks(state: watch::Receiver<State>, steps: Steps) -> Body {
 }
 
 fn route(state: &mut State, http: &hyper::Request<Value>) -> Result<Reply, Status> {
-    let accept = http.headers().get("accept").and_then(|value| value.to_str().ok()).unwrap_or(JSON);
-    if !accept.contains(JSON) && !accept.contains("*/*") {
-        return Err(Status(406, format!("only {JSON} is accepted")));
+    if http.uri().path() == "/version" {
+        return Ok(Reply::Json(json!({"major": "1", "minor": state.minor_version.to_string()})));
     }
-    let Some(request) = Request::new(http.uri()) else {
-        return Ok(discovery(state, http.uri().path()).map_or(Reply::Text(404, "404 page not found\n"), Reply::Json));
-    };
+    let Some(request) = Request::new(http.uri()) else { return Ok(Reply::Text(404, "404 page not found\n")) };
+
     let verb = match (http.method().as_str(), request.name.as_str()) {
         ("POST", _) => "create",
         ("PUT", _) => "update",
         ("DELETE", _) => "delete",
-        ("PATCH", _) => "patch",
         (_, "") if request.flag("watch") => "watch",
         (_, "") => "list",
         _ => "get",
@@ -232,58 +210,16 @@ fn route(state: &mut State, http: &hyper::Request<Value>) -> Result<Reply, Statu
         (Some(Refusal::Busy), _) => Ok(Reply::Text(429, "Too many requests\n")),
         (Some(Refusal::Expired), _) => Err(Status::expired()),
         (Some(Refusal::Conflict), _) => Err(objects::conflict(&request)),
-        // The documented rights do not include `patch`.
-        _ if verb == "patch"
-            || state.forbidden.iter().any(|one| [right.clone(), format!("{right} {}", request.name)].contains(one)) =>
-        {
+        _ if state.forbidden.iter().any(|one| [right.clone(), format!("{right} {}", request.name)].contains(one)) => {
             Err(request.forbidden(verb))
         }
         (_, "get pods") => pods::get(state, &request).or_else(|_| objects::respond(state, verb, &request, http.body())),
         (_, "list pods") => pods::list(state, &request),
         (_, "watch pods") => pods::watch(state, &request),
         (_, "get pods/log") => logs::get(state, &request),
-        (_, "get pods/portforward" | "create pods/portforward") if !http.headers().contains_key("upgrade") => {
-            Err(Status(400, "Upgrade request required".to_owned()))
-        }
-        (_, "get pods/portforward") if request.param("ports").is_none() => Err(Status(400, "use SPDY".to_owned())),
         (_, "get pods/portforward" | "create pods/portforward") => {
             Ok(Reply::Tunnel(state.forwards.get(&request.name).copied()))
         }
         _ => objects::respond(state, verb, &request, http.body()),
     }
-}
-
-pub(super) fn plural(kind: &str) -> String {
-    format!("{}s", kind.to_lowercase())
-}
-
-fn discovery(state: &State, path: &str) -> Option<Value> {
-    let group = |name| {
-        let version = json!({"groupVersion": format!("{name}/v1"), "version": "v1"});
-        json!({"name": name, "versions": [version], "preferredVersion": version})
-    };
-    let resource = |kind: &&str| {
-        let verbs = ["get", "list", "watch"];
-        json!({
-            "kind": kind, "name": plural(kind), "singularName": kind.to_lowercase(),
-            "namespaced": true, "verbs": verbs,
-        })
-    };
-    let resources = |version, kinds: &[&str]| {
-        let resources: Vec<_> = kinds.iter().map(resource).collect();
-        json!({"kind": "APIResourceList", "groupVersion": version, "resources": resources})
-    };
-    let minor = state.minor_version.to_string();
-    Some(match path.trim_end_matches('/') {
-        "/version" => json!({"major": "1", "minor": minor, "gitVersion": format!("v1.{minor}.0")}),
-        "/api" => json!({"kind": "APIVersions", "versions": ["v1"]}),
-        "/apis" => {
-            json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group("apps"), group("batch"), group("rbac.authorization.k8s.io")]})
-        }
-        "/api/v1" => resources("v1", &["Pod", "Service", "ConfigMap", "ServiceAccount"]),
-        "/apis/apps/v1" => resources("apps/v1", &["DaemonSet", "Deployment", "ReplicaSet", "StatefulSet"]),
-        "/apis/rbac.authorization.k8s.io/v1" => resources("rbac.authorization.k8s.io/v1", &["Role", "RoleBinding"]),
-        "/apis/batch/v1" => resources("batch/v1", &["CronJob", "Job"]),
-        _ => return None,
-    })
 }

@@ -11,18 +11,16 @@ fn texts(list: &Value) -> Vec<&str> {
 }
 
 impl ApiServer {
-    /// Starts a forwarder in a pod. The name of a receiver's service stands for its local port.
+    /// Starts a forwarder in a pod.
     ///
     /// # Panics
     /// If the container has no variables.
     #[must_use]
     pub fn run_forwarder(&self, project: &Project, container: &Value, (namespace, pod): (&str, &str)) -> Process {
         let mut command = project.command(&texts(&container["args"]));
-        let receiver = self.state.borrow().forwards.get("logtap-receiver").map(ToString::to_string);
         for variable in container["env"].as_array().expect("a forwarder has variables") {
-            let value = match (variable["value"].as_str(), &receiver) {
-                (Some(target), Some(local)) if target.starts_with("logtap-receiver") => local,
-                (Some(value), _) => value,
+            let value = match variable["value"].as_str() {
+                Some(value) => value,
                 _ if variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name" => pod,
                 _ => namespace,
             };
@@ -59,7 +57,7 @@ impl ApiServer {
     }
 
     /// Marks a pod that a client has created as running.
-    pub fn set_running(&self, pod: &Value) {
+    fn set_running(&self, pod: &Value) {
         let (mut pod, name) = (pod.clone(), &pod["spec"]["containers"][0]["name"]);
         pod["status"] = json!({"phase": "Running", "containerStatuses": [{"name": name, "state": {"running": {}}}]});
         self.put(pod);

@@ -1,7 +1,7 @@
 //! The log endpoint.
 //!
 //! Invariants:
-//! * A response reads one run and begins in its newest file.
+//! * A response reads one run and begins in its newest file. Each line has its time.
 //! * `sinceTime` is cut to whole seconds and is inclusive. It applies after `tailLines`.
 //! * With `follow` a chunk has whole lines. Without it chunks split lines and characters.
 
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use super::http::{Reply, Request, Status, Step, TEXT};
 use super::pod::{Container, NODE};
-use super::{ContainerKind, End, LogFailure, Pod, State};
+use super::{End, LogFailure, Pod, State};
 
 const CHUNK_BYTES: usize = 2048;
 
@@ -19,60 +19,28 @@ const FOLLOWS_ROTATION: u32 = 29;
 struct Options {
     since_second: i64,
     tail_lines: usize,
-    limit_bytes: usize,
-    timestamps: bool,
 }
 
 impl Options {
     fn new(request: &Request) -> Result<Self, Status> {
-        let invalid = |key| Status(422, format!("PodLogOptions {:?} is invalid: {key}", request.name));
-        let number = |key, minimum| match request.parse::<i64>(key)? {
-            Some(number) if number < minimum => Err(invalid(key)),
-            number => Ok(number),
-        };
-        if request.param("stream").is_some() {
-            return Err(invalid("stream"));
-        }
         Ok(Self {
-            since_second: match (request.parse::<Timestamp>("sinceTime")?, number("sinceSeconds", 1)?) {
-                (Some(_), Some(_)) => return Err(invalid("sinceTime with sinceSeconds")),
-                (Some(time), None) => time.as_second(),
-                (None, Some(seconds)) => Timestamp::now().as_second() - seconds,
-                (None, None) => i64::MIN,
-            },
-            tail_lines: number("tailLines", 0)?.map_or(usize::MAX, |lines| lines as usize),
-            limit_bytes: number("limitBytes", 1)?.map_or(usize::MAX, |bytes| bytes as usize),
-            timestamps: request.flag("timestamps"),
+            since_second: request.parse("sinceTime")?.map_or(i64::MIN, Timestamp::as_second),
+            tail_lines: request.parse("tailLines")?.unwrap_or(usize::MAX),
         })
     }
 
     fn format(&self, pod: &Pod, lines: &[(Timestamp, String)]) -> Vec<String> {
-        let format = |(time, text): &(Timestamp, String)| match (self.timestamps, pod.zone_hours) {
-            (false, _) => text.clone(),
-            (true, 0) => format!("{time:.9} {text}"),
-            (true, hours) => format!("{:.9} {text}", time.display_with_offset(jiff::tz::offset(hours))),
+        let format = |(time, text): &(Timestamp, String)| match pod.zone_hours {
+            0 => format!("{time:.9} {text}"),
+            hours => format!("{:.9} {text}", time.display_with_offset(jiff::tz::offset(hours))),
         };
         lines.iter().filter(|(time, _)| time.as_second() >= self.since_second).map(format).collect()
     }
-
-    /// Joins `lines` and deducts them from `limitBytes`.
-    fn take(&mut self, lines: &[String]) -> Vec<u8> {
-        let mut bytes = lines.concat().into_bytes();
-        bytes.truncate(self.limit_bytes);
-        self.limit_bytes -= bytes.len();
-        bytes
-    }
 }
 
-fn find_container(pod: &Pod, name: Option<&str>) -> Result<usize, Status> {
-    let mut containers = pod.containers.iter();
-    match name {
-        Some(name) => containers
-            .position(|each| each.name == name)
-            .ok_or_else(|| Status(400, format!("container {name} is not valid for pod {}", pod.name))),
-        None if containers.filter(|each| each.kind == ContainerKind::Application).count() == 1 => Ok(0),
-        None => Err(Status(400, format!("a container name must be specified for pod {}", pod.name))),
-    }
+fn find_container(pod: &Pod, name: &str) -> Result<usize, Status> {
+    let index = pod.containers.iter().position(|each| each.name == name);
+    index.ok_or_else(|| Status(400, format!("container {name} is not valid for pod {}", pod.name)))
 }
 
 fn find_run(pod: &Pod, container: &Container, previous: bool) -> Result<usize, Status> {
@@ -93,11 +61,11 @@ fn in_chunks(bytes: &[u8]) -> Reply {
 }
 
 pub(super) fn get(state: &State, request: &Request) -> Result<Reply, Status> {
-    let mut options = Options::new(request)?;
+    let options = Options::new(request)?;
     let pod_index = state.find(&request.namespace, &request.name).filter(|&index| !state.pods[index].deleted);
     let pod_index = pod_index.ok_or_else(|| Status::not_found("pods", &request.name))?;
     let pod = &state.pods[pod_index];
-    let container = find_container(pod, request.param("container"))?;
+    let container = find_container(pod, request.param("container").unwrap_or_default())?;
     match pod.failure {
         Some(LogFailure::NoNode) => return Ok(Reply::Text(204, "")),
         Some(LogFailure::KubeletAway) => return Err(Status(500, format!("dial tcp {NODE}:10250: connection refused"))),
@@ -111,7 +79,7 @@ pub(super) fn get(state: &State, request: &Request) -> Result<Reply, Status> {
     }
     let mut next = run.file_start.max(run.lines.len().saturating_sub(options.tail_lines));
     if !request.flag("follow") {
-        return Ok(in_chunks(&options.take(&options.format(pod, &run.lines[next..]))));
+        return Ok(in_chunks(options.format(pod, &run.lines[next..]).concat().as_bytes()));
     }
     let (opened_file, earlier_ends) = (run.file_start, pod.log_ends.len());
     let steps = move |state: &State| {
@@ -120,10 +88,10 @@ pub(super) fn get(state: &State, request: &Request) -> Result<Reply, Status> {
         let stuck = state.minor_version < FOLLOWS_ROTATION && run.file_start != opened_file;
         let lines = if stuck { Vec::new() } else { options.format(pod, &run.lines[next..]) };
         next = run.lines.len();
-        match (pod.log_ends.get(earlier_ends), options.take(&lines)) {
+        match (pod.log_ends.get(earlier_ends), lines.concat().into_bytes()) {
             (Some(&end), _) => Step::End(end, lines.into_iter().next().unwrap_or_default()),
             (None, bytes) if !bytes.is_empty() => Step::Send(bytes),
-            _ if run.end.is_some() || options.limit_bytes == 0 => Step::End(End::Normal, String::new()),
+            _ if run.end.is_some() => Step::End(End::Normal, String::new()),
             _ => Step::Wait,
         }
     };

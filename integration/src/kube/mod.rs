@@ -1,6 +1,6 @@
-//! A fake Kubernetes API server, with the log reader of a kubelet behind it. It follows Kubernetes
-//! 1.36 for discovery, pods, their logs, the objects of taps and forwarded ports, over plain HTTP
-//! on loopback.
+//! A fake Kubernetes API server, for tests without root and for faults that a real one does not
+//! show on demand. It serves pods, their logs, the objects of taps and forwarded ports over plain
+//! HTTP on loopback. It understands only the requests that Tailwater makes.
 //!
 //! Invariants:
 //! * Pods change only when a test changes them. No controller makes pods.
@@ -22,11 +22,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Instant;
 
-pub use pod::{ContainerKind, LogFailure, Pod};
+pub use pod::{LogFailure, Pod};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-/// Namespace of the kubeconfig's context, of workloads, and of pods that name no other.
+/// Namespace of the kubeconfig's context, and of pods and objects that name no other.
 pub const NAMESPACE: &str = "shop";
 
 /// Delay that [`Refusal::Busy`] demands.
@@ -169,22 +169,6 @@ impl ApiServer {
         });
     }
 
-    /// Creates a workload such as a `Deployment`. `owner` is a kind and a name.
-    pub fn create_workload(&self, kind: &str, name: &str, selector: &Value, owner: Option<(&str, &str)>) {
-        let mut object = reference(kind, name);
-        let owners = Vec::from_iter(owner.map(|(kind, name)| reference(kind, name)));
-        object = json!({
-            "apiVersion": object["apiVersion"],
-            "kind": kind,
-            "metadata": {"namespace": NAMESPACE, "name": name, "uid": object["uid"], "ownerReferences": owners},
-            "spec": match kind {
-                "CronJob" => json!({"schedule": "@hourly", "jobTemplate": {}}),
-                _ => json!({"selector": selector, "template": {}}),
-            },
-        });
-        self.put(object);
-    }
-
     /// Stores an object as an administrator would, in [`NAMESPACE`] unless it names another.
     pub fn put(&self, object: Value) {
         self.state.send_modify(|state| drop(state.objects.insert(NAMESPACE, object)));
@@ -194,11 +178,6 @@ impl ApiServer {
     #[must_use]
     pub fn objects(&self, resource: &str) -> Vec<Value> {
         self.state.borrow().objects.all(resource).cloned().collect()
-    }
-
-    /// Makes a quota refuse the pods of a workload while it has more than one container.
-    pub fn refuse_pods_of(&self, workload: &str) {
-        self.state.send_modify(|state| state.objects.over_quota.push(workload.to_owned()));
     }
 
     /// Leads the tunnels to a pod to a local port. Without one they fail.
@@ -269,10 +248,4 @@ impl Drop for ApiServer {
     fn drop(&mut self) {
         self.task.abort();
     }
-}
-
-/// An item of `ownerReferences`.
-fn reference(kind: &str, name: &str) -> Value {
-    let version = if kind.ends_with("Job") { "batch/v1" } else { "apps/v1" };
-    json!({"apiVersion": version, "kind": kind, "name": name, "uid": format!("uid-{kind}-{name}"), "controller": true})
 }

@@ -2,7 +2,6 @@
 //!
 //! * An answer is not what was sent: containers get defaults.
 //! * A controller writes the status of a workload right after a change, so the answer is stale.
-//! * A quota does not refuse a workload. Only a condition or an event tells of it.
 //! * Items of a list have no `kind`.
 
 use std::collections::BTreeMap;
@@ -10,12 +9,11 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::State;
-use super::http::{Reply, Request, Status, plural};
+use super::http::{Reply, Request, Status};
 use super::selector::Selector;
 
 const WITHOUT_NAMESPACE: [&str; 2] = ["namespaces", "nodes"];
 const WORKLOADS: [&str; 3] = ["deployments", "statefulsets", "daemonsets"];
-const QUOTA_MESSAGE: &str = "pods \"new\" is forbidden: exceeded quota: small";
 
 /// A resource, a namespace and a name.
 type Key = (String, String, String);
@@ -24,11 +22,14 @@ type Key = (String, String, String);
 pub(super) struct Objects {
     stored: BTreeMap<Key, Value>,
     version: usize,
-    pub(super) over_quota: Vec<String>,
 }
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+fn plural(kind: &str) -> String {
+    format!("{}s", kind.to_lowercase())
 }
 
 impl Objects {
@@ -56,28 +57,15 @@ impl Objects {
         let generation = metadata["generation"].as_u64().unwrap_or(0) + 1;
         metadata["generation"] = json!(generation);
         let containers = object.pointer_mut("/spec/template/spec/containers").and_then(Value::as_array_mut);
-        let is_refused = containers.as_ref().is_some_and(|all| all.len() > 1) && self.over_quota.contains(&key.2);
         for container in containers.into_iter().flatten().filter_map(Value::as_object_mut) {
             container.entry("imagePullPolicy").or_insert(json!("IfNotPresent"));
             container.entry("terminationMessagePath").or_insert(json!("/dev/termination-log"));
         }
         let mut seen = object.clone();
         seen["metadata"]["resourceVersion"] = json!(self.version.to_string());
-        seen["status"] = json!({"observedGeneration": generation, "updatedReplicas": u8::from(!is_refused)});
+        seen["status"] = json!({"observedGeneration": generation, "updatedReplicas": 1});
         if key.0 == "daemonsets" {
             seen["status"]["desiredNumberScheduled"] = json!(1);
-        }
-        if is_refused && key.0 == "deployments" {
-            seen["status"]["conditions"] =
-                json!([{"type": "ReplicaFailure", "status": "True", "message": QUOTA_MESSAGE}]);
-        } else if is_refused {
-            let (subject, now) =
-                (json!({"kind": object["kind"], "name": key.2}), format!("{:.0}", jiff::Timestamp::now()));
-            let event = json!({
-                "kind": "Event", "metadata": {"name": key.2}, "reason": "FailedCreate",
-                "involvedObject": subject, "message": QUOTA_MESSAGE, "lastTimestamp": now,
-            });
-            self.insert(&key.1, event);
         }
         self.stored.insert(key, seen);
         object
@@ -106,14 +94,6 @@ pub(super) fn respond(state: &mut State, verb: &str, request: &Request, body: &V
                 .filter_map(Value::as_object_mut)
                 .for_each(|item| item.retain(|name, _| name != "kind" && name != "apiVersion"));
             Ok(Reply::Json(json!({"apiVersion": version, "kind": kind, "metadata": {}, "items": items})))
-        }
-        ("create", _) if resource == "selfsubjectaccessreviews" => {
-            let asked = &body["spec"]["resourceAttributes"];
-            let right =
-                format!("{} {}/{}", text(&asked["verb"]), text(&asked["resource"]), text(&asked["subresource"]));
-            Ok(Reply::Created(
-                json!({"status": {"allowed": !state.forbidden.iter().any(|one| one == right.trim_end_matches('/'))}}),
-            ))
         }
         ("create" | "update", _) if plural(text(&body["kind"])) != *resource => {
             Err(Status(400, "the kind does not fit".to_owned()))

@@ -3,23 +3,10 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{End, reference};
+use super::End;
 
 pub(super) const NODE: &str = "worker-1";
 const GRACE_SECONDS: i64 = 30;
-
-/// The role of a container in its pod.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ContainerKind {
-    /// An item of `containers`.
-    Application,
-    /// An item of `initContainers`.
-    Init,
-    /// An item of `initContainers` with `restartPolicy: Always`.
-    Sidecar,
-    /// An item of `ephemeralContainers`.
-    Ephemeral,
-}
 
 /// A response to log requests that overrides the status of the pod.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +36,6 @@ pub(super) struct Run {
 
 pub(super) struct Container {
     pub(super) name: String,
-    pub(super) kind: ContainerKind,
     pub(super) runs: Vec<Run>,
     /// The state `waiting`.
     pub(super) waiting: Option<Value>,
@@ -83,7 +69,7 @@ impl Container {
     }
 }
 
-/// A pod. Methods about runs and lines apply to the container that was added or selected last.
+/// A pod. Methods about runs and lines apply to the container `app`, or to one that was just added.
 #[derive(Default)]
 pub struct Pod {
     pub(super) namespace: String,
@@ -107,7 +93,7 @@ impl Pod {
         let metadata = json!({"namespace": namespace, "name": name, "uid": uid, "creationTimestamp": created});
         let (namespace, name) = (namespace.to_owned(), name.to_owned());
         let mut pod = Self { namespace, name, uid, metadata, restarts: true, ..Self::default() };
-        pod.add(ContainerKind::Application, "app");
+        pod.add("app");
         pod
     }
 
@@ -125,7 +111,7 @@ impl Pod {
 
     /// Sets the controller.
     pub fn owner(&mut self, kind: &str, name: &str) -> &mut Self {
-        self.metadata["ownerReferences"] = json!([reference(kind, name)]);
+        self.metadata["ownerReferences"] = json!([{"kind": kind, "name": name, "controller": true}]);
         self
     }
 
@@ -148,17 +134,14 @@ impl Pod {
     }
 
     /// Adds a container that has not started.
-    pub fn add(&mut self, kind: ContainerKind, name: &str) -> &mut Self {
+    pub fn add(&mut self, name: &str) -> &mut Self {
         let waiting = Some(json!({"reason": "ContainerCreating"}));
-        self.containers.push(Container { name: name.to_owned(), kind, runs: Vec::new(), waiting });
+        self.containers.push(Container { name: name.to_owned(), runs: Vec::new(), waiting });
         self.container(name)
     }
 
     /// Selects a container.
-    ///
-    /// # Panics
-    /// If the pod has none of this name.
-    pub fn container(&mut self, name: &str) -> &mut Self {
+    pub(super) fn container(&mut self, name: &str) -> &mut Self {
         self.selected = self.containers.iter().position(|each| each.name == name).expect("the test has added it");
         self
     }
@@ -254,8 +237,7 @@ impl Pod {
     }
 
     fn phase(&self) -> &'static str {
-        let applications = self.containers.iter().filter(|each| each.kind == ContainerKind::Application);
-        let Some(runs) = applications.map(|each| each.runs.last()).collect::<Option<Vec<_>>>() else {
+        let Some(runs) = self.containers.iter().map(|each| each.runs.last()).collect::<Option<Vec<_>>>() else {
             return "Pending";
         };
         let is_final = !self.restarts || self.metadata["deletionTimestamp"].is_string();
@@ -275,26 +257,8 @@ impl Pod {
             "status": {"phase": self.phase()},
         });
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
-        for container in &self.containers {
-            let key = match container.kind {
-                ContainerKind::Application => "container",
-                ContainerKind::Init | ContainerKind::Sidecar => "initContainer",
-                ContainerKind::Ephemeral => "ephemeralContainer",
-            };
-            let mut spec = json!({"name": container.name, "image": "example"});
-            if container.kind == ContainerKind::Sidecar {
-                spec["restartPolicy"] = json!("Always");
-            }
-            append(&mut object["spec"][format!("{key}s")], spec);
-            append(&mut object["status"][format!("{key}Statuses")], container.status());
-        }
+        object["spec"]["containers"] = self.containers.iter().map(|each| json!({"name": each.name})).collect();
+        object["status"]["containerStatuses"] = self.containers.iter().map(Container::status).collect();
         (!self.deleted).then_some(object)
-    }
-}
-
-fn append(list: &mut Value, item: Value) {
-    match list {
-        Value::Array(items) => items.push(item),
-        _ => *list = json!([item]),
     }
 }

@@ -1,7 +1,6 @@
 //! The verbs get, list and watch for pods.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -46,8 +45,7 @@ pub(super) fn list(state: &State, request: &Request) -> Result<Reply, Status> {
     let selector = Selector::new(request)?;
     let mut pods = snapshot(state, version, &selector);
     pods.extend(state.objects.all("pods").filter(|pod| selector.matches(pod)));
-    let limit =
-        request.parse::<usize>("limit")?.filter(|&limit| limit > 0 && request.param("resourceVersion") != Some("0"));
+    let limit = request.parse::<usize>("limit")?;
     let limit = limit.map_or(pods.len(), |limit| limit.min(state.page_size.unwrap_or(limit)));
     let mut metadata = json!({"resourceVersion": version.to_string()});
     if offset + limit < pods.len() {
@@ -84,17 +82,14 @@ fn bookmark(version: usize) -> String {
 pub(super) fn watch(state: &State, request: &Request) -> Result<Reply, Status> {
     let selector = Selector::new(request)?;
     let bookmarks = request.flag("allowWatchBookmarks");
-    let deadline = Instant::now() + Duration::from_secs(request.parse("timeoutSeconds")?.unwrap_or(1800));
-    let from = request.parse("resourceVersion")?.filter(|&version| version > 0);
-    let mut version = from.unwrap_or(state.version());
+    let mut version = request.parse("resourceVersion")?.unwrap_or(state.version());
     let expired = version < state.oldest_version;
+
     let mut pending = VecDeque::new();
     if expired {
         pending.push_back(event("ERROR", &Status::expired().object()));
-    } else if from.is_none() {
-        pending
-            .extend(snapshot(state, version, &selector).into_iter().map(|pod| event("ADDED", &with_kind(pod.clone()))));
     }
+
     let earlier_ends = state.watch_ends.len();
     let steps = move |state: &State| {
         if state.watches_paused {
@@ -108,7 +103,7 @@ pub(super) fn watch(state: &State, request: &Request) -> Result<Reply, Status> {
         match (state.watch_ends.get(earlier_ends), pending.pop_front()) {
             (Some(&end), event) => Step::End(end, event.unwrap_or_default()),
             (None, Some(event)) => Step::Send(event.into()),
-            (None, None) if expired || Instant::now() >= deadline => Step::End(End::Normal, String::new()),
+            (None, None) if expired => Step::End(End::Normal, String::new()),
             (None, None) => Step::Wait,
         }
     };

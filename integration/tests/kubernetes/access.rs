@@ -1,4 +1,4 @@
-//! Kubeconfigs, missing rights and a busy server.
+//! Kubeconfigs and a busy server.
 
 use serde_json::json;
 use tailwater_integration::kube::{ApiServer, RETRY_AFTER, Refusal};
@@ -35,7 +35,7 @@ async fn aliases_of_a_kubeconfig_are_bounded() {
     let users = "- {name: *x}\n".repeat(10_000);
     std::fs::write(api.kubeconfig(), format!("current-context: &x {}\nusers:\n{users}", "x".repeat(100_000))).unwrap();
 
-    let stderr = crate::taps::kube(&project, "status", 1).await.stderr();
+    let stderr = project.run(&["kube", "status"], 1).await.stderr();
     assert!(stderr.contains("aliases repeat more than 16 MiB"), "{stderr:.500}");
 }
 
@@ -58,30 +58,6 @@ async fn missing_context_and_login_program_are_named() {
         &json!({"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "absent-login"}}),
     );
     read_once(&api, &["k8s:"], 1).await.wait_for_stderr("absent-login").await;
-}
-
-#[tokio::test]
-async fn forbidden_request_names_the_missing_right() {
-    for (verb, resource) in [("get", "deployments"), ("list", "pods"), ("get", "pods/log")] {
-        let api = ApiServer::start().await;
-        api.create_workload("Deployment", "web", &json!({"matchLabels": {"app": "web"}}), None);
-        api.create("web", |pod| pod.label("app", "web").start());
-        api.forbid(&format!("{verb} {resource}"));
-        let process = read_once(&api, &["k8s:deploy/web"], 1).await;
-        assert_notices(&process, &format!(r#"is forbidden: User "tester" cannot {verb} resource "{resource}""#), 1);
-        assert_notices(&process, &format!("kubectl auth can-i {verb} {resource} -n shop"), 1);
-        assert_eq!(api.requests(&format!("{verb} {resource}")).len(), 1);
-    }
-}
-
-#[tokio::test]
-async fn forbidden_watch_falls_back_to_listing() {
-    let (api, project) = setup().await;
-    api.forbid("watch pods");
-    let mut process = stream(&project, &["k8s:", "--tail", "1"]);
-    process.wait_for_stderr("every 5 s").await;
-    api.create("web", |pod| pod.start().log("one").log("two"));
-    finish(&mut process, &["one", "two"]).await;
 }
 
 /// Load can only lengthen the measured pause.

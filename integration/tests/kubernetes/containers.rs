@@ -5,13 +5,6 @@ use tailwater_integration::kube::End;
 use crate::{assert_notices, finish, finish_unordered, read_once, seconds_ago, setup, stream};
 
 #[tokio::test]
-async fn crashed_run_precedes_the_current_one() {
-    let (api, project) = setup().await;
-    api.create("web", |pod| pod.start().log("boot").log("crash").exit(1).start().log("boot").log("ready"));
-    finish(&mut stream(&project, &["k8s:", "--tail", "1"]), &["boot", "crash", "boot", "ready"]).await;
-}
-
-#[tokio::test]
 async fn crash_of_long_ago_is_not_read() {
     let (api, _) = setup().await;
     api.create("web", |pod| pod.at(seconds_ago(700)).start().log("crash").exit(1).start().log("ready"));

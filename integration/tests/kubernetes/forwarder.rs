@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tailwater_integration::collector::{Process, Project};
 use tailwater_integration::eventually;
-use tailwater_integration::kube::{ApiServer, ContainerKind, End};
+use tailwater_integration::kube::{ApiServer, End};
 
 use crate::setup;
 use crate::taps::{kube, workload};
@@ -43,7 +43,7 @@ async fn each_of_100_000_lines_arrives_once_through_breaks_restarts_and_rotation
     let (api, project, _receiver) = tap("").await;
     let sidecar = api.objects("deployments")[0]["spec"]["template"]["spec"]["containers"][1].clone();
     let own = sidecar["name"].as_str().unwrap();
-    api.create("till-1", |pod| pod.start().add(ContainerKind::Application, own).start().log("own output"));
+    api.create("till-1", |pod| pod.start().add(own).start().log("own output"));
     api.create("other", |pod| pod.start().log("another pod"));
     let mut forwarder = api.run_forwarder(&project, &sidecar, ("shop", "till-1"));
     for round in 0..10 {

@@ -1,8 +1,6 @@
 //! The log of one running container: its start, broken responses and rotation.
 
-use tailwater_integration::collector::Process;
 use tailwater_integration::kube::{End, LogFailure};
-use tailwater_integration::skip;
 
 use crate::{GAP, MILLISECOND, assert_notices, finish, finish_unordered, read_once, seconds_ago, setup, stream};
 
@@ -91,23 +89,4 @@ async fn log_failures_are_retried_and_never_printed() {
     }
     finish_unordered(&mut process, &failures.map(|(name, _)| name)).await;
     assert_notices(&process, "waiting to start", 0);
-}
-
-#[tokio::test]
-async fn kubectl_prints_the_same_lines() {
-    let Some(kubectl) = std::env::var_os("TAILWATER_TEST_KUBECTL") else {
-        return skip("kubectl_prints_the_same_lines", "TAILWATER_TEST_KUBECTL is not set");
-    };
-    let (api, project) = setup().await;
-    let mut lines: Vec<_> = (0..500).map(|number| format!("{number} καλημέρα κόσμε")).collect();
-    lines.extend(["", "  indented ", "2020-01-01T00:00:00Z own time", &"x".repeat(40_000)].map(String::from));
-    api.create_workload("Job", "import", &serde_json::json!({"matchLabels": {"app": "import"}}), None);
-    api.create("import-1", |pod| pod.label("app", "import").never_restart().start().log(&lines.join("\n")).exit(0));
-
-    for args in [["job/import", "--follow"], ["--selector=app=import", "--tail=-1"]] {
-        let mut theirs = Process::spawn(project.program(&kubectl).arg("logs").args(args));
-        assert_eq!(theirs.exit_code().await, 0);
-        assert_eq!(theirs.lines(), lines);
-    }
-    assert_eq!(read_once(&api, &["k8s:job/import", "--from-start"], 0).await.lines(), lines);
 }

@@ -1,4 +1,5 @@
-//! The Kubernetes source and taps against a fake API server. One module per topic.
+//! The Kubernetes source and taps against a fake API server, for faults that a real one does not
+//! show on demand. `integration/kubernetes` has the tests on a real node.
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
@@ -8,7 +9,6 @@ mod containers;
 mod forwarder;
 mod logs;
 mod receiver;
-mod selection;
 mod taps;
 mod watch;
 

@@ -1,6 +1,5 @@
 //! Pods that come and go, and watches that fail.
 
-use serde_json::json;
 use tailwater_integration::kube::{End, LogFailure, Refusal};
 
 use crate::{GAP, assert_notices, finish, finish_unordered, setup, stream};
@@ -57,20 +56,20 @@ async fn list_starts_again_after_an_expired_page() {
     finish_unordered(&mut stream(&project, &["k8s:", "--tail", "1"]), &names).await;
 }
 
+/// A forced deletion removes the pod from the API before its container has ended.
 #[tokio::test]
-async fn rollout_reads_old_and_new_pod_completely() {
+async fn deleted_pod_is_read_to_its_end() {
     let (api, project) = setup().await;
-    api.create_workload("Deployment", "web", &json!({"matchLabels": {"app": "web"}}), None);
-    api.create("web-old", |pod| pod.label("app", "web").start().log("history").log("old 1"));
-    let mut process = stream(&project, &["k8s:deploy/web", "--tail", "1"]);
+    api.create("old", |pod| pod.start().log("old 1"));
+    let mut process = stream(&project, &["k8s:"]);
     process.wait_for_stdout("old 1").await;
 
-    api.create("web-new", |pod| pod.label("app", "web"));
-    api.update("web-old", |pod| pod.delete());
-    api.update("web-new", |pod| pod.start().log("new 1").log("new 2"));
-    process.wait_for_stdout("new 2").await;
-    api.update("web-old", |pod| pod.log("old 2").exit(0));
-    finish(&mut process, &["old 1", "new 1", "new 2", "old 2"]).await;
+    api.update("old", |pod| pod.delete());
+    api.create("new", |pod| pod.start().log("new"));
+    process.wait_for_stdout("new").await;
+
+    api.update("old", |pod| pod.log("old 2").exit(0));
+    finish(&mut process, &["old 1", "new", "old 2"]).await;
 }
 
 /// A kubelet removes the container of a terminating pod as soon as it has ended.
