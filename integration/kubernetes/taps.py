@@ -10,6 +10,8 @@ from pathlib import Path
 from support import BINARY, BUSYBOX, IMAGE, PATIENCE_SECONDS, Namespace, Object, run, wait_for
 
 MISSING_IMAGE = "localhost:5999/tailwater:typo"
+# With --force, a tap needs no receiver.
+NOWHERE = "--force --target nowhere:3100"
 WORKLOADS = "deployments,statefulsets,daemonsets"
 
 # Each run has an ID, and its last line is the number of those before it. USR1 makes it crash.
@@ -36,7 +38,7 @@ def workload(kind: str, name: str, script: str = COUNTER, **settings: object) ->
         "name": "app",
         "image": BUSYBOX,
         "command": ["sh", "-c", script],
-        "resources": {"limits": {"cpu": "100m", "memory": "16Mi"}, "requests": {"cpu": "5m"}},
+        "resources": {"limits": {"cpu": "100m", "memory": "64Mi"}, "requests": {"cpu": "20m", "memory": "16Mi"}},
         "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
     }
     security = {"runAsNonRoot": True, "runAsUser": 1000, "seccompProfile": {"type": "RuntimeDefault"}}

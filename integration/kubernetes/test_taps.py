@@ -4,7 +4,7 @@ import json
 import signal
 
 from support import IMAGE, wait_for
-from taps import FOLLOW_RULES, MISSING_IMAGE, TAP_RULES, TapTest, all_kinds, session_of, workload
+from taps import FOLLOW_RULES, MISSING_IMAGE, NOWHERE, TAP_RULES, TapTest, all_kinds, is_ready, session_of, workload
 
 
 class Taps(TapTest):
@@ -78,20 +78,6 @@ class Taps(TapTest):
         self.assert_no_trace(before)
         self.assert_whole_runs(self.fetch(), 2)
 
-    def test_cleanup_waits_for_the_pods_that_untap_has_not(self) -> None:
-        shop = workload("Deployment", "shop", strategy={"type": "Recreate"})
-        shop["spec"]["template"]["spec"]["containers"][0]["lifecycle"] = {"preStop": {"sleep": {"seconds": 2}}}
-        self.start(shop)
-        self.deploy()
-        self.kube("tap --deployment shop")
-
-        self.assertIn("The role stays", self.kube("untap --deployment shop --wait 0s"))
-        self.assert_whole_runs(self.fetch(), 1)
-
-        wait_for("the new pod", lambda: all(len(pod["spec"]["containers"]) == 1 for pod in self.pods()))
-        self.kube("deploy --cleanup")
-        self.assertEqual(self.namespace.items("roles,rolebindings"), [])
-
     def test_follower_has_the_pull_secrets_and_is_missed(self) -> None:
         self.namespace.kubectl("patch", "serviceaccount", "default", "-p", '{"imagePullSecrets":[{"name":"shared"}]}')
         shop = workload("Deployment", "shop")
@@ -125,3 +111,24 @@ class Taps(TapTest):
         self.assert_no_trace(before)
         entries = [entry for entry in self.fetch() if entry["labels"]["session"] == second]
         self.assert_whole_runs(entries, 1, from_start=False)
+
+    def test_application_that_is_never_ready_is_tapped_and_untapped(self) -> None:
+        shop = workload("Deployment", "shop")
+        shop["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = {"tcpSocket": {"port": 80}}
+        self.namespace.apply(shop)
+        wait_for("the pod", lambda: any(pod["status"]["phase"] == "Running" for pod in self.pods()))
+        before = self.templates()
+
+        self.assertIn("cannot send lines", self.kube(f"tap --deployment shop {NOWHERE} --image {IMAGE}"))
+        self.assertRegex(self.kube("status"), r"0/2 pods forwarding.*\n +problem: .*nowhere")
+
+        untap = self.background("kube untap --deployment shop")
+        untap.await_output("Scaled down ReplicaSet/shop-")
+        untap.await_output("Waiting for the pods of Deployment/shop to become ready")
+        untap.process.send_signal(signal.SIGINT)
+        self.assertEqual(untap.exit_code(), 1)
+
+        [pod] = self.pods()
+        self.assertEqual((len(pod["spec"]["containers"]), is_ready(pod)), (1, False))
+        self.assertEqual(self.templates(), before)
+        self.assertEqual(self.namespace.items("roles"), [])

@@ -5,10 +5,7 @@ import signal
 import socket
 
 from support import BINARY, BUSYBOX, IMAGE, wait_for
-from taps import MISSING_IMAGE, TAP_RULES, Background, TapTest, all_kinds, is_ready, workload
-
-# With --force, a tap needs no receiver.
-NOWHERE = "--force --target nowhere:3100"
+from taps import MISSING_IMAGE, NOWHERE, TAP_RULES, Background, TapTest, all_kinds, workload
 
 
 class Faults(TapTest):
@@ -34,9 +31,9 @@ class Faults(TapTest):
         self.assertIn("Insufficient cpu", self.kube(f"{tap} --image {IMAGE} --sidecar-cpu 999 --wait 5s", 1))
         self.assertIn("PodSecurity", self.kube(f"{tap} --image {IMAGE} --forwarder fluent-bit", 1))
 
-        limits = {"limits": [{"type": "Container", "max": {"memory": "20Mi"}}]}
+        limits = {"limits": [{"type": "Container", "max": {"memory": "100Mi"}}]}
         self.namespace.apply({"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "small"}, "spec": limits})
-        output = self.kube(f"{tap} --image {IMAGE}", 1)
+        output = self.kube(f"{tap} --image {IMAGE} --sidecar-memory 60Mi", 1)
         self.assertIn("maximum memory usage", output)
         self.assertNotIn("can-i", output)
 
@@ -72,16 +69,15 @@ class Faults(TapTest):
         self.assert_no_trace(before)
 
     def test_unreachable_target_and_broken_applications_are_rolled_back(self) -> None:
-        # It crashes in a pod in which the forwarder answers.
-        fragile = workload("Deployment", "fragile", "sleep 2; nc -z localhost $((9000 + 91)) || exec sleep 999")
-        fragile["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = {
-            "exec": {"command": ["pgrep", "-f", "^sleep 999"]},
-            "periodSeconds": 2,
-        }
-        fragile["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 1
+        fragile = workload("Deployment", "fragile", '[ -z "$TAPPED" ] && exec httpd -f -p 8080')
+        pod = fragile["spec"]["template"]["spec"]
+        source = {"fieldRef": {"fieldPath": "metadata.annotations['logtap.dev/tapped']"}}
+        pod["containers"][0]["env"] = [{"name": "TAPPED", "valueFrom": source}]
+        pod["containers"][0]["readinessProbe"] = {"tcpSocket": {"port": 8080}, "periodSeconds": 2}
+        pod["terminationGracePeriodSeconds"] = 1
         self.start(workload("DaemonSet", "probe"), fragile)
         self.namespace.apply(workload("StatefulSet", "db", "exit 3"))
-        wait_for("a crash", lambda: "CrashLoopBackOff" in self.namespace.kubectl("get", "pods"))
+        wait_for("a crash", lambda: "Back-off restarting" in self.namespace.kubectl("events"))
         before = self.templates()
 
         unreachable = self.background(f"kube tap --daemonset probe --image {IMAGE} --target {self.local_receiver()}")
@@ -114,24 +110,3 @@ class Faults(TapTest):
         wait_for("the quota's status", lambda: self.namespace.items("quota")[0]["status"].get("used"))
         self.assertIn("exceeded quota", self.kube(f"tap --statefulset db {NOWHERE} --image {IMAGE}", 1))
         self.assert_no_trace(before)
-
-    def test_application_that_is_never_ready_is_tapped_and_untapped(self) -> None:
-        shop = workload("Deployment", "shop")
-        shop["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = {"tcpSocket": {"port": 80}}
-        self.namespace.apply(shop)
-        wait_for("the pod", lambda: any(pod["status"]["phase"] == "Running" for pod in self.pods()))
-        before = self.templates()
-
-        self.assertIn("cannot send lines", self.kube(f"tap --deployment shop {NOWHERE} --image {IMAGE}"))
-        self.assertRegex(self.kube("status"), r"0/2 pods forwarding.*\n +problem: .*nowhere")
-
-        untap = self.background("kube untap --deployment shop")
-        untap.await_output("Scaled down ReplicaSet/shop-")
-        untap.await_output("Waiting for the pods of Deployment/shop to become ready")
-        untap.process.send_signal(signal.SIGINT)
-        self.assertEqual(untap.exit_code(), 1)
-
-        [pod] = self.pods()
-        self.assertEqual((len(pod["spec"]["containers"]), is_ready(pod)), (1, False))
-        self.assertEqual(self.templates(), before)
-        self.assertEqual(self.namespace.items("roles"), [])

@@ -131,9 +131,23 @@ class Receiver(TapTest):
         self.assertIn("is gone", self.kube(f"tap --deployment shop --image {IMAGE} --target logtap-receiver:3100", 5))
         self.assertIn("lost its capture", self.kube(f"deploy --cleanup --dir {self.folder}/capture", 1))
 
-        self.kube("untap --deployment shop")
+        self.assertIn("are lost with the forwarders", self.kube("untap --deployment shop"))
         self.assertIn("Deleted Service", self.kube("deploy --cleanup"))
         self.assert_no_trace(before)
+
+    def test_cleanup_waits_for_the_pods_that_untap_has_not(self) -> None:
+        shop = workload("Deployment", "shop", strategy={"type": "Recreate"})
+        shop["spec"]["template"]["spec"]["containers"][0]["lifecycle"] = {"preStop": {"sleep": {"seconds": 2}}}
+        self.start(shop)
+        self.deploy()
+        self.kube("tap --deployment shop")
+
+        self.assertIn("The role stays", self.kube("untap --deployment shop --wait 0s"))
+        self.assert_whole_runs(self.fetch(), 1)
+
+        wait_for("the new pod", lambda: all(len(pod["spec"]["containers"]) == 1 for pod in self.pods()))
+        self.kube("deploy --cleanup")
+        self.assertEqual(self.namespace.items("roles,rolebindings"), [])
 
     @unittest.skipUnless(LAST_RELEASE, "TAILWATER_TEST_LAST_RELEASE names no binary")
     def test_taps_and_receiver_of_the_last_release_are_seen_and_removed(self) -> None:

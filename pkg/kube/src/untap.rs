@@ -10,7 +10,7 @@ use crate::cluster::{CONFIG_MAPS, if_found, name_of};
 use crate::tapped::{self, Remnant};
 use crate::template::{self, TAPPED, annotation};
 use crate::workload::Workload;
-use crate::{Cluster, Error, ErrorKind, WorkloadSelector, fluent_bit, follower, rbac, restore};
+use crate::{Cluster, Error, ErrorKind, Target, WorkloadSelector, fluent_bit, follower, rbac, restore};
 
 /// The sessions that an [`untap()`] ends.
 #[derive(Clone, Debug)]
@@ -84,6 +84,8 @@ pub async fn untap(cluster: &Cluster, options: &UntapOptions) -> Result<(), Erro
         show(cluster, &ending);
         return Ok(());
     }
+
+    Box::pin(warn_of_waiting_lines(cluster, &ending)).await;
     Box::pin(end(cluster, &ending)).await
 }
 
@@ -133,6 +135,22 @@ fn sessions_to_end(
             Err(Error::new(ErrorKind::Usage, text))
         }
         SessionSelector::Only | SessionSelector::All => Ok(known),
+    }
+}
+
+/// Warns of receivers in the cluster that take no lines, because those end with their forwarders.
+async fn warn_of_waiting_lines(cluster: &Cluster, ending: &Ending<'_>) {
+    let mut targets = BTreeSet::new();
+    let forwarders = ending.workloads.iter().map(Workload::template).chain(&ending.followers);
+    for forwarder in forwarders {
+        targets.extend(ending.sessions.iter().filter_map(|id| template::target_of(forwarder, id)));
+    }
+
+    for target in targets.iter().filter_map(|text| text.parse::<Target>().ok()).filter(Target::is_internal) {
+        if let Some(reason) = target.reach(cluster).await.problem() {
+            cluster.warn(format!("lines that wait for the receiver {target} are lost with the forwarders: {reason}"));
+        }
+        cluster.renew_limit();
     }
 }
 
