@@ -89,6 +89,7 @@ class Agent:
             "image": IMAGE,
             "args": arguments,
             "env": [{"name": "NODE_NAME", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
+            "resources": {"requests": {"cpu": "50m"}},
             "securityContext": {
                 "runAsUser": 0,
                 "runAsGroup": 65532,
@@ -213,12 +214,15 @@ class AgentOnNode(unittest.TestCase):
             namespace.kubectl("exec", "writer", "--", "sh", "-c", script)
             wait_for("a rotation", lambda: set(logs_of(namespace, "writer", "0.log.*[0-9]")) - set(rotated))
 
+        def wait_for_last_line() -> None:
+            server.wait_for(f'{{pod="writer"}} |= "{len(written) - 1} x"', 1)
+
         write_until_rotation()
-        server.wait_for('{pod="writer"}', len(written))
+        wait_for_last_line()
         write_until_rotation()
         agent.kill()
         write_until_rotation()
-        server.wait_for('{pod="writer"}', len(written))
+        wait_for_last_line()
 
         agent.select_node({"agents": "none"})
         wait_for("the end of the agent", lambda: not agent.pods())
@@ -226,7 +230,8 @@ class AgentOnNode(unittest.TestCase):
             write_until_rotation()
         agent.select_node(None)
 
-        entries = server.wait_for('{pod="writer"}', len(written))
+        wait_for_last_line()
+        entries = server.entries('{pod="writer"}')
         self.assertEqual([entry.line.replace(PADDING, "…") for entry in entries], written)
         self.assertEqual(len({json.dumps(entry.labels, sort_keys=True) for entry in entries}), 1)
         self.assertNotIn("missing", agent.output())

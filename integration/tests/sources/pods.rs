@@ -128,6 +128,16 @@ async fn stream_prints_chosen_pods_without_an_api_server() {
 }
 
 #[tokio::test]
+async fn same_pods_cannot_have_two_settings() {
+    let (setup, _api) = node("").await;
+    setup.project.write("agent.yaml", "sources: ['pods:pods', {source: 'pods:./pods', container: app}]");
+
+    let refused = send_once(&setup, &["--config", "agent.yaml"], 2).await;
+
+    assert_contains(&refused.stderr(), &["another source reads the same pods"]);
+}
+
+#[tokio::test]
 async fn files_named_like_the_source_stay_files() {
     let setup = Setup::new().await;
     setup.project.write("pods", "a\n");

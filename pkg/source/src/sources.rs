@@ -119,6 +119,15 @@ impl Sources {
         };
 
         let source = Source { text: text.to_owned(), kind, options: Arc::clone(&options) };
+        #[cfg(feature = "kubernetes")]
+        if matches!(source.kind, Kind::Pods(_))
+            && let Some(known) = self.0.iter().find(|known| known.key() == source.key())
+        {
+            // Both would use the same positions.
+            let advice = "another source reads the same pods; give each its own namespace or pattern of folders";
+            return if known.options.group == options.group { Ok(()) } else { Err(invalid(advice.to_owned())) };
+        }
+
         let is_repeat = |known: &Source| {
             // Files report which of two equal sources with their own settings reads them.
             let is_rival = matches!(known.kind, Kind::Files(_)) && known.options.group != options.group;

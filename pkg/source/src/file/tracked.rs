@@ -59,6 +59,8 @@ pub(super) struct Tracked {
     pub(super) position: FilePosition,
     /// The position in the file before this one. It is saved while lines of that file are held.
     pub(super) earlier: Option<FilePosition>,
+    /// The end of that file. It is saved next, because an empty file has no text to be found by.
+    earlier_end: Option<FilePosition>,
     /// True if the next file of the log takes over the unfinished entries.
     pub(super) is_continued: bool,
     pub(super) status: Status,
@@ -130,6 +132,7 @@ impl Tracked {
             location,
             position,
             earlier: None,
+            earlier_end: None,
             is_continued: false,
             status: Status::Listed,
             absence: None,
@@ -181,21 +184,26 @@ impl Tracked {
         Ok(())
     }
 
-    /// Moves on to the next file of a log that has one position for all its files.
+    /// Moves on to the next file of a log that has one position. Returns the previous reader.
     #[cfg(feature = "kubernetes")]
-    pub(super) fn continue_with(&mut self, reader: FileReader, position: FilePosition) {
+    pub(super) fn continue_with(&mut self, reader: FileReader, position: FilePosition) -> Option<FileReader> {
+        let mut end = self.position.clone();
+        let has_end =
+            self.reader.as_ref().is_some_and(|old| old.offset > 0 && end.move_to(&old.file, old.offset).is_ok());
+        self.earlier_end = Some(if has_end { end } else { position.clone() });
+
         let previous = std::mem::replace(&mut self.position, position);
         if previous.offset > 0 || self.earlier.is_none() {
             self.earlier = Some(previous);
         }
 
-        self.reader = Some(reader);
         self.status = Status::Listed;
         self.version = None;
         self.backlog_end = 0;
         self.is_still_written = false;
         self.changed_at = Instant::now();
         self.next_look = self.changed_at;
+        self.reader.replace(reader)
     }
 
     /// Makes a look due if the kernel has reported a write.
@@ -290,11 +298,13 @@ impl Tracked {
         let has_just_ended = has_ended && !self.position.ended;
         self.position.ended = has_ended;
 
-        if is_at_end && (!options.follow || (is_rotated && quiet >= QUIET)) && reader.has_unfinished() {
+        let has_rest = reader.has_unfinished() || reader.holds_lines();
+        if is_at_end && (!options.follow || (is_rotated && quiet >= QUIET)) && has_rest {
             reader.finish(shared);
         } else if has_just_ended {
             reader.assembler.release_all();
-        } else if is_at_end && quiet >= QUIET {
+        } else if is_at_end && quiet >= QUIET && reader.offset > 0 {
+            // An empty file has only the pieces that a rotation has cut off, whose rest will come.
             reader.complete_records();
         }
 
@@ -342,8 +352,10 @@ impl Tracked {
         chunk.repeat_for(&self.other_streams);
         let is_backlog = self.backlog_end > 0 && reader.offset <= self.backlog_end;
         chunk.backlog_until = is_backlog.then_some(Timestamp::MAX);
-        if self.position.offset > 0 || !reader.holds_lines() {
+        if self.position.offset > 0 {
             self.earlier = None;
+        } else if !reader.holds_lines() && self.earlier.is_some() {
+            self.earlier = self.earlier_end.clone().map(|end| FilePosition { ended: self.position.ended, ..end });
         }
         let position = match &self.earlier {
             Some(earlier) => earlier.with_sent(Vec::new()),

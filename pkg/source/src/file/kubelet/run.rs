@@ -385,15 +385,17 @@ impl Run {
         if let Some(cause) = self.first_gap.take() {
             self.report_gap(&cause);
         }
-        if let Some(mut previous) = self.tracked.reader.take() {
-            reader.take_over(&mut previous, shared);
-            // An unpacked copy cannot grow.
-            if self.current.as_ref().is_some_and(|log| !log.is_compressed()) {
-                let position = self.tracked.position.clone();
-                self.left = Some(Left { reader: previous, position, since: Instant::now() });
-            }
+        if let Some(previous) = &mut self.tracked.reader {
+            reader.take_over(previous, shared);
         }
-        self.tracked.continue_with(reader, position);
+
+        let left_position = self.tracked.position.clone();
+        // An unpacked copy cannot grow.
+        if let Some(previous) = self.tracked.continue_with(reader, position)
+            && self.current.as_ref().is_some_and(|log| !log.is_compressed())
+        {
+            self.left = Some(Left { reader: previous, position: left_position, since: Instant::now() });
+        }
 
         let is_resumed = std::mem::take(&mut self.resumes) && context.is_resumed;
         if is_resumed && context.options.repeats_history && next.place == Place::Current {

@@ -85,6 +85,37 @@ async fn kill_inside_a_divided_line_keeps_it_whole() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn divided_line_waits_until_its_run_ends() {
+    let node = Node::new();
+    node.records(LOG, &["stdout P a"]);
+    node.rotate(LOG);
+    let mut agent = node.start();
+    agent.settle().await;
+
+    node.records(LOG, &["stdout F b", "stdout P last"]);
+    node.rotate(LOG);
+    agent.settle().await;
+    agent.assert_complete(&["ab"]);
+
+    node.delete_pod();
+    agent.settle().await;
+    agent.assert_complete(&["ab", "last"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_finds_a_file_that_was_empty() {
+    let node = Node::new();
+    node.log_and_rotate(LOG, &["a"]);
+    node.start().settle().await;
+
+    node.log_and_rotate(LOG, &["b", "c", "d"]);
+    let mut agent = node.start();
+    agent.settle().await;
+
+    agent.assert_complete(&["b", "c", "d"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn late_write_to_a_rotated_file_is_sent() {
     let node = Node::new();
     node.log(LOG, &["a"]);
