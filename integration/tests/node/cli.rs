@@ -206,9 +206,14 @@ async fn push_retries_while_the_server_is_down() {
     serve.kill().await.unwrap();
     input.write_all(b"two\n").await.unwrap();
     within("a word about trying again", stderr.next_line()).await.unwrap().unwrap();
+    input.write_all(b"three\n").await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+
+    let restart = now_ns();
     let mut serve = serve_at(&addr.to_string(), folder.path());
     eventually("the second server", async || is_up(addr).await).await;
-    eventually("both lines", async || texts(&client.lines(r#"{job="late"}"#).await) == ["one", "two"]).await;
+    eventually("all lines", async || texts(&client.lines(r#"{job="late"}"#).await) == ["one", "two", "three"]).await;
+    assert!(client.lines(r#"{job="late"}"#).await.iter().all(|line| line.timestamp < restart));
     drop(input);
     assert!(within("the push", push.wait()).await.unwrap().success());
     serve.kill().await.unwrap();
@@ -278,7 +283,7 @@ async fn demo_runs_and_stops() {
     }
     tokio::spawn(async move { while matches!(shown.next_line().await, Ok(Some(_))) {} });
 
-    let mut awaited = vec!["Alert PaymentsRefused is firing: ", "Alert CheckoutOutOfMemory is firing: checkout-"];
+    let mut awaited = vec!["Alert PaymentsRefused is firing since ", "Alert CheckoutOutOfMemory is firing since "];
     while !awaited.is_empty() {
         let line = within("an alert of the demo", welcome.next_line()).await.unwrap().unwrap();
         awaited.retain(|start| !line.starts_with(*start));

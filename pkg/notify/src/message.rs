@@ -34,6 +34,8 @@ pub struct Alert {
     pub ends_at: Timestamp,
     /// True if it has ended.
     pub is_resolved: bool,
+    /// The end of a firing that is sent only after it.
+    pub ended_at: Option<Timestamp>,
     /// True for the first sending of this state by any member, and for the first after a mute that
     /// has hidden it. Receivers ignore the others until `repeat` has passed, so that a restart
     /// notifies nobody twice.

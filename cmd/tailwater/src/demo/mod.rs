@@ -246,6 +246,7 @@ fn hints(address: SocketAddr) -> String {
         "  tailwater view{flag}\n  \
          tailwater tail{flag} '{{app=\"api\"}} | json | status >= 400'\n  \
          tailwater query{flag} --since 5m '{{env=\"demo\"}} |= \"failed\"'\n  \
+         tailwater rules list{flag}\n  \
          curl -G {url}/loki/api/v1/query_range --data-urlencode 'query={{app=\"checkout\"}}'\n  \
          logcli --addr={url} query --tail '{{env=\"demo\"}}'\n  \
          Grafana: add a Loki data source with the URL {url}, then Explore, Live"

@@ -46,17 +46,18 @@ async fn receive(request: Request<Incoming>, prints: bool) -> Response<String> {
     text_response(StatusCode::OK, String::new())
 }
 
-/// Returns a line for each alert of a message.
+/// Returns a line for each alert of a message, which has its rule's unchanged alerts too.
 fn alert_lines(body: &[u8]) -> Vec<String> {
     let message: Value = serde_json::from_slice(body).unwrap_or_default();
 
     let mut lines = Vec::new();
     for alert in message["alerts"].as_array().into_iter().flatten() {
         let status = alert["status"].as_str().unwrap_or_default();
+        let time = alert[if status == "firing" { "startsAt" } else { "endsAt" }].as_str().unwrap_or_default();
         let name = alert["labels"]["alertname"].as_str().unwrap_or_default();
         let line = match alert["annotations"]["summary"].as_str() {
-            Some(summary) => format!("Alert {name} is {status}: {summary}"),
-            None => format!("Alert {name} is {status}"),
+            Some(summary) => format!("Alert {name} is {status} since {time}: {summary}"),
+            None => format!("Alert {name} is {status} since {time}"),
         };
         lines.push(escape::one_line(&line));
     }

@@ -13,11 +13,28 @@ use tailwater_meaning::TimeReader;
 use tailwater_model::Timestamp;
 use tailwater_source::lines::EncodingChoice;
 use tailwater_source::unpack::{Counted, examine, last_write, unpack};
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// Bounds how far the reader may be ahead of the sender.
-const MAX_QUEUED_CHUNKS: usize = 16;
+const MAX_QUEUED_BYTES: usize = 1 << 20;
+/// A slow pipe has a chunk for each line, which keeps its time while the server is away.
+const MAX_QUEUED_CHUNKS: usize = 1 << 14;
+
+/// The result of one read.
+pub(super) struct Chunk {
+    bytes: Vec<u8>,
+    pub(super) read_at: Timestamp,
+    _room: Option<OwnedSemaphorePermit>,
+}
+
+impl Chunk {
+    /// Frees its room in the queue.
+    pub(super) fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
+}
 
 /// The result of the search for Windows-1252 in an input.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +53,7 @@ pub(super) struct Input {
     /// The time of the last write. `None` for a pipe.
     pub(super) modified: Option<Timestamp>,
     /// Closed at the end of the input.
-    pub(super) chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
+    pub(super) chunks: mpsc::Receiver<io::Result<Chunk>>,
 }
 
 /// The progress through all inputs, in bytes before unpacking.
@@ -76,7 +93,11 @@ pub(super) fn start(
     let progress = InputProgress { read: Arc::default(), total: files.iter().map(|path| size(path)).sum() };
     let counter = Arc::clone(&progress.read);
     let (inputs, receiver) = mpsc::channel(1);
-    std::thread::Builder::new().name("input".to_owned()).spawn(move || read_all(files, encoding, &counter, &inputs))?;
+    let runtime = Handle::current();
+    std::thread::Builder::new().name("input".to_owned()).spawn(move || {
+        let _entered = runtime.enter();
+        read_all(files, encoding, &counter, &inputs);
+    })?;
     Ok((receiver, progress))
 }
 
@@ -146,13 +167,17 @@ fn open(path: &Path, encoding: EncodingChoice) -> io::Result<Opened> {
     Ok(Opened { file, conversion, modified: Some(last_write(&metadata)) })
 }
 
-fn read(mut file: impl Read, chunks: &mpsc::Sender<io::Result<Vec<u8>>>) -> io::Result<()> {
+fn read(mut file: impl Read, chunks: &mpsc::Sender<io::Result<Chunk>>) -> io::Result<()> {
+    let room = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         match file.read(&mut buffer) {
             Ok(0) => return Ok(()),
             Ok(length) => {
-                if chunks.blocking_send(Ok(buffer[..length].to_vec())).is_err() {
+                let read_at = Timestamp::now();
+                let permit = Handle::current().block_on(Arc::clone(&room).acquire_many_owned(length as u32));
+                let chunk = Chunk { bytes: buffer[..length].to_vec(), read_at, _room: permit.ok() };
+                if chunks.blocking_send(Ok(chunk)).is_err() {
                     return Ok(());
                 }
             }

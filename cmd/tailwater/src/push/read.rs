@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::input::{Conversion, Input};
+use super::input::{Chunk, Conversion, Input};
 use super::send::Pusher;
 use super::{DEFAULT_LINE_LIMIT, MAX_LINE_BYTES, PushArgs};
 use crate::error::Error;
@@ -25,7 +25,7 @@ const LOOKAHEAD_BYTES: usize = 16 << 20;
 const FIRST_TIME_BYTES: usize = 1 << 20;
 const FIRST_TIME_WAIT: Duration = Duration::from_millis(200);
 
-type Chunks = mpsc::Receiver<io::Result<Vec<u8>>>;
+type Chunks = mpsc::Receiver<io::Result<Chunk>>;
 
 pub(super) struct Reader<'a> {
     pusher: &'a mut Pusher,
@@ -36,6 +36,8 @@ pub(super) struct Reader<'a> {
     own_times: Option<OwnTimes>,
     /// The time of the last line that had none of its own.
     last_time: Timestamp,
+    /// The time at which the latest chunk was read.
+    read_at: Timestamp,
     joiner: Joiner,
     /// The moment at which the held entry is complete. `None` in a file, whose next line is there.
     entry_deadline: Option<Instant>,
@@ -54,6 +56,7 @@ impl<'a> Reader<'a> {
             quiet: args.quiet,
             own_times: args.time.own_times().map(OwnTimes::for_several_inputs),
             last_time: Timestamp::MIN,
+            read_at: Timestamp::now(),
             joiner: Joiner::new(args.multiline.rule(default_rule), DEFAULT_LINE_LIMIT)
                 .with_own_times(args.time.own_times()),
             entry_deadline: None,
@@ -114,7 +117,9 @@ impl<'a> Reader<'a> {
         while failure.is_none()
             && let Some(chunk) = self.receive(&mut chunks).await?
         {
-            let mut chunk = chunk.map_err(unreadable)?;
+            let chunk = chunk.map_err(unreadable)?;
+            self.read_at = chunk.read_at;
+            let mut chunk = chunk.into_bytes();
             if std::mem::take(&mut is_first) {
                 failure = self.find_first_time(&mut chunk, &mut chunks, modified).await.err();
             } else if let Some(times) = &mut self.own_times
@@ -167,7 +172,7 @@ impl<'a> Reader<'a> {
                 chunk = chunks.recv() => chunk,
             };
             let Some(chunk) = chunk else { return Ok(()) };
-            start.extend(chunk?);
+            start.extend(chunk?.into_bytes());
         }
     }
 
@@ -208,7 +213,7 @@ impl<'a> Reader<'a> {
     fn time_of(&mut self, line: &[u8], modified: Option<Timestamp>) -> Timestamp {
         let written = match modified {
             Some(modified) if self.own_times.is_some() => modified,
-            _ => Timestamp::now(),
+            _ => self.read_at,
         };
 
         self.last_time = written.max(Timestamp(self.last_time.0 + 1));
@@ -232,7 +237,7 @@ impl<'a> Reader<'a> {
 async fn read_ahead(chunks: &mut Chunks, reader: &mut LineReader, mut evidence: Windows1252Evidence) -> io::Result<()> {
     let mut bytes = 0;
     while evidence.holds() && bytes < LOOKAHEAD_BYTES {
-        let Some(chunk) = chunks.recv().await.transpose()? else {
+        let Some(chunk) = chunks.recv().await.transpose()?.map(Chunk::into_bytes) else {
             reader.assume(WINDOWS_1252);
             break;
         };

@@ -126,7 +126,8 @@ fn misplaced_files<'a>(folder: &Path, loaded: &'a [Loaded]) -> Vec<Row<'a>> {
             Some(_) => "move it up into the folder of its tenant",
         };
 
-        let message = format!("a server whose folder of rules is {} ignores this file; {advice}", folder.display());
+        let message =
+            format!("this file does not run if the server reads its rules from {}; {advice}", folder.display());
         let problem = Problem { position: Position::default(), message };
         rows.push(Row { path: &file.path, problem, severity: Severity::Warning, check: Some(Check::Misplaced) });
     }

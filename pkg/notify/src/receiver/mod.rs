@@ -72,6 +72,9 @@ pub(crate) struct Entry {
     page_url: String,
     lines: Vec<String>,
     is_resolved: bool,
+    /// See [`Alert::ended_at`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ended_at: Option<i64>,
     /// True if the receiver knows that it has fired.
     is_told: bool,
     /// The time of this process's last message with the firing, or 0.
@@ -92,6 +95,7 @@ impl Entry {
             page_url: alert.page_url.clone(),
             lines: alert.lines.clone(),
             is_resolved: alert.is_resolved,
+            ended_at: alert.ended_at.map(Timestamp::nanos),
             is_told: false,
             told_at: 0,
             received: now.time.nanos(),

@@ -98,10 +98,13 @@ struct Card {
 impl Card {
     fn new(entry: &Entry) -> Self {
         let start = Timestamp(entry.starts_at);
-        let state = if entry.shows_resolved() {
-            format!("Resolved after {}", format_duration(Timestamp(entry.ends_at).since(start)))
-        } else {
-            format!("Firing since {}", format_time(start))
+        let end = if entry.is_resolved { Some(entry.ends_at) } else { entry.ended_at };
+        let state = match end.map(Timestamp) {
+            Some(end) if entry.shows_resolved() => {
+                format!("Resolved at {} after {}", format_time(end), format_duration(end.since(start)))
+            }
+            Some(end) => format!("Fired from {} to {}, and is over", format_time(start), format_time(end)),
+            None => format!("Firing since {}", format_time(start)),
         };
 
         let annotation = |name: &str| Some(plain(entry.annotations.get(name)?.trim(), MAX_ANNOTATION_BYTES));

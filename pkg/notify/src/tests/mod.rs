@@ -218,6 +218,7 @@ fn firing(pod: &str) -> Alert {
         starts_at: START,
         ends_at: Timestamp::now().saturating_add(HOUR),
         is_resolved: false,
+        ended_at: None,
         is_new: true,
         is_announced: true,
         new_receivers: Vec::new(),

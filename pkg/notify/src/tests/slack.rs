@@ -21,6 +21,15 @@ fn objects(value: &Value) -> Vec<&Value> {
 }
 
 #[tokio::test]
+async fn late_firing_says_that_it_is_over() {
+    let replayed = Alert { ended_at: Some(resolved("a").ends_at), ..firing("a") };
+    for alerts in [vec![replayed], vec![firing("a"), resolved("a")]] {
+        let text = message(alerts).await["text"].to_string();
+        assert!(text.contains("Fired from 2023-11-14T22:13:20Z to 2023-11-14T22:14:50Z, and is over"), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn message_has_state_summary_lines_and_link() {
     let lines = vec!["\u{1b}[31mpayment failed\u{1b}[0m".to_owned(), "card declined\n".to_owned()];
     let alert = Alert { lines, page_url: "https://logs.example/#q=a|b&t=1".to_owned(), ..firing("a") };
@@ -30,7 +39,7 @@ async fn message_has_state_summary_lines_and_link() {
     let text = "FIRING: `Errors`\n\
                 Firing since 2023-11-14T22:13:20Z\n```\ntoo many errors\npod=a\n```\n\
                 ```\npayment failed\ncard declined\n```\n<https://logs.example/#q=a%7Cb&amp;t=1|Show the lines>\n\
-                Resolved after 1m 30s\n```\ntoo many errors\npod=b\n```\n<https://grafana.example/explore|Show the lines>\n\
+                Resolved at 2023-11-14T22:14:50Z after 1m 30s\n```\ntoo many errors\npod=b\n```\n<https://grafana.example/explore|Show the lines>\n\
                 `1 more firing · rules.yaml / checks · tenant shop`";
     assert_eq!(body["text"], text);
     assert_eq!(body["blocks"][0]["text"]["text"], "FIRING: Errors");

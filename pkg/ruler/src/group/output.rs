@@ -59,6 +59,7 @@ pub(super) fn send_alerts(
             starts_at: alert.fired_at.unwrap_or(alert.active_at),
             ends_at: alert.resolved_at.unwrap_or(valid_until),
             is_resolved: alert.resolved_at.is_some(),
+            ended_at: alert.ended_at,
             is_new,
             is_announced: alert.is_announced,
             new_receivers,
