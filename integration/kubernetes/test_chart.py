@@ -83,7 +83,9 @@ class SingleServer(unittest.TestCase):
 
         larger = {"server": {"persistence": {"size": "60Gi"}}}
         self.assertIn("data-tailwater-0 has only 50Gi", helm(namespace, NO_AGENT, larger, check=False).stderr)
-        smaller = {"server": {"persistence": {"size": "40Gi"}}}
+        smaller: Object = {"server": {"persistence": {"size": "40Gi"}}}
+        self.assertIn("would delete its oldest lines", helm(namespace, NO_AGENT, smaller, check=False).stderr)
+        smaller["config"] = {"storage": {"max_bytes": "20GB"}}
         self.assertIn("--cascade=orphan", helm(namespace, NO_AGENT, smaller, check=False).stderr)
         namespace.kubectl("delete", "statefulset", "tailwater", "--cascade=orphan")
         install(namespace, NO_AGENT, smaller)

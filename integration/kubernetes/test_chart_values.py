@@ -101,6 +101,8 @@ REFUSED: list[tuple[Object, str]] = [
     ({"server": {"persistence": {"size": "50GB"}}}, "server.persistence.size must be at least 2Gi"),
     (merged(CLUSTER, {"ingester": {"replicas": 1}}), "Set ingester.replicas to 2"),
     (merged(CLUSTER, {"querier": {"replicas": 9}}), "Raise querier.autoscaling.maxReplicas"),
+    (merged(CLUSTER, {"querier": {"resources": None}}), "The autoscaler needs querier.resources.requests.cpu"),
+    (merged(RULES, {"serviceAccount": {"create": False}}), "Set serviceAccount.name"),
     ({"ingress": {"enabled": True}}, "Set ingress.hosts"),
     (merged(OIDC, {"auth": {"enabled": False}}), "Set auth.enabled"),
     ({"config": {"auth": {"jwt": {"issuer": "a"}}}}, "Set auth.enabled"),
@@ -223,6 +225,12 @@ class Values(unittest.TestCase):
         ingester = pod_of(objects, "StatefulSet/tailwater-ingester")
         self.assertEqual(ingester["spec"]["topologySpreadConstraints"][0]["topologyKey"], "topology.kubernetes.io/zone")
         self.assertEqual(ingester["metadata"]["labels"]["azure.workload.identity/use"], "true")
+
+    def test_new_workload_identity_restarts_the_pods(self) -> None:
+        roles = [{"serviceAccount": {"annotations": {"eks.amazonaws.com/role-arn": role}}} for role in ["a", "b"]]
+        pods = [pod_of(render(role), "StatefulSet/tailwater") for role in roles]
+
+        self.assertNotEqual(pods[0], pods[1])
 
     def test_existing_secret_makes_rendering_repeatable(self) -> None:
         values = merged(EVERYTHING, {"existingSecret": "own"})

@@ -79,7 +79,8 @@ ingester:
   zoneLabel: topology.kubernetes.io/zone
   # hard: each ingester needs a node of its own. soft: they may share one, which is for trials.
   podAntiAffinity: hard
-  # The time in which a restarted ingester catches up, before an update stops the next one.
+  # The time in which a restarted ingester catches up, before an update stops the next one. Some
+  # versions of Kubernetes ignore it for pods that start in parallel, as these do.
   minReadySeconds: 60
   # The limits of the write-ahead log and of the replicas follow from the size.
   persistence:
@@ -190,14 +191,16 @@ auth:
     roleMap: []
 
 rules:
-  # The URLs of Alertmanagers. Each gets every alert.
+  # The URLs of Alertmanagers. Each gets every alert. They are stored in a ConfigMap, so write a
+  # password as ${VARIABLE}.
   alertmanagers: []
   configMaps:
     # Takes the rules from ConfigMaps. The web page and the API then cannot change rules.
     enabled: false
     # The labels that these ConfigMaps have.
     selector: loki_rule
-    # The annotation that names the folder of a ConfigMap, whose last part is the tenant.
+    # The annotation that names the folder of a ConfigMap, whose last part is the tenant. With "",
+    # no ConfigMap can choose its tenant.
     folderAnnotation: k8s-sidecar-target-directory
     # Searches all namespaces instead of that of the release.
     allNamespaces: false

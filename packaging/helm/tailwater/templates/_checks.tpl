@@ -21,6 +21,10 @@
 {{- if and $values.serviceAccount.annotations (not $values.serviceAccount.create) -}}
   {{- fail "serviceAccount.annotations needs serviceAccount.create. Set that, or annotate your own account." -}}
 {{- end -}}
+{{- $needsRights := or $values.rules.configMaps.enabled (include "tailwater.hasZones" .) -}}
+{{- if and $needsRights (not (or $values.serviceAccount.create $values.serviceAccount.name)) -}}
+  {{- fail "The rights for zones and rules would go to every pod with the account `default`. Set serviceAccount.name." -}}
+{{- end -}}
 
 {{- if and $values.retention (not (regexMatch "^([0-9]+[ywdh])+$" (toString $values.retention))) -}}
   {{- fail "retention is no duration. Write it with the unit h, d, w or y, such as 30d." -}}
@@ -43,7 +47,8 @@
     {{- if gt (int $values.querier.replicas) (int $values.querier.autoscaling.maxReplicas) -}}
       {{- fail "querier.replicas is the least number of queriers. Raise querier.autoscaling.maxReplicas to at least that." -}}
     {{- end -}}
-    {{- if not (or (dig "requests" "cpu" "" $values.querier.resources) (dig "limits" "cpu" "" $values.querier.resources)) -}}
+    {{- $resources := $values.querier.resources | default dict -}}
+    {{- if not (or (dig "requests" "cpu" "" $resources) (dig "limits" "cpu" "" $resources)) -}}
       {{- fail "The autoscaler needs querier.resources.requests.cpu. Set that, or turn querier.autoscaling.enabled off." -}}
     {{- end -}}
   {{- end -}}
@@ -92,6 +97,7 @@
 {{- $name := print (include "tailwater.fullname" .) (ternary "-ingester" "" .Values.cluster.enabled) -}}
 {{- $size := (get .Values $component).persistence.size -}}
 {{- $wanted := include "tailwater.mebibytes" $size | int64 -}}
+{{- $limitsStore := not (or (include "tailwater.storageUrl" .) (hasKey (.Values.config.storage | default dict) "max_bytes")) -}}
 {{- range $number := until (ternary (int .Values.ingester.replicas) 1 .Values.cluster.enabled) -}}
   {{- $claim := printf "data-%s-%d" $name $number -}}
   {{- $present := dig "spec" "resources" "requests" "storage" "" (lookup "v1" "PersistentVolumeClaim" $namespace $claim) -}}
@@ -99,9 +105,14 @@
   {{- if and $mebibytes (lt $mebibytes $wanted) -}}
     {{- fail (printf "The volume %s has only %s. Set %s.persistence.size to that, or enlarge it first: kubectl -n %s patch pvc %s -p '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"%s\"}}}}'" $claim $present $component $namespace $claim $size) -}}
   {{- end -}}
+  {{- if and $limitsStore (gt $mebibytes $wanted) -}}
+    {{- fail (printf "The volume %s has %s, and the smaller size %s would delete its oldest lines. Set server.persistence.size to %s, or choose the limit in config.storage.max_bytes." $claim $present $size $present) -}}
+  {{- end -}}
 {{- end -}}
 {{- range dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" $namespace $name) -}}
-  {{- if ne (include "tailwater.mebibytes" .spec.resources.requests.storage | int64) $wanted -}}
+  {{- /* Kubernetes rewrites a size such as 2.3Gi in a unit that is unknown here. */ -}}
+  {{- $mebibytes := include "tailwater.mebibytes" .spec.resources.requests.storage | int64 -}}
+  {{- if and $mebibytes (ne $mebibytes $wanted) -}}
     {{- fail (printf "Kubernetes cannot change the size in a StatefulSet. Delete it without its pods, and upgrade again: kubectl -n %s delete statefulset %s --cascade=orphan" $namespace $name) -}}
   {{- end -}}
 {{- end -}}

@@ -60,6 +60,10 @@ volumeMounts:
   {{- $_ := set $labels "azure.workload.identity/use" "true" -}}
 {{- end -}}
 {{- $annotations := dict "checksum/config" (sha256sum $text) "kubectl.kubernetes.io/default-container" "tailwater" -}}
+{{- /* A pod gets its workload identity when it is created. */ -}}
+{{- with $values.serviceAccount.annotations -}}
+  {{- $_ := set $annotations "checksum/account" (toYaml . | sha256sum) -}}
+{{- end -}}
 {{- if not (or $values.serviceMonitor.enabled $values.auth.enabled) -}}
   {{- $_ := merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" (toString $port)) -}}
 {{- end -}}
