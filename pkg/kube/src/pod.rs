@@ -36,6 +36,12 @@ pub(crate) fn is_ready(pod: &Value) -> bool {
     condition(pod, "Ready")["status"] == "True"
 }
 
+/// Returns true while an init container is at work. A native sidecar is one too, but never ends.
+pub(crate) fn is_initializing(pod: &Value) -> bool {
+    let is_initialized = condition(pod, "Initialized")["status"] == "True";
+    !is_initialized && items(&pod["status"]["initContainerStatuses"]).iter().any(is_running)
+}
+
 /// The reason why no node takes it.
 pub(crate) fn unschedulable_reason(pod: &Value) -> Option<String> {
     let scheduled = condition(pod, "PodScheduled");
@@ -108,6 +114,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn native_sidecar_does_not_keep_a_pod_initializing() {
+        let pod = |status: &str| {
+            let conditions = json!([{"type": "Initialized", "status": status}]);
+            json!({"status": {"conditions": conditions, "initContainerStatuses": [{"state": {"running": {}}}]}})
+        };
+
+        assert!(is_initializing(&pod("False")));
+        assert!(!is_initializing(&pod("True")));
+    }
 
     #[test]
     fn failure_leaves_out_states_that_pass() {

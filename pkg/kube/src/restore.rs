@@ -17,7 +17,7 @@ use crate::{Cluster, Error, ErrorKind, Kind, pod};
 
 /// The time that a controller gets to replace a pod whose sidecar cannot run.
 const BROKEN_TIME: Duration = Duration::from_secs(3);
-/// The same for a pod that may still become ready.
+/// The least such time for a pod that may still become ready.
 const UNREADY_TIME: Duration = Duration::from_secs(15);
 
 /// The replacement of one workload's tapped pods.
@@ -56,7 +56,9 @@ impl Restoration<'_> {
 
         let workload = &self.workload;
         let name = name_of(first);
-        if let Some(reason) = workload.no_rollout_reason()
+        let is_held_back = left.iter().all(|pod| workload.holds_back(pod));
+        let partition_reason = is_held_back.then_some("its partition holds that pod back");
+        if let Some(reason) = workload.no_rollout_reason().or(partition_reason)
             && workload.replicas() > 0
             && !left.iter().any(|pod| pod::is_terminating(pod) || self.is_removable(pod))
         {
@@ -97,9 +99,26 @@ impl Restoration<'_> {
         let is_rolling = self.workload.no_rollout_reason().is_none();
         let helps = match self.workload.kind {
             Kind::Deployment => is_rolling,
+            // Such a pod comes back with the current revision, not with the restored template.
+            Kind::StatefulSet if self.workload.holds_back(pod) => {
+                let current = &self.workload.object["status"]["currentRevision"];
+                has_broken_sidecar(pod) && pod["metadata"]["labels"]["controller-revision-hash"] != *current
+            }
             Kind::StatefulSet | Kind::DaemonSet => is_rolling || has_broken_sidecar(pod),
         };
         helps && !pod::is_ready(pod) && !pod::is_terminating(pod)
+    }
+
+    /// The time for which a pod may be unready. One that is starting gets the time that its
+    /// workload allows for that.
+    fn patience(&self, pod: &Value) -> Duration {
+        if has_broken_sidecar(pod) {
+            BROKEN_TIME
+        } else if pod::application_failure(pod).is_some() {
+            UNREADY_TIME
+        } else {
+            UNREADY_TIME.max(self.workload.replacement_time())
+        }
     }
 
     /// Removes the pods of `left` that block the rollout.
@@ -108,8 +127,7 @@ impl Restoration<'_> {
         let mut stuck = Vec::new();
         for &pod in left.iter().filter(|pod| self.is_removable(pod)) {
             let since = self.unready_since.get(pod::uid(pod)).copied().unwrap_or_else(Instant::now);
-            let limit = if has_broken_sidecar(pod) { BROKEN_TIME } else { UNREADY_TIME };
-            if since.elapsed() >= limit {
+            if since.elapsed() >= self.patience(pod) {
                 stuck.push(pod);
             }
             unready_since.insert(pod::uid(pod).to_owned(), since);

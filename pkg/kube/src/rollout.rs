@@ -1,7 +1,7 @@
 //! The effect of a tap on pods. The API accepts any template, and only the pods, conditions and
 //! events tell whether it works.
 //!
-//! Invariant: a rollout that is blocked fails after a time. One that is only slow never fails.
+//! Invariant: a rollout that is blocked fails after a time. One that makes progress never fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,24 +56,27 @@ impl Progress {
     }
 }
 
-/// The time since which a subject has been blocked without a break.
+/// The times since which a subject has been blocked without a break, by the limit of the obstacle.
+/// A long wait for a pod must not use up the time of a short failure that follows it.
 #[derive(Default)]
-struct Blockage(Option<Instant>);
+struct Blockage(BTreeMap<Duration, Instant>);
 
 impl Blockage {
     /// Takes the result of a look. Fails once the subject has been blocked for too long.
     fn record(&mut self, progress: &Progress) -> Result<(), Error> {
         let Progress::Blocked(error, limit) = progress else {
-            self.0 = None;
+            self.0.clear();
             return Ok(());
         };
 
-        let since = self.0.get_or_insert_with(Instant::now);
+        // Longer limits stay, so that obstacles that take turns still end the wait.
+        self.0.retain(|known, _| known >= limit);
+        let since = self.0.entry(*limit).or_insert_with(Instant::now);
         if since.elapsed() >= *limit { Err(error.clone()) } else { Ok(()) }
     }
 
     fn duration(&self) -> Duration {
-        self.0.map_or(Duration::ZERO, |since| since.elapsed())
+        self.0.values().map(Instant::elapsed).max().unwrap_or_default()
     }
 }
 
@@ -107,7 +110,7 @@ impl<'a> Forwarders<'a> {
         }
 
         if !pod::is_running(status) {
-            if items(&pod["status"]["initContainerStatuses"]).iter().any(pod::is_running) {
+            if pod::is_initializing(pod) {
                 return Progress::Busy;
             }
             let reason = pod::unschedulable_reason(pod).unwrap_or_else(|| "`kubectl describe` says why".to_owned());
@@ -141,7 +144,13 @@ impl<'a> Forwarders<'a> {
         if self.options.sidecar.forwarder == Forwarder::FluentBit {
             return Health::Forwarding;
         }
-        Health::read(self.cluster, pod, self.session).await.ok().flatten().unwrap_or(Health::Forwarding)
+
+        match Health::read(self.cluster, pod, self.session).await {
+            Ok(health) => health.unwrap_or(Health::Forwarding),
+            Err(error) if error.kind == ErrorKind::Permission => Health::Forwarding,
+            // The forwarder gets its lines by the same route.
+            Err(error) => Health::CannotRead(error.to_string()),
+        }
     }
 
     /// An obstacle that may pass within the time of `--wait`.
@@ -279,7 +288,14 @@ impl<'a> Rollout<'a> {
             let text = format!("Pod/{} was started anew, and {reason}. --follow restarts no pod", name_of(pod));
             return Progress::blocked(text, Duration::ZERO);
         }
-        if matches!(progress, Progress::Done) && !pod::is_ready(pod) { Progress::Busy } else { progress }
+        if !matches!(progress, Progress::Done) || pod::is_ready(pod) {
+            return progress;
+        }
+
+        let cluster = self.forwarders.cluster;
+        let limit = cluster.wait_limit().saturating_add(self.workload.replacement_time());
+        let text = format!("Pod/{} does not become ready with the sidecar ({})", name_of(pod), cluster.wait_advice());
+        Progress::blocked(text, limit)
     }
 
     /// Finds out why no further pod is being replaced. `done` pods have been.
@@ -359,4 +375,24 @@ pub(crate) async fn await_all(cluster: &Cluster, mut rollouts: Vec<Rollout<'_>>)
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_failure_after_a_long_wait_has_its_own_time() {
+        let long = Duration::from_secs(3600);
+        let began = Instant::now().checked_sub(RETRY_TIME).unwrap();
+        let mut blockage = Blockage(BTreeMap::from([(long, began)]));
+
+        assert!(blockage.record(&Progress::blocked("no answer", RETRY_TIME)).is_ok());
+        assert!(blockage.record(&Progress::blocked("pulling", long)).is_ok());
+        assert!(blockage.duration() >= RETRY_TIME);
+
+        assert!(blockage.record(&Progress::blocked("crash", Duration::ZERO)).is_err());
+        assert!(blockage.record(&Progress::Busy).is_ok());
+        assert_eq!(blockage.duration(), Duration::ZERO);
+    }
 }

@@ -15,7 +15,9 @@ use crate::cluster::{PODS, name_of, text};
 use crate::tapped::{Tapped, reach_all, remnants, tapped};
 use crate::target::{Counters, RESTARTS, Reachability};
 use crate::template::{self, TAPPED, annotation};
-use crate::{Cluster, Error, Health, Receiver, Target, WorkloadSelector, fluent_bit, follower, pod, rbac, rollout};
+use crate::{
+    Cluster, Error, ErrorKind, Health, Receiver, Target, WorkloadSelector, fluent_bit, follower, pod, rbac, rollout,
+};
 
 /// A refusal of pods is shown for this time after its last event.
 const RECENT: Duration = Duration::from_secs(600);
@@ -108,7 +110,12 @@ impl Surroundings<'_> {
         } else if self.lacks_role {
             return Some(format!("{subject} has lost the role {}; untap, and tap again", rbac::NAME));
         } else {
-            Health::read(self.cluster, pod, session).await.ok().flatten()
+            match Health::read(self.cluster, pod, session).await {
+                Ok(health) => health,
+                Err(error) if error.kind == ErrorKind::Permission => None,
+                // The forwarder gets its lines by the same route.
+                Err(error) => return Some(format!("the log of {subject} cannot be read: {error}")),
+            }
         };
 
         // Pods may reach a host that this machine does not.

@@ -91,8 +91,19 @@ impl Workload {
 
     /// The number of pods that a change of the template replaces.
     pub(crate) fn rolled_replicas(&self) -> u64 {
-        let partition = self.object["spec"]["updateStrategy"]["rollingUpdate"]["partition"].as_u64();
-        self.replicas().saturating_sub(partition.unwrap_or(0))
+        self.replicas().saturating_sub(self.partition())
+    }
+
+    fn partition(&self) -> u64 {
+        self.object["spec"]["updateStrategy"]["rollingUpdate"]["partition"].as_u64().unwrap_or(0)
+    }
+
+    /// Returns true if its partition keeps one of its pods from getting a new template.
+    pub(crate) fn holds_back(&self, pod: &Value) -> bool {
+        let first = self.object["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
+        let ordinal = name_of(pod).rsplit('-').next().and_then(|digits| digits.parse::<u64>().ok());
+        let index = ordinal.and_then(|ordinal| ordinal.checked_sub(first));
+        index.is_some_and(|index| index < self.partition())
     }
 
     /// The reason why it keeps its pods after a change.
@@ -225,4 +236,18 @@ async fn named(cluster: &Cluster, kind: Kind, name: &str) -> Result<Workload, Er
     let names = if names.is_empty() { "none" } else { &names };
     let namespace = cluster.namespace();
     Err(error.reworded(|_| format!("{kind:?}/{name} not found in the namespace {namespace} (-n); it has: {names}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partition_counts_from_the_first_ordinal() {
+        let spec = json!({"ordinals": {"start": 5}, "updateStrategy": {"rollingUpdate": {"partition": 2}}});
+        let workload = Workload { kind: Kind::StatefulSet, object: json!({"spec": spec}) };
+        let holds_back = |name: &str| workload.holds_back(&json!({"metadata": {"name": name}}));
+
+        assert_eq!(["db-4", "db-5", "db-6", "db-7"].map(holds_back), [false, true, true, false]);
+    }
 }
