@@ -8,6 +8,7 @@ spec:
   serviceName: tailwater-members
   podManagementPolicy: Parallel
   # Time for the replicas of a restarted ingester to catch up before an update stops the next one.
+  # Some versions of Kubernetes ignore it under the policy Parallel.
   minReadySeconds: 60
   selector:
     matchLabels: {app.kubernetes.io/component: ingester}

@@ -182,8 +182,13 @@ async fn end(cluster: &Cluster, ending: &Ending<'_>) -> Result<(), Error> {
         }
     }
 
+    let mut deleted_followers = Vec::new();
     for pod in &ending.followers {
-        follower::delete(cluster, pod).await?;
+        if let Err(error) = follower::delete(cluster, pod).await {
+            first_error.get_or_insert(error);
+            continue;
+        }
+        deleted_followers.push(pod);
 
         let id = annotation(pod, TAPPED);
         for name in follower::workloads(pod) {
@@ -194,7 +199,7 @@ async fn end(cluster: &Cluster, ending: &Ending<'_>) -> Result<(), Error> {
     }
 
     let mut waited = restore::await_workloads(cluster, &restored).await;
-    for pod in &ending.followers {
+    for pod in deleted_followers {
         waited = waited.and(restore::await_follower(cluster, name_of(pod)).await);
     }
 

@@ -41,6 +41,7 @@ pub struct Verifier {
     trust: Trust,
     advice: Advice,
     algorithms: WebPkiSupportedAlgorithms,
+    accepts_common_name: bool,
 }
 
 #[derive(Debug)]
@@ -95,9 +96,21 @@ impl Verifier {
         Self { advice, ..self }
     }
 
+    /// Refuses a certificate that names the host only as its common name, unless it is trusted
+    /// itself. An authority that also signs for users gives them such certificates.
+    #[must_use]
+    pub fn without_common_name(self) -> Self {
+        Self { accepts_common_name: false, ..self }
+    }
+
     fn new(trust: Trust) -> Self {
         let advice = Advice { ca_file: "--tls-ca", address: "--addr" };
-        Self { trust, advice, algorithms: super::provider().signature_verification_algorithms }
+        Self {
+            trust,
+            advice,
+            algorithms: super::provider().signature_verification_algorithms,
+            accepts_common_name: true,
+        }
     }
 
     fn verify_with_rustls(&self, roots: &RootCertStore, server: &Server<'_>, now: UnixTime) -> Result<(), Error> {
@@ -127,7 +140,13 @@ impl Verifier {
         };
         search.reach_trusted(&own, 0, &mut 0)?;
 
-        own.check_server(&host, self.advice)
+        own.check_server(&host, self.advice)?;
+        if self.accepts_common_name || search.is_trusted(&own) {
+            return Ok(());
+        }
+
+        let named = ParsedCertificate::try_from(server.own).and_then(|own| verify_server_name(&own, server.name));
+        named.map_err(|_error| format!("the certificate lacks {host} among its alternative names; issue it again"))
     }
 }
 
@@ -303,6 +322,8 @@ mod tests {
         let only_common_name = issue(&[]);
         assert!(format!("{:?}", verify(&system, &only_common_name).unwrap_err()).contains("--tls-ca"));
         assert!(verify(&named, &only_common_name).is_ok());
+        let strict = Verifier::with_named(vec![root.der().clone()]).unwrap().without_common_name();
+        assert!(verify(&strict, &only_common_name).is_err() && verify(&strict, &modern).is_ok());
 
         // A named certificate of another chain changes nothing for the roots of the machine.
         let mut other = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();

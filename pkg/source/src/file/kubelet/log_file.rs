@@ -7,6 +7,7 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use tailwater_model::Timestamp;
 use tokio::time::Instant;
 
 use crate::NoticeKind;
@@ -14,6 +15,7 @@ use crate::checkpoint::{FilePosition, Inode};
 use crate::context::Context;
 use crate::file::identity::{HEAD_BYTES, inode};
 use crate::pipe::READ_BYTES;
+use crate::timed::split_time;
 use crate::unpack::unpack;
 
 /// The rest of a larger text is reported as a gap. The kubelet rotates at 10 MiB by default.
@@ -112,6 +114,11 @@ impl LogFile {
         let text = file.rewind().and_then(|()| unpack(file));
         let _reported_when_it_is_read = text.and_then(|text| text.take(HEAD_BYTES as u64).read_to_end(&mut head));
         head
+    }
+
+    /// The time of its first record, if it has one in the format of CRI.
+    pub(super) fn first_time(&self) -> Option<Timestamp> {
+        split_time(&self.head()).map(|(time, _)| time)
     }
 
     /// A position at its first line.

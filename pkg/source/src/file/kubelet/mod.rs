@@ -334,10 +334,13 @@ impl PodLogs {
 
     fn close(&mut self) {
         // Its own log gets only the final summary. The next agent must not miss that as a gap.
-        let own_uid = self.own_uid.clone();
-        for run in self.runs() {
-            if PodFile::parse(run.path()).map(|file| file.uid) == own_uid {
-                run.mark_ended();
+        for pod in self.pods.values_mut() {
+            // The other containers of its pod may write on.
+            let is_alone = pod.runs.keys().map(|id| &id.container).collect::<BTreeSet<_>>().len() == 1;
+            for run in pod.runs.values_mut() {
+                if is_alone && PodFile::parse(run.path()).map(|file| file.uid) == self.own_uid {
+                    run.mark_ended();
+                }
             }
         }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
+use tailwater_model::format::format_bytes;
 use tokio::time::Instant;
 
 use super::log_file::{LogFile, Place, places};
@@ -132,6 +133,8 @@ impl Run {
 
             if was_excluded {
                 self.start = Some(Start { tail: Some(0), since: None });
+                let text = "its exclusion has ended; it is read from its present end";
+                self.tracked.context.sink.notify(NoticeKind::Info, &self.tracked.name, text);
             } else if labels.is_excluded || self.start.is_none() {
                 self.save_position();
             }
@@ -183,6 +186,10 @@ impl Run {
         if !is_known && let Some(files) = LogFile::open_all(&folder, self.number)? {
             self.add_files(files)?;
         }
+        // The position is saved already, so a later agent would not find this gap.
+        if let Some(cause) = self.first_gap.take_if(|_cause| self.labels.is_some()) {
+            self.report_gap(&cause);
+        }
 
         if (self.is_gone || has_later_run) && self.waiting.is_empty() && self.tracked.status == Status::Listed {
             self.tracked.status = Status::Unlisted;
@@ -218,10 +225,16 @@ impl Run {
         if files.last().is_none_or(|file| file.place != Place::Current) {
             return files.len();
         }
-        if files.len() > 1 {
+
+        // Somebody may have deleted only `known`, and left its rotations.
+        let begin = known.first_time().or_else(|| Some(modified(&known.file.metadata().ok()?)));
+        let is_earlier = |file: &LogFile| file.first_time().is_some_and(|time| Some(time) < begin);
+        let first = files.iter().rposition(|file| file.place != Place::Current && is_earlier(file));
+        let first = first.map_or(0, |earlier| earlier + 1);
+        if files.len() - first > 1 {
             self.report_gap("the kubelet has rotated and deleted its files between two looks");
         }
-        0
+        first
     }
 
     /// Gives a new run its position. Returns the index of its file.
@@ -242,7 +255,7 @@ impl Run {
 
         let may_have_lost_files = files.iter().filter(|file| file.is_compressed()).count() >= KEPT_COMPRESSED;
         if context.is_resumed && index == 0 && may_have_lost_files {
-            self.first_gap = Some("the kubelet may have deleted its first files while no agent ran".to_owned());
+            self.first_gap.get_or_insert("the kubelet may have deleted its first files while no agent ran".to_owned());
         }
 
         self.tracked.position = position;
@@ -256,6 +269,10 @@ impl Run {
     fn resume(&mut self, files: &[LogFile]) -> usize {
         let Tracked { context, name, position, .. } = &self.tracked;
         let found = files.iter().position(|file| file.is_file_of(position));
+        // The removal of a container begins with its newest file.
+        if found.is_none() && position.ended && files.last().is_none_or(|file| file.place != Place::Current) {
+            return files.len();
+        }
         if found.is_none() && !position.ended {
             let text = "lines may be missing: the kubelet has deleted its log since it was read";
             context.sink.notify(self.tracked.unwatched_kind(), name, text);
@@ -467,6 +484,14 @@ impl Run {
         self.tracked.close();
 
         let waiting = self.waiting.iter().flat_map(|log| log.file.metadata()).map(|metadata| metadata.len());
-        unread + waiting.sum::<u64>()
+        let left = unread + waiting.sum::<u64>();
+        if let Some(cause) = self.first_gap.take() {
+            self.report_gap(&cause);
+        }
+        if self.is_gone && left > 0 {
+            self.report_gap(&format!("its deleted log had {} unread when the agent stopped", format_bytes(left)));
+            return 0;
+        }
+        left
     }
 }

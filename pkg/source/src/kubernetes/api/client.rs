@@ -189,7 +189,7 @@ fn named_verifier(config: &Config) -> Option<Verifier> {
     }
 
     let certificates = config.root_cert.iter().flatten().cloned().map(CertificateDer::from).collect();
-    Some(Verifier::with_named(certificates)?.with_advice(ADVICE))
+    Some(Verifier::with_named(certificates)?.without_common_name().with_advice(ADVICE))
 }
 
 fn with_tls<C>(config: &Config, tls: &ClientConfig, connector: C) -> Result<HttpsConnector<C>, String> {

@@ -186,6 +186,41 @@ async fn rotations_between_two_scans_lose_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn deleting_the_newest_file_repeats_no_rotation() {
+    let node = Node::new();
+    node.log_and_rotate(LOG, &["a", "b"]);
+    node.log(LOG, &["c"]);
+    let mut agent = node.start();
+    agent.settle().await;
+
+    fs::remove_file(node.path(LOG)).unwrap();
+    node.log(LOG, &["d"]);
+    agent.settle().await;
+    agent.assert_complete(&["a", "b", "c", "d"]);
+
+    node.log("app/1.log", &["e"]);
+    agent.run_for(Duration::from_secs(70)).await;
+    fs::remove_file(node.path(LOG)).unwrap();
+    agent.settle().await;
+    agent.assert_complete(&["a", "b", "c", "d", "e"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_log_of_a_deleted_pod_is_a_gap_at_the_stop() {
+    let node = Node::new();
+    node.log(LOG, &["unread"]);
+    let mut agent = node.start();
+    agent.logs.scan();
+    node.delete_pod();
+    agent.logs.scan();
+
+    agent.logs.close();
+    agent.deliver(true);
+
+    agent.assert_gap("unread when the agent stopped");
+}
+
+#[tokio::test(start_paused = true)]
 async fn deleted_pod_is_read_to_its_end_and_forgotten() {
     let node = Node::new();
     let lines = ["a", "b", "c", "d", "e", "f"];
