@@ -116,7 +116,9 @@ class TapTest(unittest.TestCase):
         wait_for("the pods", lambda: sum(map(is_ready, self.pods())) >= count)
 
     def pods(self, selector: str = "app") -> list[Object]:
-        return self.namespace.items("pods", "--selector", selector)
+        # A deleted pod is listed for a moment after its containers have ended.
+        is_alive = "status.phase!=Succeeded,status.phase!=Failed"
+        return self.namespace.items("pods", "--selector", selector, "--field-selector", is_alive)
 
     def templates(self) -> list[Object]:
         return [one["spec"] for one in self.namespace.items(WORKLOADS)]
