@@ -64,6 +64,8 @@ struct OpenStores {
     compactor: Option<Arc<Compactor>>,
     /// True once the mark of an unfinished restore has been found.
     is_half_restored: Arc<AtomicBool>,
+    /// True once the log is recovered and its flusher runs.
+    has_flusher: Arc<AtomicBool>,
 }
 
 /// The log set of a process outside a cluster: its own log and the blocks.
@@ -221,8 +223,14 @@ impl Storage {
             ))
         });
 
-        let stores =
-            OpenStores { catalog, block_versions, flusher_config, compactor, is_half_restored: Arc::default() };
+        let stores = OpenStores {
+            catalog,
+            block_versions,
+            flusher_config,
+            compactor,
+            is_half_restored: Arc::default(),
+            has_flusher: Arc::default(),
+        };
         Ok(Self { ingester, history: Some(history), deletes, replicas, stores: Some(stores) })
     }
 
@@ -276,6 +284,12 @@ impl Storage {
         objects.obstacle(access)
     }
 
+    /// Returns true until the ingester can flush.
+    pub(crate) fn awaits_flusher(&self) -> bool {
+        self.ingester.is_some()
+            && self.stores.as_ref().is_some_and(|stores| !stores.has_flusher.load(Ordering::Acquire))
+    }
+
     /// Returns true if a restore into the store had not finished when this process started.
     pub(crate) fn is_half_restored(&self) -> bool {
         self.stores.as_ref().is_some_and(|stores| stores.is_half_restored.load(Ordering::Relaxed))
@@ -296,7 +310,8 @@ impl Storage {
     /// Recovers the log in the background and starts the flusher and the compactor. Spawns
     /// `ready` once the ingester can accept pushes.
     pub(crate) fn recover(&self, ready: impl Future<Output = ()> + Send + 'static) {
-        let Some(OpenStores { catalog, flusher_config, compactor, is_half_restored, .. }) = &self.stores else {
+        let Some(OpenStores { catalog, flusher_config, compactor, is_half_restored, has_flusher, .. }) = &self.stores
+        else {
             tokio::spawn(ready);
             return;
         };
@@ -306,6 +321,7 @@ impl Storage {
         let flusher_config = flusher_config.clone();
         let compactor = compactor.clone();
         let is_half_restored = Arc::clone(is_half_restored);
+        let has_flusher = Arc::clone(has_flusher);
         tokio::spawn(async move {
             if let Some(ingester) = ingester {
                 let recovering = Arc::clone(&ingester);
@@ -317,6 +333,7 @@ impl Storage {
                     Err(error) => return tracing::error!(%error, "the recovery ended early"),
                 }
                 ingester.start_flusher(Arc::clone(&catalog), flusher_config);
+                has_flusher.store(true, Ordering::Release);
             }
 
             tokio::spawn(ready);
