@@ -87,20 +87,21 @@ impl Sources {
     /// Adds a source as the user writes it, such as `docker:api` or `logs/*.log`.
     pub async fn add(&mut self, text: &str, options: &Arc<Options>) -> Result<(), Error> {
         let invalid = |what: String| Error::Usage(format!("{text}: {what}"));
-        let mut options = Arc::clone(options);
+        #[cfg(feature = "kubernetes")]
+        let options =
+            &if Self::names_pods(text) { Arc::new(file::kubelet::options(options)) } else { Arc::clone(options) };
         let kind = match text.split_once(':').unwrap_or((text, "")) {
             ("", "") => return Err(Error::Usage("a source is empty".to_owned())),
             ("-" | "/dev/stdin", "") => Kind::Pipe(None),
             ("docker", rest) => Kind::Docker(docker::Selection::parse(rest).map_err(invalid)?),
-            ("compose", rest) => Kind::Docker(docker::Selection::compose(rest, &options).await?),
+            ("compose", rest) => Kind::Docker(docker::Selection::compose(rest, options).await?),
             #[cfg(feature = "kubernetes")]
             ("k8s", rest) => Kind::Kubernetes(kubernetes::Selection::parse(rest).map_err(invalid)?),
             #[cfg(not(feature = "kubernetes"))]
             ("k8s", _) => return Err(invalid("this build lacks the feature `kubernetes`".to_owned())),
             #[cfg(feature = "kubernetes")]
             ("pods", rest) if Self::names_pods(text) => {
-                options = Arc::new(file::kubelet::options(&options));
-                Kind::Pods(file::kubelet::Selection::parse(rest, &options).map_err(invalid)?)
+                Kind::Pods(file::kubelet::Selection::parse(rest, options).map_err(invalid)?)
             }
             #[cfg(not(feature = "kubernetes"))]
             ("pods", _) if Self::names_pods(text) => {
@@ -118,7 +119,7 @@ impl Sources {
             },
         };
 
-        let source = Source { text: text.to_owned(), kind, options: Arc::clone(&options) };
+        let source = Source { text: text.to_owned(), kind, options: Arc::clone(options) };
         #[cfg(feature = "kubernetes")]
         if matches!(source.kind, Kind::Pods(_))
             && let Some(known) = self.0.iter().find(|known| known.key() == source.key())
