@@ -74,7 +74,7 @@ async fn not_ready_reason(app: &App) -> Option<String> {
         return Some("Store not ready: its restore is incomplete; stop the server and repeat it".to_owned());
     }
 
-    if app.storage.awaits_flusher() {
+    if app.storage.flushing_ingester().is_some_and(|ingester| ingester.awaits_flusher()) {
         return Some("Ingester not ready: ingester not ready: Starting".to_owned());
     }
     if app.cluster.is_some() && !app.distributor.has_started() {

@@ -64,8 +64,6 @@ struct OpenStores {
     compactor: Option<Arc<Compactor>>,
     /// True once the mark of an unfinished restore has been found.
     is_half_restored: Arc<AtomicBool>,
-    /// True once the log is recovered and its flusher runs.
-    has_flusher: Arc<AtomicBool>,
 }
 
 /// The log set of a process outside a cluster: its own log and the blocks.
@@ -223,14 +221,8 @@ impl Storage {
             ))
         });
 
-        let stores = OpenStores {
-            catalog,
-            block_versions,
-            flusher_config,
-            compactor,
-            is_half_restored: Arc::default(),
-            has_flusher: Arc::default(),
-        };
+        let stores =
+            OpenStores { catalog, block_versions, flusher_config, compactor, is_half_restored: Arc::default() };
         Ok(Self { ingester, history: Some(history), deletes, replicas, stores: Some(stores) })
     }
 
@@ -284,12 +276,6 @@ impl Storage {
         objects.obstacle(access)
     }
 
-    /// Returns true until the ingester can flush.
-    pub(crate) fn awaits_flusher(&self) -> bool {
-        self.ingester.is_some()
-            && self.stores.as_ref().is_some_and(|stores| !stores.has_flusher.load(Ordering::Acquire))
-    }
-
     /// Returns true if a restore into the store had not finished when this process started.
     pub(crate) fn is_half_restored(&self) -> bool {
         self.stores.as_ref().is_some_and(|stores| stores.is_half_restored.load(Ordering::Relaxed))
@@ -310,8 +296,7 @@ impl Storage {
     /// Recovers the log in the background and starts the flusher and the compactor. Spawns
     /// `ready` once the ingester can accept pushes.
     pub(crate) fn recover(&self, ready: impl Future<Output = ()> + Send + 'static) {
-        let Some(OpenStores { catalog, flusher_config, compactor, is_half_restored, has_flusher, .. }) = &self.stores
-        else {
+        let Some(OpenStores { catalog, flusher_config, compactor, is_half_restored, .. }) = &self.stores else {
             tokio::spawn(ready);
             return;
         };
@@ -321,7 +306,6 @@ impl Storage {
         let flusher_config = flusher_config.clone();
         let compactor = compactor.clone();
         let is_half_restored = Arc::clone(is_half_restored);
-        let has_flusher = Arc::clone(has_flusher);
         tokio::spawn(async move {
             if let Some(ingester) = ingester {
                 let recovering = Arc::clone(&ingester);
@@ -333,7 +317,6 @@ impl Storage {
                     Err(error) => return tracing::error!(%error, "the recovery ended early"),
                 }
                 ingester.start_flusher(Arc::clone(&catalog), flusher_config);
-                has_flusher.store(true, Ordering::Release);
             }
 
             tokio::spawn(ready);
@@ -417,16 +400,16 @@ impl Storage {
     }
 }
 
-/// Opens the arrival log, on disk if enabled.
 /// Like [`Storage::flush`], for the result of [`Storage::flushing_ingester`].
 pub(crate) async fn flush_log(ingester: Option<Arc<Ingester>>) -> Result<(), String> {
     let Some(ingester) = ingester else { return Ok(()) };
-    if ingester.recovering().is_some() {
+    if ingester.awaits_flusher() {
         return Err("the server is starting".to_owned());
     }
     ingester.flush().await.map_err(|error| error.to_string())
 }
 
+/// Opens the arrival log, on disk if enabled.
 async fn open_log(
     config: &Config,
     limits: &Arc<dyn TenantLimits>,

@@ -44,19 +44,16 @@ pub(super) async fn entries_until(tail: &mut Tail, markers: &[String]) -> Value 
     entries.into()
 }
 
-/// Returns the steps of a metric tail from the second `first` to the second `last`. Returns `Null`
-/// if a busy machine has made a step time out.
+/// Returns the steps of a metric tail from the second `first` to the second `last`.
 pub(super) async fn steps(tail: &mut Tail, first: i64, last: i64) -> Value {
     let mut steps = Vec::new();
     loop {
         let frame = next_frame(tail).await;
         let time = frame["time"].as_i64().unwrap_or_else(|| panic!("no step: {frame}"));
         if time >= first {
-            if frame["errorType"] == "timeout" || frame["errorType"] == "unavailable" {
-                return Value::Null;
-            }
             // Warnings are left out: which step reports a late line depends on timing.
-            steps.push(json!({"time": time, "data": frame["data"], "error": frame["error"]}));
+            // The error is compared first, so that a difference shows its text.
+            steps.push(json!({"error": frame["error"], "time": time, "value": frame["data"]}));
         }
         if time >= last {
             return steps.into();

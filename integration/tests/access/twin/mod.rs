@@ -141,10 +141,7 @@ impl Run {
             self.compare(&what, &tokio::join!(answers::steps(&mut one, 0, last), answers::steps(&mut other, 0, last)));
         }
         for Tails { what, tails: [one, other] } in &mut of_steps {
-            let both = tokio::join!(answers::steps(one, step, step), answers::steps(other, step, step));
-            if !both.0.is_null() && !both.1.is_null() {
-                self.compare(what, &both);
-            }
+            self.compare(what, &tokio::join!(answers::steps(one, step, step), answers::steps(other, step, step)));
         }
     }
 

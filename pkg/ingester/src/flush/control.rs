@@ -26,6 +26,12 @@ impl Ingester {
         }
     }
 
+    /// Returns true until an ingester with a write-ahead log has started its flusher.
+    #[must_use]
+    pub fn awaits_flusher(&self) -> bool {
+        self.log.is_durable() && self.flusher.get().is_none()
+    }
+
     /// Flushes everything that is in the log now. Returns when manifests list it.
     ///
     /// # Errors
