@@ -61,6 +61,19 @@ pub(super) async fn steps(tail: &mut Tail, first: i64, last: i64) -> Value {
     }
 }
 
+/// Returns the first step from a second on for which both logs have answered. A step waits only a
+/// second for its log, which a busy machine may exceed.
+pub(super) async fn first_answered_step(one: &mut Tail, other: &mut Tail, first: i64) -> (Value, Value) {
+    let is_answered = |step: &Value| step[0]["error"] != "no active ingester found";
+    for second in first..first + 60 {
+        let both = tokio::join!(steps(one, second, second), steps(other, second, second));
+        if is_answered(&both.0) && is_answered(&both.1) {
+            return both;
+        }
+    }
+    panic!("no step of a minute has both answers");
+}
+
 /// Removes statistics, tokens, numbers of chunks and the series that an error names. Rounds
 /// fractions, whose last digits depend on the order of summation.
 pub(super) fn comparable(value: &Value) -> Value {

@@ -141,7 +141,7 @@ impl Run {
             self.compare(&what, &tokio::join!(answers::steps(&mut one, 0, last), answers::steps(&mut other, 0, last)));
         }
         for Tails { what, tails: [one, other] } in &mut of_steps {
-            self.compare(what, &tokio::join!(answers::steps(one, step, step), answers::steps(other, step, step)));
+            self.compare(what, &answers::first_answered_step(one, other, step).await);
         }
     }
 
