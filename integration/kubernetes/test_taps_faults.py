@@ -76,7 +76,11 @@ class Faults(TapTest):
         pod["containers"][0]["readinessProbe"] = {"tcpSocket": {"port": 8080}, "periodSeconds": 2}
         pod["terminationGracePeriodSeconds"] = 1
         self.start(workload("DaemonSet", "probe"), fragile)
-        self.namespace.apply(workload("StatefulSet", "db", "exit 3"))
+
+        # Without a probe, a crashing container is ready for a moment at each restart.
+        crashing = workload("StatefulSet", "db", "exit 3")
+        crashing["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] = {"tcpSocket": {"port": 8080}}
+        self.namespace.apply(crashing)
         wait_for("a crash", lambda: "Back-off restarting" in self.namespace.kubectl("events"))
         before = self.templates()
 
