@@ -1,7 +1,7 @@
 //! The files of one run of a container: `0.log`, and its rotations `0.log.20260102-150405` and
 //! `0.log.20260102-140405.gz`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::NoticeKind;
 use crate::checkpoint::{FilePosition, Inode};
 use crate::context::Context;
-use crate::file::identity::{HEAD_BYTES, inode};
+use crate::file::identity::{HEAD_BYTES, inode, modified};
 use crate::pipe::READ_BYTES;
 use crate::timed::split_time;
 use crate::unpack::unpack;
@@ -23,7 +23,8 @@ const MAX_UNPACKED_BYTES: u64 = 4 << 30;
 /// A deleted file counts at least this much, which also bounds the number of open ones.
 const MIN_HELD_BYTES: u64 = 256 << 10;
 
-/// The place of a file in its run, oldest first. The texts are the times in the names.
+/// The place of a file in its run, oldest first. The texts are the local times in the names, which
+/// repeat when summer time ends.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
     Compressed(String),
@@ -100,7 +101,19 @@ impl LogFile {
             };
             files.push(Self { inode: inode(&file.metadata()?), file, place: place.clone(), opened: Instant::now() });
         }
-        Ok((places(folder, run)? == listed).then_some(files))
+        if places(folder, run)? != listed {
+            return Ok(None);
+        }
+
+        // A file without a time stays behind the one whose name precedes its own.
+        let mut times = BTreeMap::new();
+        let mut time = None;
+        for log in &files {
+            time = log.first_time().or(time);
+            times.insert(log.place.clone(), time);
+        }
+        files.sort_by_key(|log| (log.place == Place::Current, !log.is_compressed(), times[&log.place]));
+        Ok(Some(files))
     }
 
     pub(super) fn is_compressed(&self) -> bool {
@@ -121,6 +134,17 @@ impl LogFile {
         split_time(&self.head()).map(|(time, _)| time)
     }
 
+    pub(super) fn modified(&self) -> Option<Timestamp> {
+        Some(modified(&self.file.metadata().ok()?))
+    }
+
+    /// Returns true if a file between this one and the rotation `later` has been deleted.
+    pub(super) fn is_apart_from(&self, later: &Self) -> bool {
+        // The kubelet compresses a file when the next one is full, and before it begins a third.
+        let is_third = self.modified().is_some_and(|compressed| later.first_time() > Some(compressed));
+        self.is_compressed() && later.place != Place::Current && is_third
+    }
+
     /// A position at its first line.
     pub(super) fn start(&self) -> FilePosition {
         FilePosition::at_start(self.inode, &self.head())
@@ -133,7 +157,9 @@ impl LogFile {
         if known_bytes > 0 {
             return position.has_head(&self.head());
         }
-        self.inode.number == position.inode.number && self.inode.created == position.inode.created
+
+        let Inode { number, created, .. } = position.inode;
+        self.inode.number == number && (created == 0 || self.inode.created == created)
     }
 
     /// The room on the disk that would be free if it were closed.

@@ -1,7 +1,7 @@
 //! The source `pods:`: follows the kubelet's folder `NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
 //!
 //! Files are read as those of any source. Only the search for rotations is its own, because the
-//! kubelet's names give their exact order.
+//! kubelet's names tell which files belong to a log.
 //!
 //! Invariants:
 //! * Files are opened when they are found, also while lines wait for labels or for the server.
@@ -41,6 +41,8 @@ use crate::{FileFormat, NoticeKind, Options, Progress, Start};
 
 const DEFAULT_FOLDER: &str = "/var/log/pods";
 const LABEL_WAIT: Duration = Duration::from_secs(30);
+/// The kubelet's least `containerLogMonitorInterval`, and so the least time between two rotations.
+const MIN_ROTATION_INTERVAL: Duration = Duration::from_secs(3);
 /// Most bytes of deleted files that are kept open for their unread lines. A full disk evicts pods.
 const MAX_HELD_BYTES: u64 = 1 << 30;
 /// Most compressed files whose unpacked copies are read at a time.
@@ -103,6 +105,8 @@ struct PodLogs {
     problems: Problems,
     shared: Shared,
     has_scanned: bool,
+    /// The beginning of the last scan.
+    scanned_at: Instant,
 }
 
 impl PodLogs {
@@ -119,6 +123,7 @@ impl PodLogs {
             problems: Problems::default(),
             shared: Shared::new(),
             has_scanned: false,
+            scanned_at: Instant::now(),
         };
 
         for (key, position) in logs.context.sink.checkpoints.with_prefix(&format!("{}#", logs.context.key)) {
@@ -153,6 +158,8 @@ impl PodLogs {
     fn add_run(&mut self, folder: PathBuf, id: RunId, key: Arc<str>, position: FilePosition, start: Option<Start>) {
         let name = PodFile::parse(Path::new(&position.path)).map(|file| file.name()).unwrap_or_default();
         let mut run = Run::new(&self.source, name, id.number, key, position, start);
+        run.is_found_late =
+            if self.has_scanned { self.scanned_at.elapsed() >= MIN_ROTATION_INTERVAL } else { self.context.is_resumed };
         let pod = self.pods.entry(folder).or_insert_with(Pod::new);
 
         let missed = pod.missed_runs(&id);
@@ -229,8 +236,10 @@ impl PodLogs {
     /// Finds new pods, runs and rotations, and forgets the deleted ones that are read.
     fn scan(&mut self) {
         self.problems.forget_ended();
+        let now = Instant::now();
         let listing = self.list();
         self.add_new_runs(&listing);
+        self.scanned_at = now;
 
         let (pattern, context) = &self.source;
         for (folder, pod) in &mut self.pods {

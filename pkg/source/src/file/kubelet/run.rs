@@ -1,8 +1,9 @@
 //! Reads the files of one run of a container in sequence, as one log with one position.
 //!
 //! Invariants:
-//! * All files before that of the position are stored. The kubelet deletes the oldest first, so all
-//!   files are unread if that of the position is missing.
+//! * All files before that of the position are stored. If that file is missing, all are read.
+//! * The kubelet deletes the lowest name first. After the end of summer time, that may be a file
+//!   between two others.
 //! * The runtime may cut a line at a rotation, so the next file continues the unfinished entries.
 //! * A file is read with the labels that it had at its first line.
 
@@ -22,7 +23,7 @@ use super::log_file::{LogFile, Place, places};
 use crate::checkpoint::{FilePosition, PodLabels, Position};
 use crate::context::Context;
 use crate::file::folders::Found;
-use crate::file::identity::{Version, inode, modified, version};
+use crate::file::identity::{Version, inode, version};
 use crate::file::reader::{FileReader, Read, Shared};
 use crate::file::tracked::{QUIET, ROTATED_LIFE, Status, Tracked, start_offset};
 use crate::file::{ERROR_DELAY, Pattern};
@@ -30,8 +31,6 @@ use crate::{Chunk, NoticeKind, Progress, Start};
 
 /// The runtime writes its last bytes to a file within this time after it has created the next.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
-/// The kubelet keeps this many compressed files by default. It may have deleted earlier ones.
-const KEPT_COMPRESSED: usize = 3;
 
 /// The lines that a run has left after a look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +57,8 @@ pub(super) struct Run {
     start: Option<Start>,
     /// The cause of a gap before the first line. It is reported only if the run is read.
     pub(super) first_gap: Option<String>,
+    /// True if it may have run for two rotations before it was found.
+    pub(super) is_found_late: bool,
     /// The file of the reader.
     current: Option<Rc<LogFile>>,
     waiting: VecDeque<Rc<LogFile>>,
@@ -94,6 +95,7 @@ impl Run {
             labels: None,
             start,
             first_gap: None,
+            is_found_late: false,
             current: None,
             waiting: VecDeque::new(),
             resumes: false,
@@ -166,6 +168,12 @@ impl Run {
         self.tracked.context.sink.notify(NoticeKind::Gap, &self.tracked.name, format!("lines may be missing: {cause}"));
     }
 
+    fn report_deleted_between(&self, files: &[LogFile]) {
+        if files.windows(2).any(|pair| pair[0].is_apart_from(&pair[1])) {
+            self.report_gap("a rotation between two others was deleted before it was read");
+        }
+    }
+
     /// Takes the result of a scan: its newest file, if it has one, and whether a later run exists.
     pub(super) fn update(&mut self, newest: Option<&Metadata>, has_later_run: bool) -> io::Result<()> {
         let folder = self.path().parent().unwrap_or(self.path()).to_owned();
@@ -218,6 +226,7 @@ impl Run {
     fn first_after(&self, known: &LogFile, files: &[LogFile]) -> usize {
         let position = known.start();
         if let Some(index) = files.iter().rposition(|file| file.inode == known.inode || file.is_file_of(&position)) {
+            self.report_deleted_between(&files[index..]);
             return index + 1;
         }
 
@@ -227,7 +236,7 @@ impl Run {
         }
 
         // Somebody may have deleted only `known`, and left its rotations.
-        let begin = known.first_time().or_else(|| Some(modified(&known.file.metadata().ok()?)));
+        let begin = known.first_time().or_else(|| known.modified());
         let is_earlier = |file: &LogFile| file.first_time().is_some_and(|time| Some(time) < begin);
         let first = files.iter().rposition(|file| file.place != Place::Current && is_earlier(file));
         let first = first.map_or(0, |earlier| earlier + 1);
@@ -240,9 +249,7 @@ impl Run {
     /// Gives a new run its position. Returns the index of its file.
     fn begin(&mut self, files: &[LogFile], start: Start) -> io::Result<usize> {
         let Some(last) = files.len().checked_sub(1) else { return Ok(0) };
-        let is_wanted = |log: &LogFile| {
-            start.tail.is_none() && log.file.metadata().is_ok_and(|metadata| Some(modified(&metadata)) >= start.since)
-        };
+        let is_wanted = |log: &LogFile| start.tail.is_none() && log.modified() >= start.since;
         let index = files.iter().position(is_wanted).unwrap_or(last);
 
         let log = &files[index];
@@ -253,9 +260,11 @@ impl Run {
             position.move_to(&log.file, position.first)?;
         }
 
-        let may_have_lost_files = files.iter().filter(|file| file.is_compressed()).count() >= KEPT_COMPRESSED;
-        if context.is_resumed && index == 0 && may_have_lost_files {
-            self.first_gap.get_or_insert("the kubelet may have deleted its first files while no agent ran".to_owned());
+        // The kubelet may keep only one rotation, and nothing marks the first file of a run.
+        if self.is_found_late && index == 0 && log.place != Place::Current {
+            let cause =
+                "its log was rotated before the agent found it, and the kubelet may have deleted its first files";
+            self.first_gap.get_or_insert(cause.to_owned());
         }
 
         self.tracked.position = position;
@@ -268,7 +277,16 @@ impl Run {
     /// The index of the file of the position.
     fn resume(&mut self, files: &[LogFile]) -> usize {
         let Tracked { context, name, position, .. } = &self.tracked;
-        let found = files.iter().position(|file| file.is_file_of(position));
+        // An empty file without a birth time has only its inode, which a later file may have got.
+        let (known_bytes, _) = position.head;
+        let is_rotated_since =
+            |log: &LogFile| log.place != Place::Current && log.modified() > Some(Timestamp(position.found));
+        let is_ambiguous = known_bytes == 0 && position.inode.created == 0 && files.iter().any(is_rotated_since);
+        let found = files.iter().position(|file| !is_ambiguous && file.is_file_of(position));
+        if let Some(index) = found {
+            self.report_deleted_between(&files[index..]);
+        }
+
         // The removal of a container begins with its newest file.
         if found.is_none() && position.ended && files.last().is_none_or(|file| file.place != Place::Current) {
             return files.len();

@@ -22,6 +22,10 @@ struct Node {
     folder: tempfile::TempDir,
     /// The time of the last record, and the number in the name of the last rotation.
     clock: Cell<i64>,
+    /// The offset of the local time in the names of rotations.
+    zone: Cell<i64>,
+    /// The kubelet's `containerLogMaxFiles`.
+    max_files: usize,
     checkpoints: Arc<Checkpoints>,
 }
 
@@ -30,7 +34,8 @@ impl Node {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("pods")).unwrap();
         let (checkpoints, _) = Checkpoints::open(&folder.path().join("state")).unwrap();
-        Self { folder, clock: Cell::new(1_700_000_000_000_000_000), checkpoints: Arc::new(checkpoints) }
+        let clock = Cell::new(1_700_000_000_000_000_000);
+        Self { folder, clock, zone: Cell::new(0), max_files: 5, checkpoints: Arc::new(checkpoints) }
     }
 
     /// The path of `CONTAINER/N.log` of [`POD`], or of `POD/CONTAINER/N.log`.
@@ -64,7 +69,7 @@ impl Node {
         }
     }
 
-    /// Rotates as the kubelet does by default. Returns the new path of the file.
+    /// Rotates as the kubelet does. Returns the new path of the file.
     fn rotate(&self, log: &str) -> PathBuf {
         let path = self.path(log);
         let prefix = format!("{}.", path.display());
@@ -72,18 +77,19 @@ impl Node {
         let mut rotations: Vec<_> = entries.filter(|path| path.to_str().unwrap().starts_with(&prefix)).collect();
         rotations.sort();
 
-        while rotations.len() > 3 {
+        while rotations.len() > self.max_files - 2 {
             fs::remove_file(rotations.remove(0)).unwrap();
         }
         for plain in rotations.iter().filter(|path| path.extension().unwrap() != "gz") {
             let packed = File::create(plain.with_added_extension("gz")).unwrap();
             let mut encoder = flate2::write::GzEncoder::new(packed, flate2::Compression::fast());
             encoder.write_all(&fs::read(plain).unwrap()).unwrap();
-            encoder.finish().unwrap();
+            let now = std::time::UNIX_EPOCH + Duration::from_nanos(self.tick() as u64);
+            encoder.finish().unwrap().set_modified(now).unwrap();
             fs::remove_file(plain).unwrap();
         }
 
-        let rotated = path.with_added_extension(format!("20260102-{}", self.tick()));
+        let rotated = path.with_added_extension(format!("20260102-{}", self.tick() + self.zone.get()));
         fs::rename(&path, &rotated).unwrap();
         File::create(&path).unwrap();
         rotated

@@ -3,6 +3,7 @@
 use super::*;
 
 const LOG: &str = "app/0.log";
+const HOUR: i64 = 3_600_000_000_000;
 
 #[tokio::test(start_paused = true)]
 async fn records_keep_time_and_output_and_are_joined() {
@@ -113,6 +114,91 @@ async fn restart_finds_a_file_that_was_empty() {
     agent.settle().await;
 
     agent.assert_complete(&["b", "c", "d"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reused_inode_of_an_empty_file_skips_no_rotation() {
+    for rotated in [&[][..], &["a", "b"]] {
+        let node = Node::new();
+        node.log_and_rotate(LOG, rotated);
+        node.log(LOG, &["c"]);
+
+        // The position is from a file system without birth times, and older than all lines.
+        let path = node.path(LOG);
+        let inode = crate::file::identity::inode(&path.metadata().unwrap());
+        let empty = FilePosition::at_start(crate::checkpoint::Inode { created: 0, ..inode }, &[]);
+        let position = FilePosition { path: path.to_str().unwrap().to_owned(), ..empty };
+        node.checkpoints.insert("pods#1", Position::File(position));
+        let mut agent = node.start();
+        agent.settle().await;
+
+        assert_eq!(agent.lines(), [rotated, &["c"]].concat());
+        assert_eq!(agent.notices(NoticeKind::Gap).len(), usize::from(!rotated.is_empty()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn end_of_summer_time_keeps_the_order_of_rotations() {
+    let node = Node::new();
+    node.log(LOG, &["a"]);
+    node.start().settle().await;
+
+    node.log_and_rotate(LOG, &["b"]);
+    node.zone.set(-HOUR);
+    node.log_and_rotate(LOG, &["c", "d", "e"]);
+    let mut agent = node.start();
+    agent.settle().await;
+
+    agent.assert_complete(&["b", "c", "d", "e"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rotation_deleted_between_two_others_is_a_gap() {
+    for restarts in [true, false] {
+        let node = Node::new();
+        node.log(LOG, &["a"]);
+        let mut agent = node.start();
+        agent.settle().await;
+        agent.sent.clear();
+
+        node.rotate(LOG);
+        node.zone.set(-HOUR);
+        node.log_and_rotate(LOG, &["lost", "b", "c", "d"]);
+        if restarts {
+            agent = node.start();
+        }
+        agent.settle().await;
+
+        agent.assert_gap("between two others");
+        assert_eq!(agent.lines(), ["b", "c", "d"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rotated_run_that_is_found_late_is_a_gap() {
+    for max_files in 2..=5 {
+        let node = Node { max_files, ..Node::new() };
+        let lines = &["lost", "a", "b", "c", "d"][..max_files];
+        node.log(LOG, &[]);
+        let mut agent = node.start();
+        agent.settle().await;
+
+        node.log_and_rotate("prompt/0.log", &["prompt"]);
+        agent.settle().await;
+        agent.assert_complete(&["prompt"]);
+
+        tokio::time::advance(SETTLED).await;
+        node.log_and_rotate("paused/0.log", lines);
+        agent.settle().await;
+        agent.assert_gap("its first files");
+
+        node.log_and_rotate("away/0.log", lines);
+        node.log("whole/0.log", &[]);
+        let mut agent = node.start();
+        agent.settle().await;
+        agent.assert_gap("its first files");
+        assert_eq!(agent.lines(), lines[1..]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -275,11 +361,6 @@ async fn logs_deleted_while_no_agent_ran_are_gaps() {
     let mut agent = node.start();
     agent.settle().await;
     agent.assert_gap("2 earlier runs");
-
-    node.log_and_rotate("app/4.log", &["lost", "g", "h", "i", "j"]);
-    let mut agent = node.start();
-    agent.settle().await;
-    agent.assert_gap("its first files");
 
     // Only the last run may have had more lines.
     node.delete_pod();
