@@ -144,8 +144,9 @@ impl Quorum {
         let key = (seq, state.last_id);
         let (sender, acknowledged) = oneshot::channel();
         state.waiting.insert(key, sender);
-        drop(state);
+        // Under the lock, so that an acknowledgement cannot take the count below zero.
         self.waiting.fetch_add(1, Ordering::Relaxed);
+        drop(state);
         let deadline = Instant::now() + self.timeout;
         Some(QuorumWait { key, quorum: Arc::clone(self), acknowledged, deadline, timer: None })
     }
