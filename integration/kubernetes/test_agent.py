@@ -1,9 +1,9 @@
 """The source `pods:` as a DaemonSet with the least rights, against a server on the node."""
 
+import contextlib
 import json
 import re
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -33,16 +33,17 @@ class Server:
     """A server on the node, which ends with its test."""
 
     def __init__(self, test: unittest.TestCase, limits: Object) -> None:
-        with socket.create_server((NODE_ADDRESS, 0)) as probe:
-            address = f"{NODE_ADDRESS}:{probe.getsockname()[1]}"
-        self.url = f"http://{address}"
-
+        address = f"{NODE_ADDRESS}:0"
         folder = Path(test.enterContext(tempfile.TemporaryDirectory()))
         (folder / "config.yaml").write_text(json.dumps({"limits_config": limits}))
         command = [BINARY, "serve", "--http-listen", address, "--data-dir", "data", "--config", "config.yaml"]
-        self.process = subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        log = folder / "log"
+        with log.open("w") as output:
+            self.process = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output)
         test.addCleanup(self.process.wait)
         test.addCleanup(self.process.kill)
+
+        self.url = wait_for("its address", lambda: re.search(rf"http://{NODE_ADDRESS}:\d+", log.read_text()))[0]
         wait_for("the server", lambda: run("busybox", "wget", "-qO-", f"{self.url}/ready", check=False).stdout)
 
     def entries(self, selector: str) -> list[Entry]:
@@ -118,11 +119,17 @@ class Agent:
         return self.namespace.items("pods", "--selector", f"owner={self.name}")
 
     def kill(self) -> None:
+        wait_for("its status", lambda: self.pods()[0]["status"]["phase"] == "Running")
         identifier = self.pods()[0]["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
         run("ctr", "-n", "k8s.io", "task", "kill", "-s", "9", identifier)
 
     def output(self) -> str:
-        return "".join(log.read_text() for log in POD_LOGS.glob(f"{self.namespace.name}_{self.name}-*/reader/*.log"))
+        text = ""
+        for log in POD_LOGS.glob(f"{self.namespace.name}_{self.name}-*/reader/*.log"):
+            # The kubelet deletes the logs of an earlier pod at any time.
+            with contextlib.suppress(FileNotFoundError):
+                text += log.read_text()
+        return text
 
     def paths_with_positions(self) -> list[str]:
         records = [json.loads(line) for line in self.state.read_text().split("\n")[1:-1]]
@@ -148,7 +155,9 @@ class AgentOnNode(unittest.TestCase):
         server = Server(self, {})
         allow_watching(namespace)
         script = f"echo out; printf '%040000d\\n' 1; echo '{TRACE}' >&2; sleep 1000"
-        crash = container("app", "[ -e /run/again ] && echo second run && exit; touch /run/again; echo first; exit 1")
+        # The kubelet would delete the log of the first run at the end of the second.
+        second_run = "[ -e /run/again ] && echo second run && exec sleep 1000"
+        crash = container("app", f"{second_run}; touch /run/again; echo first; exit 1")
         crash["volumeMounts"] = [{"name": "run", "mountPath": "/run"}]
         volumes = [{"name": "run", "emptyDir": {}}]
         shop = {"initContainers": [container("setup", "echo prepared")], "containers": [container("app", script)]}
