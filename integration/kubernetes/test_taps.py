@@ -24,6 +24,8 @@ class Taps(TapTest):
         self.assertEqual(output.count("Guaranteed"), 1)
         self.assertIn("Guaranteed pods of Deployment/rolling", output)
 
+        # A deployment removes its old pod only after the new one is ready.
+        wait_for("the end of the old pods", lambda: all(len(pod["spec"]["containers"]) == 2 for pod in self.pods()))
         status = {one["workload"]["name"]: one for one in json.loads(self.kube("status --json"))}
         expected = {
             "workload": {"kind": "StatefulSet", "name": "db", "namespace": self.namespace.name, "replicas": 2},

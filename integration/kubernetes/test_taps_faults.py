@@ -31,6 +31,15 @@ class Faults(TapTest):
         self.assertIn("Insufficient cpu", self.kube(f"{tap} --image {IMAGE} --sidecar-cpu 999 --wait 5s", 1))
         self.assertIn("PodSecurity", self.kube(f"{tap} --image {IMAGE} --forwarder fluent-bit", 1))
 
+        idle = workload("Deployment", "idle", replicas=0)
+        idle["spec"]["template"]["spec"]["nodeSelector"] = {"pool": "none"}
+        self.namespace.apply(idle)
+        output = self.kube(f"tap --deployment idle {NOWHERE} --image {IMAGE}")
+        self.assertIn("is untried for Deployment/idle", output)
+        self.assertIn("no pod of Deployment/idle is tapped yet: it has no replicas", output)
+        self.kube("untap --deployment idle")
+        self.namespace.kubectl("delete", "deployment", "idle")
+
         limits = {"limits": [{"type": "Container", "max": {"memory": "100Mi"}}]}
         self.namespace.apply({"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "small"}, "spec": limits})
         output = self.kube(f"{tap} --image {IMAGE} --sidecar-memory 60Mi", 1)

@@ -91,7 +91,7 @@ class Receiver(TapTest):
 
         self.push(range(1000, 2000), 9000)
         cursor = self.folder / "live/.receiver.json"
-        wait_for("the copy", lambda: json.loads(cursor.read_text())["cursor"]["lines"] == 2000)
+        wait_for("the copy", lambda: cursor.exists() and json.loads(cursor.read_text())["cursor"]["lines"] == 2000)
         recv.process.kill()
         recv.exit_code()
         self.push(range(2000, 3000), 9000)
@@ -109,7 +109,7 @@ class Receiver(TapTest):
         self.deploy()
         self.assertIn("has the port 3100", self.kube("tap --deployment shop --target logtap-receiver:9000", 5))
         self.kube("tap --deployment shop --target logtap-receiver:3100")
-        self.assertIn("1/1 pods forwarding", self.kube("status"))
+        self.await_status("1/1 pods forwarding")
 
         self.crash()
         self.await_restart()
@@ -137,7 +137,7 @@ class Receiver(TapTest):
 
     def test_cleanup_waits_for_the_pods_that_untap_has_not(self) -> None:
         shop = workload("Deployment", "shop", strategy={"type": "Recreate"})
-        shop["spec"]["template"]["spec"]["containers"][0]["lifecycle"] = {"preStop": {"sleep": {"seconds": 2}}}
+        shop["spec"]["template"]["spec"]["containers"][0]["lifecycle"] = {"preStop": {"sleep": {"seconds": 6}}}
         self.start(shop)
         self.deploy()
         self.kube("tap --deployment shop")

@@ -1,6 +1,8 @@
 //! `kube tap` and `untap`: their changes to objects, their refusals and the way back. Their effect
 //! on pods is tested on a real node, in `integration/kubernetes`.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use tailwater_integration::collector::{Process, Project};
 use tailwater_integration::kube::{ApiServer, Refusal};
@@ -119,4 +121,81 @@ async fn a_failed_workload_rolls_back_those_before_it() {
     assert_eq!(traces(&api), before);
     let kept = kube(&project, "tap --all --force --target a:1 --no-rollback", 4).await;
     assert!(kept.stderr().contains("untap --session lt-") && traces(&api) != before);
+}
+
+fn stateful_set(api: &ApiServer) -> Value {
+    api.objects("statefulsets").remove(0)
+}
+
+/// A pod of a stateful set, whose containers all have `state`.
+fn pod_of(set: &Value, name: &str, state: &Value) -> Value {
+    let mut pod = set["spec"]["template"].clone();
+    let status = |container: &Value| json!({"name": container["name"], "state": state});
+    let statuses: Vec<_> = pod["spec"]["containers"].as_array().unwrap().iter().map(status).collect();
+
+    pod["apiVersion"] = "v1".into();
+    pod["kind"] = "Pod".into();
+    pod["metadata"]["name"] = name.into();
+    pod["metadata"]["ownerReferences"] =
+        json!([{"kind": "StatefulSet", "name": set["metadata"]["name"], "controller": true}]);
+    pod["status"] = json!({"phase": "Running", "containerStatuses": statuses});
+    pod
+}
+
+#[tokio::test]
+async fn tap_is_rolled_back_if_no_tapped_pod_appears() {
+    let (api, project) = shop().await;
+    let mut ending = pod_of(&stateful_set(&api), "db-0", &json!({"running": {}}));
+    ending["metadata"]["deletionTimestamp"] = "2020-01-01T00:00:00Z".into();
+    api.put(ending);
+    api.forbid("create pods");
+    let before = traces(&api);
+
+    let line = "kube tap --statefulset db --force --target a:1 --wait 1s";
+    let tap = project.run(&Vec::from_iter(line.split(' ')), 1).await;
+
+    assert!(tap.stderr().contains("no pod with the sidecar has started in time"), "{}", tap.stderr());
+    assert_eq!(traces(&api), before);
+}
+
+#[tokio::test]
+async fn untap_deletes_stuck_pods_one_at_a_time_and_no_name_twice() {
+    let (api, project) = shop().await;
+    kube(&project, "tap --statefulset db --force --target a:1", 0).await;
+    let tapped = stateful_set(&api);
+    let broken = json!({"waiting": {"reason": "ErrImagePull"}});
+    api.put(pod_of(&tapped, "db-0", &broken));
+    api.put(pod_of(&tapped, "db-1", &broken));
+
+    let mut untap = project.spawn(&["kube", "untap", "--statefulset", "db", "--wait", "8s"]);
+    untap.wait_for_stderr("Deleted Pod/db-0").await;
+    api.put(pod_of(&tapped, "db-0", &broken));
+
+    assert_eq!(untap.exit_code().await, 1);
+    assert!(untap.stderr().contains("Pod/db-0 still has its sidecar"), "{}", untap.stderr());
+    let deletions = api.requests("delete pods db-");
+    assert_eq!(deletions.len(), 2);
+    assert!(deletions[1] - deletions[0] >= Duration::from_secs(3), "each pod has its own patience");
+}
+
+#[tokio::test]
+async fn status_counts_only_own_pods_and_names_a_skipped_check() {
+    let (api, project) = shop().await;
+    let port = tailwater_integration::ReservedPort::any();
+    kube(&project, &format!("tap --statefulset db --force --target {}", port.addr), 0).await;
+    let tapped = stateful_set(&api);
+    let running = json!({"running": {}});
+    for ordinal in 0..40 {
+        api.put(pod_of(&tapped, &format!("db-{ordinal}"), &running));
+    }
+
+    let mut foreign = pod_of(&tapped, "backup-0", &running);
+    foreign["metadata"]["ownerReferences"][0]["name"] = "backup".into();
+    api.put(foreign);
+    api.forbid("get pods/log");
+
+    let status = project.run(&["kube", "status", "--json"], 0).await;
+    let workloads: Value = serde_json::from_str(&status.stdout()).unwrap();
+    assert_eq!(workloads[0]["total"], 40);
+    assert_eq!(status.stderr().matches("it needs `get pods/log`").count(), 1, "{}", status.stderr());
 }

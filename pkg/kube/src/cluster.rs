@@ -1,6 +1,7 @@
 //! Requests to a namespace within the time limit of a command, and the command's output.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,6 +97,7 @@ pub struct Cluster {
     wait_limit: Duration,
     interrupt: RefCell<CancellationToken>,
     print: Box<dyn Fn(Output<'_>)>,
+    noted: RefCell<BTreeSet<&'static str>>,
 }
 
 impl Cluster {
@@ -119,6 +121,7 @@ impl Cluster {
             wait_limit: DEFAULT_WAIT_LIMIT,
             interrupt: RefCell::default(),
             print: Box::new(print),
+            noted: RefCell::default(),
         })
     }
 
@@ -170,6 +173,12 @@ impl Cluster {
 
     pub(crate) fn note(&self, text: impl AsRef<str>) {
         (self.print)(Output::Note(text.as_ref()));
+    }
+
+    pub(crate) fn note_once(&self, text: &'static str) {
+        if self.noted.borrow_mut().insert(text) {
+            self.note(text);
+        }
     }
 
     pub(crate) fn warn(&self, text: impl AsRef<str>) {

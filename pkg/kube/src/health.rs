@@ -10,7 +10,7 @@ use std::fmt;
 use serde_json::Value;
 
 use crate::cluster::name_of;
-use crate::{Cluster, Error, pod};
+use crate::{Cluster, Error, ErrorKind, pod};
 
 const PREFIX: &str = "health: ";
 const STARTING: &str = "starting";
@@ -54,10 +54,17 @@ impl Health {
         }
     }
 
-    /// Reads the health of the running forwarder of a session. `None` if it does not tell.
+    /// Reads the health of the running forwarder of a session. `None` if it does not tell, or the
+    /// user may not read its log.
     pub(crate) async fn read(cluster: &Cluster, pod: &Value, session: &str) -> Result<Option<Self>, Error> {
-        let log = cluster.last_lines(name_of(pod), &pod::forwarder_name(session), 2 * Self::REPEAT_LINES).await?;
-        Ok(Self::of_log(&log))
+        match cluster.last_lines(name_of(pod), &pod::forwarder_name(session), 2 * Self::REPEAT_LINES).await {
+            Ok(log) => Ok(Self::of_log(&log)),
+            Err(error) if error.kind == ErrorKind::Permission => {
+                cluster.note_once("Skipped the check that the forwarders can send lines: it needs `get pods/log`");
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -1,7 +1,9 @@
 //! The way back of the pods, after `untap` or a rollback has restored a template.
 //!
-//! Invariant: a pod is removed only if it has the sidecar of an ended session, is not ready, and
-//! its controller does not replace it.
+//! Invariants:
+//! * A pod is removed only if it has the sidecar of an ended session, is not ready, and its
+//!   controller does not replace it.
+//! * The pods of a workload are deleted one at a time, and no name twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,6 +31,8 @@ struct Restoration<'a> {
     progressed_at: Instant,
     /// By UID, the first of an unbroken series of looks at which such a pod was not ready.
     unready_since: BTreeMap<String, Instant>,
+    /// By name, the UIDs of the pods that it has deleted.
+    deleted: BTreeMap<String, String>,
 }
 
 impl Restoration<'_> {
@@ -46,8 +50,9 @@ impl Restoration<'_> {
         }
 
         let limit = self.cluster.wait_limit().saturating_add(self.workload.replacement_time());
-        let is_stalled = self.progressed_at.elapsed() >= limit;
-        let Some(first) = left.first() else { return Ok(self.unready_subject(&others, is_stalled)) };
+        let Some(first) = left.first() else {
+            return Ok(self.unready_subject(&others, self.progressed_at.elapsed() >= limit));
+        };
 
         // Before that, the controller would create the tapped pod again.
         if self.workload.is_observed() {
@@ -65,7 +70,7 @@ impl Restoration<'_> {
             self.cluster.warn(format!("Pod/{name} keeps its sidecar until {workload} replaces it: {reason}"));
             return Ok(None);
         }
-        if is_stalled {
+        if self.progressed_at.elapsed() >= limit {
             return Err(Error::failed(format!(
                 "Pod/{name} still has its sidecar, because {workload} has replaced no pod for {}; \
                  `kubectl describe` says why, and --wait allows more time",
@@ -80,7 +85,8 @@ impl Restoration<'_> {
         let workload = &self.workload;
         let ready = pods.iter().filter(|pod| pod::is_ready(pod) && !pod::is_terminating(pod)).count() as u64;
         let is_paused = workload.object["spec"]["paused"] == true;
-        if ready >= workload.replicas() || is_paused {
+        // A controller that is behind may still create a tapped pod.
+        if (ready >= workload.replicas() && (workload.is_observed() || is_stalled)) || is_paused {
             return None;
         }
 
@@ -106,7 +112,7 @@ impl Restoration<'_> {
             }
             Kind::StatefulSet | Kind::DaemonSet => is_rolling || has_broken_sidecar(pod),
         };
-        helps && !pod::is_ready(pod) && !pod::is_terminating(pod)
+        helps && !pod::is_ready(pod) && !pod::is_terminating(pod) && !self.deleted.contains_key(name_of(pod))
     }
 
     /// The time for which a pod may be unready. One that is starting gets the time that its
@@ -123,6 +129,11 @@ impl Restoration<'_> {
 
     /// Removes the pods of `left` that block the rollout.
     async fn remove_stuck(&mut self, left: &[&Value], others: &[&Value]) -> Result<(), Error> {
+        // The patience for the next pod begins when the last is gone, so its successor can start.
+        if left.iter().any(|pod| self.deleted.get(name_of(pod)).is_some_and(|uid| uid == pod::uid(pod))) {
+            return Ok(());
+        }
+
         let mut unready_since = BTreeMap::new();
         let mut stuck = Vec::new();
         for &pod in left.iter().filter(|pod| self.is_removable(pod)) {
@@ -135,7 +146,7 @@ impl Restoration<'_> {
         self.unready_since = unready_since;
 
         if self.workload.kind != Kind::Deployment {
-            return self.delete_pods(&stuck).await;
+            return self.delete_first(&stuck).await;
         }
 
         // A deployment keeps its old pods for as long as the new ones fail too.
@@ -148,18 +159,23 @@ impl Restoration<'_> {
         Ok(())
     }
 
-    async fn delete_pods(&self, pods: &[&Value]) -> Result<(), Error> {
-        for pod in pods {
-            match self.cluster.delete(PODS, name_of(pod), pod::uid(pod)).await {
-                Ok(_) => self.cluster.note(format!("Deleted Pod/{}, which was not ready", name_of(pod))),
-                // Its successor has the name already.
-                Err(error) if error.kind == ErrorKind::Conflict => {}
-                Err(error) => {
-                    let names: Vec<_> = pods.iter().map(|pod| name_of(pod)).collect();
-                    return Err(self.needs_help(error, &format!("delete pod {}", names.join(" "))));
-                }
+    async fn delete_first(&mut self, stuck: &[&Value]) -> Result<(), Error> {
+        let Some(pod) = stuck.first() else { return Ok(()) };
+        let name = name_of(pod);
+
+        match self.cluster.delete(PODS, name, pod::uid(pod)).await {
+            Ok(_) => self.cluster.note(format!("Deleted Pod/{name}, which was not ready")),
+            // Its successor has the name already.
+            Err(error) if error.kind == ErrorKind::Conflict => return Ok(()),
+            Err(error) => {
+                let names: Vec<_> = stuck.iter().map(|pod| name_of(pod)).collect();
+                return Err(self.needs_help(error, &format!("delete pod {}", names.join(" "))));
             }
         }
+
+        self.deleted.insert(name.to_owned(), pod::uid(pod).to_owned());
+        self.unready_since.clear();
+        self.progressed_at = Instant::now();
         Ok(())
     }
 
@@ -212,6 +228,7 @@ pub(crate) async fn await_workloads(cluster: &Cluster, workloads: &[Workload]) -
         fewest_left: usize::MAX,
         progressed_at: Instant::now(),
         unready_since: BTreeMap::new(),
+        deleted: BTreeMap::new(),
     };
     let mut waiting: Vec<_> = workloads.iter().map(begin).collect();
     let mut wait = Wait::begin(cluster);

@@ -1,7 +1,9 @@
 //! The effect of a tap on pods. The API accepts any template, and only the pods, conditions and
 //! events tell whether it works.
 //!
-//! Invariant: a rollout that is blocked fails after a time. One that makes progress never fails.
+//! Invariants:
+//! * A rollout that is blocked fails after a time. One that makes progress never fails.
+//! * No wait ends with success before a tapped pod works, unless the workload stops replacing pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -147,7 +149,6 @@ impl<'a> Forwarders<'a> {
 
         match Health::read(self.cluster, pod, self.session).await {
             Ok(health) => health.unwrap_or(Health::Forwarding),
-            Err(error) if error.kind == ErrorKind::Permission => Health::Forwarding,
             // The forwarder gets its lines by the same route.
             Err(error) => Health::CannotRead(error.to_string()),
         }
@@ -182,7 +183,9 @@ pub(crate) async fn await_follower(
         blockage.record(&progress)?;
         match progress {
             Progress::Done => return Ok(()),
-            Progress::Busy if wait.is_over() => return Ok(()),
+            Progress::Busy if wait.is_over() && forwarders.working_since.is_empty() => {
+                return Err(Error::failed(format!("Pod/{name} is still starting ({})", cluster.wait_advice())));
+            }
             _ => wait.pause(&format!("Pod/{name} to forward")).await?,
         }
     }
@@ -196,6 +199,8 @@ pub(crate) struct Rollout<'a> {
     pods_before: usize,
     /// True if all pods were healthy before the tap, so that a failing application is its fault.
     was_healthy: bool,
+    /// True once a tapped pod has worked, with its forwarder and its application.
+    has_working_pod: bool,
     blockage: Blockage,
 }
 
@@ -238,6 +243,7 @@ impl<'a> Rollout<'a> {
             began: Timestamp::now(),
             pods_before: pods.len(),
             was_healthy: !pods.is_empty() && pods.iter().all(is_healthy),
+            has_working_pod: false,
             blockage: Blockage::default(),
         }))
     }
@@ -263,8 +269,15 @@ impl<'a> Rollout<'a> {
                 Progress::Blocked(error, limit) => obstacles.push((error, limit)),
             }
         }
+        self.has_working_pod |= done > 0;
         if let Some((error, limit)) = obstacles.into_iter().min_by_key(|(_, limit)| *limit) {
             return Ok(Progress::Blocked(error, limit));
+        }
+
+        // An autoscaler may take the last pod away meanwhile.
+        if self.workload.replicas() == 0 {
+            cluster.warn(format!("no pod of {} is tapped yet: it has no replicas", self.workload));
+            return Ok(Progress::Done);
         }
 
         // The rollout of an application that fails by itself never gets further.
@@ -330,13 +343,20 @@ impl<'a> Rollout<'a> {
     /// Takes one look. Returns true if there is no need for another.
     async fn advance(&mut self, wait: &Wait<'_>) -> Result<bool, Error> {
         let proven_before = self.forwarders.proven.len();
-        let progress = self.look().await.unwrap_or_else(|error| Progress::Blocked(error, RETRY_TIME));
-        let proven = self.forwarders.proven.len();
-        if proven > proven_before {
+        let mut progress = self.look().await.unwrap_or_else(|error| Progress::Blocked(error, RETRY_TIME));
+        if self.forwarders.proven.len() > proven_before {
             self.blockage = Blockage::default();
         }
 
+        // The first pod is worth the time that the workload itself allows for it.
         let workload = &self.workload;
+        if matches!(progress, Progress::Busy) && !self.has_working_pod && wait.is_over_by(workload.replacement_time()) {
+            let text =
+                "no pod with the sidecar has started in time; `kubectl describe` says why, and --wait allows more";
+            // A forwarder that has just begun still gets its time to settle.
+            progress = Progress::blocked(text, 2 * SETTLE_TIME);
+        }
+
         let recorded = self.blockage.record(&progress);
         recorded.map_err(|error| error.reworded(|text| format!("{workload} cannot be tapped: {text}")))?;
 
@@ -344,15 +364,14 @@ impl<'a> Rollout<'a> {
         let is_moving = match progress {
             Progress::Done => return Ok(true),
             Progress::Busy => true,
-            Progress::Blocked(..) => proven > 0 && self.blockage.duration() < SETTLE_TIME,
+            Progress::Blocked(..) => self.blockage.duration() < SETTLE_TIME,
         };
-        // The first pod is worth the time that the workload itself allows for it.
-        let is_late = wait.is_over_by(if proven == 0 { workload.replacement_time() } else { Duration::ZERO });
-        if is_late && is_moving {
+        let leaves_it = self.has_working_pod && is_moving && wait.is_over();
+        if leaves_it {
             let text = format!("the rollout of {} goes on; `status` shows its progress", self.summary());
             self.forwarders.cluster.warn(text);
         }
-        Ok(is_late && is_moving)
+        Ok(leaves_it)
     }
 
     fn summary(&self) -> String {

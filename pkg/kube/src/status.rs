@@ -11,16 +11,16 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cluster::{PODS, name_of, text};
+use crate::cluster::{name_of, text};
 use crate::tapped::{Tapped, reach_all, remnants, tapped};
 use crate::target::{Counters, RESTARTS, Reachability};
 use crate::template::{self, TAPPED, annotation};
-use crate::{
-    Cluster, Error, ErrorKind, Health, Receiver, Target, WorkloadSelector, fluent_bit, follower, pod, rbac, rollout,
-};
+use crate::{Cluster, Error, Health, Receiver, Target, WorkloadSelector, fluent_bit, follower, pod, rbac, rollout};
 
 /// A refusal of pods is shown for this time after its last event.
 const RECENT: Duration = Duration::from_secs(600);
+/// Most pods whose logs are read at a time. Each such group has the whole time limit.
+const MAX_READS: usize = 32;
 
 #[derive(Serialize)]
 struct PodStatus {
@@ -112,7 +112,6 @@ impl Surroundings<'_> {
         } else {
             match Health::read(self.cluster, pod, session).await {
                 Ok(health) => health,
-                Err(error) if error.kind == ErrorKind::Permission => None,
                 // The forwarder gets its lines by the same route.
                 Err(error) => return Some(format!("the log of {subject} cannot be read: {error}")),
             }
@@ -149,19 +148,25 @@ async fn workload_status(
     receivers: &BTreeMap<String, Reachability>,
 ) -> Result<WorkloadStatus, Error> {
     let workload = &tapped.workload;
-    let mut found = cluster.list(PODS, &workload.selector()).await?;
-    found.retain(|pod| !pod::is_terminating(pod) && !pod::has_ended(pod));
+    let mut found = workload.pods(cluster).await?;
+    found.retain(|pod| !pod::is_terminating(pod));
 
     let mut of_followers = Vec::new();
     for pod in &tapped.followers {
         let lacks_role = rbac::is_missing(cluster, text(&pod["spec"]["serviceAccountName"])).await;
         of_followers.push(Surroundings { cluster, receivers, lacks_role }.problem(pod, annotation(pod, TAPPED)).await);
+        cluster.renew_limit();
     }
 
     let sessions = workload.sessions();
     let lacks_role = !sessions.is_empty() && rbac::is_missing(cluster, workload.service_account()).await;
     let surroundings = Surroundings { cluster, receivers, lacks_role };
-    let of_pods = futures_util::future::join_all(found.iter().map(|pod| surroundings.problems(pod, &sessions))).await;
+    let mut of_pods = Vec::new();
+    for group in found.chunks(MAX_READS) {
+        let reads = group.iter().map(|pod| surroundings.problems(pod, &sessions));
+        of_pods.extend(futures_util::future::join_all(reads).await);
+        cluster.renew_limit();
+    }
 
     let ready = of_pods.iter().filter(|own| own.iter().chain(&of_followers).any(Option::is_none)).count();
     let mut problem = of_pods.into_iter().flatten().chain(of_followers).flatten().next();

@@ -231,6 +231,9 @@ async fn follow(
     }
 
     for workload in workloads {
+        if workload.replicas() == 0 {
+            cluster.warn(format!("no pod of {workload} is followed yet: it has no replicas"));
+        }
         cluster.note(format!("Following {workload} (session {session})"));
     }
     cluster.note(format!("Pod/{} reads their logs; no pod restarts", name_of(&pod)));

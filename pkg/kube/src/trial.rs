@@ -86,6 +86,10 @@ pub(crate) async fn run_image(
     all: &[Workload],
     session: &str,
 ) -> Result<(), Error> {
+    // Equal pods share the trial of the first workload, which is stricter if that has replicas.
+    let mut all: Vec<_> = all.iter().collect();
+    all.sort_by_key(|workload| workload.replicas() == 0);
+
     let mut trials = Vec::<(&Workload, Value)>::new();
     for workload in all {
         let name = format!("{ROLE}-{session}-{}", trials.len());
@@ -157,7 +161,7 @@ async fn run_group(cluster: &Cluster, sidecar: &Sidecar, group: &[(&Workload, Va
     }
 
     for (workload, name) in created {
-        if let Some(reason) = failure_of(cluster, name, &sidecar.image).await? {
+        if let Some(reason) = failure_of(cluster, workload, name, &sidecar.image).await? {
             return Err(Error::failed(format!(
                 "the image {} does not run as a sidecar of {workload}: {reason}. \
                  Check --image, the workload's imagePullSecrets, --sidecar-memory and --sidecar-cpu",
@@ -169,7 +173,7 @@ async fn run_group(cluster: &Cluster, sidecar: &Sidecar, group: &[(&Workload, Va
 }
 
 /// Waits for the end of a short pod. Returns the reason if its program has not run.
-async fn failure_of(cluster: &Cluster, name: &str, image: &str) -> Result<Option<String>, Error> {
+async fn failure_of(cluster: &Cluster, workload: &Workload, name: &str, image: &str) -> Result<Option<String>, Error> {
     let mut wait = Wait::begin(cluster);
     let mut running_looks = 0;
     loop {
@@ -191,6 +195,13 @@ async fn failure_of(cluster: &Cluster, name: &str, image: &str) -> Result<Option
         }
         if pod::has_ended(&pod) {
             return Ok(Some(pod::explanation(&pod["status"])));
+        }
+        // The nodes of a workload without pods may come only with its next pod.
+        if workload.replicas() == 0
+            && let Some(reason) = pod::unschedulable_reason(&pod)
+        {
+            cluster.warn(format!("the image {image} is untried for {workload}, since no node fits now: {reason}"));
+            return Ok(None);
         }
         if wait.is_over() {
             let reason = pod::unschedulable_reason(&pod).unwrap_or_else(|| "it is still starting".to_owned());
