@@ -81,6 +81,9 @@ class SingleServer(unittest.TestCase):
         self.assertRegex(request(f"{address}/config")[1], r"retention_period: ['\"]?1w")
         self.assertEqual(lines_of(address, '{job="shop"}'), ["before"])
 
+        bucket = {"storage": {"url": "s3://logs"}}
+        self.assertIn("set storage.leaveBehind=volume", helm(namespace, NO_AGENT, bucket, check=False).stderr)
+
         larger = {"server": {"persistence": {"size": "60Gi"}}}
         self.assertIn("data-tailwater-0 has only 50Gi", helm(namespace, NO_AGENT, larger, check=False).stderr)
         smaller: Object = {"server": {"persistence": {"size": "40Gi"}}}

@@ -2,11 +2,13 @@
 
 import json
 import threading
+import time
 import unittest
+from base64 import b64encode
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from chart import install, lines_of, merged, parse_yaml, push, request, secret_of, start_minio, uninstall
-from support import NODE_ADDRESS, Namespace, Object, wait_for
+from support import BINARY, NODE_ADDRESS, Namespace, Object, run, wait_for
 
 LINES = [f"payment {number:03} failed" for number in range(100)]
 
@@ -75,6 +77,14 @@ class Cluster(unittest.TestCase):
         self.assertEqual(request(f"{self.address}/metrics", self.secret["metrics-token"])[0], 200)
         wait_for("the agent's lines", lambda: lines_of(self.address, '{workload="tailwater-ingester"}', grafana))
 
+        # The agent's token may bring lines that are too old for an ordinary push.
+        old = [str(time.time_ns() - 20 * 86400 * 10**9), "old"]
+        body = json.dumps({"streams": [{"stream": {"job": "old"}, "values": [old]}]})
+        headers = ["X-Tailwater-Backfill: auto", "Content-Type: application/json"]
+        curl = ["curl", "--fail", "--oauth2-bearer", self.secret["agent-token"], "--data", body]
+        curl += ["--header", headers[0], "--header", headers[1], f"{self.address}/loki/api/v1/push"]
+        wait_for("the backfill", lambda: run(*curl, check=False).returncode == 0)
+
     def check_zones(self) -> None:
         def zones() -> list[str]:
             members = json.loads(request(f"{self.address}/ring?format=json", self.admin)[1])["members"]
@@ -91,15 +101,26 @@ class Cluster(unittest.TestCase):
     def check_rules(self) -> None:
         self.assertEqual(wait_for("the first rules", lambda: self.rule_names("fake")), ["Early"])
         folder = {"k8s-sidecar-target-directory": "/rules/bank"}
-        self.namespace.apply(rule_map("Bank", {"loki_rule": "1"}, folder), rule_map("Unlabelled", {}, folder))
+        # kubectl keeps a file in UTF-16 as binaryData.
+        bank = rule_map("Bank", {"loki_rule": "1"}, folder)
+        bank["binaryData"] = {key: b64encode(text.encode("utf-16")).decode() for key, text in bank.pop("data").items()}
+        lost = rule_map("Lost", {"loki_rule": "1"}, {"k8s-sidecar-target-directory": "/"})
+        self.namespace.apply(bank, lost, rule_map("Unlabelled", {}, folder))
         self.namespace.kubectl("delete", "configmap", "early")
 
         push(self.namespace.address_of("tailwater-push"), "shop", LINES, self.admin, "bank")
 
         wait_for("the alert", lambda: self.alerts)
         self.assertEqual({alert["labels"]["alertname"] for alert in self.alerts}, {"Bank"})
-        self.assertEqual(self.rule_names("bank"), ["Bank"])
+        self.assertEqual(wait_for("the new rules", lambda: self.rule_names("bank")), ["Bank"])
         wait_for("the end of the deleted rule", lambda: not self.rule_names("fake"))
+
+        def listing() -> str:
+            options = ["--addr", self.address, "--bearer-token", self.admin, "--org-id", "fake"]
+            result = run(BINARY, "rules", "list", *options, check=False)
+            return result.stdout + result.stderr
+
+        wait_for("the problem", lambda: "_lost_rules.yaml is not copied: the annotation" in listing())
 
     def check_scaling_down(self) -> None:
         last = self.namespace.items("pods", "--field-selector", "metadata.name=tailwater-ingester-2")[0]

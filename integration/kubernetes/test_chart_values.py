@@ -69,7 +69,7 @@ EVERYTHING = merged(
         "querier": PLACEMENT,
         "agent": {**PLACEMENT, **EXTRAS, "extraArgs": ["--tail", 1000000]},
         "service": {"annotations": {"a": "1"}, "aliases": [{"name": "loki-gateway", "port": 80}]},
-        "rules": {"configMaps": {"allNamespaces": True}},
+        "rules": {"configMaps": {"allNamespaces": True, "trustedNamespaces": ["platform"]}},
         "config": {"server": {"otlp_grpc_listen_port": 4317}},
     },
 )
@@ -103,6 +103,7 @@ REFUSED: list[tuple[Object, str]] = [
     (merged(CLUSTER, {"querier": {"replicas": 9}}), "Raise querier.autoscaling.maxReplicas"),
     (merged(CLUSTER, {"querier": {"resources": None}}), "The autoscaler needs querier.resources.requests.cpu"),
     (merged(RULES, {"serviceAccount": {"create": False}}), "Set serviceAccount.name"),
+    ({"config": {"server": {"http_tls_config": {"cert_file": "a"}}}}, "Remove config.server.http_tls_config"),
     ({"ingress": {"enabled": True}}, "Set ingress.hosts"),
     (merged(OIDC, {"auth": {"enabled": False}}), "Set auth.enabled"),
     ({"config": {"auth": {"jwt": {"issuer": "a"}}}}, "Set auth.enabled"),
@@ -180,6 +181,10 @@ class Values(unittest.TestCase):
         self.assertEqual(max(map(len, names)), len("-credentials") + 43)
         self.assertEqual([len(name) - len("StatefulSet/") for name in objects if "StatefulSet/" in name], [52])
 
+        digits = render(EVERYTHING, namespace=namespace.name, release="2027")
+        known = [item for item in digits.values() if not item["apiVersion"].startswith("monitoring.")]
+        self.assertIn("Service/tailwater-2027", as_stored(namespace, known))
+
     def test_limits_follow_the_volume(self) -> None:
         single = config_of(render({"server": {"persistence": {"size": "1Ti"}}}))
         self.assertEqual((single["ingester"]["wal"]["max_mb"], single["storage"]["max_bytes"]), (83886, "734003MB"))
@@ -225,6 +230,15 @@ class Values(unittest.TestCase):
         ingester = pod_of(objects, "StatefulSet/tailwater-ingester")
         self.assertEqual(ingester["spec"]["topologySpreadConstraints"][0]["topologyKey"], "topology.kubernetes.io/zone")
         self.assertEqual(ingester["metadata"]["labels"]["azure.workload.identity/use"], "true")
+        probe = ingester["spec"]["containers"][0]["readinessProbe"]
+        self.assertEqual(probe["httpGet"]["path"], "/ready?replicated=true")
+
+    def test_only_named_namespaces_choose_the_tenant_of_rules(self) -> None:
+        pod = pod_of(render(EVERYTHING), "Deployment/tailwater-querier")["spec"]
+
+        for container in [pod["initContainers"][0], pod["containers"][1]]:
+            trusted = [argument for argument in container["args"] if argument.startswith("--trusted")]
+            self.assertEqual(trusted, ["--trusted-namespace=logs", "--trusted-namespace=platform"])
 
     def test_new_workload_identity_restarts_the_pods(self) -> None:
         roles = [{"serviceAccount": {"annotations": {"eks.amazonaws.com/role-arn": role}}} for role in ["a", "b"]]

@@ -1,5 +1,6 @@
-//! Backfill needs the right `admin`.
+//! Backfill needs the right `backfill` or `admin`.
 
+use serde_json::json;
 use tailwater_integration::push::{otlp_protobuf, rfc3339};
 use tailwater_integration::read::RangeQuery;
 use tailwater_integration::{Batch, Server, now_ns};
@@ -15,13 +16,13 @@ async fn stored(server: &Server) -> usize {
 }
 
 #[tokio::test]
-async fn only_admins_push_backfill() {
-    let setup = Setup::new();
+async fn backfill_needs_its_right_or_admin() {
+    let setup = Setup::new().role("importer", json!({"rights": ["push", "backfill"]}));
     let server = setup.start().await;
     let old = Batch::new().line(r#"{app="a"}"#, now_ns() - 20 * DAY, "old");
 
     let reply = holder(&server, "push").header(HEADER, "true").push(&old).await;
-    assert_refused(&reply, 403, "the role 'push' may not push backfill, which needs the right `admin`");
+    assert_refused(&reply, 403, "the role 'push' may not push backfill, which needs the right `admin` or `backfill`");
     let reply = holder(&server, "push").header(HEADER, "auto").push(&old).await;
     assert_eq!(reply.status, 400);
     assert_eq!(reply.header(HEADER), "denied");
@@ -29,6 +30,10 @@ async fn only_admins_push_backfill() {
 
     admin(&server, "shop").header(HEADER, "true").push_ok(&old).await;
     assert_eq!(stored(&server).await, 1);
+
+    let older = Batch::new().line(r#"{app="a"}"#, now_ns() - 21 * DAY, "older");
+    holder(&server, "importer").header(HEADER, "auto").push_ok(&older).await;
+    assert_eq!(stored(&server).await, 2);
 }
 
 #[tokio::test]

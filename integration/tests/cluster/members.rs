@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tailwater_integration::cluster::{Cluster, Role, Settings, active_members};
-use tailwater_integration::{Batch, ServerConfig, binary};
+use tailwater_integration::{Batch, ServerConfig, binary, eventually};
 
 use crate::{S3_SERVER, pause};
 
@@ -49,4 +49,27 @@ async fn example_configuration_starts_a_node() {
         assert!(!log.contains(word), "{log}");
     }
     assert!(server.listening().gossip.is_some() && server.listening().grpc.is_some(), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readiness_can_await_the_replicas_of_others() {
+    const PROBE: &str = "/ready?replicated=true";
+    let settings = Settings::new().set("common", "replication_factor: 2");
+    let mut cluster = Cluster::start(S3_SERVER, settings, 1, 0).await;
+
+    // This member gets a replica for its own log, but the first one cannot give it any.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("grpc_advertise_addr: '{}'", silent.local_addr().unwrap());
+    cluster.define("unreachable", Role::All, &Settings::default().set("cluster", &address));
+    cluster.run("unreachable").await;
+    cluster.converge().await;
+    pause(GOSSIP_INTERVALS_MS).await;
+
+    let client = cluster.server("unreachable").client();
+    let reply = client.get(PROBE).await;
+    assert_eq!(reply.status, 503);
+    assert_eq!(reply.text(), "Cluster not ready: copies of logs are catching up\n");
+
+    cluster.add("i1", Role::All).await;
+    eventually("all replicas", async || client.get(PROBE).await.status == 200).await;
 }

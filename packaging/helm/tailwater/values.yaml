@@ -10,7 +10,8 @@ image:
 imagePullSecrets: []
 
 # The name of the service, and the beginning of all other names. The default is the name of the
-# release, followed by "-tailwater" unless it contains that word.
+# release, followed by "-tailwater" unless it contains that word. If the release begins with a
+# digit, "tailwater-" comes first.
 fullnameOverride: ""
 
 # The time for which lines are kept, such as 30d. If it is empty, they do not expire. A server
@@ -32,6 +33,9 @@ existingSecret: ""
 storage:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. The bucket must exist.
   url: ""
+  # Queries find only the lines of the present store. An upgrade to another one is therefore refused
+  # unless this names the store that it leaves: its URL, or "volume".
+  leaveBehind: ""
   # A secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For
   # a workload identity, leave it empty and set serviceAccount.annotations.
   existingSecret: ""
@@ -79,8 +83,8 @@ ingester:
   zoneLabel: topology.kubernetes.io/zone
   # hard: each ingester needs a node of its own. soft: they may share one, which is for trials.
   podAntiAffinity: hard
-  # The time in which a restarted ingester catches up, before an update stops the next one. Some
-  # versions of Kubernetes ignore it for pods that start in parallel, as these do.
+  # An update waits until a restarted ingester is ready and all replicas have caught up, and then
+  # this long. Some versions of Kubernetes leave the pause out for pods that start in parallel.
   minReadySeconds: 60
   # The limits of the write-ahead log and of the replicas follow from the size.
   persistence:
@@ -202,8 +206,11 @@ rules:
     # The annotation that names the folder of a ConfigMap, whose last part is the tenant. With "",
     # no ConfigMap can choose its tenant.
     folderAnnotation: k8s-sidecar-target-directory
-    # Searches all namespaces instead of that of the release.
+    # Searches all namespaces instead of that of the release. Everybody who may create a ConfigMap
+    # can then make alerts that quote the lines of `tenant`.
     allNamespaces: false
+    # The namespaces, besides that of the release, whose ConfigMaps may name any tenant. "*" is all.
+    trustedNamespaces: []
     # The resources of the container that copies them.
     resources:
       requests: {cpu: 10m, memory: 32Mi}

@@ -7,8 +7,8 @@ spec:
   replicas: 3
   serviceName: tailwater-members
   podManagementPolicy: Parallel
-  # Time for the replicas of a restarted ingester to catch up before an update stops the next one.
-  # Some versions of Kubernetes ignore it under the policy Parallel.
+  # A further pause before an update stops the next ingester. Some versions of Kubernetes ignore it
+  # under the policy Parallel.
   minReadySeconds: 60
   selector:
     matchLabels: {app.kubernetes.io/component: ingester}
@@ -59,7 +59,11 @@ spec:
             - {name: gossip, containerPort: 7946, protocol: UDP}
           # A long log takes minutes to open.
           startupProbe: {tcpSocket: {port: http}, periodSeconds: 2, failureThreshold: 900}
-          readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 5, timeoutSeconds: 3}
+          # An update stops the next ingester when this one is ready, so that includes the replicas.
+          readinessProbe:
+            httpGet: {path: "/ready?replicated=true", port: http}
+            periodSeconds: 5
+            timeoutSeconds: 3
           # A restart does not help a server that is not ready, so this probe only connects.
           livenessProbe: {tcpSocket: {port: http}, periodSeconds: 10, failureThreshold: 6}
           # The pause lets services drop the pod before it stops listening.

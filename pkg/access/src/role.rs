@@ -27,11 +27,13 @@ pub enum Right {
     Admin,
     /// Changing and muting alerting and recording rules.
     Rules,
+    /// Marking a push as backfill, which `Admin` allows too.
+    Backfill,
 }
 
 impl Right {
     /// All rights with their names.
-    pub const ALL: [(&str, Self); 7] = [
+    pub const ALL: [(&str, Self); 8] = [
         ("push", Self::Push),
         ("read", Self::Read),
         ("stream", Self::Stream),
@@ -39,6 +41,7 @@ impl Right {
         ("metrics", Self::Metrics),
         ("admin", Self::Admin),
         ("rules", Self::Rules),
+        ("backfill", Self::Backfill),
     ];
 
     /// The name in the configuration.
@@ -55,6 +58,7 @@ impl Right {
             Self::Metrics => "read metrics",
             Self::Admin => "administer",
             Self::Rules => "change rules",
+            Self::Backfill => "push backfill",
             Self::Push | Self::Read | Self::Stream => self.name(),
         }
     }

@@ -12,7 +12,7 @@ mod testing;
 
 pub use directory::{AwayLog, Directory, DirectoryMetrics, LogTransport, Logs, PickedMember, SharedStorage};
 pub use error::Error;
-pub use member::{Member, MemberState, Members, Role};
+pub use member::{Member, MemberState, Members, ReplicaCount, Role};
 pub use membership::{Confirmer, Membership, MembershipConfig, MembershipMetrics, Secret, generation};
 pub use replicate::{
     AckStream, RecordSink, ReplicaConnection, ReplicaStatus, ReplicaTransport, Replication, Replicator,

@@ -39,6 +39,15 @@ pub enum MemberState {
     Leaving,
 }
 
+/// The numbers of replicas of a node's own log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaCount {
+    /// Those that have caught up.
+    pub up_to_date: usize,
+    /// Those that the node's replication factor asks for.
+    pub wanted: usize,
+}
+
 /// A node as listed by gossip.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Member {
@@ -74,6 +83,9 @@ pub struct Member {
     /// The first digits of the SHA-256 of the node's tokens file, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<String>,
+    /// `None` if the node does not replicate, or is of release 0.2.0 or earlier.
+    #[serde(skip)]
+    pub replicas: Option<ReplicaCount>,
     /// True if the node runs rules.
     pub has_ruler: bool,
     /// True if gossip has heard of the node lately. This is a hint: a silent node may be up, and
@@ -115,6 +127,17 @@ impl Members {
             .ok()
             .and_then(|index| self.members.get(index))
     }
+
+    /// Returns true if the log of every active ingester has its replicas up to date.
+    ///
+    /// Replicas for which there is no active ingester do not count, because waiting brings none.
+    #[must_use]
+    pub fn are_replicated(&self) -> bool {
+        let ingesters = || self.members.iter().filter(|member| member.accepts_pushes());
+        let possible = ingesters().count().saturating_sub(1);
+
+        ingesters().filter_map(|member| member.replicas).all(|count| count.up_to_date >= count.wanted.min(possible))
+    }
 }
 
 impl fmt::Display for Role {
@@ -134,5 +157,35 @@ impl fmt::Display for MemberState {
             Self::Active => "active",
             Self::Leaving => "leaving",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::member;
+
+    fn ingester(up_to_date: usize, wanted: usize) -> Member {
+        Member { replicas: Some(ReplicaCount { up_to_date, wanted }), ..member("a", Role::Ingester, None, &[]) }
+    }
+
+    #[test]
+    fn only_possible_replicas_are_awaited() {
+        let away = Member { alive: false, ..ingester(0, 2) };
+        let old = member("old", Role::Ingester, None, &[]);
+        let querier = member("querier", Role::Querier, None, &[]);
+
+        for (members, expected) in [
+            (vec![ingester(1, 1), ingester(1, 1), ingester(1, 1)], true),
+            (vec![ingester(1, 1), ingester(0, 1), ingester(1, 1)], false),
+            (vec![ingester(2, 2), ingester(1, 2), ingester(2, 2)], false),
+            (vec![ingester(1, 2), away, ingester(1, 2)], true),
+            (vec![ingester(2, 2), ingester(1, 1), old.clone()], true),
+            (vec![ingester(0, 1), old], false),
+            (vec![ingester(0, 1), querier], true),
+        ] {
+            let members = Members { members };
+            assert_eq!(members.are_replicated(), expected, "{members:?}");
+        }
     }
 }

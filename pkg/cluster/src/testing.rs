@@ -24,6 +24,7 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
         logs: logs.iter().copied().map(LogId::from_u128).collect(),
         flushed: None,
         tokens: None,
+        replicas: None,
         has_ruler: false,
         alive: true,
     }

@@ -4,11 +4,15 @@
 //! * The folder changes only after a complete list, so an outage of the cluster deletes no rule.
 //! * A file is replaced in one step, so the server never reads a part of one.
 //! * Files are removed only from a folder that was empty at the first run.
+//! * A key that is not copied leaves a file with the reason, which the server lists as a problem.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use tailwater_model::TenantId;
 use tailwater_private::files;
@@ -22,6 +26,12 @@ use crate::{Cluster, Error, ErrorKind};
 const PAGE_SIZE: &str = "20";
 /// Largest size of all files and their names.
 const MAX_BYTES: usize = 32 << 20;
+/// Further room for the files with reasons. Beyond it, only the log has them.
+const MAX_REASON_BYTES: usize = 1 << 20;
+/// The limit of file systems.
+const MAX_NAME_BYTES: usize = 255;
+/// The server takes the text after this as the problem of a file.
+const NOT_COPIED: &str = "# tailwater rules mirror: ";
 /// The server skips names that begin with a dot.
 const MARKER: &str = ".mirror";
 const TEMPORARY: &str = ".new";
@@ -37,6 +47,8 @@ pub struct RuleMaps {
     pub folder_annotation: String,
     /// The tenant of ConfigMaps without that annotation.
     pub tenant: TenantId,
+    /// In a search of all namespaces, those whose ConfigMaps may name another tenant. `*` is all.
+    pub trusted_namespaces: Option<Vec<String>>,
 }
 
 /// The result of one run.
@@ -51,10 +63,50 @@ pub struct Mirrored {
 /// The files that the folder should have.
 #[derive(Default)]
 struct Wanted {
-    /// Texts by their path below the folder.
-    files: BTreeMap<PathBuf, String>,
+    /// Contents by their path below the folder.
+    files: BTreeMap<PathBuf, Vec<u8>>,
     bytes: usize,
     problems: Vec<String>,
+}
+
+impl Wanted {
+    /// Adds a file, unless all would then be larger than `limit`.
+    fn insert(&mut self, file: &Path, content: Vec<u8>, limit: usize) -> bool {
+        let bytes = self.bytes + file.as_os_str().len() + content.len();
+        if bytes > limit {
+            return false;
+        }
+
+        self.bytes = bytes;
+        self.files.insert(file.to_owned(), content);
+        true
+    }
+
+    fn leave_out(&mut self, file: &Path, reason: &str) {
+        self.problems.push(format!("{} is not copied: {reason}", file.display()));
+        self.insert(file, format!("{NOT_COPIED}{reason}\n").into_bytes(), MAX_BYTES + MAX_REASON_BYTES);
+    }
+}
+
+/// The keys of a ConfigMap with their contents. The server reads UTF-16, which is `binaryData`.
+fn contents_of(map: &Value) -> impl Iterator<Item = (&String, Option<Vec<u8>>)> {
+    let keys = |field: &str| map[field].as_object().into_iter().flatten();
+    let texts = keys("data").map(|(key, content)| (key, Some(text(content).as_bytes().to_vec())));
+
+    texts.chain(keys("binaryData").map(|(key, content)| (key, STANDARD.decode(text(content)).ok())))
+}
+
+/// Namespaces and names have no underscore, so each key has a file of its own.
+fn file_name(namespace: &str, name: &str, key: &str) -> String {
+    let whole = format!("{namespace}_{name}_{key}").replace('/', "_");
+    if whole.len() <= MAX_NAME_BYTES {
+        return whole;
+    }
+
+    let hash = digest(&SHA256, whole.as_bytes());
+    let suffix = format!("~{:016x}", hash.as_ref().first_chunk().map_or(0, |first| u64::from_be_bytes(*first)));
+    let start: String = whole.chars().take(MAX_NAME_BYTES - suffix.len()).collect();
+    start + &suffix
 }
 
 impl RuleMaps {
@@ -101,40 +153,47 @@ impl RuleMaps {
 
     fn add(&self, map: &Value, wanted: &mut Wanted) {
         let namespace = text(&map["metadata"]["namespace"]);
-        let name = name_of(map);
-        let mut report = |problem: &str| wanted.problems.push(format!("the ConfigMap {namespace}/{name} {problem}"));
+        let tenant = self.tenant_of(map, namespace);
+        let folder = Path::new(tenant.as_ref().unwrap_or(&self.tenant).as_str());
 
-        // The server lists a file outside the tenants' folders as a problem, so people see it.
-        let tenant = self.tenant_of(map).unwrap_or_else(|| {
-            report(&format!("names no tenant; end its annotation {} with one", self.folder_annotation));
-            PathBuf::new()
-        });
-        if map["binaryData"].as_object().is_some_and(|keys| !keys.is_empty()) {
-            report("has binaryData, which is left out; save its files as UTF-8");
-        }
-
-        for (key, content) in map["data"].as_object().into_iter().flatten() {
-            // Namespaces and names have no underscore, so each key has a file of its own.
-            let file = format!("{namespace}_{name}_{key}").replace('/', "_");
-            let bytes = wanted.bytes + file.len() + text(content).len();
-            if bytes > MAX_BYTES {
-                report(&format!("is not copied whole, because all rules may have {} MiB", MAX_BYTES >> 20));
-                return;
+        for (key, content) in contents_of(map) {
+            let file = folder.join(file_name(namespace, name_of(map), key));
+            match (&tenant, content) {
+                (Err(reason), _) => wanted.leave_out(&file, reason),
+                (Ok(_), None) => wanted.leave_out(&file, "its binaryData is not Base64"),
+                (Ok(_), Some(content)) => {
+                    if !wanted.insert(&file, content, MAX_BYTES) {
+                        let reason = format!("all ConfigMaps with rules together may have {} MiB", MAX_BYTES >> 20);
+                        wanted.leave_out(&file, &reason);
+                    }
+                }
             }
-
-            wanted.bytes = bytes;
-            wanted.files.insert(tenant.join(file), text(content).to_owned());
         }
     }
 
-    /// The name of the tenant's folder, unless the annotation is invalid.
-    fn tenant_of(&self, map: &Value) -> Option<PathBuf> {
-        let Some(folder) = map["metadata"]["annotations"][&self.folder_annotation].as_str() else {
-            return Some(self.tenant.as_str().into());
+    /// The tenant of a ConfigMap, or the reason why it has none.
+    fn tenant_of(&self, map: &Value, namespace: &str) -> Result<TenantId, String> {
+        let annotation = &self.folder_annotation;
+        let Some(folder) = map["metadata"]["annotations"][annotation].as_str() else {
+            return Ok(self.tenant.clone());
         };
 
-        let tenant = TenantId::parse(folder.trim().trim_end_matches('/').rsplit('/').next()?).ok()?;
-        (!tenant.as_str().starts_with('.')).then(|| tenant.as_str().into())
+        let name = folder.trim().trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let Some(tenant) = TenantId::parse(name).ok().filter(|tenant| !tenant.as_str().starts_with('.')) else {
+            return Err(format!("the annotation {annotation} of its ConfigMap must end with a tenant"));
+        };
+
+        if tenant != self.tenant && !self.trusts(namespace) {
+            return Err(format!(
+                "the namespace {namespace} may not choose a tenant; add it to the trusted namespaces, or remove the \
+                 annotation {annotation}"
+            ));
+        }
+        Ok(tenant)
+    }
+
+    fn trusts(&self, namespace: &str) -> bool {
+        self.trusted_namespaces.as_ref().is_none_or(|names| names.iter().any(|name| name == namespace || name == "*"))
     }
 
     fn apply(&self, wanted: Wanted) -> io::Result<Mirrored> {
@@ -142,7 +201,7 @@ impl RuleMaps {
 
         for (file, content) in &wanted.files {
             let place = self.folder.join(file);
-            if fs::read(&place).is_ok_and(|present| present == content.as_bytes()) {
+            if fs::read(&place).is_ok_and(|present| present == *content) {
                 continue;
             }
             match self.replace(&place, content) {
@@ -160,7 +219,7 @@ impl RuleMaps {
         Ok(result)
     }
 
-    fn replace(&self, place: &Path, content: &str) -> io::Result<()> {
+    fn replace(&self, place: &Path, content: &[u8]) -> io::Result<()> {
         files::create_folder(place.parent().unwrap_or(&self.folder))?;
 
         let temporary = self.folder.join(TEMPORARY);
@@ -208,6 +267,7 @@ mod tests {
             selector: "loki_rule".to_owned(),
             folder_annotation: "folder".to_owned(),
             tenant: TenantId::parse("fake").unwrap(),
+            trusted_namespaces: None,
         }
     }
 
@@ -253,25 +313,44 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let result = mirror(&rule_maps(folder.path()), &[map("a", Some(annotation), "1")]);
 
-            assert_eq!(result.changes, ["wrote ns_a_rules.yaml"], "{annotation}");
-            assert_eq!(result.problems, ["the ConfigMap ns/a names no tenant; end its annotation folder with one"]);
+            assert_eq!(result.changes, ["wrote fake/ns_a_rules.yaml"], "{annotation}");
+            let reason = "# tailwater rules mirror: the annotation folder of its ConfigMap must end with a tenant\n";
+            assert_eq!(fs::read_to_string(folder.path().join("fake/ns_a_rules.yaml")).unwrap(), reason);
         }
     }
 
     #[test]
-    fn unfit_config_maps_affect_only_themselves() {
+    fn only_trusted_namespaces_choose_a_tenant() {
+        for (trusted, tenant) in [("other", "fake"), ("ns", "bank"), ("*", "bank")] {
+            let folder = tempfile::tempdir().unwrap();
+            let rules = RuleMaps { trusted_namespaces: Some(vec![trusted.to_owned()]), ..rule_maps(folder.path()) };
+
+            mirror(&rules, &[map("a", Some("bank"), "1"), map("b", Some("/rules/fake"), "2")]);
+
+            let read = |file: &str| fs::read_to_string(folder.path().join(file)).unwrap();
+            let chosen = read(&format!("{tenant}/ns_a_rules.yaml"));
+            assert_eq!(chosen.contains("the namespace ns may not choose a tenant"), tenant == "fake");
+            assert_eq!(folder.path().join("bank").exists(), tenant == "bank");
+            assert_eq!(read("fake/ns_b_rules.yaml"), "2");
+        }
+    }
+
+    #[test]
+    fn binary_large_and_long_named_maps_get_files() {
         let folder = tempfile::tempdir().unwrap();
         let binary = json!({"metadata": {"namespace": "ns", "name": "binary"}, "binaryData": {"rules.yaml": "/w=="}});
         let large = map("large", None, &"x".repeat(MAX_BYTES));
-        let maps = [binary, large, map(&"n".repeat(253), None, "1"), map("z", None, "1")];
+        let long = "n".repeat(252);
+        let maps = [binary, large, map(&format!("{long}a"), None, "1"), map(&format!("{long}b"), None, "1")];
 
         let result = mirror(&rule_maps(folder.path()), &maps);
 
-        assert_eq!(result.changes, ["wrote fake/ns_z_rules.yaml"]);
-        assert_eq!(result.problems.len(), 3);
-        for (problem, part) in result.problems.iter().zip(["has binaryData", "32 MiB", "cannot be written"]) {
-            assert!(problem.contains(part), "{problem}");
-        }
+        let reason = "all ConfigMaps with rules together may have 32 MiB";
+        assert_eq!(result.changes.len(), 4);
+        assert_eq!(result.problems, [format!("fake/ns_large_rules.yaml is not copied: {reason}")]);
+        assert_eq!(fs::read(folder.path().join("fake/ns_binary_rules.yaml")).unwrap(), [0xff]);
+        let left = fs::read_to_string(folder.path().join("fake/ns_large_rules.yaml")).unwrap();
+        assert_eq!(left, format!("{NOT_COPIED}{reason}\n"));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use tailwater_store::objects::Obstacle;
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
+use crate::cluster::Cluster;
 use crate::form::Form;
 use crate::read::{parse_form, query_string};
 use crate::response::{self, JSON_UTF8, TEXT};
@@ -28,14 +29,17 @@ use crate::{logging, metrics};
 const SERVICES: [&str; 4] = ["server", "distributor", "ingester", "querier"];
 
 /// `/ready`
-pub(crate) async fn ready(State(app): State<Arc<App>>) -> Response {
-    match not_ready_reason(&app).await {
+pub(crate) async fn ready(State(app): State<Arc<App>>, uri: Uri, headers: HeaderMap) -> Response {
+    let form = Form::parse(b"", &query_string(&uri, &headers));
+    let needs_replicas = form.is_ok_and(|form| form.get("replicated") == "true");
+
+    match not_ready_reason(&app, needs_replicas).await {
         Some(reason) => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason).with_newline().into_response(),
         None => response::ok(TEXT, "ready\n"),
     }
 }
 
-async fn not_ready_reason(app: &App) -> Option<String> {
+async fn not_ready_reason(app: &App, needs_replicas: bool) -> Option<String> {
     if app.is_stopping() {
         return Some("Application is stopping".to_owned());
     }
@@ -79,6 +83,9 @@ async fn not_ready_reason(app: &App) -> Option<String> {
     }
     if app.cluster.is_some() && !app.distributor.has_started() {
         return Some("Ingester not ready: ingester not ready: joining the cluster".to_owned());
+    }
+    if needs_replicas && app.cluster.as_ref().is_some_and(Cluster::awaits_replicas) {
+        return Some("Cluster not ready: copies of logs are catching up".to_owned());
     }
     None
 }

@@ -34,7 +34,7 @@ All lines go to one stream, with the time at which they are read, or with --time
 Equal times are numbered, so order is kept and equal lines stay separate. Input in gzip, zstd or
 bzip2 is unpacked. 429, 5xx and broken connections are retried. Lines that the server refuses (400)
 are reported and counted, and the exit code is 1. With --time auto, old lines are stored as
-backfill, which reaches no live tail and needs the right admin.
+backfill, which reaches no live tail and needs the right backfill or admin.
 
 Lines are sent as UTF-8. UTF-16 and Windows-1252 are recognised and converted, a byte-order mark and
 the CR of CR LF are removed, and a line that is too long for the server is cut and marked; each with

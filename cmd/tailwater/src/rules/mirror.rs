@@ -36,6 +36,9 @@ pub(super) struct MirrorArgs {
     /// Search all namespaces
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
+    /// With -A, a namespace whose ConfigMaps may name their tenant, or * for all; repeatable
+    #[arg(long = "trusted-namespace", value_name = "NAME", requires = "all_namespaces")]
+    trusted_namespaces: Vec<String>,
     /// Copy the present rules and exit
     #[arg(long)]
     once: bool,
@@ -58,8 +61,10 @@ pub(super) async fn run(args: MirrorArgs) -> Result<(), Error> {
     const INTERVAL: Duration = Duration::from_secs(10);
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    let MirrorArgs { folder, selector, folder_annotation, tenant, namespace, all_namespaces, once } = args;
-    let maps = RuleMaps { folder, selector, folder_annotation, tenant };
+    let MirrorArgs { folder, selector, folder_annotation, tenant, namespace, all_namespaces, trusted_namespaces, once } =
+        args;
+    let trusted_namespaces = all_namespaces.then_some(trusted_namespaces);
+    let maps = RuleMaps { folder, selector, folder_annotation, tenant, trusted_namespaces };
     let options = KubernetesOptions { namespace, all_namespaces, ..KubernetesOptions::default() };
     maps.claim_folder()?;
 

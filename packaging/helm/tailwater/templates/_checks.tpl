@@ -54,6 +54,9 @@
   {{- end -}}
 {{- end -}}
 
+{{- if dig "server" "http_tls_config" "" $values.config -}}
+  {{- fail "The probes, the ingress, the agent, Prometheus and Grafana reach the server by plain HTTP. Remove config.server.http_tls_config, and use ingress.tls or a service mesh." -}}
+{{- end -}}
 {{- if and $values.ingress.enabled (not $values.ingress.hosts) -}}
   {{- fail "The ingress needs a name. Set ingress.hosts, such as [logs.example.com]." -}}
 {{- end -}}
@@ -70,7 +73,7 @@
 {{- if and $values.auth.tokens $values.existingSecret -}}
   {{- fail "With existingSecret, the tokens are in its key tokens.yaml. Move auth.tokens there." -}}
 {{- end -}}
-{{- $roles := concat (list "admin" "agent" "metrics" "push" "read") (keys (dig "auth" "roles" dict $values.config)) -}}
+{{- $roles := concat (list "admin" "agent" "metrics" "node-agent" "push" "read") (keys (dig "auth" "roles" dict $values.config)) -}}
 {{- range concat $values.auth.tokens $oidc.roleMap -}}
   {{- if not (or .revoked (has .role $roles)) -}}
     {{- fail (printf "The role %q is unknown. Define it in config.auth.roles, or use one of: %s." .role (join ", " $roles)) -}}
@@ -89,6 +92,15 @@
   {{- $level := dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "privileged" (lookup "v1" "Namespace" "" $namespace) -}}
   {{- if ne $level "privileged" -}}
     {{- fail (printf "The agent mounts folders of the node, which the Pod Security level %q of this namespace forbids. Set agent.enabled to false, or run: kubectl label --overwrite namespace %s pod-security.kubernetes.io/enforce=privileged" $level $namespace) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* The consent names the store, so that it does not hold for the next change too. */ -}}
+{{- with dig "data" "tailwater.yaml" "" (lookup "v1" "ConfigMap" $namespace (include "tailwater.fullname" .)) | fromYaml -}}
+  {{- $present := dig "storage" "url" "" . | trimSuffix "/" | default "volume" -}}
+  {{- $next := include "tailwater.storageUrl" $ | trimSuffix "/" | default "volume" -}}
+  {{- if not (has $present (list $next (trimSuffix "/" $.Values.storage.leaveBehind))) -}}
+    {{- fail (printf "The store would change from %q to %q, and queries would no longer find the earlier lines. docs/kubernetes.md shows how to copy them. To go on, set storage.leaveBehind=%s" $present $next $present) -}}
   {{- end -}}
 {{- end -}}
 

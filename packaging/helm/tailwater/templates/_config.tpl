@@ -67,6 +67,8 @@ its structure.
 
 {{- if $values.auth.enabled -}}
   {{- $auth := dict "tokens_file" "/etc/tailwater-tokens/tokens.yaml" -}}
+  {{- /* A node has lines from before the installation, or from a long outage. */ -}}
+  {{- $_ = set $auth "roles" (dict "node-agent" (dict "rights" (list "push" "agent" "backfill"))) -}}
   {{- /* A querier's folder ends with its pod. */ -}}
   {{- if $values.cluster.enabled }}{{ $_ = set $auth "audit_file" "stderr" }}{{ end -}}
   {{- with $values.auth.trustedProxies }}{{ $_ = set $auth "trusted_proxies" . }}{{ end -}}

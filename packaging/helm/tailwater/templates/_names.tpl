@@ -1,6 +1,10 @@
-{{/* The limit leaves room for "-ingester" and the hash in the labels of a StatefulSet's pods. */}}
+{{/*
+The name of a service must begin with a letter. The limit leaves room for "-ingester" and the hash
+in the labels of a StatefulSet's pods.
+*/}}
 {{- define "tailwater.fullname" -}}
 {{- $name := ternary .Release.Name (printf "%s-tailwater" .Release.Name) (contains "tailwater" .Release.Name) -}}
+{{- if regexMatch "^[0-9]" $name }}{{ $name = print "tailwater-" .Release.Name }}{{ end -}}
 {{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 43 | trimSuffix "-" -}}
 {{- end }}
 
@@ -62,18 +66,13 @@ labels:
 {{- ternary "querier" "server" .Values.cluster.enabled -}}
 {{- end }}
 
-{{- define "tailwater.scheme" -}}
-{{- $config := include "tailwater.config" . | fromYaml -}}
-{{- if dig "http_tls_config" "cert_file" "" $config.server }}https{{ else }}http{{ end -}}
-{{- end }}
-
 {{- define "tailwater.readUrl" -}}
-{{- printf "%s://%s.%s.svc:3100" (include "tailwater.scheme" .) (include "tailwater.fullname" .) .Release.Namespace -}}
+{{- printf "http://%s.%s.svc:3100" (include "tailwater.fullname" .) .Release.Namespace -}}
 {{- end }}
 
 {{- define "tailwater.pushUrl" -}}
 {{- $service := print (include "tailwater.fullname" .) (ternary "-push" "" .Values.cluster.enabled) -}}
-{{- printf "%s://%s.%s.svc:3100" (include "tailwater.scheme" .) $service .Release.Namespace -}}
+{{- printf "http://%s.%s.svc:3100" $service .Release.Namespace -}}
 {{- end }}
 
 {{- define "tailwater.tenant" -}}

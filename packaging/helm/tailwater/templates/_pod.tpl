@@ -31,6 +31,9 @@ args:
   - {{ print "--tenant=" (include "tailwater.tenant" $) | quote }}
   {{- if $maps.allNamespaces }}
   - --all-namespaces
+  {{- range prepend $maps.trustedNamespaces $.Release.Namespace }}
+  - {{ print "--trusted-namespace=" . | quote }}
+  {{- end }}
   {{- end }}
   {{- range rest . }}
   - {{ . }}
@@ -159,8 +162,9 @@ spec:
       {{- /* A long log takes minutes to open. */}}
       startupProbe: {tcpSocket: {port: http}, periodSeconds: 2, failureThreshold: 900}
       {{- end }}
+      {{- /* An update stops the next ingester when this one is ready, so that includes the replicas. */}}
       readinessProbe:
-        httpGet: {path: /ready, port: http, scheme: {{ include "tailwater.scheme" $ | upper }}}
+        httpGet: {path: {{ ternary "/ready?replicated=true" "/ready" (eq $component "ingester") | quote }}, port: http}
         periodSeconds: 5
         timeoutSeconds: 3
       {{- /* A restart does not help a server that is not ready, so this probe only connects. */}}

@@ -57,7 +57,7 @@ is not needed now. The result is kept in .Values, so that all templates see the 
 {{- define "tailwater.tokensFile" -}}
 {{- $secrets := include "tailwater.secrets" . | fromYaml -}}
 {{- $tokens := list -}}
-{{- range $name, $role := dict "admin" "admin" "agent" "agent" "grafana" "read" "metrics" "metrics" -}}
+{{- range $name, $role := dict "admin" "admin" "agent" "node-agent" "grafana" "read" "metrics" "metrics" -}}
   {{- $token := get $secrets (print $name "-token") -}}
   {{- $tenant := ternary "*" (include "tailwater.tenant" $) (has $role (list "admin" "metrics")) -}}
   {{- $entry := dict "id" (substr 4 12 $token) "hash" (print "sha256:" (sha256sum $token)) -}}

@@ -21,12 +21,9 @@ spec:
       interval: {{ quote $.Values.serviceMonitor.interval }}
       relabelings:
         - {action: replace, targetLabel: job, replacement: {{ print $job $suffix | quote }}}
-      {{- if ne $component "agent" }}
-      scheme: {{ include "tailwater.scheme" $ }}
-      {{- if $.Values.auth.enabled }}
+      {{- if and $.Values.auth.enabled (ne $component "agent") }}
       authorization:
         credentials: {name: {{ include "tailwater.secretName" $ | quote }}, key: metrics-token}
-      {{- end }}
       {{- end }}
 {{- end }}
 {{- end }}

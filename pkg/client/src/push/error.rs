@@ -18,8 +18,9 @@ const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
 const MAX_RETRY_AFTER_SECONDS: u64 = 300;
 const MAX_REASON_CHARS: usize = 400;
 
-const BACKFILL_DENIED: &str = "old lines need backfill, which needs a token with the right `admin`; without it, the \
-    server's limits_config.reject_old_samples_max_age and ingester.max_chunk_age say which lines it takes";
+const BACKFILL_DENIED: &str = "old lines need backfill, which needs a token with the right `admin` or \
+    `backfill`; without it, the server's limits_config.reject_old_samples_max_age and ingester.max_chunk_age \
+    say which lines it takes";
 const BACKFILL_UNKNOWN: &str = "old lines need backfill, which this server does not know; its \
     limits_config.reject_old_samples_max_age and the newer lines of the stream say which lines it takes";
 const BACKFILL_NEEDS_UPGRADE: &str = "old lines need backfill, which the ingesters of this cluster do not know; \

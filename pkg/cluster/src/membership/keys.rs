@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 
 use tailwater_model::{LogId, Seq};
 
-use crate::member::{Member, MemberState, Role};
+use crate::member::{Member, MemberState, ReplicaCount, Role};
 
 /// Maximum length of a name in bytes.
 pub(super) const MAX_NAME_BYTES: usize = 253;
@@ -26,6 +26,7 @@ pub(super) const STATE: &str = "state";
 pub(super) const LOGS: &str = "logs";
 pub(super) const FLUSHED: &str = "flushed";
 pub(super) const TOKENS: &str = "tokens";
+pub(super) const REPLICAS: &str = "replicas";
 const RULER: &str = "ruler";
 const PROTOCOL: &str = "protocol";
 const MAX_BLOCK_VERSION: &str = "max_block_version";
@@ -56,6 +57,7 @@ pub(crate) fn describe(member: &Member) -> Vec<String> {
         ("gossip", Some(member.gossip.to_string())),
         (FLUSHED, member.flushed.map(|head| head.get().to_string())),
         (TOKENS, member.tokens.clone()),
+        (REPLICAS, member.replicas.map(replicas)),
     ];
 
     let further = further.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
@@ -70,6 +72,15 @@ pub(super) fn parse_description(values: &[String]) -> Option<Member> {
 
 pub(super) fn logs(logs: &[LogId]) -> String {
     logs.iter().take(MAX_LOGS).map(LogId::to_string).collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn replicas(count: ReplicaCount) -> String {
+    format!("{}/{}", count.up_to_date, count.wanted)
+}
+
+fn parse_replicas(text: &str) -> Option<ReplicaCount> {
+    let (up_to_date, wanted) = text.split_once('/')?;
+    Some(ReplicaCount { up_to_date: up_to_date.parse().ok()?, wanted: wanted.parse().ok()? })
 }
 
 /// Parses the values of a member. Returns `None` if any is missing or invalid.
@@ -109,6 +120,7 @@ pub(super) fn parse<'a>(
         logs: logs.split(',').filter(|log| !log.is_empty()).map(|log| log.parse().ok()).collect::<Option<_>>()?,
         flushed: value(FLUSHED).and_then(|head| head.parse().ok()).map(Seq::new),
         tokens: value(TOKENS).map(str::to_owned),
+        replicas: value(REPLICAS).and_then(parse_replicas),
         has_ruler: value(RULER) == Some("true"),
         alive: false,
     })

@@ -48,7 +48,7 @@ pub(crate) use self::keys::describe;
 pub use self::metrics::MembershipMetrics;
 use self::view::NameConflict;
 use crate::error::Error;
-use crate::member::{Member, MemberState, Members, Role};
+use crate::member::{Member, MemberState, Members, ReplicaCount, Role};
 
 /// Time for which a silent node is listed. After half of it, the node is no longer passed on to
 /// others.
@@ -193,6 +193,7 @@ impl Membership {
             logs: Vec::new(),
             flushed: None,
             tokens: None,
+            replicas: None,
             has_ruler: config.has_ruler,
             alive: true,
         };
@@ -263,6 +264,11 @@ impl Membership {
     /// Announces the digest of this node's tokens file.
     pub fn set_tokens(&self, digest: String) {
         self.me.send_modify(|me| me.tokens = Some(digest));
+    }
+
+    /// Announces the state of the replicas of this node's log.
+    pub fn set_replicas(&self, count: ReplicaCount) {
+        self.me.send_if_modified(|me| me.replicas.replace(count) != Some(count));
     }
 
     /// Returns the address on which gossip listens.
@@ -464,6 +470,9 @@ impl GossipTask {
     /// at once.
     async fn publish_self(&self, handle: &ChitchatHandle, me: &Member) -> Vec<SocketAddr> {
         let update = |gossip: &mut Chitchat| {
+            if let Some(count) = me.replicas {
+                gossip.self_node_state().set(keys::REPLICAS, keys::replicas(count));
+            }
             gossip.self_node_state().set(keys::LOGS, keys::logs(&me.logs));
             gossip.self_node_state().set(keys::STATE, me.state);
             if let Some(head) = me.flushed {

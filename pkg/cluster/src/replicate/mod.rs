@@ -35,7 +35,7 @@ pub use self::progress::ReplicaStatus;
 use self::progress::ReplicationProgress;
 use self::stream::{StreamEnd, write_replica};
 pub use self::transport::{AckStream, RecordSink, ReplicaConnection, ReplicaTransport};
-use crate::member::{Member, MemberState, Members};
+use crate::member::{Member, MemberState, Members, ReplicaCount};
 
 /// Time for which a node must have been a candidate without interruption before it replaces a
 /// working replica. The backoff of a node is reset after a stream of this duration.
@@ -60,6 +60,15 @@ pub struct Replication {
     pub quorum: usize,
     /// Replicas with an open stream.
     pub replicas: Vec<ReplicaStatus>,
+}
+
+impl Replication {
+    /// Counts the replicas.
+    #[must_use]
+    pub fn count(&self) -> ReplicaCount {
+        let up_to_date = self.replicas.iter().filter(|replica| replica.up_to_date).count();
+        ReplicaCount { up_to_date, wanted: self.factor.saturating_sub(1) }
+    }
 }
 
 /// Replicates a log until it is dropped. Pushes then wait for a quorum in vain.

@@ -18,6 +18,9 @@ use super::{Definitions, ReadText, TenantRules};
 /// Most problems of one file that are listed.
 const MAX_PROBLEMS_PER_FILE: usize = 10;
 
+/// The beginning of a file in which `rules mirror` says why it has not copied the rules.
+const NOT_COPIED: &str = "# tailwater rules mirror: ";
+
 /// A file as it was last read.
 #[derive(Clone, Default)]
 struct File {
@@ -116,7 +119,11 @@ impl Folder {
 
     fn read_file(&self, path: &Path, file: &mut File) {
         let consequence = if file.groups.is_empty() { "its rules do not run" } else { "its earlier rules go on" };
-        let text = match (self.read_text)(path, MAX_FILE_BYTES as u64) {
+        let read = (self.read_text)(path, MAX_FILE_BYTES as u64).and_then(|text| match text.strip_prefix(NOT_COPIED) {
+            Some(rest) => Err(format!("is not copied: {}", rest.lines().next().unwrap_or_default())),
+            None => Ok(text),
+        });
+        let text = match read {
             Ok(text) => text,
             Err(reason) => {
                 file.digest = None;

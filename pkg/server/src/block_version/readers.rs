@@ -191,6 +191,7 @@ mod tests {
             logs: Vec::new(),
             flushed: None,
             tokens: None,
+            replicas: None,
             has_ruler: false,
             alive: true,
         }

@@ -24,6 +24,7 @@ use tailwater_wire::peer::{PeerService, ReplicationSource};
 use tokio::sync::watch;
 
 use super::forward::{ForwardError, ForwardTarget};
+use super::replica_wait::announce_replicas;
 use super::roster_sync::{OwnLog, RosterSync};
 use super::{AskRuler, ClusterHandles, Dialer, JoinOptions, RequestFlush};
 use crate::access::SendKeys;
@@ -131,6 +132,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         _ => None,
     };
 
+    if let Some(replicator) = &replicator {
+        // A member that is active without this value would count as replicated.
+        membership.set_replicas(replicator.state().count());
+        tokio::spawn(announce_replicas(Arc::downgrade(replicator), Arc::downgrade(&membership)));
+    }
     tokio::spawn(forget_peers(members.clone(), Arc::downgrade(&peers)));
 
     let roster = storage.zip(objects).map(|(storage, objects)| {

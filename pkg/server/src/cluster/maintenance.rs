@@ -250,6 +250,7 @@ mod tests {
             logs: logs.iter().map(|log| LogId::from_u128(*log)).collect(),
             flushed: None,
             tokens: None,
+            replicas: None,
             has_ruler: false,
             alive,
         }

@@ -12,6 +12,7 @@ pub(crate) mod maintenance;
 pub(crate) mod members_page;
 pub(crate) mod peer_service;
 pub(crate) mod peers;
+mod replica_wait;
 mod roster_file;
 pub(crate) mod roster_sync;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 use tailwater_cluster::{Member, MemberState, Members, Role};
@@ -40,6 +42,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
+use self::replica_wait::ReplicaWait;
 pub use self::roster_file::open_logs;
 use self::roster_sync::RosterSync;
 use crate::Error;
@@ -160,6 +163,7 @@ pub(crate) struct Cluster {
     pub(crate) send_keys: SendKeys,
     pub(crate) request_flush: RequestFlush,
     pub(crate) ask_ruler: AskRuler,
+    replica_wait: Mutex<ReplicaWait>,
     set_state: Box<dyn Fn(MemberState) + Send + Sync>,
     set_tokens: Box<dyn Fn(String) + Send + Sync>,
     leave: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
@@ -256,6 +260,7 @@ impl JoinOptions {
             logs: self.own_log().into_iter().collect(),
             flushed: None,
             tokens: None,
+            replicas: None,
             has_ruler: self.has_ruler,
             alive: true,
         }
@@ -299,6 +304,7 @@ impl Cluster {
             set_state,
             set_tokens,
             leave,
+            replica_wait: Mutex::default(),
         };
         (cluster, nodes, pick_target)
     }
@@ -318,6 +324,12 @@ impl Cluster {
         if let Some(roster) = &self.roster {
             roster.enter(has_seeds).await;
         }
+    }
+
+    /// Returns true until the replicas of all logs have caught up with the start of this process.
+    pub(crate) fn awaits_replicas(&self) -> bool {
+        let members = Arc::clone(&self.members.borrow());
+        !self.replica_wait.lock().is_over(&self.local.name, &members, tokio::time::Instant::now())
     }
 
     /// Leaves the cluster, within [`LEAVE_TIMEOUT`].

@@ -56,15 +56,16 @@ struct Sender {
 /// The mode that a push asks for, as far as its caller may have it.
 fn granted_mode(caller: &Caller, headers: &HeaderMap) -> Result<PushMode, ApiError> {
     let Some(value) = headers.get(BACKFILL_HEADER) else { return Ok(PushMode::Live) };
+    let may_backfill = caller.may(Right::Backfill) || caller.may(Right::Admin);
 
     match PushMode::from_header(value.as_bytes()) {
         None | Some(PushMode::Denied) => {
             Err(ApiError::bad_request("the header X-Tailwater-Backfill takes true, auto or false"))
         }
-        Some(PushMode::Auto) if !caller.may(Right::Admin) => Ok(PushMode::Denied),
-        Some(PushMode::Backfill) if !caller.may(Right::Admin) => {
+        Some(PushMode::Auto) if !may_backfill => Ok(PushMode::Denied),
+        Some(PushMode::Backfill) if !may_backfill => {
             let role = caller.credential().map(|caller| caller.identity.role.name()).unwrap_or_default();
-            let text = format!("the role '{role}' may not push backfill, which needs the right `admin`");
+            let text = format!("the role '{role}' may not push backfill, which needs the right `admin` or `backfill`");
             Err(ApiError::new(StatusCode::FORBIDDEN, text))
         }
         Some(mode) => Ok(mode),

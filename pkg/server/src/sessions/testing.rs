@@ -69,6 +69,7 @@ pub(crate) fn members(names: &[&str]) -> Arc<Members> {
         logs: Vec::new(),
         flushed: None,
         tokens: None,
+        replicas: None,
         has_ruler: false,
         alive: true,
     };

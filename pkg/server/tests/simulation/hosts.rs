@@ -270,6 +270,7 @@ fn join(members: &watch::Sender<Arc<Members>>, host_config: &SimulatedHost, log:
         logs: vec![log],
         flushed: None,
         tokens: None,
+        replicas: None,
         has_ruler: false,
         alive: true,
     };

@@ -34,6 +34,7 @@ fn ingester() -> Member {
         logs: LOGS.iter().map(|log| log.parse().unwrap()).collect(),
         flushed: None,
         tokens: None,
+        replicas: None,
         has_ruler: false,
         alive: false,
     }
