@@ -324,26 +324,27 @@ class Lines(Case):
         self.assertCountEqual(self.finish(stream), expected)
 
     def test_rotation_and_long_line_lose_nothing(self) -> None:
-        # At a rotation the kubelet loses what it has not read, so the long line alone causes it.
+        # At a rotation the kubelet loses what it has not read, so padding that may get lost causes it.
         fill = f"""
-            seq 900 | sed 's/$/ {"." * 1000}/'
-            step long; head -c 200000 /dev/zero | tr '\\0' x; echo
-            step rest; seq 901 1000; {IDLE}
+            seq 700 | sed 's/$/ {"." * 1000}/'
+            head -c 200000 /dev/zero | tr '\\0' x; echo
+            step pad; seq 200 | sed 's/^/pad {"." * 1000}/'
+            step rest; seq 701 800; {IDLE}
         """
-        expected = [f"{number} {'.' * 1000}" for number in range(1, 901)]
-        expected += ["x" * 200_000, *map(str, range(901, 1001))]
+        expected = [f"{number} {'.' * 1000}" for number in range(1, 701)]
+        expected += ["x" * 200_000, *map(str, range(701, 801))]
 
         stream = self.follow("k8s:")
         self.namespace.apply(self.with_steps(pod("web", fill)))
-        stream.wait_for_line(expected[899])
-        self.allow("long")
+        stream.wait_for_line(expected[700])
+        self.allow("pad")
 
         folder = next(Path("/var/log/pods").glob(f"{self.namespace.name}_web_*/app"))
         wait_for("the rotation", lambda: any(folder.glob("0.log.*")) and (folder / "0.log").exists())
         self.allow("rest")
-        stream.wait_for_line("1000")
+        stream.wait_for_line("800")
 
-        self.assertEqual(self.finish(stream), expected)
+        self.assertEqual([line for line in self.finish(stream) if not line.startswith("pad ")], expected)
 
     def test_kubectl_prints_the_same_lines(self) -> None:
         write = """
