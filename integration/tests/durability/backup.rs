@@ -53,7 +53,9 @@ async fn restore_has_unflushed_and_held_lines_and_deletes() {
     const YAML: &str = "compactor: {retention_enabled: true}\n";
     let server = Server::with_config(YAML).await;
     let (a, b, backup) = (server.tenant("a"), server.tenant("b"), server.folder().join("backup"));
-    a.push_ok(&Batch::new().line(LOAD, now_ns() - 9_000_000_000, "secret").line(LOAD, now_ns(), "kept")).await;
+    // One time for both lines, so that they are in one block also at midnight.
+    let earlier = now_ns() - 9_000_000_000;
+    a.push_ok(&Batch::new().line(LOAD, earlier, "secret").line(LOAD, earlier, "kept")).await;
     b.push_ok(&Batch::one(LOAD, "listed")).await;
     back_up(&server, &backup, 0, "2 blocks, 3 lines").await;
     back_up(&server, &backup, 0, "; 0 B copied").await;

@@ -14,7 +14,9 @@ use crate::cluster::{PODS, QUOTAS, REVIEWS, name_of, text};
 use crate::tapped::{Tapped, reach_all, remnants, tapped};
 use crate::template::{self, TAPPED, annotation};
 use crate::workload::Workload;
-use crate::{Cluster, Error, Owner, Quantity, Receiver, Target, WorkloadSelector, follower, preflight, rbac, receiver};
+use crate::{
+    Cluster, Error, Owner, Quantity, Receiver, Target, WorkloadSelector, follower, pod, preflight, rbac, receiver,
+};
 
 /// The rights that the commands need: group, resources and verbs.
 const RIGHTS: [(&str, &str, &str); 8] = [
@@ -227,7 +229,9 @@ async fn traces(cluster: &Cluster, workloads: &[Workload]) -> Result<Traces, Err
         let created = text(&pod["metadata"]["creationTimestamp"]).parse().unwrap_or_else(|_| Timestamp::now());
         let age = Timestamp::now().duration_since(created).try_into().unwrap_or(Duration::ZERO);
         let row = format!("the receiver Pod/{name} is {} old", format_duration(age));
-        if is_used {
+        if pod::is_terminating(&pod) {
+            in_use.push(format!("{row}, and is being deleted"));
+        } else if is_used {
             in_use.push(row);
         } else {
             rows.push(format!("{row}; `deploy --cleanup` removes it"));

@@ -10,6 +10,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
+use tailwater_model::format::format_bytes;
 
 use crate::cluster::{name_of, text};
 use crate::tapped::{Tapped, reach_all, remnants, tapped};
@@ -220,13 +221,14 @@ impl fmt::Display for Status {
 }
 
 fn write_counters(f: &mut fmt::Formatter<'_>, counters: &Counters) -> fmt::Result {
+    let disk_bytes = counters.get("disk_usage_bytes").and_then(|text| text.parse().ok());
     let rows = [
-        ("Logs received:", "logs_received_total"),
-        ("Disk used:", "disk_usage_bytes"),
-        ("Dropped:", "logs_dropped_total"),
+        ("Logs received:", counters.get("logs_received_total").cloned()),
+        ("Disk used:", disk_bytes.map(format_bytes)),
+        ("Dropped:", counters.get("logs_dropped_total").cloned()),
     ];
-    for (title, name) in rows {
-        if let Some(value) = counters.get(name) {
+    for (title, value) in rows {
+        if let Some(value) = value {
             writeln!(f, "{title:14} {value}")?;
         }
     }

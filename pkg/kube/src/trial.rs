@@ -162,10 +162,13 @@ async fn run_group(cluster: &Cluster, sidecar: &Sidecar, group: &[(&Workload, Va
 
     for (workload, name) in created {
         if let Some(reason) = failure_of(cluster, workload, name, &sidecar.image).await? {
+            let is_missing = reason.starts_with("ErrImage") || reason.starts_with("ImagePull");
+            let advice =
+                if is_missing { "the workload's imagePullSecrets" } else { "--sidecar-memory and --sidecar-cpu" };
+
+            let image = &sidecar.image;
             return Err(Error::failed(format!(
-                "the image {} does not run as a sidecar of {workload}: {reason}. \
-                 Check --image, the workload's imagePullSecrets, --sidecar-memory and --sidecar-cpu",
-                sidecar.image
+                "the image {image} does not run as a sidecar of {workload}: {reason}. Check --image, and {advice}"
             )));
         }
     }

@@ -133,14 +133,28 @@ fn rows(ledger: &Ledger) -> Vec<Row> {
     rows
 }
 
+/// The level of a notice in a log.
+pub(crate) fn level_of(kind: NoticeKind) -> &'static str {
+    match kind {
+        NoticeKind::Error | NoticeKind::Gap => "error",
+        NoticeKind::Warning => "warn",
+        NoticeKind::Started | NoticeKind::Ended | NoticeKind::Info => "info",
+    }
+}
+
 /// Prints the notices of a sink that prints no lines. It blocks until their queue ends.
 pub(crate) fn print_notices(sink: &Sink, quiet: bool, screen: Screen) {
     let mut times = EntryRenderer::new(RenderOptions::default(), screen, TimeFormat::DateAndTime).times;
     while Handle::current().block_on(sink.to_terminal.ready(1)) {
         for event in sink.to_terminal.take(usize::MAX) {
-            if let Event::Notice(time, notice) = event
-                && let Some(line) = notice_line(&times.short(time), &notice, quiet, screen.err)
-            {
+            let Event::Notice(time, notice) = event else { continue };
+
+            // A log has no colours, and whoever collects it searches it by level.
+            let mut lead = times.short(time);
+            if !screen.err_is_terminal {
+                lead = format!("{lead} {:5}", level_of(notice.kind).to_uppercase());
+            }
+            if let Some(line) = notice_line(&lead, &notice, quiet, screen.err) {
                 print_status(&line);
             }
         }

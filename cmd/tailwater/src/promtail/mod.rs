@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::args::{Args, HELP, split_flag};
-use crate::collect::report::{Outcome, notice_line};
+use crate::collect::report::{Outcome, level_of, notice_line};
 use crate::error::Error;
 
 /// A call with a Promtail file.
@@ -165,11 +165,7 @@ impl Printer {
             return print_status(&line);
         }
 
-        let level = match notice.kind {
-            NoticeKind::Error | NoticeKind::Gap => "error",
-            NoticeKind::Warning => "warn",
-            _ => "info",
-        };
+        let level = level_of(notice.kind);
         let time = jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default().to_string();
         let json = serde_json::json!({"level": level, "ts": time, "source": notice.source, "msg": notice.text});
         print_status(&json.to_string());

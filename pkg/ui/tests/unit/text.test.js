@@ -19,6 +19,17 @@ const lineOf = (text) =>
 /** @param {string} text */
 const runsOf = (text) => present([lineOf(text)], { layout: true, maxLines: 9, maxLength: 999 }).runs;
 
+test('a folded traceback of Python shows its exception', () => {
+  const frames = ['  File "a.py", line 1, in f', '    g()', '  File "a.py", line 5, in g'];
+  /** @param {string[]} lines */
+  const folded = (lines) => present([lineOf(lines.join('\n'))], { layout: true, maxLines: 2, maxLength: 999 });
+
+  const python = folded(['Traceback (most recent call last):', ...frames, 'KeyError: 1']);
+  assert.equal(textOf(python.runs), 'Traceback (most recent call last):\nKeyError: 1');
+  assert.equal(python.hiddenLines, 3);
+  assert.equal(textOf(folded(['failed', ...frames, 'done']).runs), `failed\n${frames[0]}`);
+});
+
 test('the layout puts the message first and changes no value', () => {
   for (const [text, shown] of [
     [

@@ -11,6 +11,7 @@ const MESSAGE_NAMES = 'msg message m renderedmessage shortmessage event body tex
 const TEMPLATE_NAMES = ['mt', 'messagetemplate'];
 const ERROR = /^(err|error|exception|exc|ex|excinfo|thrown|throwable)$/;
 const ERROR_MESSAGE = /^((err|error)(message|msg)|exceptionmessage)$/;
+export const TRACEBACK = 'Traceback (most recent call last):';
 const TRACE = /^(stack|stacktrace|traceback|backtrace|errorstack|(error|exception)stacktrace)$/;
 /** Values that say that there is no error, and lists. */
 const NO_ERROR = /^(|null|nil|<nil>|None|false|true|0|-|\{\}|\[\]|\[["{].*\])$/s;
@@ -41,9 +42,7 @@ const parentOf = ([name, , key]) =>
  */
 function headline(text) {
   // Python names it after the frames.
-  const lines = text.includes('Traceback (most recent call last):')
-    ? text.split('\n').reverse()
-    : text.trim().split('\n', MAX_HEADLINE_LINES);
+  const lines = text.includes(TRACEBACK) ? text.split('\n').reverse() : text.trim().split('\n', MAX_HEADLINE_LINES);
   const [, kind, message] = lines.map((line) => HEADLINE.exec(line.trimEnd())).find(Boolean) ?? [];
   return message || kind;
 }

@@ -5,7 +5,7 @@ import { CONTROL, escapeControls } from './controls.js';
 import { jsonFields, LEVEL_NAMES, logfmtFields } from './fields.js';
 import { idsOf } from './ids.js';
 import { levelWord } from './levels.js';
-import { errorOfMetadata, readFields } from './reading.js';
+import { errorOfMetadata, readFields, TRACEBACK } from './reading.js';
 
 /** @import { Field } from './fields.js' */
 /** @import { Line } from './line.js' */
@@ -196,6 +196,20 @@ function withAttributes({ metadata }, [message, rest]) {
 }
 
 /**
+ * The lines that a row shows. Python names the exception after the frames, so it takes the last
+ * place.
+ * @param {string[]} lines
+ * @param {number} count
+ */
+function fold(lines, count) {
+  const shown = lines.slice(0, count);
+  const last = lines[lines.length - 1];
+  const isTraceback = shown.some((line) => line.trimEnd().endsWith(TRACEBACK));
+
+  return isTraceback && count > 1 && /^\S/.test(last) ? [...shown.slice(0, -1), last] : shown;
+}
+
+/**
  * The runs of an entry, and how much of it they leave out.
  * @param {Line[]} entry a line and those that continue it
  * @param {{ layout: boolean, isBrief?: boolean, maxLines: number, maxLength: number }} options
@@ -208,7 +222,7 @@ export function present([line, ...following], { layout, isBrief, maxLines, maxLe
   const lines = [message + rest, ...following.map((next) => next.text.trimEnd())].join('\n').split(/\r?\n/);
   // The button that unfolds takes a row, so a single further line is shown instead.
   const hiddenLines = lines.length > maxLines + 1 ? lines.length - maxLines : 0;
-  const whole = lines.slice(0, lines.length - hiddenLines).join('\n');
+  const whole = fold(lines, lines.length - hiddenLines).join('\n');
   const shown = whole.slice(0, maxLength);
 
   /** @type {Run[]} */
