@@ -324,7 +324,7 @@ class Lines(Case):
         self.assertCountEqual(self.finish(stream), expected)
 
     def test_rotation_and_long_line_lose_nothing(self) -> None:
-        # At a rotation the kubelet loses what it has not read, so padding that may get lost causes it.
+        # At a rotation the kubelet loses what it has not read, so mere padding causes it.
         fill = f"""
             seq 700 | sed 's/$/ {"." * 1000}/'
             head -c 200000 /dev/zero | tr '\\0' x; echo

@@ -183,7 +183,7 @@ auth:
   # Further tokens: the entries that `tailwater token create` writes to its file. They hold hashes.
   tokens: []
   # The addresses of your ingress controller. The server believes their X-Forwarded-For and
-  # X-Forwarded-Proto. With the whole network of pods, such as [10.244.0.0/16], any pod may set them.
+  # X-Forwarded-Proto. With the network of all pods, such as [10.244.0.0/16], any pod may set them.
   trustedProxies: []
   # Sign-in by OpenID Connect, as in docs/sign-in.md. Its other keys go into config.auth.oidc.
   oidc:
