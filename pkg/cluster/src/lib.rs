@@ -22,4 +22,4 @@ pub use roster::{LogStatus, Roster, RosterEntry};
 
 /// Newest version of the messages between members that this release understands
 /// (`pkg/cluster/PROTOCOL.md`).
-pub const PROTOCOL_VERSION: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 2;

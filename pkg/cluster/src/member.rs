@@ -104,6 +104,12 @@ impl Member {
         self.logs.first().copied().filter(|_| self.role.ingests())
     }
 
+    /// Returns true if the node knows the calls and objects of version 2 of the protocol.
+    #[must_use]
+    pub fn knows_version_2(&self) -> bool {
+        self.protocol >= 2
+    }
+
     /// Returns true if pushes may be sent to the node.
     #[must_use]
     pub fn accepts_pushes(&self) -> bool {

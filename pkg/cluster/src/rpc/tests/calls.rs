@@ -323,7 +323,7 @@ async fn calls_of_a_newer_protocol_are_refused() {
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(hyper_util::rt::TokioExecutor::new(), io).await.unwrap();
     tokio::spawn(connection);
-    for (version, is_refused) in [(None, false), (Some("1"), false), (Some("2"), true), (Some("one"), true)] {
+    for (version, is_refused) in [(None, false), (Some("2"), false), (Some("3"), true), (Some("one"), true)] {
         let mut request = http::Request::post("http://node/tailwater.v1.Host/Info").header(CLUSTER_HEADER, "c");
         if let Some(version) = version {
             request = request.header(PROTOCOL_HEADER, version);
