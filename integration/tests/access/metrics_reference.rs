@@ -19,13 +19,14 @@ runs. Series of the listed label values exist from the start. The
 ";
 
 /// Titles, and the beginnings of their metrics after `tailwater_`. The first match counts.
-const SECTIONS: [(&str, &[&str]); 9] = [
+const SECTIONS: [(&str, &[&str]); 10] = [
     ("Pushes", &["ingester_", "discarded_", "truncated_", "duplicate_", "push_", "forwarded_", "redactions", "loki_"]),
     ("Write-ahead log", &["log_", "wal_", "disk_"]),
     ("Flushes, compaction and the store", &["block_", "pager_", "stored_", "housekeeping_", "catalog_", "objects_"]),
     ("Queries", &["querier_query_", "history_", "queries_"]),
     ("Tails", &["tail", "followers", "querier_"]),
-    ("Cluster", &["membership_", "directory_", "replication_", "copies", "copy_", "rpc_"]),
+    ("Cluster", &["membership_", "limits_", "directory_", "replication_", "copies", "copy_", "rpc_"]),
+    ("Usage of tenants", &["tenant_"]),
     ("Access control and sessions", &["auth_", "audit_", "sessions_"]),
     ("Agents, at `/metrics/agents`", &["agent_"]),
     ("Process and connections", &[""]),

@@ -31,7 +31,7 @@ const RIGHTS: [(&str, &[&str]); 9] = [
         &["/loki/", "/api/prom/", "/config/tenant/", "/api/v1/tails", "/api/v1/capture", "/api/v1/compare", "/ws/logs"],
     ),
     ("metrics *", &["/metrics"]),
-    ("admin *", &["/config", "/services", "/ring", "/memberlist", "/log_level", "/flush", "/losses"]),
+    ("admin *", &["/config", "/services", "/ring", "/usage", "/memberlist", "/log_level", "/flush", "/losses"]),
     ("open", &["/ready", "/ui", "/api/v1/oidc"]),
 ];
 

@@ -13,6 +13,7 @@ mod block_versions;
 mod context;
 mod deaths;
 mod leaving;
+mod limits;
 mod members;
 mod network;
 mod power;

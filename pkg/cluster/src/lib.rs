@@ -4,6 +4,7 @@ mod directory;
 mod error;
 mod member;
 mod membership;
+mod quota;
 mod replicate;
 mod roster;
 pub mod rpc;
@@ -14,6 +15,7 @@ pub use directory::{AwayLog, Directory, DirectoryMetrics, LogTransport, Logs, Pi
 pub use error::Error;
 pub use member::{Member, MemberState, Members, ReplicaCount, Role};
 pub use membership::{Confirmer, Membership, MembershipConfig, MembershipMetrics, Secret, generation};
+pub use quota::{CountedTail, MemberUsage, QuotaHost, QuotaLimits, Quotas, TenantUsage, UsageSource};
 pub use replicate::{
     AckStream, RecordSink, ReplicaConnection, ReplicaStatus, ReplicaTransport, Replication, Replicator,
     ReplicatorMetrics,

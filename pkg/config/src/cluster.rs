@@ -70,6 +70,22 @@ impl ValueFormat for Targets {
     }
 }
 
+/// Value format of `ingestion_rate_strategy`: true for `local`. It refuses nothing, because releases
+/// up to 0.2.0 started with any value.
+pub(super) struct RateStrategy;
+
+impl ValueFormat for RateStrategy {
+    type Value = bool;
+
+    fn parse(node: &Yaml) -> Result<bool, String> {
+        Ok(node.text().is_some_and(|text| text.eq_ignore_ascii_case("local")))
+    }
+
+    fn to_json(is_local: &bool) -> Value {
+        Value::from(if *is_local { "local" } else { "global" })
+    }
+}
+
 /// `common.*`. Some keys are also accepted under `common.ring.*`, as in Loki.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommonConfig {
@@ -110,6 +126,10 @@ pub struct ClusterConfig {
     pub secret_file: PathBuf,
     /// Interval between gossip messages.
     pub gossip_interval: Duration,
+    /// True if the limits of tenants hold for the whole cluster. `None` follows the store.
+    pub global_limits: Option<bool>,
+    /// True if Loki's `ingestion_rate_strategy` is `local`.
+    pub has_local_rate: bool,
     /// URL at which others reach the HTTP server. Empty means automatic.
     pub http_advertise_url: String,
     /// `host:port` at which others reach the gRPC server. Empty means automatic.
@@ -191,6 +211,8 @@ impl Default for ClusterConfig {
             secret: Secret::default(),
             secret_file: PathBuf::new(),
             gossip_interval: Duration::from_secs(1),
+            global_limits: None,
+            has_local_rate: false,
             http_advertise_url: String::new(),
             grpc_advertise_addr: String::new(),
             tls: ClientTlsConfig::default(),

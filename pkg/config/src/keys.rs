@@ -7,7 +7,7 @@ use tailwater_yaml::Yaml;
 
 use super::Config;
 use super::auth::{Choices, Issuers, Networks, OwnPatterns, RoleConfigs, RoleMap};
-use super::cluster::Targets;
+use super::cluster::{RateStrategy, Targets};
 use super::formats::{
     Choice, FilePath, Flag, GrpcPort, Integer, Keyword, LogLevel, Mebibytes, OptionalFlag, OptionalPort, Size, Text,
     TextList, TimeSpan, ValueFormat,
@@ -140,6 +140,8 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = key_table! { Config;
     "cluster.secret" => cluster.secret: Secret,
     "cluster.secret_file" => cluster.secret_file: FilePath,
     "cluster.gossip_interval" => cluster.gossip_interval: TimeSpan,
+    "cluster.global_limits" => cluster.global_limits: OptionalFlag,
+    "limits_config.ingestion_rate_strategy" => cluster.has_local_rate: RateStrategy,
     "cluster.http_advertise_url" => cluster.http_advertise_url: Text,
     "cluster.grpc_advertise_addr" => cluster.grpc_advertise_addr: Text,
     "cluster.tls.ca_file" => cluster.tls.ca_file: FilePath,

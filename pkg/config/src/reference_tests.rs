@@ -27,7 +27,7 @@ fn unit(path: &str, format: &str) -> &'static str {
         "FilePath" => "path",
         "TimeSpan" => "duration",
         "Size" => "size",
-        "Choice" | "Keyword" | "LogLevel" | "Targets" | "OptionalBlockVersion" => "choice",
+        "Choice" | "Keyword" | "LogLevel" | "RateStrategy" | "Targets" | "OptionalBlockVersion" => "choice",
         "RoleConfigs" | "Labels" | "Headers" | "Map" => "map",
         "TextList" | "Choices" | "Networks" | "Origins" | "FrameOrigins" | "Hosts" | "Issuers" | "RoleMap"
         | "OwnPatterns" | "RetentionRules" | "Addresses" | "Relabel" | "List" => "list",

@@ -368,8 +368,8 @@ impl Ingester {
         (self.metrics.tail_groups.get(), self.metrics.followers.get())
     }
 
-    /// Removes idle streams and tenants once per [`SWEEP_INTERVAL`].
-    pub(crate) fn sweep_if_due(&self) {
+    /// Removes idle streams and tenants once per minute.
+    pub fn sweep_if_due(&self) {
         let now = self.clock.now();
         if !self.readiness.is_ready() {
             // Replayed streams look idle until the replay is complete.

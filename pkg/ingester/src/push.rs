@@ -248,6 +248,7 @@ fn accept(
     drop(guard);
     let appended = appended?;
     ingester.push_volume.add(bytes);
+    tenant.count_accepted(bytes);
     refusals.count(&tenant.metrics);
     let result = |seq| {
         let accepted = Accepted { lines, bytes, seq: Some(seq) };

@@ -12,8 +12,8 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hasher};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -21,6 +21,7 @@ use tailwater_model::{Labels, Limits, TenantId, Timestamp};
 
 use crate::bucket::TokenBucket;
 use crate::log::{Account, ArrivalLog};
+use crate::meter::PushMeter;
 use crate::metrics::{Metrics, TenantMetrics};
 use crate::push_ack::TenantPushLock;
 use crate::stream::Stream;
@@ -64,6 +65,7 @@ pub(crate) struct Tenant {
     streams: RwLock<StreamTable>,
     /// Number of active streams of all tenants.
     active_streams: Arc<AtomicUsize>,
+    meter: Option<Arc<dyn PushMeter>>,
 }
 
 #[derive(Debug, Default)]
@@ -174,14 +176,17 @@ impl Tenant {
             self.sweep_table(&mut table, now);
         }
         let is_full = is_full(&table);
+        let is_admitted = || match &self.meter {
+            Some(meter) => meter.admits_stream(&self.id, labels.loki_hash(), max),
+            None => true,
+        };
         let stream = match table.by_labels.entry(labels.clone()) {
             Entry::Occupied(active) => Arc::clone(active.get()),
-            Entry::Vacant(_) if is_full => return None,
+            Entry::Vacant(_) if is_full || !is_admitted() => return None,
             Entry::Vacant(free) => {
-                self.active_streams.fetch_add(1, Ordering::Relaxed);
-                self.metrics.streams.inc();
-                self.metrics.streams_created.inc();
-                Arc::clone(free.insert(Arc::new(Stream::new(labels.clone(), now))))
+                let stream = Arc::new(Stream::new(labels.clone(), now));
+                self.count_stream(&stream);
+                Arc::clone(free.insert(stream))
             }
         };
         table.cache(text, &stream, limits, seed);
@@ -195,7 +200,31 @@ impl Tenant {
         let (rate, burst) = (mib(limits.ingestion_rate_mb), mib(limits.ingestion_burst_size_mb));
         #[expect(clippy::cast_precision_loss, reason = "a push has less than 2^53 bytes")]
         let cost = bytes as f64;
-        self.bucket.lock().try_consume(now, rate, burst, cost)
+        if !self.bucket.lock().try_consume(now, rate, burst, cost) {
+            return false;
+        }
+
+        let is_admitted = self.meter.as_ref().is_none_or(|meter| meter.admits_bytes(&self.id, bytes));
+        if !is_admitted {
+            self.refund(bytes);
+        }
+        is_admitted
+    }
+
+    /// Counts the bytes of a push that is in the log.
+    pub(crate) fn count_accepted(&self, bytes: u64) {
+        if let Some(meter) = &self.meter {
+            meter.add_accepted(&self.id, bytes);
+        }
+    }
+
+    fn count_stream(&self, stream: &Stream) {
+        self.active_streams.fetch_add(1, Ordering::Relaxed);
+        self.metrics.streams.inc();
+        self.metrics.streams_created.inc();
+        if let Some(meter) = &self.meter {
+            meter.add_stream(&self.id, stream.hash);
+        }
     }
 
     /// Returns bytes that [`Tenant::try_consume`] charged.
@@ -215,9 +244,7 @@ impl Tenant {
         }
         let stream = Arc::new(Stream::new(labels.clone(), at));
         if self.active_streams.load(Ordering::Relaxed) < MAX_STREAMS {
-            self.active_streams.fetch_add(1, Ordering::Relaxed);
-            self.metrics.streams.inc();
-            self.metrics.streams_created.inc();
+            self.count_stream(&stream);
             table.by_labels.insert(labels, Arc::clone(&stream));
         }
         stream
@@ -228,7 +255,26 @@ impl Tenant {
     }
 
     fn sweep_table(&self, table: &mut StreamTable, now: Timestamp) {
-        let removed = table.sweep(now);
+        table.swept_at = Some(now);
+        self.retain_in_table(table, |stream| now.since(stream.last_used()) < STREAM_IDLE_TIMEOUT);
+    }
+
+    /// Ends the streams for whose hashes `keep` returns false.
+    pub(crate) fn retain_streams(&self, keep: &dyn Fn(u64) -> bool) {
+        self.retain_in_table(&mut self.streams.write(), |stream| keep(stream.hash));
+    }
+
+    fn retain_in_table(&self, table: &mut StreamTable, keep: impl Fn(&Stream) -> bool) {
+        let mut removed = 0_usize;
+        for (_, stream) in table.by_labels.extract_if(|_, stream| !keep(stream)) {
+            removed += 1;
+            if let Some(meter) = &self.meter {
+                meter.remove_stream(&self.id, stream.hash);
+            }
+        }
+        table.by_text.retain(|_, cached| keep(&cached.stream));
+        table.text_bytes = table.by_text.values().map(|cached| cached.text.len()).sum();
+
         self.active_streams.fetch_sub(removed, Ordering::Relaxed);
         self.metrics.streams.dec_by(i64::try_from(removed).unwrap_or(i64::MAX));
     }
@@ -275,17 +321,6 @@ impl StreamTable {
             self.text_bytes -= old.text.len();
         }
     }
-
-    /// Removes idle streams and returns their number.
-    fn sweep(&mut self, now: Timestamp) -> usize {
-        self.swept_at = Some(now);
-        let before = self.by_labels.len();
-        let is_active = |stream: &Stream| now.since(stream.last_used()) < STREAM_IDLE_TIMEOUT;
-        self.by_labels.retain(|_, stream| is_active(stream));
-        self.by_text.retain(|_, cached| is_active(&cached.stream));
-        self.text_bytes = self.by_text.values().map(|cached| cached.text.len()).sum();
-        before - self.by_labels.len()
-    }
 }
 
 fn text_hash(text: &[u8], seed: u64) -> u64 {
@@ -299,11 +334,12 @@ pub(crate) struct Tenants {
     /// Number of active streams of all tenants.
     active_streams: Arc<AtomicUsize>,
     all: RwLock<HashMap<TenantId, Arc<Tenant>>>,
+    pub(crate) meter: OnceLock<Arc<dyn PushMeter>>,
 }
 
 impl Tenants {
     pub(crate) fn new(metrics: Metrics) -> Self {
-        Self { metrics, active_streams: Arc::default(), all: RwLock::default() }
+        Self { metrics, active_streams: Arc::default(), all: RwLock::default(), meter: OnceLock::new() }
     }
 
     /// Number of active streams of all tenants.
@@ -331,6 +367,7 @@ impl Tenants {
                 bucket: Mutex::default(),
                 streams: RwLock::default(),
                 active_streams: Arc::clone(&self.active_streams),
+                meter: self.meter.get().cloned(),
             })
         };
         Arc::clone(self.all.write().entry(id.clone()).or_insert_with(make))

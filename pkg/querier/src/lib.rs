@@ -17,6 +17,7 @@ mod context;
 mod error;
 mod log_position;
 mod log_set;
+mod meter;
 mod metric_tail;
 mod metrics;
 mod querier;
@@ -32,6 +33,7 @@ pub use config::Config;
 pub use context::page::{LogsPage, PageCursor, PagePlace};
 pub use error::{Error, ErrorKind};
 pub use log_set::{LogCoverage, LogSet, StaticLogSet};
+pub use meter::{ReadMeter, TailPlace};
 pub use metric_tail::{MetricSession, MetricTailRequest};
 pub use querier::Querier;
 pub use query::compare::{

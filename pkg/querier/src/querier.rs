@@ -2,23 +2,25 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::TryFutureExt as _;
+use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_logql::context::ContextQuery;
 use tailwater_model::{Clock, Limits, TenantId, TenantIds, TenantLimits, Timestamp};
-use tailwater_wire::log::{BlockStore, LogReader, StateRequest};
+use tailwater_wire::log::{BlockStore, LogReader, ScanStats, StateRequest};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::blocking::run_blocking;
 use crate::log_position::STATE_TIMEOUT;
 use crate::log_set::LogSetWatch;
+use crate::meter::{ReadMeter, TailPlace};
 use crate::metric_tail::MetricTails;
 use crate::metrics::Metrics;
 use crate::query::logs::{TENANT_LABEL, tenants_of};
@@ -50,6 +52,7 @@ pub struct Querier {
     feeds: Arc<Feeds>,
     follows: FollowBudget,
     tails: Arc<Tails>,
+    meter: OnceLock<Arc<dyn ReadMeter>>,
     metric_tails: MetricTails,
     standing: StandingFeeds,
     flushed_positions: FlushedPositions,
@@ -70,6 +73,8 @@ struct Tails {
 pub(crate) struct Admission {
     tails: Arc<Tails>,
     account: Arc<TailAccount>,
+    /// Its places in the counts of the cluster.
+    places: Vec<TailPlace>,
 }
 
 impl Drop for Admission {
@@ -106,10 +111,16 @@ impl Querier {
             feeds: Arc::default(),
             follows: FollowBudget::default(),
             tails: Arc::default(),
+            meter: OnceLock::new(),
             metric_tails: MetricTails::default(),
             flushed_positions: FlushedPositions::default(),
             closing: watch::Sender::new(false),
         })
+    }
+
+    /// Sets the meter of scans and tails. Must be called before the first request, and only once.
+    pub fn set_meter(&self, meter: Arc<dyn ReadMeter>) {
+        self.meter.get_or_init(|| meter);
     }
 
     /// Replaces [`Config::resume_secret`]. The first secret signs resume tokens, and all verify.
@@ -151,7 +162,7 @@ impl Querier {
         };
         check_matchers(&request, &limits)?;
         let account = self.account(request.views.tenants(), request.owner.clone(), request.expr.to_string(), now);
-        let admission = if request.is_internal { None } else { Some(self.admit(&account)?) };
+        let admission = if request.is_internal { None } else { Some(self.admit(&account).await?) };
         let max_duration = if request.is_internal { INTERNAL_TAIL_DURATION } else { self.config.tail_max_duration };
         let feed = self.feed(&request).await?;
         Ok(Session::join(
@@ -356,7 +367,28 @@ impl Querier {
     }
 
     /// Lists a tail with its tenants, if their limits allow another.
-    pub(crate) fn admit(&self, account: &Arc<TailAccount>) -> Result<Admission, Error> {
+    pub(crate) async fn admit(&self, account: &Arc<TailAccount>) -> Result<Admission, Error> {
+        let mut admission = self.admit_locally(account)?;
+        let Some(meter) = self.meter.get() else { return Ok(admission) };
+
+        let mut claims = Vec::new();
+        for tenant in account.tenants.as_slice() {
+            let limit = self.limits.limits(tenant).max_concurrent_tail_requests;
+            claims.push(meter.admit_tail(tenant, limit).map_err(move |count| Error::TooManyTails { count, limit }));
+        }
+        admission.places = try_join_all(claims).await?;
+        Ok(admission)
+    }
+
+    /// Counts what a read of a tenant has scanned.
+    pub(crate) fn count_scanned(&self, tenant: &TenantId, scanned: ScanStats) {
+        self.metrics.scanned(scanned);
+        if let Some(meter) = self.meter.get() {
+            meter.add_scanned(tenant, scanned.bytes);
+        }
+    }
+
+    fn admit_locally(&self, account: &Arc<TailAccount>) -> Result<Admission, Error> {
         let tenants = account.tenants.as_slice();
         let mut open = self.tails.open.lock();
         for tenant in tenants {
@@ -370,7 +402,7 @@ impl Querier {
             open.entry(tenant.clone()).or_default().insert(account.id, Arc::clone(account));
         }
         drop(open);
-        Ok(Admission { tails: Arc::clone(&self.tails), account: Arc::clone(account) })
+        Ok(Admission { tails: Arc::clone(&self.tails), account: Arc::clone(account), places: Vec::new() })
     }
 
     /// Returns the open feed for a tail, or opens one.

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::access::{Access, Audit};
 use crate::cluster::Cluster;
+use crate::metering::Metering;
 use crate::metrics::Metrics;
 use crate::pass::Passes;
 use crate::push::PushReceiver;
@@ -39,6 +40,7 @@ pub(crate) struct App {
     /// `None` outside a cluster.
     pub(crate) cluster: Option<Cluster>,
     pub(crate) storage: Storage,
+    pub(crate) metering: Arc<Metering>,
     pub(crate) querier: Arc<Querier>,
     pub(crate) rules: Rules,
     pub(crate) sessions: Arc<Hub>,
@@ -64,6 +66,7 @@ impl App {
         clock: Arc<dyn Clock>,
         cluster: Option<Cluster>,
         storage: Storage,
+        metering: Arc<Metering>,
         querier: Arc<Querier>,
         rules: Rules,
         passes: Passes,
@@ -81,6 +84,7 @@ impl App {
             distributor,
             cluster,
             storage,
+            metering,
             querier,
             rules,
             sessions,

@@ -27,6 +27,7 @@ use crate::cluster::maintenance::MaintenanceLeader;
 use crate::cluster::peer_service::LocalPeer;
 use crate::cluster::{self, Cluster, JoinFn, JoinOptions};
 use crate::listener::{Listener, Protocol};
+use crate::metering::Metering;
 use crate::metrics::Metrics;
 use crate::pass::Passes;
 use crate::process_metrics::ProcessCollector;
@@ -109,6 +110,7 @@ impl Server {
         let limits = config.tenant_limits();
         let maintenance = MaintenanceLeader::new();
         let storage = Storage::open(&config, &limits, &clock, &maintenance).await?;
+        let metering = Metering::open(&config, &storage, Arc::clone(&limits), &mut registry).await;
         let distributor = Distributor::new(&config, &clock, storage.ingester.clone());
 
         let metrics = Metrics::register(&mut registry);
@@ -130,8 +132,9 @@ impl Server {
         let mut local_peer = None;
         let (cluster, nodes) = if config.is_clustered() {
             let pusher = grpc::pusher(&receiver);
-            let (options, local) =
+            let (mut options, local) =
                 JoinOptions::from_config(&config, http, &certificates, &storage, pusher, rule_stores.is_ok()).await?;
+            options.quotas.clone_from(&metering.quotas);
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
             let peer_service =
                 LocalPeer::new(&config, Arc::clone(&distributor), &storage, Arc::clone(&sessions), access.clone());
@@ -156,6 +159,7 @@ impl Server {
             Arc::clone(&limits),
             Arc::clone(&clock),
         );
+        querier.set_meter(Arc::clone(&metering) as _);
         querier.register_metrics(&mut registry);
 
         if let Some(access) = &access {
@@ -189,7 +193,8 @@ impl Server {
         }
 
         let browsers = crate::origin::guard(&config, http);
-        let app = App::new(config, &receiver, clock, cluster, storage, querier, rules, passes, browsers, registry);
+        let app =
+            App::new(config, &receiver, clock, cluster, storage, metering, querier, rules, passes, browsers, registry);
         let app = Arc::new(app);
         let mut listeners = vec![(listener, Routes::http(Arc::clone(&app), Arc::clone(&receiver)))];
         if let Some(listener) = pusher {

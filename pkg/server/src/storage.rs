@@ -237,6 +237,11 @@ impl Storage {
         self.stores.as_ref().map(|stores| &*stores.catalog)
     }
 
+    /// Tells whether an earlier process has written lines to the logs of this one.
+    pub(crate) fn data_folder(&self) -> DataFolder {
+        data_folder(self.ingester.as_deref(), self.replicas.as_ref())
+    }
+
     /// The choice of the version of new blocks. `None` if lines are in memory only.
     pub(crate) fn block_versions(&self) -> Option<&BlockVersions> {
         self.stores.as_ref().map(|stores| &stores.block_versions)

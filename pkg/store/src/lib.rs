@@ -12,6 +12,7 @@ pub mod entries;
 mod error;
 mod group;
 pub mod inspect;
+pub mod limits_record;
 pub mod objects;
 pub mod scan;
 mod stream;

@@ -1,4 +1,4 @@
-// Generated from proto/ 13f91845f0579c9c by proto/generate.
+// Generated from proto/ fd239bfc00b5b51f by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1377,6 +1377,94 @@ pub struct RulerMessage {
     #[prost(bytes = "bytes", tag = "1")]
     pub json: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QuotaReports {
+    #[prost(fixed64, tag = "1")]
+    pub sender: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub reports: ::prost::alloc::vec::Vec<QuotaReport>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QuotaReport {
+    #[prost(string, tag = "1")]
+    pub tenant: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub readings: ::prost::alloc::vec::Vec<QuotaReading>,
+    #[prost(uint64, tag = "3")]
+    pub rate: u64,
+    #[prost(uint64, tag = "4")]
+    pub burst: u64,
+    #[prost(uint64, tag = "5")]
+    pub max_streams: u64,
+    #[prost(message, optional, tag = "6")]
+    pub streams: ::core::option::Option<QuotaStreams>,
+    #[prost(fixed64, tag = "7")]
+    pub admitted_digest: u64,
+    #[prost(uint32, tag = "8")]
+    pub tail_limit: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaReading {
+    #[prost(fixed64, tag = "1")]
+    pub meter: u64,
+    #[prost(uint64, tag = "2")]
+    pub micros: u64,
+    #[prost(uint64, tag = "3")]
+    pub offered_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub accepted_bytes: u64,
+    #[prost(uint32, tag = "5")]
+    pub tails: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaStreams {
+    #[prost(fixed64, tag = "1")]
+    pub digest: u64,
+    #[prost(fixed32, repeated, tag = "2")]
+    pub fingerprints: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QuotaVerdicts {
+    #[prost(message, repeated, tag = "1")]
+    pub verdicts: ::prost::alloc::vec::Vec<QuotaVerdict>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaVerdict {
+    #[prost(string, tag = "1")]
+    pub tenant: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub reported_digest: u64,
+    #[prost(uint64, optional, tag = "3")]
+    pub age_micros: ::core::option::Option<u64>,
+    #[prost(uint32, tag = "4")]
+    pub refused_ppm: u32,
+    #[prost(message, optional, tag = "5")]
+    pub admitted: ::core::option::Option<QuotaStreams>,
+    #[prost(bool, tag = "6")]
+    pub provisional: bool,
+    #[prost(uint32, tag = "7")]
+    pub tails: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub tenants: ::prost::alloc::vec::Vec<TenantUsage>,
+    #[prost(string, optional, tag = "2")]
+    pub store_error: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TenantUsage {
+    #[prost(string, tag = "1")]
+    pub tenant: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub received_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub scanned_bytes: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub stored_bytes: ::core::option::Option<u64>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FlushRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1645,6 +1733,42 @@ pub mod host_client {
             req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Host", "Info"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn quota(
+            &mut self,
+            request: impl tonic::IntoRequest<super::QuotaReports>,
+        ) -> std::result::Result<tonic::Response<super::QuotaVerdicts>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tailwater.v1.Host/Quota");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Host", "Quota"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn usage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UsageRequest>,
+        ) -> std::result::Result<tonic::Response<super::UsageAnswer>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/tailwater.v1.Host/Usage");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Host", "Usage"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn merge(
             &mut self,
             request: impl tonic::IntoRequest<super::SessionRecords>,
@@ -1730,6 +1854,14 @@ pub mod host_server {
             &self,
             request: tonic::Request<super::InfoRequest>,
         ) -> std::result::Result<tonic::Response<super::HostInfo>, tonic::Status>;
+        async fn quota(
+            &self,
+            request: tonic::Request<super::QuotaReports>,
+        ) -> std::result::Result<tonic::Response<super::QuotaVerdicts>, tonic::Status>;
+        async fn usage(
+            &self,
+            request: tonic::Request<super::UsageRequest>,
+        ) -> std::result::Result<tonic::Response<super::UsageAnswer>, tonic::Status>;
         async fn merge(
             &self,
             request: tonic::Request<super::SessionRecords>,
@@ -1926,6 +2058,92 @@ pub mod host_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InfoSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tailwater.v1.Host/Quota" => {
+                    #[allow(non_camel_case_types)]
+                    struct QuotaSvc<T: Host>(pub Arc<T>);
+                    impl<T: Host> tonic::server::UnaryService<super::QuotaReports>
+                    for QuotaSvc<T> {
+                        type Response = super::QuotaVerdicts;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::QuotaReports>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Host>::quota(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = QuotaSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tailwater.v1.Host/Usage" => {
+                    #[allow(non_camel_case_types)]
+                    struct UsageSvc<T: Host>(pub Arc<T>);
+                    impl<T: Host> tonic::server::UnaryService<super::UsageRequest>
+                    for UsageSvc<T> {
+                        type Response = super::UsageAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UsageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Host>::usage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UsageSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -2,13 +2,14 @@
 //! without it whoever reaches the port reads every tenant.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use http::HeaderValue;
 use ring::hmac;
 use tailwater_model::{Digest, Timestamp};
 use tokio::sync::watch;
 
-use crate::{Member, Secret};
+use crate::{Member, Quotas, Secret};
 
 /// Metadata with `<unix seconds>.<nonce>.<HMAC>`.
 pub(super) const PROOF_HEADER: &str = "tailwater-member";
@@ -27,6 +28,8 @@ pub struct ClusterIdentity {
     requires_proof: bool,
     /// The values with which this node answers the question who it is.
     pub(super) me: Option<watch::Receiver<Member>>,
+    /// This node's part in the limits of the cluster.
+    pub(super) quotas: Option<Arc<Quotas>>,
 }
 
 impl ClusterIdentity {
@@ -39,6 +42,7 @@ impl ClusterIdentity {
             key: secret.map(|secret| hmac::Key::new(hmac::HMAC_SHA256, derive(secret).as_ref())),
             requires_proof,
             me: None,
+            quotas: None,
         }
     }
 
@@ -46,6 +50,12 @@ impl ClusterIdentity {
     #[must_use]
     pub fn with_member(self, me: watch::Receiver<Member>) -> Self {
         Self { me: Some(me), ..self }
+    }
+
+    /// This identity for a node that answers calls about the limits and the usage of tenants.
+    #[must_use]
+    pub fn with_quotas(self, quotas: Arc<Quotas>) -> Self {
+        Self { quotas: Some(quotas), ..self }
     }
 
     fn signed_text(&self, method: &str, seconds_and_nonce: &str) -> String {

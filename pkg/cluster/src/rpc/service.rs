@@ -28,6 +28,7 @@ use super::requests::{self, decode_log_id, encode_log_id};
 use super::{KEEPALIVE_TIMEOUT, MAX_PIECE_BYTES, errors, proto, responses};
 use crate::member::Member;
 use crate::membership::describe;
+use crate::quota::Quotas;
 
 /// Messages of a streamed response.
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -45,6 +46,7 @@ pub(super) struct Services {
     pub(super) queries: Arc<CompiledQueries>,
     /// The values that this node announces.
     pub(super) me: Option<watch::Receiver<Member>>,
+    pub(super) quotas: Option<Arc<Quotas>>,
     /// Becomes true when the shutdown starts.
     pub(super) closing: watch::Receiver<bool>,
 }
@@ -268,6 +270,16 @@ impl proto::host_server::Host for Services {
 
         let took_signing_keys = !signing_keys.is_empty() && self.host.merge_signing_keys(&signing_keys);
         Ok(Response::new(proto::Merged { took_signing_keys }))
+    }
+
+    async fn quota(&self, request: Request<proto::QuotaReports>) -> Result<Response<proto::QuotaVerdicts>, Status> {
+        let quotas = self.quotas.as_ref().ok_or_else(|| Status::unimplemented("it shares no limits"))?;
+        Ok(Response::new(quotas.answer(request.into_inner())))
+    }
+
+    async fn usage(&self, _: Request<proto::UsageRequest>) -> Result<Response<proto::UsageAnswer>, Status> {
+        let quotas = self.quotas.as_ref().ok_or_else(|| Status::unimplemented("it counts no usage"))?;
+        Ok(Response::new(quotas.own_usage().await.ok_or_else(shutting_down)?.into()))
     }
 
     async fn info(&self, _: Request<proto::InfoRequest>) -> Result<Response<proto::HostInfo>, Status> {

@@ -430,7 +430,7 @@ impl Search<'_> {
             let mut part = held.selected;
             add_warnings(&mut found.warnings, part.warnings);
             found.scanned += part.scanned;
-            querier.metrics().scanned(part.scanned);
+            querier.count_scanned(tenant_id, part.scanned);
 
             part.lines.retain(|(line, _)| {
                 let stream = StreamKey { tenant, hash: line.stream_hash };

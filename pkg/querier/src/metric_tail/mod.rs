@@ -285,7 +285,7 @@ impl Querier {
         self.check_bytes(&views, &expr, (start, now), limits.max_query_bytes_read).await?;
         let query = expr.to_string();
         let account = self.account(tenants, owner, query.clone(), now);
-        let admission = self.admit(&account)?;
+        let admission = self.admit(&account).await?;
         let step = i64::try_from(step.as_nanos()).unwrap_or(i64::MAX).max(1);
         let plan = Arc::new(StepPlan {
             key: StepFeedKey {

@@ -226,7 +226,7 @@ impl Querier {
         }
         answer.lines = merge(parts, request.direction, preserves_entries(&request.expr));
         answer.lines.truncate(request.limit);
-        self.metrics().scanned(answer.scanned);
+        self.count_scanned(tenant, answer.scanned);
         answer.scanned = visible_stats(answer.scanned, &request.views);
         Ok(answer)
     }

@@ -247,12 +247,8 @@ impl Querier {
             Ok(answer) => answer,
             Err(_elapsed) => Err(Error::Timeout),
         };
-        match &answer {
-            Ok(answer) => self.metrics().scanned(answer.scanned),
-            Err(Error::Log(LogError::TooLarge { .. })) => {
-                self.metrics().queries_too_large.inc();
-            }
-            Err(_) => {}
+        if matches!(answer, Err(Error::Log(LogError::TooLarge { .. }))) {
+            self.metrics().queries_too_large.inc();
         }
         answer.map(|answer| MetricAnswer { scanned: visible_stats(answer.scanned, &request.views), ..answer })
     }
@@ -296,6 +292,7 @@ impl Querier {
                 add_warnings(&mut warnings, found.warnings);
                 for part in found.values {
                     scanned += part.scanned;
+                    self.count_scanned(tenant, part.scanned);
                     add_warnings(&mut warnings, part.warnings);
                     run_blocking(|| aggregates.add(part.series, is_multi_tenant.then_some(tenant), memory))?;
                 }

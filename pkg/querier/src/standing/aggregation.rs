@@ -436,7 +436,7 @@ async fn load(context: Context, request: SamplesRequest, positions: Positions) -
 
     let mut loaded = Partial { value: Vec::new(), warnings: responses.warnings };
     for part in responses.values {
-        context.querier.metrics().scanned(part.scanned);
+        context.querier.count_scanned(request.view.tenant(), part.scanned);
         add_warnings(&mut loaded.warnings, part.warnings);
         loaded.value.push(part.series);
     }

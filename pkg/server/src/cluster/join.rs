@@ -50,7 +50,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let replicator_metrics = ReplicatorMetrics::default();
 
     let secret = options.secret.as_ref().map(gossip_secret).transpose()?;
-    let identity = ClusterIdentity::new(options.cluster_id.clone(), secret.as_ref(), options.has_access_control);
+    let mut identity = ClusterIdentity::new(options.cluster_id.clone(), secret.as_ref(), options.has_access_control);
     let confirms_members = secret.is_none() && options.dialer.verifies_members();
     let peers = Peers::new(Arc::new(options.dialer), identity.clone(), call_metrics.clone());
     let confirmer = confirms_members.then(|| confirmer(&peers));
@@ -87,6 +87,10 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         tokio::spawn(publish_logs(Arc::downgrade(&membership), Arc::downgrade(&host)));
     }
     let has_logs = Arc::downgrade(&host);
+    if let Some(quotas) = options.quotas {
+        quotas.start(me.name.clone(), membership.members(), &peers);
+        identity = identity.with_quotas(quotas);
+    }
 
     let (closing, mut closed) = watch::channel(false);
     let incoming =

@@ -27,7 +27,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
-use tailwater_cluster::{Member, MemberState, Members, Role};
+use tailwater_cluster::{Member, MemberState, Members, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::Ingester;
 use tailwater_model::LogId;
@@ -101,6 +101,8 @@ pub(crate) struct JoinOptions {
     pub(crate) ingester: Option<Arc<Ingester>>,
     /// The reader of blocks, and their store. `None` if lines are in memory only.
     pub(crate) blocks: Option<(BlockReader, Objects)>,
+    /// The part of this process in the limits of the cluster.
+    pub(crate) quotas: Option<Arc<Quotas>>,
     /// Services for clients on the gRPC port.
     pub(crate) client_routes: axum::Router,
     /// Incoming gRPC connections.
@@ -223,6 +225,7 @@ impl JoinOptions {
             allow_partial: config.querier.allow_partial,
             ingester,
             blocks: storage.history.clone().zip(storage.objects().cloned()),
+            quotas: None,
             client_routes,
             incoming: IncomingConnections::new(listener, tls),
             dialer,

@@ -13,6 +13,7 @@ use super::{Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, Progress, Summary};
 use crate::Error;
 use crate::block_version::MARKER_PATH;
 use crate::catalog::names::{self, RESUME_SECRET_PATH};
+use crate::limits_record::LIMITS_PATH;
 use crate::objects::Objects;
 
 /// Object in a store whose restore has not finished.
@@ -22,7 +23,7 @@ pub const RESTORE_MARK: &str = ".restoring";
 const MARK_TITLE: &str = "tailwater restore 1";
 
 /// Objects without lines that a server leaves in a store.
-const TRACES: [&str; 5] = [RESUME_SECRET_PATH, MARKER_PATH, ".roster", ".clock", names::PROBE_PATH];
+const TRACES: [&str; 6] = [RESUME_SECRET_PATH, MARKER_PATH, LIMITS_PATH, ".roster", ".clock", names::PROBE_PATH];
 
 /// The bytes that [`verify`] and [`restore`] read.
 ///
@@ -63,6 +64,7 @@ pub async fn restore(
     // A server may have marked the empty store as new. The blocks of an earlier release's backup,
     // which has no marker, would then be converted without anybody having asked for it.
     store.delete(MARKER_PATH).await?;
+    store.delete(LIMITS_PATH).await?;
     let (mut summary, mut documents) = (index.summary(), Vec::new());
     // All who could read the backup of an earlier release know its key. A server creates a new one.
     let objects: Vec<_> = index.objects.iter().filter(|(path, _)| *path != RESUME_SECRET_PATH).collect();
@@ -164,7 +166,23 @@ mod tests {
 
     use super::*;
     use crate::backup::{Source, VERSION, write};
+    use crate::limits_record;
     use crate::objects::Options;
+
+    #[tokio::test]
+    async fn restored_store_has_the_limits_record_of_its_backup() {
+        let open = || Objects::open("memory:", &Options::default()).unwrap();
+        for is_global in [true, false] {
+            let original = open();
+            let restored = open();
+            limits_record::record_global(if is_global { &original } else { &restored }).await.unwrap();
+
+            let backup = open();
+            write(Source::new(&original), &backup, false, Timestamp(1), &|_| {}).await.unwrap();
+            restore(&backup, &restored, false, &|_| {}).await.unwrap();
+            assert_eq!(limits_record::is_global(&restored).await.unwrap(), is_global);
+        }
+    }
 
     #[tokio::test]
     async fn key_in_backup_of_earlier_release_is_dropped() {

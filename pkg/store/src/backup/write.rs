@@ -27,6 +27,7 @@ use super::{
 use crate::block_version::{MARKER_PATH, MarkerFile};
 use crate::catalog::names::BlockName;
 use crate::catalog::{BlockMeta, Catalog, Day, Days, Held, HeldRange, Manifest, Refresh, names};
+use crate::limits_record::LIMITS_PATH;
 use crate::objects::{ListedObject, Objects, Options, PutOutcome, Version};
 use crate::{Error, ErrorKind, inspect};
 
@@ -183,6 +184,7 @@ impl Writer<'_> {
         copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
         self.copy_losses().await?;
         self.copy_rules().await?;
+        self.copy_limits_record().await?;
         self.copy_marker().await
     }
 
@@ -212,6 +214,11 @@ impl Writer<'_> {
             Some(content) => self.add_document(names::LOSSES_PATH.to_owned(), content).await,
             None => Ok(()),
         }
+    }
+
+    async fn copy_limits_record(&self) -> Result<(), Error> {
+        let Some((content, _)) = self.catalog.objects().get(LIMITS_PATH).await? else { return Ok(()) };
+        self.add_document(LIMITS_PATH.to_owned(), content).await
     }
 
     async fn copy_marker(&self) -> Result<(), Error> {

@@ -187,7 +187,7 @@ impl<'a> Counting<'a> {
                 |warning: String| if warning.contains(QUERY_REFUSED) { EARLIER_RELEASE.to_owned() } else { warning };
             add_warnings(&mut self.warnings, responses.warnings.into_iter().map(explain));
             for part in responses.values {
-                self.querier.metrics().scanned(part.scanned);
+                self.querier.count_scanned(&tenant, part.scanned);
                 add_warnings(&mut self.warnings, part.warnings);
                 run_blocking(|| sum.add(part.tally));
             }

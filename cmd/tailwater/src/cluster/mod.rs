@@ -1,5 +1,7 @@
 //! `tailwater cluster`: the members of a cluster, as one of them sees them, and giving one up.
 
+mod usage;
+
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
@@ -20,6 +22,7 @@ Examples:
   tailwater cluster --addr http://10.0.0.7:3100       as seen by another member
   tailwater cluster --json | jq '.members[].name'     for programs
   tailwater cluster | awk '$2 != \"active\"'            in a pipe: tab-separated, no header
+  tailwater cluster usage                             received, stored and scanned bytes per tenant
   tailwater cluster forget ingester-2                 give up a member that is gone for good
 
 Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs. Messages below the table, on standard
@@ -34,9 +37,14 @@ lines are back.
 A member of an earlier release also holds back a block version that it cannot read, even while it \
 is away. This command ends that too.";
 
+const USAGE_HELP: &str = "\
+Columns: tenant, received, stored, scanned. In a pipe they are tab-separated bytes without a header, \
+and an unknown size is empty. Received and scanned bytes are the sums over the running members, each \
+since its start. Stored bytes are the size of the tenant's blocks now.";
+
 const RING_PATH: &str = "/ring";
 
-/// Show the members of a cluster, or give one up
+/// Show the members of a cluster and the usage of tenants, or give up a member
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_subcommand = true, mut_args = share_with_subcommand)]
 pub(crate) struct ClusterArgs {
@@ -54,6 +62,16 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
+    /// Show the received, stored and scanned bytes of each tenant
+    #[command(after_help = USAGE_HELP)]
+    Usage {
+        /// Print the server's answer unchanged, as JSON
+        #[arg(long)]
+        json: bool,
+        /// Print no colours
+        #[arg(long)]
+        no_color: bool,
+    },
     /// Give up a member that is gone for good, and accept the loss of the lines that only it had
     #[command(after_help = FORGET_HELP)]
     Forget {
@@ -230,6 +248,10 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     }
 
     let mut http = HttpClient::new(Arc::new(args.server.endpoint()?));
+    if let Some(ClusterCommand::Usage { json, no_color }) = args.command {
+        return usage::print_all(&mut http, &Screen::detect(no_color || args.no_color), json || args.json).await;
+    }
+
     let body = http.get(RING_PATH, &[("format", "json"), ("check", "store")]).await?;
 
     let mut out = BufWriter::new(io::stdout().lock());
@@ -258,6 +280,11 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         write_tab_separated(&mut out, &response.members)?;
     }
     out.flush()?;
+    drop(out);
+
+    if screen.out_is_terminal {
+        usage::print_summary(&mut http, screen.out).await?;
+    }
 
     for advice in response.away_logs.iter().filter_map(|log| log.advice(&response.members)) {
         print_status(&escape::message(&advice));

@@ -1,0 +1,42 @@
+//! The interface through which pushes count for a tenant's usage, and for the limits of a cluster.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use tailwater_model::TenantId;
+
+use crate::ingester::Ingester;
+
+/// Counts what tenants push. Pushes call it, so no method may wait for anything. The ingester
+/// applies each whole limit itself, and asks only about what is within it.
+pub trait PushMeter: Debug + Send + Sync + 'static {
+    /// Returns true if the rate of the cluster has room for a push.
+    fn admits_bytes(&self, tenant: &TenantId, bytes: u64) -> bool;
+
+    /// Counts the bytes of accepted lines and their structured metadata.
+    fn add_accepted(&self, tenant: &TenantId, bytes: u64);
+
+    /// Returns true if the stream with this hash may become active under the limit.
+    fn admits_stream(&self, tenant: &TenantId, hash: u64, limit: usize) -> bool;
+
+    /// Notes that a stream has become active.
+    fn add_stream(&self, tenant: &TenantId, hash: u64);
+
+    /// Notes that a stream is no longer active.
+    fn remove_stream(&self, tenant: &TenantId, hash: u64);
+}
+
+impl Ingester {
+    /// Sets the meter. Must be called before the recovery, and only once.
+    pub fn set_meter(&self, meter: Arc<dyn PushMeter>) {
+        self.tenants.meter.get_or_init(|| meter);
+    }
+
+    /// Ends the active streams of a tenant for whose hashes `keep` returns false. Their lines stay,
+    /// and their next push is that of a new stream.
+    pub fn retain_streams(&self, tenant: &TenantId, keep: &dyn Fn(u64) -> bool) {
+        if let Some(tenant) = self.tenants.get(tenant) {
+            tenant.retain_streams(keep);
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Counts what tenants push and read: for their usage, and for the limits of the cluster.
+
+mod counters;
+pub(crate) mod page;
+mod scope;
+mod stored;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+use futures_util::future::BoxFuture;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use tailwater_cluster::{MemberUsage, QuotaHost, QuotaLimits, Quotas, TenantUsage, UsageSource};
+use tailwater_config::Config;
+use tailwater_ingester::{Ingester, PushMeter};
+use tailwater_model::{TenantId, TenantLimits};
+use tailwater_querier::{ReadMeter, TailPlace};
+
+use self::counters::Counters;
+use self::scope::LimitScope;
+use self::stored::StoredBytes;
+use crate::storage::Storage;
+
+pub(crate) struct Metering {
+    /// `None` outside a cluster.
+    pub(crate) quotas: Option<Arc<Quotas>>,
+    scope: LimitScope,
+    /// False if Loki's `ingestion_rate_strategy` is `local`.
+    shares_rate: bool,
+    limits: Arc<dyn TenantLimits>,
+    /// The ingester holds this.
+    ingester: Weak<Ingester>,
+    counters: Counters,
+    /// `None` if lines are in memory only.
+    stored: Option<StoredBytes>,
+    has_tenant_metrics: bool,
+}
+
+impl Metering {
+    /// Starts to count the pushes to `storage`. It must be called before the process writes to the
+    /// store, and before the recovery.
+    pub(crate) async fn open(
+        config: &Config,
+        storage: &Storage,
+        limits: Arc<dyn TenantLimits>,
+        registry: &mut Registry,
+    ) -> Arc<Self> {
+        let scope = if config.is_clustered() {
+            LimitScope::open(config.cluster.global_limits, storage.objects().cloned(), storage.data_folder()).await
+        } else {
+            LimitScope::fixed(false)
+        };
+
+        let metering = Arc::new_cyclic(|host: &Weak<Self>| {
+            let quotas = config.is_clustered().then(|| Quotas::new(host.clone()));
+            let catalog = storage.history.as_ref().map(|history| Arc::clone(history.catalog()));
+            Self {
+                stored: catalog.map(|catalog| StoredBytes::start(catalog, quotas.clone())),
+                quotas,
+                scope,
+                shares_rate: !config.cluster.has_local_rate,
+                limits,
+                ingester: storage.ingester.as_ref().map(Arc::downgrade).unwrap_or_default(),
+                counters: Counters::default(),
+                has_tenant_metrics: config.server.per_tenant_metrics,
+            }
+        });
+
+        if let Some(ingester) = &storage.ingester {
+            ingester.set_meter(Arc::clone(&metering) as _);
+        }
+        if let Some(quotas) = &metering.quotas {
+            quotas.register(registry);
+        }
+        registry.register_collector(Box::new(UsageMetrics(Arc::clone(&metering))));
+        metering
+    }
+
+    /// The limits of the cluster, if they hold for this member.
+    fn global_quotas(&self) -> Option<&Quotas> {
+        if self.scope.is_global() { self.quotas.as_deref() } else { None }
+    }
+
+    fn rate_quotas(&self) -> Option<&Quotas> {
+        if self.shares_rate { self.global_quotas() } else { None }
+    }
+
+    fn known_usage(&self) -> BTreeMap<String, TenantUsage> {
+        let mut tenants = self.counters.usage();
+        for (tenant, bytes) in self.stored.iter().flat_map(StoredBytes::sizes) {
+            tenants.entry(tenant.to_string()).or_default().stored_bytes = Some(bytes);
+        }
+        tenants
+    }
+}
+
+impl PushMeter for Metering {
+    fn admits_bytes(&self, tenant: &TenantId, bytes: u64) -> bool {
+        self.rate_quotas().is_none_or(|quotas| quotas.admits_bytes(tenant, bytes))
+    }
+
+    fn add_accepted(&self, tenant: &TenantId, bytes: u64) {
+        self.counters.add_received(tenant, bytes);
+        if let Some(quotas) = self.rate_quotas() {
+            quotas.add_accepted(tenant, bytes);
+        }
+    }
+
+    fn admits_stream(&self, tenant: &TenantId, hash: u64, limit: usize) -> bool {
+        self.global_quotas().is_none_or(|quotas| quotas.admits_stream(tenant, hash, limit))
+    }
+
+    // Streams and tails are noted in any scope, which may be found out later.
+    fn add_stream(&self, tenant: &TenantId, hash: u64) {
+        if let Some(quotas) = &self.quotas {
+            quotas.add_stream(tenant, hash);
+        }
+    }
+
+    fn remove_stream(&self, tenant: &TenantId, hash: u64) {
+        if let Some(quotas) = &self.quotas {
+            quotas.remove_stream(tenant, hash);
+        }
+    }
+}
+
+impl ReadMeter for Metering {
+    fn add_scanned(&self, tenant: &TenantId, bytes: u64) {
+        self.counters.add_scanned(tenant, bytes);
+    }
+
+    fn admit_tail<'a>(&'a self, tenant: &'a TenantId, limit: u32) -> BoxFuture<'a, Result<TailPlace, u32>> {
+        Box::pin(async move {
+            let Some(quotas) = &self.quotas else { return Ok(Box::new(()) as TailPlace) };
+
+            let limit = if self.scope.is_global() { limit } else { 0 };
+            quotas.admit_tail(tenant, limit).await.map(|tail| Box::new(tail) as TailPlace)
+        })
+    }
+}
+
+impl QuotaHost for Metering {
+    fn limits(&self, tenant: &TenantId) -> Option<QuotaLimits> {
+        self.global_quotas()?;
+        let limits = self.limits.limits(tenant);
+
+        #[expect(clippy::cast_sign_loss, reason = "a rate is not negative, and the cast saturates")]
+        let bytes = |mebibytes: f64| (mebibytes * f64::from(1 << 20)) as u64;
+        Some(QuotaLimits {
+            rate: if self.shares_rate { bytes(limits.ingestion_rate_mb) } else { 0 },
+            burst: bytes(limits.ingestion_burst_size_mb),
+            max_streams: limits.max_global_streams_per_user as u64,
+        })
+    }
+
+    fn end_idle_streams(&self) {
+        if let Some(ingester) = self.ingester.upgrade() {
+            ingester.sweep_if_due();
+        }
+    }
+
+    fn retain_streams(&self, tenant: &TenantId, keep: &dyn Fn(u64) -> bool) {
+        if let Some(ingester) = self.ingester.upgrade() {
+            ingester.retain_streams(tenant, keep);
+        }
+    }
+}
+
+impl UsageSource for Metering {
+    fn usage(&self) -> BoxFuture<'_, MemberUsage> {
+        Box::pin(async move {
+            let store_error = match &self.stored {
+                Some(stored) => stored.refresh().await.err(),
+                None => None,
+            };
+            MemberUsage { tenants: self.known_usage(), store_error }
+        })
+    }
+}
+
+impl fmt::Debug for Metering {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Metering").field("scope", &self.scope).finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug)]
+struct UsageMetrics(Arc<Metering>);
+
+/// A metric with a series per tenant.
+struct UsageMetric {
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    value: fn(&TenantUsage) -> Option<u64>,
+}
+
+const USAGE_METRICS: [UsageMetric; 3] = [
+    UsageMetric {
+        name: "tailwater_tenant_received_bytes",
+        help: "Bytes of lines and structured metadata accepted. Unlike other series of a tenant, it outlasts idle times.",
+        kind: MetricType::Counter,
+        value: |usage| Some(usage.received_bytes),
+    },
+    UsageMetric {
+        name: "tailwater_tenant_scanned_bytes",
+        help: "Bytes of lines scanned for the queries and rules that this process has answered.",
+        kind: MetricType::Counter,
+        value: |usage| Some(usage.scanned_bytes),
+    },
+    UsageMetric {
+        name: "tailwater_tenant_stored_bytes",
+        help: "Size of the tenant's blocks. In a cluster, one member reports each tenant.",
+        kind: MetricType::Gauge,
+        value: |usage| usage.stored_bytes,
+    },
+];
+
+impl Collector for UsageMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let metering = &self.0;
+        let tenants = metering.known_usage();
+
+        for UsageMetric { name, help, kind, value } in USAGE_METRICS {
+            // Prometheus reads the empty tenant as none.
+            let mut series = BTreeMap::from([("", 0_u64)]);
+            for (tenant, usage) in &tenants {
+                if let Some(bytes) = value(usage) {
+                    let label = if metering.has_tenant_metrics { tenant.as_str() } else { "" };
+                    *series.entry(label).or_default() += bytes;
+                }
+            }
+
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+            for (tenant, bytes) in series {
+                let labels = [("tenant", tenant)];
+                let encoder = family.encode_family(&labels)?;
+                match kind {
+                    MetricType::Counter => ConstCounter::new(bytes).encode(encoder)?,
+                    _ => ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX)).encode(encoder)?,
+                }
+            }
+        }
+
+        if metering.quotas.is_some() {
+            let help = "1 if this member applies the limits of tenants to the whole cluster.";
+            let gauge = encoder.encode_descriptor("tailwater_limits_global", help, None, MetricType::Gauge)?;
+            ConstGauge::new(i64::from(metering.scope.is_global())).encode(gauge)?;
+        }
+        Ok(())
+    }
+}
