@@ -70,8 +70,8 @@ impl ValueFormat for Targets {
     }
 }
 
-/// Value format of `ingestion_rate_strategy`: true for `local`. It refuses nothing, because releases
-/// up to 0.2.0 started with any value.
+/// Value format of `ingestion_rate_strategy`: true for `local`. It refuses nothing, because
+/// releases up to 0.2.0 started with any value.
 pub(super) struct RateStrategy;
 
 impl ValueFormat for RateStrategy {
