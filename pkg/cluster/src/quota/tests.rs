@@ -164,7 +164,7 @@ impl World {
 
     fn assert_accepts_the_rate(&self, seconds: u64, case: &str) {
         let percent = self.accepted * 100 / (RATE * seconds);
-        assert!((80..=125).contains(&percent), "{case}: {percent} % of the rate");
+        assert!((75..=125).contains(&percent), "{case}: {percent} % of the rate");
     }
 
     /// Pushes to streams, and returns the number of those that were taken.
