@@ -188,6 +188,7 @@ impl Storage {
             retention_from_arrival: config.compactor.retention_from_arrival,
             write_version: block_versions.write_version(),
             ingest_load,
+            owners: maintenance.owners.clone(),
             ..Settings::default()
         };
 

@@ -5,6 +5,7 @@
 //! * Each member derives the leader from its own view of the cluster. Two members with different
 //!   views may both act as leader. That is harmless, because the catalog is changed by
 //!   compare-and-swap.
+//! * A leader of an earlier release works on all manifests, so the others then own none.
 //! * All replicas of an orphaned log are flushed, one after the other, because each may have
 //!   records that the others lack.
 //! * Delete requests are processed only up to a time before which all accepted lines of all logs
@@ -14,11 +15,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use tailwater_cluster::{MemberState, Members};
+use tailwater_cluster::{Member, MemberState, Members};
 use tailwater_ingester::{FlusherConfig, ReplicaStore};
 use tailwater_model::{LogId, Timestamp};
 use tailwater_querier::{LogCoverage, LogSet};
 use tailwater_store::catalog::Catalog;
+use tailwater_store::compactor::Owners;
 use tailwater_wire::log::{LogError, LogReader, StateRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -51,6 +53,8 @@ pub(crate) struct MaintenanceLeader {
     view: OnceLock<ClusterView>,
     /// Nanoseconds. All lines accepted before this time are in blocks.
     flushed_until: AtomicI64,
+    /// The members that share the work on manifests.
+    pub(crate) owners: Owners,
 }
 
 /// The members of the cluster, and the name of this one.
@@ -72,15 +76,14 @@ pub(crate) struct OrphanAdoption {
 impl MaintenanceLeader {
     /// This process is not the leader until [`MaintenanceLeader::start`] is called.
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { view: OnceLock::new(), flushed_until: AtomicI64::new(i64::MIN) })
+        Arc::new(Self { view: OnceLock::new(), flushed_until: AtomicI64::new(i64::MIN), owners: Owners::default() })
     }
 
     /// Returns true if this process maintains the blocks.
     pub(crate) fn is_leader(&self) -> bool {
         let Some(ClusterView { members, name }) = self.view.get() else { return false };
         let members = members.borrow();
-        let first = members.members.iter().find(|m| m.alive && m.role.ingests() && m.state == MemberState::Active);
-        first.is_some_and(|first| first.name == *name)
+        members.members.iter().find(|member| maintains(member)).is_some_and(|first| first.name == *name)
     }
 
     /// All lines accepted before this time are in blocks. The earliest possible time if that is
@@ -99,10 +102,36 @@ impl MaintenanceLeader {
         round_interval: Duration,
     ) {
         self.view.get_or_init(|| ClusterView { members: cluster.members.clone(), name: cluster.local.name.clone() });
+        tokio::spawn(update_owners(self.owners.clone(), cluster.members.clone(), cluster.local.name.clone()));
+
         let interval = round_interval.clamp(ADOPTION_INTERVAL, STATE_POLL_INTERVAL);
         tokio::spawn(update_flushed_until(Arc::downgrade(self), Arc::clone(&nodes), cluster.roster.clone(), interval));
         if let Some(orphans) = orphans {
             tokio::spawn(adopt_orphaned_logs(Arc::downgrade(self), nodes, orphans));
+        }
+    }
+}
+
+/// Returns true if a member can be given work on the store.
+fn maintains(member: &Member) -> bool {
+    member.alive && member.role.ingests() && member.state == MemberState::Active
+}
+
+/// Returns the names of the members that share the work on manifests.
+fn owner_names(members: &Members) -> Vec<&str> {
+    let mut able = members.members.iter().filter(|member| maintains(member)).peekable();
+    if able.peek().is_some_and(|leader| !leader.knows_version_2()) {
+        return Vec::new();
+    }
+    able.filter(|member| member.knows_version_2()).map(|member| member.name.as_str()).collect()
+}
+
+/// Keeps the owners of manifests in step with gossip, until that ends.
+async fn update_owners(owners: Owners, mut members: watch::Receiver<Arc<Members>>, name: String) {
+    loop {
+        owners.set(&name, owner_names(&members.borrow_and_update()));
+        if members.changed().await.is_err() {
+            return;
         }
     }
 }
@@ -222,14 +251,14 @@ fn is_owner_alive(members: &Members, log: LogId) -> bool {
 /// the most complete; records that are in blocks already are skipped. `None` if this member has no
 /// replica.
 fn adoption_delay(members: &Members, log: LogId, name: &str, after: Duration) -> Option<Duration> {
-    let carries = |m: &&tailwater_cluster::Member| m.alive && m.own_log() != Some(log) && m.logs.contains(&log);
+    let carries = |m: &&Member| m.alive && m.own_log() != Some(log) && m.logs.contains(&log);
     let rank = members.members.iter().filter(carries).position(|m| m.name == name)?;
     Some(after.saturating_mul(u32::try_from(rank + 1).unwrap_or(u32::MAX)))
 }
 
 #[cfg(test)]
 mod tests {
-    use tailwater_cluster::{Member, Role};
+    use tailwater_cluster::Role;
 
     use super::*;
 
@@ -282,6 +311,19 @@ mod tests {
         assert!(is_owner_alive(&members, LogId::from_u128(1)));
         assert_eq!(turns(&members), [None, None, Some(60), None, None]);
         assert_eq!(adoption_delay(&members, LogId::from_u128(2), "c", Duration::MAX), Some(Duration::MAX));
+    }
+
+    #[test]
+    fn manifests_are_shared_only_under_a_leader_that_shares() {
+        let of_protocol =
+            |name, protocol| Member { protocol, ..member(name, Role::All, MemberState::Active, true, &[]) };
+        let mut members = Members {
+            members: vec![of_protocol("a", 1), of_protocol("b", 2), of_protocol("c", 1), of_protocol("d", 2)],
+        };
+        assert!(owner_names(&members).is_empty());
+
+        members.members[0].alive = false;
+        assert_eq!(owner_names(&members), ["b", "d"]);
     }
 
     #[test]

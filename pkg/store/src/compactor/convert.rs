@@ -158,7 +158,7 @@ impl CompactionWorker {
         let mut days = Vec::new();
         for (tenant, known) in self.summaries.lock().iter() {
             for (day, summary) in &known.days {
-                if is_wanted(summary) {
+                if is_wanted(summary) && self.owns(tenant, *day) {
                     days.push(TenantDay { tenant: tenant.clone(), day: *day });
                 }
             }

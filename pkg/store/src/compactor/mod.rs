@@ -14,9 +14,10 @@
 //! manifest lists are deleted (see [`orphans`]). Blocks of an earlier version than
 //! [`Settings::write_version`] are converted in the background (see [`convert`]).
 //!
-//! In a cluster every node has a compactor, and only the one on the maintenance leader works (see
-//! [`Compactor::with_leader_check`]). Two leaders at the same time are harmless: only one of them
-//! replaces or removes a given block, and the other repeats its work.
+//! In a cluster every ingester has a compactor. Each works on the manifests that it owns (see
+//! [`owners`]), and the one on the maintenance leader also on the store as a whole. Two owners or
+//! leaders at the same time are harmless: only one of them replaces or removes a given block, and
+//! the other repeats its work.
 //!
 //! Invariants:
 //! * A manifest changes atomically from the old to the new blocks, so queries see each line exactly
@@ -39,6 +40,7 @@ mod jobs;
 mod merge;
 mod metrics;
 mod orphans;
+mod owners;
 mod pool;
 mod purge;
 mod regroup;
@@ -79,6 +81,7 @@ use crate::block_version::{IngestLoad, WriteVersion};
 use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, Manifest};
 use crate::deletes::Deletes;
 
+pub use self::owners::Owners;
 pub use self::retention::{Retention, StreamRule};
 
 /// Maximum number of blocks opened per job.
@@ -151,6 +154,8 @@ pub struct Settings {
     pub write_version: WriteVersion,
     /// State of the flushes of this process, to which conversions yield.
     pub ingest_load: IngestLoad,
+    /// The members that share the work on manifests.
+    pub owners: Owners,
 }
 
 impl Default for Settings {
@@ -168,6 +173,7 @@ impl Default for Settings {
             block: BlockOptions::default(),
             write_version: WriteVersion::default(),
             ingest_load: IngestLoad::default(),
+            owners: Owners::default(),
         }
     }
 }
@@ -202,6 +208,7 @@ pub(super) struct CompactionWorker {
     stop: Arc<AtomicBool>,
     cache: Mutex<WorkerCache>,
     summaries: Mutex<HashMap<TenantId, TenantSummary>>,
+    last_round: Mutex<round::LastRound>,
     jobs: Jobs,
     /// Locked while a pass of conversions runs.
     conversion: tokio::sync::Mutex<()>,
@@ -282,7 +289,8 @@ impl Compactor {
         Self::with_leader_check(catalog, deletes, limits, flushed_until, Arc::new(|| true), settings, clock)
     }
 
-    /// Same as [`Compactor::new`], but rounds do nothing unless `is_leader` returns true.
+    /// Same as [`Compactor::new`], but unless `is_leader` returns true, rounds only work on the
+    /// manifests that [`Settings::owners`] assigns to this process.
     #[must_use]
     pub fn with_leader_check(
         catalog: Arc<Catalog>,
@@ -306,6 +314,7 @@ impl Compactor {
             stop: Arc::new(AtomicBool::new(false)),
             cache: Mutex::default(),
             summaries: Mutex::default(),
+            last_round: Mutex::default(),
             jobs: Jobs::default(),
             conversion: tokio::sync::Mutex::default(),
             tenants: Pool::new(TENANT_SLOTS, USUAL_TIME),
@@ -378,7 +387,12 @@ impl CompactionWorker {
 
     /// Returns true if the current round must end.
     fn should_stop(&self) -> bool {
-        self.is_stopped() || !(self.is_leader)()
+        self.is_stopped() || !self.takes_part()
+    }
+
+    /// Returns true if work on the store as a whole may go on.
+    fn leads(&self) -> bool {
+        !self.is_stopped() && (self.is_leader)()
     }
 
     async fn run(self: Arc<Self>) {

@@ -34,7 +34,7 @@ impl CompactionWorker {
     pub(super) async fn search_orphans(&self, tenant: &TenantId, round: &Round, listing: Option<Listing>) {
         let now = self.clock.now();
         let last = self.summaries.lock().get(tenant).and_then(|known| known.searched);
-        if self.should_stop() || last.is_some_and(|last| now.since(last) < self.settings.orphan_interval) {
+        if !self.leads() || last.is_some_and(|last| now.since(last) < self.settings.orphan_interval) {
             return;
         }
         let Some(_claim) = self.jobs.claim(tenant, Job::Orphans) else { return };

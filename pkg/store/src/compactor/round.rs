@@ -47,6 +47,15 @@ pub(super) struct Round {
     pub(super) store_now: OnceCell<Option<Timestamp>>,
 }
 
+/// The number of the last round, and the duties that this process had in it.
+#[derive(Default)]
+pub(super) struct LastRound {
+    number: u64,
+    was_leader: bool,
+    /// Fingerprint of the owners.
+    owners: u64,
+}
+
 /// The work of a round on one tenant.
 struct TenantRound<'a> {
     worker: &'a CompactionWorker,
@@ -89,8 +98,9 @@ impl CompactionWorker {
     /// # Errors
     /// The tenants cannot be listed.
     pub(super) async fn round(&self) -> Result<(bool, Work<'_>), Error> {
-        if !(self.is_leader)() {
-            // Another leader changes the manifests meanwhile.
+        let number = self.begin_round();
+        if !self.takes_part() {
+            // Others change the manifests meanwhile.
             self.summaries.lock().clear();
             self.metrics.busy_tenants.set(0);
             self.metrics.set_backlog(Backlog::default());
@@ -102,7 +112,7 @@ impl CompactionWorker {
         self.summaries.lock().retain(|tenant, _| listed.contains(tenant));
         let round = Arc::new(Round { tenants: tenants.len(), store_now: OnceCell::new() });
         let mut work = Work::new();
-        for tenant in tenants {
+        for tenant in tenants.into_iter().filter(|tenant| self.visits(tenant, number)) {
             let round = Arc::clone(&round);
             work.push(async move { self.tenants.run(|| self.tenant(&tenant, &round)).await }.boxed());
         }
@@ -110,7 +120,7 @@ impl CompactionWorker {
         if self.should_stop() {
             return Ok((false, work));
         }
-        let shrinking = self.enforce_size_limit();
+        let shrinking = if self.leads() { self.enforce_size_limit() } else { Work::new() };
         if !shrinking.is_empty() {
             work.extend(shrinking);
             more |= self.settle(&mut work).await;
@@ -118,6 +128,28 @@ impl CompactionWorker {
         self.metrics.finish_round(started.elapsed(), self.jobs.busy_tenants());
         work.extend(self.start_conversion());
         Ok((more, work))
+    }
+
+    /// Drops what earlier rounds have concluded under other duties. Returns the round's number.
+    fn begin_round(&self) -> u64 {
+        let is_leader = (self.is_leader)();
+        let owners = self.settings.owners.fingerprint();
+        let mut last = self.last_round.lock();
+        let mut summaries = self.summaries.lock();
+
+        if is_leader != last.was_leader {
+            // Only the leader keeps the sizes of all days current.
+            summaries.clear();
+            self.metrics.stored_bytes.set(0);
+        }
+        if owners != last.owners {
+            for summary in summaries.values_mut().flat_map(|known| known.days.values_mut()) {
+                summary.backlog = None;
+            }
+        }
+
+        *last = LastRound { number: last.number + 1, was_leader: is_leader, owners };
+        last.number
     }
 
     /// Runs work until only stragglers are left. Returns true if some has left work.
@@ -170,7 +202,7 @@ impl CompactionWorker {
     /// Executes the delete requests that are due. Returns true if work is left.
     async fn delete_requests(&self, tenant: &TenantId) -> bool {
         let may_erase = self.limits.limits(tenant).deletion_mode == DeletionMode::FilterAndDelete;
-        if !self.settings.retention || !may_erase || self.should_stop() {
+        if !self.settings.retention || !may_erase || !self.leads() {
             return false;
         }
         let Some(_claim) = self.jobs.claim(tenant, Job::Deletes) else { return false };
@@ -232,7 +264,9 @@ impl<'a> TenantRound<'a> {
         let rules = self.retention.as_ref().map(Retention::fingerprint);
         let ages = (super::is_over(day, now), super::apply_retention::is_long_past(day, now));
         let version = worker.settings.write_version.get();
-        let rules = xxh3_64(format!("{rules:?} {expiry:?} {ages:?} {version}").as_bytes());
+        let is_leader = worker.leads();
+        let owners = worker.settings.owners.fingerprint();
+        let rules = xxh3_64(format!("{rules:?} {expiry:?} {ages:?} {version} {is_leader} {owners}").as_bytes());
         let idle_tag = || worker.with_summary(tenant, day, |known| (known.idle == Some(rules)).then_some(known.tag))?;
         if worker.should_stop() || (tag.is_some() && idle_tag() == Some(tag)) {
             return None;
@@ -251,14 +285,18 @@ impl<'a> TenantRound<'a> {
             _ => (false, false),
         };
         let rewrite = filter || (expiry != DayRetention::Nothing && worker.merge_inputs(day, &manifest).is_some());
-        if !expire && !rewrite && manifest.removed.is_empty() {
+        let is_owner = worker.owns(tenant, day);
+        let expire = expire && is_leader;
+        let rewrite = rewrite && is_owner;
+        if !expire && !rewrite && (manifest.removed.is_empty() || !is_owner) {
             worker.with_summary(tenant, day, |known| known.idle = (!is_deferred).then_some(rules));
             return None;
         }
+        worker.summaries.lock().entry(tenant.clone()).or_default().had_work = true;
         let claim = |is_needed: bool, job| is_needed.then(|| worker.jobs.claim(tenant, job)).flatten();
         Some(DayJobs {
             day,
-            purge: claim(!worker.purgeable(&manifest).is_empty(), Job::Purge(day)),
+            purge: claim(is_owner && !worker.purgeable(&manifest).is_empty(), Job::Purge(day)),
             expire: claim(expire, Job::Expire(day)),
             rewrite: claim(rewrite, Job::Rewrite(day)),
         })

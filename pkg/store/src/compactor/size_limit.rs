@@ -80,7 +80,7 @@ impl CompactionWorker {
     async fn shrink(&self, tenant: &TenantId, day: Day, ids: &HashSet<Ulid>) -> Result<(), Error> {
         let manifest = self.read_manifest(tenant, day, None).await?;
         let blocks: Vec<_> = manifest.blocks.iter().filter(|block| ids.contains(&block.id)).cloned().collect();
-        if !blocks.is_empty() && !self.should_stop() && self.remove(tenant, day, &blocks, DropReason::Cap).await? {
+        if !blocks.is_empty() && self.leads() && self.remove(tenant, day, &blocks, DropReason::Cap).await? {
             let lines: u64 = blocks.iter().map(|block| block.lines).sum();
             let bytes: u64 = blocks.iter().map(|block| block.bytes).sum();
             tracing::warn!(%tenant, %day, lines, bytes, "the storage is full: the oldest lines were dropped");

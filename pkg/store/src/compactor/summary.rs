@@ -38,6 +38,8 @@ pub(super) struct TenantSummary {
     pub(super) days: BTreeMap<Day, DaySummary>,
     /// Time of the last search for orphans.
     pub(super) searched: Option<Timestamp>,
+    /// True if the last visit found work for this process.
+    pub(super) had_work: bool,
     pub(super) slots: Arc<TenantSlots>,
 }
 

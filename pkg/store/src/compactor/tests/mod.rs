@@ -4,6 +4,7 @@ mod convert;
 mod deletes;
 mod isolation;
 mod many;
+mod owners;
 mod rewrite;
 mod rounds;
 
