@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::access::{Access, AccessFiles};
 use crate::app::App;
+use crate::cluster::committers::ClusterCommitters;
 use crate::cluster::forward::PushForwarder;
 use crate::cluster::maintenance::MaintenanceLeader;
 use crate::cluster::peer_service::LocalPeer;
@@ -140,6 +141,9 @@ impl Server {
             distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
             if let Some(versions) = storage.block_versions() {
                 versions.join(&cluster);
+            }
+            if let Some(catalog) = storage.catalog() {
+                catalog.set_committers(ClusterCommitters::new(&cluster));
             }
             let orphans = storage.orphan_adoption(config.ingester.orphan_after);
             maintenance.start(&cluster, Arc::clone(&nodes), orphans, config.compactor.compaction_interval);

@@ -162,6 +162,7 @@ impl Storage {
             is_clustered: config.is_clustered(),
         };
         let block_versions = BlockVersions::open(catalog.objects().clone(), version_options, Arc::clone(clock)).await;
+        catalog.allow_partitions(block_versions.write_version());
 
         let ingest_load = IngestLoad::default();
         let flusher_config = FlusherConfig {
@@ -236,6 +237,11 @@ impl Storage {
     /// The catalog of blocks. `None` if lines are in memory only.
     pub(crate) fn catalog(&self) -> Option<&Catalog> {
         self.stores.as_ref().map(|stores| &*stores.catalog)
+    }
+
+    /// As [`Self::catalog`], for components that outlive this borrow.
+    pub(crate) fn shared_catalog(&self) -> Option<Arc<Catalog>> {
+        self.stores.as_ref().map(|stores| Arc::clone(&stores.catalog))
     }
 
     /// The choice of the version of new blocks. `None` if lines are in memory only.

@@ -50,6 +50,11 @@ pub trait PeerService: Send + Sync + 'static {
         false
     }
 
+    /// Makes a change of a manifest, or says why not. Both are opaque to the transport.
+    fn commit(&self, _request: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>> {
+        Box::pin(async { Err("it has no store".to_owned()) })
+    }
+
     /// Flushes the node's own log, and resolves once that is complete.
     fn flush(&self) -> LogFuture<FlushOutcome> {
         let error = Some("this node creates no blocks".to_owned());

@@ -74,9 +74,9 @@ impl AsyncWrite for CountedIo {
 const MAX_ID_BYTES: usize = 64;
 
 /// Methods of the protocol.
-pub(super) const METHODS: [&str; 15] = [
+pub(super) const METHODS: [&str; 16] = [
     "State", "Follow", "Read", "Select", "Samples", "Labels", "Series", "Stats", "Volume", "Patterns", "Push", "Copy",
-    "Info", "Flush", "Ruler",
+    "Info", "Commit", "Flush", "Ruler",
 ];
 
 /// Returns the method that a path names, such as `/tailwater.v1.Node/Follow`.

@@ -254,6 +254,24 @@ impl Peer {
         })
     }
 
+    /// Makes the peer change a manifest, and returns the answer.
+    ///
+    /// # Errors
+    /// The peer may or may not have made the change.
+    pub fn commit(self: &Arc<Self>, json: bytes::Bytes) -> LogFuture<bytes::Bytes> {
+        let peer = Arc::clone(self);
+        Box::pin(async move {
+            let description = peer.description();
+            let mut client =
+                peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
+
+            let response = client.commit(proto::CommitMessage { json }).await;
+            response
+                .map(|answer| answer.into_inner().json)
+                .map_err(|status| peer.call_error(&status, NO_LOG, &description))
+        })
+    }
+
     /// Passes a request to the peer's ruler, and returns the answer.
     ///
     /// # Errors

@@ -276,6 +276,11 @@ impl proto::host_server::Host for Services {
         Ok(Response::new(proto::HostInfo { name: self.host.name(), logs, values }))
     }
 
+    async fn commit(&self, request: Request<proto::CommitMessage>) -> Result<Response<proto::CommitMessage>, Status> {
+        let json = self.host.commit(request.into_inner().json).await.map_err(Status::failed_precondition)?;
+        Ok(Response::new(proto::CommitMessage { json }))
+    }
+
     async fn ruler(&self, request: Request<proto::RulerMessage>) -> Result<Response<proto::RulerMessage>, Status> {
         let json = self.host.ask_ruler(request.into_inner().json).await.map_err(Status::failed_precondition)?;
         Ok(Response::new(proto::RulerMessage { json }))

@@ -7,7 +7,8 @@
 //! * Otherwise the group may wait [`PROBES_OF_PATIENCE`] times as long as the probe took.
 //!
 //! A group whose writes the store throttles waits up to [`THROTTLED_PATIENCE`] before the probe.
-//! Members take turns at its manifest then, and holding the lines would only add writes.
+//! Members take turns at its manifest then, and holding the lines would only add writes. So does
+//! a group of a crowded tenant, whose change waits for those of other members.
 //!
 //! The probe comes earlier if the log is about to be full, because all pushes would be refused.
 
@@ -15,7 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tailwater_model::TenantId;
 use tailwater_store::Error;
+use tailwater_store::catalog::Catalog;
 use tailwater_store::catalog::names::PROBE_PATH;
 use tailwater_store::objects::Objects;
 use tokio::sync::Mutex;
@@ -61,6 +64,8 @@ pub(super) struct StoreProbe {
 /// Time that one group has waited for the store.
 pub(super) struct Patience<'a> {
     probe: &'a StoreProbe,
+    catalog: &'a Catalog,
+    tenant: &'a TenantId,
     waited: Duration,
     /// Additional time for the bytes of uploads.
     allowance: Duration,
@@ -71,8 +76,8 @@ impl StoreProbe {
         Self { objects, log, last: Mutex::default() }
     }
 
-    pub(super) fn patience(&self) -> Patience<'_> {
-        Patience { probe: self, waited: Duration::ZERO, allowance: Duration::ZERO }
+    pub(super) fn patience<'a>(&'a self, catalog: &'a Catalog, tenant: &'a TenantId) -> Patience<'a> {
+        Patience { probe: self, catalog, tenant, waited: Duration::ZERO, allowance: Duration::ZERO }
     }
 
     /// Time of one read and one write.
@@ -104,7 +109,9 @@ impl Patience<'_> {
     ) -> Result<T, Trouble> {
         let (start, waited, allowance, probe) = (Instant::now(), self.waited, self.allowance, self.probe);
         let end = |patience: Duration| start + (patience + allowance).saturating_sub(waited);
-        let patience = || if probe.objects.is_throttled(&path()) { THROTTLED_PATIENCE } else { MIN_PATIENCE };
+        let Self { catalog, tenant, .. } = *self;
+        let takes_turns = || probe.objects.is_throttled(&path()) || catalog.is_crowded(tenant);
+        let patience = || if takes_turns() { THROTTLED_PATIENCE } else { MIN_PATIENCE };
         let overdue = async {
             sleep(ROOM_CHECK_INTERVAL).await;
             while Instant::now() < end(patience()) && !probe.log.is_filling_up() {

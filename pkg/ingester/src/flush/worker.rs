@@ -231,7 +231,8 @@ impl FlushWorker {
     ) -> Result<Vec<BlockMeta>, Trouble> {
         let group = &Arc::clone(&lines.group);
         let (log, tenant, day) = (self.log.id(), &group.tenant, group.day);
-        let (mut patience, manifest) = (self.probe.patience(), || names::manifest_path(tenant, day));
+        let (mut patience, manifest) =
+            (self.probe.patience(&self.catalog, tenant), || names::manifest_path(tenant, day));
         let reads = try_join(self.catalog.covered(tenant, day, log), self.delete_filter(tenant));
         let (mut covered, filter) = patience.wait(manifest, reads).await?;
         if let Some(filter) = filter {
@@ -322,7 +323,7 @@ impl FlushWorker {
     /// Deletes uploaded blocks whose commit lost against another change. Keeps blocks that the
     /// manifest lists or has listed: the response to an earlier commit may have been lost.
     async fn delete_unlisted(&self, group: &DayGroup, blocks: &[BlockMeta]) -> Result<(), Error> {
-        let manifest = self.catalog.manifest_now(&group.tenant, group.day).await?;
+        let manifest = self.catalog.manifest_near(&group.tenant, group.day, blocks).await?;
         for block in blocks {
             if manifest.knows(block.id) {
                 continue;

@@ -23,6 +23,7 @@ use tailwater_wire::log::LogError;
 use tailwater_wire::peer::{PeerService, ReplicationSource};
 use tokio::sync::watch;
 
+use super::committers::SendCommit;
 use super::forward::{ForwardError, ForwardTarget};
 use super::replica_wait::announce_replicas;
 use super::roster_sync::{OwnLog, RosterSync};
@@ -158,6 +159,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         let merged = recipients.peer(address).merge_signing_keys(keys);
         Box::pin(async move { merged.await.map_err(|error| error.to_string()) })
     });
+    let send_commit = commit_requests(&peers);
     let request_flush = flush_requests(&peers);
     let ask_ruler = ruler_requests(&peers);
     let pick_target = Box::new(move || forward_target(&directory, &peers));
@@ -181,6 +183,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         pick_target,
         send_records,
         send_keys,
+        send_commit,
         request_flush,
         ask_ruler,
         set_state: Box::new(move |state| {
@@ -220,6 +223,14 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 fn confirmer(peers: &Arc<Peers>) -> Confirmer {
     let peers = Arc::clone(peers);
     Confirmer(Arc::new(move |address| peers.candidate(address).info()))
+}
+
+fn commit_requests(peers: &Arc<Peers>) -> SendCommit {
+    let peers = Arc::clone(peers);
+    Arc::new(move |address, request| {
+        let answer = peers.peer(address).commit(request);
+        Box::pin(async move { answer.await.map_err(reason) })
+    })
 }
 
 fn ruler_requests(peers: &Arc<Peers>) -> AskRuler {

@@ -113,7 +113,7 @@ impl MaintenanceLeader {
 }
 
 /// Returns true if a member can be given work on the store.
-fn maintains(member: &Member) -> bool {
+pub(super) fn maintains(member: &Member) -> bool {
     member.alive && member.role.ingests() && member.state == MemberState::Active
 }
 

@@ -5,6 +5,7 @@
 //! other.
 
 mod addresses;
+pub(crate) mod committers;
 mod connections;
 pub(crate) mod forward;
 mod join;
@@ -123,6 +124,7 @@ pub(crate) struct ClusterHandles {
     pub(crate) send_records: SendRecords,
     /// Sends the keys that verify cookies.
     pub(crate) send_keys: SendKeys,
+    pub(crate) send_commit: committers::SendCommit,
     pub(crate) request_flush: RequestFlush,
     pub(crate) ask_ruler: AskRuler,
     /// Announces the state of this process.
@@ -161,6 +163,7 @@ pub(crate) struct Cluster {
     pub(crate) roster: Option<Arc<RosterSync>>,
     pub(crate) send_records: SendRecords,
     pub(crate) send_keys: SendKeys,
+    send_commit: committers::SendCommit,
     pub(crate) request_flush: RequestFlush,
     pub(crate) ask_ruler: AskRuler,
     replica_wait: Mutex<ReplicaWait>,
@@ -282,6 +285,7 @@ impl Cluster {
             pick_target,
             send_records,
             send_keys,
+            send_commit,
             request_flush,
             ask_ruler,
             set_state,
@@ -299,6 +303,7 @@ impl Cluster {
             roster,
             send_records,
             send_keys,
+            send_commit,
             request_flush,
             ask_ruler,
             set_state,

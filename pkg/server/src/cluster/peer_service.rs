@@ -8,6 +8,7 @@ use tailwater_config::Config;
 use tailwater_ingester::{Ingester, ReplicaStore};
 use tailwater_model::LogId;
 use tailwater_ruler::Ruler;
+use tailwater_store::catalog::Catalog;
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
 
@@ -24,6 +25,8 @@ pub(crate) struct LocalPeer {
     access: Option<Arc<Access>>,
     /// `None` if this process creates no blocks.
     flushing: Option<Arc<Ingester>>,
+    /// `None` if lines are in memory only.
+    catalog: Option<Arc<Catalog>>,
     /// Set once this process has a ruler. That holds the cluster, which holds this.
     pub(crate) ruler: OnceLock<Weak<Ruler>>,
     /// Location of the blocks.
@@ -44,6 +47,7 @@ impl LocalPeer {
             sessions,
             access,
             flushing: storage.flushing_ingester(),
+            catalog: storage.shared_catalog(),
             ruler: OnceLock::new(),
             store: config.resolved_storage_url(),
         })
@@ -84,6 +88,14 @@ impl PeerService for LocalPeer {
         let Some(access) = &self.access else { return false };
         access.keyring.merge(keys);
         true
+    }
+
+    fn commit(&self, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let catalog = self.catalog.clone();
+        Box::pin(async move {
+            let catalog = catalog.ok_or("it has no store")?;
+            catalog.answer(&request).await.map_err(|error| error.to_string())
+        })
     }
 
     fn ask_ruler(&self, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {

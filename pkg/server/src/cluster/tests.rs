@@ -137,6 +137,7 @@ impl TestCluster {
             }),
             send_records: Box::new(|_, _| Box::pin(async { Ok(()) })),
             send_keys: Box::new(|_, _| Box::pin(async { Ok(true) })),
+            send_commit: Arc::new(|_, _| Box::pin(async { Err("no store".to_owned()) })),
             request_flush: Box::new(|_| Box::pin(async { Ok(None) })),
             ask_ruler: Arc::new(|_, _| Box::pin(async { Err("no ruler".to_owned()) })),
             set_tokens: Box::new(drop),

@@ -283,7 +283,14 @@ impl Writer<'_> {
                 let mut copy = Manifest { covered: manifest.covered.clone(), blocks, removed: Vec::new() };
                 self.add_log_blocks(&tenant, day, &mut copy).await?;
                 self.state.lock().logs.extend(copy.covered.keys().map(ToString::to_string));
-                return self.add_document(path, copy.export(&tenant, day)).await;
+
+                // A day without partitions gets none, so that earlier releases can still read it.
+                let has_partitions = !self.catalog.root(&tenant, day).await?.partitions.is_empty();
+                let max_weight = has_partitions.then_some(self.catalog.max_partition_weight);
+                for (path, content) in copy.export(&tenant, day, max_weight) {
+                    self.add_document(path, content).await?;
+                }
+                return Ok(());
             }
         }
         Err(self.too_busy(&path))
@@ -327,7 +334,8 @@ impl Writer<'_> {
         let manifest = self.catalog.manifest_now(tenant, day).await?;
         let is_missing = *manifest == Manifest::default();
         let folder = names::day_folder(tenant, day);
-        let is_unknown = |path: &str| BlockName::parse(path).is_some_and(|name| !manifest.knows(name.id));
+        let known: HashSet<_> = manifest.known_ids().collect();
+        let is_unknown = |path: &str| BlockName::parse(path).is_some_and(|name| !known.contains(&name.id));
 
         let mut earlier =
             self.previous.objects.range(folder.clone()..).take_while(|(path, _)| path.starts_with(&folder));

@@ -3,31 +3,41 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use tailwater_model::{LogId, Seq};
 use ulid::Ulid;
 
+use super::manifest::{text, texts};
 use super::{BlockMeta, Manifest, RemovedBlock};
 
 /// A change of the blocks of a tenant's day.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Change {
     /// Blocks to add. Their objects must exist.
     pub add: Vec<BlockMeta>,
     /// Blocks to remove. All of them must be listed.
+    #[serde(with = "texts")]
     pub remove: Vec<Ulid>,
     /// Time of removal, in nanoseconds. It is kept in [`Manifest::removed`] until the objects are
     /// deleted.
     pub removed_at: i64,
     /// Removed blocks to forget, because their objects are deleted.
+    #[serde(with = "texts")]
     pub purge: Vec<Ulid>,
+    /// The `min` of each block in `remove` and `purge`, by which its partition is found. If this is
+    /// empty, all partitions are searched and written again.
+    pub starts: Vec<i64>,
     /// Advance of `covered` to the last batch in the new blocks.
     pub covered: Option<Advance>,
 }
 
 /// Advance of `covered` of an arrival log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Advance {
     /// ID of the log.
+    #[serde(with = "text")]
     pub log: LogId,
     /// Value that it must have; 0 if nothing is covered.
     pub expected: Seq,
@@ -36,7 +46,8 @@ pub struct Advance {
 }
 
 /// Result of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[must_use]
 pub enum Committed {
     /// The change was made.
@@ -44,10 +55,24 @@ pub enum Committed {
     /// Nothing was changed, because `covered` has this value instead of the expected one.
     Stale(Seq),
     /// Nothing was changed, because this block was to be removed and is not listed.
-    Gone(Ulid),
+    Gone(#[serde(with = "text")] Ulid),
 }
 
 impl Change {
+    /// Creates a change that removes blocks at a time in nanoseconds.
+    #[must_use]
+    pub fn removing(blocks: &[Arc<BlockMeta>], removed_at: i64) -> Self {
+        let remove = blocks.iter().map(|block| block.id).collect();
+        let starts = blocks.iter().map(|block| block.min).collect();
+        Self { remove, starts, removed_at, ..Self::default() }
+    }
+
+    /// Returns true if the change cannot add its blocks a second time, however late it is repeated.
+    pub(super) fn is_repeatable(&self) -> bool {
+        let advances = self.covered.is_some_and(|advance| advance.to > advance.expected);
+        advances || !self.remove.is_empty() || self.add.is_empty()
+    }
+
     /// Returns true if the manifest already includes this change. `tried`: an earlier attempt may
     /// have succeeded, and other changes may have followed.
     pub(super) fn is_in(&self, manifest: &Manifest, tried: bool) -> bool {

@@ -3,14 +3,30 @@
 use bytes::Bytes;
 use tailwater_model::TenantId;
 use ulid::Ulid;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::held::INDEX_KEY;
 use super::manifest::{Document, DocumentKey};
-use super::{Day, Days, Held, HeldRange, Manifest};
+use super::{Day, Days, Held, HeldRange, Manifest, Partition, Root, names};
 
 impl Manifest {
-    pub(crate) fn export(&self, tenant: &TenantId, day: Day) -> Bytes {
-        self.to_bytes(DocumentKey { tenant: tenant.as_str(), day: Some(day) }, Ulid::nil())
+    /// Returns the paths and contents of the objects of a day, with or without partitions.
+    pub(crate) fn export(self, tenant: &TenantId, day: Day, max_weight: Option<usize>) -> Vec<(String, Bytes)> {
+        let key = DocumentKey { tenant: tenant.as_str(), day: Some(day) };
+        let mut objects = Vec::new();
+        let mut partitions = Vec::new();
+
+        for piece in max_weight.map(|max_weight| self.split(max_weight)).unwrap_or_default() {
+            let content = piece.to_bytes(key, Ulid::nil());
+            let id = Ulid(xxh3_128(&content));
+            partitions.push(Partition::new(id, id, &piece));
+            objects.push((names::partition_path(tenant, day, id), content));
+        }
+
+        let manifest = if partitions.is_empty() { self } else { Self { covered: self.covered, ..Self::default() } };
+        let root = Root { manifest: manifest.into(), partitions };
+        objects.push((names::manifest_path(tenant, day), root.to_bytes(key, Ulid::nil())));
+        objects
     }
 }
 

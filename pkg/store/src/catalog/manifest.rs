@@ -21,7 +21,7 @@ use super::{Day, names};
 use crate::Error;
 use crate::block::BlockSummary;
 
-/// Version of all formats of the catalog.
+/// Version of all formats of the catalog, except for a manifest that has partitions.
 pub const VERSION: u32 = 1;
 
 /// Approximate memory of a listed block with one log, in bytes.
@@ -159,10 +159,15 @@ impl Manifest {
             + self.covered.len() * COVERED_MEMORY
     }
 
+    /// IDs of the listed and removed blocks.
+    pub(crate) fn known_ids(&self) -> impl Iterator<Item = Ulid> {
+        self.blocks.iter().map(|block| block.id).chain(self.removed.iter().map(|block| block.id))
+    }
+
     /// Returns true if a block is listed, or was removed and its object is not deleted yet.
     #[must_use]
     pub fn knows(&self, id: Ulid) -> bool {
-        self.blocks.iter().any(|block| block.id == id) || self.removed.iter().any(|block| block.id == id)
+        self.known_ids().any(|known| known == id)
     }
 }
 
@@ -234,7 +239,7 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], version: impl Fn(&T) -> u3
         VERSION => parsed.map_err(|error| DocumentError::Damaged(error.to_string())),
         0 => Err(DocumentError::Foreign(format!("is of version 0; this process knows version {VERSION}"))),
         _ => Err(DocumentError::Foreign(format!(
-            "is of a newer version ({version}) than this process knows ({VERSION}); upgrade this process"
+            "is of a newer version ({version}) than this process knows; upgrade this process"
         ))),
     }
 }
@@ -273,27 +278,35 @@ fn check_tenant(found: &str, key: DocumentKey<'_>) -> Result<(), DocumentError> 
     Ok(())
 }
 
+pub(super) fn check_identity(tenant: &str, day: Day, key: DocumentKey<'_>) -> Result<(), DocumentError> {
+    check_tenant(tenant, key)?;
+    if key.day.is_some_and(|expected| expected != day) {
+        return Err(DocumentError::Foreign(format!("belongs to day {day}")));
+    }
+    Ok(())
+}
+
+pub(super) fn parse_covered(json: BTreeMap<String, Seq>) -> Result<BTreeMap<LogId, Seq>, DocumentError> {
+    let covered = json.into_iter().map(|(log, seq)| match log.parse() {
+        Ok(log) => Ok((log, seq)),
+        Err(_) => Err(DocumentError::Damaged(format!("'{log}' is no log id"))),
+    });
+    covered.collect()
+}
+
 impl Document for Manifest {
     fn parse(bytes: &[u8], key: DocumentKey<'_>) -> Result<Self, DocumentError> {
         let json = read(bytes, |json: &ManifestJson<'static>| json.version)?;
-        check_tenant(&json.tenant, key)?;
-        let day = key.day.unwrap_or(json.day);
-        if json.day != day {
-            return Err(DocumentError::Foreign(format!("belongs to day {}", json.day)));
-        }
-        if let Some(fault) = json.blocks.iter().find_map(|block| block.fault(day)) {
+        check_identity(&json.tenant, json.day, key)?;
+        if let Some(fault) = json.blocks.iter().find_map(|block| block.fault(json.day)) {
             return Err(DocumentError::Damaged(fault));
         }
         let mut seen = HashSet::with_capacity(json.blocks.len());
         if let Some(twice) = json.blocks.iter().find(|block| !seen.insert(block.id)) {
             return Err(DocumentError::Damaged(format!("block {} is listed twice", twice.id)));
         }
-        let covered = json.covered.into_iter().map(|(log, seq)| match log.parse() {
-            Ok(log) => Ok((log, seq)),
-            Err(_) => Err(DocumentError::Damaged(format!("'{log}' is no log id"))),
-        });
         Ok(Self {
-            covered: covered.collect::<Result<_, _>>()?,
+            covered: parse_covered(json.covered)?,
             blocks: json.blocks.into_owned(),
             removed: json.removed.into_owned(),
         })
@@ -348,6 +361,20 @@ pub(super) mod text {
     {
         let text = <std::borrow::Cow<'de, str>>::deserialize(deserializer)?;
         T::from_text(&text).ok_or_else(|| serde::de::Error::custom(format!("'{text}' is no id")))
+    }
+}
+
+/// Serialises lists of IDs as text.
+pub(super) mod texts {
+    use super::{Deserialize, Deserializer, Serializer, Ulid};
+
+    pub(in crate::catalog) fn serialize<S: Serializer>(ids: &[Ulid], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(ids.iter().map(ToString::to_string))
+    }
+
+    pub(in crate::catalog) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Ulid>, D::Error> {
+        let texts = Vec::<String>::deserialize(deserializer)?;
+        texts.iter().map(|text| Ulid::from_string(text).map_err(serde::de::Error::custom)).collect()
     }
 }
 

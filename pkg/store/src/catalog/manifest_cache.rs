@@ -17,6 +17,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use ulid::Ulid;
 
+use super::commit::CommitQueue;
 use super::manifest::{Document, DocumentError, DocumentKey};
 use crate::Error;
 use crate::objects::{Objects, PutOutcome, ReadOutcome, Version};
@@ -47,6 +48,8 @@ pub(super) struct ManifestSlot<T> {
     cached: Mutex<Option<CachedDocument<T>>>,
     /// Held during reads and writes of the object.
     pub(super) lock: tokio::sync::Mutex<()>,
+    /// Changes that wait for the object, if it is a manifest.
+    pub(super) queue: CommitQueue,
 }
 
 /// Result of reading an object.
@@ -60,7 +63,7 @@ pub(super) enum Fetched<T> {
 
 impl<T: Document> ManifestSlot<T> {
     pub(super) fn new() -> Self {
-        Self { cached: Mutex::new(None), lock: tokio::sync::Mutex::default() }
+        Self { cached: Mutex::new(None), lock: tokio::sync::Mutex::default(), queue: CommitQueue::default() }
     }
 
     /// Returns the cached content.

@@ -24,6 +24,9 @@ pub(super) struct CatalogMetrics {
     commits: Family<CommitLabels, Counter>,
     /// Attempts that lost a race.
     pub(super) conflicts: Counter,
+    pub(super) writes: Counter,
+    pub(super) forwarded: Counter,
+    pub(super) forward_failures: Counter,
 }
 
 impl CatalogMetrics {
@@ -50,6 +53,21 @@ impl CatalogMetrics {
             "Writes of the catalog that were repeated because another process wrote first",
             self.conflicts.clone(),
         );
+        registry.register(
+            "tailwater_catalog_manifest_writes",
+            "Replacements of manifests; each makes one or more changes",
+            self.writes.clone(),
+        );
+        registry.register(
+            "tailwater_catalog_forwarded_commits",
+            "Changes of manifests that another member has answered for this one",
+            self.forwarded.clone(),
+        );
+        registry.register(
+            "tailwater_catalog_forward_failures",
+            "Forwarded changes without an answer; they are sent to the next member, or written directly",
+            self.forward_failures.clone(),
+        );
     }
 }
 
@@ -61,6 +79,8 @@ impl Collector for CacheSizes {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let (days, weight) = self.0.days.size();
         let (tenants, tenants_weight) = self.0.tenants.size();
+        let (partitions, partitions_weight) = self.0.partitions.size();
+        let weight = weight + partitions_weight;
         let mut gauge = |name, help, value: usize| {
             let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             let metric = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
@@ -70,7 +90,7 @@ impl Collector for CacheSizes {
         gauge(
             "tailwater_catalog_cached_blocks",
             "Approximate number of blocks in cached manifests",
-            weight.saturating_sub(days * SLOT_MEMORY) / BLOCK_MEMORY,
+            weight.saturating_sub((days + partitions) * SLOT_MEMORY) / BLOCK_MEMORY,
         )?;
         gauge(
             "tailwater_catalog_cached_bytes",

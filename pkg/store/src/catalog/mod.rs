@@ -4,6 +4,10 @@
 //! last batch whose lines of that day are in blocks (`covered`). `<tenant>/tenant.json` lists the
 //! days. Both change only by compare-and-swap. pkg/store/src/catalog/FORMAT.md specifies them.
 //!
+//! The manifest of a large day names [`partitions`] that list its blocks. It stays the only object
+//! of the day that is ever replaced, so all that follows holds for both layouts. Changes are
+//! written in batches ([`commit`]), in a cluster by one member for all ([`forward`]).
+//!
 //! Invariants:
 //! * A block is in the catalog if and only if a manifest lists it, or the index of [`held`] blocks.
 //!   Other objects are garbage, or about to be listed.
@@ -30,8 +34,8 @@
 //! blocks that were to be added, no attempt to add them may be under way either. The compactor does
 //! this after some time.
 //!
-//! Memory: manifests are cached within [`MAX_CACHED_MANIFEST_BYTES`], the days of tenants within
-//! [`MAX_CACHED_TENANT_BYTES`]. Evicted ones are read again.
+//! Memory: manifests are cached within [`MAX_CACHED_MANIFEST_BYTES`], and so are partitions, the
+//! days of tenants within [`MAX_CACHED_TENANT_BYTES`]. Evicted ones are read again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -47,8 +51,11 @@ use crate::objects::Objects;
 use crate::{Error, ErrorKind};
 
 mod change;
+mod commit;
 mod day;
+mod draft;
 mod export;
+mod forward;
 mod held;
 mod load;
 mod losses;
@@ -56,17 +63,24 @@ mod manifest;
 mod manifest_cache;
 mod metrics;
 pub mod names;
+#[cfg(test)]
+mod partition_tests;
+mod partitions;
 mod release;
+mod root;
 #[cfg(test)]
 mod tests;
 
 pub use change::{Advance, Change, Committed};
 pub use day::{Day, DayError};
+pub use forward::Committers;
 pub use held::{Held, HeldDay, HeldRange, HeldSize};
 pub use load::LoadSummary;
 pub use losses::{LineBounds, Loss, Losses};
 pub use manifest::{BatchRange, BlockMeta, Days, Manifest, RemovedBlock, VERSION};
+pub(crate) use partitions::DayParts;
 pub use release::Released;
+pub(crate) use root::{Partition, Root};
 
 use manifest::{Document, DocumentError, DocumentKey};
 use manifest_cache::{CachedDocument, Fetched, ManifestCache, ManifestSlot};
@@ -80,9 +94,6 @@ pub const MAX_CACHED_TENANT_BYTES: usize = 32 << 20;
 
 /// A write that the store refuses holds its lock through all retries. Readers wait only so long.
 const MAX_READ_WAIT: Duration = Duration::from_millis(300);
-/// Maximum age of a cached manifest that a change tries first if other processes write too. A
-/// failed attempt costs more requests than a read.
-const MAX_OPTIMISTIC_AGE: Duration = Duration::from_secs(5);
 
 /// Time after its end during which no process drops a day. The compactor waits 14 days, so clocks
 /// may differ by many days.
@@ -127,7 +138,13 @@ pub struct Catalog {
     objects: Objects,
     refresh: Refresh,
     tenants: ManifestCache<TenantId, Days>,
-    days: ManifestCache<(TenantId, Day), Manifest>,
+    days: ManifestCache<(TenantId, Day), Root>,
+    /// Partitions by path.
+    partitions: ManifestCache<String, Manifest>,
+    replaced: partitions::Replaced,
+    /// Only tests change it.
+    pub(crate) max_partition_weight: usize,
+    sharing: forward::Sharing,
     held: ManifestSlot<Held>,
     /// Last content of `held`. It outlasts writes whose outcome is unknown.
     known_held: RwLock<Option<Arc<Held>>>,
@@ -171,6 +188,10 @@ impl Catalog {
             refresh,
             tenants: ManifestCache::new(MAX_CACHED_TENANT_BYTES),
             days: ManifestCache::new(MAX_CACHED_MANIFEST_BYTES),
+            partitions: ManifestCache::new(MAX_CACHED_MANIFEST_BYTES),
+            replaced: partitions::Replaced::default(),
+            max_partition_weight: root::MAX_PARTITION_WEIGHT,
+            sharing: forward::Sharing::default(),
             held: ManifestSlot::new(),
             known_held: RwLock::default(),
             losses: ManifestSlot::new(),
@@ -221,12 +242,12 @@ impl Catalog {
         self.read_days(tenant, Freshness::Now).await
     }
 
-    /// Returns the manifest of a day.
+    /// Returns the manifest of a day, with the blocks of all its partitions.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn manifest(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
-        self.read_manifest(tenant, day, Freshness::Cached).await
+        Ok(self.read_parts(tenant, day, Freshness::Cached, &|_| true).await?.joined())
     }
 
     /// As [`Self::manifest`], but never from the cache.
@@ -234,7 +255,17 @@ impl Catalog {
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn manifest_now(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
-        self.read_manifest(tenant, day, Freshness::Now).await
+        Ok(self.read_parts(tenant, day, Freshness::Now, &|_| true).await?.joined())
+    }
+
+    /// Returns the manifest of a day as it is stored.
+    pub(crate) async fn root(&self, tenant: &TenantId, day: Day) -> Result<Arc<Root>, Error> {
+        self.read_root(tenant, day, Freshness::Cached).await
+    }
+
+    /// As [`Self::root`], but never from the cache.
+    pub(crate) async fn root_now(&self, tenant: &TenantId, day: Day) -> Result<Arc<Root>, Error> {
+        self.read_root(tenant, day, Freshness::Now).await
     }
 
     /// Returns the last batch of a log whose lines of that day are or were in blocks; 0 if none.
@@ -243,8 +274,8 @@ impl Catalog {
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
     pub async fn covered(&self, tenant: &TenantId, day: Day, log: LogId) -> Result<Seq, Error> {
-        let manifest = self.read_manifest(tenant, day, Freshness::Since(Instant::now())).await?;
-        Ok(manifest.covered.get(&log).copied().unwrap_or_default())
+        let root = self.read_root(tenant, day, Freshness::Since(Instant::now())).await?;
+        Ok(root.manifest.covered.get(&log).copied().unwrap_or_default())
     }
 
     /// Returns the blocks of a tenant that may have entries in `[start, end]`, in nanoseconds. Uses
@@ -285,13 +316,14 @@ impl Catalog {
         let days = found.note(days).unwrap_or_default();
         let range = (Bound::Included(Day::from_nanos(start)), Bound::Included(Day::from_nanos(end)));
         let days: Vec<_> = days.0.range(range).copied().collect();
-        let read = |day| async move { (day, readable(self.read_manifest(tenant, day, freshness)).await) };
+        let overlaps = &|partition: &Partition| partition.overlaps(start, end);
+        let read = |day| async move { (day, readable(self.read_parts(tenant, day, freshness, overlaps)).await) };
         let mut reads = iter(days).map(read).buffered(MAX_CONCURRENT_READS);
         let mut manifests = BTreeMap::new();
-        while let Some((day, manifest)) = reads.next().await {
-            if let Some(manifest) = found.note(manifest?) {
-                found.blocks.extend(manifest.blocks.iter().filter(|block| block.overlaps(start, end)).cloned());
-                manifests.insert(day, manifest);
+        while let Some((day, parts)) = reads.next().await {
+            if let Some(parts) = found.note(parts?) {
+                found.blocks.extend(parts.blocks().filter(|block| block.overlaps(start, end)).cloned());
+                manifests.insert(day, Arc::clone(&parts.root.manifest));
             }
         }
         held.find(tenant, (start, end), &manifests, &mut found);
@@ -305,16 +337,8 @@ impl Catalog {
     /// module](self). [`Error::Corrupt`]: the manifest cannot be read, or an added block does not
     /// lie within the day; nothing was changed. [`Error::Conflict`]: every attempt lost a race.
     pub async fn commit(&self, tenant: &TenantId, day: Day, change: &Change) -> Result<Committed, Error> {
-        if let Some((block, reason)) = change.add.iter().find_map(|block| Some((block, block.fault(day)?))) {
-            return Err(Error::Corrupt { what: self.objects.url_of(&block.path(tenant)), reason });
-        }
-        let key = (tenant.clone(), day);
-        let slot = self.days.slot(&key);
-        let lock = slot.lock.lock().await;
-        self.list_days(tenant, &BTreeSet::from([day])).await?;
-        let committed = self.commit_locked(&slot, tenant, day, change).await;
-        self.days.set_weight(&key, slot.cached().map_or(0, |cached| cached.value.memory()));
-        drop(lock);
+        self.check_days_of_blocks(tenant, day, change)?;
+        let committed = Box::pin(self.commit_anywhere(tenant, day, change)).await;
         if let Ok(committed) = &committed {
             self.metrics.committed(committed);
         }
@@ -327,42 +351,11 @@ impl Catalog {
         committed
     }
 
-    async fn commit_locked(
-        &self,
-        slot: &ManifestSlot<Manifest>,
-        tenant: &TenantId,
-        day: Day,
-        change: &Change,
-    ) -> Result<Committed, Error> {
-        let (path, key) = (names::manifest_path(tenant, day), DocumentKey { tenant: tenant.as_str(), day: Some(day) });
-        let mut previous =
-            slot.cached().filter(|cached| !self.is_shared() || cached.read_at.elapsed() <= MAX_OPTIMISTIC_AGE);
-        let mut tried = false;
-        let mut backoff = RACE_BACKOFF;
-        for _ in 0..MAX_ATTEMPTS {
-            let is_cached = previous.is_some();
-            let cached = match previous.take() {
-                Some(cached) => cached,
-                None => self.validate(slot.fetch(&self.objects, &path, key).await?, &path)?,
-            };
-            if change.is_in(&cached.value, tried) {
-                return Ok(Committed::Done);
-            }
-            let next = match change.apply(&cached.value) {
-                Ok(next) => next,
-                // An uncertain write may have succeeded since. Only current data may reject a
-                // change.
-                Err(_) if is_cached => continue,
-                Err(refused) => return Ok(refused),
-            };
-            if slot.replace(&self.objects, &path, key, next, cached.version.as_ref()).await?.is_some() {
-                return Ok(Committed::Done);
-            }
-            tried = true;
-            self.metrics.conflicts.inc();
-            tokio::time::sleep(backoff.next_delay()).await;
+    fn check_days_of_blocks(&self, tenant: &TenantId, day: Day, change: &Change) -> Result<(), Error> {
+        match change.add.iter().find_map(|block| Some((block, block.fault(day)?))) {
+            Some((block, reason)) => Err(Error::Corrupt { what: self.objects.url_of(&block.path(tenant)), reason }),
+            None => Ok(()),
         }
-        Err(Error::Conflict)
     }
 
     /// Removes a day without blocks from the catalog, for retention. Returns false if it has
@@ -379,7 +372,7 @@ impl Catalog {
         let _guard = slot.lock.lock().await;
         let is_empty = async || {
             let cached = self.validate(slot.fetch(&self.objects, &path, key).await?, &path)?;
-            Ok::<_, Error>(cached.value.blocks.is_empty() && cached.value.removed.is_empty())
+            Ok::<_, Error>(cached.value.is_empty())
         };
         if !is_empty().await? {
             return Ok(false);
@@ -461,7 +454,7 @@ impl Catalog {
         Ok(cached.value)
     }
 
-    async fn read_manifest(&self, tenant: &TenantId, day: Day, freshness: Freshness) -> Result<Arc<Manifest>, Error> {
+    async fn read_root(&self, tenant: &TenantId, day: Day, freshness: Freshness) -> Result<Arc<Root>, Error> {
         let key = (tenant.clone(), day);
         let slot = self.days.slot(&key);
         if let Some(cached) = self.fresh(&slot, freshness) {

@@ -15,6 +15,9 @@ use super::Day;
 /// Escaped leading dot of a tenant ID.
 const ESCAPED_DOT: &str = "=2E";
 
+/// End of the name of a partition.
+const PARTITION_SUFFIX: &str = ".partition.json";
+
 /// Folder of held blocks. No tenant's folder begins with a dot.
 pub const HELD_FOLDER: &str = ".held";
 
@@ -87,6 +90,19 @@ pub fn day_folder(tenant: &TenantId, day: Day) -> String {
 #[must_use]
 pub fn manifest_path(tenant: &TenantId, day: Day) -> String {
     format!("{}/manifest.json", day_folder(tenant, day))
+}
+
+/// Path of a partition of a day.
+#[must_use]
+pub fn partition_path(tenant: &TenantId, day: Day, id: Ulid) -> String {
+    format!("{}/{id}{PARTITION_SUFFIX}", day_folder(tenant, day))
+}
+
+/// ID of the partition at a path; `None` if that is no partition of this tenant and day.
+#[must_use]
+pub fn partition_id(tenant: &TenantId, day: Day, path: &str) -> Option<Ulid> {
+    let name = path.strip_suffix(PARTITION_SUFFIX)?.rsplit('/').next()?;
+    Ulid::from_string(name).ok().filter(|id| partition_path(tenant, day, *id) == path)
 }
 
 /// Path of a block.

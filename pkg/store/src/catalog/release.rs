@@ -70,7 +70,7 @@ impl Catalog {
     ) -> Result<bool, Error> {
         // An empty change proves that the manifest can be written, before blocks are copied.
         let _always_done = self.commit(tenant, day, &Change::default()).await?;
-        let manifest = self.manifest_now(tenant, day).await?;
+        let root = self.root_now(tenant, day).await?;
         // Delete requests wait for held ranges. Since the index is read after the manifest, they
         // have removed no line of these ranges from that manifest.
         let held = self.held_now().await?;
@@ -79,8 +79,15 @@ impl Catalog {
         };
         let ranges: Vec<_> = held.of_tenant(tenant).iter().filter(is_left).take(MAX_RANGES_PER_COMMIT).collect();
         let Some((first, last)) = ranges.first().zip(ranges.last()) else { return Ok(false) };
-        let covered = manifest.covered.get(&log).copied().unwrap_or_default();
+        let covered = root.manifest.covered.get(&log).copied().unwrap_or_default();
         let doubtful = BatchRange { log, first: first.first, last: last.last.min(covered) };
+        let has_doubts = doubtful.first <= doubtful.last;
+        let parts = Box::pin(self.parts(tenant, day, Arc::clone(&root), &|_| has_doubts)).await?;
+        if !Arc::ptr_eq(&parts.root, &root) {
+            // This version was read after the index.
+            return Err(Error::Conflict);
+        }
+        let manifest = parts.joined();
         let listed = Arc::new(self.listed_batches(tenant, &manifest, doubtful).await?);
         let blocks: Vec<BlockMeta> = ranges.iter().flat_map(|range| range.blocks.clone()).collect();
         let copies = iter(blocks).map(|block| self.copy(tenant, block, Arc::clone(&listed), now));

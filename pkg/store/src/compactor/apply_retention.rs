@@ -4,6 +4,7 @@
 //! rewritten if the expired ones have at least [`MIN_EXPIRED_PERCENT`] of its bytes. Below that,
 //! expired lines stay and are still returned by queries.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::{TenantId, Timestamp};
@@ -13,7 +14,7 @@ use super::retention::{DayRetention, Retention};
 use super::rewrite::RewriteFilter;
 use super::{BlockCheck, CompactionWorker, RoundBudget};
 use crate::Error;
-use crate::catalog::{Day, Manifest};
+use crate::catalog::{Day, Manifest, Partition, Root};
 use crate::entries::Run;
 
 /// Minimum percentage of expired line bytes for a rewrite of a block.
@@ -23,14 +24,17 @@ const MIN_EXPIRED_PERCENT: u64 = 10;
 /// positions were flushed, which is needed while a write-ahead log may still have them.
 const EMPTY_DAY_RETENTION: Duration = Duration::from_secs(14 * 24 * 3600);
 
+/// Number of partitions whose blocks one change removes.
+const PARTITIONS_PER_REMOVAL: usize = 32;
+
 /// Returns true if the manifest of a day may be deleted once it is empty.
 pub(super) fn is_long_past(day: Day, now: Timestamp) -> bool {
     now > Timestamp(*day.range().end()).saturating_add(EMPTY_DAY_RETENTION)
 }
 
 /// Returns true if something is left to remove of an expired day.
-pub(super) fn needs_expiry(manifest: &Manifest, day: Day, now: Timestamp) -> bool {
-    !manifest.blocks.is_empty() || (manifest.removed.is_empty() && is_long_past(day, now))
+pub(super) fn needs_expiry(root: &Root, day: Day, now: Timestamp) -> bool {
+    root.newest_created().is_some() || (root.is_empty() && is_long_past(day, now))
 }
 
 /// Identifies the rules that have expired. Limits can change at runtime, so the number of passed
@@ -41,9 +45,9 @@ fn fingerprint(retention: &Retention, passed: usize) -> u64 {
 
 impl CompactionWorker {
     /// Returns true if an expired day stays, because its lines have arrived lately.
-    pub(super) fn keeps_for_arrival(&self, manifest: &Manifest, retention: &Retention, now: Timestamp) -> bool {
+    pub(super) fn keeps_for_arrival(&self, root: &Root, retention: &Retention, now: Timestamp) -> bool {
         self.settings.retention_from_arrival
-            && manifest.blocks.iter().any(|block| now.since(Timestamp(block.created)) <= retention.period)
+            && root.newest_created().is_some_and(|created| now.since(Timestamp(created)) <= retention.period)
     }
 
     /// Returns true if blocks may contain streams that have expired after `passed` periods.
@@ -63,7 +67,7 @@ impl CompactionWorker {
         let now = self.clock.now();
         let DayRetention::SomeStreams(passed) = retention.day_retention(day, now) else { return Ok(()) };
         let fingerprint = fingerprint(retention, passed);
-        let manifest = self.read_manifest(tenant, day, None).await?;
+        let manifest = self.read_share(tenant, day).await?.joined();
         for block in &manifest.blocks {
             if budget.is_done() || self.should_stop() {
                 return Ok(());
@@ -105,10 +109,18 @@ impl CompactionWorker {
 
     /// Removes all blocks of an expired day, and later its manifest.
     pub(super) async fn expire(&self, tenant: &TenantId, day: Day) -> Result<(), Error> {
-        let manifest = self.read_manifest(tenant, day, None).await?;
-        if !manifest.blocks.is_empty() {
-            self.remove(tenant, day, &manifest.blocks, DropReason::Retention).await?;
-        } else if needs_expiry(&manifest, day, self.clock.now()) {
+        let root = self.read_root(tenant, day, None).await?;
+
+        let keys: Vec<_> = root.partitions.iter().filter(|of| of.blocks > 0).map(|of| of.key).collect();
+        for keys in keys.chunks(PARTITIONS_PER_REMOVAL) {
+            let is_next = |partition: &Partition| keys.contains(&partition.key);
+            let next = self.read_parts(tenant, day, Arc::clone(&root), &is_next).await?.joined();
+            self.remove(tenant, day, &next.blocks, DropReason::Retention).await?;
+        }
+
+        if !root.manifest.blocks.is_empty() {
+            self.remove(tenant, day, &root.manifest.blocks, DropReason::Retention).await?;
+        } else if root.is_empty() && is_long_past(day, self.clock.now()) {
             self.requests.run(|| self.catalog.drop_day(tenant, day)).await?;
         }
         Ok(())

@@ -32,7 +32,7 @@ use super::summary::DaySummary;
 use super::{CompactionWorker, MAX_CACHED_BLOCKS, RoundBudget};
 use crate::Error;
 use crate::block::{BlockVersion, SequentialReader};
-use crate::catalog::{BlockMeta, Day, Manifest};
+use crate::catalog::{BlockMeta, Day, DayParts};
 
 /// Maximum size of the lines that are converted per second, in bytes.
 const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
@@ -158,7 +158,7 @@ impl CompactionWorker {
         let mut days = Vec::new();
         for (tenant, known) in self.summaries.lock().iter() {
             for (day, summary) in &known.days {
-                if is_wanted(summary) && self.owns(tenant, *day) {
+                if is_wanted(summary) && (summary.in_partitions > 0 || self.owns(tenant, *day)) {
                     days.push(TenantDay { tenant: tenant.clone(), day: *day });
                 }
             }
@@ -170,11 +170,11 @@ impl CompactionWorker {
 
     /// Learns the backlog of a day, unless the budget ends first.
     async fn survey_day(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
-        let manifest = self.read_manifest(tenant, day, None).await?;
+        let share = self.read_share(tenant, day).await?;
 
         let unknown: Vec<_> = {
             let cache = self.cache.lock();
-            manifest.blocks.iter().filter(|block| !cache.formats.contains_key(&block.id)).cloned().collect()
+            share.blocks().filter(|block| !cache.formats.contains_key(&block.id)).cloned().collect()
         };
         let allowed = usize::try_from(budget.opened).unwrap_or(usize::MAX);
         budget.opened = budget.opened.saturating_sub(unknown.len().max(1) as u64);
@@ -184,7 +184,7 @@ impl CompactionWorker {
             self.block_formats(tenant, &unknown[..allowed]).await?;
             return Ok(());
         }
-        self.unconverted_blocks(tenant, day, &manifest).await?;
+        self.unconverted_blocks(tenant, day, &share).await?;
         Ok(())
     }
 
@@ -203,10 +203,10 @@ impl CompactionWorker {
     async fn convert_next(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<Step, Error> {
         let Some(_claim) = self.jobs.claim(tenant, Job::Rewrite(day)) else { return Ok(Step::DayDone) };
 
-        let manifest = self.read_manifest(tenant, day, None).await?;
-        let blocks = self.unconverted_blocks(tenant, day, &manifest).await?;
+        let share = self.read_share(tenant, day).await?;
+        let blocks = self.unconverted_blocks(tenant, day, &share).await?;
         let Some(block) = blocks.iter().max_by_key(|block| block.max) else { return Ok(Step::DayDone) };
-        if self.merge_inputs(day, &manifest).is_some() {
+        if self.merge_inputs(day, &share).is_some() {
             return Ok(Step::DayDone);
         }
 
@@ -223,8 +223,8 @@ impl CompactionWorker {
         }
 
         // Without a replacement, the block is damaged or gone, which changes the backlog too.
-        let manifest = self.read_manifest(tenant, day, None).await?;
-        self.unconverted_blocks(tenant, day, &manifest).await?;
+        let share = self.read_share(tenant, day).await?;
+        self.unconverted_blocks(tenant, day, &share).await?;
         self.publish_backlog();
 
         Ok(Step::Converted(rest_after(block.raw_bytes, took)))
@@ -235,8 +235,9 @@ impl CompactionWorker {
         &self,
         tenant: &TenantId,
         day: Day,
-        manifest: &Manifest,
+        share: &DayParts,
     ) -> Result<Vec<Arc<BlockMeta>>, Error> {
+        let manifest = share.joined();
         let formats = self.block_formats(tenant, &manifest.blocks).await?;
 
         let mut blocks = Vec::new();
@@ -253,7 +254,7 @@ impl CompactionWorker {
 
         self.with_summary(tenant, day, |summary| {
             // A round may have read a newer manifest meanwhile.
-            if summary.is_of(manifest) {
+            if summary.is_of(&share.root) {
                 summary.backlog = Some(backlog);
             }
         });

@@ -18,7 +18,7 @@ use super::metrics::DropReason;
 use super::rewrite::RewriteFilter;
 use super::{BlockCheck, CompactionWorker, RoundBudget};
 use crate::Error;
-use crate::catalog::{BlockMeta, Day};
+use crate::catalog::{BlockMeta, Day, Manifest};
 use crate::deletes::{DeleteFilter, DeleteRequest, DeletedLines, Deletion};
 
 impl CompactionWorker {
@@ -41,7 +41,6 @@ impl CompactionWorker {
         }
         let ids: Vec<String> = due.iter().map(|deletion| deletion.id.clone()).collect();
         let fingerprint = xxh3_64(ids.join(",").as_bytes());
-        let detect_level = self.limits.limits(tenant).discover_log_levels;
         // Held blocks are not rewritten. The requests wait until manifests have their lines.
         let mut complete = !self.catalog.holds(tenant).await?;
         // Days are read again, because another node may have added one.
@@ -50,18 +49,32 @@ impl CompactionWorker {
             if !due.iter().any(|deletion| deletion.overlaps(*range.start(), *range.end())) {
                 continue;
             }
-            let manifest = self.catalog.manifest_now(tenant, *day).await?;
-            for block in &manifest.blocks {
-                if !due.iter().any(|deletion| deletion.overlaps(block.min, block.max))
-                    || self.is_checked(block, BlockCheck::Deletes, fingerprint)
-                {
+            let root = self.catalog.root_now(tenant, *day).await?;
+            complete &= self.apply_deletes_to_list(tenant, &root.manifest, &due, fingerprint, budget).await?;
+
+            for partition in &root.partitions {
+                let is_clean =
+                    self.cache.lock().checked.get(&(partition.id, BlockCheck::Deletes)) == Some(&fingerprint);
+                if is_clean || !due.iter().any(|deletion| deletion.overlaps(partition.first, partition.max)) {
                     continue;
                 }
                 if budget.is_done() || self.should_stop() {
                     return Ok(());
                 }
-                let eraser = DeleteFilter::new(Arc::clone(&due), detect_level);
-                complete &= self.apply_deletes_to_block(tenant, *day, block, eraser, fingerprint, budget).await?;
+                let Some(content) = Box::pin(self.catalog.partition(tenant, *day, partition)).await? else {
+                    complete = false;
+                    continue;
+                };
+
+                complete &= self.apply_deletes_to_list(tenant, &content, &due, fingerprint, budget).await?;
+                if !content.blocks.iter().any(|block| self.needs_check(block, &due, fingerprint)) {
+                    // One entry stands for all, since the cache cannot hold a million.
+                    let mut cache = self.cache.lock();
+                    for block in &content.blocks {
+                        cache.checked.remove(&(block.id, BlockCheck::Deletes));
+                    }
+                    cache.mark_checked(partition.id, BlockCheck::Deletes, fingerprint);
+                }
             }
         }
         if complete {
@@ -69,6 +82,37 @@ impl CompactionWorker {
             tracing::info!(%tenant, requests = ids.join(","), "delete requests are carried out");
         }
         Ok(())
+    }
+
+    fn needs_check(&self, block: &BlockMeta, due: &[Deletion], fingerprint: u64) -> bool {
+        due.iter().any(|deletion| deletion.overlaps(block.min, block.max))
+            && !self.is_checked(block, BlockCheck::Deletes, fingerprint)
+    }
+
+    /// Removes deleted lines from the blocks of a manifest or partition. Returns true if they are
+    /// known to have none left.
+    async fn apply_deletes_to_list(
+        &self,
+        tenant: &TenantId,
+        list: &Manifest,
+        due: &Arc<[Deletion]>,
+        fingerprint: u64,
+        budget: &mut RoundBudget,
+    ) -> Result<bool, Error> {
+        let detect_level = self.limits.limits(tenant).discover_log_levels;
+        let mut complete = true;
+        for block in &list.blocks {
+            if !self.needs_check(block, due, fingerprint) {
+                continue;
+            }
+            if budget.is_done() || self.should_stop() {
+                return Ok(false);
+            }
+            let eraser = DeleteFilter::new(Arc::clone(due), detect_level);
+            complete &=
+                Box::pin(self.apply_deletes_to_block(tenant, block.day, block, eraser, fingerprint, budget)).await?;
+        }
+        Ok(complete)
     }
 
     /// Removes deleted lines from a block. Returns true if the block is known to have none left.

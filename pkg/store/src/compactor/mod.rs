@@ -78,7 +78,7 @@ use self::summary::TenantSummary;
 use crate::Error;
 use crate::block::{BlockOptions, BlockVersion};
 use crate::block_version::{IngestLoad, WriteVersion};
-use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, Manifest};
+use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, DayParts, Manifest};
 use crate::deletes::Deletes;
 
 pub use self::owners::Owners;
@@ -238,6 +238,14 @@ struct WorkerCache {
 }
 
 impl WorkerCache {
+    /// Notes that a block or partition has no work to do.
+    fn mark_checked(&mut self, id: Ulid, check: BlockCheck, fingerprint: u64) {
+        if self.checked.len() >= MAX_CACHED_BLOCKS {
+            self.checked.clear();
+        }
+        self.checked.insert((id, check), fingerprint);
+    }
+
     /// Returns false if a block is known to be damaged, or to have a version above `allowed`.
     fn is_mergeable(&self, block: &BlockMeta, allowed: BlockVersion) -> bool {
         let format = self.formats.get(&block.id).copied().flatten();
@@ -439,10 +447,15 @@ impl CompactionWorker {
     }
 
     /// Returns the blocks of a day to merge next, or `None` if no merge is worthwhile.
-    fn merge_inputs(&self, day: Day, manifest: &Manifest) -> Option<Vec<Arc<BlockMeta>>> {
+    fn merge_inputs(&self, day: Day, share: &DayParts) -> Option<Vec<Arc<BlockMeta>>> {
         if !self.settings.compaction {
             return None;
         }
+        // The partitions of one owner are far apart in time, so their blocks are not mixed.
+        share.parts.iter().find_map(|part| self.merge_inputs_of_part(day, part))
+    }
+
+    fn merge_inputs_of_part(&self, day: Day, manifest: &Manifest) -> Option<Vec<Arc<BlockMeta>>> {
         let candidates = {
             let cache = self.cache.lock();
             let allowed = self.settings.write_version.get();
@@ -456,7 +469,7 @@ impl CompactionWorker {
     /// Merges blocks of a day while that is worthwhile and the budget lasts.
     async fn compact(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
         while !budget.is_done() && !self.should_stop() {
-            let Some(blocks) = self.merge_inputs(day, &*self.read_manifest(tenant, day, None).await?) else { break };
+            let Some(blocks) = self.merge_inputs(day, &self.read_share(tenant, day).await?) else { break };
             if self.has_newer_block(tenant, &blocks).await? {
                 // The versions are cached now, so the next choice leaves that block out.
                 budget.opened = budget.opened.saturating_sub(blocks.len() as u64);
@@ -485,8 +498,7 @@ impl CompactionWorker {
         if blocks.is_empty() {
             return Ok(true);
         }
-        let remove = blocks.iter().map(|block| block.id).collect();
-        let change = Change { remove, removed_at: self.clock.now().nanos(), ..Change::default() };
+        let change = Change::removing(blocks, self.clock.now().nanos());
         if self.commit(tenant, day, &change).await? != Committed::Done {
             return Ok(false);
         }
@@ -501,11 +513,7 @@ impl CompactionWorker {
     }
 
     fn mark_checked(&self, block: &BlockMeta, check: BlockCheck, fingerprint: u64) {
-        let mut cache = self.cache.lock();
-        if cache.checked.len() >= MAX_CACHED_BLOCKS {
-            cache.checked.clear();
-        }
-        cache.checked.insert((block.id, check), fingerprint);
+        self.cache.lock().mark_checked(block.id, check, fingerprint);
     }
 
     /// Logs and counts a damaged block once.

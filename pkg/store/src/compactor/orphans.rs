@@ -12,9 +12,12 @@
 //!   between.
 //! * Deleted objects have the name of a block, are older than [`Settings::orphan_grace`], and are
 //!   neither listed nor in the list of removed blocks.
-//! * Nothing is deleted if the manifest is damaged or missing, so that it can be repaired.
+//! * A partition of that age is deleted unless the manifest names it.
+//! * No block is deleted if the manifest is damaged or missing, so that it can be repaired.
 //!
 //! [`Settings::orphan_grace`]: super::Settings::orphan_grace
+
+use std::collections::HashSet;
 
 use futures_util::stream::{StreamExt, iter};
 use tailwater_model::{TenantId, Timestamp};
@@ -80,8 +83,10 @@ impl CompactionWorker {
     async fn delete_orphans_of_day(&self, tenant: &TenantId, day: Day, now: Timestamp) -> Result<(), Error> {
         let orphans = self.requests.run(|| self.find_orphans(tenant, day, now)).await?;
         self.delete_objects(orphans, |path, bytes| {
-            self.metrics.orphans.inc();
-            tracing::info!(path, bytes, "deleted a block that was never listed");
+            if BlockName::parse(path).is_some() {
+                self.metrics.orphans.inc();
+                tracing::info!(path, bytes, "deleted a block that was never listed");
+            }
         })
         .await
     }
@@ -89,27 +94,36 @@ impl CompactionWorker {
     /// Returns the paths and sizes of the orphans of a day.
     async fn find_orphans(&self, tenant: &TenantId, day: Day, now: Timestamp) -> Result<Vec<(String, u64)>, Error> {
         let mut old = Vec::new();
+        let mut blocks = 0_usize;
         let mut listing = self.catalog.objects().list(&names::day_folder(tenant, day));
         while let Some(listed) = listing.next().await {
             let listed = listed?;
             let name = BlockName::parse(&listed.path).filter(|name| name.tenant == *tenant && name.day == day);
-            if let Some(name) = name
-                && now.since(listed.modified) >= self.settings.orphan_grace
-            {
-                old.push((name.id, listed));
+            if now.since(listed.modified) < self.settings.orphan_grace {
+                continue;
+            }
+            blocks += usize::from(name.is_some());
+            if let Some(id) = name.map(|name| name.id).or_else(|| names::partition_id(tenant, day, &listed.path)) {
+                old.push((id, listed));
             }
         }
         drop(listing);
         if old.is_empty() {
             return Ok(Vec::new());
         }
-        let manifest = self.catalog.manifest_now(tenant, day).await?;
-        if manifest.covered.is_empty() {
-            let blocks = old.len();
+
+        let root = self.catalog.root_now(tenant, day).await?;
+        if root.manifest.covered.is_empty() && blocks > 0 {
             tracing::error!(%tenant, %day, blocks, "there are blocks, but no manifest that lists any; they are left alone");
             return Ok(Vec::new());
         }
-        old.retain(|(id, _)| !manifest.knows(*id));
+
+        let all = self.catalog.parts(tenant, day, root, &|_| true).await?;
+        let mut known: HashSet<_> = all.root.partitions.iter().map(|partition| partition.id).collect();
+        for part in &all.parts {
+            known.extend(part.known_ids());
+        }
+        old.retain(|(id, _)| !known.contains(id));
         Ok(old.into_iter().map(|(_, listed)| (listed.path, listed.size)).collect())
     }
 }

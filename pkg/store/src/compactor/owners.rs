@@ -1,8 +1,8 @@
 //! Distribution of the work on manifests over the members of a cluster.
 //!
-//! The owner of a manifest merges, converts and purges its blocks, and removes expired streams from
-//! them. Everything else stays with the leader. That includes the expiry of days, because the size
-//! limit must not count blocks that retention is about to remove.
+//! The owner of a manifest or partition merges, converts and purges its blocks, and removes expired
+//! streams from them. Everything else stays with the leader. That includes the expiry of days,
+//! because the size limit must not count blocks that retention is about to remove.
 //!
 //! Invariants:
 //! * Members with the same view agree on the owner. With different views a manifest has two owners
@@ -17,7 +17,7 @@ use tailwater_model::TenantId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::CompactionWorker;
-use crate::catalog::Day;
+use crate::catalog::{Day, Partition};
 
 /// Number of members that look at all days of a tenant in a round, besides those with known work.
 const VISITORS: usize = 3;
@@ -84,6 +84,10 @@ impl CompactionWorker {
         self.owns_key(&format!("{tenant}/{day}"))
     }
 
+    pub(super) fn owns_partition(&self, partition: &Partition) -> bool {
+        self.owns_key(&partition.key.to_string())
+    }
+
     fn owns_key(&self, key: &str) -> bool {
         self.settings.owners.owns(key).unwrap_or_else(|| (self.is_leader)())
     }
@@ -96,6 +100,7 @@ impl CompactionWorker {
 
         had_work
             || (self.is_leader)()
+            || self.catalog.is_crowded(tenant)
             || self.settings.owners.has_turn(tenant, round)
             || recent.into_iter().any(|day| self.owns(tenant, day))
     }

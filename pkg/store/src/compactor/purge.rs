@@ -22,11 +22,16 @@ impl CompactionWorker {
     /// Deletes the objects of the purgeable blocks. The manifest keeps those that could not be
     /// deleted.
     pub(super) async fn purge(&self, tenant: &TenantId, day: Day) -> Result<(), Error> {
-        let manifest = self.read_manifest(tenant, day, None).await?;
-        let due = self.purgeable(&manifest).into_iter().map(|block| (block.path(tenant, day), block.id)).collect();
+        let manifest = self.read_share(tenant, day).await?.joined();
+        let due = self.purgeable(&manifest).into_iter().map(|block| (block.path(tenant, day), block.clone())).collect();
         drop(manifest);
         let mut purged = Vec::new();
-        let deleted = self.delete_objects(due, |_, id| purged.push(id)).await;
+        let mut starts = Vec::new();
+        let note = |_: &str, block: RemovedBlock| {
+            purged.push(block.id);
+            starts.push(block.min);
+        };
+        let deleted = self.delete_objects(due, note).await;
         if purged.is_empty() {
             return deleted;
         }
@@ -34,7 +39,7 @@ impl CompactionWorker {
         for id in &purged {
             self.cache.lock().removed.remove(id);
         }
-        match self.commit(tenant, day, &Change { purge: purged, ..Change::default() }).await? {
+        match self.commit(tenant, day, &Change { purge: purged, starts, ..Change::default() }).await? {
             Committed::Done => deleted,
             // This change has no precondition.
             Committed::Stale(_) | Committed::Gone(_) => Err(Error::Conflict),

@@ -69,9 +69,7 @@ impl CompactionWorker {
             self.delete_written(tenant, day, &written).await;
             return Ok(Some(dropped));
         }
-        let remove = blocks.iter().map(|block| block.id).collect();
-        let removed_at = self.clock.now().nanos();
-        let change = Change { add: written, remove, removed_at, ..Change::default() };
+        let change = Change { add: written, ..Change::removing(blocks, self.clock.now().nanos()) };
         // After an error the change may have been committed, so the objects are kept. Otherwise
         // they are orphans.
         match self.commit(tenant, day, &change).await? {
@@ -179,7 +177,7 @@ impl CompactionWorker {
         if blocks.is_empty() {
             return;
         }
-        let manifest = match self.catalog.manifest_now(tenant, day).await {
+        let manifest = match self.catalog.manifest_near(tenant, day, blocks).await {
             Ok(manifest) => manifest,
             Err(error) => {
                 tracing::debug!(%tenant, %day, %error, "blocks that are not needed will be deleted as orphans");

@@ -272,31 +272,42 @@ impl<'a> TenantRound<'a> {
             return None;
         }
         let _slot = self.slots.reads.acquire().await;
-        let manifest = worker.report(tenant, Job::ReadManifest(day), worker.read_manifest(tenant, day, tag).await)?;
+        let root = worker.report(tenant, Job::ReadManifest(day), worker.read_root(tenant, day, tag).await)?;
+        let note_work = || worker.summaries.lock().entry(tenant.clone()).or_default().had_work = true;
+        if !root.partitions.is_empty() {
+            // Any member may own the next partition.
+            note_work();
+        }
         if idle_tag().is_some() {
             return None;
         }
+
+        let share =
+            worker.report(tenant, Job::ReadManifest(day), Box::pin(worker.share_of(tenant, day, root)).await)?;
+        let manifest = share.joined();
         let is_deferred = expiry == DayRetention::Nothing
-            && self.retention.as_ref().is_some_and(|rules| worker.keeps_for_arrival(&manifest, rules, now));
+            && self.retention.as_ref().is_some_and(|rules| worker.keeps_for_arrival(&share.root, rules, now));
         let (expire, filter) = match (expiry, &self.retention) {
             _ if is_deferred => (false, false),
-            (DayRetention::Nothing, _) => (super::apply_retention::needs_expiry(&manifest, day, now), false),
+            (DayRetention::Nothing, _) => {
+                (is_leader && super::apply_retention::needs_expiry(&share.root, day, now), false)
+            }
             (DayRetention::SomeStreams(passed), Some(rules)) => (false, worker.has_unchecked(&manifest, rules, passed)),
             _ => (false, false),
         };
-        let rewrite = filter || (expiry != DayRetention::Nothing && worker.merge_inputs(day, &manifest).is_some());
-        let is_owner = worker.owns(tenant, day);
-        let expire = expire && is_leader;
-        let rewrite = rewrite && is_owner;
-        if !expire && !rewrite && (manifest.removed.is_empty() || !is_owner) {
-            worker.with_summary(tenant, day, |known| known.idle = (!is_deferred).then_some(rules));
+        let rewrite = filter || (expiry != DayRetention::Nothing && worker.merge_inputs(day, &share).is_some());
+        if !expire && !rewrite && manifest.removed.is_empty() {
+            worker.with_summary(tenant, day, |known| {
+                known.idle = (!is_deferred && known.is_of(&share.root)).then_some(rules);
+            });
             return None;
         }
-        worker.summaries.lock().entry(tenant.clone()).or_default().had_work = true;
+
+        note_work();
         let claim = |is_needed: bool, job| is_needed.then(|| worker.jobs.claim(tenant, job)).flatten();
         Some(DayJobs {
             day,
-            purge: claim(is_owner && !worker.purgeable(&manifest).is_empty(), Job::Purge(day)),
+            purge: claim(!worker.purgeable(&manifest).is_empty(), Job::Purge(day)),
             expire: claim(expire, Job::Expire(day)),
             rewrite: claim(rewrite, Job::Rewrite(day)),
         })

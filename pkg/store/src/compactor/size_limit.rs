@@ -9,7 +9,8 @@
 //! removed keep the storage above the limit, and days of unknown size do not count. No tenant thus
 //! loses newer lines because of another one's failure.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use futures_util::future::FutureExt;
 use futures_util::stream::{StreamExt, iter};
@@ -21,10 +22,10 @@ use super::jobs::Job;
 use super::metrics::DropReason;
 use super::round::{CONCURRENT_DAYS, Work};
 use crate::Error;
-use crate::catalog::Day;
+use crate::catalog::{Day, Partition};
 
-/// Blocks by tenant and day.
-type Chosen = BTreeMap<TenantId, BTreeMap<Day, HashSet<Ulid>>>;
+/// Blocks and keys of partitions by tenant and day, each with the bytes that it must free.
+type Chosen = BTreeMap<TenantId, BTreeMap<Day, HashMap<Ulid, u64>>>;
 
 impl CompactionWorker {
     /// Updates the metric of stored bytes, and returns the work that enforces the limit.
@@ -66,7 +67,12 @@ impl CompactionWorker {
             }
             blocks.sort_unstable();
             for (block, tenant, day) in blocks {
-                chosen.entry(tenant.clone()).or_default().entry(day).or_default().insert(block.id);
+                chosen
+                    .entry(tenant.clone())
+                    .or_default()
+                    .entry(day)
+                    .or_default()
+                    .insert(block.id, over.min(block.bytes));
                 over = over.saturating_sub(block.bytes);
                 if over == 0 {
                     return chosen;
@@ -76,10 +82,27 @@ impl CompactionWorker {
         chosen
     }
 
-    /// Removes those of the blocks that are still listed.
-    async fn shrink(&self, tenant: &TenantId, day: Day, ids: &HashSet<Ulid>) -> Result<(), Error> {
-        let manifest = self.read_manifest(tenant, day, None).await?;
-        let blocks: Vec<_> = manifest.blocks.iter().filter(|block| ids.contains(&block.id)).cloned().collect();
+    /// Removes those of the blocks that are still listed, and the oldest blocks of the partitions.
+    async fn shrink(&self, tenant: &TenantId, day: Day, ids: &HashMap<Ulid, u64>) -> Result<(), Error> {
+        let root = self.read_root(tenant, day, None).await?;
+        let mut blocks: Vec<_> =
+            root.manifest.blocks.iter().filter(|block| ids.contains_key(&block.id)).cloned().collect();
+
+        let is_chosen = |partition: &Partition| ids.contains_key(&partition.key);
+        if root.partitions.iter().any(is_chosen) {
+            let mut over: u64 = root.partitions.iter().filter_map(|partition| ids.get(&partition.key)).sum();
+            let parts = self.read_parts(tenant, day, root, &is_chosen).await?;
+            let mut oldest: Vec<_> = parts.blocks().collect();
+            oldest.sort_by_key(|block| block.max);
+            for block in oldest {
+                if over == 0 {
+                    break;
+                }
+                over = over.saturating_sub(block.bytes);
+                blocks.push(Arc::clone(block));
+            }
+        }
+
         if !blocks.is_empty() && self.leads() && self.remove(tenant, day, &blocks, DropReason::Cap).await? {
             let lines: u64 = blocks.iter().map(|block| block.lines).sum();
             let bytes: u64 = blocks.iter().map(|block| block.bytes).sum();

@@ -6,7 +6,8 @@
 //! * After the compactor has changed a manifest, or may have, the summary is new or absent. The
 //!   size limit never counts blocks that the compactor has removed.
 //!
-//! Memory: about 120 bytes per day of the catalog. With a size limit, also 32 bytes per block.
+//! Memory: about 120 bytes per day of the catalog. With a size limit, also 32 bytes per block,
+//! or per partition if the day has some.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use super::CompactionWorker;
 use super::convert::Backlog;
 use super::round::TenantSlots;
 use crate::catalog::names::{self, BlockName};
-use crate::catalog::{Change, Committed, Day, MAX_CACHED_MANIFEST_BYTES, Manifest};
+use crate::catalog::{Change, Committed, Day, DayParts, MAX_CACHED_MANIFEST_BYTES, Partition, Root};
 use crate::{Error, ErrorKind};
 
 /// Number of manifests that the catalog's cache is expected to keep, at about 100 blocks each.
@@ -51,9 +52,11 @@ pub(super) struct DaySummary {
     pub(super) idle: Option<u64>,
     /// Size of the listed blocks in bytes.
     pub(super) bytes: u64,
-    /// The listed and removed blocks.
+    /// The listed and removed blocks, or the partitions.
     pub(super) ids: IdSet,
-    /// The listed blocks; empty without a size limit.
+    /// Approximate number of blocks in partitions.
+    pub(super) in_partitions: usize,
+    /// The listed blocks, or the partitions by their keys; empty without a size limit.
     pub(super) blocks: Box<[BlockSize]>,
     /// The listed blocks that wait for their conversion; `None` until they have been surveyed.
     pub(super) backlog: Option<Backlog>,
@@ -61,12 +64,12 @@ pub(super) struct DaySummary {
 
 impl DaySummary {
     /// Returns true if this is the summary of a manifest with the same blocks.
-    pub(super) fn is_of(&self, manifest: &Manifest) -> bool {
-        self.ids == IdSet::of(manifest)
+    pub(super) fn is_of(&self, root: &Root) -> bool {
+        self.ids == IdSet::of(root)
     }
 }
 
-/// A block, ordered by its latest timestamp.
+/// A block or partition, ordered by its latest timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BlockSize {
     max: i64,
@@ -82,11 +85,10 @@ pub(super) struct IdSet {
 }
 
 impl IdSet {
-    /// Returns the set of the listed and removed blocks.
-    fn of(manifest: &Manifest) -> Self {
-        let listed = manifest.blocks.iter().map(|block| block.id);
-        let removed = manifest.removed.iter().map(|block| block.id);
-        listed.chain(removed).fold(Self::default(), Self::with)
+    /// Returns the set of the objects that a manifest names.
+    fn of(root: &Root) -> Self {
+        let partitions = root.partitions.iter().map(|partition| partition.id);
+        root.manifest.known_ids().chain(partitions).fold(Self::default(), Self::with)
     }
 
     fn with(self, id: Ulid) -> Self {
@@ -100,7 +102,7 @@ pub(super) struct ListedDay {
     /// Hash of the manifest's tag.
     pub(super) tag: Option<u64>,
     pub(super) ids: IdSet,
-    /// Modification time of the oldest block.
+    /// Modification time of the oldest block or partition.
     pub(super) oldest: Option<Timestamp>,
 }
 
@@ -111,7 +113,9 @@ impl CompactionWorker {
     pub(super) fn is_worth_listing(&self, tenant: &TenantId, days: usize, tenants: usize) -> bool {
         let is_cached = !self.catalog.is_shared() && days.saturating_mul(tenants) <= CACHED_DAYS;
         let summaries = self.summaries.lock();
-        let blocks: usize = summaries.get(tenant).map_or(0, |known| known.days.values().map(|day| day.ids.len).sum());
+        let blocks: usize = summaries
+            .get(tenant)
+            .map_or(0, |known| known.days.values().map(|day| day.ids.len + day.in_partitions).sum());
         !is_cached && days >= (1 + (days + blocks) / LISTED_PER_REQUEST) * READS_PER_LISTING
     }
 
@@ -123,8 +127,9 @@ impl CompactionWorker {
             while let Some(object) = objects.try_next().await? {
                 let Some(day) = object.path.split('/').nth(1).and_then(|day| day.parse().ok()) else { continue };
                 let listed = listing.entry(day).or_default();
-                if let Some(name) = BlockName::parse(&object.path) {
-                    listed.ids = listed.ids.with(name.id);
+                let block = BlockName::parse(&object.path).map(|name| name.id);
+                if let Some(id) = block.or_else(|| names::partition_id(tenant, day, &object.path)) {
+                    listed.ids = listed.ids.with(id);
                     listed.oldest = Some(listed.oldest.map_or(object.modified, |oldest| oldest.min(object.modified)));
                 } else if object.path == names::manifest_path(tenant, day) {
                     let (size, modified) = (object.size, object.modified.nanos());
@@ -147,18 +152,43 @@ impl CompactionWorker {
         self.summaries.lock().get_mut(tenant)?.days.get_mut(&day).map(f)
     }
 
-    /// Reads a manifest and summarises it. `tag` is from a listing that has ended.
-    pub(super) async fn read_manifest(
+    /// Reads the blocks of a day that this process owns.
+    pub(super) async fn read_share(&self, tenant: &TenantId, day: Day) -> Result<DayParts, Error> {
+        let root = self.read_root(tenant, day, None).await?;
+        self.share_of(tenant, day, root).await
+    }
+
+    /// As [`Self::read_share`], for a manifest that was just read.
+    pub(super) async fn share_of(&self, tenant: &TenantId, day: Day, root: Arc<Root>) -> Result<DayParts, Error> {
+        let is_owned = |partition: &Partition| self.owns_partition(partition);
+        let mut share = self.read_parts(tenant, day, root, &is_owned).await?;
+        if share.root.partitions.is_empty() && !self.owns(tenant, day) {
+            share.parts.clear();
+        }
+        Ok(share)
+    }
+
+    /// Reads the selected partitions of a day. A day without partitions is selected as a whole.
+    pub(super) async fn read_parts(
         &self,
         tenant: &TenantId,
         day: Day,
-        tag: Option<u64>,
-    ) -> Result<Arc<Manifest>, Error> {
+        root: Arc<Root>,
+        select: &(dyn Fn(&Partition) -> bool + Sync),
+    ) -> Result<DayParts, Error> {
+        if root.partitions.is_empty() {
+            return Ok(DayParts { parts: vec![Arc::clone(&root.manifest)], root });
+        }
+        self.requests.run(|| self.catalog.parts(tenant, day, root, select)).await
+    }
+
+    /// Reads a manifest and summarises it. `tag` is from a listing that has ended.
+    pub(super) async fn read_root(&self, tenant: &TenantId, day: Day, tag: Option<u64>) -> Result<Arc<Root>, Error> {
         let read = || async {
             if tag.is_some() && self.catalog.is_shared() {
-                self.catalog.manifest_now(tenant, day).await
+                self.catalog.root_now(tenant, day).await
             } else {
-                self.catalog.manifest(tenant, day).await
+                self.catalog.root(tenant, day).await
             }
         };
         let manifest = self.requests.run(read).await;
@@ -179,7 +209,7 @@ impl CompactionWorker {
                 self.forget(tenant, day);
             }
             let committed = self.catalog.commit(tenant, day, change).await?;
-            match self.catalog.manifest(tenant, day).await {
+            match self.catalog.root(tenant, day).await {
                 Ok(manifest) => self.summarise(tenant, day, &manifest, None),
                 Err(_) => self.forget(tenant, day),
             }
@@ -188,9 +218,14 @@ impl CompactionWorker {
         self.requests.run(commit).await
     }
 
-    fn summarise(&self, tenant: &TenantId, day: Day, manifest: &Manifest, tag: Option<u64>) {
+    fn summarise(&self, tenant: &TenantId, day: Day, root: &Root, tag: Option<u64>) {
+        let manifest = &root.manifest;
         let listed = manifest.blocks.iter().map(|block| BlockSize { max: block.max, id: block.id, bytes: block.bytes });
-        let ids = IdSet::of(manifest);
+        // One block with a late end must not keep a whole partition.
+        let size = |partition: &Partition| BlockSize { max: partition.last, id: partition.key, bytes: partition.bytes };
+        let listed = listed.chain(root.partitions.iter().filter(|partition| partition.blocks > 0).map(size));
+        let in_partitions = root.partitions.iter().fold(0, |sum, partition| partition.weight.saturating_add(sum));
+        let ids = IdSet::of(root);
         let bytes = listed.clone().fold(0_u64, |bytes, block| bytes.saturating_add(block.bytes));
         let blocks = if self.settings.max_bytes == 0 { Box::default() } else { listed.collect() };
         let mut summaries = self.summaries.lock();
@@ -198,7 +233,7 @@ impl CompactionWorker {
         let same = days.get(&day).filter(|known| known.ids == ids && manifest.removed.is_empty());
         let idle = same.and_then(|known| known.idle);
         let backlog = days.get(&day).filter(|known| known.ids == ids).and_then(|known| known.backlog);
-        days.insert(day, DaySummary { tag, idle, bytes, ids, blocks, backlog });
+        days.insert(day, DaySummary { tag, idle, bytes, ids, in_partitions, blocks, backlog });
     }
 
     fn forget(&self, tenant: &TenantId, day: Day) {

@@ -49,6 +49,7 @@ mod open;
 mod outage;
 mod ranges;
 mod retry;
+mod simulated;
 mod slots;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -60,6 +61,7 @@ pub use admission::{Access, Obstacle};
 pub(crate) use file::ObjectFile;
 pub(crate) use folder_writer::make_durably;
 pub use open::{Options, Timing};
+pub use simulated::SimulatedBucket;
 pub use tailwater_bucket::{BackendOption, BucketOptions, ConnectionString, Secret};
 pub use url::{folder_of, is_endpoint};
 

@@ -2,6 +2,7 @@
 
 mod held;
 mod replicas;
+mod scale;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

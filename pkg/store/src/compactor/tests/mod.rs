@@ -5,6 +5,7 @@ mod deletes;
 mod isolation;
 mod many;
 mod owners;
+mod partitions;
 mod rewrite;
 mod rounds;
 
@@ -138,7 +139,12 @@ impl TestStore {
         limits: Limits,
         clock: Arc<ManualClock>,
     ) -> Self {
-        let catalog = Arc::new(Catalog::new(objects.clone(), refresh));
+        Self::with_catalog(Catalog::new(objects, refresh), settings, limits, clock)
+    }
+
+    fn with_catalog(catalog: Catalog, settings: Settings, limits: Limits, clock: Arc<ManualClock>) -> Self {
+        let objects = catalog.objects().clone();
+        let catalog = Arc::new(catalog);
         let deletes = Arc::new(Deletes::new(objects.clone(), clock.clone(), CANCEL));
         let flushed_until = Arc::new(AtomicI64::new(i64::MAX));
         let flushed = flushed_until.clone();

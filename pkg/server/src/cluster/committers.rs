@@ -1,0 +1,56 @@
+//! The members to which the catalog forwards changes of manifests.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tailwater_cluster::{Member, Members};
+use tailwater_store::catalog::Committers;
+use tokio::sync::watch;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::Cluster;
+use super::maintenance::maintains;
+
+/// Passes a change of a manifest to the member at a gRPC address.
+pub(crate) type SendCommit = Arc<dyn Fn(SocketAddr, Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
+
+/// The active ingesters, ranked for each manifest by rendezvous hash.
+pub(crate) struct ClusterCommitters {
+    me: String,
+    members: watch::Receiver<Arc<Members>>,
+    send: SendCommit,
+}
+
+impl ClusterCommitters {
+    pub(crate) fn new(cluster: &Cluster) -> Arc<Self> {
+        let me = cluster.local.name.clone();
+        Arc::new(Self { me, members: cluster.members.clone(), send: Arc::clone(&cluster.send_commit) })
+    }
+}
+
+impl fmt::Debug for ClusterCommitters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterCommitters").field("me", &self.me).finish_non_exhaustive()
+    }
+}
+
+impl Committers for ClusterCommitters {
+    fn send(&self, path: &str, rank: usize, request: Bytes) -> Option<BoxFuture<'static, Result<Bytes, String>>> {
+        let members = Arc::clone(&self.members.borrow());
+        let mut able: Vec<_> =
+            members.members.iter().filter(|member| maintains(member) && member.knows_version_2()).collect();
+        able.sort_by_cached_key(|member| Reverse(xxh3_64_with_seed(path.as_bytes(), xxh3_64(member.name.as_bytes()))));
+
+        let committer = able.get(rank).filter(|member| member.name != self.me)?;
+        Some((self.send)(committer.grpc, request))
+    }
+
+    fn know_partitions(&self) -> bool {
+        // The block version waits for the members that are away.
+        self.members.borrow().members.iter().filter(|member| member.alive).all(Member::knows_version_2)
+    }
+}

@@ -1,0 +1,135 @@
+//! A bucket in memory with the latency and the limit of a remote one, for tests and benchmarks. It
+//! uses tokio's clock, so time may be paused.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use object_store::memory::InMemory;
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions,
+    PutOptions, PutPayload, PutResult, Result,
+};
+use parking_lot::Mutex;
+use tailwater_bucket::STATUS_PREFIX;
+use tokio::time::{Instant, sleep};
+
+use super::{Objects, Options};
+use crate::Error;
+
+/// Time that a read or write takes to the bucket, and again back.
+const ONE_WAY: Duration = Duration::from_millis(20);
+
+/// A bucket that answers with 429 if a name was written less than some time ago.
+#[derive(Debug)]
+pub struct SimulatedBucket {
+    store: InMemory,
+    write_interval: Duration,
+    written: Mutex<HashMap<Path, Instant>>,
+    reads: AtomicU64,
+    throttled: AtomicU64,
+}
+
+impl SimulatedBucket {
+    /// Creates an empty bucket that allows one write per `write_interval` to a name.
+    #[must_use]
+    pub fn new(write_interval: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            store: InMemory::new(),
+            write_interval,
+            written: Mutex::default(),
+            reads: AtomicU64::new(0),
+            throttled: AtomicU64::new(0),
+        })
+    }
+
+    /// Opens the bucket as a further process would.
+    ///
+    /// # Errors
+    /// As [`Objects::open`].
+    pub fn connect(self: &Arc<Self>) -> Result<Objects, Error> {
+        let mut objects = Objects::open("memory:", &Options::default())?;
+        if let Some(inner) = Arc::get_mut(&mut objects.0) {
+            inner.store = Arc::<Self>::clone(self);
+            inner.parts = None;
+        }
+        Ok(objects)
+    }
+
+    /// Number of reads so far.
+    #[must_use]
+    pub fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
+    }
+
+    /// Number of writes that were answered with 429.
+    #[must_use]
+    pub fn throttled(&self) -> u64 {
+        self.throttled.load(Ordering::Relaxed)
+    }
+
+    async fn write(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        if self.written.lock().get(location).is_some_and(|at| at.elapsed() < self.write_interval) {
+            self.throttled.fetch_add(1, Ordering::Relaxed);
+            let source = format!("{STATUS_PREFIX}429 Too Many Requests").into();
+            return Err(object_store::Error::Generic { store: "simulated", source });
+        }
+
+        let written = self.store.put_opts(location, payload, options).await?;
+        self.written.lock().insert(location.clone(), Instant::now());
+        Ok(written)
+    }
+}
+
+async fn remotely<T>(request: impl Future<Output = T>) -> T {
+    sleep(ONE_WAY).await;
+    let response = request.await;
+    sleep(ONE_WAY).await;
+    response
+}
+
+impl fmt::Display for SimulatedBucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("simulated bucket")
+    }
+}
+
+#[async_trait::async_trait]
+impl ObjectStore for SimulatedBucket {
+    async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        remotely(self.write(location, payload, options)).await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        location: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.store.put_multipart_opts(location, options).await
+    }
+
+    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        remotely(self.store.get_opts(location, options)).await
+    }
+
+    fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        self.store.delete_stream(locations)
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.store.list(prefix)
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.store.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.store.copy_opts(from, to, options).await
+    }
+}
