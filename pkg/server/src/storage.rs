@@ -162,6 +162,7 @@ impl Storage {
             is_clustered: config.is_clustered(),
         };
         let block_versions = BlockVersions::open(catalog.objects().clone(), version_options, Arc::clone(clock)).await;
+        catalog.allow_partitions(block_versions.write_version());
 
         let ingest_load = IngestLoad::default();
         let flusher_config = FlusherConfig {
@@ -188,6 +189,7 @@ impl Storage {
             retention_from_arrival: config.compactor.retention_from_arrival,
             write_version: block_versions.write_version(),
             ingest_load,
+            owners: maintenance.owners.clone(),
             ..Settings::default()
         };
 
@@ -240,6 +242,11 @@ impl Storage {
     /// Tells whether an earlier process has written lines to the logs of this one.
     pub(crate) fn data_folder(&self) -> DataFolder {
         data_folder(self.ingester.as_deref(), self.replicas.as_ref())
+    }
+
+    /// As [`Self::catalog`], for components that outlive this borrow.
+    pub(crate) fn shared_catalog(&self) -> Option<Arc<Catalog>> {
+        self.stores.as_ref().map(|stores| Arc::clone(&stores.catalog))
     }
 
     /// The choice of the version of new blocks. `None` if lines are in memory only.

@@ -14,9 +14,10 @@
 //! manifest lists are deleted (see [`orphans`]). Blocks of an earlier version than
 //! [`Settings::write_version`] are converted in the background (see [`convert`]).
 //!
-//! In a cluster every node has a compactor, and only the one on the maintenance leader works (see
-//! [`Compactor::with_leader_check`]). Two leaders at the same time are harmless: only one of them
-//! replaces or removes a given block, and the other repeats its work.
+//! In a cluster every ingester has a compactor. Each works on the manifests that it owns (see
+//! [`owners`]), and the one on the maintenance leader also on the store as a whole. Two owners or
+//! leaders at the same time are harmless: only one of them replaces or removes a given block, and
+//! the other repeats its work.
 //!
 //! Invariants:
 //! * A manifest changes atomically from the old to the new blocks, so queries see each line exactly
@@ -39,6 +40,7 @@ mod jobs;
 mod merge;
 mod metrics;
 mod orphans;
+mod owners;
 mod pool;
 mod purge;
 mod regroup;
@@ -76,9 +78,10 @@ use self::summary::TenantSummary;
 use crate::Error;
 use crate::block::{BlockOptions, BlockVersion};
 use crate::block_version::{IngestLoad, WriteVersion};
-use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, Manifest};
+use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, DayParts, Manifest};
 use crate::deletes::Deletes;
 
+pub use self::owners::Owners;
 pub use self::retention::{Retention, StreamRule};
 
 /// Maximum number of blocks opened per job.
@@ -151,6 +154,8 @@ pub struct Settings {
     pub write_version: WriteVersion,
     /// State of the flushes of this process, to which conversions yield.
     pub ingest_load: IngestLoad,
+    /// The members that share the work on manifests.
+    pub owners: Owners,
 }
 
 impl Default for Settings {
@@ -168,6 +173,7 @@ impl Default for Settings {
             block: BlockOptions::default(),
             write_version: WriteVersion::default(),
             ingest_load: IngestLoad::default(),
+            owners: Owners::default(),
         }
     }
 }
@@ -202,6 +208,7 @@ pub(super) struct CompactionWorker {
     stop: Arc<AtomicBool>,
     cache: Mutex<WorkerCache>,
     summaries: Mutex<HashMap<TenantId, TenantSummary>>,
+    last_round: Mutex<round::LastRound>,
     jobs: Jobs,
     /// Locked while a pass of conversions runs.
     conversion: tokio::sync::Mutex<()>,
@@ -231,6 +238,14 @@ struct WorkerCache {
 }
 
 impl WorkerCache {
+    /// Notes that a block or partition has no work to do.
+    fn mark_checked(&mut self, id: Ulid, check: BlockCheck, fingerprint: u64) {
+        if self.checked.len() >= MAX_CACHED_BLOCKS {
+            self.checked.clear();
+        }
+        self.checked.insert((id, check), fingerprint);
+    }
+
     /// Returns false if a block is known to be damaged, or to have a version above `allowed`.
     fn is_mergeable(&self, block: &BlockMeta, allowed: BlockVersion) -> bool {
         let format = self.formats.get(&block.id).copied().flatten();
@@ -282,7 +297,8 @@ impl Compactor {
         Self::with_leader_check(catalog, deletes, limits, flushed_until, Arc::new(|| true), settings, clock)
     }
 
-    /// Same as [`Compactor::new`], but rounds do nothing unless `is_leader` returns true.
+    /// Same as [`Compactor::new`], but unless `is_leader` returns true, rounds only work on the
+    /// manifests that [`Settings::owners`] assigns to this process.
     #[must_use]
     pub fn with_leader_check(
         catalog: Arc<Catalog>,
@@ -306,6 +322,7 @@ impl Compactor {
             stop: Arc::new(AtomicBool::new(false)),
             cache: Mutex::default(),
             summaries: Mutex::default(),
+            last_round: Mutex::default(),
             jobs: Jobs::default(),
             conversion: tokio::sync::Mutex::default(),
             tenants: Pool::new(TENANT_SLOTS, USUAL_TIME),
@@ -378,7 +395,12 @@ impl CompactionWorker {
 
     /// Returns true if the current round must end.
     fn should_stop(&self) -> bool {
-        self.is_stopped() || !(self.is_leader)()
+        self.is_stopped() || !self.takes_part()
+    }
+
+    /// Returns true if work on the store as a whole may go on.
+    fn leads(&self) -> bool {
+        !self.is_stopped() && (self.is_leader)()
     }
 
     async fn run(self: Arc<Self>) {
@@ -425,10 +447,15 @@ impl CompactionWorker {
     }
 
     /// Returns the blocks of a day to merge next, or `None` if no merge is worthwhile.
-    fn merge_inputs(&self, day: Day, manifest: &Manifest) -> Option<Vec<Arc<BlockMeta>>> {
+    fn merge_inputs(&self, day: Day, share: &DayParts) -> Option<Vec<Arc<BlockMeta>>> {
         if !self.settings.compaction {
             return None;
         }
+        // The partitions of one owner are far apart in time, so their blocks are not mixed.
+        share.parts.iter().find_map(|part| self.merge_inputs_of_part(day, part))
+    }
+
+    fn merge_inputs_of_part(&self, day: Day, manifest: &Manifest) -> Option<Vec<Arc<BlockMeta>>> {
         let candidates = {
             let cache = self.cache.lock();
             let allowed = self.settings.write_version.get();
@@ -442,7 +469,7 @@ impl CompactionWorker {
     /// Merges blocks of a day while that is worthwhile and the budget lasts.
     async fn compact(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
         while !budget.is_done() && !self.should_stop() {
-            let Some(blocks) = self.merge_inputs(day, &*self.read_manifest(tenant, day, None).await?) else { break };
+            let Some(blocks) = self.merge_inputs(day, &self.read_share(tenant, day).await?) else { break };
             if self.has_newer_block(tenant, &blocks).await? {
                 // The versions are cached now, so the next choice leaves that block out.
                 budget.opened = budget.opened.saturating_sub(blocks.len() as u64);
@@ -471,8 +498,7 @@ impl CompactionWorker {
         if blocks.is_empty() {
             return Ok(true);
         }
-        let remove = blocks.iter().map(|block| block.id).collect();
-        let change = Change { remove, removed_at: self.clock.now().nanos(), ..Change::default() };
+        let change = Change::removing(blocks, self.clock.now().nanos());
         if self.commit(tenant, day, &change).await? != Committed::Done {
             return Ok(false);
         }
@@ -487,11 +513,7 @@ impl CompactionWorker {
     }
 
     fn mark_checked(&self, block: &BlockMeta, check: BlockCheck, fingerprint: u64) {
-        let mut cache = self.cache.lock();
-        if cache.checked.len() >= MAX_CACHED_BLOCKS {
-            cache.checked.clear();
-        }
-        cache.checked.insert((block.id, check), fingerprint);
+        self.cache.lock().mark_checked(block.id, check, fingerprint);
     }
 
     /// Logs and counts a damaged block once.
