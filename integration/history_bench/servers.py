@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 import urllib.parse
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from enum import Enum
@@ -174,11 +174,15 @@ def wait_until_ready(server: Server, log: Path) -> None:
 
 @contextmanager
 def running(
-    contender: Contender, folder: Path, variables: Mapping[str, str] | None = None, sections: str = ""
+    contender: Contender,
+    folder: Path,
+    variables: Mapping[str, str] | None = None,
+    sections: str = "",
+    more_arguments: Sequence[str] = (),
 ) -> Iterator[Server]:
     """Runs a server whose configuration, log and data are in the folder."""
     port = free_port()
-    command = [str(contender.binary), *configure(contender.product, folder, port, sections)]
+    command = [str(contender.binary), *configure(contender.product, folder, port, sections), *more_arguments]
     # The user's AWS settings and proxies must not lead requests away from loopback.
     environment = {
         name: value

@@ -54,7 +54,20 @@ async fn check_calls_without_proof(cluster: &Cluster) {
     let ring = holder(server, "admin").get("/ring?format=json").await.json();
     let (port, label) = (server.listening().grpc.unwrap(), ring["cluster"]["name"].as_str().unwrap());
     let (forged, bearer) = (format!("{}.1.{}", now_ns() / SECOND, sha256("")), format!("Bearer {}", token("admin")));
-    let of_node = ["State", "Follow", "Read", "Select", "Samples", "Labels", "Series", "Stats", "Volume", "Patterns"];
+    let of_node = [
+        "State",
+        "Follow",
+        "Read",
+        "Select",
+        "Samples",
+        "SelectSlice",
+        "SamplesSlice",
+        "Labels",
+        "Series",
+        "Stats",
+        "Volume",
+        "Patterns",
+    ];
     let of_host = ["Push", "Copy", "Info", "Merge", "Flush"].map(|method| format!("tailwater.v1.Host/{method}"));
     for method in of_node.map(|method| format!("tailwater.v1.Node/{method}")).iter().chain(&of_host) {
         for proof in [("x-scope-orgid", "shop"), ("tailwater-member", &forged), ("authorization", &bearer)] {

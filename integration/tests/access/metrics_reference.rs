@@ -23,7 +23,7 @@ const SECTIONS: [(&str, &[&str]); 9] = [
     ("Pushes", &["ingester_", "discarded_", "truncated_", "duplicate_", "push_", "forwarded_", "redactions", "loki_"]),
     ("Write-ahead log", &["log_", "wal_", "disk_"]),
     ("Flushes, compaction and the store", &["block_", "pager_", "stored_", "housekeeping_", "catalog_", "objects_"]),
-    ("Queries", &["querier_query_", "history_", "queries_"]),
+    ("Queries", &["querier_query_", "history_", "queries_", "result_cache_", "slices_"]),
     ("Tails", &["tail", "followers", "querier_"]),
     ("Cluster", &["membership_", "directory_", "replication_", "copies", "copy_", "rpc_"]),
     ("Access control and sessions", &["auth_", "audit_", "sessions_"]),

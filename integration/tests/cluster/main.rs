@@ -21,6 +21,7 @@ mod resume;
 mod roster;
 mod rules;
 mod sizes;
+mod slices;
 mod stores;
 
 use std::time::Duration;

@@ -166,7 +166,7 @@ async fn time_query(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> 
     let mut seconds = [0.0; QUERY_RUNS];
     for took in &mut seconds {
         let started = Instant::now();
-        http.get("/loki/api/v1/query_range", &parameters).await?;
+        http.get_uncached("/loki/api/v1/query_range", &parameters).await?;
         *took = started.elapsed().as_secs_f64();
     }
 

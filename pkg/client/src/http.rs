@@ -130,6 +130,17 @@ impl HttpClient {
         self.send(request).await
     }
 
+    /// Like [`Self::get`], but the server takes no result from its cache.
+    ///
+    /// # Errors
+    /// Those of [`Self::get`].
+    pub async fn get_uncached(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<Bytes, ClientError> {
+        let target = self.endpoint.target(path, parameters);
+        let no_cache = (HeaderName::from_static("cache-control"), HeaderValue::from_static("no-cache"));
+        let request = self.endpoint.request(Method::GET, &target, [categorize_labels(), no_cache], Bytes::new())?;
+        self.send(request).await?.success_body()
+    }
+
     /// Sends a `DELETE` request.
     ///
     /// # Errors

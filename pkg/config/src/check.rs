@@ -54,6 +54,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         "querier.feed_ring_mb" => not_zero(config.querier.feed_ring_mb == 0, "1 and more"),
         "querier.feed_merge_mb" => not_zero(config.querier.feed_merge_mb == 0, "1 and more"),
         "querier.query_memory_mb" => not_zero(config.querier.query_memory_mb == 0, "1 and more"),
+        "querier.slice_lines" => not_zero(config.querier.slice_lines == 0, "1 and more"),
         "querier.tail_max_duration" => some_time(config.querier.tail_max_duration),
         "storage.url" => storage.check_url(),
         "storage.request_timeout" => some_time(storage.request_timeout),

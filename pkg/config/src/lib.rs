@@ -216,6 +216,10 @@ pub struct QuerierConfig {
     /// Memory of a metric query in MiB. Applies first to the partial aggregates of each range
     /// aggregation, then to all series.
     pub query_memory_mb: u32,
+    /// Cache for the results of slices, in MiB. 0 disables it.
+    pub result_cache_mb: u32,
+    /// Number of lines up to which a query is not cut into slices.
+    pub slice_lines: u32,
     /// Allow `X-Scope-OrgID: a|b` for queries and tails.
     pub multi_tenant_queries_enabled: bool,
     /// Return partial results with a warning if a log cannot be reached. Otherwise such a query
@@ -302,6 +306,8 @@ impl Default for Config {
                 feed_ring_mb: 8,
                 feed_merge_mb: 64,
                 query_memory_mb: 256,
+                result_cache_mb: 64,
+                slice_lines: 250_000,
                 multi_tenant_queries_enabled: false,
                 allow_partial: true,
                 resume_secret: Secret::default(),

@@ -22,7 +22,7 @@ use tailwater_wire::log::{
     StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 use tailwater_wire::push::{Push, PushMode};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::backfill;
 use crate::error::{PushError, PushErrorKind};
@@ -109,7 +109,7 @@ pub struct Ingester {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) refuses_expired: AtomicBool,
     closed: Arc<AtomicBool>,
-    reads: Arc<Semaphore>,
+    reads: Arc<scan::Permits>,
     /// Time of the last removal of idle streams and tenants, in nanoseconds.
     swept_at: AtomicI64,
     history: OnceLock<BlockReader>,
@@ -217,7 +217,7 @@ impl Ingester {
             metrics,
             refuses_expired: AtomicBool::new(false),
             closed: Arc::new(AtomicBool::new(false)),
-            reads: Arc::new(Semaphore::new(cores * READS_PER_CORE)),
+            reads: scan::Permits::new(cores * READS_PER_CORE),
             swept_at: AtomicI64::new(clock.now().nanos()),
             clock,
             history: OnceLock::new(),
@@ -406,18 +406,25 @@ impl Ingester {
         work: impl FnOnce(&TenantSource, &Cancel) -> Result<T, LogError> + Send + 'static,
     ) -> LogFuture<T> {
         let source = self.source(tenant, scope);
-        self.blocking(move |cancel| work(&source, cancel))
+        self.blocking(tenant.clone(), move |cancel| work(&source, cancel))
     }
 
     /// Runs a query on a thread that may block, and queues it if too many are running.
     fn blocking<T: Send + 'static>(
         &self,
+        tenant: TenantId,
         work: impl FnOnce(&Cancel) -> Result<T, LogError> + Send + 'static,
     ) -> LogFuture<T> {
         if let Err(error) = self.check_ready() {
             return Box::pin(async { Err(error) });
         }
-        scan::blocking(Arc::clone(&self.reads), self.log.id(), work)
+        scan::blocking(Arc::clone(&self.reads), tenant, self.log.id(), work)
+    }
+
+    /// Returns the means to read the log and the blocks in slices, if there are both.
+    fn sliced(&self, tenant: &TenantId) -> Option<read::SlicedSearch> {
+        self.check_ready().ok()?;
+        read::SlicedSearch::new(self.source(tenant, ReadScope::All), &self.reads, self.seed)
     }
 }
 
@@ -475,18 +482,28 @@ impl LogReader for Ingester {
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
         // The log may have trimmed batches of a tenant that is no longer registered.
         let TenantSource { log, account, .. } = self.source(request.view.tenant(), ReadScope::All);
-        self.blocking(move |cancel| read::chunk(&log, &account, &request, cancel))
+        self.blocking(request.view.tenant().clone(), move |cancel| read::chunk(&log, &account, &request, cancel))
     }
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {
         let seed = self.seed;
         let (tenant, scope) = (request.view.tenant().clone(), request.scope);
+        if scan::Slicer::takes_select(&request)
+            && let Some(sliced) = self.sliced(&tenant)
+        {
+            return sliced.select(request);
+        }
         self.search((&tenant, scope), move |source, cancel| scan::select(source, &request, seed, cancel))
     }
 
     fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {
         let seed = self.seed;
         let (tenant, scope) = (request.view.tenant().clone(), request.scope);
+        if scan::Slicer::takes_samples(&request)
+            && let Some(sliced) = self.sliced(&tenant)
+        {
+            return sliced.samples(request);
+        }
         self.search((&tenant, scope), move |source, cancel| read::samples(source, &request, seed, cancel))
     }
 

@@ -21,6 +21,7 @@ use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::Deletes;
 use tailwater_store::objects::{self, Access, Objects, Obstacle};
+use tailwater_store::scan::SliceSettings;
 use tailwater_store::wal::{self, SyncPolicy};
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::runtime::Handle;
@@ -137,7 +138,12 @@ impl Storage {
         let requests = Arc::new(Deletes::new(objects, Arc::clone(clock), cancel_period));
         let deletes = config.compactor.retention_enabled.then(|| Arc::clone(&requests));
         let cache_bytes = usize::try_from(mebibytes(config.storage.cache_mb)).unwrap_or(usize::MAX);
-        let history = BlockReader::new(Arc::clone(&catalog), deletes.clone(), cache_bytes, Handle::current());
+        let slices = SliceSettings {
+            cache_bytes: usize::try_from(mebibytes(config.querier.result_cache_mb)).unwrap_or(usize::MAX),
+            slice_lines: config.querier.slice_lines.into(),
+        };
+        let history =
+            BlockReader::with_slices(Arc::clone(&catalog), deletes.clone(), cache_bytes, Handle::current(), slices);
         if let Some(ingester) = &ingester {
             ingester.attach(history.clone());
             ingester

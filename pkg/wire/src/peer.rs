@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 
-use crate::log::{LogError, LogFuture, LogReader};
+use crate::log::{LogError, LogFuture, LogReader, SliceScanner};
 use crate::push::PushMode;
 
 /// The services of a node for other nodes.
@@ -32,6 +32,11 @@ pub trait PeerService: Send + Sync + 'static {
 
     /// Every log that this node can read, its own first.
     fn logs(&self) -> Vec<LogId>;
+
+    /// The scanner for slices of other members' queries, or `None` if this node reads no blocks.
+    fn slice_scanner(&self) -> Option<Arc<dyn SliceScanner>> {
+        None
+    }
 
     /// Maximum size of [`ForwardedPush::body`] in bytes.
     fn max_push_bytes(&self) -> usize {

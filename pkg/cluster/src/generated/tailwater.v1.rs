@@ -1,4 +1,4 @@
-// Generated from proto/ 13f91845f0579c9c by proto/generate.
+// Generated from proto/ 5799618a3d59fc6c by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -182,6 +182,66 @@ pub struct SamplesRequest {
     pub max_bytes: u64,
     #[prost(message, optional, tag = "12")]
     pub view: ::core::option::Option<RestrictedView>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Slice {
+    #[prost(sfixed64, tag = "1")]
+    pub first: i64,
+    #[prost(sfixed64, tag = "2")]
+    pub last: i64,
+    #[prost(message, repeated, tag = "3")]
+    pub blocks: ::prost::alloc::vec::Vec<SliceBlock>,
+    #[prost(message, optional, tag = "4")]
+    pub own: ::core::option::Option<Boundary>,
+    #[prost(message, repeated, tag = "5")]
+    pub boundaries: ::prost::alloc::vec::Vec<Boundary>,
+    #[prost(message, repeated, tag = "6")]
+    pub deletes: ::prost::alloc::vec::Vec<SliceDelete>,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub cache_key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SliceBlock {
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(sfixed64, tag = "2")]
+    pub first: i64,
+    #[prost(sfixed64, tag = "3")]
+    pub last: i64,
+    #[prost(uint64, tag = "4")]
+    pub lines: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Boundary {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub log: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub through: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SliceDelete {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(sfixed64, tag = "2")]
+    pub first: i64,
+    #[prost(sfixed64, tag = "3")]
+    pub last: i64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub query: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SelectSliceRequest {
+    #[prost(message, optional, tag = "1")]
+    pub request: ::core::option::Option<SelectRequest>,
+    #[prost(message, optional, tag = "2")]
+    pub slice: ::core::option::Option<Slice>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SamplesSliceRequest {
+    #[prost(message, optional, tag = "1")]
+    pub request: ::core::option::Option<SamplesRequest>,
+    #[prost(message, optional, tag = "2")]
+    pub slice: ::core::option::Option<Slice>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LabelsRequest {
@@ -600,6 +660,54 @@ pub mod node_client {
             req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Node", "Samples"));
             self.inner.server_streaming(req, path, codec).await
         }
+        pub async fn select_slice(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SelectSliceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Piece>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tailwater.v1.Node/SelectSlice",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tailwater.v1.Node", "SelectSlice"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        pub async fn samples_slice(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SamplesSliceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Piece>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tailwater.v1.Node/SamplesSlice",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tailwater.v1.Node", "SamplesSlice"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         pub async fn labels(
             &mut self,
             request: impl tonic::IntoRequest<super::LabelsRequest>,
@@ -762,6 +870,30 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::SamplesRequest>,
         ) -> std::result::Result<tonic::Response<Self::SamplesStream>, tonic::Status>;
+        type SelectSliceStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Piece, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        async fn select_slice(
+            &self,
+            request: tonic::Request<super::SelectSliceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::SelectSliceStream>,
+            tonic::Status,
+        >;
+        type SamplesSliceStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Piece, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        async fn samples_slice(
+            &self,
+            request: tonic::Request<super::SamplesSliceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::SamplesSliceStream>,
+            tonic::Status,
+        >;
         type LabelsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::Piece, tonic::Status>,
             >
@@ -1088,6 +1220,98 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SamplesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tailwater.v1.Node/SelectSlice" => {
+                    #[allow(non_camel_case_types)]
+                    struct SelectSliceSvc<T: Node>(pub Arc<T>);
+                    impl<
+                        T: Node,
+                    > tonic::server::ServerStreamingService<super::SelectSliceRequest>
+                    for SelectSliceSvc<T> {
+                        type Response = super::Piece;
+                        type ResponseStream = T::SelectSliceStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SelectSliceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::select_slice(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SelectSliceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tailwater.v1.Node/SamplesSlice" => {
+                    #[allow(non_camel_case_types)]
+                    struct SamplesSliceSvc<T: Node>(pub Arc<T>);
+                    impl<
+                        T: Node,
+                    > tonic::server::ServerStreamingService<super::SamplesSliceRequest>
+                    for SamplesSliceSvc<T> {
+                        type Response = super::Piece;
+                        type ResponseStream = T::SamplesSliceStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SamplesSliceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::samples_slice(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SamplesSliceSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

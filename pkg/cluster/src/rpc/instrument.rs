@@ -74,9 +74,24 @@ impl AsyncWrite for CountedIo {
 const MAX_ID_BYTES: usize = 64;
 
 /// Methods of the protocol.
-pub(super) const METHODS: [&str; 15] = [
-    "State", "Follow", "Read", "Select", "Samples", "Labels", "Series", "Stats", "Volume", "Patterns", "Push", "Copy",
-    "Info", "Flush", "Ruler",
+pub(super) const METHODS: [&str; 17] = [
+    "State",
+    "Follow",
+    "Read",
+    "Select",
+    "Samples",
+    "SelectSlice",
+    "SamplesSlice",
+    "Labels",
+    "Series",
+    "Stats",
+    "Volume",
+    "Patterns",
+    "Push",
+    "Copy",
+    "Info",
+    "Flush",
+    "Ruler",
 ];
 
 /// Returns the method that a path names, such as `/tailwater.v1.Node/Follow`.

@@ -26,6 +26,7 @@ mod requests;
 mod responses;
 mod serve;
 mod service;
+mod slices;
 #[cfg(test)]
 mod tests;
 

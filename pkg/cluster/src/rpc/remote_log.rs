@@ -38,7 +38,7 @@ pub(super) struct RemoteLog {
 
 /// Maximum size of a response, both encoded and in memory, and the error for larger ones.
 #[derive(Clone, Copy)]
-enum ResponseLimit {
+pub(super) enum ResponseLimit {
     Default,
     /// The limit of the request. Members of earlier releases do not apply it to lines themselves.
     Requested(usize),
@@ -60,7 +60,12 @@ impl RemoteLog {
         Self { peer, log, description, owned_log }
     }
 
-    async fn client(&self) -> Result<NodeClient<PeerChannel>, LogError> {
+    /// Creates the caller for blocks that the peer reads on behalf of this process.
+    pub(super) fn of_blocks(peer: Arc<Peer>, log: LogId) -> Self {
+        Self { description: peer.description().into(), peer, log, owned_log: None }
+    }
+
+    pub(super) async fn client(&self) -> Result<NodeClient<PeerChannel>, LogError> {
         self.peer
             .node_client(self.owned_log.clone(), None)
             .await
@@ -76,7 +81,7 @@ impl RemoteLog {
     }
 
     /// Assembles a response from its pieces.
-    async fn read_response<C: ResponseBuilder>(
+    pub(super) async fn read_response<C: ResponseBuilder>(
         &self,
         response: Result<Response<Streaming<proto::Piece>>, Status>,
         limit: ResponseLimit,

@@ -110,7 +110,7 @@ pub(super) fn decode_event(event: proto::FollowEvent, reader: &mut LineReader) -
 }
 
 fn encode_scanned(scanned: ScanStats) -> proto::Scanned {
-    let ScanStats { lines, bytes, column_lines, matched, batches, blocks } = scanned;
+    let ScanStats { lines, bytes, column_lines, matched, batches, blocks, .. } = scanned;
     proto::Scanned {
         lines,
         bytes,
@@ -154,6 +154,7 @@ fn decode_scanned(scanned: Option<proto::Scanned>) -> ScanStats {
             decompressed_bytes: bounded(scanned.decompressed_bytes),
             lines: bounded(scanned.block_lines),
         },
+        ..ScanStats::default()
     }
 }
 

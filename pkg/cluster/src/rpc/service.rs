@@ -25,6 +25,7 @@ use super::proto::copy_down;
 use super::queries::CompiledQueries;
 use super::replication::{self, ReplicationDecoder, ReplicationMessage};
 use super::requests::{self, decode_log_id, encode_log_id};
+use super::slices::decode_slice;
 use super::{KEEPALIVE_TIMEOUT, MAX_PIECE_BYTES, errors, proto, responses};
 use crate::member::Member;
 use crate::membership::describe;
@@ -54,6 +55,10 @@ impl Services {
         let log = decode_log_id(log).ok_or_else(|| Status::invalid_argument("no log"))?;
         self.host.log(log).ok_or_else(|| Status::not_found(format!("it does not have the log {log}")))
     }
+
+    fn slice_scanner(&self) -> Result<Arc<dyn log::SliceScanner>, Status> {
+        self.host.slice_scanner().ok_or_else(|| Status::failed_precondition("it reads no blocks"))
+    }
 }
 
 fn pieces(records: ResponseRecords) -> Result<Response<ResponseStream<proto::Piece>>, Status> {
@@ -79,6 +84,8 @@ impl proto::node_server::Node for Services {
     type ReadStream = ResponseStream<proto::Piece>;
     type SelectStream = ResponseStream<proto::Piece>;
     type SamplesStream = ResponseStream<proto::Piece>;
+    type SelectSliceStream = ResponseStream<proto::Piece>;
+    type SamplesSliceStream = ResponseStream<proto::Piece>;
     type LabelsStream = ResponseStream<proto::Piece>;
     type SeriesStream = ResponseStream<proto::Piece>;
     type StatsStream = ResponseStream<proto::Piece>;
@@ -121,6 +128,30 @@ impl proto::node_server::Node for Services {
     async fn samples(&self, request: Request<proto::SamplesRequest>) -> Result<Response<Self::SamplesStream>, Status> {
         let request = request.into_inner();
         pieces!(self, &request.log, request, samples, decode_samples, responses::encode_sampled)
+    }
+
+    async fn select_slice(
+        &self,
+        request: Request<proto::SelectSliceRequest>,
+    ) -> Result<Response<Self::SelectSliceStream>, Status> {
+        let proto::SelectSliceRequest { request, slice } = request.into_inner();
+        let request = requests::decode_select(request.unwrap_or_default(), &self.queries).await?;
+        let slice = decode_slice(slice, &self.queries).await?;
+
+        let selected = self.slice_scanner()?.select(request, slice);
+        pieces(responses::encode_selected(selected.await.map_err(|error| errors::to_status(&error))?))
+    }
+
+    async fn samples_slice(
+        &self,
+        request: Request<proto::SamplesSliceRequest>,
+    ) -> Result<Response<Self::SamplesSliceStream>, Status> {
+        let proto::SamplesSliceRequest { request, slice } = request.into_inner();
+        let request = requests::decode_samples(request.unwrap_or_default(), &self.queries).await?;
+        let slice = decode_slice(slice, &self.queries).await?;
+
+        let sampled = self.slice_scanner()?.samples(request, slice);
+        pieces(responses::encode_sampled(sampled.await.map_err(|error| errors::to_status(&error))?))
     }
 
     async fn labels(&self, request: Request<proto::LabelsRequest>) -> Result<Response<Self::LabelsStream>, Status> {

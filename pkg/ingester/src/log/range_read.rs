@@ -410,6 +410,11 @@ impl SegmentEntries for SegmentRange {
         self.segment.bytes() / LINE_BYTES
     }
 
+    fn batches(&self) -> Option<SeqRange> {
+        let after = self.range.after.max(self.segment.first().previous());
+        Some(SeqRange { after, through: self.range.through.min(self.segment.last()) })
+    }
+
     fn visit(&self, f: &mut dyn FnMut(Arc<Entries>) -> ControlFlow<()>) -> Result<(), Error> {
         let disk = self.disk()?;
         let mut loss = None;

@@ -2,6 +2,7 @@
 //! blocking work ([`scan::blocking`]).
 
 mod chunk;
+mod sliced;
 mod tenant_source;
 mod wait_for_position;
 
@@ -10,6 +11,7 @@ use tailwater_store::scan::{self, Cancel};
 use tailwater_wire::log::{LogError, ReadScope, SampledSeries, SamplesRequest};
 
 pub(crate) use self::chunk::chunk;
+pub(crate) use self::sliced::SlicedSearch;
 pub(crate) use self::tenant_source::TenantSource;
 pub(crate) use self::wait_for_position::wait_for_position;
 

@@ -326,6 +326,16 @@ impl<T: Cell> Cells<T> {
         Cells { base: self.base, cells: CellList::Many(self.cells.into_items().map(make).collect()) }
     }
 
+    fn part(&self, panes: &std::ops::Range<u64>, number: u64) -> Option<Self> {
+        let own = self.range();
+        let common = own.start.max(panes.start)..own.end.min(panes.end);
+        let first = common.clone().find(|pane| self.get(*pane).is_some())?;
+        let last = common.rev().find(|pane| self.get(*pane).is_some())?;
+
+        let cells = (first..=last).map(|pane| self.get(pane).cloned().unwrap_or_default());
+        Some(Self { base: number.saturating_add(first - panes.start), cells: CellList::Many(cells.collect()) })
+    }
+
     fn memory(&self) -> usize {
         self.cells.capacity() * size_of::<T>() + self.cells.iter().map(Cell::heap_bytes).sum::<usize>()
     }
@@ -462,6 +472,23 @@ impl Column {
             (ColumnCells::OrderedSamples(a), ColumnCells::OrderedSamples(b)) => merge(a, b, budget),
             _ => Ok(()),
         }
+    }
+
+    /// Returns a copy of some panes, in which the pane `panes.start` has the given number. `None`
+    /// if they have no sample.
+    #[must_use]
+    pub fn part(&self, panes: &std::ops::Range<u64>, number: u64) -> Option<Self> {
+        Some(Self(match &self.0 {
+            ColumnCells::Count(cells) => ColumnCells::Count(cells.part(panes, number)?),
+            ColumnCells::Sum(cells) => ColumnCells::Sum(cells.part(panes, number)?),
+            ColumnCells::Moments(cells) => ColumnCells::Moments(cells.part(panes, number)?),
+            ColumnCells::Min(cells) => ColumnCells::Min(cells.part(panes, number)?),
+            ColumnCells::Max(cells) => ColumnCells::Max(cells.part(panes, number)?),
+            ColumnCells::First(cells) => ColumnCells::First(Box::new(cells.part(panes, number)?)),
+            ColumnCells::Last(cells) => ColumnCells::Last(Box::new(cells.part(panes, number)?)),
+            ColumnCells::ValueCounts(cells) => ColumnCells::ValueCounts(cells.part(panes, number)?),
+            ColumnCells::OrderedSamples(cells) => ColumnCells::OrderedSamples(cells.part(panes, number)?),
+        }))
     }
 
     /// Drops the panes before `pane`. Used by queries that advance in time.

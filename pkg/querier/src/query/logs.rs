@@ -234,6 +234,8 @@ impl Querier {
 
 /// Returns the part of a scan's cost that says nothing about what the views hide.
 pub(crate) fn visible_stats(scanned: ScanStats, views: &Views) -> ScanStats {
+    // Hidden streams decide when the cache has a result.
+    let scanned = scanned.without_cache();
     let BlockScanStats { pages, compressed_bytes, decompressed_bytes, lines, .. } = scanned.blocks;
     let blocks = BlockScanStats { pages, compressed_bytes, decompressed_bytes, lines, ..BlockScanStats::default() };
     match views.restriction() {

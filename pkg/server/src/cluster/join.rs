@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use super::forward::{ForwardError, ForwardTarget};
 use super::replica_wait::announce_replicas;
 use super::roster_sync::{OwnLog, RosterSync};
+use super::slice_members::Queriers;
 use super::{AskRuler, ClusterHandles, Dialer, JoinOptions, RequestFlush};
 use crate::access::SendKeys;
 use crate::sessions::SendRecords;
@@ -108,6 +109,10 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let log_transport = Arc::clone(&peers) as _;
     let certain = !options.allow_partial;
     let (history, objects) = options.blocks.unzip();
+    if let Some(history) = &history {
+        let queriers = Queriers { name: me.name.clone(), members: members.clone(), peers: Arc::downgrade(&peers) };
+        history.slicer().set_members(Box::new(queriers));
+    }
     let storage =
         history.clone().map(|blocks| SharedStorage { roster: watch::Sender::default(), blocks: Arc::new(blocks) });
     let directory = Directory::new(

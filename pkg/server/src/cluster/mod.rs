@@ -15,6 +15,7 @@ pub(crate) mod peers;
 mod replica_wait;
 mod roster_file;
 pub(crate) mod roster_sync;
+mod slice_members;
 #[cfg(test)]
 mod tests;
 

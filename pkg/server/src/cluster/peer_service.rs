@@ -8,7 +8,7 @@ use tailwater_config::Config;
 use tailwater_ingester::{Ingester, ReplicaStore};
 use tailwater_model::LogId;
 use tailwater_ruler::Ruler;
-use tailwater_wire::log::{LogError, LogFuture, LogReader};
+use tailwater_wire::log::{LogError, LogFuture, LogReader, SliceScanner};
 use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PeerService, PushResponse, ReplicaSink, ReplicationStart};
 
 use crate::access::Access;
@@ -20,6 +20,7 @@ pub(crate) struct LocalPeer {
     distributor: Arc<Distributor>,
     /// Replicas of other members' logs.
     replicas: Option<ReplicaStore>,
+    slice_scanner: Option<Arc<dyn SliceScanner>>,
     sessions: Arc<Hub>,
     access: Option<Arc<Access>>,
     /// `None` if this process creates no blocks.
@@ -41,6 +42,7 @@ impl LocalPeer {
         Arc::new(Self {
             distributor,
             replicas: storage.replicas.clone(),
+            slice_scanner: storage.history.clone().map(|history| Arc::new(history) as Arc<dyn SliceScanner>),
             sessions,
             access,
             flushing: storage.flushing_ingester(),
@@ -64,6 +66,10 @@ impl PeerService for LocalPeer {
         let own = self.own().map(|own| own.log_id());
         let replicas = self.replicas.iter().flat_map(|replicas| replicas.logs()).filter(|log| Some(*log) != own);
         own.into_iter().chain(replicas).collect()
+    }
+
+    fn slice_scanner(&self) -> Option<Arc<dyn SliceScanner>> {
+        self.slice_scanner.clone()
     }
 
     fn max_push_bytes(&self) -> usize {

@@ -18,11 +18,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
-use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use tailwater_model::{Limits, Timestamp};
+use tailwater_store::scan::{CacheUse, in_slices};
 use tailwater_visibility::Views;
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::log::Partial;
@@ -147,7 +148,16 @@ where
     })?;
 
     context.queued = began.elapsed();
-    handler(Arc::clone(app), context).await
+    in_slices(cache_use(&context.headers), handler(Arc::clone(app), context)).await
+}
+
+/// The use of cached results that the header `Cache-Control` permits.
+fn cache_use(headers: &HeaderMap) -> CacheUse {
+    let values = headers.get_all(CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
+    let mut directives = values.flat_map(|value| value.split(',')).map(str::trim);
+    let forbids = |directive: &str| ["no-cache", "no-store"].iter().any(|name| directive.eq_ignore_ascii_case(name));
+
+    if directives.any(forbids) { CacheUse::Bypass } else { CacheUse::ReadAndFill }
 }
 
 async fn parse_request(app: &App, caller: &Caller, request: Request) -> Result<QueryContext, ApiError> {

@@ -79,8 +79,8 @@ pub(crate) enum Projection {
 /// Block of a tenant.
 pub struct Block {
     reader: BlockReader,
-    meta: BlockRef,
-    scope: BlockScope,
+    pub(super) meta: BlockRef,
+    pub(super) scope: BlockScope,
 }
 
 /// Level of detail at which a scan reads row groups.

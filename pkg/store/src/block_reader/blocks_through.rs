@@ -18,9 +18,9 @@ use tailwater_wire::log::{
     SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 
-use super::{BlockReader, BlockScope, Boundaries, boundary_of};
+use super::{BlockReader, BlockScope, Boundaries, boundary_of, sorted_boundaries};
 use crate::deletes::Deletion;
-use crate::scan::{self, Cancel, EntrySource, Unit};
+use crate::scan::{self, Cancel, EntrySource, Search, Slicer, Unit};
 
 /// Log reader for the blocks of all tenants.
 #[derive(Clone)]
@@ -41,11 +41,12 @@ struct TenantBlocks {
 
 impl BlockStore for BlockReader {
     fn through(&self, boundaries: Arc<[(LogId, Seq)]>, own_log: LogId, fresh_since: Instant) -> Arc<dyn LogReader> {
-        let mut sorted = boundaries.to_vec();
-        // The lowest boundary of a log applies.
-        sorted.sort_unstable();
-        sorted.dedup_by_key(|(log, _)| *log);
-        Arc::new(BlocksThrough { reader: self.clone(), boundaries: sorted.into(), own_log, fresh_since })
+        Arc::new(BlocksThrough {
+            reader: self.clone(),
+            boundaries: sorted_boundaries(&boundaries),
+            own_log,
+            fresh_since,
+        })
     }
 
     fn delete_requests(&self, tenant: &TenantId) -> DeleteRequestsFuture {
@@ -54,14 +55,7 @@ impl BlockStore for BlockReader {
         Box::pin(async move {
             let Some(deletes) = deletes else { return Ok(Vec::new()) };
             let deletions = deletes.filter(&tenant).await.map_err(|error| error.to_string())?;
-
-            let active = |deletion: &Deletion| ActiveDelete {
-                id: deletion.id.clone(),
-                first: Timestamp(deletion.start),
-                last: Timestamp(deletion.end),
-                query: Arc::clone(&deletion.query),
-            };
-            Ok(deletions.iter().map(active).collect())
+            Ok(deletions.iter().map(ActiveDelete::from).collect())
         })
     }
 }
@@ -87,7 +81,14 @@ impl BlocksThrough {
         work: impl FnOnce(&TenantBlocks, &Cancel) -> Result<T, LogError> + Send + 'static,
     ) -> LogFuture<T> {
         let source = TenantBlocks { blocks: self.clone(), tenant: tenant.clone(), log_only: scope != ReadScope::All };
-        scan::blocking(Arc::clone(&self.reader.0.read_permits), self.own_log, move |cancel| work(&source, cancel))
+        let permits = Arc::clone(&self.reader.0.read_permits);
+        scan::blocking(permits, tenant.clone(), self.own_log, move |cancel| work(&source, cancel))
+    }
+
+    /// Returns the blocks of all logs for a read in slices.
+    fn sliced_search(&self, tenant: TenantId) -> Search {
+        let source = Arc::new(TenantBlocks { blocks: self.clone(), tenant, log_only: false });
+        Search { source, permits: Arc::clone(&self.reader.0.read_permits), seed: self.reader.0.seed }
     }
 }
 
@@ -168,6 +169,9 @@ impl LogReader for BlocksThrough {
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {
         let (tenant, seed) = (request.view.tenant().clone(), self.reader.0.seed);
+        if Slicer::takes_select(&request) {
+            return self.reader.slicer().select(self.sliced_search(tenant), request);
+        }
         self.search(&tenant, request.scope, move |source, cancel| scan::select(source, &request, seed, cancel))
     }
 
@@ -175,6 +179,9 @@ impl LogReader for BlocksThrough {
         let (tenant, seed) = (request.view.tenant().clone(), self.reader.0.seed);
         let through = request.range.through.min(self.boundary());
         let response = SampledSeries { through, watermark: Timestamp::MIN, ..SampledSeries::default() };
+        if Slicer::takes_samples(&request) {
+            return self.reader.slicer().samples(self.sliced_search(tenant), request, response);
+        }
         self.search(&tenant, request.scope, move |source, cancel| {
             scan::samples(source, &request, response, seed, cancel)
         })

@@ -15,6 +15,7 @@ mod groups;
 mod metrics;
 mod pages;
 mod parts;
+mod slices;
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -26,7 +27,6 @@ use prometheus_client::registry::Registry;
 use tailwater_model::{LogId, LogLimiter, Seq, SeqRange, TenantId};
 use tailwater_wire::log::{BlockScanStats, LogError};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
 pub use self::block::Block;
 pub(crate) use self::block::{BlockPredicate, GroupUse, OpenBlock, Projection};
@@ -38,7 +38,7 @@ pub(crate) use self::parts::ScanCounters;
 use crate::catalog::{BatchRange, BlockMeta, Catalog, Loss, Losses, names};
 use crate::deletes::{Deletes, Deletion};
 use crate::objects::Objects;
-use crate::scan::Unit;
+use crate::scan::{Permits, SliceSettings, Slicer, Unit};
 use crate::{Error, ErrorKind};
 
 /// Minimum time between two log messages about damage.
@@ -67,7 +67,8 @@ struct ReaderInner {
     metrics: ReaderMetrics,
     damage_logged: Mutex<Option<Instant>>,
     /// Limit of concurrent reads through [`BlockStore`](tailwater_wire::log::BlockStore).
-    read_permits: Arc<Semaphore>,
+    read_permits: Arc<Permits>,
+    slicer: Arc<Slicer>,
     /// Random seed for hashes of entries, whose content senders choose.
     seed: u64,
 }
@@ -85,13 +86,15 @@ pub(crate) struct BlockRef {
     pub(crate) lines: u64,
     /// Hash of the path, as key in the cache.
     key: u128,
+    /// Entry in the catalog, if the block was found there.
+    listing: Option<Arc<BlockMeta>>,
 }
 
 impl BlockRef {
     /// Creates the reference of a block by the path of its object.
     pub(crate) fn new(path: impl Into<Arc<str>>, (min, max): (i64, i64), lines: u64) -> Self {
         let path = path.into();
-        Self { key: xxhash_rust::xxh3::xxh3_128(path.as_bytes()), path, min, max, lines }
+        Self { key: xxhash_rust::xxh3::xxh3_128(path.as_bytes()), path, min, max, lines, listing: None }
     }
 }
 
@@ -135,6 +138,14 @@ impl BlockScope {
     }
 }
 
+/// Sorts boundaries by log. The lowest boundary of a log applies.
+fn sorted_boundaries(boundaries: &[(LogId, Seq)]) -> Boundaries {
+    let mut sorted = boundaries.to_vec();
+    sorted.sort_unstable();
+    sorted.dedup_by_key(|(log, _)| *log);
+    sorted.into()
+}
+
 /// Returns the read boundary of a log, or [`Seq::MAX`] without one.
 pub(crate) fn boundary_of(boundaries: &[(LogId, Seq)], log: LogId) -> Seq {
     let found = boundaries.binary_search_by_key(&log, |(log, _)| *log).ok().and_then(|at| boundaries.get(at));
@@ -146,6 +157,18 @@ impl BlockReader {
     /// and fetches run on `runtime`.
     #[must_use]
     pub fn new(catalog: Arc<Catalog>, deletes: Option<Arc<Deletes>>, cache_bytes: usize, runtime: Handle) -> Self {
+        Self::with_slices(catalog, deletes, cache_bytes, runtime, SliceSettings::default())
+    }
+
+    /// Same as [`BlockReader::new`], with settings for slices and the cache of their results.
+    #[must_use]
+    pub fn with_slices(
+        catalog: Arc<Catalog>,
+        deletes: Option<Arc<Deletes>>,
+        cache_bytes: usize,
+        runtime: Handle,
+        slices: SliceSettings,
+    ) -> Self {
         let metrics = ReaderMetrics::default();
         let cache = PartCache::new(cache_bytes, metrics.clone());
         let objects = catalog.objects().clone();
@@ -158,7 +181,8 @@ impl BlockReader {
             runtime,
             metrics,
             damage_logged: Mutex::default(),
-            read_permits: Arc::new(Semaphore::new(cores * MAX_READS_PER_CORE)),
+            read_permits: Permits::new(cores * MAX_READS_PER_CORE),
+            slicer: Slicer::new(slices),
             seed: RandomState::new().hash_one(0),
         }))
     }
@@ -178,6 +202,13 @@ impl BlockReader {
     /// Registers the metrics of the reader.
     pub fn register(&self, registry: &mut Registry) {
         self.0.metrics.register(registry);
+        self.0.slicer.register(registry);
+    }
+
+    /// The slicer of this process.
+    #[must_use]
+    pub fn slicer(&self) -> &Arc<Slicer> {
+        &self.0.slicer
     }
 
     /// Returns the units of a tenant's blocks with timestamps in `[first, last]`. They contain the
@@ -276,7 +307,8 @@ impl BlockReader {
         let blocks = blocks.chain(found.held.into_iter().map(|meta| (meta, true)));
         let blocks = blocks.filter(|(meta, _)| scope.overlaps(meta)).map(|(meta, is_held)| {
             let path = if is_held { names::held_block_path(meta.id) } else { meta.path(tenant) };
-            let block = BlockRef::new(path, (meta.min, meta.max), meta.lines);
+            let listing = Some(Arc::clone(&meta));
+            let block = BlockRef { listing, ..BlockRef::new(path, (meta.min, meta.max), meta.lines) };
             (meta, block)
         });
         Ok((blocks.collect(), lost))

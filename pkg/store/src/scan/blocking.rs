@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
-use tailwater_model::LogId;
+use tailwater_model::{LogId, TenantId};
 use tailwater_wire::log::{LogError, LogFuture};
-use tokio::sync::Semaphore;
 
-use super::Cancel;
+use super::{Cancel, Permits};
 
 /// Cancels the scan when its future is dropped.
 struct CancelOnDrop(Cancel);
@@ -18,16 +17,17 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Runs `work` on a thread for blocking work after a permit is available. `log` is named in errors.
-/// Requires a tokio runtime.
+/// Runs `work` on a thread for blocking work after the tenant has got a permit. `log` is named in
+/// errors. Requires a tokio runtime.
 pub fn blocking<T: Send + 'static>(
-    permits: Arc<Semaphore>,
+    permits: Arc<Permits>,
+    tenant: TenantId,
     log: LogId,
     work: impl FnOnce(&Cancel) -> Result<T, LogError> + Send + 'static,
 ) -> LogFuture<T> {
     let unavailable = move |reason: String| LogError::Unavailable { log, reason };
     Box::pin(async move {
-        let permit = permits.acquire_owned().await.map_err(|e| unavailable(e.to_string()))?;
+        let permit = permits.request(&tenant).await.map_err(|e| unavailable(e.to_string()))?;
         let cancel = Cancel::default();
         let guard = CancelOnDrop(cancel.clone());
         let span = tracing::Span::current();

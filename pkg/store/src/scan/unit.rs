@@ -61,6 +61,11 @@ pub trait SegmentEntries: Send + Sync {
     /// Returns the approximate number of entries.
     fn lines(&self) -> u64;
 
+    /// Returns the batches that the entries come from, if they are known. They identify the entries.
+    fn batches(&self) -> Option<SeqRange> {
+        None
+    }
+
     /// Calls `f` with the entries in log order, about one batch at a time, until it breaks. Can be
     /// repeated.
     ///

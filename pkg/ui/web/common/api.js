@@ -156,7 +156,12 @@ export class Api {
    */
   async json(endpoint, params, onWarning = this.addWarning) {
     const url = this.url(endpoint, params);
-    const headers = { 'X-Loki-Response-Encoding-Flags': 'categorize-labels', ...this.tenantHeader };
+    const headers = {
+      'X-Loki-Response-Encoding-Flags': 'categorize-labels',
+      // For `no-store` the browser would send `no-cache`, which bypasses the server's cache.
+      'Cache-Control': 'max-age=0',
+      ...this.tenantHeader,
+    };
     const body = JSON.parse(
       await (url.search.length > MAX_GET_LENGTH
         ? this.text(this.url(endpoint, { pass: await this.pass() }), {

@@ -1,4 +1,4 @@
-// Generated from proto/ 13f91845f0579c9c by proto/generate.
+// Generated from proto/ 5799618a3d59fc6c by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Resource {
     #[prost(message, repeated, tag = "1")]

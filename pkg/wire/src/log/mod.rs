@@ -17,6 +17,7 @@
 
 mod backfill;
 mod scan_stats;
+mod slice;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -34,7 +35,8 @@ use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, TenantId, Timestam
 use tailwater_visibility::View;
 
 pub use self::backfill::{BackfillSpan, SkippedBackfill};
-pub use self::scan_stats::{BlockScanStats, ScanStats};
+pub use self::scan_stats::{BlockScanStats, ReusedStats, ScanStats};
+pub use self::slice::{Slice, SliceBlock, SliceKey, SliceMember, SliceMembers, SliceScanner};
 
 /// Response of a [`LogReader`] that is on its way.
 pub type LogFuture<T> = Pin<Box<dyn Future<Output = Result<T, LogError>> + Send>>;

@@ -251,7 +251,7 @@ fn scanned() -> ScanStats {
         decompressed_bytes: 14,
         lines: 15,
     };
-    ScanStats { lines: 1, bytes: 2, column_lines: 0, matched: 3, batches: 4, blocks }
+    ScanStats { lines: 1, bytes: 2, column_lines: 0, matched: 3, batches: 4, blocks, ..ScanStats::default() }
 }
 
 fn events() -> Vec<FollowEvent> {

@@ -69,8 +69,23 @@ pub fn samples(
     seed: u64,
     cancel: &Cancel,
 ) -> Result<SampledSeries, LogError> {
-    let seen_capacity = MIN_SEEN_ENTRIES.max(request.max_bytes / SEEN_MEMORY_DIVISOR / SEEN_ENTRY_BYTES);
-    samples_within(source, request, response, seed, cancel, seen_capacity)
+    samples_within(source, request, response, seed, cancel, seen_capacity(request))
+}
+
+/// Same as [`samples`] for a part of the request's time range, both ends inclusive.
+pub(super) fn samples_between(
+    source: &dyn EntrySource,
+    request: &SamplesRequest,
+    times: (i64, i64),
+    seed: u64,
+    cancel: &Cancel,
+) -> Result<SampledSeries, LogError> {
+    let response = SampledSeries { through: request.range.through, ..SampledSeries::default() };
+    Sampler::new(source, request, response, seed, cancel, seen_capacity(request))?.run(times)
+}
+
+fn seen_capacity(request: &SamplesRequest) -> usize {
+    MIN_SEEN_ENTRIES.max(request.max_bytes / SEEN_MEMORY_DIVISOR / SEEN_ENTRY_BYTES)
 }
 
 /// Same as [`samples`], with at most `seen_capacity` hashes at a time.
@@ -87,21 +102,7 @@ pub(super) fn samples_within(
     // Late lines are counted whatever their age.
     let first = if settled < first { first.max(request.from.nanos()) } else { first };
 
-    let mut sampler = Sampler {
-        source,
-        request,
-        seed,
-        cancel,
-        seen_capacity,
-        deletions: source.deletions()?,
-        has_one_worker: false,
-        series: MergedSeries::default(),
-        tally: TallyBuilder::new(request.max_bytes / 2),
-        response,
-    };
-    sampler.scan_all((first, last))?;
-
-    Ok(SampledSeries { series: sampler.series.into_vec(), tally: sampler.tally.finish(), ..sampler.response })
+    Sampler::new(source, request, response, seed, cancel, seen_capacity)?.run((first, last))
 }
 
 /// The units of a time range.
@@ -155,7 +156,34 @@ struct Sampler<'a> {
     response: SampledSeries,
 }
 
-impl Sampler<'_> {
+impl<'a> Sampler<'a> {
+    fn new(
+        source: &'a dyn EntrySource,
+        request: &'a SamplesRequest,
+        response: SampledSeries,
+        seed: u64,
+        cancel: &'a Cancel,
+        seen_capacity: usize,
+    ) -> Result<Self, LogError> {
+        Ok(Self {
+            source,
+            request,
+            seed,
+            cancel,
+            seen_capacity,
+            deletions: source.deletions()?,
+            has_one_worker: false,
+            series: MergedSeries::default(),
+            tally: TallyBuilder::new(request.max_bytes / 2),
+            response,
+        })
+    }
+
+    fn run(mut self, times: (i64, i64)) -> Result<SampledSeries, LogError> {
+        self.scan_all(times)?;
+        Ok(SampledSeries { series: self.series.into_vec(), tally: self.tally.finish(), ..self.response })
+    }
+
     fn scan_all(&mut self, times: (i64, i64)) -> Result<(), LogError> {
         let all = self.collect(times)?;
         let mut pending = vec![Slice { times, partitions: 1 }];

@@ -7,6 +7,7 @@ mod damage;
 mod fixture;
 mod listed;
 mod memory;
+mod sliced;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -1,0 +1,34 @@
+//! The members that take slices of this process's queries.
+
+use std::sync::{Arc, Weak};
+
+use tailwater_cluster::rpc::Peers;
+use tailwater_cluster::{Member, MemberState, Members, Role};
+use tailwater_wire::log::{SliceMember, SliceMembers};
+use tokio::sync::watch;
+
+/// The queriers of the cluster.
+pub(super) struct Queriers {
+    /// Name of this process.
+    pub(super) name: String,
+    pub(super) members: watch::Receiver<Arc<Members>>,
+    pub(super) peers: Weak<Peers>,
+}
+
+impl SliceMembers for Queriers {
+    fn current(&self) -> Vec<SliceMember> {
+        let Some(peers) = self.peers.upgrade() else { return Vec::new() };
+        let members = Arc::clone(&self.members.borrow());
+
+        let queriers = members.members.iter().filter(|member| takes_slices(member)).map(|member| SliceMember {
+            name: member.name.clone(),
+            scanner: (member.name != self.name).then(|| peers.peer(member.grpc).slice_scanner()),
+        });
+        queriers.collect()
+    }
+}
+
+/// Ingesters keep their cores for pushes and tails.
+fn takes_slices(member: &Member) -> bool {
+    member.alive && member.state == MemberState::Active && member.role != Role::Ingester && member.knows_version_2()
+}
