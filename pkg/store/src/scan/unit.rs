@@ -61,7 +61,7 @@ pub trait SegmentEntries: Send + Sync {
     /// Returns the approximate number of entries.
     fn lines(&self) -> u64;
 
-    /// Returns the batches that the entries come from, if they are known. They identify the entries.
+    /// Returns the batches that the entries come from, if they are known.
     fn batches(&self) -> Option<SeqRange> {
         None
     }

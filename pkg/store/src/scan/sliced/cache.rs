@@ -131,8 +131,8 @@ impl Keys {
     }
 }
 
-/// Returns a hash that identifies the entries of a unit, or `None` if nothing does. Senders of lines
-/// choose none of its input.
+/// Returns a hash that identifies the entries of a unit, or `None` if nothing does. Senders of
+/// lines choose none of its input.
 pub(super) fn content_hash(unit: &Unit, log: u128) -> Option<u128> {
     let (first, last) = match unit {
         Unit::Block(block) => return Some(block.content_hash()),
