@@ -22,6 +22,7 @@ mod resume;
 mod roster;
 mod rules;
 mod sizes;
+mod slices;
 mod stores;
 
 use std::time::Duration;
