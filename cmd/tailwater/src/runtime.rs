@@ -2,6 +2,10 @@
 
 use std::io;
 
+/// Scans hold up to eight threads for blocking work per core, and wait for further ones.
+const BLOCKING_THREADS_PER_CORE: usize = 32;
+const MIN_BLOCKING_THREADS: usize = 512;
+
 /// Runs a command to its end, with `workers` threads or one per core. The process must exit then.
 ///
 /// # Errors
@@ -11,6 +15,9 @@ pub(crate) fn run<T>(workers: Option<usize>, command: impl Future<Output = T>) -
     if let Some(count) = workers {
         builder.worker_threads(count);
     }
+
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    builder.max_blocking_threads(MIN_BLOCKING_THREADS.max(cores * BLOCKING_THREADS_PER_CORE));
     let runtime = builder.enable_all().build()?;
 
     let outcome = runtime.block_on(command);

@@ -162,7 +162,11 @@ impl Querier {
         };
         check_matchers(&request, &limits)?;
         let account = self.account(request.views.tenants(), request.owner.clone(), request.expr.to_string(), now);
-        let admission = if request.is_internal { None } else { Some(self.admit(&account).await?) };
+        let admission = match request.resume {
+            _ if request.is_internal => None,
+            ResumeMode::From(_) => Some(self.admit_resumed(&account).await?),
+            ResumeMode::Disabled | ResumeMode::WithTokens => Some(self.admit(&account).await?),
+        };
         let max_duration = if request.is_internal { INTERNAL_TAIL_DURATION } else { self.config.tail_max_duration };
         let feed = self.feed(&request).await?;
         Ok(Session::join(
@@ -369,15 +373,40 @@ impl Querier {
     /// Lists a tail with its tenants, if their limits allow another.
     pub(crate) async fn admit(&self, account: &Arc<TailAccount>) -> Result<Admission, Error> {
         let mut admission = self.admit_locally(account)?;
-        let Some(meter) = self.meter.get() else { return Ok(admission) };
+        admission.places = self.claim_places(account).await?;
+        Ok(admission)
+    }
+
+    /// Like [`Querier::admit`], but waits until the cluster has heard that the tail's earlier
+    /// connection has ended.
+    async fn admit_resumed(&self, account: &Arc<TailAccount>) -> Result<Admission, Error> {
+        const RETRIES: usize = 8;
+        const PAUSE: Duration = Duration::from_millis(500);
+
+        let mut admission = self.admit_locally(account)?;
+        let mut places = self.claim_places(account).await;
+        for _ in 0..RETRIES {
+            if places.is_ok() {
+                break;
+            }
+            tokio::time::sleep(PAUSE).await;
+            places = self.claim_places(account).await;
+        }
+
+        admission.places = places?;
+        Ok(admission)
+    }
+
+    /// Counts a tail against its tenants' limits in the cluster.
+    async fn claim_places(&self, account: &TailAccount) -> Result<Vec<TailPlace>, Error> {
+        let Some(meter) = self.meter.get() else { return Ok(Vec::new()) };
 
         let mut claims = Vec::new();
         for tenant in account.tenants.as_slice() {
             let limit = self.limits.limits(tenant).max_concurrent_tail_requests;
             claims.push(meter.admit_tail(tenant, limit).map_err(move |count| Error::TooManyTails { count, limit }));
         }
-        admission.places = try_join_all(claims).await?;
-        Ok(admission)
+        try_join_all(claims).await
     }
 
     /// Counts what a read of a tenant has scanned.

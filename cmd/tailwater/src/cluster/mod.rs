@@ -282,10 +282,6 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     out.flush()?;
     drop(out);
 
-    if screen.out_is_terminal {
-        usage::print_summary(&mut http, screen.out).await?;
-    }
-
     for advice in response.away_logs.iter().filter_map(|log| log.advice(&response.members)) {
         print_status(&escape::message(&advice));
     }
@@ -293,6 +289,11 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         print_status(&escape::message(&advice));
     }
     warn_of_store(&response);
+
+    // Last, because it waits for members that are away.
+    if screen.out_is_terminal {
+        usage::print_summary(&mut http, screen.out).await?;
+    }
     Ok(())
 }
 

@@ -79,6 +79,8 @@ pub(super) struct Account {
     /// Digest of `streams` as the next hop has them.
     reported_digest: u64,
     pub(super) admitted: StreamSet,
+    /// The home's choice, also while `admitted` is empty. It tells old streams from new ones.
+    chosen: StreamSet,
     decision: Option<Decision>,
     home: Option<Home>,
 }
@@ -115,6 +117,8 @@ impl Account {
             Some(heard) if heard.reading.micros > reading.micros || heard.reading == reading => return,
             Some(heard) => heard.reading,
             None if self.readings.len() >= MAX_READINGS => return,
+            // The past of an older meter was charged at another home.
+            None if reading.micros > micros(REPORT_JITTER) => reading,
             None => QuotaReading::default(),
         };
 
@@ -200,25 +204,30 @@ impl Account {
 
         let choice = Choice { digest: self.streams.digest, limit: limits.max_streams, is_provisional };
         if home.chosen_from.replace(choice) != Some(choice) {
-            self.admitted = self.choose_streams(choice);
+            self.chosen = self.choose_streams(choice);
+
+            // Members need no copy of a set that is far below the limit.
+            let is_far_below = (self.chosen.len() as u64) < choice.limit / 2;
+            self.admitted = if is_far_below { StreamSet::default() } else { self.chosen.clone() };
         }
     }
 
     /// Keeps the admitted streams that are still active, and adds others while there is room.
     fn choose_streams(&self, choice: Choice) -> StreamSet {
+        // A new home has only the set of the previous one.
+        let known = if self.admitted.len() > 0 { &self.admitted } else { &self.chosen };
         let is_active = |stream: &u32| choice.is_provisional || self.streams.contains(*stream);
-        let mut chosen: Vec<_> = self.admitted.iter().filter(is_active).collect();
+        let mut chosen: Vec<_> = known.iter().filter(is_active).collect();
 
         let room = capacity(choice.limit).saturating_sub(chosen.len());
-        chosen.extend(self.streams.iter().filter(|stream| !self.admitted.contains(*stream)).take(room));
-
-        // Members need no copy of a set that is far below the limit.
-        if (chosen.len() as u64) < choice.limit / 2 { StreamSet::default() } else { StreamSet::new(chosen) }
+        chosen.extend(self.streams.iter().filter(|stream| !known.contains(*stream)).take(room));
+        StreamSet::new(chosen)
     }
 
     /// Returns the report for the next hop, or `None` if nobody uses the tenant's limits.
     pub(super) fn report(&mut self, now: Duration, tenant: &str, room: &mut usize) -> Option<QuotaReport> {
         self.home = None;
+        self.chosen = StreamSet::default();
         self.traffic = Traffic::default();
 
         let readings: Vec<_> = self.fresh_readings(now).copied().collect();

@@ -164,7 +164,7 @@ impl World {
 
     fn assert_accepts_the_rate(&self, seconds: u64, case: &str) {
         let percent = self.accepted * 100 / (RATE * seconds);
-        assert!((75..=125).contains(&percent), "{case}: {percent} % of the rate");
+        assert!((80..=120).contains(&percent), "{case}: {percent} % of the rate");
     }
 
     /// Pushes to streams, and returns the number of those that were taken.
@@ -221,8 +221,10 @@ fn rate_holds_however_pushes_are_spread() {
                 let case = format!("{size} members, {spread:?}, {percent} %");
 
                 world.load(10, percent, spread);
-                world.load(40, percent, spread);
-                world.assert_accepts_the_rate(40, &case);
+                // Large pushes swing between a full bucket and a full debt, which takes long.
+                let seconds = if spread == Spread::FewLargePushes { 120 } else { 40 };
+                world.load(seconds, percent, spread);
+                world.assert_accepts_the_rate(seconds, &case);
             }
         }
     }
@@ -345,6 +347,22 @@ fn disjoint_streams_end_at_the_limit() {
     sudden.wait(5);
     assert_eq!(push_all(&mut sudden), 220);
     assert_eq!(sudden.active_streams(), 220);
+}
+
+#[test]
+fn burst_of_new_streams_ends_no_established_one() {
+    let mut world = World::new(20, 6);
+    let established = 9000..9080;
+    assert_eq!(world.push_streams(0, established.clone()), 80);
+    world.wait(5);
+
+    for index in 1..20 {
+        world.push_streams(index as usize, index * 100..index * 100 + 100);
+    }
+    world.wait(5);
+
+    assert_eq!(world.active_streams(), 220);
+    assert_eq!(world.push_streams(0, established), 80);
 }
 
 #[test]

@@ -119,7 +119,9 @@ impl Patience<'_> {
             }
             loop {
                 let latency = Box::pin(probe.latency()).await?;
-                let end = end(latency * PROBES_OF_PATIENCE);
+                // A committer waits for its turn even while the store is quick.
+                let least = if catalog.is_crowded(tenant) { MIN_PATIENCE } else { Duration::ZERO };
+                let end = end((latency * PROBES_OF_PATIENCE).max(least));
                 if Instant::now() >= end {
                     return Ok(latency);
                 }

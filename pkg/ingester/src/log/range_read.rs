@@ -407,7 +407,11 @@ impl SegmentEntries for SegmentRange {
     }
 
     fn lines(&self) -> u64 {
-        self.segment.bytes() / LINE_BYTES
+        let span = |first: i64, last: i64| u128::from(last.abs_diff(first)) + 1;
+        let all = self.segment.bytes() / LINE_BYTES;
+        let within = u128::from(all) * span(self.times.0, self.times.1);
+
+        u64::try_from(within.div_ceil(span(self.segment.min(), self.segment.max()))).unwrap_or(all)
     }
 
     fn batches(&self) -> Option<SeqRange> {

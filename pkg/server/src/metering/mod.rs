@@ -52,7 +52,9 @@ impl Metering {
         registry: &mut Registry,
     ) -> Arc<Self> {
         let scope = if config.is_clustered() {
-            LimitScope::open(config.cluster.global_limits, storage.objects().cloned(), storage.data_folder()).await
+            // A folder is one member's own, so its being empty says nothing about the cluster.
+            let shared = if config.is_storage_local() { None } else { storage.objects().cloned() };
+            LimitScope::open(config.cluster.global_limits, shared, storage.data_folder()).await
         } else {
             LimitScope::fixed(false)
         };
@@ -148,6 +150,11 @@ impl ReadMeter for Metering {
 impl QuotaHost for Metering {
     fn limits(&self, tenant: &TenantId) -> Option<QuotaLimits> {
         self.global_quotas()?;
+        // Until the recovery ends, the streams include replayed ones that have long been idle.
+        if self.ingester.upgrade().is_some_and(|ingester| ingester.recovering().is_some()) {
+            return None;
+        }
+
         let limits = self.limits.limits(tenant);
 
         #[expect(clippy::cast_sign_loss, reason = "a rate is not negative, and the cast saturates")]

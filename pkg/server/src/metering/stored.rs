@@ -17,9 +17,9 @@ use tokio::time::timeout;
 /// Time between two checks whether a measurement is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The pause between two measurements is one second per day of a tenant, within these bounds. That
+/// The pause between two measurements is one second per tenant or day, within these bounds. That
 /// keeps the cost in requests to the store low.
-const MIN_PAUSE: Duration = Duration::from_secs(30);
+const MIN_PAUSE: Duration = Duration::from_secs(300);
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Time for which a request waits for a new measurement.
@@ -84,7 +84,7 @@ fn is_home(quotas: Option<&Quotas>, tenant: &TenantId) -> bool {
 
 impl Measurement {
     fn is_outdated(&self, quotas: Option<&Quotas>) -> bool {
-        let pause = Duration::from_secs(self.days).clamp(MIN_PAUSE, MAX_PAUSE);
+        let pause = Duration::from_secs(self.days.max(self.tenants.len() as u64)).clamp(MIN_PAUSE, MAX_PAUSE);
         let has_new_tenants = || self.tenants.iter().any(|(tenant, bytes)| bytes.is_none() && is_home(quotas, tenant));
 
         self.started.is_none_or(|started| started.elapsed() >= pause) || (self.error.is_none() && has_new_tenants())

@@ -84,8 +84,16 @@ impl Change {
                 let is_there = manifest.covered.get(&advance.log) == Some(&advance.to) && advance.to > advance.expected;
                 removed && is_there && (added || tried)
             }
-            None => !self.add.is_empty() && added && removed,
+            None if self.add.is_empty() => tried && !self.remove.is_empty() && self.has_removed_from(manifest),
+            None => added && removed,
         }
+    }
+
+    /// Returns true if all blocks to be removed were removed at the time of this change.
+    fn has_removed_from(&self, manifest: &Manifest) -> bool {
+        let own = manifest.removed.iter().filter(|block| block.at == self.removed_at);
+        let own: HashSet<_> = own.map(|block| block.id).collect();
+        self.remove.iter().all(|id| own.contains(id))
     }
 
     /// Returns the blocks of this change that a manifest lists.

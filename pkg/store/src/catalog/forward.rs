@@ -8,6 +8,7 @@
 //!   direct writers are safe.
 //! * Only changes that cannot take effect twice are forwarded. After a failure they are sent to the
 //!   next member, and at last written here.
+//! * A committer may have been given another store. A flush counts only once this store shows it.
 //! * After a forwarded change, this process uses no manifest that it has read before.
 
 use std::collections::{BTreeSet, HashMap};
@@ -69,6 +70,8 @@ pub(super) struct Sharing {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Request {
+    /// URL of the sender's store.
+    store: String,
     #[serde(with = "text")]
     tenant: TenantId,
     day: Day,
@@ -101,7 +104,11 @@ impl Catalog {
     /// As [`Self::commit`], or the request is invalid.
     pub async fn answer(&self, request: &[u8]) -> Result<Bytes, Error> {
         let invalid = |error: serde_json::Error| Error::corrupt("a forwarded change", error.to_string());
-        let Request { tenant, day, change, tried } = serde_json::from_slice(request).map_err(invalid)?;
+        let Request { store, tenant, day, change, tried } = serde_json::from_slice(request).map_err(invalid)?;
+        if store != self.objects.url() {
+            let reason = format!("a forwarded change is for the store {store}");
+            return Err(Error::Unavailable { what: self.objects.url(), reason });
+        }
         self.check_days_of_blocks(&tenant, day, &change)?;
 
         self.note_crowded(&tenant);
@@ -166,17 +173,25 @@ impl Catalog {
         // Queries of this process must find the day as soon as the change is made.
         self.list_days(tenant, &BTreeSet::from([day])).await?;
         for rank in 0..MAX_COMMITTERS {
-            let request = to_json(&Request { tenant: tenant.clone(), day, change: change.clone(), tried });
+            let store = self.objects.url();
+            let request = to_json(&Request { store, tenant: tenant.clone(), day, change: change.clone(), tried });
             let Some(answer) = committers.send(&path, rank, request) else { break };
             let answer = timeout(FORWARD_TIMEOUT, answer).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
 
             match answer.and_then(|json| serde_json::from_slice::<Committed>(&json).map_err(|error| error.to_string()))
             {
                 Ok(committed) => {
-                    self.metrics.forwarded.inc();
-                    let _guard = slot.lock.lock().await;
+                    let guard = slot.lock.lock().await;
                     slot.invalidate();
-                    return Ok(committed);
+                    drop(guard);
+
+                    if self.confirms(tenant, day, change, committed).await? {
+                        self.metrics.forwarded.inc();
+                        return Ok(committed);
+                    }
+                    self.metrics.forward_failures.inc();
+                    tried |= committed == Committed::Done;
+                    break;
                 }
                 Err(reason) => {
                     self.metrics.forward_failures.inc();
@@ -186,6 +201,18 @@ impl Catalog {
             }
         }
         self.commit_here(tenant, day, change, tried).await
+    }
+
+    /// Returns false if this store's `covered` contradicts a committer's answer.
+    async fn confirms(&self, tenant: &TenantId, day: Day, change: &Change, answer: Committed) -> Result<bool, Error> {
+        let Some(advance) = change.covered else { return Ok(true) };
+
+        let covered = self.covered(tenant, day, advance.log).await?;
+        Ok(match answer {
+            Committed::Done => covered >= advance.to,
+            Committed::Stale(actual) => covered == actual,
+            Committed::Gone(_) => true,
+        })
     }
 
     /// Resolves once a tenant is crowded. It is so if the store throttles the writes to `path`.

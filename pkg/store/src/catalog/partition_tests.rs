@@ -214,7 +214,7 @@ impl Model {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_see_each_line_once_across_both_switches() {
+async fn readers_see_each_line_once_across_the_switch() {
     let seeds = if std::env::var_os("TAILWATER_TEST_LONG").is_some() { 300 } else { 4 };
     for seed in 0..seeds {
         let model = Model::new(seed);
@@ -252,6 +252,34 @@ async fn fill(catalog: &Catalog, batches: std::ops::Range<u64>) {
 
 fn memory() -> Objects {
     Objects::open("memory:", &Options::default()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn committer_with_another_store_confirms_no_flush() {
+    #[derive(Debug)]
+    struct Stray(Arc<Catalog>);
+
+    impl Committers for Stray {
+        fn send(&self, _: &str, _: usize, request: Bytes) -> Option<BoxFuture<'static, Result<Bytes, String>>> {
+            let catalog = Arc::clone(&self.0);
+            Some(Box::pin(async move { catalog.answer(&request).await.map_err(|error| error.to_string()) }))
+        }
+
+        fn know_partitions(&self) -> bool {
+            true
+        }
+    }
+
+    // Both stores have the same URL.
+    let shared = Refresh::Shared { max_age: Duration::ZERO };
+    let catalog = Catalog::new(memory(), shared);
+    catalog.set_committers(Arc::new(Stray(Arc::new(Catalog::new(memory(), shared)))));
+    catalog.note_crowded(&tenant());
+
+    fill(&catalog, 0..3).await;
+
+    let manifest = catalog.manifest_now(&tenant(), DAY).await.unwrap();
+    assert_eq!(batches(&manifest.blocks, 0), [1, 2, 3]);
 }
 
 async fn stored_version(objects: &Objects) -> u64 {

@@ -212,6 +212,8 @@ pub(super) struct CompactionWorker {
     jobs: Jobs,
     /// Locked while a pass of conversions runs.
     conversion: tokio::sync::Mutex<()>,
+    /// Locked while a day with partitions is searched for orphans, which holds all its names.
+    large_search: tokio::sync::Mutex<()>,
     // Work in one of these pools may wait for a later one, but not for an earlier one or its own.
     tenants: Pool,
     deletions: Pool,
@@ -322,6 +324,7 @@ impl Compactor {
             stop: Arc::new(AtomicBool::new(false)),
             cache: Mutex::default(),
             summaries: Mutex::default(),
+            large_search: tokio::sync::Mutex::default(),
             last_round: Mutex::default(),
             jobs: Jobs::default(),
             conversion: tokio::sync::Mutex::default(),

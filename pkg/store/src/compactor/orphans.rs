@@ -81,7 +81,11 @@ impl CompactionWorker {
     }
 
     async fn delete_orphans_of_day(&self, tenant: &TenantId, day: Day, now: Timestamp) -> Result<(), Error> {
+        let is_large = self.with_summary(tenant, day, |known| known.in_partitions > 0) == Some(true);
+        let turn = if is_large { Some(self.large_search.lock().await) } else { None };
         let orphans = self.requests.run(|| self.find_orphans(tenant, day, now)).await?;
+        drop(turn);
+
         self.delete_objects(orphans, |path, bytes| {
             if BlockName::parse(path).is_some() {
                 self.metrics.orphans.inc();

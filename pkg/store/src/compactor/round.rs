@@ -120,7 +120,9 @@ impl CompactionWorker {
         if self.should_stop() {
             return Ok((false, work));
         }
-        let shrinking = if self.leads() { self.enforce_size_limit() } else { Work::new() };
+        // The sizes of a round that began without the lead may be outdated.
+        let has_led = self.last_round.lock().was_leader;
+        let shrinking = if has_led && self.leads() { self.enforce_size_limit() } else { Work::new() };
         if !shrinking.is_empty() {
             work.extend(shrinking);
             more |= self.settle(&mut work).await;

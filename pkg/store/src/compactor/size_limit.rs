@@ -88,9 +88,9 @@ impl CompactionWorker {
         let mut blocks: Vec<_> =
             root.manifest.blocks.iter().filter(|block| ids.contains_key(&block.id)).cloned().collect();
 
-        let is_chosen = |partition: &Partition| ids.contains_key(&partition.key);
+        let is_chosen = |partition: &Partition| ids.contains_key(&partition.id);
         if root.partitions.iter().any(is_chosen) {
-            let mut over: u64 = root.partitions.iter().filter_map(|partition| ids.get(&partition.key)).sum();
+            let mut over: u64 = root.partitions.iter().filter_map(|partition| ids.get(&partition.id)).sum();
             let parts = self.read_parts(tenant, day, root, &is_chosen).await?;
             let mut oldest: Vec<_> = parts.blocks().collect();
             oldest.sort_by_key(|block| block.max);

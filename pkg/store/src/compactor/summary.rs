@@ -222,7 +222,7 @@ impl CompactionWorker {
         let manifest = &root.manifest;
         let listed = manifest.blocks.iter().map(|block| BlockSize { max: block.max, id: block.id, bytes: block.bytes });
         // One block with a late end must not keep a whole partition.
-        let size = |partition: &Partition| BlockSize { max: partition.last, id: partition.key, bytes: partition.bytes };
+        let size = |partition: &Partition| BlockSize { max: partition.last, id: partition.id, bytes: partition.bytes };
         let listed = listed.chain(root.partitions.iter().filter(|partition| partition.blocks > 0).map(size));
         let in_partitions = root.partitions.iter().fold(0, |sum, partition| partition.weight.saturating_add(sum));
         let ids = IdSet::of(root);

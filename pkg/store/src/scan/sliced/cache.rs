@@ -85,15 +85,25 @@ impl ResultCache {
         if cells.is_empty() || !part.warnings.is_empty() {
             return;
         }
-        if part.memory() > self.capacity / MAX_SHARE_DIVISOR {
-            self.metrics.oversized.inc();
-            return;
-        }
 
+        // Each cell has the labels of its series, so all of them may be far larger than the result.
+        let mut entries = Vec::with_capacity(cells.len());
+        let mut bytes = 0;
         for (number, cell) in cells.iter().enumerate() {
             let until = cells.get(number + 1).map(|next| next.times.0);
             let part = read.extract(part, cell.times.0, until);
-            self.entries.insert(cell.key, Entry { bytes: part.memory(), part: Arc::new(part) });
+            let entry = Entry { bytes: part.memory(), part: Arc::new(part) };
+
+            bytes += entry.bytes;
+            if bytes > self.capacity / MAX_SHARE_DIVISOR {
+                self.metrics.oversized.inc();
+                return;
+            }
+            entries.push(entry);
+        }
+
+        for (cell, entry) in cells.iter().zip(entries) {
+            self.entries.insert(cell.key, entry);
         }
         self.metrics.cached_bytes.set(i64::try_from(self.entries.weight()).unwrap_or(i64::MAX));
     }

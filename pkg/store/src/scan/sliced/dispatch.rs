@@ -8,6 +8,8 @@
 //! * Only this process fails a query or adds a warning. It repeats a scan that ended with one
 //!   elsewhere, because the cause may be that member's.
 //! * A member that fails or is overtaken gets no further scan of the query.
+//! * Scans that run together share the memory of the query. One that needs more starts again, with
+//!   fewer beside it.
 //! * Scans are futures of the query. Dropping it cancels them all.
 
 use std::collections::BTreeSet;
@@ -17,7 +19,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
-use tailwater_wire::log::{LogError, LogFuture, SelectRequest, SliceMember};
+use tailwater_wire::log::{LogError, LogFuture, SliceMember};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Instant, timeout};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -41,6 +43,15 @@ const OVERDUE_FACTOR: u32 = 3;
 
 /// Minimum number of scans of a query on one member. One runs while another waits for the store.
 const MIN_SCANS_PER_MEMBER: usize = 2;
+
+/// The same for lines. Searches for rare ones mostly wait for blocks to open.
+const MIN_SEARCHES_PER_MEMBER: usize = 8;
+
+/// Maximum number of scans of a query on all members.
+const MAX_SCANS: usize = 256;
+
+/// Factor by which the memory of each scan grows when one has needed more.
+const ALLOWANCE_GROWTH: usize = 4;
 
 /// Number of cores that one scan keeps busy.
 const CORES_PER_SCAN: usize = 4;
@@ -76,6 +87,8 @@ struct Task {
 struct Attempt {
     worker: usize,
     started: Instant,
+    /// Its limit of memory, in bytes.
+    max_bytes: usize,
     abort: AbortHandle,
 }
 
@@ -99,7 +112,10 @@ pub(super) struct Dispatcher {
     added: usize,
     started: Instant,
     longest_scan: Duration,
-    largest_result: usize,
+    /// Maximum number of scans on one member.
+    per_member: usize,
+    /// Memory of each scan that starts now, in bytes.
+    allowance: usize,
 }
 
 impl Dispatcher {
@@ -132,6 +148,11 @@ impl Dispatcher {
             tasks.push(Task { step, attempts: Vec::new(), is_pinned, limit: None, result: None });
         }
 
+        let least = if query.read.direction().is_some() { MIN_SEARCHES_PER_MEMBER } else { MIN_SCANS_PER_MEMBER };
+        let per_member = (*CORES / CORES_PER_SCAN).max(least);
+        let scans = (workers.len() * per_member).min(tasks.len()).clamp(1, MAX_SCANS);
+        let allowance = (query.read.max_bytes() / scans).max(1);
+
         Self {
             query,
             sum,
@@ -142,7 +163,8 @@ impl Dispatcher {
             added: 0,
             started: Instant::now(),
             longest_scan: Duration::ZERO,
-            largest_result: 0,
+            per_member,
+            allowance,
         }
     }
 
@@ -226,22 +248,22 @@ impl Dispatcher {
 
     /// Returns the number of results that fit into the memory of the query.
     fn max_results(&self) -> usize {
-        (self.query.read.max_bytes() / self.largest_result.max(1)).max(1)
+        (self.query.read.max_bytes() / self.allowance).max(1)
     }
 
     fn start_scans(&mut self) {
         let horizon = self.horizon();
         let is_spread = self.started.elapsed() >= HEAD_START;
         let workers = if is_spread { self.workers.len() } else { 1 };
-        let per_member = (*CORES / CORES_PER_SCAN).max(MIN_SCANS_PER_MEMBER);
 
-        while self.workers[LOCAL].running < per_member
+        while self.workers[LOCAL].running < self.per_member
+            && self.running.len() < self.max_results()
             && let Some(task) = pop_before(&mut self.pinned, horizon)
         {
             self.start(task, LOCAL);
         }
 
-        for slots in 1..=per_member {
+        for slots in 1..=self.per_member {
             for worker in 0..workers {
                 if self.workers[worker].is_used
                     && self.workers[worker].running < slots
@@ -288,26 +310,24 @@ impl Dispatcher {
 
     fn start(&mut self, task: usize, worker: usize) {
         let Step::Scan(job) = &self.tasks[task].step else { return };
+        let read = self.query.read.within(self.allowance, self.tasks[task].limit);
+        let max_bytes = read.max_bytes();
         let scan = match &self.workers[worker].member.scanner {
             Some(scanner) => {
                 self.query.slicer.metrics.sent.inc();
-                self.query.read.send(&**scanner, self.query.slice(job))
+                read.send(&**scanner, self.query.slice(job))
             }
-            None => self.scan_here(task, Arc::clone(job)),
+            None => self.scan_here(task, read, Arc::clone(job)),
         };
 
         let (scan, abort) = abortable(scan);
         self.running.push(Box::pin(async move { Outcome { task, worker, result: scan.await.ok() } }));
-        self.tasks[task].attempts.push(Attempt { worker, started: Instant::now(), abort });
+        self.tasks[task].attempts.push(Attempt { worker, started: Instant::now(), max_bytes, abort });
         self.workers[worker].running += 1;
     }
 
-    fn scan_here(&self, task: usize, job: Arc<Job>) -> LogFuture<Part> {
+    fn scan_here(&self, task: usize, read: Read, job: Arc<Job>) -> LogFuture<Part> {
         let query = Arc::clone(&self.query);
-        let read = match (&query.read, self.tasks[task].limit) {
-            (Read::Lines(request), Some(limit)) => Read::Lines(SelectRequest { limit, ..request.clone() }),
-            (read, _) => read.clone(),
-        };
         query.slicer.metrics.local.inc();
 
         // The first slice of lines usually fills a screen, and waits for no slices of others.
@@ -326,6 +346,13 @@ impl Dispatcher {
         let Some(position) = task.attempts.iter().position(|attempt| attempt.worker == worker) else { return Ok(()) };
         let attempt = task.attempts.remove(position);
 
+        let all_memory = self.query.read.max_bytes();
+        if matches!(result, Err(LogError::TooLarge { .. })) && attempt.max_bytes < all_memory {
+            let needed = attempt.max_bytes.saturating_mul(ALLOWANCE_GROWTH);
+            self.allowance = self.allowance.max(needed.min(all_memory));
+            self.requeue(number, worker);
+            return Ok(());
+        }
         if worker != LOCAL && !result.as_ref().is_ok_and(|part| part.warnings.is_empty()) {
             self.retry(number, worker, result.err());
             return Ok(());
@@ -339,7 +366,6 @@ impl Dispatcher {
         self.longest_scan = self.longest_scan.max(attempt.started.elapsed());
 
         let bytes = result.as_ref().map_or(0, Part::memory);
-        self.largest_result = self.largest_result.max(bytes);
         run_merge(bytes, || {
             if let (Step::Scan(job), Ok(part), None) = (&task.step, &result, task.limit) {
                 self.query.fill(job, part);
@@ -355,15 +381,19 @@ impl Dispatcher {
 
     /// Repeats a task that another member has answered with an error, or else with a warning.
     fn retry(&mut self, number: usize, worker: usize, error: Option<LogError>) {
-        let task = &mut self.tasks[number];
         match error {
             Some(LogError::Unavailable { reason, .. }) => {
                 tracing::debug!(member = self.workers[worker].member.name, reason, "a slice is scanned elsewhere");
                 self.workers[worker].is_used = false;
             }
-            _ => task.is_pinned = true,
+            _ => self.tasks[number].is_pinned = true,
         }
+        self.requeue(number, worker);
+    }
 
+    /// Makes a task wait for a member again, unless another scan of it still runs.
+    fn requeue(&mut self, number: usize, worker: usize) {
+        let task = &self.tasks[number];
         if task.attempts.is_empty() {
             self.query.slicer.metrics.retried.inc();
             let queue = if task.is_pinned { &mut self.pinned } else { &mut self.workers[worker].queue };

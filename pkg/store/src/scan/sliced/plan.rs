@@ -55,6 +55,26 @@ impl EntrySource for Snapshot {
     }
 }
 
+/// A source whose units are collected again, with the delete requests from the start of the query.
+struct Recollected<'a> {
+    source: &'a dyn EntrySource,
+    deletions: &'a Arc<[Deletion]>,
+}
+
+impl EntrySource for Recollected<'_> {
+    fn log(&self) -> LogId {
+        self.source.log()
+    }
+
+    fn collect(&self, range: SeqRange, times: Times) -> Result<Vec<Unit>, LogError> {
+        self.source.collect(range, times)
+    }
+
+    fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
+        Ok(Arc::clone(self.deletions))
+    }
+}
+
 /// One scan of a plan.
 pub(super) struct Job {
     pub(super) times: Times,
@@ -172,7 +192,8 @@ impl Query {
         // Statistics cannot be divided like series.
         let grid = if self.read.repeats_stats() { None } else { self.read.stepped_grid() };
         let has_enough_cells = grid.is_some_and(|grid| grid.steps().count >= MIN_STEPS_FOR_CELLS);
-        let for_cache = if uses_cache && !has_enough_cells { CELLS_PER_QUERY } else { 1 };
+        // A query that bypasses the cache is cut like any other, so that it takes as long.
+        let for_cache = if self.slicer.cache.is_enabled() && !has_enough_cells { CELLS_PER_QUERY } else { 1 };
         let for_members = if members > 1 { members * SLICES_PER_MEMBER } else { 1 };
 
         // Powers of two stay the same while the number of lines drifts.
@@ -263,7 +284,7 @@ impl Query {
 
         // A segment decodes every batch of the range that it was collected for.
         if units.iter().any(|unit| matches!(unit, Unit::Segment(_))) {
-            return read.scan(&**source, times, *seed, cancel);
+            return read.scan(&Recollected { source: &**source, deletions: &self.deletions }, times, *seed, cancel);
         }
         read.scan(&Snapshot { log: source.log(), units, deletions: Arc::clone(&self.deletions) }, times, *seed, cancel)
     }

@@ -86,6 +86,19 @@ impl Read {
         }
     }
 
+    /// Returns the read with less memory, and with another limit of lines if one is given. A tally
+    /// keeps its memory, which decides what it forgets.
+    pub(super) fn within(&self, max_bytes: usize, limit: Option<usize>) -> Self {
+        let max_bytes = max_bytes.min(self.max_bytes());
+        match self {
+            Self::Lines(request) => {
+                Self::Lines(SelectRequest { max_bytes, limit: limit.unwrap_or(request.limit), ..request.clone() })
+            }
+            Self::Samples(request) if request.query.tally().is_some() => self.clone(),
+            Self::Samples(request) => Self::Samples(SamplesRequest { max_bytes, ..request.clone() }),
+        }
+    }
+
     /// Returns the last batch of the own log that is read.
     pub(super) fn through(&self) -> Seq {
         match self {
@@ -132,7 +145,8 @@ impl Read {
             Self::Samples(request) => request.query.canonical(),
         };
         let templates = text.split_once("{{").map_or("", |(_, rest)| rest);
-        !templates.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| word == "now")
+        // The text is quoted, so the letter of an escape may precede the word.
+        !templates.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| word.ends_with("now"))
     }
 
     /// Returns all of the request that a result depends on, apart from times and positions.
