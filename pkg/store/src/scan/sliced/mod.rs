@@ -141,7 +141,7 @@ impl Slicer {
     ) -> LogFuture<SampledSeries> {
         request.range.through = response.through;
         let part = self.run(search, Read::Samples(request));
-        Box::pin(async move { Ok(part.await?.into_samples(response)) })
+        Box::pin(async move { Ok(part.await?.into_samples(&response)) })
     }
 
     fn run(self: &Arc<Self>, search: Search, read: Read) -> LogFuture<Part> {
@@ -182,7 +182,7 @@ impl Slicer {
         seed: u64,
     ) -> LogFuture<SampledSeries> {
         let part = self.serve(Read::Samples(request), slice, units, seed);
-        Box::pin(async move { Ok(part.await?.into_samples(SampledSeries::default())) })
+        Box::pin(async move { Ok(part.await?.into_samples(&SampledSeries::default())) })
     }
 
     fn serve(self: &Arc<Self>, read: Read, slice: &Slice, units: Vec<Unit>, seed: u64) -> LogFuture<Part> {

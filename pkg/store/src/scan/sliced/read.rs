@@ -49,9 +49,9 @@ impl Part {
         SelectedLines { lines: self.lines, warnings: self.warnings, scanned: self.scanned }
     }
 
-    pub(super) fn into_samples(self, response: SampledSeries) -> SampledSeries {
+    pub(super) fn into_samples(self, response: &SampledSeries) -> SampledSeries {
         let Self { series, tally, warnings, scanned, .. } = self;
-        SampledSeries { series, tally, warnings, scanned, ..response }
+        SampledSeries { series, tally, warnings, scanned, ..*response }
     }
 
     /// Returns the memory in bytes.
