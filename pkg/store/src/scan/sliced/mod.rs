@@ -126,13 +126,13 @@ impl Slicer {
         cache_use().is_some() && request.scope == ReadScope::All && is_whole && is_regular
     }
 
-    /// Same as [`super::select`], in slices.
+    /// Same as [`super::select()`], in slices.
     pub fn select(self: &Arc<Self>, search: Search, request: SelectRequest) -> LogFuture<SelectedLines> {
         let part = self.run(search, Read::Lines(request));
         Box::pin(async move { Ok(part.await?.into_lines()) })
     }
 
-    /// Same as [`super::samples`], in slices.
+    /// Same as [`super::samples()`], in slices.
     pub fn samples(
         self: &Arc<Self>,
         search: Search,
