@@ -300,6 +300,17 @@ fn limit_and_memory_apply_to_all_slices() {
 }
 
 #[test]
+fn slice_that_exceeds_its_share_of_memory_gets_more() {
+    let node = blocks(&reader(&catalog(&steady(), 1), 100), 12);
+    let roomy = SelectRequest { limit: 60, ..select_request(r#"{app=~".+"}"#) };
+    let expected = sliced(CacheUse::Bypass, || node.select(roomy.clone())).unwrap();
+
+    let tight = SelectRequest { max_bytes: 4 * tailwater_wire::log::memory_of_lines(&expected.lines), ..roomy };
+    let found = sliced(CacheUse::Bypass, || node.select(tight)).unwrap();
+    assert_eq!(answered(&found), answered(&expected));
+}
+
+#[test]
 fn result_with_a_warning_is_not_cached() {
     let catalog = catalog(&steady(), 1);
     let path = RUNTIME.block_on(catalog.blocks_since(&tenant(), 0, 0, None)).unwrap().blocks[0].path(&tenant());
