@@ -8,6 +8,7 @@ mod quota;
 mod replicate;
 mod roster;
 pub mod rpc;
+pub mod subsets;
 #[cfg(test)]
 mod testing;
 

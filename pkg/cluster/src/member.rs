@@ -86,6 +86,9 @@ pub struct Member {
     /// `None` if the node does not replicate, or is of release 0.2.0 or earlier.
     #[serde(skip)]
     pub replicas: Option<ReplicaCount>,
+    /// The [floor](crate::subsets) of the node's own log. `None` if it knows no subsets.
+    #[serde(skip)]
+    pub floor: Option<u64>,
     /// True if the node runs rules.
     pub has_ruler: bool,
     /// True if gossip has heard of the node lately. This is a hint: a silent node may be up, and

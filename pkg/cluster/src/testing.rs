@@ -25,6 +25,7 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
         flushed: None,
         tokens: None,
         replicas: None,
+        floor: None,
         has_ruler: false,
         alive: true,
     }

@@ -130,6 +130,10 @@ pub struct ClusterConfig {
     pub global_limits: Option<bool>,
     /// True if Loki's `ingestion_rate_strategy` is `local`.
     pub has_local_rate: bool,
+    /// Number of ingesters of a small tenant. 0 lets every ingester take every tenant.
+    pub subset_size: usize,
+    /// Mebibytes per second and ingester above which a tenant gets twice as many ingesters.
+    pub subset_rate_mb: f64,
     /// URL at which others reach the HTTP server. Empty means automatic.
     pub http_advertise_url: String,
     /// `host:port` at which others reach the gRPC server. Empty means automatic.
@@ -212,6 +216,8 @@ impl Default for ClusterConfig {
             secret_file: PathBuf::new(),
             gossip_interval: Duration::from_secs(1),
             global_limits: None,
+            subset_size: 3,
+            subset_rate_mb: 2.0,
             has_local_rate: false,
             http_advertise_url: String::new(),
             grpc_advertise_addr: String::new(),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tailwater_model::{Limits, TenantId, Timestamp};
 use tailwater_store::compactor::Retention;
+use tailwater_wire::peer::Draw;
 use tailwater_wire::push::{self, EntrySpan, Push, PushMode};
 
 use crate::error::{PushError, PushErrorKind};
@@ -28,22 +29,24 @@ pub(crate) struct BatchRules<'a> {
     pub(crate) is_backfill: bool,
     /// Lines beyond it are refused.
     pub(crate) retention: Option<&'a Retention>,
+    /// Set if the push is a part of a larger one.
+    pub(crate) draw: Option<Draw>,
 }
 
 /// The entries of a push's streams, in the order of the streams.
 type Selection = Vec<Vec<EntrySpan>>;
 
 /// Stores a push as its mode says.
-pub(crate) fn push(ingester: &Ingester, id: &TenantId, push: Push, body: Option<&[u8]>, mode: PushMode) -> PushAck {
+pub(crate) fn push(ingester: &Ingester, id: &TenantId, push: Push, body: Option<&[u8]>, mode: PushMode, draw: Option<Draw>) -> PushAck {
     if mode == PushMode::Live {
-        return push_batch(ingester, id, push, body, BatchRules::default());
+        return push_batch(ingester, id, push, body, BatchRules { draw, ..BatchRules::default() });
     }
 
     let limits = ingester.limits.limits(id);
     let refuses_expired = ingester.refuses_expired.load(Ordering::Relaxed);
     // The compactor deletes nothing by rules that it cannot read.
     let retention = if refuses_expired { Retention::new(&limits).ok() } else { None };
-    let live = BatchRules { is_backfill: false, retention: retention.as_ref() };
+    let live = BatchRules { is_backfill: false, retention: retention.as_ref(), draw };
     let backfill = BatchRules { is_backfill: true, ..live };
     if mode != PushMode::Auto {
         return push_batch(ingester, id, push, body, if mode == PushMode::Backfill { backfill } else { live });

@@ -21,6 +21,7 @@ use tailwater_wire::log::{
     ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest,
     StateRequest, Stats, StreamVolume, VolumeRequest,
 };
+use tailwater_wire::peer::Draw;
 use tailwater_wire::push::{Push, PushMode};
 use tokio::sync::watch;
 
@@ -262,6 +263,13 @@ impl Ingester {
         }
     }
 
+    /// Returns the tenants with lines that are not in blocks, or in held ones. Must be called after
+    /// the recovery.
+    #[must_use]
+    pub fn unflushed_tenants(&self) -> Vec<TenantId> {
+        self.tenants.unflushed(&self.log)
+    }
+
     /// Returns a receiver that sees a change after every 4 MiB of pushed lines.
     #[must_use]
     pub fn push_steps(&self) -> watch::Receiver<()> {
@@ -305,6 +313,11 @@ impl Ingester {
 
     /// Like [`Ingester::push`], with any treatment of old lines.
     pub fn push_as(&self, mode: PushMode, tenant: &TenantId, push: Push, original_body: Option<&[u8]>) -> PushAck {
+        self.push_part(mode, None, tenant, push, original_body)
+    }
+
+    /// Like [`Ingester::push_as`]. With a draw, other ingesters get the other streams of the push.
+    pub fn push_part(&self, mode: PushMode, draw: Option<Draw>, tenant: &TenantId, push: Push, original_body: Option<&[u8]>) -> PushAck {
         let unavailable = |text| PushAck::ready(Err(PushError::new(PushErrorKind::Unavailable, text)));
         if self.closed.load(Ordering::Acquire) {
             return unavailable("Ingester is shutting down");
@@ -321,7 +334,7 @@ impl Ingester {
         if let Some(text) = self.flusher.get().and_then(|flusher| flusher.refusal(tenant)) {
             return PushAck::ready(Err(PushError::new(PushErrorKind::RateLimited, text)));
         }
-        let answer = backfill::push(self, tenant, push, original_body, mode);
+        let answer = backfill::push(self, tenant, push, original_body, mode, draw);
         self.sweep_if_due();
         answer
     }

@@ -4,14 +4,15 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use tailwater_model::TenantId;
+use tailwater_wire::peer::Draw;
 
 use crate::ingester::Ingester;
 
 /// Counts what tenants push. Pushes call it, so no method may wait for anything. The ingester
 /// applies each whole limit itself, and asks only about what is within it.
 pub trait PushMeter: Debug + Send + Sync + 'static {
-    /// Returns true if the rate of the cluster has room for a push.
-    fn admits_bytes(&self, tenant: &TenantId, bytes: u64) -> bool;
+    /// Returns true if the rate of the cluster has room for a push, or for the part with this draw.
+    fn admits_bytes(&self, tenant: &TenantId, bytes: u64, draw: Option<Draw>) -> bool;
 
     /// Counts the bytes of accepted lines and their structured metadata.
     fn add_accepted(&self, tenant: &TenantId, bytes: u64);

@@ -282,7 +282,7 @@ impl<'a> PushValidator<'a> {
         let metrics = &self.tenant.metrics;
         metrics.received_lines.inc_by(lines);
         metrics.received_bytes.inc_by(bytes);
-        if lines > 0 && !self.tenant.try_consume(self.now, self.limits, bytes) {
+        if lines > 0 && !self.tenant.try_consume(self.now, self.limits, bytes, self.rules.draw) {
             return Err(self.rate_limited(lines, bytes));
         }
         self.charged = bytes;

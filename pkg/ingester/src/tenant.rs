@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tailwater_model::{Labels, Limits, TenantId, Timestamp};
+use tailwater_wire::peer::Draw;
 
 use crate::bucket::TokenBucket;
 use crate::log::{Account, ArrivalLog};
@@ -195,7 +196,7 @@ impl Tenant {
 
     /// Charges the bytes of a push to the tenant's rate limit, all or nothing. Returns whether they
     /// were within the limit.
-    pub(crate) fn try_consume(&self, now: Timestamp, limits: &Limits, bytes: u64) -> bool {
+    pub(crate) fn try_consume(&self, now: Timestamp, limits: &Limits, bytes: u64, draw: Option<Draw>) -> bool {
         let mib = |mb: f64| mb * f64::from(1 << 20);
         let (rate, burst) = (mib(limits.ingestion_rate_mb), mib(limits.ingestion_burst_size_mb));
         #[expect(clippy::cast_precision_loss, reason = "a push has less than 2^53 bytes")]
@@ -204,7 +205,7 @@ impl Tenant {
             return false;
         }
 
-        let is_admitted = self.meter.as_ref().is_none_or(|meter| meter.admits_bytes(&self.id, bytes));
+        let is_admitted = self.meter.as_ref().is_none_or(|meter| meter.admits_bytes(&self.id, bytes, draw));
         if !is_admitted {
             self.refund(bytes);
         }
@@ -385,6 +386,14 @@ impl Tenants {
 
     pub(crate) fn for_each(&self, f: impl FnMut(&Arc<Tenant>)) {
         self.all.read().values().for_each(f);
+    }
+
+    /// Returns the tenants with lines that readers do not find in blocks.
+    pub(crate) fn unflushed(&self, log: &ArrivalLog) -> Vec<TenantId> {
+        let flushed_through = log.listed_through();
+        let all: Vec<_> = self.all.read().values().cloned().collect();
+        let unflushed = all.iter().filter(|tenant| log.has_batches_after(&tenant.account, flushed_through));
+        unflushed.map(|tenant| tenant.id.clone()).collect()
     }
 
     /// Removes idle streams and empty tenants.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use tailwater_model::{TenantId, Timestamp};
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::sync::watch;
 
@@ -20,6 +22,17 @@ pub enum LogCoverage {
     Unknown(String),
 }
 
+/// The logs that may have lines of one tenant which are not in blocks.
+pub struct TenantLogs {
+    /// Certainty that these are all.
+    pub coverage: LogCoverage,
+    /// The logs. Every change makes a new allocation.
+    pub readers: Arc<[Arc<dyn LogReader>]>,
+    /// Counts the changes of the tenants' ingesters. 0 means that all tenants have the same logs.
+    /// A caller that misses a number may have missed a log.
+    pub layout: u64,
+}
+
 /// The logs of a cluster or process, with one [`LogReader`] each.
 pub trait LogSet: Send + Sync + 'static {
     /// Returns the current logs and notifies of changes. A log keeps its reader while it is listed,
@@ -30,6 +43,28 @@ pub trait LogSet: Send + Sync + 'static {
     /// Returns whether [`LogSet::logs`] is complete. Must be called before that.
     fn coverage(&self) -> LogCoverage {
         LogCoverage::Unverified
+    }
+
+    /// Waits briefly if the logs of tenants are about to be known better.
+    fn renew(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Returns the logs that a query of a tenant must read.
+    fn logs_of(&self, _tenant: &TenantId) -> TenantLogs {
+        let coverage = self.coverage();
+        TenantLogs { coverage, readers: Arc::clone(&self.logs().borrow()), layout: 0 }
+    }
+
+    /// Like [`LogSet::logs`], but only the logs that a tail of these tenants, which begins now,
+    /// must follow.
+    fn follow_logs_of(&self, _tenants: &[TenantId]) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
+        self.logs()
+    }
+
+    /// Returns the logs that may have accepted lines of a tenant since a time.
+    fn logs_since(&self, _tenant: &TenantId, _time: Timestamp) -> Arc<[Arc<dyn LogReader>]> {
+        Arc::clone(&self.logs().borrow())
     }
 
     /// Returns the blocks, if the querier reads them itself. Otherwise each log also returns the

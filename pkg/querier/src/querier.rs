@@ -25,13 +25,13 @@ use crate::metric_tail::MetricTails;
 use crate::metrics::Metrics;
 use crate::query::logs::{TENANT_LABEL, tenants_of};
 use crate::query::range::{check_range, past_lookback};
-use crate::query::read_plan::FlushedPositions;
+use crate::query::read_plan::FlushedPositionsByTenant;
 use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
 use crate::standing::StandingFeeds;
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedQuery, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
 use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
-use crate::{Config, Error, LogCoverage, LogSet, ResumeMode, TailRequest, VerifiedToken};
+use crate::{Config, Error, LogSet, ResumeMode, TailRequest, VerifiedToken};
 
 /// Maximum number of tenants of a tail. Each is followed on every log.
 pub(crate) const MAX_TAIL_TENANTS: usize = 256;
@@ -55,7 +55,7 @@ pub struct Querier {
     meter: OnceLock<Arc<dyn ReadMeter>>,
     metric_tails: MetricTails,
     standing: StandingFeeds,
-    flushed_positions: FlushedPositions,
+    flushed_positions: FlushedPositionsByTenant,
     /// True once tails should end.
     closing: watch::Sender<bool>,
     secret: TokenSecret,
@@ -113,7 +113,7 @@ impl Querier {
             tails: Arc::default(),
             meter: OnceLock::new(),
             metric_tails: MetricTails::default(),
-            flushed_positions: FlushedPositions::default(),
+            flushed_positions: FlushedPositionsByTenant::default(),
             closing: watch::Sender::new(false),
         })
     }
@@ -204,7 +204,7 @@ impl Querier {
             let (id, state) = (log.log_id(), timeout(STATE_TIMEOUT, log.state(StateRequest::default())));
             async move { Some((id, state.await.ok()?.ok()?.head)) }
         };
-        let logs = self.current_logs().1;
+        let logs = feed.logs();
         let heads = join_all(logs.iter().filter(|_| request.delay_for.is_zero()).map(head)).await;
         Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect() })
     }
@@ -294,26 +294,23 @@ impl Querier {
         all
     }
 
-    /// Returns the current logs, possibly none, and whether they are all.
-    pub(crate) fn current_logs(&self) -> (LogCoverage, Arc<[Arc<dyn LogReader>]>) {
-        (self.log_set.coverage(), Arc::clone(&self.log_set.logs().borrow()))
-    }
-
     /// Returns the blocks, if the querier reads them itself.
     pub(crate) fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
         self.log_set.blocks()
     }
 
-    pub(crate) fn flushed_positions(&self) -> &FlushedPositions {
+    pub(crate) fn flushed_positions(&self) -> &FlushedPositionsByTenant {
         &self.flushed_positions
     }
 
-    /// Waits for the first log, up to [`FIRST_LOG_TIMEOUT`].
-    pub(crate) async fn wait_for_logs(&self) -> Result<LogSetWatch, Error> {
-        let mut logs = self.log_set.logs();
+    /// Returns the logs that a tail of these tenants follows. Waits for the first, up to
+    /// [`FIRST_LOG_TIMEOUT`].
+    pub(crate) async fn wait_for_logs(&self, tenants: &[TenantId]) -> Result<LogSetWatch, Error> {
+        self.log_set.renew().await;
+        let mut logs = self.log_set.follow_logs_of(tenants);
         let any_log = logs.wait_for(|logs| !logs.is_empty());
         let any_log = matches!(tokio::time::timeout(FIRST_LOG_TIMEOUT, any_log).await, Ok(Ok(_)));
-        if any_log { Ok(self.log_set.logs()) } else { Err(Error::NoIngester) }
+        if any_log { Ok(logs) } else { Err(Error::NoIngester) }
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -442,9 +439,10 @@ impl Querier {
             return Ok(feed);
         }
         let counted_follows = if request.is_internal { 0 } else { key.tenants.len() };
+        let tenants: Vec<_> = key.tenants.iter().map(|tenant| tenant.view.tenant().clone()).collect();
         let options = FeedOptions {
             follows: self.follows.reserve(counted_follows).inspect_err(|_| _ = self.metrics.refused_tails.inc())?,
-            log_set: self.wait_for_logs().await?,
+            log_set: self.wait_for_logs(&tenants).await?,
             closing: self.closing.subscribe(),
             query,
             clock: Arc::clone(&self.clock),

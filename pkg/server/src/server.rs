@@ -136,12 +136,13 @@ impl Server {
             let (mut options, local) =
                 JoinOptions::from_config(&config, http, &certificates, &storage, pusher, rule_stores.is_ok()).await?;
             options.quotas.clone_from(&metering.quotas);
+            options.subset_settings = Some(Box::new(metering.subset_settings(&config)));
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
             let peer_service =
                 LocalPeer::new(&config, Arc::clone(&distributor), &storage, Arc::clone(&sessions), access.clone());
             local_peer = Some(Arc::clone(&peer_service));
-            let (cluster, nodes, pick_target) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
-            distributor.set_forwarder(PushForwarder::new(pick_target, metrics.clone()));
+            let (cluster, nodes, push_targets) = Cluster::new(local, join(options, peer_service).await?, &mut registry);
+            distributor.set_forwarder(PushForwarder::new(push_targets, metrics.clone()));
             if let Some(versions) = storage.block_versions() {
                 versions.join(&cluster);
             }

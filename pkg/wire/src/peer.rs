@@ -87,7 +87,26 @@ pub struct ForwardedPush {
     pub body: Bytes,
     /// The treatment of its old lines.
     pub mode: PushMode,
+    /// The way in which the receiver was chosen.
+    pub routing: Routing,
 }
+
+/// The way in which the receiver of a [`ForwardedPush`] was chosen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Routing {
+    /// At random. The receiver passes the push on if the tenant has a subset of ingesters.
+    #[default]
+    Random,
+    /// From the tenant's subset, for a whole push.
+    Whole,
+    /// From the tenant's subset, for some streams of a push.
+    Part(Draw),
+}
+
+/// A random number that all parts of a push share. A rate limit that refuses a share of pushes
+/// decides by it, so that it takes all parts or none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Draw(pub u32);
 
 /// Result of a [`ForwardedPush`].
 #[derive(Clone, Debug, PartialEq, Eq)]

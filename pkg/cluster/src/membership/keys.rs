@@ -27,6 +27,7 @@ pub(super) const LOGS: &str = "logs";
 pub(super) const FLUSHED: &str = "flushed";
 pub(super) const TOKENS: &str = "tokens";
 pub(super) const REPLICAS: &str = "replicas";
+pub(super) const FLOOR: &str = "floor";
 const RULER: &str = "ruler";
 const PROTOCOL: &str = "protocol";
 const MAX_BLOCK_VERSION: &str = "max_block_version";
@@ -58,6 +59,7 @@ pub(crate) fn describe(member: &Member) -> Vec<String> {
         (FLUSHED, member.flushed.map(|head| head.get().to_string())),
         (TOKENS, member.tokens.clone()),
         (REPLICAS, member.replicas.map(replicas)),
+        (FLOOR, member.floor.map(|floor| floor.to_string())),
     ];
 
     let further = further.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
@@ -121,6 +123,7 @@ pub(super) fn parse<'a>(
         flushed: value(FLUSHED).and_then(|head| head.parse().ok()).map(Seq::new),
         tokens: value(TOKENS).map(str::to_owned),
         replicas: value(REPLICAS).and_then(parse_replicas),
+        floor: value(FLOOR).and_then(|floor| floor.parse().ok()),
         has_ruler: value(RULER) == Some("true"),
         alive: false,
     })

@@ -194,6 +194,7 @@ impl Membership {
             flushed: None,
             tokens: None,
             replicas: None,
+            floor: None,
             has_ruler: config.has_ruler,
             alive: true,
         };
@@ -269,6 +270,11 @@ impl Membership {
     /// Announces the state of the replicas of this node's log.
     pub fn set_replicas(&self, count: ReplicaCount) {
         self.me.send_if_modified(|me| me.replicas.replace(count) != Some(count));
+    }
+
+    /// Announces the [floor](crate::subsets) of this node's log.
+    pub fn set_floor(&self, floor: u64) {
+        self.me.send_if_modified(|me| me.floor.replace(floor) != Some(floor));
     }
 
     /// Returns the address on which gossip listens.
@@ -472,6 +478,9 @@ impl GossipTask {
         let update = |gossip: &mut Chitchat| {
             if let Some(count) = me.replicas {
                 gossip.self_node_state().set(keys::REPLICAS, keys::replicas(count));
+            }
+            if let Some(floor) = me.floor {
+                gossip.self_node_state().set(keys::FLOOR, floor);
             }
             gossip.self_node_state().set(keys::LOGS, keys::logs(&me.logs));
             gossip.self_node_state().set(keys::STATE, me.state);

@@ -26,11 +26,16 @@ const MAX_READINGS: usize = 4096;
 /// tenant with changing streams causes.
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(10);
 
+/// Time constant of the average of accepted bytes. A short burst does not count as a high rate.
+const RATE_SECONDS: f64 = 10.0;
+
 /// The decision of a tenant's home.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Decision {
     pub(super) at: Duration,
     pub(super) refused_ppm: u32,
+    /// Bytes per second.
+    pub(super) accepted_rate: u64,
     /// True if the home may not have heard of all members yet.
     pub(super) is_provisional: bool,
 }
@@ -152,6 +157,7 @@ impl Account {
         if let Some(decision) = self.decision(now) {
             verdict.age_micros = Some(micros(now.saturating_sub(decision.at)));
             verdict.refused_ppm = decision.refused_ppm;
+            verdict.accepted_rate = decision.accepted_rate;
             verdict.provisional = decision.is_provisional;
             verdict.admitted = Some(self.admitted.encode(report.admitted_digest, room));
         }
@@ -200,7 +206,8 @@ impl Account {
         let is_provisional = now.saturating_sub(home.since) < LIFETIME;
         #[expect(clippy::cast_sign_loss, reason = "a share is not negative")]
         let refused_ppm = (refused * MILLION) as u32;
-        self.decision = Some(Decision { at: now, refused_ppm, is_provisional });
+        let accepted_rate = average_rate(self.decision, now, traffic.accepted);
+        self.decision = Some(Decision { at: now, refused_ppm, accepted_rate, is_provisional });
 
         let choice = Choice { digest: self.streams.digest, limit: limits.max_streams, is_provisional };
         if home.chosen_from.replace(choice) != Some(choice) {
@@ -257,7 +264,8 @@ impl Account {
         }
 
         let at = now.saturating_sub(Duration::from_micros(age));
-        self.decision = Some(Decision { at, refused_ppm: verdict.refused_ppm, is_provisional: verdict.provisional });
+        let QuotaVerdict { refused_ppm, accepted_rate, provisional: is_provisional, .. } = verdict;
+        self.decision = Some(Decision { at, refused_ppm, accepted_rate, is_provisional });
         self.admitted.update(verdict.admitted);
     }
 
@@ -279,4 +287,12 @@ impl Account {
             max_streams: highest.max_streams.max(sender.limits.max_streams),
         })
     }
+}
+
+/// Adds the bytes that were accepted since the previous decision to its rate.
+#[expect(clippy::cast_sign_loss, reason = "a rate is not negative")]
+fn average_rate(previous: Option<Decision>, now: Duration, accepted: f64) -> u64 {
+    let Decision { at, accepted_rate, .. } = previous.unwrap_or_default();
+    let kept = (-now.saturating_sub(at).as_secs_f64() / RATE_SECONDS).exp();
+    (accepted_rate as f64 * kept + accepted / RATE_SECONDS) as u64
 }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use hashbrown::HashSet;
+use tailwater_wire::peer::Draw;
 
 use super::account::{Decision, MILLION};
 use super::streams::{StreamSet, capacity};
@@ -60,8 +61,8 @@ impl Meter {
     }
 
     /// Decides on a push. Chance makes the share right on members that get one push now and then,
-    /// and the credit makes it exact on those that get many.
-    pub(super) fn admits_bytes(&mut self, now: Duration, bytes: u64) -> bool {
+    /// and the credit makes it exact on those that get many. Parts of a push go by their draw.
+    pub(super) fn admits_bytes(&mut self, now: Duration, bytes: u64, draw: Option<Draw>) -> bool {
         self.used_at = now;
         self.offered = self.offered.saturating_add(bytes);
 
@@ -72,6 +73,9 @@ impl Meter {
         }
         if refused >= 1.0 {
             return false;
+        }
+        if let Some(Draw(draw)) = draw {
+            return f64::from(draw) >= refused * f64::from(u32::MAX);
         }
 
         let cost = bytes as f64;

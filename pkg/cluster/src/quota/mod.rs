@@ -30,6 +30,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tailwater_model::TenantId;
+use tailwater_wire::peer::Draw;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -162,9 +163,9 @@ impl Quotas {
 
     /// Returns true if the cluster's rate has room for a push.
     #[must_use]
-    pub fn admits_bytes(&self, tenant: &TenantId, bytes: u64) -> bool {
+    pub fn admits_bytes(&self, tenant: &TenantId, bytes: u64, draw: Option<Draw>) -> bool {
         let now = self.origin.elapsed();
-        self.state.meter(now, tenant).lock().admits_bytes(now, bytes)
+        self.state.meter(now, tenant).lock().admits_bytes(now, bytes, draw)
     }
 
     /// Charges accepted bytes to the cluster's rate.
@@ -221,6 +222,13 @@ impl Quotas {
                 Ok(tail)
             }
         }
+    }
+
+    /// Returns the tenants of this member of which the cluster accepts more than `least` bytes per
+    /// second, with that rate.
+    #[must_use]
+    pub fn rates_above(&self, least: u64) -> Vec<(TenantId, u64)> {
+        self.state.rates_above(self.origin.elapsed(), self.routes.read().overlay.me, least)
     }
 
     /// Returns true if this member is the home of a tenant.

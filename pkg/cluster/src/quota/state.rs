@@ -173,6 +173,15 @@ impl QuotaState {
         }
     }
 
+    /// Returns the tenants that push to this member, if their rate in the cluster exceeds `least`.
+    pub(super) fn rates_above(&self, now: Duration, me: u64, least: u64) -> Vec<(TenantId, u64)> {
+        let rate = |(tenant, account): (&TenantId, &Account)| {
+            let rate = account.decision(now)?.accepted_rate;
+            (rate > least && account.limits_of(me).is_some()).then(|| (tenant.clone(), rate))
+        };
+        self.accounts.lock().iter().filter_map(rate).collect()
+    }
+
     /// Returns the message that asks the home about the tail that was last added to the meter.
     pub(super) fn tail_claim(&self, now: Duration, me: u64, tenant: &TenantId, limit: u32) -> QuotaReports {
         let readings = vec![self.meter(now, tenant).lock().reading(now)];

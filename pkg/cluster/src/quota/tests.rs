@@ -132,7 +132,7 @@ impl World {
         let meter = node.state.meter(self.now, &tenant());
         let mut meter = meter.lock();
 
-        if bytes <= node.tokens && meter.admits_bytes(self.now, bytes) {
+        if bytes <= node.tokens && meter.admits_bytes(self.now, bytes, None) {
             meter.add_accepted(bytes);
             node.tokens -= bytes;
             self.accepted += bytes;

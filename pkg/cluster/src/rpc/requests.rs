@@ -10,7 +10,7 @@ use tailwater_wire::log::{
     Direction, FollowRequest, LabelsRequest, LogState, PatternsRequest, ReadRequest, ReadScope, SamplesRequest,
     SelectRequest, SeriesRequest, StateRequest, VolumeRequest,
 };
-use tailwater_wire::peer::ForwardedPush;
+use tailwater_wire::peer::{Draw, Routing, ForwardedPush};
 use tailwater_wire::push::PushMode;
 use tonic::Status;
 
@@ -336,6 +336,11 @@ pub(super) async fn decode_patterns(
 
 pub(super) fn encode_push(push: ForwardedPush) -> proto::ForwardedPush {
     let mut message = proto::ForwardedPush { body: push.body, ..proto::ForwardedPush::default() };
+    message.routed = push.routing != Routing::Random;
+    if let Routing::Part(Draw(draw)) = push.routing {
+        message.draw = Some(draw);
+    }
+
     if push.mode != PushMode::Live {
         push.mode.header_value().clone_into(&mut message.backfill);
     }
@@ -351,5 +356,10 @@ pub(super) fn encode_push(push: ForwardedPush) -> proto::ForwardedPush {
 pub(super) fn decode_push(message: proto::ForwardedPush) -> Result<ForwardedPush, Status> {
     let mode = PushMode::from_header(message.backfill.as_bytes()).unwrap_or_default();
     let tenant = if mode.allows_backfill() { &message.backfill_tenant } else { &message.tenant };
-    Ok(ForwardedPush { tenant: decode_tenant(tenant)?, body: message.body, mode })
+    let routing = match message.draw {
+        Some(draw) => Routing::Part(Draw(draw)),
+        None if message.routed => Routing::Whole,
+        None => Routing::Random,
+    };
+    Ok(ForwardedPush { tenant: decode_tenant(tenant)?, body: message.body, mode, routing })
 }

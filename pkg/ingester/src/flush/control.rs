@@ -44,6 +44,13 @@ impl Ingester {
         }
     }
 
+    /// Like [`Ingester::flush`], but does not wait, and leaves a backoff after failures in force.
+    pub fn request_flush(&self) {
+        if let Some(flusher) = self.flusher.get() {
+            flusher.request_flush();
+        }
+    }
+
     /// Flushes and acknowledges the pushes that wait for replicas, until none waits or a flush
     /// fails. Must be called after [`Ingester::close`], and only if all members share the store.
     ///

@@ -309,7 +309,7 @@ impl Flusher {
         self.shared.releaser.refusal(tenant, self.shared.config.max_held_bytes)
     }
 
-    /// Requests a flush of everything that is in the log now, because the write-ahead log is full.
+    /// Requests a flush of everything that is in the log now.
     pub(crate) fn request_flush(&self) {
         self.shared.request_flush();
     }

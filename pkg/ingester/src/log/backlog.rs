@@ -16,10 +16,15 @@ const SAMPLE_NANOS: i64 = 10_000_000_000;
 /// Maximum number of samples. When it is reached, every other sample is removed.
 const MAX_SAMPLES: usize = 1 << 16;
 
+/// Maximum number of samples of flushed batches. They cover at least 45 hours.
+const MAX_FLUSHED_SAMPLES: usize = 1 << 14;
+
 /// Samples of the log's size and time; see [the module](self).
 #[derive(Debug, Default)]
 pub(super) struct BacklogIndex {
     samples: VecDeque<BacklogSample>,
+    /// Earlier samples, for tails that resume after their tenant has come to this log.
+    flushed: VecDeque<BacklogSample>,
 }
 
 /// Size and time of the log at one batch.
@@ -58,14 +63,24 @@ impl BacklogIndex {
 
     /// The last sampled batch that was accepted before a time, or [`Seq::BEGINNING`].
     pub(super) fn before(&self, time: Timestamp) -> Seq {
-        let later = self.samples.partition_point(|sample| sample.accepted_at < time);
-        later.checked_sub(1).and_then(|last| self.samples.get(last)).map_or(Seq::BEGINNING, |sample| sample.seq)
+        let last_in = |samples: &VecDeque<BacklogSample>| {
+            let later = samples.partition_point(|sample| sample.accepted_at < time);
+            Some(samples.get(later.checked_sub(1)?)?.seq)
+        };
+        last_in(&self.samples).or_else(|| last_in(&self.flushed)).unwrap_or(Seq::BEGINNING)
     }
 
-    /// Removes samples that only concern flushed batches.
+    /// Sets the samples aside that only concern flushed batches, and thins them out.
     pub(super) fn trim(&mut self, flushed_through: Seq) {
         while self.samples.get(1).is_some_and(|next| next.seq <= flushed_through + 1) {
-            self.samples.pop_front();
+            let Some(sample) = self.samples.pop_front() else { break };
+            let nanos_since = |last: &BacklogSample| sample.accepted_at.nanos().saturating_sub(last.accepted_at.nanos());
+            if self.flushed.back().is_none_or(|last| nanos_since(last) >= SAMPLE_NANOS) {
+                self.flushed.push_back(sample);
+            }
+            if self.flushed.len() > MAX_FLUSHED_SAMPLES {
+                self.flushed.pop_front();
+            }
         }
     }
 }
@@ -89,6 +104,19 @@ mod tests {
         let count = backlog.samples.len();
         backlog.add(Seq::new(10_001), 100_010_001, Timestamp(20_000_000_000));
         assert_eq!(backlog.samples.len(), count + 1, "a batch is also sampled after enough time");
+    }
+
+    #[test]
+    fn flushed_batches_keep_their_times() {
+        let second = |seconds: u64| Timestamp(seconds as i64 * 1_000_000_000);
+        let mut backlog = BacklogIndex::default();
+        for seq in 1..=1000 {
+            backlog.add(Seq::new(seq), seq * SAMPLE_BYTES, second(seq));
+        }
+
+        backlog.trim(Seq::new(900));
+        assert_eq!(backlog.flushed.len(), 90);
+        assert_eq!([1, 505, 950].map(|time| backlog.before(second(time)).get()), [0, 501, 949]);
     }
 
     #[test]

@@ -396,6 +396,13 @@ impl ArrivalLog {
             && self.disk.as_ref().is_none_or(|disk| last < disk.first())
     }
 
+    /// Returns true if the tenant has batches after a position, even if readers do not see them yet.
+    pub(crate) fn has_batches_after(&self, account: &Account, after: Seq) -> bool {
+        let _no_publishing = self.recent.read();
+        let is_pending = account.written.load(Ordering::Relaxed) > account.total.load(Ordering::Relaxed);
+        is_pending || account.last.load(Ordering::Relaxed) > after
+    }
+
     /// Drops the line counts of a tenant without batches. The sizes of gaps before this moment
     /// become lower bounds.
     pub(crate) fn forget(&self, account: &Account) {

@@ -415,7 +415,7 @@ impl Search<'_> {
             }));
             Box::pin(async move { Ok((log, response.await?)) })
         };
-        let responses = querier.query_all(select).await?;
+        let responses = querier.query_all(tenant_id, select).await?;
         querier.metrics().context_reads.inc();
 
         // A full response may lack lines of its last timestamp.

@@ -298,7 +298,7 @@ impl Querier {
             expr,
             compiled,
             blocks: self.blocks(),
-            log_set: self.wait_for_logs().await?,
+            log_set: self.wait_for_logs(tenants.as_slice()).await?,
             readers: RwLock::default(),
             limits: self.shared_limits(),
             clock: self.clock(),

@@ -201,7 +201,7 @@ impl Querier {
         let end = if request.end == request.start { point } else { request.end };
         let budget = LineBudget::new(self.config().query_memory_bytes);
         let responses = self
-            .query_all(|reader, scope| {
+            .query_all(tenant, |reader, scope| {
                 budget.hold(reader.select(SelectRequest {
                     view: request.views.of(tenant),
                     scope,

@@ -59,7 +59,7 @@ impl Querier {
                     name: name.map(ToOwned::to_owned),
                 };
                 let responses = self
-                    .query_all(|reader, scope| reader.labels(LabelsRequest { scope, ..reader_request.clone() }))
+                    .query_all(&tenant, |reader, scope| reader.labels(LabelsRequest { scope, ..reader_request.clone() }))
                     .await?;
                 add_warnings(&mut warnings, responses.warnings);
                 for part in responses.values {
@@ -107,7 +107,7 @@ impl Querier {
                 end: request.end,
             };
             let responses =
-                self.query_all(|reader, scope| reader.stats(SeriesRequest { scope, ..reader_request.clone() })).await?;
+                self.query_all(&tenant, |reader, scope| reader.stats(SeriesRequest { scope, ..reader_request.clone() })).await?;
             add_warnings(&mut warnings, responses.warnings);
             let has_several_parts = responses.values.len() > 1;
             for part in responses.values {
@@ -132,7 +132,7 @@ impl Querier {
         warnings: &mut Vec<String>,
     ) -> Result<BTreeSet<Labels>, Error> {
         let responses =
-            self.query_all(|reader, scope| reader.series(SeriesRequest { scope, ..request.clone() })).await?;
+            self.query_all(request.view.tenant(), |reader, scope| reader.series(SeriesRequest { scope, ..request.clone() })).await?;
         add_warnings(warnings, responses.warnings);
         Ok(responses.values.into_iter().flat_map(|part| part.into_value(warnings)).collect())
     }

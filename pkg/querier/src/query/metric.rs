@@ -283,7 +283,7 @@ impl Querier {
                         max_bytes: memory_left,
                     })
                 };
-                let found = self.query_all(read_samples).await.map_err(|error| match error {
+                let found = self.query_all(tenant, read_samples).await.map_err(|error| match error {
                     // Reports the configured limit instead of the remaining memory.
                     Error::Log(LogError::TooLarge { .. }) => too_large.clone().into(),
                     other => other,

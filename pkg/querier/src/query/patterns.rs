@@ -43,7 +43,7 @@ impl Querier {
                 series: SeriesRequest { scope, ..log_request.series.clone() },
                 ..log_request.clone()
             };
-            let responses = self.query_all(|reader, scope| reader.patterns(scoped(scope))).await?;
+            let responses = self.query_all(&tenant, |reader, scope| reader.patterns(scoped(scope))).await?;
             add_warnings(&mut warnings, responses.warnings);
             for part in responses.values {
                 for pattern in part.into_value(&mut warnings) {

@@ -106,7 +106,7 @@ impl Querier {
                 SeriesRequest { view: request.meta.views.of(&tenant), scope: ReadScope::All, matchers, start, end };
             let log_request =
                 |scope| LogVolumeRequest { series: SeriesRequest { scope, ..series.clone() }, step: request.step };
-            let responses = self.query_all(|reader, scope| reader.volume(log_request(scope))).await?;
+            let responses = self.query_all(&tenant, |reader, scope| reader.volume(log_request(scope))).await?;
             add_warnings(&mut warnings, responses.warnings);
             for part in responses.values {
                 for stream in part.into_value(&mut warnings) {

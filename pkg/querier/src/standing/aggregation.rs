@@ -432,7 +432,7 @@ async fn load(context: Context, request: SamplesRequest, positions: Positions) -
         let through = position_of(&positions, reader.log_id()).unwrap_or(Seq::MAX);
         reader.samples(SamplesRequest { scope, range: SeqRange::new(Seq::BEGINNING, through), ..request.clone() })
     };
-    let responses = context.querier.query_as_of(Some(&positions), read).await?;
+    let responses = context.querier.query_as_of(request.view.tenant(), Some(&positions), read).await?;
 
     let mut loaded = Partial { value: Vec::new(), warnings: responses.warnings };
     for part in responses.values {

@@ -283,7 +283,7 @@ impl Feed {
         }
         if progress.has_returned {
             // Loads would take the log for unavailable.
-            self.context.querier.flushed_positions().expire();
+            self.context.querier.flushed_positions().expire(self.context.view.tenant());
         }
 
         let backfill = progress.lines.as_ref().map_or(&[][..], |lines| &lines.backfill);
@@ -307,7 +307,9 @@ impl Feed {
 
     /// Does everything that is due. Returns the time at which more is.
     fn proceed(&mut self) -> Instant {
-        self.logs.update(&self.context);
+        if self.logs.update(&self.context) {
+            self.dispatcher.on_missed_lines(self.context.now());
+        }
         self.deletes.settle(&mut self.aggregations);
         self.limit_memory();
 

@@ -21,6 +21,7 @@ use tokio::task::{AbortHandle, Id};
 use tokio::time::{Instant, timeout};
 
 use super::feed::{Context, Done, Tasks};
+use crate::TenantLogs;
 use crate::query::read_plan::{coverage_doubt, coverage_warning};
 
 /// Size of the lines after which a read ends, in bytes.
@@ -101,14 +102,18 @@ pub(super) struct Logs {
     cursors: Vec<Cursor>,
     queries: Arc<[Arc<LogQuery>]>,
     has_begun: bool,
+    /// The last [`TenantLogs::layout`].
+    layout: u64,
     /// Warning about logs that may be unknown.
     coverage_warning: Option<String>,
 }
 
 impl Logs {
-    /// Follows the changes of the log set.
-    pub(super) fn update(&mut self, context: &Context) {
-        let (coverage, readers) = context.querier.current_logs();
+    /// Follows the changes of the log set. Returns true if a log may have come and gone unseen.
+    pub(super) fn update(&mut self, context: &Context) -> bool {
+        let TenantLogs { coverage, readers, layout } = context.querier.log_set().logs_of(context.view.tenant());
+        let has_missed_layout = self.has_begun && layout > self.layout.saturating_add(1);
+        self.layout = layout;
         self.coverage_warning = coverage_doubt(coverage, &readers).as_ref().map(coverage_warning);
 
         for cursor in &mut self.cursors {
@@ -128,6 +133,7 @@ impl Logs {
             }
         }
         self.has_begun = true;
+        has_missed_layout
     }
 
     /// Replaces the queries. Reads in flight are repeated with the new ones.

@@ -15,6 +15,7 @@ use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::log::MatchedLine;
 
 use crate::tail::checkpoint::{Checkpoint, Frontier, SortKey};
+use crate::tail::log_access::LogAccess;
 use crate::tail::sources::{Positions, SourceId};
 
 /// Identity of a source in all feeds.
@@ -164,10 +165,11 @@ impl Delivered {
         source_ids.iter().any(contains)
     }
 
-    /// Returns the sources that `feed` does not name.
-    pub(crate) fn missing_from_feed(&self, feed: &PortableCheckpoint) -> Vec<SourceKey> {
+    /// Returns the sources of the tail that `feed` does not name.
+    pub(crate) fn missing_from_feed(&self, feed: &PortableCheckpoint, logs: &LogAccess) -> Vec<SourceKey> {
+        let former = logs.former_sources(self.origin);
         let mut missing_from_feed: Vec<SourceKey> = Vec::new();
-        for source_key in self.checkpoints.iter().flat_map(PortableCheckpoint::source_keys) {
+        for source_key in self.checkpoints.iter().flat_map(PortableCheckpoint::source_keys).chain(&former) {
             if feed.source_id(source_key).is_none() && !missing_from_feed.contains(source_key) {
                 missing_from_feed.push(source_key.clone());
             }

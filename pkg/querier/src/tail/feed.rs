@@ -22,7 +22,7 @@ use tailwater_logql::context::ContextQuery;
 use tailwater_model::{Clock, LabelSet, Labels, Timestamp};
 use tailwater_visibility::{Restriction, View};
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, TailEncoding};
-use tailwater_wire::log::{FollowEvent, Gap, MatchedLine};
+use tailwater_wire::log::{FollowEvent, Gap, LogReader, MatchedLine};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -108,6 +108,7 @@ pub(crate) struct Feed {
     /// If set, `query` is its selector.
     pub(crate) context: Option<Arc<ContextQuery>>,
     pub(crate) sources: Sources,
+    log_set: LogSetWatch,
     pub(crate) buffer: Arc<Mutex<FrameBuffer>>,
     /// Maximum memory of the history of a session, in bytes.
     pub(crate) history_bytes: usize,
@@ -149,7 +150,7 @@ impl Feed {
         let tenants = key.tenants.clone();
         let query = Arc::clone(&options.query.followed);
         let metrics = options.metrics.clone();
-        let opened = LogFollowers::open(options.log_set, options.closing, tenants, query, metrics).await;
+        let opened = LogFollowers::open(options.log_set.clone(), options.closing, tenants, query, metrics).await;
         let (followers, start) = opened.ok_or(Error::TooManySources { limit: MAX_SOURCES })?;
         let sources = followers.sources().clone();
         let merger = Merger::new(start, key.delay, options.merge_bytes);
@@ -186,6 +187,7 @@ impl Feed {
             query: options.query.followed,
             context: options.query.context,
             sources,
+            log_set: options.log_set,
             buffer,
             history_bytes: options.history_bytes,
             opened: opened_at,
@@ -205,6 +207,11 @@ impl Feed {
 
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.metrics
+    }
+
+    /// Returns the logs that the feed follows, or will once they respond.
+    pub(crate) fn logs(&self) -> Arc<[Arc<dyn LogReader>]> {
+        Arc::clone(&self.log_set.borrow())
     }
 
     /// Time at which the feed was opened. Sources that join later start at the position that their

@@ -392,10 +392,15 @@ impl HistoryReader {
     /// Returns the history's end in logs that the feed has not started: their position at the
     /// origin.
     async fn unstarted_positions(&self) -> BTreeMap<LogId, Seq> {
-        let listed: Vec<Arc<dyn LogReader>> = self.logs.log_set.logs().borrow().to_vec();
+        let mut listed = self.logs.logs_since(self.origin);
+        if !self.resumed {
+            // Only a resumed session reads live lines of logs that its feed does not follow.
+            let followed = self.logs.feed.logs();
+            listed.retain(|log, _| followed.iter().any(|reader| reader.log_id() == *log));
+        }
         let started = |log: LogId| self.sources().any(|(_, source_key)| source_key.log == log);
         let unstarted = listed
-            .into_iter()
+            .into_values()
             .filter(|reader| !started(reader.log_id()) && self.unavailable.reason(reader.log_id()).is_none());
         // The additional age ensures that later requests for this position never return an earlier
         // one.

@@ -1,8 +1,9 @@
 //! Access of a session to logs and blocks: those of its feed and others.
 
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use tailwater_model::{Clock, LogId, Seq, TenantId};
+use tailwater_model::{Clock, LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::log::LogReader;
 
 use crate::tail::delivered::SourceKey;
@@ -24,6 +25,30 @@ impl LogAccess {
     pub(crate) fn has_ended(&self, log: LogId) -> bool {
         self.log_set.coverage() == LogCoverage::Complete
             && self.log_set.logs().borrow().iter().all(|reader| reader.log_id() != log)
+    }
+
+    /// Returns the logs that may have lines of the tail which were accepted since a time.
+    pub(crate) fn logs_since(&self, time: Timestamp) -> BTreeMap<LogId, Arc<dyn LogReader>> {
+        let mut logs = BTreeMap::new();
+        for tenant in &self.feed.key().tenants {
+            let readers = self.log_set.logs_since(tenant.view.tenant(), time);
+            logs.extend(readers.iter().map(|reader| (reader.log_id(), Arc::clone(reader))));
+        }
+        logs
+    }
+
+    /// Returns the sources that the feed does not follow, because their tenant has come to their
+    /// log and left it again since a time.
+    pub(crate) fn former_sources(&self, since: Timestamp) -> Vec<SourceKey> {
+        let followed: HashSet<_> = self.feed.logs().iter().map(|reader| reader.log_id()).collect();
+
+        let mut sources = Vec::new();
+        for tenant in self.feed.key().tenants.iter().map(|tenant| tenant.view.tenant()) {
+            let readers = self.log_set.logs_since(tenant, since);
+            let former = readers.iter().map(|reader| reader.log_id()).filter(|log| !followed.contains(log));
+            sources.extend(former.map(|log| SourceKey { log, tenant: tenant.clone() }));
+        }
+        sources
     }
 
     /// Returns a source with a current reader of its log. `None`: the log has no reader.

@@ -8,22 +8,25 @@
 //! * A push in [`PushMode::Auto`] becomes an ordinary one only if all members that were tried are
 //!   too old for backfill. Otherwise a retry may store its old lines.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
+use tailwater_cluster::subsets::Subset;
 use tailwater_model::LogLimiter;
 use tailwater_wire::peer::{ForwardedPush, PushResponse};
 use tailwater_wire::push::{PushMode, TOO_OLD_FOR_BACKFILL};
 
+use super::push_targets::SubsetTargets;
 use crate::api_error::ApiError;
 use crate::metrics::Metrics;
 use crate::push::distributor::NOT_ACCEPTING;
 
-/// Largest number of members to which a push is sent, without those too old for backfill.
+/// Largest number of random members to which a push is sent, without those too old for backfill.
 const MAX_ATTEMPTS: usize = 3;
 
-/// Largest number of calls to [`PickTarget`]. It may return a member that was tried already.
+/// Largest number of targets that are considered. A random one may have been tried already.
 const MAX_PICKS: usize = 12;
 
 /// Time limit for the response of a member.
@@ -36,6 +39,20 @@ static UNREACHABLE: LogLimiter = LogLimiter::new(Duration::from_secs(1));
 
 /// Selects a member that accepts pushes. It may return the same member again.
 pub(crate) type PickTarget = Box<dyn Fn() -> Option<ForwardTarget> + Send + Sync>;
+
+/// The members to which pushes can be forwarded.
+pub(crate) struct PushTargets {
+    pub(crate) pick: PickTarget,
+    /// `None` if this process takes no part in subsets.
+    pub(crate) subsets: Option<SubsetTargets>,
+}
+
+/// The ingesters for some streams of a tenant with a subset.
+pub(crate) struct SubsetRoute {
+    pub(crate) subset: Arc<Subset>,
+    /// Index of the ingester that the streams prefer.
+    pub(crate) preferred: usize,
+}
 
 /// A member that accepts pushes.
 pub(crate) struct ForwardTarget {
@@ -53,8 +70,8 @@ pub(crate) enum ForwardError {
     Unconfirmed(String),
 }
 
-/// The result of a forwarded push.
-pub(crate) struct Forwarded {
+/// The result of a push, or of the part of it that one member got.
+pub(crate) struct PartOutcome {
     /// The error is the response of the member, or 503.
     pub(crate) stored: Result<(), ApiError>,
     /// The mode that was applied.
@@ -70,28 +87,32 @@ enum Unanswered {
 }
 
 pub(crate) struct PushForwarder {
-    pick: PickTarget,
+    targets: PushTargets,
     metrics: Metrics,
 }
 
 impl PushForwarder {
-    pub(crate) fn new(pick: PickTarget, metrics: Metrics) -> Self {
-        Self { pick, metrics }
+    pub(crate) fn new(targets: PushTargets, metrics: Metrics) -> Self {
+        Self { targets, metrics }
+    }
+
+    pub(crate) fn subsets(&self) -> Option<&SubsetTargets> {
+        self.targets.subsets.as_ref()
     }
 
     /// Returns true if a member accepts pushes.
     pub(crate) fn has_target(&self) -> bool {
-        (self.pick)().is_some()
+        (self.targets.pick)().is_some()
     }
 
-    /// Sends a push to another member, which stores it.
-    pub(crate) async fn send(&self, mut push: ForwardedPush) -> Forwarded {
-        let mut answer = self.ask_members(&push).await;
+    /// Sends a push to another member, which stores it. Without a route, any ingester will do.
+    pub(crate) async fn send(&self, mut push: ForwardedPush, route: Option<&SubsetRoute>) -> PartOutcome {
+        let mut answer = self.ask_members(&push, route).await;
         if push.mode == PushMode::Auto
             && let Err(Unanswered::TooOld(why)) = answer
         {
             push.mode = PushMode::Live;
-            answer = self.ask_members(&push).await;
+            answer = self.ask_members(&push, route).await;
             if let Ok(response) = &mut answer
                 && response.status == StatusCode::BAD_REQUEST.as_u16()
             {
@@ -105,19 +126,22 @@ impl PushForwarder {
             Err(Unanswered::TooOld(why)) => Err(unreachable(&why)),
             Err(Unanswered::Failed(error)) => Err(error),
         };
-        Forwarded { stored, mode: push.mode, backfill_lines }
+        PartOutcome { stored, mode: push.mode, backfill_lines }
     }
 
-    async fn ask_members(&self, push: &ForwardedPush) -> Result<PushResponse, Unanswered> {
+    async fn ask_members(&self, push: &ForwardedPush, route: Option<&SubsetRoute>) -> Result<PushResponse, Unanswered> {
+        let mut candidates = self.subsets().zip(route).map(|(targets, route)| targets.candidates(&route.subset, route.preferred));
         let mut tried: Vec<String> = Vec::new();
         let mut too_old = 0;
         let mut why = "there is none that takes pushes now".to_owned();
 
         for _ in 0..MAX_PICKS {
-            if tried.len() - too_old >= MAX_ATTEMPTS {
-                break;
-            }
-            let Some(ForwardTarget { name, send }) = (self.pick)() else { break };
+            let target = match &mut candidates {
+                Some(candidates) => candidates.next(),
+                None if tried.len() - too_old >= MAX_ATTEMPTS => None,
+                None => (self.targets.pick)(),
+            };
+            let Some(ForwardTarget { name, send }) = target else { break };
             if tried.contains(&name) {
                 continue;
             }
@@ -149,6 +173,9 @@ impl PushForwarder {
             tried.push(name);
         }
 
+        if let Some(route) = route {
+            why = format!("{why}; the tenant lives on {}", route.subset.names().join(", "));
+        }
         let are_all_too_old = too_old > 0 && too_old == tried.len();
         Err(if are_all_too_old { Unanswered::TooOld(why) } else { Unanswered::Failed(unreachable(&why)) })
     }
@@ -177,8 +204,6 @@ fn unavailable(text: String) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
     use parking_lot::Mutex;
     use prometheus_client::registry::Registry;
@@ -207,13 +232,14 @@ mod tests {
             });
             Some(ForwardTarget { name: name.to_owned(), send })
         });
-        let forward = PushForwarder::new(pick, Metrics::register(&mut Registry::default()));
+        let forward = PushForwarder::new(PushTargets { pick, subsets: None }, Metrics::register(&mut Registry::default()));
         let push = ForwardedPush {
             tenant: TenantId::parse("t").unwrap(),
             body: Bytes::from_static(b"x"),
             mode: Default::default(),
+            routing: Default::default(),
         };
-        let result = forward.send(push).await.stored.map_err(|error| (error.status.as_u16(), error.text));
+        let result = forward.send(push, None).await.stored.map_err(|error| (error.status.as_u16(), error.text));
         let receivers = receivers.lock().clone();
         (result, receivers)
     }
@@ -238,7 +264,7 @@ mod tests {
 
     /// Forwards a push to members in turn. Those in `old` refuse backfill, and answer an ordinary
     /// push with `status`. The others answer with `of_new`.
-    async fn forward_among(mode: PushMode, members: usize, old: usize, status: u16, of_new: u16) -> Forwarded {
+    async fn forward_among(mode: PushMode, members: usize, old: usize, status: u16, of_new: u16) -> PartOutcome {
         let turn = Mutex::new((0..members).cycle());
         let pick: PickTarget = Box::new(move || {
             let number = turn.lock().next()?;
@@ -253,8 +279,8 @@ mod tests {
             Some(ForwardTarget { name: format!("i{number}"), send })
         });
 
-        let push = ForwardedPush { tenant: TenantId::parse("t").unwrap(), body: Bytes::from_static(b"x"), mode };
-        PushForwarder::new(pick, Metrics::register(&mut Registry::default())).send(push).await
+        let push = ForwardedPush { tenant: TenantId::parse("t").unwrap(), body: Bytes::from_static(b"x"), mode, routing: Default::default() };
+        PushForwarder::new(PushTargets { pick, subsets: None }, Metrics::register(&mut Registry::default())).send(push, None).await
     }
 
     #[tokio::test]

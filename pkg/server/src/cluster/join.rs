@@ -9,25 +9,25 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
 use serde_json::json;
 use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Incoming, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
-    Confirmer, Directory, DirectoryMetrics, Logs, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
+    Confirmer, Directory, DirectoryMetrics, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
     ReplicatorMetrics, Secret, SharedStorage, generation,
 };
-use tailwater_querier::{LogCoverage, LogSet};
-use tailwater_store::block_reader::BlockReader;
-use tailwater_wire::log::BlockStore;
+use tailwater_querier::LogSet;
 use tailwater_wire::log::LogError;
 use tailwater_wire::peer::{PeerService, ReplicationSource};
 use tokio::sync::watch;
 
 use super::committers::SendCommit;
-use super::forward::{ForwardError, ForwardTarget};
+use super::forward::PushTargets;
+use super::log_set::ClusterLogSet;
+use super::push_targets::{SubsetTargets, random_target};
 use super::replica_wait::announce_replicas;
 use super::roster_sync::{OwnLog, RosterSync};
 use super::slice_members::Queriers;
+use super::subsets_sync::{SubsetParts, SubsetsSync};
 use super::{AskRuler, ClusterHandles, Dialer, JoinOptions, RequestFlush};
 use crate::access::SendKeys;
 use crate::sessions::SendRecords;
@@ -89,7 +89,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         tokio::spawn(publish_logs(Arc::downgrade(&membership), Arc::downgrade(&host)));
     }
     let has_logs = Arc::downgrade(&host);
-    if let Some(quotas) = options.quotas {
+    if let Some(quotas) = options.quotas.clone() {
         quotas.start(me.name.clone(), membership.members(), &peers);
         identity = identity.with_quotas(quotas);
     }
@@ -149,6 +149,19 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     }
     tokio::spawn(forget_peers(members.clone(), Arc::downgrade(&peers)));
 
+    let subsets = options.subset_settings.zip(objects.clone()).map(|(settings, objects)| {
+        SubsetsSync::start(SubsetParts {
+            settings,
+            objects,
+            cluster_id: options.cluster_id.clone(),
+            directory: Arc::clone(&directory),
+            membership: Arc::clone(&membership),
+            ingester: options.ingester.clone(),
+            quotas: options.quotas,
+        })
+    });
+    let tenant_subsets = subsets.as_ref().map(|sync| Arc::clone(&sync.subsets));
+
     let roster = storage.zip(objects).map(|(storage, objects)| {
         let own =
             options.ingester.map(|ingester| OwnLog { ingester, replicator: replicator.as_ref().map(Arc::downgrade) });
@@ -157,7 +170,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     });
 
     let nodes: Arc<dyn LogSet> =
-        Arc::new(ClusterLogSet { directory: Arc::clone(&directory), history, roster: roster.clone() });
+        Arc::new(ClusterLogSet { directory: Arc::clone(&directory), history, roster: roster.clone(), subsets: tenant_subsets.clone() });
     let recipients = Arc::clone(&peers);
     let send_records: SendRecords = Box::new(move |address, records| {
         let merged = recipients.peer(address).merge_records(records);
@@ -171,7 +184,10 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let send_commit = commit_requests(&peers);
     let request_flush = flush_requests(&peers);
     let ask_ruler = ruler_requests(&peers);
-    let pick_target = Box::new(move || forward_target(&directory, &peers));
+    let subsets_of_pushes = tenant_subsets.map(|subsets| {
+        SubsetTargets::new(me.name.clone(), subsets, members.clone(), Arc::clone(&peers), Weak::clone(&has_logs))
+    });
+    let pick = Box::new(move || random_target(&directory, &peers));
 
     let stating = Arc::clone(&membership);
     let announcing = Arc::clone(&membership);
@@ -189,7 +205,8 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         members,
         nodes,
         roster: roster.clone(),
-        pick_target,
+        subsets,
+        push_targets: PushTargets { pick, subsets: subsets_of_pushes },
         send_records,
         send_keys,
         send_commit,
@@ -259,7 +276,7 @@ fn flush_requests(peers: &Arc<Peers>) -> RequestFlush {
 }
 
 /// The text of an error of a call that concerns no log.
-fn reason(error: LogError) -> String {
+pub(super) fn reason(error: LogError) -> String {
     match error {
         LogError::Unavailable { reason, .. } => reason,
         other => other.to_string(),
@@ -291,31 +308,6 @@ async fn publish_logs(membership: Weak<Membership>, host: Weak<dyn PeerService>)
     }
 }
 
-/// All logs of the cluster, and the blocks that this process reads itself.
-struct ClusterLogSet {
-    directory: Arc<Directory>,
-    history: Option<BlockReader>,
-    roster: Option<Arc<RosterSync>>,
-}
-
-impl LogSet for ClusterLogSet {
-    fn logs(&self) -> watch::Receiver<Logs> {
-        self.directory.logs()
-    }
-
-    fn coverage(&self) -> LogCoverage {
-        self.roster.as_ref().map_or(LogCoverage::Unverified, |roster| roster.coverage())
-    }
-
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
-    }
-
-    fn store_outage(&self) -> Duration {
-        self.history.as_ref().map_or(Duration::ZERO, BlockReader::unanswered)
-    }
-}
-
 impl Connect for Dialer {
     fn connect(&self, to: SocketAddr) -> Pin<Box<dyn Future<Output = io::Result<Io>> + Send>> {
         let dialer = self.clone();
@@ -325,20 +317,4 @@ impl Connect for Dialer {
     fn request_id(&self) -> Option<HeaderValue> {
         request_id::current()
     }
-}
-
-/// Selects a member that accepts pushes.
-fn forward_target(directory: &Directory, peers: &Arc<Peers>) -> Option<ForwardTarget> {
-    let pick = directory.pick(&[])?;
-    let name = pick.member.name.clone();
-    let peer = peers.peer(pick.member.grpc);
-    let send = Box::new(move |push| {
-        Box::pin(async move {
-            // The balancer counts the push as pending until this is dropped.
-            let _pick = pick;
-            peer.ensure_connected().await.map_err(|error| ForwardError::NotSent(reason(error)))?;
-            peer.push(push).await.map_err(|error| ForwardError::Unconfirmed(reason(error)))
-        }) as BoxFuture<'static, _>
-    });
-    Some(ForwardTarget { name, send })
 }

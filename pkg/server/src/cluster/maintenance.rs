@@ -280,6 +280,7 @@ mod tests {
             flushed: None,
             tokens: None,
             replicas: None,
+            floor: None,
             has_ruler: false,
             alive,
         }

@@ -9,14 +9,18 @@ pub(crate) mod committers;
 mod connections;
 pub(crate) mod forward;
 mod join;
+mod log_set;
 pub(crate) mod maintenance;
 pub(crate) mod members_page;
 pub(crate) mod peer_service;
 pub(crate) mod peers;
+pub(crate) mod push_targets;
 mod replica_wait;
 mod roster_file;
 pub(crate) mod roster_sync;
 mod slice_members;
+mod subsets_file;
+mod subsets_sync;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
@@ -47,6 +51,7 @@ pub(crate) use self::join::join;
 use self::replica_wait::ReplicaWait;
 pub use self::roster_file::open_logs;
 use self::roster_sync::RosterSync;
+use self::subsets_sync::{SubsetSettings, SubsetsSync};
 use crate::Error;
 use crate::access::SendKeys;
 use crate::listener::bind;
@@ -105,6 +110,8 @@ pub(crate) struct JoinOptions {
     pub(crate) blocks: Option<(BlockReader, Objects)>,
     /// The part of this process in the limits of the cluster.
     pub(crate) quotas: Option<Arc<Quotas>>,
+    /// `None` if this process takes no part in subsets.
+    pub(crate) subset_settings: Option<SubsetSettings>,
     /// Services for clients on the gRPC port.
     pub(crate) client_routes: axum::Router,
     /// Incoming gRPC connections.
@@ -121,8 +128,10 @@ pub(crate) struct ClusterHandles {
     pub(crate) nodes: Arc<dyn LogSet>,
     /// `None` if lines are in memory only.
     pub(crate) roster: Option<Arc<RosterSync>>,
-    /// Selects the target of a forwarded push.
-    pub(crate) pick_target: forward::PickTarget,
+    /// `None` if lines are in memory only.
+    pub(crate) subsets: Option<Arc<SubsetsSync>>,
+    /// The members to which pushes can be forwarded.
+    pub(crate) push_targets: forward::PushTargets,
     /// Sends records of sessions and agents.
     pub(crate) send_records: SendRecords,
     /// Sends the keys that verify cookies.
@@ -164,6 +173,7 @@ pub(crate) struct Cluster {
     pub(crate) replication_state: Option<Box<dyn Fn() -> Value + Send + Sync>>,
     /// `None` if lines are in memory only.
     pub(crate) roster: Option<Arc<RosterSync>>,
+    subsets: Option<Arc<SubsetsSync>>,
     pub(crate) send_records: SendRecords,
     pub(crate) send_keys: SendKeys,
     send_commit: committers::SendCommit,
@@ -230,6 +240,7 @@ impl JoinOptions {
             ingester,
             blocks: storage.history.clone().zip(storage.objects().cloned()),
             quotas: None,
+            subset_settings: None,
             client_routes,
             incoming: IncomingConnections::new(listener, tls),
             dialer,
@@ -268,6 +279,7 @@ impl JoinOptions {
             flushed: None,
             tokens: None,
             replicas: None,
+            floor: None,
             has_ruler: self.has_ruler,
             alive: true,
         }
@@ -281,12 +293,13 @@ impl Cluster {
         local: LocalMember,
         handles: ClusterHandles,
         registry: &mut Registry,
-    ) -> (Self, Arc<dyn LogSet>, forward::PickTarget) {
+    ) -> (Self, Arc<dyn LogSet>, forward::PushTargets) {
         let ClusterHandles {
             members,
             nodes,
             roster,
-            pick_target,
+            subsets,
+            push_targets,
             send_records,
             send_keys,
             send_commit,
@@ -299,12 +312,16 @@ impl Cluster {
             register_metrics,
         } = handles;
         register_metrics(registry);
+        if let Some(subsets) = &subsets {
+            subsets.register_metrics(registry);
+        }
 
         let cluster = Self {
             local,
             members,
             replication_state,
             roster,
+            subsets,
             send_records,
             send_keys,
             send_commit,
@@ -315,7 +332,7 @@ impl Cluster {
             leave,
             replica_wait: Mutex::default(),
         };
-        (cluster, nodes, pick_target)
+        (cluster, nodes, push_targets)
     }
 
     /// Announces the state of this process.
@@ -330,9 +347,9 @@ impl Cluster {
 
     /// Prepares for the first push and query: see [`RosterSync::enter`].
     pub(crate) async fn enter(&self, has_seeds: bool) {
-        if let Some(roster) = &self.roster {
-            roster.enter(has_seeds).await;
-        }
+        let roster = OptionFuture::from(self.roster.as_ref().map(|roster| roster.enter(has_seeds)));
+        let subsets = OptionFuture::from(self.subsets.as_ref().map(|subsets| subsets.enter()));
+        tokio::join!(roster, subsets);
     }
 
     /// Returns true until the replicas of all logs have caught up with the start of this process.

@@ -130,7 +130,8 @@ impl TestCluster {
             members: self.members.subscribe(),
             nodes: StaticLogSet::new(nodes),
             roster: None,
-            pick_target: Box::new(move || world.pick(&me)),
+            subsets: None,
+            push_targets: super::forward::PushTargets { pick: Box::new(move || world.pick(&me)), subsets: None },
             set_state: Box::new(move |state| {
                 state_world.set(&state_name, |member| member.state = state);
                 state_world.announce(&state_name, &state);

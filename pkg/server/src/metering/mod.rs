@@ -16,11 +16,13 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+use tailwater_cluster::subsets::SubsetConfig;
 use tailwater_cluster::{MemberUsage, QuotaHost, QuotaLimits, Quotas, TenantUsage, UsageSource};
 use tailwater_config::Config;
 use tailwater_ingester::{Ingester, PushMeter};
 use tailwater_model::{TenantId, TenantLimits};
 use tailwater_querier::{ReadMeter, TailPlace};
+use tailwater_wire::peer::Draw;
 
 use self::counters::Counters;
 use self::scope::LimitScope;
@@ -84,6 +86,18 @@ impl Metering {
         metering
     }
 
+    /// Returns the settings of subsets. They are off while rates are counted per ingester, because
+    /// a tenant may rely on the sum of all.
+    pub(crate) fn subset_settings(self: &Arc<Self>, config: &Config) -> impl Fn() -> SubsetConfig + use<> {
+        let metering = Arc::downgrade(self);
+        let size = config.cluster.subset_size;
+        let rate = mebibytes_to_bytes(config.cluster.subset_rate_mb);
+        move || {
+            let is_global = metering.upgrade().is_some_and(|metering| metering.rate_quotas().is_some());
+            SubsetConfig { size: if is_global { size } else { 0 }, rate }
+        }
+    }
+
     /// The limits of the cluster, if they hold for this member.
     fn global_quotas(&self) -> Option<&Quotas> {
         if self.scope.is_global() { self.quotas.as_deref() } else { None }
@@ -102,9 +116,14 @@ impl Metering {
     }
 }
 
+#[expect(clippy::cast_sign_loss, reason = "a rate is not negative, and the cast saturates")]
+fn mebibytes_to_bytes(mebibytes: f64) -> u64 {
+    (mebibytes * f64::from(1 << 20)) as u64
+}
+
 impl PushMeter for Metering {
-    fn admits_bytes(&self, tenant: &TenantId, bytes: u64) -> bool {
-        self.rate_quotas().is_none_or(|quotas| quotas.admits_bytes(tenant, bytes))
+    fn admits_bytes(&self, tenant: &TenantId, bytes: u64, draw: Option<Draw>) -> bool {
+        self.rate_quotas().is_none_or(|quotas| quotas.admits_bytes(tenant, bytes, draw))
     }
 
     fn add_accepted(&self, tenant: &TenantId, bytes: u64) {
@@ -157,11 +176,9 @@ impl QuotaHost for Metering {
 
         let limits = self.limits.limits(tenant);
 
-        #[expect(clippy::cast_sign_loss, reason = "a rate is not negative, and the cast saturates")]
-        let bytes = |mebibytes: f64| (mebibytes * f64::from(1 << 20)) as u64;
         Some(QuotaLimits {
-            rate: if self.shares_rate { bytes(limits.ingestion_rate_mb) } else { 0 },
-            burst: bytes(limits.ingestion_burst_size_mb),
+            rate: if self.shares_rate { mebibytes_to_bytes(limits.ingestion_rate_mb) } else { 0 },
+            burst: mebibytes_to_bytes(limits.ingestion_burst_size_mb),
             max_streams: limits.max_global_streams_per_user as u64,
         })
     }

@@ -8,6 +8,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
 use tailwater_model::{Clock, selector_text};
 use tailwater_wire::compress::{self, BodyLimits, Encoding};
 use tailwater_wire::otlp::{self, OtlpEncoding};
+use tailwater_wire::peer::Routing;
 use tailwater_wire::push::{self, DecodedPush, Push, PushEndpoint, PushMode, PushReport};
 use tailwater_wire::{Error, labels};
 
@@ -39,6 +40,8 @@ pub(crate) struct PushDecoder {
     /// them.
     labels: BTreeMap<String, String>,
     pub(super) mode: PushMode,
+    /// The way in which another member has chosen this one.
+    pub(super) routing: Routing,
 }
 
 /// Settings that are the same for all pushes.
@@ -52,12 +55,17 @@ pub(crate) struct DecodeOptions {
 
 impl PushDecoder {
     pub(crate) fn new(format: PushFormat, headers: HeaderMap) -> Self {
-        Self { format, headers, labels: BTreeMap::new(), mode: PushMode::Live }
+        Self { format, headers, labels: BTreeMap::new(), mode: PushMode::Live, routing: Routing::Random }
     }
 
     /// Sets the treatment of the push's old lines.
     pub(crate) fn with_mode(self, mode: PushMode) -> Self {
         Self { mode, ..self }
+    }
+
+    /// Creates the decoder of a push that another member has forwarded.
+    pub(super) fn forwarded(mode: PushMode, routing: Routing) -> Self {
+        Self { mode, routing, ..Self::new(PushFormat::Forwarded, HeaderMap::new()) }
     }
 
     /// Makes the decoder give every stream these labels. An empty value removes one.

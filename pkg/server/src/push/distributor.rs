@@ -2,8 +2,10 @@
 //!
 //! Invariants:
 //! * A push is stored here if possible. It is forwarded to another member if this process has no
-//!   ingester, is still starting, or is leaving the cluster. A forwarded push is never
-//!   forwarded again.
+//!   ingester, is still starting, or is leaving the cluster.
+//! * If the tenant has a subset of ingesters, each stream goes to the one that it prefers. This
+//!   process stores no line of a tenant whose subset it is not in.
+//! * A push is forwarded at most twice: to a random ingester, and from there into its subset.
 //! * A push that no other member can take waits for the start. Its body counts towards
 //!   [`BodyMemory`] meanwhile.
 //! * Large pushes are decoded on a blocking thread, within the [`DecodeBudget`]. Small pushes are
@@ -14,21 +16,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use bytes::Bytes;
+use futures_util::future::join_all;
+use tailwater_cluster::subsets::{Admitted, Subset};
 use tailwater_config::Config;
 use tailwater_ingester::{Ingester, PushAck};
 use tailwater_model::{Clock, TenantId};
 use tailwater_wire::compress::BodyLimits;
-use tailwater_wire::peer::{ForwardedPush, PushResponse};
-use tailwater_wire::push::{self, DecodedPush};
+use tailwater_wire::peer::{Draw, ForwardedPush, PushResponse, Routing};
+use tailwater_wire::push::{self, DecodedPush, Push, PushMode};
 use tokio::sync::watch;
 
 use super::outcome::PushOutcome;
+use super::split;
 use crate::api_error::ApiError;
 use crate::body::{BodyMemory, DecodeBudget, MAX_INLINE_DECODE_BYTES, RequestBody};
-use crate::cluster::forward::{Forwarded, PushForwarder};
-use crate::push::decoder::{DecodeOptions, PushDecoder, PushFormat};
+use crate::cluster::forward::{PartOutcome, PushForwarder, SubsetRoute};
+use crate::cluster::push_targets::SubsetTargets;
+use crate::push::decoder::{DecodeOptions, PushDecoder};
 
 /// The status with which a member refuses a forwarded push before storing any of it. Clients never
 /// see it.
@@ -52,14 +58,21 @@ pub(crate) struct Distributor {
     accepting: AtomicBool,
 }
 
-/// A decoded push on its way to an ingester.
+/// A decoded push, or some of its streams, on its way to an ingester.
 enum Destination {
     /// Appended to the log of this process; the receipt resolves when the push is durable.
     Local(PushAck),
     /// To be sent to another member, in the encoding of the arrival log.
-    Remote(Bytes),
-    /// There is nothing to store.
-    Nowhere,
+    Remote { body: Bytes, routing: Routing, route: Option<SubsetRoute> },
+}
+
+/// A decoded push.
+struct Delivery<'a> {
+    tenant: &'a TenantId,
+    decoder: &'a PushDecoder,
+    push: Push,
+    /// The body as it was sent, if it has the encoding of the arrival log.
+    original_body: Option<RequestBody>,
 }
 
 impl Distributor {
@@ -162,25 +175,36 @@ impl Distributor {
     ) -> Result<PushOutcome, ApiError> {
         self.wait_for_recovery().await;
 
-        let forwarder = if decoder.is_forwarded() { None } else { self.forwarder.get() };
-        let mode = decoder.mode;
-        let (destination, outcome) = self.decode(tenant, decoder, body, forwarder.is_some()).await?;
+        if let Some(targets) = self.subset_targets().filter(|_targets| decoder.routing == Routing::Random) {
+            targets.wait_for_ingester(tenant).await;
+        }
 
-        Ok(match (destination, forwarder) {
-            (Destination::Nowhere, _) => outcome,
+        let mode = decoder.mode;
+        let (destinations, outcome) = self.decode(tenant, decoder, body).await?;
+        let parts = join_all(destinations.into_iter().map(|destination| self.store(tenant, mode, destination))).await;
+
+        Ok(PushOutcome {
+            mode: parts.first().map_or(mode, |part| part.mode),
+            backfill_lines: parts.iter().map(|part| part.backfill_lines).sum(),
+            stored: split::unite(parts.into_iter().map(|part| part.stored)),
+            ..outcome
+        })
+    }
+
+    /// Waits until a part of a push is durable.
+    async fn store(&self, tenant: &TenantId, mode: PushMode, destination: Destination) -> PartOutcome {
+        match (destination, self.forwarder.get()) {
             (Destination::Local(receipt), _) => {
                 let appended = receipt.backfill_lines();
                 let stored = receipt.await.map(drop).map_err(ApiError::from);
                 let has_failed = stored.as_ref().is_err_and(|error| error.status.is_server_error());
-                PushOutcome { stored, backfill_lines: if has_failed { 0 } else { appended }, ..outcome }
+                PartOutcome { stored, mode, backfill_lines: if has_failed { 0 } else { appended } }
             }
-            (Destination::Remote(body), Some(forwarder)) => {
-                let Forwarded { stored, mode, backfill_lines } =
-                    forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode }).await;
-                PushOutcome { stored, mode, backfill_lines, ..outcome }
+            (Destination::Remote { body, routing, route }, Some(forwarder)) => {
+                forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode, routing }, route.as_ref()).await
             }
-            (Destination::Remote(_), None) => PushOutcome { stored: Err(not_accepting()), ..outcome },
-        })
+            (Destination::Remote { .. }, None) => PartOutcome { stored: Err(not_accepting()), mode, backfill_lines: 0 },
+        }
     }
 
     /// Stores a push that another member has forwarded.
@@ -189,10 +213,10 @@ impl Distributor {
             if self.accepting_ingester().is_none() {
                 return Err(not_accepting());
             }
-            let ForwardedPush { tenant, body, mode } = push;
+            let ForwardedPush { tenant, body, mode, routing } = push;
             let request_body = RequestBody::from_bytes(body.to_vec(), &self.body_memory)?;
             drop(body);
-            self.push(&tenant, PushDecoder::new(PushFormat::Forwarded, HeaderMap::new()).with_mode(mode), request_body)
+            self.push(&tenant, PushDecoder::forwarded(mode, routing), request_body)
                 .await
         };
 
@@ -216,8 +240,7 @@ impl Distributor {
         tenant: &TenantId,
         mut decoder: PushDecoder,
         body: RequestBody,
-        may_forward: bool,
-    ) -> Result<(Destination, PushOutcome), ApiError> {
+    ) -> Result<(Vec<Destination>, PushOutcome), ApiError> {
         let max_size = decoder.max_expanded_size(&body, &self.decode_options.caps);
         let distributor = Arc::clone(self);
         let tenant = tenant.clone();
@@ -237,21 +260,11 @@ impl Distributor {
                 original_body = None;
             }
 
-            let destination = match distributor.accepting_ingester() {
-                _ if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) => Destination::Nowhere,
-                Some(ingester) => {
-                    Destination::Local(ingester.push_as(decoder.mode, &tenant, push, original_body.as_deref()))
-                }
-                None if may_forward => {
-                    let body = match original_body {
-                        Some(body) => body,
-                        None => RequestBody::from_bytes(push::encode_snappy(&push)?, &distributor.body_memory)?,
-                    };
-                    Destination::Remote(Bytes::from_owner(body))
-                }
-                None => return Err(not_accepting()),
-            };
-            Ok((destination, outcome))
+            if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) {
+                return Ok((Vec::new(), outcome));
+            }
+            let delivery = Delivery { tenant: &tenant, decoder: &decoder, push, original_body };
+            Ok((distributor.deliver(delivery)?, outcome))
         };
 
         // While the disk delays appends, they must not block the threads that serve tails and
@@ -270,6 +283,80 @@ impl Distributor {
         });
         task.await.unwrap_or_else(|error| Err(ApiError::internal(error)))
     }
+
+    /// Appends to the local log what belongs there, and encodes the rest for other members.
+    fn deliver(&self, delivery: Delivery<'_>) -> Result<Vec<Destination>, ApiError> {
+        // It is held until the lines are in the log.
+        let gate = self.subset_targets().map(|targets| targets.subsets.gate());
+        let admitted = gate.as_ref().map_or(Admitted::All, |gate| gate.admitted(delivery.tenant));
+        let me = self.subset_targets().map_or("", |targets| targets.me.as_str());
+
+        let is_admitted = match &admitted {
+            Admitted::All => true,
+            Admitted::Subset(subset) if delivery.decoder.routing == Routing::Random => {
+                return self.deliver_to_subset(delivery, subset, me);
+            }
+            Admitted::Subset(subset) => subset.names().iter().any(|name| name == me),
+            Admitted::Unknown => false,
+        };
+
+        let may_forward = self.forwarder.get().is_some() && !delivery.decoder.is_forwarded();
+        let destination = match self.accepting_ingester() {
+            Some(ingester) if is_admitted => {
+                let routing = delivery.decoder.routing;
+                append(ingester, delivery, routing)
+            }
+            _ if may_forward => self.encode(delivery, Routing::Random, None)?,
+            _ => return Err(not_accepting()),
+        };
+        Ok(vec![destination])
+    }
+
+    fn deliver_to_subset(&self, delivery: Delivery<'_>, subset: &Arc<Subset>, me: &str) -> Result<Vec<Destination>, ApiError> {
+        let send = |delivery: Delivery<'_>, preferred: usize, routing: Routing| {
+            let is_me = subset.names().get(preferred).is_some_and(|name| name == me);
+            match self.accepting_ingester() {
+                Some(ingester) if is_me => Ok(append(ingester, delivery, routing)),
+                _ => self.encode(delivery, routing, Some(SubsetRoute { subset: Arc::clone(subset), preferred })),
+            }
+        };
+
+        let parts = split::streams_by_ingester(&delivery.push, subset);
+        if parts.len() <= 1 {
+            let preferred = parts.into_keys().next().unwrap_or(0);
+            return Ok(vec![send(delivery, preferred, Routing::Whole)?]);
+        }
+
+        let routing = Routing::Part(Draw(fastrand::u32(..)));
+        let mut destinations = Vec::new();
+        for (preferred, streams) in parts {
+            let push = split::part_of(&delivery.push, &streams)?;
+            let part = Delivery { tenant: delivery.tenant, decoder: delivery.decoder, push, original_body: None };
+            destinations.push(send(part, preferred, routing)?);
+        }
+        Ok(destinations)
+    }
+
+    fn encode(&self, delivery: Delivery<'_>, routing: Routing, route: Option<SubsetRoute>) -> Result<Destination, ApiError> {
+        let body = match delivery.original_body {
+            Some(body) => body,
+            None => RequestBody::from_bytes(push::encode_snappy(&delivery.push)?, &self.body_memory)?,
+        };
+        Ok(Destination::Remote { body: Bytes::from_owner(body), routing, route })
+    }
+
+    fn subset_targets(&self) -> Option<&SubsetTargets> {
+        self.forwarder.get()?.subsets()
+    }
+}
+
+fn append(ingester: &Ingester, delivery: Delivery<'_>, routing: Routing) -> Destination {
+    let Delivery { tenant, decoder, push, original_body } = delivery;
+    let draw = match routing {
+        Routing::Part(draw) => Some(draw),
+        Routing::Random | Routing::Whole => None,
+    };
+    Destination::Local(ingester.push_part(decoder.mode, draw, tenant, push, original_body.as_deref()))
 }
 
 fn not_accepting() -> ApiError {

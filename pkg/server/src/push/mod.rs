@@ -7,6 +7,7 @@ pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod loader;
 mod outcome;
+mod split;
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -70,6 +70,7 @@ pub(crate) fn members(names: &[&str]) -> Arc<Members> {
         flushed: None,
         tokens: None,
         replicas: None,
+        floor: None,
         has_ruler: false,
         alive: true,
     };

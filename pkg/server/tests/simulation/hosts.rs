@@ -271,6 +271,7 @@ fn join(members: &watch::Sender<Arc<Members>>, host_config: &SimulatedHost, log:
         flushed: None,
         tokens: None,
         replicas: None,
+        floor: None,
         has_ruler: false,
         alive: true,
     };

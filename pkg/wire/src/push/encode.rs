@@ -221,7 +221,11 @@ pub fn encode_snappy(push: &Push) -> Result<Vec<u8>, Error> {
 /// # Errors
 /// [`Error::TooLarge`] for more than a push can hold.
 pub fn extract<'a>(push: &Push, streams: impl IntoIterator<Item = (&'a [u8], &'a [EntrySpan])>) -> Result<Push, Error> {
-    let mut extracted = PushBuilder::with_capacity(push.body.len());
+    let streams: Vec<_> = streams.into_iter().collect();
+    let entries: usize = streams.iter().map(|(_, entries)| entries.len()).sum();
+    let share = push.body.len().div_ceil(push.entries.len().max(1)).saturating_mul(entries);
+
+    let mut extracted = PushBuilder::with_capacity(share.min(push.body.len()));
     for (labels, entries) in streams {
         extracted.begin_stream();
         for entry in entries {

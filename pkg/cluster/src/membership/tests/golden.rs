@@ -35,6 +35,7 @@ fn ingester() -> Member {
         flushed: None,
         tokens: None,
         replicas: None,
+        floor: None,
         has_ruler: false,
         alive: false,
     }

@@ -182,7 +182,7 @@ impl<'a> Counting<'a> {
                 })
             };
 
-            let responses = self.querier.query_all(read).await?;
+            let responses = self.querier.query_all(&tenant, read).await?;
             let explain =
                 |warning: String| if warning.contains(QUERY_REFUSED) { EARLIER_RELEASE.to_owned() } else { warning };
             add_warnings(&mut self.warnings, responses.warnings.into_iter().map(explain));

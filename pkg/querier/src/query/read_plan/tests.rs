@@ -392,7 +392,7 @@ proptest! {
                     LogChange::SetAvailability { log, is_unavailable } => {
                         world.log(log).is_unavailable = is_unavailable;
                         // Otherwise its return would be noticed within a second.
-                        querier.flushed_positions().expire();
+                        querier.flushed_positions().expire(&tenants().as_slice()[0]);
                     }
                 }
                 // Unavailable logs return only their flushed lines.

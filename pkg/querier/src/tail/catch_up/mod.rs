@@ -218,7 +218,7 @@ impl CatchUp {
         is_last_attempt: bool,
     ) -> Self {
         let mut target = logs.feed.portable(snapshot.checkpoint.clone());
-        let missing = if with_missing { delivered.missing_from_feed(&target) } else { Vec::new() };
+        let missing = if with_missing { delivered.missing_from_feed(&target, logs) } else { Vec::new() };
         let mut sources = Vec::new();
         for (label_index, source_key) in target.source_keys().iter().enumerate() {
             let id = SourceId::new(label_index);
