@@ -1,6 +1,7 @@
 //! Fakes for tests of crates that read logs.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_core::Stream;
@@ -21,6 +22,11 @@ use crate::log::{
 pub trait FakeLog: Send + Sync + 'static {
     /// See [`LogReader::log_id`].
     fn log_id(&self) -> LogId;
+
+    /// See [`LogReader::owner`].
+    fn owner(&self) -> Option<Arc<str>> {
+        None
+    }
 
     /// See [`LogReader::state`].
     fn state(&self, _: StateRequest) -> LogFuture<LogState> {
@@ -90,6 +96,10 @@ fn unavailable<T: 'static>(log: LogId) -> LogFuture<T> {
 impl<T: FakeLog> LogReader for T {
     fn log_id(&self) -> LogId {
         FakeLog::log_id(self)
+    }
+
+    fn owner(&self) -> Option<Arc<str>> {
+        FakeLog::owner(self)
     }
 
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
