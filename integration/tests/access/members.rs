@@ -48,28 +48,36 @@ async fn members_enforce_access_together() {
     wait_for_file().await;
 }
 
+/// Returns all methods of the services between members, such as `tailwater.v1.Node/Follow`.
+fn member_methods() -> Vec<String> {
+    let files = [
+        include_str!("../../../proto/tailwater/v1/node.proto"),
+        include_str!("../../../proto/tailwater/v1/host.proto"),
+    ];
+    let mut methods = Vec::new();
+    let mut service = "";
+    for line in files.into_iter().flat_map(str::lines) {
+        let mut words = line.trim().split([' ', '(']);
+        match words.next() {
+            Some("service") => service = words.next().unwrap(),
+            Some("rpc") => methods.push(format!("tailwater.v1.{service}/{}", words.next().unwrap())),
+            _ => {}
+        }
+    }
+
+    for known in ["tailwater.v1.Node/Follow", "tailwater.v1.Host/Commit"] {
+        assert!(methods.iter().any(|method| method == known), "{methods:?}");
+    }
+    methods
+}
+
 /// Calls between members are refused without the proof of the secret, whatever token they have.
 async fn check_calls_without_proof(cluster: &Cluster) {
     let server = cluster.server("i0");
     let ring = holder(server, "admin").get("/ring?format=json").await.json();
     let (port, label) = (server.listening().grpc.unwrap(), ring["cluster"]["name"].as_str().unwrap());
     let (forged, bearer) = (format!("{}.1.{}", now_ns() / SECOND, sha256("")), format!("Bearer {}", token("admin")));
-    let of_node = [
-        "State",
-        "Follow",
-        "Read",
-        "Select",
-        "Samples",
-        "SelectSlice",
-        "SamplesSlice",
-        "Labels",
-        "Series",
-        "Stats",
-        "Volume",
-        "Patterns",
-    ];
-    let of_host = ["Push", "Copy", "Info", "Merge", "Flush"].map(|method| format!("tailwater.v1.Host/{method}"));
-    for method in of_node.map(|method| format!("tailwater.v1.Node/{method}")).iter().chain(&of_host) {
+    for method in &member_methods() {
         for proof in [("x-scope-orgid", "shop"), ("tailwater-member", &forged), ("authorization", &bearer)] {
             let status = grpc(port, method, &[("tailwater-cluster", label), proof], &[]).await;
             // PERMISSION_DENIED or UNAUTHENTICATED.
