@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt as _};
 use prometheus_client::registry::Registry;
 use tailwater_logql::patterns::Pattern;
-use tailwater_model::{Clock, Labels, LogId, TenantId, TenantLimits, Timestamp};
+use tailwater_model::{Clock, Labels, LogId, Seq, TenantId, TenantLimits, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::scan::{self, Cancel};
@@ -477,6 +477,10 @@ impl LogReader for Ingester {
             stream::iter(is_ready.then(start)).flatten()
         };
         Box::pin(stream::once(start).flatten())
+    }
+
+    fn last_backfill(&self, tenant: &TenantId) -> Seq {
+        self.tenants.get(tenant).map_or(Seq::BEGINNING, |tenant| tenant.tails.last_backfill.load(Ordering::Acquire))
     }
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {

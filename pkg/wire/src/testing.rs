@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use futures_core::Stream;
 use tailwater_logql::patterns::Pattern;
-use tailwater_model::{Labels, LogId};
+use tailwater_model::{Labels, LogId, Seq, TenantId};
 
 use crate::log::{
     FollowEvent, FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture, LogReader, LogState, Partial,
@@ -30,6 +30,11 @@ pub trait FakeLog: Send + Sync + 'static {
     /// See [`LogReader::follow`].
     fn follow(&self, _: FollowRequest) -> FollowStream {
         Box::pin(NoEvents)
+    }
+
+    /// See [`LogReader::last_backfill`].
+    fn last_backfill(&self, _: &TenantId) -> Seq {
+        Seq::BEGINNING
     }
 
     /// See [`LogReader::read`].
@@ -98,6 +103,10 @@ impl<T: FakeLog> LogReader for T {
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
         FakeLog::follow(self, request)
+    }
+
+    fn last_backfill(&self, tenant: &TenantId) -> Seq {
+        FakeLog::last_backfill(self, tenant)
     }
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {

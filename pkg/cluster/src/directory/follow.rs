@@ -27,17 +27,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::routes::{Heads, LogRoutes, Route, Routes};
 use crate::member::MemberState;
-use crate::rpc::FOLLOW_ENDED;
+use crate::rpc::{FOLLOW_ENDED, HEARTBEAT_INTERVAL};
 
-/// Silence after which a stream is considered broken: twelve times
-/// [`HEARTBEAT`](tailwater_wire::log::HEARTBEAT).
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Silence after which a stream is considered broken.
+const SILENCE_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_mul(6);
 
 /// [`SILENCE_TIMEOUT`] for members that gossip reports as dead.
-const DEAD_MEMBER_SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Interval at which better holders are probed while a replica is followed.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const DEAD_MEMBER_SILENCE_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
 
 /// Lifetime after which a stream counts as stable. The backoff is reset then.
 const MIN_STABLE_LIFETIME: Duration = Duration::from_secs(1);
@@ -214,7 +210,7 @@ impl RoutedFollow {
         self.stream = Some(HolderStream { route: Arc::clone(route), events, works_since: None });
         self.is_uncertain = false;
         self.probe = None;
-        self.next_probe = Instant::now() + PROBE_INTERVAL;
+        self.next_probe = self.log_routes.probes.next_due();
         true
     }
 
@@ -223,8 +219,9 @@ impl RoutedFollow {
     async fn next_of_stream(&mut self) -> Option<FollowEvent> {
         let stream = self.stream.as_mut()?;
         let on_replica = !stream.route.owner;
+        let on_blocks = stream.route.is_blocks();
         let routes = Arc::clone(&self.changes.borrow_and_update());
-        if stream.route.is_blocks() && !routes.is_flushed() {
+        if on_blocks && !routes.is_flushed() {
             // The owner has started again.
             self.stream = None;
             return None;
@@ -254,15 +251,24 @@ impl RoutedFollow {
                     }
                 } => {
                     self.probe = None;
-                    self.next_probe = Instant::now() + PROBE_INTERVAL;
+                    self.next_probe = self.log_routes.probes.next_due();
                     let ProbeResult { better, uncertainty } = result;
                     if let Some((head, route)) = better && head >= self.request.after && self.open(&route) {
                         self.log_routes.metrics.follow_returns.inc_by(route.owner.into());
                         return None;
                     }
                     self.is_uncertain = uncertainty.is_some();
-                    self.reason = uncertainty?;
-                    return self.mark_unavailable();
+                    if let Some(reason) = uncertainty {
+                        self.reason = reason;
+                        if let Some(event) = self.mark_unavailable() {
+                            return Some(event);
+                        }
+                    }
+                    // A probe says nothing about the stream of a replica, so its deadline stays. A
+                    // read of blocks may take longer.
+                    if on_blocks {
+                        return None;
+                    }
                 }
                 () = sleep_until(self.next_probe), if on_replica && self.probe.is_none() => {
                     self.probe = Some(self.probe_holders());
@@ -289,12 +295,12 @@ impl RoutedFollow {
 
     /// Looks for the owner, or for a replica with more lines if the followed one has no more.
     fn probe_holders(&self) -> Probe {
-        let log_routes = Arc::clone(&self.log_routes);
+        let heads = self.log_routes.probe();
         let position = self.request.after;
         let current = self.stream.as_ref().map(|stream| stream.route.name.clone());
         Box::pin(async move {
-            let routes = log_routes.routes();
-            let Heads { list, silent, .. } = log_routes.heads(routes.list.iter(), false).await;
+            let heads = heads.await;
+            let Heads { list, silent, .. } = &*heads;
             if let Some(owner) = list.iter().find(|(head, route)| route.owner && *head >= position) {
                 owner.1.mark_healthy();
                 return ProbeResult { better: Some(owner.clone()), uncertainty: None };
@@ -304,7 +310,7 @@ impl RoutedFollow {
                 .find(|(_, route)| Some(&route.name) == current.as_ref())
                 .map_or(Seq::BEGINNING, |(head, _)| *head);
             let is_exhausted = current_head <= position;
-            let better = list.into_iter().find(|(head, _)| is_exhausted && *head > position);
+            let better = list.iter().find(|(head, _)| is_exhausted && *head > position).cloned();
             let uncertainty = (is_exhausted && !silent.is_empty()).then(|| {
                 let current = current.unwrap_or_default();
                 format!("the copy on {current} may lack what {} has, which does not answer", silent.join(", ")).into()

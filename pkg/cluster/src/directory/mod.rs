@@ -16,6 +16,7 @@ mod follow;
 mod metrics;
 mod partial;
 mod plan;
+mod probe;
 mod registry;
 mod routed_log;
 mod routes;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::metrics::DirectoryMetrics;
+use super::probe::Probes;
 use super::transport::LogTransport;
 use crate::member::{Member, MemberState, Members};
 
@@ -169,6 +170,7 @@ pub(super) struct LogRoutes {
     pub(super) routes: watch::Sender<Arc<Routes>>,
     /// Name of the last known owner. It outlasts the routes.
     pub(super) owner: Mutex<Option<Arc<str>>>,
+    pub(super) probes: Probes,
     pub(super) access: Arc<MemberAccess>,
     pub(super) metrics: DirectoryMetrics,
 }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::flushed_log::FlushedLog;
 use super::plan::{self, PlannedRoute, Target, TargetKey};
+use super::probe::Probes;
 use super::registry::LogRegistry;
 use super::routed_log::RoutedLog;
 use super::routes::{Endpoint, LogRoutes, MemberAccess, PeerHealth, Route, Routes};
@@ -153,6 +154,7 @@ impl DirectoryUpdater {
             require_complete: self.require_complete,
             routes: watch::Sender::default(),
             owner: Mutex::default(),
+            probes: Probes::default(),
             access: Arc::clone(&self.access),
             metrics: self.metrics.clone(),
         });

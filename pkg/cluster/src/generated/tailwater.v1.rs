@@ -1,4 +1,4 @@
-// Generated from proto/ 71b9e4831dc73444 by proto/generate.
+// Generated from proto/ 674d44faa6979283 by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -96,6 +96,34 @@ pub struct EventPart {
     pub data: ::prost::bytes::Bytes,
     #[prost(bool, tag = "2")]
     pub last: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeartbeatsRequest {
+    #[prost(fixed64, tag = "1")]
+    pub caller: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Heartbeat {
+    #[prost(message, repeated, tag = "1")]
+    pub logs: ::prost::alloc::vec::Vec<LogProgress>,
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<Coverage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogProgress {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub log: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub through: u64,
+    #[prost(sfixed64, tag = "3")]
+    pub watermark: i64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Coverage {
+    #[prost(uint64, tag = "1")]
+    pub follow: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub events: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
@@ -595,6 +623,30 @@ pub mod node_client {
             req.extensions_mut().insert(GrpcMethod::new("tailwater.v1.Node", "Follow"));
             self.inner.server_streaming(req, path, codec).await
         }
+        pub async fn heartbeats(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HeartbeatsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Heartbeat>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tailwater.v1.Node/Heartbeats",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tailwater.v1.Node", "Heartbeats"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         pub async fn read(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadRequest>,
@@ -843,6 +895,15 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::FollowRequest>,
         ) -> std::result::Result<tonic::Response<Self::FollowStream>, tonic::Status>;
+        type HeartbeatsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Heartbeat, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        async fn heartbeats(
+            &self,
+            request: tonic::Request<super::HeartbeatsRequest>,
+        ) -> std::result::Result<tonic::Response<Self::HeartbeatsStream>, tonic::Status>;
         type ReadStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::Piece, tonic::Status>,
             >
@@ -1082,6 +1143,52 @@ pub mod node_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FollowSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tailwater.v1.Node/Heartbeats" => {
+                    #[allow(non_camel_case_types)]
+                    struct HeartbeatsSvc<T: Node>(pub Arc<T>);
+                    impl<
+                        T: Node,
+                    > tonic::server::ServerStreamingService<super::HeartbeatsRequest>
+                    for HeartbeatsSvc<T> {
+                        type Response = super::Heartbeat;
+                        type ResponseStream = T::HeartbeatsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HeartbeatsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Node>::heartbeats(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HeartbeatsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

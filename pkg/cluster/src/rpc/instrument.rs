@@ -74,9 +74,10 @@ impl AsyncWrite for CountedIo {
 const MAX_ID_BYTES: usize = 64;
 
 /// Methods of the protocol.
-pub(super) const METHODS: [&str; 20] = [
+pub(super) const METHODS: [&str; 22] = [
     "State",
     "Follow",
+    "Heartbeats",
     "Read",
     "Select",
     "Samples",
@@ -92,6 +93,7 @@ pub(super) const METHODS: [&str; 20] = [
     "Info",
     "Quota",
     "Usage",
+    "Merge",
     "Commit",
     "Flush",
     "Ruler",
@@ -161,5 +163,24 @@ impl CountedConnection {
 impl Drop for CountedConnection {
     fn drop(&mut self) {
         self.0.connections.dec();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn methods_are_those_of_the_proto_files() {
+        let node = include_str!("../../../../proto/tailwater/v1/node.proto");
+        let host = include_str!("../../../../proto/tailwater/v1/host.proto");
+
+        let calls = node.lines().chain(host.lines()).filter_map(|line| line.trim().strip_prefix("rpc "));
+        let mut declared: Vec<_> = calls.map(|call| call.split_once('(').unwrap().0).collect();
+        declared.sort_unstable();
+
+        let mut counted = METHODS.to_vec();
+        counted.sort_unstable();
+        assert_eq!(counted, declared);
     }
 }

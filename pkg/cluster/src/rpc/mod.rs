@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! * A remote call returns exactly the response that the same call returns in process, or fails
-//!   with a [`LogError`](tailwater_wire::log::LogError) that names the peer.
+//!   with a [`LogError`](tailwater_wire::log::LogError) that names the peer. Only the `Idle` events
+//!   of a follow are fewer: the heartbeats of its connection stand in for them.
 //! * Each peer has one HTTP/2 connection, opened on demand, and another for every further
 //!   [`MAX_FOLLOWS`] follows. Concurrent calls share one connection attempt and its failure.
 //! * All calls to a peer fail once it has been silent for twice [`KEEPALIVE_TIMEOUT`].
@@ -13,6 +14,7 @@
 
 mod chunks;
 mod errors;
+mod heartbeats;
 mod instrument;
 mod lines;
 mod metrics;
@@ -39,6 +41,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub(crate) use heartbeats::HEARTBEAT_INTERVAL;
 pub use metrics::{RpcMetrics, ServeMetrics};
 pub use peer::{Peer, PeerInfo, Peers};
 pub use proof::ClusterIdentity;

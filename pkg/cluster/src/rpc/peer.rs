@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 use tower_service::Service;
 
+use super::heartbeats::{HeartbeatReceiver, Subscription};
 use super::instrument::CountedIo;
 use super::proof::{ClusterIdentity, PROOF_HEADER};
 use super::proto::host_client::HostClient;
@@ -100,20 +101,33 @@ pub struct Peer {
 }
 
 /// A connection to a peer, opened on demand.
-struct Connection {
+pub(super) struct Connection {
     state: Mutex<ConnectionState>,
     follows: AtomicUsize,
+    heartbeats: Mutex<Weak<HeartbeatReceiver>>,
 }
 
 impl Connection {
     fn new() -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(ConnectionState::None), follows: AtomicUsize::new(0) })
+        Arc::new(Self {
+            state: Mutex::new(ConnectionState::None),
+            follows: AtomicUsize::new(0),
+            heartbeats: Mutex::default(),
+        })
+    }
+
+    /// Adds a follow of a log to the heartbeats of this connection.
+    pub(super) fn subscribe(&self, log: LogId) -> Subscription {
+        let mut heartbeats = self.heartbeats.lock();
+        let receiver = heartbeats.upgrade().unwrap_or_else(HeartbeatReceiver::new);
+        *heartbeats = Arc::downgrade(&receiver);
+        receiver.subscribe(log)
     }
 }
 
 /// Place of a follow on a connection, counted until it is dropped.
 pub(super) struct FollowSlot {
-    connection: Arc<Connection>,
+    pub(super) connection: Arc<Connection>,
     metrics: RpcMetrics,
 }
 
@@ -368,14 +382,14 @@ impl Peer {
         FollowSlot { connection, metrics: self.metrics.clone() }
     }
 
-    /// Returns a client for reads, or for the follow that has `slot`. With `owned_log`, the peer
-    /// refuses calls unless it owns the log.
+    /// Returns a client for reads, or one on the `connection` of a follow. With `owned_log`, the
+    /// peer refuses calls unless it owns the log.
     pub(super) async fn node_client(
         &self,
         owned_log: Option<HeaderValue>,
-        slot: Option<&FollowSlot>,
+        connection: Option<&Arc<Connection>>,
     ) -> Result<NodeClient<PeerChannel>, Arc<str>> {
-        let connection = slot.map_or(&self.connection, |slot| &slot.connection);
+        let connection = connection.unwrap_or(&self.connection);
         let channel = PeerChannel { owned_log, ..self.channel(connection).await? };
         let client = NodeClient::with_origin(channel, self.origin());
         Ok(client.max_decoding_message_size(MAX_MESSAGE_BYTES))

@@ -13,9 +13,10 @@ use tailwater_wire::log::{
     PatternsRequest, ReadChunk, ReadRequest, SampledSeries, SamplesRequest, SelectRequest, SelectedLines,
     SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
-use tonic::{Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::chunks::{ChunkAssembler, ReassemblyError};
+use super::heartbeats::{FollowId, Subscription};
 use super::lines::LineReader;
 use super::peer::{FollowSlot, Peer, PeerChannel};
 use super::proto::node_client::NodeClient;
@@ -202,6 +203,8 @@ struct OpenFollow {
     reader: LineReader,
     /// Received parts of an incomplete event.
     parts: BytesMut,
+    /// `None`: the peer sends all `Idle` events itself.
+    heartbeats: Option<Subscription>,
     _slot: FollowSlot,
 }
 
@@ -228,16 +231,29 @@ impl RemoteFollow {
             format!("{}: {reason}", remote.description)
         };
         let slot = remote.peer.follow_slot();
-        let client = remote.peer.node_client(remote.owned_log.clone(), Some(&slot)).await;
+        let client = remote.peer.node_client(remote.owned_log.clone(), Some(&slot.connection)).await;
         let mut client = client.map_err(|reason| failed(&reason))?;
-        let response = client.follow(requests::encode_follow(remote.log, &request)).await;
-        let events = response
-            .map_err(|status| {
-                remote.peer.metrics.errors.inc();
-                errors::call_failure(&status, &remote.description)
-            })?
-            .into_inner();
-        Ok(Box::new(OpenFollow { remote, events, reader: LineReader::default(), parts: BytesMut::new(), _slot: slot }))
+
+        let subscription = slot.connection.subscribe(remote.log);
+        let mut call = Request::new(requests::encode_follow(remote.log, &request));
+        subscription.id().write(call.metadata_mut());
+        let response = client.follow(call).await.map_err(|status| {
+            remote.peer.metrics.errors.inc();
+            errors::call_failure(&status, &remote.description)
+        })?;
+
+        let has_heartbeats = FollowId::read(response.metadata()) == Some(subscription.id());
+        if has_heartbeats {
+            subscription.start(&remote.peer, &slot.connection);
+        }
+        Ok(Box::new(OpenFollow {
+            remote,
+            events: response.into_inner(),
+            reader: LineReader::default(),
+            parts: BytesMut::new(),
+            heartbeats: has_heartbeats.then_some(subscription),
+            _slot: slot,
+        }))
     }
 }
 
@@ -246,7 +262,12 @@ impl OpenFollow {
     async fn next_event(&mut self) -> Result<FollowEvent, String> {
         use proto::follow_event::What;
         loop {
-            let message = match self.events.message().await {
+            let message = tokio::select! {
+                biased;
+                message = self.events.message() => message,
+                Some(idle) = async { Some(self.heartbeats.as_mut()?.next_idle().await) } => return Ok(idle),
+            };
+            let message = match message {
                 Ok(Some(message)) => message,
                 Ok(None) => return Err(self.failed(FOLLOW_ENDED)),
                 Err(status) => return Err(self.failed(&errors::status_reason(&status))),
@@ -259,7 +280,13 @@ impl OpenFollow {
                 },
                 what => proto::FollowEvent { what },
             };
-            return responses::decode_event(message, &mut self.reader).map_err(|error| self.failed(&error.to_string()));
+
+            let event = responses::decode_event(message, &mut self.reader);
+            let event = event.map_err(|error| self.failed(&error.to_string()))?;
+            if let Some(heartbeats) = &mut self.heartbeats {
+                heartbeats.record(&event);
+            }
+            return Ok(event);
         }
     }
 

@@ -64,8 +64,14 @@ pub async fn serve(
 ) {
     let (close, closing) = watch::channel(false);
     let queries = Arc::new(CompiledQueries::default());
-    let services =
-        Services { host, queries, me: cluster.me.clone(), quotas: cluster.quotas.clone(), closing: closing.clone() };
+    let services = Services {
+        host,
+        queries,
+        callers: Arc::default(),
+        me: cluster.me.clone(),
+        quotas: cluster.quotas.clone(),
+        closing: closing.clone(),
+    };
     let routes =
         CountedRoutes { routes: routes(client_routes, services, cluster), metrics: metrics.clone(), peer: None };
     let mut connections = JoinSet::new();

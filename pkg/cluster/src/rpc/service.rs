@@ -1,7 +1,7 @@
 //! Handlers of calls from other nodes.
 //!
-//! Invariants: a cancelled call is dropped with all its work. On shutdown, follows and replication
-//! end, and other calls complete.
+//! Invariants: a cancelled call is dropped with all its work. On shutdown, follows, heartbeats
+//! and replication end, and other calls complete.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,15 +11,17 @@ use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
-use tailwater_wire::log::{self, FollowStream};
+use tailwater_wire::log::{self, FollowEvent, FollowStream};
 use tailwater_wire::peer::{self, ReplicaSink};
 use tokio::sync::watch;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Request, Response, Status, Streaming};
 use tracing::Instrument as _;
 
 use tailwater_model::Seq;
 
 use super::chunks::{ChunkEncoder, ResponseRecords};
+use super::heartbeats::{Callers, FollowId, TrackedFollow};
 use super::lines::LineWriter;
 use super::proto::copy_down;
 use super::queries::CompiledQueries;
@@ -45,6 +47,7 @@ const MAX_APPEND_BYTES: usize = 4 << 20;
 pub(super) struct Services {
     pub(super) host: Arc<dyn peer::PeerService>,
     pub(super) queries: Arc<CompiledQueries>,
+    pub(super) callers: Arc<Callers>,
     /// The values that this node announces.
     pub(super) me: Option<watch::Receiver<Member>>,
     pub(super) quotas: Option<Arc<Quotas>>,
@@ -83,6 +86,7 @@ fn log_of_series(series: Option<&proto::SeriesRequest>) -> Bytes {
 #[tonic::async_trait]
 impl proto::node_server::Node for Services {
     type FollowStream = ResponseStream<proto::FollowEvent>;
+    type HeartbeatsStream = ResponseStream<proto::Heartbeat>;
     type ReadStream = ResponseStream<proto::Piece>;
     type SelectStream = ResponseStream<proto::Piece>;
     type SamplesStream = ResponseStream<proto::Piece>;
@@ -101,11 +105,22 @@ impl proto::node_server::Node for Services {
     }
 
     async fn follow(&self, request: Request<proto::FollowRequest>) -> Result<Response<Self::FollowStream>, Status> {
+        let id = FollowId::read(request.metadata());
         let request = request.into_inner();
         let reader = self.reader(&request.log)?;
         let request = requests::decode_follow(request, &self.queries).await?;
+
+        let tracked = id.and_then(|id| self.callers.track(id, &reader, &request));
+        let mut metadata = MetadataMap::new();
+        if let Some(id) = id
+            && tracked.is_some()
+        {
+            id.write(&mut metadata);
+        }
+
         let response = FollowResponse {
-            events: reader.follow(request),
+            events: reader.follow(request).fuse(),
+            tracked,
             writer: LineWriter::default(),
             parts: VecDeque::new(),
             closing: self.closing.clone(),
@@ -114,7 +129,19 @@ impl proto::node_server::Node for Services {
         // The events are produced after this call returns.
         let span = tracing::Span::current();
         let next = move |response: FollowResponse| response.next().instrument(span.clone());
-        Ok(Response::new(Box::pin(stream::unfold(response, next))))
+        let events: Self::FollowStream = Box::pin(stream::unfold(response, next));
+        Ok(Response::from_parts(metadata, events, Extensions::new()))
+    }
+
+    async fn heartbeats(
+        &self,
+        request: Request<proto::HeartbeatsRequest>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        let sender = self.callers.heartbeats(request.into_inner().caller);
+        let heartbeats = stream::unfold(sender, |sender| async move { Some((Ok(sender.next().await?), sender)) });
+
+        let mut closing = self.closing.clone();
+        Ok(Response::new(Box::pin(heartbeats.take_until(async move { shutdown_started(&mut closing).await }))))
     }
 
     async fn read(&self, request: Request<proto::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
@@ -211,7 +238,9 @@ fn shutting_down() -> Status {
 
 /// Events of a follow for another node.
 struct FollowResponse {
-    events: FollowStream,
+    events: stream::Fuse<FollowStream>,
+    /// `None`: no heartbeats cover the follow.
+    tracked: Option<TrackedFollow>,
     writer: LineWriter,
     /// Remaining parts of a large event.
     parts: VecDeque<proto::FollowEvent>,
@@ -227,13 +256,12 @@ impl FollowResponse {
         if self.ended {
             return None;
         }
-        let event = tokio::select! {
-            biased;
-            () = shutdown_started(&mut self.closing) => {
+        let event = match self.next_event().await? {
+            Ok(event) => event,
+            Err(status) => {
                 self.ended = true;
-                return Some((Err(shutting_down()), self));
+                return Some((Err(status), self));
             }
-            event = self.events.next() => event?,
         };
         let message = responses::encode_event(&event, &mut self.writer);
         if message.encoded_len() <= MAX_EVENT_MESSAGE_BYTES {
@@ -241,6 +269,26 @@ impl FollowResponse {
         }
         self.parts = split_event(Bytes::from(message.encode_to_vec()));
         self.parts.pop_front().map(|part| (Ok(part), self))
+    }
+
+    /// Waits for an event that no heartbeat stands in for.
+    async fn next_event(&mut self) -> Option<Result<FollowEvent, Status>> {
+        loop {
+            let next = tokio::select! {
+                biased;
+                () = shutdown_started(&mut self.closing) => Some(Err(shutting_down())),
+                event = self.events.next() => event.map(Ok),
+            };
+            let Some(tracked) = &mut self.tracked else { return next };
+
+            let Some(Ok(event)) = next else {
+                // The last position precedes the end, which the next call finds again.
+                return self.tracked.take().and_then(TrackedFollow::finish).map(Ok).or(next);
+            };
+            if let Some(event) = tracked.record(event) {
+                return Some(Ok(event));
+            }
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::*;
 use tailwater_model::{Seq, SeqRange};
 use tailwater_wire::log::{Gap, HEARTBEAT};
+use tailwater_wire::push::PushMode;
 
 const A: &str = r#"{app="a"}"#;
 const B: &str = r#"{app="b"}"#;
@@ -316,4 +317,18 @@ async fn concurrent_pushes_reach_followers_once() {
             assert!(of_sender.map(|(_, _, line)| &line[..]).eq(want.iter().map(String::as_bytes)), "order per stream");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_backfill_is_known_per_tenant() {
+    let bench = Bench::with_memory(no_limits(), 20_000);
+    let _follow = bench.follow(&app("a"), Seq::BEGINNING);
+    bench.push(&[(A, &[(NOW, "live", &[])])]).unwrap();
+    assert_eq!(bench.ingester.last_backfill(&tenant("t")), Seq::BEGINNING);
+
+    let old = push_of(&[(A, &[(NOW - 1, "old", &[])])]);
+    bench.ingester.push_as(PushMode::Backfill, &tenant("t"), old, None).await.unwrap();
+    bench.push(&[(A, &[(NOW + 1, "live", &[])])]).unwrap();
+    assert_eq!(bench.ingester.last_backfill(&tenant("t")), Seq::new(2));
+    assert_eq!(bench.ingester.last_backfill(&tenant("else")), Seq::BEGINNING);
 }

@@ -44,7 +44,8 @@ pub type LogFuture<T> = Pin<Box<dyn Future<Output = Result<T, LogError>> + Send>
 /// Lines of a followed log, as they are accepted.
 pub type FollowStream = Pin<Box<dyn Stream<Item = FollowEvent> + Send>>;
 
-/// Maximum silence of a [`FollowStream`].
+/// Maximum silence of a [`FollowStream`] of a log in this process. The follows of a log on another
+/// member share a heartbeat that comes half as often.
 pub const HEARTBEAT: Duration = Duration::from_millis(250);
 
 /// End of the reason of [`LogError::Unavailable`] if a member does not know restricted views. It
@@ -66,6 +67,12 @@ pub trait LogReader: Send + Sync + 'static {
 
     /// Every matching line after a position, for as long as the stream is held.
     fn follow(&self, request: FollowRequest) -> FollowStream;
+
+    /// The tenant's last batch of backfill, if the log is in this process. A follow must report at
+    /// once that it has passed this batch, because the history of a new tail ends at its position.
+    fn last_backfill(&self, _tenant: &TenantId) -> Seq {
+        Seq::BEGINNING
+    }
 
     /// The matching lines of a range of batches, one chunk per call.
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk>;
@@ -254,7 +261,7 @@ pub struct FollowRequest {
 pub enum FollowEvent {
     /// Matching lines.
     Lines(Arc<MatchedBatch>),
-    /// Progress without a match; sent at least every [`HEARTBEAT`] while idle.
+    /// Progress without a match; repeated while idle, as [`HEARTBEAT`] describes.
     Idle {
         /// All batches up to this one have been scanned.
         through: Seq,

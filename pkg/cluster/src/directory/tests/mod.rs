@@ -1,5 +1,6 @@
 //! Follows and reads of a log whose holders come and go. No network.
 
+mod probes;
 mod roster;
 
 use std::collections::BTreeMap;
@@ -35,7 +36,9 @@ struct FakeHolder {
     mute: watch::Sender<bool>,
     /// Calls and streams neither respond nor fail.
     hangs: watch::Sender<bool>,
+    next_follow_hangs: watch::Sender<bool>,
     flushed_through: watch::Sender<u64>,
+    state_calls: watch::Sender<usize>,
 }
 
 impl FakeHolder {
@@ -47,7 +50,9 @@ impl FakeHolder {
             up,
             mute,
             hangs,
+            next_follow_hangs: watch::Sender::new(false),
             flushed_through: watch::Sender::new(0),
+            state_calls: watch::Sender::new(0),
         })
     }
 }
@@ -93,6 +98,7 @@ impl testing::FakeLog for HolderReader {
     }
 
     fn state(&self, _: StateRequest) -> LogFuture<LogState> {
+        self.0.state_calls.send_modify(|calls| *calls += 1);
         let flushed_through = Seq::new(*self.0.flushed_through.borrow());
         self.respond(move |head| LogState {
             head: Seq::new(head),
@@ -106,7 +112,7 @@ impl testing::FakeLog for HolderReader {
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
         let holder = Arc::clone(&self.0);
-        if *holder.hangs.borrow() {
+        if *holder.hangs.borrow() || holder.next_follow_hangs.send_replace(false) {
             return Box::pin(pending());
         }
         let (head, up) = (holder.head.subscribe(), holder.up.subscribe());

@@ -146,12 +146,14 @@ impl Connect for Tap {
 impl Tap {
     async fn pass(
         self,
-        request: http::Request<Incoming>,
+        mut request: http::Request<Incoming>,
         mut server: hyper::client::conn::http2::SendRequest<TappedBody>,
     ) -> hyper::Result<http::Response<TappedBody>> {
         let mut head = request.uri().path().to_owned();
         // The first release sends no version, and ignores it.
         assert_eq!(request.headers()["tailwater-protocol"], "1");
+        // It also ignores the offer of shared heartbeats, and makes none.
+        request.headers_mut().remove(crate::rpc::heartbeats::FOLLOW_HEADER);
         let is_recorded = |name: &str| name.starts_with("tailwater-") && name != "tailwater-protocol";
         for (name, value) in request.headers().iter().filter(|(name, _)| is_recorded(name.as_str())) {
             write!(head, " {name}={}", value.to_str().unwrap()).unwrap();

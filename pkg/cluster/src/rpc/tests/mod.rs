@@ -4,6 +4,7 @@ mod calls;
 mod codec;
 mod follows;
 mod golden;
+mod heartbeats;
 mod replication;
 mod sim;
 
