@@ -24,6 +24,7 @@ mod rules;
 mod sizes;
 mod slices;
 mod stores;
+mod subsets;
 
 use std::time::Duration;
 

@@ -37,7 +37,14 @@ pub(crate) struct BatchRules<'a> {
 type Selection = Vec<Vec<EntrySpan>>;
 
 /// Stores a push as its mode says.
-pub(crate) fn push(ingester: &Ingester, id: &TenantId, push: Push, body: Option<&[u8]>, mode: PushMode, draw: Option<Draw>) -> PushAck {
+pub(crate) fn push(
+    ingester: &Ingester,
+    id: &TenantId,
+    push: Push,
+    body: Option<&[u8]>,
+    mode: PushMode,
+    draw: Option<Draw>,
+) -> PushAck {
     if mode == PushMode::Live {
         return push_batch(ingester, id, push, body, BatchRules { draw, ..BatchRules::default() });
     }

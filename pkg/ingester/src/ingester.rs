@@ -317,7 +317,14 @@ impl Ingester {
     }
 
     /// Like [`Ingester::push_as`]. With a draw, other ingesters get the other streams of the push.
-    pub fn push_part(&self, mode: PushMode, draw: Option<Draw>, tenant: &TenantId, push: Push, original_body: Option<&[u8]>) -> PushAck {
+    pub fn push_part(
+        &self,
+        mode: PushMode,
+        draw: Option<Draw>,
+        tenant: &TenantId,
+        push: Push,
+        original_body: Option<&[u8]>,
+    ) -> PushAck {
         let unavailable = |text| PushAck::ready(Err(PushError::new(PushErrorKind::Unavailable, text)));
         if self.closed.load(Ordering::Acquire) {
             return unavailable("Ingester is shutting down");

@@ -1,4 +1,4 @@
-// Generated from proto/ 674d44faa6979283 by proto/generate.
+// Generated from proto/ ac8b45e1b65a030e by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1775,6 +1775,8 @@ pub struct QuotaVerdict {
     pub provisional: bool,
     #[prost(uint32, tag = "7")]
     pub tails: u32,
+    #[prost(uint64, tag = "8")]
+    pub accepted_rate: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageRequest {}
@@ -1832,6 +1834,10 @@ pub struct ForwardedPush {
     pub backfill: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub backfill_tenant: ::prost::alloc::string::String,
+    #[prost(bool, tag = "5")]
+    pub routed: bool,
+    #[prost(fixed32, optional, tag = "6")]
+    pub draw: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PushAnswer {

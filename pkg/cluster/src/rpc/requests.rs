@@ -10,7 +10,7 @@ use tailwater_wire::log::{
     Direction, FollowRequest, LabelsRequest, LogState, PatternsRequest, ReadRequest, ReadScope, SamplesRequest,
     SelectRequest, SeriesRequest, StateRequest, VolumeRequest,
 };
-use tailwater_wire::peer::{Draw, Routing, ForwardedPush};
+use tailwater_wire::peer::{Draw, ForwardedPush, Routing};
 use tailwater_wire::push::PushMode;
 use tonic::Status;
 

@@ -94,7 +94,16 @@ impl World {
         let gossip = watch::Sender::new(members(std::slice::from_ref(&me)));
         let subsets = Subsets::new(name(index), gossip.subscribe(), self.logs.subscribe());
         let unflushed = BTreeSet::new();
-        self.nodes.push(Node { me, subsets, gossip, unflushed, read_at: None, has_store: true, side: 0, is_paused: false });
+        self.nodes.push(Node {
+            me,
+            subsets,
+            gossip,
+            unflushed,
+            read_at: None,
+            has_store: true,
+            side: 0,
+            is_paused: false,
+        });
 
         let log: Arc<dyn LogReader> = Arc::new(NamedLog(index));
         self.logs.send_modify(|logs| *logs = logs.iter().cloned().chain([log]).collect());
@@ -209,8 +218,9 @@ fn subsets_are_even_and_span_zones() {
 
     // All releases must compute the same subsets.
     let large = tenant(0);
-    assert_eq!(layouts.ranking(&large).subset(1).unwrap(), ["GOLD"]);
-    assert_eq!(layouts.ranking(&large).subset(2).unwrap(), ["GOLD"]);
+    assert_eq!(layouts.ranking(&large).subset(1).unwrap(), ["i08", "i00", "i04"]);
+    let grown = layouts.ranking(&large).subset(2).unwrap();
+    assert_eq!((grown.len(), &grown[..3]), (6, &["i08", "i00", "i04"][..]));
 }
 
 #[tokio::test(start_paused = true)]

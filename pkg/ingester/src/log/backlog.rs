@@ -74,7 +74,8 @@ impl BacklogIndex {
     pub(super) fn trim(&mut self, flushed_through: Seq) {
         while self.samples.get(1).is_some_and(|next| next.seq <= flushed_through + 1) {
             let Some(sample) = self.samples.pop_front() else { break };
-            let nanos_since = |last: &BacklogSample| sample.accepted_at.nanos().saturating_sub(last.accepted_at.nanos());
+            let nanos_since =
+                |last: &BacklogSample| sample.accepted_at.nanos().saturating_sub(last.accepted_at.nanos());
             if self.flushed.back().is_none_or(|last| nanos_since(last) >= SAMPLE_NANOS) {
                 self.flushed.push_back(sample);
             }

@@ -59,7 +59,9 @@ impl Querier {
                     name: name.map(ToOwned::to_owned),
                 };
                 let responses = self
-                    .query_all(&tenant, |reader, scope| reader.labels(LabelsRequest { scope, ..reader_request.clone() }))
+                    .query_all(&tenant, |reader, scope| {
+                        reader.labels(LabelsRequest { scope, ..reader_request.clone() })
+                    })
                     .await?;
                 add_warnings(&mut warnings, responses.warnings);
                 for part in responses.values {
@@ -106,8 +108,9 @@ impl Querier {
                 start: request.start,
                 end: request.end,
             };
-            let responses =
-                self.query_all(&tenant, |reader, scope| reader.stats(SeriesRequest { scope, ..reader_request.clone() })).await?;
+            let responses = self
+                .query_all(&tenant, |reader, scope| reader.stats(SeriesRequest { scope, ..reader_request.clone() }))
+                .await?;
             add_warnings(&mut warnings, responses.warnings);
             let has_several_parts = responses.values.len() > 1;
             for part in responses.values {
@@ -131,8 +134,9 @@ impl Querier {
         request: &SeriesRequest,
         warnings: &mut Vec<String>,
     ) -> Result<BTreeSet<Labels>, Error> {
-        let responses =
-            self.query_all(request.view.tenant(), |reader, scope| reader.series(SeriesRequest { scope, ..request.clone() })).await?;
+        let responses = self
+            .query_all(request.view.tenant(), |reader, scope| reader.series(SeriesRequest { scope, ..request.clone() }))
+            .await?;
         add_warnings(warnings, responses.warnings);
         Ok(responses.values.into_iter().flat_map(|part| part.into_value(warnings)).collect())
     }

@@ -130,7 +130,8 @@ impl PushForwarder {
     }
 
     async fn ask_members(&self, push: &ForwardedPush, route: Option<&SubsetRoute>) -> Result<PushResponse, Unanswered> {
-        let mut candidates = self.subsets().zip(route).map(|(targets, route)| targets.candidates(&route.subset, route.preferred));
+        let mut candidates =
+            self.subsets().zip(route).map(|(targets, route)| targets.candidates(&route.subset, route.preferred));
         let mut tried: Vec<String> = Vec::new();
         let mut too_old = 0;
         let mut why = "there is none that takes pushes now".to_owned();
@@ -232,7 +233,8 @@ mod tests {
             });
             Some(ForwardTarget { name: name.to_owned(), send })
         });
-        let forward = PushForwarder::new(PushTargets { pick, subsets: None }, Metrics::register(&mut Registry::default()));
+        let forward =
+            PushForwarder::new(PushTargets { pick, subsets: None }, Metrics::register(&mut Registry::default()));
         let push = ForwardedPush {
             tenant: TenantId::parse("t").unwrap(),
             body: Bytes::from_static(b"x"),
@@ -279,8 +281,15 @@ mod tests {
             Some(ForwardTarget { name: format!("i{number}"), send })
         });
 
-        let push = ForwardedPush { tenant: TenantId::parse("t").unwrap(), body: Bytes::from_static(b"x"), mode, routing: Default::default() };
-        PushForwarder::new(PushTargets { pick, subsets: None }, Metrics::register(&mut Registry::default())).send(push, None).await
+        let push = ForwardedPush {
+            tenant: TenantId::parse("t").unwrap(),
+            body: Bytes::from_static(b"x"),
+            mode,
+            routing: Default::default(),
+        };
+        PushForwarder::new(PushTargets { pick, subsets: None }, Metrics::register(&mut Registry::default()))
+            .send(push, None)
+            .await
     }
 
     #[tokio::test]

@@ -169,8 +169,12 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         RosterSync::start(storage.roster, objects, options.cluster_id, Arc::clone(&directory), membership, own)
     });
 
-    let nodes: Arc<dyn LogSet> =
-        Arc::new(ClusterLogSet { directory: Arc::clone(&directory), history, roster: roster.clone(), subsets: tenant_subsets.clone() });
+    let nodes: Arc<dyn LogSet> = Arc::new(ClusterLogSet {
+        directory: Arc::clone(&directory),
+        history,
+        roster: roster.clone(),
+        subsets: tenant_subsets.clone(),
+    });
     let recipients = Arc::clone(&peers);
     let send_records: SendRecords = Box::new(move |address, records| {
         let merged = recipients.peer(address).merge_records(records);

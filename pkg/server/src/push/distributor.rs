@@ -216,8 +216,7 @@ impl Distributor {
             let ForwardedPush { tenant, body, mode, routing } = push;
             let request_body = RequestBody::from_bytes(body.to_vec(), &self.body_memory)?;
             drop(body);
-            self.push(&tenant, PushDecoder::forwarded(mode, routing), request_body)
-                .await
+            self.push(&tenant, PushDecoder::forwarded(mode, routing), request_body).await
         };
 
         let PushOutcome { stored, backfill_lines, .. } = result.await.unwrap_or_else(PushOutcome::from);
@@ -312,7 +311,12 @@ impl Distributor {
         Ok(vec![destination])
     }
 
-    fn deliver_to_subset(&self, delivery: Delivery<'_>, subset: &Arc<Subset>, me: &str) -> Result<Vec<Destination>, ApiError> {
+    fn deliver_to_subset(
+        &self,
+        delivery: Delivery<'_>,
+        subset: &Arc<Subset>,
+        me: &str,
+    ) -> Result<Vec<Destination>, ApiError> {
         let send = |delivery: Delivery<'_>, preferred: usize, routing: Routing| {
             let is_me = subset.names().get(preferred).is_some_and(|name| name == me);
             match self.accepting_ingester() {
@@ -337,7 +341,12 @@ impl Distributor {
         Ok(destinations)
     }
 
-    fn encode(&self, delivery: Delivery<'_>, routing: Routing, route: Option<SubsetRoute>) -> Result<Destination, ApiError> {
+    fn encode(
+        &self,
+        delivery: Delivery<'_>,
+        routing: Routing,
+        route: Option<SubsetRoute>,
+    ) -> Result<Destination, ApiError> {
         let body = match delivery.original_body {
             Some(body) => body,
             None => RequestBody::from_bytes(push::encode_snappy(&delivery.push)?, &self.body_memory)?,

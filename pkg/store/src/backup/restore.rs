@@ -23,7 +23,8 @@ pub const RESTORE_MARK: &str = ".restoring";
 const MARK_TITLE: &str = "tailwater restore 1";
 
 /// Objects without lines that a server leaves in a store.
-const TRACES: [&str; 7] = [RESUME_SECRET_PATH, MARKER_PATH, LIMITS_PATH, ".roster", ".subsets", ".clock", names::PROBE_PATH];
+const TRACES: [&str; 7] =
+    [RESUME_SECRET_PATH, MARKER_PATH, LIMITS_PATH, ".roster", ".subsets", ".clock", names::PROBE_PATH];
 
 /// The bytes that [`verify`] and [`restore`] read.
 ///

@@ -1,4 +1,4 @@
-// Generated from proto/ 674d44faa6979283 by proto/generate.
+// Generated from proto/ ac8b45e1b65a030e by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushRequest {
     #[prost(message, repeated, tag = "1")]

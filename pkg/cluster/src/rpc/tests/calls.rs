@@ -265,7 +265,12 @@ async fn invalid_http2_is_an_error() {
 #[tokio::test]
 async fn pushes_are_forwarded() {
     let test_server = test_server();
-    let push = |bytes: usize| ForwardedPush { tenant: tenant(), body: vec![7; bytes].into(), mode: Default::default(), routing: Default::default() };
+    let push = |bytes: usize| ForwardedPush {
+        tenant: tenant(),
+        body: vec![7; bytes].into(),
+        mode: Default::default(),
+        routing: Default::default(),
+    };
     let answer = with_timeout(test_server.peer.push(push(5 << 20))).await.unwrap();
     assert_eq!(
         answer,

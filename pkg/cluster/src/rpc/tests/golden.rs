@@ -563,7 +563,12 @@ async fn calls_match_the_release() {
     let unknown_log = peer.reader(LogId::from_u128(5), "ingester-0");
     assert!(with_timeout(unknown_log.state(StateRequest { age: None })).await.is_err());
 
-    let push = ForwardedPush { tenant, body: Bytes::from_static(b"\x00\xffsnappy"), mode: Default::default(), routing: Default::default() };
+    let push = ForwardedPush {
+        tenant,
+        body: Bytes::from_static(b"\x00\xffsnappy"),
+        mode: Default::default(),
+        routing: Default::default(),
+    };
     let response = with_timeout(peer.push(push.clone())).await.unwrap();
     assert_eq!(
         response,

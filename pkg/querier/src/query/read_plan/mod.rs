@@ -59,7 +59,12 @@ impl Querier {
     ///
     /// # Errors
     /// [`Error::NoIngester`], or a log is unavailable and partial results are disabled.
-    async fn read_plan(&self, logs: TenantLogs, flushed: &FlushedPositions, as_of: Option<&[(LogId, Seq)]>) -> Result<ReadPlan, Error> {
+    async fn read_plan(
+        &self,
+        logs: TenantLogs,
+        flushed: &FlushedPositions,
+        as_of: Option<&[(LogId, Seq)]>,
+    ) -> Result<ReadPlan, Error> {
         let TenantLogs { coverage, readers, .. } = logs;
         let last_batch = |log: LogId| as_of.map_or(Some(Seq::MAX), |as_of| position_of(as_of, log));
         let wanted = readers.iter().filter(|reader| last_batch(reader.log_id()).is_some());
