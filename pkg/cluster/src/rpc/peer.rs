@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 use tower_service::Service;
 
-use super::heartbeats::{HeartbeatReceiver, Subscription};
+use super::heartbeats::{FollowHeartbeats, HeartbeatReceiver};
 use super::instrument::CountedIo;
 use super::proof::{ClusterIdentity, PROOF_HEADER};
 use super::proto::host_client::HostClient;
@@ -117,11 +117,11 @@ impl Connection {
     }
 
     /// Adds a follow of a log to the heartbeats of this connection.
-    pub(super) fn subscribe(&self, log: LogId) -> Subscription {
+    pub(super) fn add_follow(&self, log: LogId) -> FollowHeartbeats {
         let mut heartbeats = self.heartbeats.lock();
         let receiver = heartbeats.upgrade().unwrap_or_else(HeartbeatReceiver::new);
         *heartbeats = Arc::downgrade(&receiver);
-        receiver.subscribe(log)
+        receiver.add_follow(log)
     }
 }
 

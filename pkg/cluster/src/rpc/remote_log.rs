@@ -16,7 +16,7 @@ use tailwater_wire::log::{
 use tonic::{Request, Response, Status, Streaming};
 
 use super::chunks::{ChunkAssembler, ReassemblyError};
-use super::heartbeats::{FollowId, Subscription};
+use super::heartbeats::{FollowHeartbeats, FollowId};
 use super::lines::LineReader;
 use super::peer::{FollowSlot, Peer, PeerChannel};
 use super::proto::node_client::NodeClient;
@@ -204,7 +204,7 @@ struct OpenFollow {
     /// Received parts of an incomplete event.
     parts: BytesMut,
     /// `None`: the peer sends all `Idle` events itself.
-    heartbeats: Option<Subscription>,
+    heartbeats: Option<FollowHeartbeats>,
     _slot: FollowSlot,
 }
 
@@ -234,24 +234,24 @@ impl RemoteFollow {
         let client = remote.peer.node_client(remote.owned_log.clone(), Some(&slot.connection)).await;
         let mut client = client.map_err(|reason| failed(&reason))?;
 
-        let subscription = slot.connection.subscribe(remote.log);
+        let heartbeats = slot.connection.add_follow(remote.log);
         let mut call = Request::new(requests::encode_follow(remote.log, &request));
-        subscription.id().write(call.metadata_mut());
+        heartbeats.id().write(call.metadata_mut());
         let response = client.follow(call).await.map_err(|status| {
             remote.peer.metrics.errors.inc();
             errors::call_failure(&status, &remote.description)
         })?;
 
-        let has_heartbeats = FollowId::read(response.metadata()) == Some(subscription.id());
+        let has_heartbeats = FollowId::read(response.metadata()) == Some(heartbeats.id());
         if has_heartbeats {
-            subscription.start(&remote.peer, &slot.connection);
+            heartbeats.start(&remote.peer, &slot.connection);
         }
         Ok(Box::new(OpenFollow {
             remote,
             events: response.into_inner(),
             reader: LineReader::default(),
             parts: BytesMut::new(),
-            heartbeats: has_heartbeats.then_some(subscription),
+            heartbeats: has_heartbeats.then_some(heartbeats),
             _slot: slot,
         }))
     }

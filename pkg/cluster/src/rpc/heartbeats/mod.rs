@@ -22,7 +22,7 @@ use tailwater_model::{Seq, Timestamp};
 use tailwater_wire::log::FollowEvent;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
-pub(super) use self::receiver::{HeartbeatReceiver, Subscription};
+pub(super) use self::receiver::{FollowHeartbeats, HeartbeatReceiver};
 pub(super) use self::sender::{Callers, TrackedFollow};
 
 /// Time between two heartbeats. It is half of the silence that ends a follow on a member which

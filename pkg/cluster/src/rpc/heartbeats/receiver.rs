@@ -25,7 +25,7 @@ const STREAM_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_mul(4);
 pub(in crate::rpc) struct HeartbeatReceiver {
     caller: u64,
     next_number: AtomicU64,
-    /// Subscribers are notified of heartbeats only.
+    /// Follows are woken by heartbeats only.
     state: watch::Sender<State>,
     task: OnceLock<AbortHandle>,
 }
@@ -75,7 +75,7 @@ impl HeartbeatReceiver {
     }
 
     /// Adds a follow. That must precede its call, because a heartbeat may overtake the response.
-    pub(in crate::rpc) fn subscribe(self: Arc<Self>, log: LogId) -> Subscription {
+    pub(in crate::rpc) fn add_follow(self: Arc<Self>, log: LogId) -> FollowHeartbeats {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         modify_silently(&self.state, |state| {
             state.follows.insert(number, None);
@@ -83,7 +83,7 @@ impl HeartbeatReceiver {
 
         let state = self.state.subscribe();
         let progress = Progress { through: Seq::BEGINNING, watermark: Timestamp::MIN };
-        Subscription { receiver: self, number, log, state, received_events: 0, progress }
+        FollowHeartbeats { receiver: self, number, log, state, received_events: 0, progress }
     }
 }
 
@@ -131,7 +131,7 @@ async fn receive_stream(
 }
 
 /// The part of one follow in the heartbeats of its connection.
-pub(in crate::rpc) struct Subscription {
+pub(in crate::rpc) struct FollowHeartbeats {
     receiver: Arc<HeartbeatReceiver>,
     number: u64,
     log: LogId,
@@ -141,7 +141,7 @@ pub(in crate::rpc) struct Subscription {
     progress: Progress,
 }
 
-impl Subscription {
+impl FollowHeartbeats {
     pub(in crate::rpc) fn id(&self) -> FollowId {
         FollowId { caller: self.receiver.caller, number: self.number }
     }
@@ -165,7 +165,7 @@ impl Subscription {
     /// Waits for a heartbeat that applies to the follow, and returns its event. Cancel-safe.
     pub(in crate::rpc) async fn next_idle(&mut self) -> FollowEvent {
         loop {
-            self.state.changed().await.expect("the subscription holds the sender");
+            self.state.changed().await.expect("the receiver holds the sender");
 
             let state = self.state.borrow_and_update();
             if state.follows.get(&self.number) == Some(&Some(self.received_events))
@@ -178,7 +178,7 @@ impl Subscription {
     }
 }
 
-impl Drop for Subscription {
+impl Drop for FollowHeartbeats {
     fn drop(&mut self) {
         modify_silently(&self.receiver.state, |state| {
             state.follows.remove(&self.number);
