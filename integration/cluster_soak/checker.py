@@ -1,0 +1,226 @@
+"""Compares what tails, queries and rules deliver with the ledger. It does no I/O.
+
+* No reader may get a line that was not pushed, or that its query does not select.
+* A reader must get each line that was acknowledged before it asked, unless it gets a warning.
+* A log query must have no line twice. Tails and counts may have a line once for each attempt of its
+  push that may have been stored (ADR 13). These excused repeats are counted.
+"""
+
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from history_bench.corpus import NANOS
+
+from .ledger import STREAMS_PER_PUSH, Ledger, Selection
+
+TURN = 5 * NANOS
+"""Interval and offset of all rules, and the window of the recording rule."""
+ALERT_WINDOW = 20 * NANOS
+
+
+class Entry(NamedTuple):
+    timestamp: int
+    stream: str
+    text: str
+
+
+class Point(NamedTuple):
+    """The place of a count: a stream, or nothing for all, and the end of its window."""
+
+    stream: str
+    time: int
+
+
+@dataclass
+class Verdict:
+    faults: list[str] = field(default_factory=list)
+    excused_repeats: int = 0
+
+    def add(self, what: str, cases: Sequence[object]) -> None:
+        if cases:
+            self.faults.append(f"{len(cases)} {what}, from {cases[0]} to {cases[-1]}")
+
+
+@dataclass(frozen=True)
+class Question:
+    selection: Selection
+    start: int
+    end: int
+    asked_at: int
+
+
+class TailCheck:
+    """The lines of one tail, over all its connections."""
+
+    def __init__(self, ledger: Ledger, selection: Selection) -> None:
+        self.ledger = ledger
+        self.selection = selection
+        self.first_owed = 0
+        """Lines before this number are history, which may be missing."""
+        self._seen = bytearray()
+        self._repeats: Counter[int] = Counter()
+        self._foreign: list[Entry] = []
+
+    def receive(self, entry: Entry) -> None:
+        number = self.ledger.identify(*entry)
+        if number is None or number not in self.selection.among(self.ledger.numbers):
+            self._foreign.append(entry)
+            return
+
+        if number >= len(self._seen):
+            self._seen += bytes(number + 1 - len(self._seen))
+        if self._seen[number]:
+            self._repeats[number] += 1
+        self._seen[number] = True
+
+    def missing(self, end: int) -> list[int]:
+        """Returns the lines below the number `end` that have not come, acknowledged or not."""
+        owed = self.selection.among(range(self.first_owed, end))
+        return [number for number in owed if number >= len(self._seen) or not self._seen[number]]
+
+    def judge(self, end: int) -> Verdict:
+        verdict = Verdict()
+        verdict.add("lines that were not pushed or not selected", self._foreign)
+        verdict.add("lost lines", [number for number in self.missing(end) if self.ledger.push(number).acknowledged_at])
+
+        repeated = []
+        for number, repeats in sorted(self._repeats.items()):
+            if repeats < self.ledger.push(number).copies:
+                verdict.excused_repeats += repeats
+            else:
+                repeated.append(number)
+        verdict.add("repeated lines", repeated)
+        return verdict
+
+
+def judge_lines(
+    ledger: Ledger, question: Question, entries: Iterable[Entry], *, limit: int, is_forward: bool, is_complete: bool
+) -> Verdict:
+    selected = question.selection.among(ledger.between(question.start, question.end))
+    seen: Counter[int] = Counter()
+    foreign = []
+    for entry in entries:
+        number = ledger.identify(*entry)
+        if number is not None and number in selected:
+            seen[number] += 1
+        else:
+            foreign.append(entry)
+
+    verdict = Verdict()
+    verdict.add("lines that were not pushed or not selected", foreign)
+    verdict.add("repeated lines", sorted(number for number, count in seen.items() if count > 1))
+    if seen.total() > limit:
+        verdict.faults.append(f"{seen.total()} lines at a limit of {limit}")
+    if not is_complete:
+        return verdict
+
+    # An answer that has reached its limit owes only the lines up to its last one.
+    if seen.total() >= limit and is_forward:
+        selected = selected[: selected.index(max(seen))]
+    elif seen.total() >= limit:
+        selected = selected[selected.index(min(seen)) :]
+    absent = (number for number in selected if number not in seen)
+    lost = [number for number in absent if ledger.push(number).is_acknowledged_before(question.asked_at)]
+    verdict.add("lost lines", lost)
+    return verdict
+
+
+class Bounds:
+    """The lowest and highest right value of each count."""
+
+    def __init__(self) -> None:
+        self._owed: Counter[Point] = Counter()
+        self._pushed: Counter[Point] = Counter()
+        self._copies: Counter[Point] = Counter()
+
+    def add(self, point: Point, *, is_owed: bool, copies: int) -> None:
+        self._owed[point] += is_owed
+        self._pushed[point] += 1
+        self._copies[point] += copies
+
+    def judge(self, counts: Mapping[Point, float]) -> Verdict:
+        verdict = Verdict()
+        low = []
+        high = []
+        for point in sorted(counts.keys() | self._pushed.keys(), key=lambda point: point.time):
+            count = counts.get(point, 0)
+            case = f"{count:g} in place of {self._owed[point]} for {point.stream or 'all'} at {point.time // NANOS}"
+            if count < self._owed[point]:
+                low.append(case)
+            elif count <= self._copies[point]:
+                verdict.excused_repeats += max(0, round(count) - self._pushed[point])
+            else:
+                high.append(case)
+        verdict.add("counts that are too low", low)
+        verdict.add("counts that are too high", high)
+        return verdict
+
+
+def window_end(timestamp: int, step: int) -> int:
+    return -(-timestamp // step) * step
+
+
+def judge_counts(
+    ledger: Ledger, question: Question, counts: Mapping[Point, float], *, step: int, is_complete: bool, is_flushed: bool
+) -> Verdict:
+    """Judges lines per stream and step. Once all lines are in blocks, no repeat is excused."""
+    bounds = Bounds()
+    for number in question.selection.among(ledger.between(question.start, question.end)):
+        push = ledger.push(number)
+        point = Point(ledger.stream(number), window_end(ledger.timestamp(number), step))
+        is_owed = is_complete and push.is_acknowledged_before(question.asked_at)
+        bounds.add(point, is_owed=is_owed, copies=1 if is_flushed else push.copies)
+    return bounds.judge(counts)
+
+
+def judge_samples(ledger: Ledger, samples: Mapping[Point, float]) -> Verdict:
+    """Judges the recorded lines per turn. A line that came after its turn may be missing."""
+    bounds = Bounds()
+    for number in ledger.numbers:
+        push = ledger.push(number)
+        end = window_end(ledger.timestamp(number), TURN)
+        bounds.add(Point("", end), is_owed=push.is_acknowledged_before(end + TURN), copies=push.copies)
+    return bounds.judge(samples)
+
+
+@dataclass(frozen=True)
+class Notification:
+    stream: str
+    resolved_at: int | None
+
+
+def judge_alerts(ledger: Ledger, notifications: Iterable[Notification]) -> Verdict:
+    """Judges an alert that fires for each stream while its window has lines, after all have ended."""
+    by_stream = defaultdict(list)
+    for notification in notifications:
+        by_stream[notification.stream].append(notification)
+
+    # The lines of streams whose pushes were in time for their first turn.
+    timely: defaultdict[str, list[int]] = defaultdict(list)
+    streams = set()
+    for push in ledger.pushes:
+        for number in push.numbers[:STREAMS_PER_PUSH]:
+            streams.add(ledger.stream(number))
+            if push.is_acknowledged_before(push.first_timestamp + TURN):
+                timely[ledger.stream(number)].append(ledger.timestamp(number))
+
+    silent = []
+    early = []
+    for stream, timestamps in timely.items():
+        ends = [notification.resolved_at for notification in by_stream[stream] if notification.resolved_at]
+        has_fired = any(notification.resolved_at is None for notification in by_stream[stream])
+        if not has_fired or (ends and max(ends) < timestamps[-1]):
+            silent.append(stream)
+        if any(0 < end - TURN - time < ALERT_WINDOW for end, time in itertools.product(ends, timestamps)):
+            early.append(stream)
+
+    verdict = Verdict()
+    verdict.add("alerts of streams that were not pushed", sorted(by_stream.keys() - streams))
+    verdict.add("streams with lines and no alert", silent)
+    verdict.add("alerts that were resolved while they had lines", early)
+    unresolved = [stream for stream, sent in by_stream.items() if sent and sent[-1].resolved_at is None]
+    verdict.add("alerts that were not resolved", unresolved)
+    return verdict

@@ -1,0 +1,268 @@
+"""Kills, pauses, adds and removes the members of a cluster under load, and checks its tails, queries
+and rules against the acknowledged lines. It fails if a line is lost or repeated.
+
+It needs Linux, Python 3.11 with `websockets`, MinIO and Prometheus. All processes are on loopback.
+A run that fails keeps its folder, with the logs of the members and a journal of all requests.
+"""
+
+import argparse
+import asyncio
+import json
+import os
+import random
+import shutil
+import signal
+import tempfile
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from history_bench.servers import LOOPBACK
+from history_bench.spread import entries_of, minio, read_pushes
+
+from .faults import KINDS, Faults
+from .ledger import Ledger, Selection
+from .members import INGESTER, QUERIER, Cluster, StuckError, request
+from .pushes import Sender
+from .queries import Asker
+from .report import Report
+from .rules import Rules
+from .tails import Tail, open_short_tails
+
+SIZES = {INGESTER: 5, QUERIER: 3}
+LARGE_TENANT = "large"
+TENANTS = (LARGE_TENANT, "small-1", "small-2", "small-3")
+SENDERS = ("a", "b")
+ASKERS = 2
+CORPUS_PUSHES = 50
+PLAIN_CORPUS = ['level=info msg="order is paid"', '{"level":"error","msg":"card is declined"}']
+
+# Lines per second of a sender. The large tenant has its peak in the second quarter of each wave.
+BASE_RATE = 10
+PEAK_RATE = 500
+WAVE_SECONDS = 900
+
+WARM_UP_SECONDS = 10
+PROGRESS_SECONDS = 30
+ABSENCE_SECONDS = 90
+
+# Flushes, merges, slices and orphaned logs are rare at this load with the defaults.
+SETTINGS: dict[str, object] = {
+    "common.replication_factor": 3,
+    "cluster.secret": "secret-of-the-soak",
+    "compactor.compaction_interval": "2m",
+    "ingester.max_block_age": "1m",
+    "ingester.orphan_after": "15s",
+    "limits_config.max_query_series": 100_000,
+    "querier.slice_lines": 20_000,
+}
+
+
+def nested(settings: Mapping[str, object]) -> dict[str, Any]:
+    tree: dict[str, Any] = {}
+    for key, value in settings.items():
+        if value == "":
+            continue
+
+        *sections, name = key.split(".")
+        section = tree
+        for level in sections:
+            section = section.setdefault(level, {})
+        section[name] = value
+    return tree
+
+
+def read_corpus(file: Path | None) -> list[str]:
+    if file is None:
+        return PLAIN_CORPUS
+    lines = (entry[1] for push in read_pushes(file, CORPUS_PUSHES) for entry in entries_of(push))
+    return [line.replace("#", "_") for line in lines]
+
+
+class Soak:
+    def __init__(self, cluster: Cluster, rules: Rules, options: argparse.Namespace) -> None:
+        corpus = read_corpus(options.corpus)
+        self._ledgers = [Ledger(tenant, corpus) for tenant in TENANTS]
+        self._cluster = cluster
+        self._report = cluster.report
+        self._rules = rules
+        self._options = options
+        self._began = 0.0
+
+    async def run(self) -> None:
+        # Requests to a paused member keep their threads, and must not hold up the others.
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(64))
+        await self._start()
+
+        async with asyncio.TaskGroup() as tasks:
+            watches = [tasks.create_task(self._cluster.watch()), tasks.create_task(self._print_progress())]
+            tails = await self._open_tails()
+            resources = await self._load()
+            await self._check_everything(tails)
+            for watch in watches:
+                watch.cancel()
+        print(f"\n{resources}\n\n{self._cluster.resources('at the end')}")
+
+    def _choices(self, purpose: str) -> random.Random:
+        return random.Random(f"{self._options.seed} {purpose}")
+
+    async def _start(self) -> None:
+        for role, size in SIZES.items():
+            for _ in range(size):
+                await self._cluster.add(role)
+        await self._cluster.wait_until_healed()
+
+        await asyncio.gather(*map(self._rules.create, TENANTS))
+
+    async def _open_tails(self) -> list[Tail]:
+        tails = []
+        for ledger in self._ledgers:
+            tails.append(Tail(self._cluster, ledger, Selection(), self._choices(f"tail {ledger.tenant}")))
+            choices = self._choices(f"absent tail {ledger.tenant}")
+            tails.append(Tail(self._cluster, ledger, Selection(sevens=1), choices, ABSENCE_SECONDS))
+        for tail in tails:
+            await asyncio.wait_for(tail.is_open.wait(), self._cluster.patience)
+        return tails
+
+    def _rate_of_large_tenant(self) -> float:
+        wave = min(WAVE_SECONDS, self._options.minutes * 60)
+        phase = (time.monotonic() - self._began) / wave % 1
+        return PEAK_RATE if 0.25 <= phase < 0.5 else BASE_RATE
+
+    async def _load(self) -> str:
+        """Pushes and reads until the last fault has healed. Returns the resources before the first."""
+        self._began = time.monotonic()
+        stop = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            for ledger in self._ledgers:
+                rate = self._rate_of_large_tenant if ledger.tenant == LARGE_TENANT else lambda: BASE_RATE
+                for name in SENDERS:
+                    sender = Sender(self._cluster, ledger, name, self._choices(f"sender {ledger.tenant} {name}"))
+                    tasks.create_task(sender.run(rate, stop))
+            for number in range(ASKERS):
+                tasks.create_task(Asker(self._cluster, self._choices(f"asker {number}")).run(self._ledgers, stop))
+            tasks.create_task(open_short_tails(self._cluster, self._ledgers, self._choices("short tails"), stop))
+
+            await asyncio.sleep(WARM_UP_SECONDS)
+            resources = self._cluster.resources("at the start")
+            await asyncio.gather(*map(self._cause_faults, SIZES))
+            stop.set()
+        return resources
+
+    async def _cause_faults(self, role: str) -> None:
+        deadline = self._began + self._options.minutes * 60
+        try:
+            await Faults(self._cluster, role, self._choices(role)).run(self._options.faults, deadline)
+        except StuckError as error:
+            self._report.fail(f"{error}; no further {role} fails")
+
+    async def _check_everything(self, tails: list[Tail]) -> None:
+        self._report.say("the load has ended; all lines are checked")
+        await asyncio.gather(*map(self._rules.finish, self._ledgers))
+        await asyncio.gather(*(tail.finish() for tail in tails))
+
+        for member in self._cluster.of_role(INGESTER):
+            response = await request(member.port, "/flush", body={}, timeout=self._cluster.patience)
+            if response.status != 204:
+                self._report.fail(f"{member.name} does not flush: {response}")
+        asker = Asker(self._cluster, self._choices("final queries"))
+        await asyncio.gather(*map(asker.read_everything, self._ledgers))
+
+        # An answer with a warning proves little, so a cluster must not pass by always warning.
+        for kind in ("log queries", "metric queries"):
+            counts = self._report.counts
+            if counts[f"{kind}: complete"] <= counts[f"{kind}: with a warning"] + counts[f"{kind}: failed"]:
+                self._report.fail(f"most {kind} have failed or had a warning")
+
+    async def _print_progress(self) -> None:
+        """Also shows how many ingesters have taken lines of each tenant since the last time."""
+        totals: dict[tuple[int, str], float] = {}
+        while True:
+            await asyncio.sleep(PROGRESS_SECONDS)
+            ingesters = dict.fromkeys(TENANTS, 0)
+            for member in filter(lambda member: member.is_up, self._cluster.of_role(INGESTER)):
+                metrics = await self._cluster.metrics(member)
+                for tenant in TENANTS:
+                    total = metrics.get(f'tailwater_ingester_lines_total{{tenant="{tenant}"}}', 0)
+                    ingesters[tenant] += total > totals.get((member.process.pid, tenant), 0)
+                    totals[member.process.pid, tenant] = total
+
+            spread = ", ".join(f"{tenant} {count}" for tenant, count in ingesters.items())
+            lines = self._report.counts["lines acknowledged"]
+            self._report.say(f"{lines:,} lines, {self._report.faults} faults found; ingesters per tenant: {spread}")
+
+
+def setting(text: str) -> tuple[str, str]:
+    key, value = text.split("=", 1)
+    return key, value
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="soak", description=__doc__)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("corpus", type=Path, nargs="?", help="file with one JSON push per line, whose lines are sent")
+    parser.add_argument("--minutes", type=float, default=60, help="time in which faults begin (default: 60)")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="repeats the faults of a run")
+    parser.add_argument(
+        "--faults", nargs="+", choices=KINDS, default=list(KINDS), help="kinds of faults (default: all)"
+    )
+    parser.add_argument(
+        "--set",
+        type=setting,
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        help="a setting of all members; without a value, their default applies",
+    )
+    parser.add_argument("--patience", type=float, default=300, help="seconds to wait for anything (default: 300)")
+    parser.add_argument("--keep", action="store_true", help="keeps the folder of a run that passes too")
+    parser.add_argument("--minio", default=os.environ.get("TAILWATER_TEST_MINIO", "minio"), help="MinIO's program")
+    parser.add_argument("--prometheus", default="prometheus", help="Prometheus' program")
+
+    options = parser.parse_args()
+    for program in (options.binary.resolve(), options.minio, options.prometheus):
+        if not shutil.which(program):
+            parser.error(f"{program} is no program")
+    return options
+
+
+def main() -> int:
+    options = parse_options()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    os.environ["no_proxy"] = LOOPBACK
+    folder = Path(tempfile.mkdtemp(prefix="soak-"))
+    print(f"seed {options.seed}, folder {folder}", flush=True)
+
+    began = time.monotonic()
+    with ExitStack() as stack:
+        report = Report(stack.enter_context((folder / "journal").open("w", buffering=1)))
+        variables = stack.enter_context(minio(options.minio, folder / "minio"))
+        cluster = Cluster(options.binary.resolve(), folder, variables, report, options.patience)
+        rules = Rules(stack, cluster, options.prometheus, folder)
+        stack.callback(cluster.close)
+        cluster.config.write_text(json.dumps(nested(SETTINGS | rules.settings() | dict(options.set))))
+
+        try:
+            asyncio.run(Soak(cluster, rules, options).run())
+        except* StuckError as errors:
+            for error in errors.exceptions:
+                report.fail(str(error))
+        cluster.report_panics()
+
+    report.print_figures()
+    times = os.times()
+    seconds = time.monotonic() - began
+    print(f"| cores of the checker | {(times.user + times.system) / seconds:.2f} |")
+    print(f"| cores of the servers | {(times.children_user + times.children_system) / seconds:.2f} |")
+
+    if report.faults:
+        print(f"\nFAILED with {report.faults} faults and the seed {options.seed}. All logs are in {folder}.")
+        return 1
+
+    if not options.keep:
+        shutil.rmtree(folder)
+    print(f"\nPassed after {seconds / 60:.0f} minutes with the seed {options.seed}.")
+    return 0

@@ -1,0 +1,241 @@
+"""The processes of the cluster, and a load balancer in front of them."""
+
+import asyncio
+import http.client
+import itertools
+import json
+import math
+import os
+import random
+import re
+import signal
+import socket
+import subprocess
+import time
+import urllib.parse
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from history_bench.servers import LOOPBACK
+
+from .report import Report
+
+INGESTER = "ingester"
+QUERIER = "querier"
+
+# The load balancer sends requests to a failed member for this long.
+DETECTION_SECONDS = 2
+
+# A restarted member needs its ports again. Outgoing connections take those from 32768 on.
+PORTS = range(20_000, 32_000)
+
+
+class StuckError(Exception):
+    """The cluster has not reached a state in time, so no further fault is safe."""
+
+
+@dataclass(frozen=True)
+class Response:
+    status: int | None
+    """None if there was no answer."""
+    text: str
+    was_sent: bool = True
+
+    def __str__(self) -> str:
+        return f"{self.status or 'no answer'} {self.text[:300].strip()}"
+
+
+async def request(
+    port: int,
+    path: str,
+    parameters: Mapping[str, object] | None = None,
+    *,
+    tenant: str | None = None,
+    body: object = None,
+    timeout: float = 10,
+) -> Response:
+    """Makes one attempt. With a body, it posts JSON."""
+    target = f"{path}?{urllib.parse.urlencode(parameters or {})}"
+    headers = {"Content-Type": "application/json"} | ({"X-Scope-OrgID": tenant} if tenant else {})
+
+    def send() -> Response:
+        with closing(http.client.HTTPConnection(LOOPBACK, port, timeout=timeout)) as connection:
+            try:
+                connection.connect()
+            except OSError as error:
+                return Response(None, repr(error), was_sent=False)
+
+            try:
+                if body is None:
+                    connection.request("GET", target, headers=headers)
+                else:
+                    connection.request("POST", target, json.dumps(body).encode(), headers)
+                response = connection.getresponse()
+                return Response(response.status, response.read().decode())
+            except (OSError, http.client.HTTPException) as error:
+                return Response(None, repr(error))
+
+    return await asyncio.to_thread(send)
+
+
+def free_ports() -> Iterator[int]:
+    """Yields ports that are free for TCP and UDP. Runs side by side start at different ones."""
+    for port in itertools.islice(itertools.cycle(PORTS), random.randrange(len(PORTS)), None):
+        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+            try:
+                tcp.bind((LOOPBACK, port))
+                udp.bind((LOOPBACK, port))
+            except OSError:
+                continue
+        yield port
+
+
+class Member:
+    process: subprocess.Popen[bytes]
+    started_at: float
+
+    def __init__(self, name: str, role: str, folder: Path, ports: Iterator[int]) -> None:
+        self.name = name
+        self.role = role
+        self.data = folder / name
+        self.log = folder / f"{name}.log"
+        self.port = next(ports)
+        self.grpc = f"{LOOPBACK}:{next(ports)}"
+        self.gossip = f"{LOOPBACK}:{next(ports)}"
+        self.up_until = -math.inf
+        """Monotonic time at which the last fault began, or infinity since the member is ready."""
+
+    @property
+    def is_up(self) -> bool:
+        return self.up_until == math.inf
+
+    def spawn(self, command: list[str], environment: dict[str, str]) -> None:
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment, cwd=self.log.parent)
+        self.started_at = time.monotonic()
+
+    def interrupt(self, number: int) -> None:
+        self.up_until = min(self.up_until, time.monotonic())
+        self.process.send_signal(number)
+
+    def resume(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
+        self.up_until = math.inf
+
+    def resources(self) -> str:
+        """Returns a row of a table: seconds since the start, memory, threads and open files."""
+        folder = Path(f"/proc/{self.process.pid}")
+        status = dict(re.findall(r"^(\w+):\s+(\d+)", (folder / "status").read_text(), re.MULTILINE))
+        age = round(time.monotonic() - self.started_at)
+        cells = [self.name, age, int(status["VmRSS"]) // 1024, status["Threads"], len(os.listdir(folder / "fd"))]
+        return f"| {' | '.join(map(str, cells))} |"
+
+
+class Cluster:
+    def __init__(self, binary: Path, folder: Path, variables: dict[str, str], report: Report, patience: float) -> None:
+        self.members: list[Member] = []
+        self.ports = free_ports()
+        self.config = folder / "config.yaml"
+        self.report = report
+        self.patience = patience
+        """Seconds after which something that must happen counts as missing."""
+        self._binary = binary
+        self._folder = folder
+        self._variables = variables
+        self._numbers = {INGESTER: itertools.count(), QUERIER: itertools.count()}
+
+    def of_role(self, role: str) -> list[Member]:
+        return [member for member in self.members if member.role == role]
+
+    def pick(self, choices: random.Random, role: str | None = None, avoid: Member | None = None) -> Member:
+        """Picks a member as a load balancer does, which notices faults late."""
+        members = self.of_role(role) if role else self.members
+        listed = [member for member in members if time.monotonic() < member.up_until + DETECTION_SECONDS]
+        return choices.choice([member for member in listed if member is not avoid] or members)
+
+    async def add(self, role: str, name: str | None = None) -> Member:
+        member = Member(name or f"{role}-{next(self._numbers[role])}", role, self._folder, self.ports)
+        self.members.append(member)
+        await self.start(member)
+        return member
+
+    async def start(self, member: Member) -> None:
+        command = [str(self._binary), "serve", "--config", str(self.config), "--target", member.role]
+        command += ["--data-dir", str(member.data), "--http-listen", f"{LOOPBACK}:{member.port}"]
+        command += ["--grpc-listen", member.grpc, "--gossip-listen", member.gossip]
+        for other in self.members:
+            command += ["--join", other.gossip]
+
+        # The user's variables must not change settings, or lead requests away from loopback.
+        environment = self._variables | {"TAILWATER_MEMBERLIST_NODE_NAME": member.name}
+        member.spawn(command, environment)
+
+        while (response := await request(member.port, "/ready")).status != 200:
+            if member.process.poll() is not None or time.monotonic() > member.started_at + self.patience:
+                raise StuckError(f"{member.name} is not ready: {response}\n{member.log.read_text()[-1000:]}")
+            await asyncio.sleep(0.2)
+        member.up_until = math.inf
+
+    async def metrics(self, member: Member) -> dict[str, float]:
+        page = (await request(member.port, "/metrics")).text
+        return {name: float(value) for name, value in re.findall(r"^(tailwater_\S+) (\S+)$", page, re.MULTILINE)}
+
+    async def wait_until_healed(self) -> None:
+        """Waits until the manual allows to stop an ingester."""
+        began = time.monotonic()
+        while (problem := await self._problem()) is not None:
+            if time.monotonic() > began + self.patience:
+                raise StuckError(f"the cluster has not healed in {self.patience:.0f} s: {problem}")
+            await asyncio.sleep(1)
+        self.report.measure("wait for the cluster to heal", time.monotonic() - began)
+
+    async def _problem(self) -> str | None:
+        ingesters = self.of_role(INGESTER)
+        views = []
+        for member in ingesters:
+            response = await request(member.port, "/ring", {"format": "json"})
+            if response.status != 200:
+                return f"{member.name} answers {response}"
+
+            ring: dict[str, Any] = json.loads(response.text)
+            living = [other for other in ring["members"] if other["alive"] and other["role"] == INGESTER]
+            states = sorted((other["name"], other["state"]) for other in living)
+            if states != sorted((other.name, "active") for other in ingesters):
+                return f"{member.name} lists {states}"
+            if ring["away_logs"]:
+                return f"{member.name} misses the owners of {ring['away_logs']}"
+            views.append({(other["name"], other["generation"]) for other in living})
+
+        if any(view != views[0] for view in views):
+            return "some members have not heard of a restart"
+
+        for member in ingesters:
+            metrics = await self.metrics(member)
+            for name in ("tailwater_replication_copies_missing", "tailwater_replication_copies_catching_up"):
+                if metrics.get(name) != 0:
+                    return f"{member.name} has {name} {metrics.get(name)}"
+        return None
+
+    async def watch(self) -> None:
+        while True:
+            for member in self.members:
+                if member.is_up and member.process.poll() is not None:
+                    raise StuckError(f"{member.name} has ended by itself with {member.process.returncode}")
+            await asyncio.sleep(1)
+
+    def report_panics(self) -> None:
+        for log in sorted(self._folder.glob("*.log")):
+            if panic := re.search(r".*panicked.*", log.read_text(errors="replace")):
+                self.report.fail(f"{log.name}: {panic[0]}")
+
+    def resources(self, title: str) -> str:
+        rows = [member.resources() for member in self.members if member.is_up]
+        return "\n".join([f"| {title} | age, s | memory, MiB | threads | open files |", "|---" * 5 + "|", *rows])
+
+    def close(self) -> None:
+        for member in self.members:
+            member.process.kill()
+            member.process.wait()

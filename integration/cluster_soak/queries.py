@@ -1,0 +1,157 @@
+"""Log queries and metric queries, while the faults go on and at the end."""
+
+import asyncio
+import json
+import random
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from history_bench.corpus import NANOS
+
+from .checker import Entry, Point, Question, judge_counts, judge_lines, window_end
+from .ledger import LINE_SPACING, Ledger, Selection
+from .members import QUERIER, Cluster, request
+
+PAUSE_SECONDS = 1
+QUERY_TIMEOUT_SECONDS = 70
+MAX_LIMIT = 5000
+
+# A question selects at most this many lines. One with a rarer filter thus covers a longer time.
+SELECTED_LINES = 1500
+WEIGHTS_OF_SEVENS = (8, 6, 3, 1)
+
+# Steps repeat, so that answers come from the cache of results too.
+STEP_SECONDS = (1, 5, 30, 300)
+MAX_STEPS = 60
+
+
+class Asker:
+    def __init__(self, cluster: Cluster, choices: random.Random) -> None:
+        self._cluster = cluster
+        self._report = cluster.report
+        self._choices = choices
+
+    async def run(self, ledgers: list[Ledger], stop: asyncio.Event) -> None:
+        while not stop.is_set():
+            await asyncio.sleep(PAUSE_SECONDS)
+            ledger = self._choices.choice(ledgers)
+            if ledger.numbers:
+                await self._ask_anything(ledger)
+
+    async def read_everything(self, ledger: Ledger) -> None:
+        """Reads and counts all lines of a cluster that has healed and flushed."""
+        for first in ledger.numbers[:: MAX_LIMIT - 1]:
+            last = min(first + MAX_LIMIT - 1, len(ledger.numbers)) - 1
+            start = ledger.timestamp(first) - 1
+            end = ledger.timestamp(last) - 1 + LINE_SPACING
+            deadline = time.monotonic() + self._cluster.patience
+            while not await self._ask_lines(ledger, Selection(), start, end, MAX_LIMIT, is_forward=True, is_final=True):
+                if not await self._may_retry(deadline):
+                    return
+
+        step = STEP_SECONDS[-1] * NANOS
+        deadline = time.monotonic() + self._cluster.patience
+        while not await self._ask_counts(ledger, Selection(), ledger.timestamp(0), time.time_ns(), step, is_final=True):
+            if not await self._may_retry(deadline):
+                return
+
+    async def _may_retry(self, deadline: float) -> bool:
+        if time.monotonic() > deadline:
+            self._report.fail("the final queries get no answer without a warning; the journal has their answers")
+            return False
+        await asyncio.sleep(PAUSE_SECONDS)
+        return True
+
+    async def _ask_anything(self, ledger: Ledger) -> None:
+        selection = Selection(self._choices.choices(range(len(WEIGHTS_OF_SEVENS)), WEIGHTS_OF_SEVENS)[0])
+        newest = ledger.numbers[-1]
+        last = self._choices.choice([newest, newest, self._choices.choice(ledger.numbers)])
+        start = ledger.timestamp(max(0, last - SELECTED_LINES * selection.spacing)) - 1
+        end = ledger.timestamp(last) - 1 + LINE_SPACING
+
+        if self._choices.random() < 0.5:
+            limit = self._choices.choice([100, MAX_LIMIT, MAX_LIMIT])
+            await self._ask_lines(ledger, selection, start, end, limit, is_forward=self._choices.random() < 0.5)
+        else:
+            fitting = (step for step in STEP_SECONDS if end - start < step * NANOS * MAX_STEPS)
+            await self._ask_counts(ledger, selection, start, end, next(fitting, STEP_SECONDS[-1]) * NANOS)
+
+    async def _ask_lines(
+        self,
+        ledger: Ledger,
+        selection: Selection,
+        start: int,
+        end: int,
+        limit: int,
+        *,
+        is_forward: bool,
+        is_final: bool = False,
+    ) -> bool:
+        """Returns true if the answer claims to be complete."""
+        kind = "final queries" if is_final else "log queries"
+        question = Question(selection, start, end, time.time_ns())
+        direction = "forward" if is_forward else "backward"
+        parameters = {"query": selection.query, "start": start, "end": end, "limit": limit, "direction": direction}
+        answer = await self._ask(kind, ledger, parameters)
+        if answer is None:
+            return False
+
+        entries = (
+            Entry(int(value[0]), stream["stream"].get("pod", ""), value[1])
+            for stream in answer["data"]["result"]
+            for value in stream["values"]
+        )
+        is_complete = not answer.get("warnings")
+        verdict = judge_lines(ledger, question, entries, limit=limit, is_forward=is_forward, is_complete=is_complete)
+        for fault in verdict.faults:
+            self._report.fail(f"the query {parameters} of {ledger.tenant}: {fault}")
+        return is_complete
+
+    async def _ask_counts(
+        self, ledger: Ledger, selection: Selection, start: int, end: int, step: int, *, is_final: bool = False
+    ) -> bool:
+        """Returns true if the answer claims to be complete."""
+        kind = "final queries" if is_final else "metric queries"
+        question = Question(selection, start // step * step, window_end(end, step), time.time_ns())
+        query = f"sum by (pod) (count_over_time({selection.query} [{step // NANOS}s]))"
+        parameters = {"query": query, "start": question.start + step, "end": question.end, "step": step // NANOS}
+        answer = await self._ask(kind, ledger, parameters)
+        if answer is None:
+            return False
+
+        counts = counts_of(answer)
+        is_complete = not answer.get("warnings")
+        verdict = judge_counts(ledger, question, counts, step=step, is_complete=is_complete, is_flushed=is_final)
+        self._report.add("metric queries", f"the query {parameters} of {ledger.tenant}", verdict)
+        return is_complete
+
+    async def _ask(self, kind: str, ledger: Ledger, parameters: Mapping[str, object]) -> dict[str, Any] | None:
+        member = self._cluster.pick(self._choices, QUERIER)
+        began = time.monotonic()
+        response = await request(
+            member.port, "/loki/api/v1/query_range", parameters, tenant=ledger.tenant, timeout=QUERY_TIMEOUT_SECONDS
+        )
+        seconds = time.monotonic() - began
+        name = f"the query {parameters} of {ledger.tenant} at {member.name}"
+
+        if response.status != 200:
+            self._report.counts[f"{kind}: {'failed' if response.status else 'not answered'}"] += 1
+            if response.status and response.status < 500:
+                self._report.fail(f"{name} is refused: {response}")
+            self._report.note(f"{name} fails after {seconds:.3f} s: {response}")
+            return None
+
+        answer: dict[str, Any] = json.loads(response.text)
+        self._report.counts[f"{kind}: {'with a warning' if answer.get('warnings') else 'complete'}"] += 1
+        self._report.note(f"{name} takes {seconds:.3f} s, with the warnings {answer.get('warnings')}")
+        return answer
+
+
+def counts_of(answer: Mapping[str, Any]) -> dict[Point, float]:
+    """Reads a matrix of Loki or Prometheus."""
+    return {
+        Point(series["metric"].get("pod", ""), round(seconds * 1000) * (NANOS // 1000)): float(value)
+        for series in answer["data"]["result"]
+        for seconds, value in series["values"]
+    }

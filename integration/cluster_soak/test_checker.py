@@ -1,0 +1,152 @@
+"""Shows that the checker finds each kind of fault, and excuses only what the manual allows."""
+
+import unittest
+from collections.abc import Iterable
+
+from history_bench.corpus import NANOS
+
+from .checker import (
+    Entry,
+    Notification,
+    Point,
+    Question,
+    TailCheck,
+    Verdict,
+    judge_alerts,
+    judge_counts,
+    judge_lines,
+    judge_samples,
+)
+from .ledger import Ledger, Selection
+
+CORPUS = ["level=info msg=paid", '{"msg":"declined"}']
+ALL = range(24)
+EVERYTHING = Selection()
+STREAMS = [f"pod-{number}" for number in range(4)]
+
+
+class Case(unittest.TestCase):
+    """Pushes of 8 lines at the seconds 101, 106 and 111. The second was sent twice, and the third was slow."""
+
+    def setUp(self) -> None:
+        self.ledger = Ledger("shop", CORPUS)
+        for second, copies, acknowledged_at in [(101, 1, 102), (106, 2, 108), (111, 1, 130)]:
+            push = self.ledger.add(8, "pod", second * NANOS)
+            push.copies = copies
+            push.acknowledged_at = acknowledged_at * NANOS
+
+    def entries(self, numbers: Iterable[int]) -> list[Entry]:
+        return [Entry(self.ledger.timestamp(n), self.ledger.stream(n), self.ledger.text(n)) for n in numbers]
+
+    def question(self, asked_at: int) -> Question:
+        return Question(EVERYTHING, 100 * NANOS, 115 * NANOS, asked_at * NANOS)
+
+    def assert_fault(self, verdict: Verdict, start: str) -> None:
+        self.assertEqual([fault[: len(start)] for fault in verdict.faults], [start])
+
+
+class Tails(Case):
+    def judge(self, entries: list[Entry], selection: Selection = EVERYTHING, first_owed: int = 0) -> Verdict:
+        check = TailCheck(self.ledger, selection)
+        check.first_owed = first_owed
+        for entry in entries:
+            check.receive(entry)
+        return check.judge(len(ALL))
+
+    def test_every_lost_line_is_found(self) -> None:
+        self.assertEqual(self.judge(self.entries(ALL)), Verdict())
+        for lost in ALL:
+            verdict = self.judge(self.entries(number for number in ALL if number != lost))
+            self.assert_fault(verdict, f"1 lost lines, from {lost} to {lost}")
+
+    def test_repeat_needs_an_unanswered_attempt(self) -> None:
+        self.assertEqual(self.judge(self.entries([*ALL, 8, 9])), Verdict(excused_repeats=2))
+        self.assert_fault(self.judge(self.entries([*ALL, 7])), "1 repeated lines")
+        self.assert_fault(self.judge(self.entries([*ALL, 8, 8])), "1 repeated lines")
+
+    def test_history_is_optional_but_never_repeated(self) -> None:
+        self.assertEqual(self.judge(self.entries(ALL[5:]), first_owed=8), Verdict())
+        self.assert_fault(self.judge(self.entries([5, *ALL[5:]]), first_owed=8), "1 repeated lines")
+
+    def test_changed_and_foreign_lines_are_found(self) -> None:
+        entry = self.entries([0])[0]
+        for wrong in [
+            entry._replace(timestamp=entry.timestamp + 1),
+            entry._replace(stream="pod-1"),
+            entry._replace(text=entry.text.replace("shop", "bank")),
+            entry._replace(text=entry.text.replace("#0#", "#24#")),
+            entry._replace(text="no number"),
+        ]:
+            self.assert_fault(self.judge([wrong, *self.entries(ALL)]), "1 lines that were not pushed")
+
+    def test_filter_holds_both_ways(self) -> None:
+        self.assertEqual(self.judge(self.entries([7, 17]), Selection(1)), Verdict())
+        self.assert_fault(self.judge(self.entries([7]), Selection(1)), "1 lost lines")
+        self.assert_fault(self.judge(self.entries([7, 8, 17]), Selection(1)), "1 lines that were not pushed or not")
+
+
+class LogQueries(Case):
+    def judge(
+        self, numbers: Iterable[int], at: int = 131, limit: int = 100, forward: bool = True, complete: bool = True
+    ) -> Verdict:
+        entries = self.entries(numbers)
+        return judge_lines(
+            self.ledger, self.question(at), entries, limit=limit, is_forward=forward, is_complete=complete
+        )
+
+    def test_line_is_owed_from_its_acknowledgement(self) -> None:
+        self.assertEqual(self.judge(ALL[:18], at=129), Verdict())
+        self.assert_fault(self.judge(ALL[:18], at=131), "6 lost lines")
+
+    def test_warning_excuses_losses_but_no_repeat(self) -> None:
+        self.assertEqual(self.judge([], complete=False), Verdict())
+        self.assert_fault(self.judge([8, 8], complete=False), "1 repeated lines")
+
+    def test_limit_keeps_the_right_end(self) -> None:
+        self.assertEqual(self.judge([0, 1, 2], limit=3), Verdict())
+        self.assertEqual(self.judge([23, 22, 21], limit=3, forward=False), Verdict())
+        self.assert_fault(self.judge([0, 1, 3], limit=3), "1 lost lines")
+        self.assert_fault(self.judge([22, 21, 20], limit=3, forward=False), "1 lost lines")
+        self.assert_fault(self.judge([0, 1, 2, 3], limit=3), "4 lines at a limit of 3")
+
+
+class Counts(Case):
+    def judge(self, second: int, count: float, stream: str = "pod-0", flushed: bool = False) -> Verdict:
+        counts = {Point(pod, end * NANOS): 2.0 for pod in STREAMS for end in (105, 110, 115)}
+        counts[Point(stream, second * NANOS)] = count
+        question = self.question(131)
+        return judge_counts(self.ledger, question, counts, step=5 * NANOS, is_complete=True, is_flushed=flushed)
+
+    def test_count_is_exact(self) -> None:
+        self.assertEqual(self.judge(105, 2), Verdict())
+        self.assert_fault(self.judge(105, 1), "1 counts that are too low")
+        self.assert_fault(self.judge(105, 3), "1 counts that are too high")
+        self.assert_fault(self.judge(105, 1, stream="other"), "1 counts that are too high")
+
+    def test_retry_counts_twice_only_until_it_is_flushed(self) -> None:
+        self.assertEqual(self.judge(110, 4), Verdict(excused_repeats=2))
+        self.assert_fault(self.judge(110, 5), "1 counts that are too high")
+        self.assert_fault(self.judge(110, 3, flushed=True), "1 counts that are too high")
+
+
+class Rules(Case):
+    def samples(self, counts: dict[int, float]) -> Verdict:
+        return judge_samples(self.ledger, {Point("", second * NANOS): count for second, count in counts.items()})
+
+    def alerts(self, *events: int | None, stream: str = "pod-0") -> Verdict:
+        """Judges these firings and resolutions of one stream, beside the right ones of the others."""
+        others = [Notification(pod, end) for pod in STREAMS if pod != stream for end in (None, 140 * NANOS)]
+        own = [Notification(stream, second and second * NANOS) for second in events]
+        return judge_alerts(self.ledger, others + own)
+
+    def test_sample_may_lack_only_late_lines(self) -> None:
+        self.assertEqual(self.samples({105: 8, 110: 8}), Verdict())
+        self.assert_fault(self.samples({105: 8}), "1 counts that are too low")
+        self.assert_fault(self.samples({105: 9, 110: 8}), "1 counts that are too high")
+
+    def test_alert_lasts_as_long_as_its_lines(self) -> None:
+        self.assertEqual(self.alerts(None, None, 135), Verdict())
+        self.assert_fault(self.alerts(), "1 streams with lines and no alert")
+        self.assert_fault(self.alerts(None), "1 alerts that were not resolved")
+        self.assert_fault(self.alerts(None, 130), "1 alerts that were resolved while they had lines")
+        self.assert_fault(self.alerts(None, 135, stream="other"), "1 alerts of streams that were not pushed")
