@@ -77,7 +77,7 @@ class Tail:
                 self.is_open.set()
             self._report.note(f"{self._name} is at {member.name}, after the token {self._token}")
 
-            # The timeout can strike only while no line waits, so the token covers all that were read.
+            # The timeout strikes only while no line waits, so the token covers all that were read.
             try:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(self._choices.uniform(*STAY_SECONDS)):
