@@ -64,7 +64,8 @@ async fn ingesters_of(cluster: &Cluster, tenant: &str) -> BTreeSet<String> {
     let series = format!(r#"tailwater_tenant_received_bytes_total{{tenant="{tenant}"}}"#);
     let mut names = BTreeSet::new();
     for (name, server) in cluster.running_nodes() {
-        if server.client().get("/metrics").await.text().contains(&series) {
+        let metrics = server.client().get("/metrics").await.text();
+        if metrics.lines().any(|line| line.strip_prefix(&series).is_some_and(|bytes| bytes != " 0")) {
             names.insert(name.to_owned());
         }
     }
