@@ -5,8 +5,9 @@
 //! * A tenant without a running scan may exceed the capacity, up to [`OVERDRAFT`] times in all.
 //!   The long scans of one tenant therefore never hold up the first scan of another.
 //! * Tenants without scans use no memory. The queues of queries bound the number that wait.
+//! * A request or a release looks at no tenant but its own and those at the head of the line.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -28,6 +29,8 @@ struct State {
     running: usize,
     turns: u64,
     tenants: HashMap<TenantId, TenantScans>,
+    /// The tenants with waiting requests, by their running scans and turns.
+    line: BTreeMap<(usize, u64), TenantId>,
 }
 
 #[derive(Debug)]
@@ -45,6 +48,35 @@ pub(super) struct Permit {
     tenant: TenantId,
 }
 
+impl State {
+    fn next_turn(&mut self) -> u64 {
+        self.turns += 1;
+        self.turns
+    }
+
+    /// Changes the scans of a tenant, and moves it to its place in the line. Withdrawn requests at
+    /// the head of its queue are dropped.
+    fn change<T>(&mut self, tenant: &TenantId, change: impl FnOnce(&mut TenantScans) -> T) -> T {
+        let known = self.tenants.remove(tenant);
+        let mut scans =
+            known.unwrap_or_else(|| TenantScans { running: 0, turn: self.next_turn(), waiting: VecDeque::new() });
+        self.line.remove(&(scans.running, scans.turn));
+
+        let changed = change(&mut scans);
+        while scans.waiting.front().is_some_and(oneshot::Sender::is_closed) {
+            scans.waiting.pop_front();
+        }
+
+        if !scans.waiting.is_empty() {
+            self.line.insert((scans.running, scans.turn), tenant.clone());
+        }
+        if scans.running > 0 || !scans.waiting.is_empty() {
+            self.tenants.insert(tenant.clone(), scans);
+        }
+        changed
+    }
+}
+
 impl Permits {
     /// Creates permits for `capacity` scans at a time.
     #[must_use]
@@ -56,12 +88,7 @@ impl Permits {
     pub(super) fn request(self: &Arc<Self>, tenant: &TenantId) -> oneshot::Receiver<Permit> {
         let (sender, receiver) = oneshot::channel();
 
-        let mut state = self.state.lock();
-        let turn = state.turns;
-        let new = || TenantScans { running: 0, turn, waiting: VecDeque::new() };
-        state.tenants.entry(tenant.clone()).or_insert_with(new).waiting.push_back(sender);
-        drop(state);
-
+        self.state.lock().change(tenant, |scans| scans.waiting.push_back(sender));
         self.grant();
         receiver
     }
@@ -75,28 +102,27 @@ impl Permits {
 
     /// Removes the request that is next, if it may run, and counts it as running.
     fn next_in_line(&self) -> Option<(TenantId, oneshot::Sender<Permit>)> {
-        let mut guard = self.state.lock();
-        let state = &mut *guard;
-        state.tenants.retain(|_, scans| {
-            while scans.waiting.front().is_some_and(oneshot::Sender::is_closed) {
-                scans.waiting.pop_front();
+        let mut state = self.state.lock();
+        loop {
+            let (&(running, _), tenant) = state.line.first_key_value()?;
+            let tenant = tenant.clone();
+            let limit = if running == 0 { self.capacity * OVERDRAFT } else { self.capacity };
+            if state.running >= limit {
+                return None;
             }
-            scans.running > 0 || !scans.waiting.is_empty()
-        });
 
-        let waiting = state.tenants.iter_mut().filter(|(_, scans)| !scans.waiting.is_empty());
-        let (tenant, scans) = waiting.min_by_key(|(_, scans)| (scans.running, scans.turn))?;
-        let limit = if scans.running == 0 { self.capacity * OVERDRAFT } else { self.capacity };
-        if state.running >= limit {
-            return None;
+            let turn = state.next_turn();
+            let next = state.change(&tenant, |scans| {
+                let sender = scans.waiting.pop_front().filter(|sender| !sender.is_closed())?;
+                scans.running += 1;
+                scans.turn = turn;
+                Some(sender)
+            });
+            if let Some(sender) = next {
+                state.running += 1;
+                return Some((tenant, sender));
+            }
         }
-
-        let sender = scans.waiting.pop_front()?;
-        state.running += 1;
-        state.turns += 1;
-        scans.running += 1;
-        scans.turn = state.turns;
-        Some((tenant.clone(), sender))
     }
 }
 
@@ -104,9 +130,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.permits.state.lock();
         state.running -= 1;
-        if let Some(scans) = state.tenants.get_mut(&self.tenant) {
-            scans.running -= 1;
-        }
+        state.change(&self.tenant, |scans| scans.running -= 1);
         drop(state);
 
         self.permits.grant();
@@ -149,6 +173,26 @@ mod tests {
         drop((withdrawn, unclaimed));
         drop((last.try_recv().unwrap(), first));
         let state = permits.state.lock();
-        assert_eq!((state.running, state.tenants.len()), (0, 0));
+        assert_eq!((state.running, state.tenants.len(), state.line.len()), (0, 0, 0));
+    }
+
+    #[test]
+    fn many_tenants_are_served_in_the_order_of_arrival() {
+        let permits = Permits::new(1);
+        let request = |number: usize| permits.request(&TenantId::parse(&format!("t{number}")).unwrap());
+        let _long = request(0).try_recv().unwrap();
+        let mut running = request(1).try_recv().unwrap();
+
+        // Every second request is withdrawn.
+        let all: Vec<_> = (2..20_000).map(request).collect();
+        let kept: Vec<_> = all.into_iter().step_by(2).collect();
+        for mut waiting in kept {
+            assert!(waiting.try_recv().is_err());
+            drop(running);
+            running = waiting.try_recv().unwrap();
+        }
+
+        drop(running);
+        assert_eq!(permits.state.lock().tenants.len(), 1);
     }
 }
