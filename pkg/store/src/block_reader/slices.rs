@@ -1,6 +1,7 @@
 //! Blocks in slices: their part of a key in the cache, their description for other members, and the
 //! scan of such a description.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tailwater_model::{Seq, SeqRange, Timestamp};
@@ -37,6 +38,16 @@ impl Block {
             }
         }
         xxh3_128(&numbers.into_iter().flat_map(u128::to_le_bytes).collect::<Vec<u8>>())
+    }
+
+    /// Returns the number of logs that its entries come from, or 1 if that is unknown.
+    pub(crate) fn log_count(&self) -> u64 {
+        match &self.meta.listing {
+            Some(listing) if listing.logs.len() > 1 => {
+                listing.logs.iter().map(|batches| batches.log).collect::<BTreeSet<_>>().len() as u64
+            }
+            _ => 1,
+        }
     }
 
     /// Adds the block to a slice. All blocks of a query have the same scope.

@@ -82,6 +82,11 @@ impl ResultCache {
     /// Caches the result of one scan over adjacent cells. They must share no pane.
     pub(super) fn fill(&self, read: &Read, cells: &[Cell], part: &Part) {
         self.metrics.misses.inc_by(cells.len() as u64);
+        self.insert(read, cells, part);
+    }
+
+    /// Same as [`ResultCache::fill`] for a result whose miss is counted already.
+    pub(super) fn insert(&self, read: &Read, cells: &[Cell], part: &Part) {
         if cells.is_empty() || !part.warnings.is_empty() {
             return;
         }

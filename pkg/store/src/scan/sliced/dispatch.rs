@@ -1,7 +1,7 @@
 //! Runs the scans of a plan on this process and on other members.
 //!
-//! Each scan prefers one member by rendezvous hashing, where blocks and results may be cached. A
-//! member that is idle takes the scans of others, so all finish at about the same time.
+//! Each scan prefers one member ([`super::assign`]). A member that is idle takes the waiting scans
+//! of others, so all finish at about the same time.
 //!
 //! Invariants:
 //! * Each step is added to the sum exactly once, or the query fails. Lines are added in order.
@@ -22,7 +22,6 @@ use futures_util::stream::FuturesUnordered;
 use tailwater_wire::log::{LogError, LogFuture, SliceMember};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Instant, timeout};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::plan::{Job, Plan, Query, Step};
 use super::read::{Part, Read, Sum};
@@ -122,28 +121,27 @@ impl Dispatcher {
     pub(super) fn new(Plan { query, steps, sum, members }: Plan) -> Self {
         let worker = |member, is_used| Worker { member, queue: BTreeSet::new(), running: 0, is_used };
         let mut workers = vec![worker(SliceMember { name: String::new(), scanner: None }, false)];
+        let mut worker_of_member = Vec::with_capacity(members.len());
         for member in members {
             if member.scanner.is_some() {
+                worker_of_member.push(workers.len());
                 workers.push(worker(member, true));
             } else {
+                worker_of_member.push(LOCAL);
                 workers[LOCAL] = worker(member, true);
             }
         }
         workers[LOCAL].is_used |= workers.len() == 1;
 
-        let tenant = xxh3_64(query.read.view().tenant().as_str().as_bytes());
         let mut pinned = BTreeSet::new();
         let mut tasks = Vec::with_capacity(steps.len());
         for (number, step) in steps.into_iter().enumerate() {
             let mut is_pinned = false;
             if let Step::Scan(job) = &step {
                 is_pinned = !job.is_portable();
-                let seed = xxh3_64_with_seed(&job.times.1.to_le_bytes(), tenant);
-                let used = workers.iter_mut().filter(|worker| worker.is_used);
-                match used.max_by_key(|worker| xxh3_64_with_seed(worker.member.name.as_bytes(), seed)) {
-                    Some(preferred) if !is_pinned => preferred.queue.insert(number),
-                    _ => pinned.insert(number),
-                };
+                let preferred = worker_of_member.get(job.member).copied().unwrap_or(LOCAL);
+                let queue = if is_pinned { &mut pinned } else { &mut workers[preferred].queue };
+                queue.insert(number);
             }
             tasks.push(Task { step, attempts: Vec::new(), is_pinned, limit: None, result: None });
         }
@@ -341,6 +339,7 @@ impl Dispatcher {
     fn finish(&mut self, Outcome { task: number, worker, result }: Outcome) -> Result<(), LogError> {
         self.workers[worker].running -= 1;
         let is_ordered = self.is_ordered();
+        let serves_others = self.workers.len() > 1 && self.workers[LOCAL].is_used;
         let task = &mut self.tasks[number];
         let Some(result) = result else { return Ok(()) };
         let Some(position) = task.attempts.iter().position(|attempt| attempt.worker == worker) else { return Ok(()) };
@@ -369,6 +368,9 @@ impl Dispatcher {
         run_merge(bytes, || {
             if let (Step::Scan(job), Ok(part), None) = (&task.step, &result, task.limit) {
                 self.query.fill(job, part);
+                if worker == LOCAL && serves_others {
+                    self.query.fill_for_others(job, part);
+                }
             }
             if is_ordered {
                 task.result = Some(result);

@@ -23,7 +23,11 @@ impl SliceMetrics {
             ("tailwater_slices_local", "Slices of its own large queries that this process scanned", &self.local),
             ("tailwater_slices_sent", "Slices sent to other members", &self.sent),
             ("tailwater_slices_served", "Slices received from other members", &self.served),
-            ("tailwater_slices_retried", "Slices started again because a member failed or was slow", &self.retried),
+            (
+                "tailwater_slices_retried",
+                "Slices started again because a member failed or was slow, or because they needed more memory",
+                &self.retried,
+            ),
             ("tailwater_result_cache_hits", "Results taken from the cache of slices", &self.hits),
             ("tailwater_result_cache_misses", "Results that the cache of slices lacked", &self.misses),
             ("tailwater_result_cache_oversized", "Results that were too large to be cached", &self.oversized),

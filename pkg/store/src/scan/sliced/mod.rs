@@ -9,12 +9,14 @@
 //! * A query with little work left runs on the thread that has planned it.
 //! * Only reads within [`in_slices`] are cut. Those of tails and rules are one scan each.
 
+mod assign;
 mod cache;
 mod cut;
 mod dispatch;
 mod metrics;
 mod plan;
 mod read;
+mod sizes;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

@@ -9,30 +9,20 @@ use std::sync::Arc;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{ActiveDelete, Direction, LogError, Slice, SliceKey, SliceMember};
 
+use super::assign::assign;
 use super::cache::{Cell, Keys, content_hash};
 use super::cut::{Scale, TimeSlice, lines_within, overlaps};
 use super::read::{Part, Read, Sum};
+use super::sizes::{CELLS_PER_QUERY, Extent};
 use super::{Search, Slicer, Times};
 use crate::deletes::Deletion;
 use crate::scan::{Cancel, EntrySource, Unit};
-
-/// Number of slices per member that a query aims at. With fewer, members wait for the last ones.
-const SLICES_PER_MEMBER: u64 = 8;
-
-/// Number of entries in the cache that a query aims at. The two at its ends are seldom used again.
-const CELLS_PER_QUERY: u64 = 64;
 
 /// Number of steps from which cells alone divide a query finely enough for the cache.
 const MIN_STEPS_FOR_CELLS: u32 = 24;
 
 /// Divisor of the configured lines of a slice that gives the lines which are worth a cell.
 const CELL_LINES_DIVISOR: u64 = 256;
-
-/// Factor by which slices may exceed the configured lines. Other tenants wait for one at most.
-const MAX_SLICE_GROWTH: u64 = 16;
-
-/// Number of slices beyond which they grow further. A query may have about twice as many.
-const MAX_SLICES: u64 = 1024;
 
 /// Units and delete requests as they were when a query began.
 pub(super) struct Snapshot {
@@ -78,6 +68,8 @@ impl EntrySource for Recollected<'_> {
 /// One scan of a plan.
 pub(super) struct Job {
     pub(super) times: Times,
+    /// Index of the member that it prefers, if the plan has members.
+    pub(super) member: usize,
     units: Vec<Unit>,
     /// The entries of the cache that its result fills.
     cells: Vec<Cell>,
@@ -151,7 +143,8 @@ impl Query {
             Some(members) if lines > slice_lines => members.current(),
             _ => Vec::new(),
         };
-        let mut steps = query.steps(&units, lines, members.len() as u64, uses_cache);
+        let extent = Extent::new(&units, &query.read, slice_lines);
+        let mut steps = query.steps(&units, extent, &members, uses_cache);
         if query.read.direction() == Some(Direction::Backward) {
             steps.reverse();
         }
@@ -183,45 +176,38 @@ impl Query {
     }
 
     /// Returns the steps in ascending order of time.
-    fn steps(&self, units: &[Unit], lines: u64, members: u64, uses_cache: bool) -> Vec<Step> {
-        let (first, last) = self.read.times();
-        let first = units.iter().map(Unit::min).min().unwrap_or(first).max(first);
-        let last = units.iter().map(Unit::max).max().unwrap_or(last).min(last);
-        let times = (first, last);
-
+    fn steps(&self, units: &[Unit], extent: Extent, members: &[SliceMember], uses_cache: bool) -> Vec<Step> {
         // Statistics cannot be divided like series.
         let grid = if self.read.repeats_stats() { None } else { self.read.stepped_grid() };
         let has_enough_cells = grid.is_some_and(|grid| grid.steps().count >= MIN_STEPS_FOR_CELLS);
         // A query that bypasses the cache is cut like any other, so that it takes as long.
-        let for_cache = if self.slicer.cache.is_enabled() && !has_enough_cells { CELLS_PER_QUERY } else { 1 };
-        let for_members = if members > 1 { members * SLICES_PER_MEMBER } else { 1 };
+        let are_cached_whole = self.slicer.cache.is_enabled() && !has_enough_cells;
 
-        // Powers of two stay the same while the number of lines drifts.
-        let min_lines = self.slicer.settings.slice_lines.max(1);
-        let share = |count: u64| (lines / count).checked_next_power_of_two().unwrap_or(u64::MAX);
-        let max_lines = share(for_cache.max(for_members)).clamp(min_lines, min_lines.saturating_mul(MAX_SLICE_GROWTH));
+        let Extent { times, lines, slice_lines, .. } = extent;
         let scale = Scale::of(&self.read);
-        let slices = scale.cut(times, units, max_lines.max(share(MAX_SLICES)));
+        let slices = scale.cut(times, units, extent.sizes(scale, members.len() as u64, are_cached_whole));
+        let preferred = assign(&slices, members, self.read.view().tenant(), extent.border_lines);
+        let slices = slices.iter().zip(preferred);
 
         if !uses_cache {
-            return slices.iter().map(|slice| scan_step(slice, slice.times, Vec::new(), None)).collect();
+            return slices.map(|(slice, member)| scan_step(slice, member, slice.times, Vec::new(), None)).collect();
         }
         let keys = Keys::new(&self.read, &self.deletions);
-        let cell_count = (lines / (min_lines / CELL_LINES_DIVISOR).max(1)).min(CELLS_PER_QUERY);
+        let cell_count = (lines / (slice_lines / CELL_LINES_DIVISOR).max(1)).min(CELLS_PER_QUERY);
         let cell_length = scale.length_for(times, cell_count);
 
         let mut steps = Vec::new();
-        for slice in &slices {
+        for (slice, member) in slices {
             let cells = if grid.is_some() { scale.intervals(slice.times, cell_length) } else { vec![slice.times] };
-            self.look_up(slice, &cells, &keys, &mut steps);
+            self.look_up(slice, member, &cells, &keys, &mut steps);
         }
         steps
     }
 
     /// Adds the steps of a slice: its cached cells, and one scan for each run of the others.
-    fn look_up(&self, slice: &TimeSlice<'_>, cells: &[Times], keys: &Keys, steps: &mut Vec<Step>) {
+    fn look_up(&self, slice: &TimeSlice<'_>, member: usize, cells: &[Times], keys: &Keys, steps: &mut Vec<Step>) {
         let Some(contents) = self.contents(slice, cells) else {
-            steps.push(scan_step(slice, slice.times, Vec::new(), None));
+            steps.push(scan_step(slice, member, slice.times, Vec::new(), None));
             return;
         };
         let find = |(times, contents): (&Times, u128)| {
@@ -243,7 +229,7 @@ impl Query {
             let key = keys.cell(&self.read, times, contents).key;
             steps.push(match self.slicer.cache.get(&key) {
                 Some(cached) => Step::Cached(times, cached),
-                None => scan_step(slice, times, run.iter().map(|found| found.cell).collect(), Some(key)),
+                None => scan_step(slice, member, times, run.iter().map(|found| found.cell).collect(), Some(key)),
             });
         }
     }
@@ -317,6 +303,16 @@ impl Query {
         self.slicer.cache.fill(&self.read, &job.cells, part);
     }
 
+    /// Caches the result of a job also in the form in which other members ask for it.
+    pub(super) fn fill_for_others(&self, job: &Job, part: &Part) {
+        // The key of a single cell is that of its job.
+        if let Some(key) = job.key
+            && job.cells.len() > 1
+        {
+            self.slicer.cache.insert(&self.read, &[Cell { times: job.times, key }], part);
+        }
+    }
+
     pub(super) fn restore(&self, cached: &Part, times: Times) -> Part {
         self.slicer.metrics.hits.inc();
         self.read.restore(cached, times)
@@ -330,7 +326,7 @@ struct FoundCell {
     cached: Option<Arc<Part>>,
 }
 
-fn scan_step(slice: &TimeSlice<'_>, times: Times, cells: Vec<Cell>, key: Option<SliceKey>) -> Step {
+fn scan_step(slice: &TimeSlice<'_>, member: usize, times: Times, cells: Vec<Cell>, key: Option<SliceKey>) -> Step {
     let units = slice.units.iter().copied().filter(|unit| overlaps(unit, times)).cloned().collect();
-    Step::Scan(Arc::new(Job { times, units, cells, key }))
+    Step::Scan(Arc::new(Job { times, member, units, cells, key }))
 }

@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use tailwater_logql::ast::{LabelFormatValue, LineOp, LogExpr, Stage};
 use tailwater_logql::metric::{Column, ColumnFull, Grid, MergedSeries, memory_of_labels};
+use tailwater_logql::parse_log;
 use tailwater_logql::tally::{Tally, TallyBuilder};
 use tailwater_model::{Labels, Seq, Timestamp};
 use tailwater_visibility::View;
@@ -136,6 +138,26 @@ impl Read {
     /// decide when the cache has a result, so the statistics must not depend on that.
     pub(super) fn repeats_stats(&self) -> bool {
         self.view().restriction().is_some_and(|restriction| !restriction.is_opaque())
+    }
+
+    /// Returns true if indexes and columns probably decide the lines, so that few are rebuilt.
+    pub(super) fn is_light(&self) -> bool {
+        let runs_on_columns = |stage: &Stage| match stage {
+            Stage::Line(filter) => matches!(filter.op, LineOp::Contains | LineOp::NotContains),
+            Stage::LabelFormat(items) => items.iter().all(|item| matches!(item.value, LabelFormatValue::Rename(_))),
+            Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) => true,
+            Stage::Label(_) | Stage::Drop(_) | Stage::Keep(_) | Stage::Context(_) => true,
+            Stage::Regexp(_) | Stage::Detect | Stage::Unpack | Stage::LineFormat(_) | Stage::Decolorize => false,
+        };
+        let is_light = |expr: &LogExpr| expr.stages.iter().all(runs_on_columns);
+
+        if self.view().restriction().is_some_and(|restriction| restriction.is_opaque()) {
+            return false;
+        }
+        match self {
+            Self::Lines(request) => parse_log(request.query.canonical()).is_ok_and(|expr| is_light(&expr)),
+            Self::Samples(request) => request.query.tally().is_none() && is_light(&request.query.aggregation().log),
+        }
     }
 
     /// Returns false if a template of the query may read the clock.

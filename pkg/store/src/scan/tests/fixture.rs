@@ -283,7 +283,10 @@ impl EntrySource for ScanFixture {
             self.batches.iter().filter(|(seq, batch)| range.contains(*seq) && batch.min <= last && batch.max >= first);
         let (disk, memory): (Vec<_>, Vec<_>) = in_range.cloned().partition(|(seq, _)| *seq <= self.on_disk);
         if !disk.is_empty() {
-            units.push(Unit::Segment(Arc::new(Segment(disk.into_iter().map(|(_, batch)| batch).collect()))));
+            units.push(Unit::Segment(Arc::new(Segment {
+                entries: disk.into_iter().map(|(_, batch)| batch).collect(),
+                batches: None,
+            })));
         }
         units.extend(memory.into_iter().map(|(_, batch)| Unit::Batch(batch)));
         Ok(units)
@@ -294,23 +297,31 @@ impl EntrySource for ScanFixture {
     }
 }
 
-struct Segment(Vec<Arc<Entries>>);
+/// Some entries of the write-ahead log.
+pub(super) struct Segment {
+    pub(super) entries: Vec<Arc<Entries>>,
+    pub(super) batches: Option<SeqRange>,
+}
 
 impl SegmentEntries for Segment {
     fn min(&self) -> i64 {
-        self.0.iter().map(|batch| batch.min).min().unwrap()
+        self.entries.iter().map(|batch| batch.min).min().unwrap()
     }
 
     fn max(&self) -> i64 {
-        self.0.iter().map(|batch| batch.max).max().unwrap()
+        self.entries.iter().map(|batch| batch.max).max().unwrap()
     }
 
     fn lines(&self) -> u64 {
-        self.0.iter().map(|batch| batch.lines()).sum()
+        self.entries.iter().map(|batch| batch.lines()).sum()
+    }
+
+    fn batches(&self) -> Option<SeqRange> {
+        self.batches
     }
 
     fn visit(&self, f: &mut dyn FnMut(Arc<Entries>) -> ControlFlow<()>) -> Result<(), Error> {
-        for batch in &self.0 {
+        for batch in &self.entries {
             if f(Arc::clone(batch)).is_break() {
                 break;
             }

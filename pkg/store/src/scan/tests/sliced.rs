@@ -13,7 +13,7 @@ use tailwater_wire::log::{
     BlockStore, LogError, LogFuture, LogReader, ScanStats, Slice, SliceMember, SliceMembers, SliceScanner,
 };
 
-use super::fixture::{Line, OWN, RUNTIME};
+use super::fixture::{Line, OWN, RUNTIME, Segment};
 use super::listed::catalog;
 use super::*;
 use crate::block_reader::BlockReader;
@@ -23,7 +23,7 @@ use crate::deletes::Deletion;
 const CACHE_BYTES: usize = 8 << 20;
 
 /// Aggregations whose results do not depend on the order of additions.
-const EXACT: [&str; 8] = [
+const EXACT: [&str; 9] = [
     r#"count_over_time({app=~".+"}[R])"#,
     r#"sum by (detected_level) (bytes_over_time({app=~".+"}[R] offset 3ms))"#,
     r#"first_over_time({app=~".+"} | logfmt | unwrap v | __error__="" [R]) by (app)"#,
@@ -32,7 +32,11 @@ const EXACT: [&str; 8] = [
     r#"rate_counter({app=~".+"} | logfmt | unwrap v | __error__="" [R])"#,
     r#"sum_over_time({app=~".+"} | logfmt | unwrap v | __error__="" [R])"#,
     r#"count_over_time({app="a"} | json [R])"#,
+    r#"count_over_time({app=~".+"} !~ "[0-9]{9}" [R])"#,
 ];
+
+/// Index of the aggregation that rebuilds every line. It counts them all, like the first.
+const HEAVY: usize = 8;
 
 /// A member that does not scan.
 enum Broken {
@@ -94,9 +98,11 @@ struct Changing {
     state: Mutex<Stored>,
 }
 
-/// Own batches up to `flushed` are in blocks, and later ones in memory.
+/// Own batches up to `flushed` are in blocks, those up to `on_disk` in a segment, and later ones in
+/// memory.
 struct Stored {
     flushed: Seq,
+    on_disk: Seq,
     memory: Vec<Batch>,
     deletions: Arc<[Deletion]>,
     /// Blocks that end before this time have expired.
@@ -114,7 +120,15 @@ impl EntrySource for Changing {
         units.retain(|unit| unit.max() >= state.retained_from);
 
         let recent = state.memory.iter().filter(|batch| batch.log_seq > state.flushed && range.contains(batch.log_seq));
-        units.extend(recent.map(|batch| Unit::Batch(Arc::new(batch.entries()))));
+        let (disk, memory): (Vec<&Batch>, Vec<&Batch>) = recent.partition(|batch| batch.log_seq <= state.on_disk);
+
+        let mut entries: Vec<_> = disk.iter().map(|batch| Arc::new(batch.entries())).collect();
+        entries.retain(|batch| batch.min <= times.1 && batch.max >= times.0);
+        if !entries.is_empty() {
+            let batches = disk.last().map(|last| SeqRange::new(state.flushed, last.log_seq));
+            units.push(Unit::Segment(Arc::new(Segment { entries, batches })));
+        }
+        units.extend(memory.iter().map(|batch| Unit::Batch(Arc::new(batch.entries()))));
         Ok(units)
     }
 
@@ -149,10 +163,10 @@ proptest! {
     #[test]
     fn slices_equal_one_scan_while_entries_change(
         batches in batches(),
-        (together, slice_lines) in (1..4_usize, prop_oneof![3..30_u64, Just(200)]),
+        (together, slice_lines) in (1..4_usize, prop_oneof![3 => 1..5_u64, 1 => 5..30_u64, 1 => Just(200)]),
         (query, range, start, step, count) in (0..EXACT.len(), 1..30_i64, -8..20_i64, 1..7_i64, 1..30_u32),
         lines in any_request(),
-        changes in prop::collection::vec((0..8_u8, 0..14_u64, deletions()), 4..9),
+        changes in prop::collection::vec((0..10_u8, 0..14_u64, deletions()), 4..9),
     ) {
         // Any copy of a duplicate may rank it among the other values of its stream and timestamp.
         let mut batches = batches;
@@ -170,7 +184,7 @@ proptest! {
 
         let own: Vec<Batch> = batches.iter().filter(|batch| batch.log == OWN).cloned().collect();
         let flushed = Seq::new(own.len() as u64 / 2);
-        let state = Stored { flushed, memory: Vec::new(), deletions: Arc::default(), retained_from: i64::MIN };
+        let state = Stored { flushed, on_disk: Seq::BEGINNING, memory: Vec::new(), deletions: Arc::default(), retained_from: i64::MIN };
         let source = Arc::new(Changing { reader: asked.clone(), state: Mutex::new(state) });
         let search = || Search { source: Arc::<Changing>::clone(&source), permits: Permits::new(2), seed: 1 };
         let mut role = 0;
@@ -185,6 +199,10 @@ proptest! {
                 4 => state.retained_from = number as i64 * MS,
                 5 => role = number as usize % 3,
                 6 => start += step,
+                7 | 8 => {
+                    state.memory.clone_from(&own);
+                    state.on_disk = Seq::new(number);
+                }
                 _ => start += 1,
             }
             drop(state);
@@ -239,7 +257,7 @@ fn dashboard_that_moves_on_scans_a_tenth() {
     for (slice_lines, range, count) in [(2000, 2, 200), (100, 5, 200), (20, 400, 1)] {
         let reader = reader(&catalog, slice_lines);
         let start = if count == 1 { 420 } else { 20 };
-        let request = aggregation(0, range, (start, 2, count));
+        let request = aggregation(HEAVY, range, (start, 2, count));
 
         let cold = checked(&*blocks(&reader, 12), &request, CacheUse::Bypass).lines;
         assert!(cold >= 1600);
@@ -249,7 +267,7 @@ fn dashboard_that_moves_on_scans_a_tenth() {
         assert_eq!(checked(&*blocks(&reader, 99), &request, CacheUse::Bypass).lines, cold);
 
         let moved =
-            checked(&*blocks(&reader, 99), &aggregation(0, range, (start + 6, 2, count)), CacheUse::ReadAndFill);
+            checked(&*blocks(&reader, 99), &aggregation(HEAVY, range, (start + 6, 2, count)), CacheUse::ReadAndFill);
         assert!(moved.lines > 0 && moved.lines <= cold / 10, "{moved:?}");
     }
 }
@@ -285,7 +303,7 @@ fn tallies_of_slices_add_up() {
 #[test]
 fn limit_and_memory_apply_to_all_slices() {
     let node = blocks(&reader(&catalog(&steady(), 1), 100), 12);
-    let newest = SelectRequest { limit: 10, ..select_request(r#"{app=~".+"}"#) };
+    let newest = SelectRequest { limit: 10, ..select_request(r#"{app=~".+"} !~ "[0-9]{9}""#) };
     let found = sliced(CacheUse::Bypass, || node.select(newest.clone())).unwrap();
     assert_eq!(answered(&found), naive(&steady(), &newest, &[]));
     assert!(found.scanned.lines < 1000, "{:?}", found.scanned);
@@ -294,7 +312,7 @@ fn limit_and_memory_apply_to_all_slices() {
     let refused = sliced(CacheUse::ReadAndFill, || node.select(all));
     assert!(matches!(refused, Err(LogError::TooLarge { limit: 50_000 })));
 
-    let series = SamplesRequest { max_bytes: 10_000, ..aggregation(0, 1, (0, 1, 480)) };
+    let series = SamplesRequest { max_bytes: 10_000, ..aggregation(HEAVY, 1, (0, 1, 480)) };
     let refused = sliced(CacheUse::ReadAndFill, || node.samples(series));
     assert!(matches!(refused, Err(LogError::TooLarge { limit: 10_000 })));
 }
@@ -302,7 +320,7 @@ fn limit_and_memory_apply_to_all_slices() {
 #[test]
 fn slice_that_exceeds_its_share_of_memory_gets_more() {
     let node = blocks(&reader(&catalog(&steady(), 1), 100), 12);
-    let roomy = SelectRequest { limit: 60, ..select_request(r#"{app=~".+"}"#) };
+    let roomy = SelectRequest { limit: 60, ..select_request(r#"{app=~".+"} !~ "[0-9]{9}""#) };
     let expected = sliced(CacheUse::Bypass, || node.select(roomy.clone())).unwrap();
 
     let tight = SelectRequest { max_bytes: 4 * tailwater_wire::log::memory_of_lines(&expected.lines), ..roomy };
@@ -341,6 +359,94 @@ impl SliceScanner for Counted {
     }
 }
 
+/// The members of a cluster as one of them sees them.
+struct Peers {
+    me: usize,
+    all: Vec<Arc<Counted>>,
+}
+
+impl SliceMembers for Peers {
+    fn current(&self) -> Vec<SliceMember> {
+        let member = |(number, peer): (usize, &Arc<Counted>)| SliceMember {
+            name: format!("querier-{number}"),
+            scanner: (number != self.me).then(|| Arc::<Counted>::clone(peer) as Arc<dyn SliceScanner>),
+        };
+        self.all.iter().enumerate().map(member).collect()
+    }
+}
+
+fn cluster(catalog: &Arc<Catalog>, size: usize, slice_lines: u64) -> Vec<Arc<Counted>> {
+    let all: Vec<_> = (0..size).map(|_| Arc::new(Counted(reader(catalog, slice_lines), AtomicUsize::new(0)))).collect();
+    for (me, member) in all.iter().enumerate() {
+        member.0.slicer().set_members(Box::new(Peers { me, all: all.clone() }));
+    }
+    all
+}
+
+/// Returns the batches of 80 blocks, each with 20 lines in 5 ms.
+fn eighty_blocks() -> Vec<Batch> {
+    let batch = |number: i64| {
+        let line = |index: i64| Line { stream: 0, time: number * 5 * MS + index * MS / 4, line: 0, metadata: 0 };
+        Batch {
+            log: OWN,
+            log_seq: Seq::new(number as u64 + 1),
+            accepted_at: number,
+            lines: (0..20).map(line).collect(),
+        }
+    };
+    (0..80).map(batch).collect()
+}
+
+#[test]
+fn members_get_equal_shares_with_few_borders() {
+    let catalog = catalog(&eighty_blocks(), 1);
+    let request = aggregation(HEAVY, 1, (0, 1, 401));
+
+    for size in [2, 4, 8] {
+        let members = cluster(&catalog, size, 30);
+        let scanned = checked(&*blocks(&members[0].0, 80), &request, CacheUse::Bypass);
+        assert_eq!(scanned.lines, 1600);
+        assert!(scanned.blocks.blocks <= 89, "{size} members opened {} blocks", scanned.blocks.blocks);
+
+        if size == 8 {
+            let slices: Vec<_> = members[1..].iter().map(|member| member.1.load(Ordering::Relaxed)).collect();
+            assert!(slices.iter().all(|slices| (1..=2).contains(slices)), "{slices:?}");
+        }
+    }
+}
+
+#[test]
+fn one_process_opens_few_blocks_twice() {
+    let node = blocks(&reader(&catalog(&eighty_blocks(), 1), 30), 80);
+
+    let total = checked(&*node, &aggregation(HEAVY, 401, (400, 1, 1)), CacheUse::ReadAndFill);
+    assert_eq!(total.lines, 1600);
+    assert!(total.blocks.blocks <= 92, "{total:?}");
+
+    let absent = SelectRequest { limit: 10, ..select_request(r#"{app=~".+"} |~ "absent.*line""#) };
+    let search = sliced(CacheUse::ReadAndFill, || node.select(absent)).unwrap().scanned;
+    assert!((80..=92).contains(&search.blocks.blocks), "{search:?}");
+}
+
+#[test]
+fn light_query_of_one_process_is_cut_less() {
+    let node = blocks(&reader(&catalog(&eighty_blocks(), 1), 30), 80);
+
+    let total = checked(&*node, &aggregation(0, 401, (400, 1, 1)), CacheUse::ReadAndFill);
+    assert!(total.blocks.blocks <= 85, "{total:?}");
+    let chart = checked(&*node, &aggregation(0, 1, (0, 1, 401)), CacheUse::ReadAndFill);
+    assert_eq!(chart.blocks.blocks, 80);
+}
+
+#[test]
+fn all_slices_of_one_member_are_cached_for_another() {
+    let members = cluster(&catalog(&eighty_blocks(), 1), 8, 30);
+    let request = aggregation(0, 1, (0, 1, 401));
+
+    assert_eq!(checked(&*blocks(&members[0].0, 80), &request, CacheUse::ReadAndFill).lines, 1600);
+    assert_eq!(checked(&*blocks(&members[1].0, 80), &request, CacheUse::ReadAndFill).lines, 0);
+}
+
 #[test]
 fn silent_member_is_overtaken_and_cancelled() {
     let catalog = catalog(&steady(), 1);
@@ -361,6 +467,6 @@ fn silent_member_is_overtaken_and_cancelled() {
     assert_eq!(Arc::strong_count(&calls), 2, "the dropped query has dropped its calls");
 
     assert_eq!(checked(&*node, &request, CacheUse::Bypass).lines, 1920);
-    assert!(helper.1.load(Ordering::Relaxed) > 10);
+    assert!(helper.1.load(Ordering::Relaxed) > 2);
     assert_eq!(checked(&*node, &request, CacheUse::Bypass).lines, 1920, "no member has cached a slice");
 }
