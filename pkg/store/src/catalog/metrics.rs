@@ -65,7 +65,8 @@ impl CatalogMetrics {
         );
         registry.register(
             "tailwater_catalog_forward_failures",
-            "Forwarded changes without an answer; they are sent to the next member, or written directly",
+            "Forwarded changes without an answer, or with one that the store contradicts; they are sent to the next \
+             member, or written directly",
             self.forward_failures.clone(),
         );
     }
