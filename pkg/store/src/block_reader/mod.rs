@@ -35,7 +35,7 @@ pub(crate) use self::groups::{GroupSelection, OpenGroups};
 use self::metrics::{PartKind, ReaderMetrics};
 pub(crate) use self::pages::{OpenPages, PageSelection};
 pub(crate) use self::parts::ScanCounters;
-use crate::catalog::{BatchRange, BlockMeta, Catalog, Loss, Losses, names};
+use crate::catalog::{BatchRange, BlockMeta, Catalog, Loss, Losses, Wanted, names};
 use crate::deletes::{Deletes, Deletion};
 use crate::objects::Objects;
 use crate::scan::{Permits, SliceSettings, Slicer, Unit};
@@ -278,7 +278,8 @@ impl BlockReader {
         let catalog = &self.0.catalog;
         // A read by position meets the gap itself, and later positions have lost nothing.
         let losses = async { if scope.other_logs { catalog.losses(fresh_since).await } else { Ok(Arc::default()) } };
-        let blocks = catalog.blocks_since(tenant, first, last, fresh_since);
+        let after = (!scope.other_logs).then_some((scope.own_log, scope.range.after));
+        let blocks = catalog.find_blocks(tenant, Wanted { times: (first, last), after }, fresh_since);
         let (found, losses) = self.0.runtime.block_on(futures_util::future::join(blocks, losses));
         let mut found = found.map_err(unavailable)?;
 

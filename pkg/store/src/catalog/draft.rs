@@ -139,6 +139,8 @@ impl Draft {
     /// `may_partition`.
     pub(super) fn finish(mut self, may_partition: bool) -> NextVersion {
         let mut next = NextVersion::default();
+        let revisions = self.parts.iter().filter_map(|part| Some(part.stored.as_ref()?.revision));
+        let revision = revisions.max().unwrap_or_default().saturating_add(1);
         let parts = self.join_light_parts(&mut next.replaced);
         let mut manifest = Manifest { covered: self.covered, ..Manifest::default() };
 
@@ -171,9 +173,10 @@ impl Draft {
                 _ => content.split(self.max_weight),
             };
             let mut key = part.stored.map(|stored| stored.key);
-            for piece in pieces {
+            for mut piece in pieces {
+                piece.covered.clone_from(&manifest.covered);
                 let id = Ulid::generate();
-                next.root.partitions.push(Partition::new(id, key.take().unwrap_or(id), &piece));
+                next.root.partitions.push(Partition::new(id, key.take().unwrap_or(id), revision, &piece));
                 next.new.push((id, piece));
             }
         }

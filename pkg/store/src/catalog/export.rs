@@ -19,7 +19,7 @@ impl Manifest {
         for piece in max_weight.map(|max_weight| self.split(max_weight)).unwrap_or_default() {
             let content = piece.to_bytes(key, Ulid::nil());
             let id = Ulid(xxh3_128(&content));
-            partitions.push(Partition::new(id, id, &piece));
+            partitions.push(Partition::new(id, id, 0, &piece));
             objects.push((names::partition_path(tenant, day, id), content));
         }
 

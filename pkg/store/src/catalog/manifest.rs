@@ -228,12 +228,17 @@ struct AnyVersion {
     version: u32,
 }
 
+/// Returns the version of an object, if it is JSON and has one.
+pub(super) fn version_of(bytes: &[u8]) -> Option<u32> {
+    serde_json::from_slice(bytes).ok().map(|AnyVersion { version }| version)
+}
+
 /// Parses an object of the known version. A valid one is parsed only once.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], version: impl Fn(&T) -> u32) -> Result<T, DocumentError> {
     let parsed = serde_json::from_slice(bytes);
     let version = match &parsed {
         Ok(json) => version(json),
-        Err(_) => serde_json::from_slice(bytes).map_or(VERSION, |AnyVersion { version }| version),
+        Err(_) => version_of(bytes).unwrap_or(VERSION),
     };
     match version {
         VERSION => parsed.map_err(|error| DocumentError::Damaged(error.to_string())),

@@ -78,7 +78,7 @@ pub use held::{Held, HeldDay, HeldRange, HeldSize};
 pub use load::LoadSummary;
 pub use losses::{LineBounds, Loss, Losses};
 pub use manifest::{BatchRange, BlockMeta, Days, Manifest, RemovedBlock, VERSION};
-pub(crate) use partitions::DayParts;
+pub(crate) use partitions::{DayParts, Wanted};
 pub use release::Released;
 pub(crate) use root::{Partition, Root};
 
@@ -300,6 +300,17 @@ impl Catalog {
         end: i64,
         since: Option<Instant>,
     ) -> Result<FoundBlocks, Error> {
+        self.find_blocks(tenant, Wanted { times: (start, end), after: None }, since).await
+    }
+
+    /// As [`Self::blocks_since`], for any search.
+    pub(crate) async fn find_blocks(
+        &self,
+        tenant: &TenantId,
+        wanted: Wanted,
+        since: Option<Instant>,
+    ) -> Result<FoundBlocks, Error> {
+        let (start, end) = wanted.times;
         let mut freshness = since.map_or(Freshness::Cached, Freshness::Since);
         let mut found = FoundBlocks::default();
         if start > end {
@@ -316,8 +327,7 @@ impl Catalog {
         let days = found.note(days).unwrap_or_default();
         let range = (Bound::Included(Day::from_nanos(start)), Bound::Included(Day::from_nanos(end)));
         let days: Vec<_> = days.0.range(range).copied().collect();
-        let overlaps = &|partition: &Partition| partition.overlaps(start, end);
-        let read = |day| async move { (day, readable(self.read_parts(tenant, day, freshness, overlaps)).await) };
+        let read = |day| async move { (day, readable(self.read_wanted(tenant, day, freshness, wanted)).await) };
         let mut reads = iter(days).map(read).buffered(MAX_CONCURRENT_READS);
         let mut manifests = BTreeMap::new();
         while let Some((day, parts)) = reads.next().await {

@@ -2,7 +2,7 @@
 //!
 //! In the model a batch is one line, so the `logs` of a block say which lines it has.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -58,12 +58,34 @@ fn flush(number: u64, after: u64, to: u64) -> Change {
     Change { add: vec![block(vec![range])], covered: Some(advance), ..Change::default() }
 }
 
+/// The batches of these blocks in as few ranges as possible, so that a merged block is light.
+fn joined_ranges(blocks: &[Arc<BlockMeta>]) -> Vec<BatchRange> {
+    let mut ranges: Vec<_> = blocks.iter().flat_map(|block| block.logs.clone()).collect();
+    ranges.sort_by_key(|range| (range.log, range.first));
+    ranges.dedup_by(|next, range| {
+        let continues = next.log == range.log && next.first.get() == range.last.get() + 1;
+        if continues {
+            range.last = next.last;
+        }
+        continues
+    });
+    ranges
+}
+
 /// The batches of a log in these blocks, sorted.
 fn batches(blocks: &[Arc<BlockMeta>], number: u64) -> Vec<u64> {
     let ranges = blocks.iter().flat_map(|block| &block.logs).filter(|of| of.log == log(number));
     let mut batches: Vec<_> = ranges.flat_map(|of| of.first.get()..=of.last.get()).collect();
     batches.sort_unstable();
     batches
+}
+
+/// The blocks that a read of a log's later batches gets.
+async fn blocks_after(catalog: &Catalog, number: u64, after: u64) -> Vec<Arc<BlockMeta>> {
+    let wanted = Wanted { times: (i64::MIN, i64::MAX), after: Some((log(number), Seq::new(after))) };
+    let found = catalog.find_blocks(&tenant(), wanted, Some(Instant::now())).await.unwrap();
+    assert!(found.corrupt.is_empty(), "{:?}", found.corrupt);
+    found.blocks
 }
 
 fn catalog(objects: Objects, version: BlockVersion) -> Catalog {
@@ -113,6 +135,8 @@ struct Model {
     /// Last batch of each log whose flush was confirmed.
     confirmed: [AtomicU64; LOGS as usize],
     crashes: AtomicUsize,
+    /// While it is set, compactions outpace flushes, so that the day loses its partitions.
+    is_shrinking: AtomicBool,
 }
 
 impl Model {
@@ -120,7 +144,14 @@ impl Model {
         let bucket = SimulatedBucket::new(Duration::from_millis(seed % 2 * 100));
         let catalogs = (0..2).map(|_| Arc::new(catalog(bucket.connect().unwrap(), BlockVersion::V2))).collect();
         let committers = Arc::new(Unreliable { catalogs, rng: Mutex::new(fastrand::Rng::with_seed(seed)) });
-        Self { seed, bucket, committers, confirmed: Default::default(), crashes: AtomicUsize::new(0) }
+        Self {
+            seed,
+            bucket,
+            committers,
+            confirmed: Default::default(),
+            crashes: AtomicUsize::new(0),
+            is_shrinking: AtomicBool::new(false),
+        }
     }
 
     /// Starts a process, which may or may not forward its changes and create partitions.
@@ -163,7 +194,8 @@ impl Model {
             if self.commit(&mut catalog, &flush(number, covered, to), &mut rng).await {
                 confirmed.fetch_max(to, Ordering::Relaxed);
             }
-            sleep(Duration::from_millis(rng.u64(0..3000))).await;
+            let pause = if self.is_shrinking.load(Ordering::Relaxed) { 30_000 } else { 3000 };
+            sleep(Duration::from_millis(rng.u64(0..pause))).await;
         }
     }
 
@@ -177,9 +209,10 @@ impl Model {
                 return;
             }
 
-            let inputs = rng.choose_multiple(manifest.blocks.iter().cloned(), if is_flushed { 8 } else { 2 });
+            let is_eager = is_flushed || self.is_shrinking.load(Ordering::Relaxed);
+            let inputs = rng.choose_multiple(manifest.blocks.iter().cloned(), if is_eager { 8 } else { 2 });
             let change = if inputs.len() > 1 && rng.bool() {
-                let merged = block(inputs.iter().flat_map(|block| block.logs.clone()).collect());
+                let merged = block(joined_ranges(&inputs));
                 Change { add: vec![merged], ..Change::removing(&inputs, 0) }
             } else {
                 let purge = manifest.removed.iter().map(|block| block.id).collect();
@@ -187,7 +220,7 @@ impl Model {
                 Change { purge, starts, ..Change::default() }
             };
             self.commit(&mut catalog, &change, &mut rng).await;
-            sleep(Duration::from_millis(rng.u64(0..8000))).await;
+            sleep(Duration::from_millis(rng.u64(0..if is_eager { 1000 } else { 8000 }))).await;
         }
     }
 
@@ -201,6 +234,11 @@ impl Model {
 
         let manifest = reader.manifest_now(&tenant(), DAY).await.unwrap();
         for (number, confirmed) in (0..).zip(confirmed) {
+            let after = rng.u64(0..=confirmed);
+            let mut later = batches(&blocks_after(reader, number, after).await, number);
+            later.retain(|seq| (after + 1..=confirmed).contains(seq));
+            assert_eq!(later, Vec::from_iter(after + 1..=confirmed), "seed {}", self.seed);
+
             let covered = manifest.covered.get(&log(number)).map_or(0, |seq| seq.get());
             assert!(covered >= confirmed, "seed {}", self.seed);
             assert_eq!(batches(&manifest.blocks, number), Vec::from_iter(1..=covered), "seed {}", self.seed);
@@ -216,6 +254,7 @@ impl Model {
 #[tokio::test(start_paused = true)]
 async fn readers_see_each_line_once_across_the_switch() {
     let seeds = if std::env::var_os("TAILWATER_TEST_LONG").is_some() { 300 } else { 4 };
+    let mut returns_during_flushes = 0;
     for seed in 0..seeds {
         let model = Model::new(seed);
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -229,7 +268,13 @@ async fn readers_see_each_line_once_across_the_switch() {
         let mut had_partitions = false;
         let checks = async {
             loop {
-                had_partitions |= model.check(&reader, &mut rng).await;
+                let has_partitions = model.check(&reader, &mut rng).await;
+                had_partitions |= has_partitions;
+
+                let was_shrinking = model.is_shrinking.swap(has_partitions && seed % 4 > 1, Ordering::Relaxed);
+                if was_shrinking && !has_partitions && !model.is_flushed() {
+                    returns_during_flushes += 1;
+                }
                 sleep(Duration::from_millis(300)).await;
             }
         };
@@ -238,9 +283,10 @@ async fn readers_see_each_line_once_across_the_switch() {
             () = checks => {}
         }
 
-        model.check(&reader, &mut rng).await;
+        assert!(!model.check(&reader, &mut rng).await, "seed {seed}: one block needs no partition");
         assert!(had_partitions && model.crashes.load(Ordering::Relaxed) > 0, "seed {seed}");
     }
+    assert!(returns_during_flushes > 0);
 }
 
 /// Flushes the batches of the first log one by one.
@@ -333,6 +379,24 @@ async fn reader_of_deleted_partitions_begins_again() {
 
     let found = reader.blocks(&tenant(), 0, 100).await.unwrap();
     assert_eq!(batches(&found.blocks, 0), Vec::from_iter(1..=31));
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_of_later_batches_skips_earlier_partitions() {
+    let bucket = SimulatedBucket::new(Duration::ZERO);
+    let writer = catalog(bucket.connect().unwrap(), BlockVersion::V2);
+    fill(&writer, 0..300).await;
+    assert!(writer.root(&tenant(), DAY).await.unwrap().partitions.len() > 40);
+
+    // The index of held blocks, the days and the manifest take three reads.
+    for (number, after, max_reads) in [(0, 290, 14), (0, 300, 3), (1, 0, 3)] {
+        let before = bucket.reads();
+        let blocks = blocks_after(&catalog(bucket.connect().unwrap(), BlockVersion::V2), number, after).await;
+        assert!(bucket.reads() - before <= max_reads, "{} reads after {after}", bucket.reads() - before);
+
+        let later = batches(&blocks, 0).into_iter().filter(|seq| *seq > 290).count();
+        assert_eq!(later, if after == 290 { 10 } else { 0 });
+    }
 }
 
 #[tokio::test]

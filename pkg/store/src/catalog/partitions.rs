@@ -6,13 +6,13 @@
 //! * A partition is deleted early only by the process whose write is known to have replaced it. All
 //!   others are left to the search for orphans.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
 use parking_lot::Mutex;
-use tailwater_model::TenantId;
+use tailwater_model::{LogId, Seq, TenantId};
 use tokio::time::Instant;
 use ulid::Ulid;
 
@@ -30,6 +30,15 @@ const MAX_REPLACED: usize = 1 << 16;
 
 /// Maximum number of versions of a manifest whose partitions one call tries to read.
 const MAX_READ_ATTEMPTS: usize = 8;
+
+/// The blocks that a search needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    /// First and last timestamp, both inclusive.
+    pub(crate) times: (i64, i64),
+    /// Set if only the batches of one log after a number are read. Other blocks may be missing.
+    pub(crate) after: Option<(LogId, Seq)>,
+}
 
 /// Some or all blocks of a day at one moment.
 #[derive(Debug)]
@@ -116,6 +125,63 @@ impl Catalog {
         self.parts(tenant, day, root, select).await
     }
 
+    /// Reads the partitions of a day that may have wanted blocks.
+    pub(super) async fn read_wanted(
+        &self,
+        tenant: &TenantId,
+        day: Day,
+        freshness: Freshness,
+        wanted: Wanted,
+    ) -> Result<DayParts, Error> {
+        let root = self.read_root(tenant, day, freshness).await?;
+        let overlaps = |partition: &Partition| partition.overlaps(wanted.times.0, wanted.times.1);
+
+        let mut earlier = HashSet::new();
+        if let Some((log, after)) = wanted.after {
+            let mut partitions: Vec<_> = root.partitions.iter().filter(|partition| overlaps(partition)).collect();
+            if root.manifest.covered.get(&log).is_some_and(|covered| *covered > after) {
+                Box::pin(self.keep_earlier(tenant, day, &mut partitions, log, after)).await;
+            }
+            earlier.extend(partitions.iter().map(|partition| partition.id));
+        }
+
+        self.parts(tenant, day, root, &|partition| overlaps(partition) && !earlier.contains(&partition.id)).await
+    }
+
+    /// Keeps the partitions that were written before a batch of a log after `after` was flushed.
+    /// `covered` never falls, so a binary search over their revisions finds them.
+    async fn keep_earlier(
+        &self,
+        tenant: &TenantId,
+        day: Day,
+        partitions: &mut Vec<&Partition>,
+        log: LogId,
+        after: Seq,
+    ) {
+        partitions.sort_unstable_by_key(|partition| partition.revision);
+        let mut low = partitions.partition_point(|partition| partition.revision == 0);
+        let mut high = partitions.len();
+        let mut earlier = 0;
+
+        while low < high {
+            let middle = low.midpoint(high);
+            // A partition that cannot be read proves nothing. The search for blocks reports it.
+            let content = self.partition(tenant, day, partitions[middle]).await.ok().flatten();
+            if content.is_some_and(|content| content.covered.get(&log).is_none_or(|covered| *covered <= after)) {
+                low = middle + 1;
+                earlier = low;
+            } else {
+                high = middle;
+            }
+        }
+        partitions.truncate(earlier);
+    }
+
+    /// Returns the manifest of a day as it was last read or written, however long ago.
+    pub(crate) fn cached_root(&self, tenant: &TenantId, day: Day) -> Option<Arc<Root>> {
+        self.days.slot(&(tenant.clone(), day)).cached().map(|cached| cached.value)
+    }
+
     /// Reads the selected partitions of `root`, or of a later version if some of them are deleted.
     pub(crate) async fn parts(
         &self,
@@ -170,7 +236,8 @@ impl Catalog {
 
         // The slot keeps only content that is verified.
         let fetched = self.validate(slot.fetch(&self.objects, &path, key).await?, &path)?;
-        if fetched.version.is_some() && Partition::new(partition.id, partition.key, &fetched.value) == *partition {
+        let found = Partition::new(partition.id, partition.key, partition.revision, &fetched.value);
+        if fetched.version.is_some() && found == *partition {
             self.partitions.set_weight(&path, fetched.value.memory());
             return Ok(Some(fetched.value));
         }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tailwater_model::Seq;
 use ulid::Ulid;
 
-use super::manifest::{Document, DocumentError, DocumentKey, check_identity, parse_covered, text};
+use super::manifest::{Document, DocumentError, DocumentKey, check_identity, parse_covered, text, version_of};
 use super::{BlockMeta, Day, Manifest, RemovedBlock};
 
 /// Version of a manifest that has partitions.
@@ -51,10 +51,18 @@ pub(crate) struct Partition {
     pub(crate) bytes: u64,
     /// See [`Manifest::weight`].
     pub(crate) weight: usize,
+    /// Exceeds that of the partitions that were written before it. Unless it is 0, the object has
+    /// the day's `covered` at the time of its writing.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) revision: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl Partition {
-    pub(super) fn new(id: Ulid, key: Ulid, content: &Manifest) -> Self {
+    pub(super) fn new(id: Ulid, key: Ulid, revision: u64, content: &Manifest) -> Self {
         let listed = content.blocks.iter().map(|block| block.min..=block.max);
         let times = listed.chain(content.removed.iter().map(|block| block.min..=block.max));
         Self {
@@ -67,6 +75,7 @@ impl Partition {
             blocks: content.blocks.len(),
             bytes: content.blocks.iter().fold(0, |bytes, block| block.bytes.saturating_add(bytes)),
             weight: content.weight(),
+            revision,
         }
     }
 
@@ -122,10 +131,16 @@ struct PartitionedJson {
 
 impl Document for Root {
     fn parse(bytes: &[u8], key: DocumentKey<'_>) -> Result<Self, DocumentError> {
-        let json = serde_json::from_slice::<PartitionedJson>(bytes).ok();
-        let Some(json) = json.filter(|json| json.version == PARTITIONED_VERSION) else {
-            return Ok(Self { manifest: Arc::new(Manifest::parse(bytes, key)?), partitions: Vec::new() });
+        let other = match Manifest::parse(bytes, key) {
+            Ok(manifest) => return Ok(Self { manifest: Arc::new(manifest), partitions: Vec::new() }),
+            Err(error) => error,
         };
+        if version_of(bytes) != Some(PARTITIONED_VERSION) {
+            return Err(other);
+        }
+
+        let json: PartitionedJson =
+            serde_json::from_slice(bytes).map_err(|error| DocumentError::Damaged(error.to_string()))?;
         check_identity(&json.tenant, json.day, key)?;
 
         let ends = json.partitions.iter().flat_map(|partition| [partition.first, partition.last]);
@@ -236,6 +251,8 @@ mod tests {
 
         let disordered = text.replace(r#""first":17"#, r#""first":18"#);
         assert!(matches!(Root::parse(disordered.as_bytes(), key), Err(DocumentError::Damaged(_))));
+        let incomplete = text.replace(r#""weight":"#, r#""wight":"#);
+        assert!(matches!(Root::parse(incomplete.as_bytes(), key), Err(DocumentError::Damaged(_))));
         let newer = text.replace(r#""version":2"#, r#""version":3"#);
         assert!(matches!(Root::parse(newer.as_bytes(), key), Err(DocumentError::Foreign(_))));
     }
