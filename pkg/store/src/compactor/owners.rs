@@ -100,9 +100,16 @@ impl CompactionWorker {
 
         had_work
             || (self.is_leader)()
-            || self.catalog.is_crowded(tenant)
             || self.settings.owners.has_turn(tenant, round)
-            || recent.into_iter().any(|day| self.owns(tenant, day))
+            || recent.into_iter().any(|day| self.owns(tenant, day) || self.owns_known_partition(tenant, day))
+    }
+
+    /// Returns true if this process owns a partition that it has seen in the manifest of a day,
+    /// which it reads whenever it flushes to it.
+    fn owns_known_partition(&self, tenant: &TenantId, day: Day) -> bool {
+        // Asking for the manifests of all tenants would displace others from the cache.
+        let root = if self.catalog.is_crowded(tenant) { self.catalog.cached_root(tenant, day) } else { None };
+        root.is_some_and(|root| root.partitions.iter().any(|partition| self.owns_partition(partition)))
     }
 }
 

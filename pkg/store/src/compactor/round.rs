@@ -276,7 +276,7 @@ impl<'a> TenantRound<'a> {
         let _slot = self.slots.reads.acquire().await;
         let root = worker.report(tenant, Job::ReadManifest(day), worker.read_root(tenant, day, tag).await)?;
         let note_work = || worker.summaries.lock().entry(tenant.clone()).or_default().had_work = true;
-        if !root.partitions.is_empty() {
+        if !root.partitions.is_empty() && !super::is_over(day, now) {
             // Any member may own the next partition.
             note_work();
         }

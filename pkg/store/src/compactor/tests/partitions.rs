@@ -1,16 +1,31 @@
 //! Maintenance and backup of a day that has partitions.
 
 use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
 
 use super::*;
 use crate::backup::{self, Source};
 use crate::block::BlockVersion;
 use crate::block_version::WriteVersion;
-use crate::catalog::names;
+use crate::catalog::{Committers, names};
 use crate::compactor::Owners;
 use crate::deletes::{NewRequest, RequestStatus};
 
 const BLOCKS: i64 = 40;
+
+/// A cluster in which each member commits its own changes.
+#[derive(Debug)]
+struct Alone;
+
+impl Committers for Alone {
+    fn send(&self, _: &str, _: usize, _: Bytes) -> Option<BoxFuture<'static, Result<Bytes, String>>> {
+        None
+    }
+
+    fn know_partitions(&self) -> bool {
+        true
+    }
+}
 
 fn member(objects: &Objects, settings: Settings, limits: Limits) -> TestStore {
     let mut catalog = Catalog::new(objects.clone(), Refresh::Shared { max_age: Duration::ZERO });
@@ -63,6 +78,31 @@ async fn owners_of_partitions_merge_the_day_back_into_one_manifest() {
     }
     assert_eq!(partitions(&first).await, 0);
     assert!(first.objects().await <= 4);
+}
+
+#[tokio::test]
+async fn large_cluster_leaves_an_old_day_to_its_turns() {
+    let first = filled(without_merges(), Limits::default()).await;
+    let names: Vec<_> = (0..30).map(|number| format!("ingester-{number}")).collect();
+
+    let mut visits = 0;
+    for name in &names {
+        let owners = Owners::default();
+        owners.set(name, names.iter().map(String::as_str));
+        let member = member(&first.objects, Settings { owners, ..without_merges() }, Limits::default());
+        member.is_leader.store(false, Ordering::Relaxed);
+        member.catalog.set_committers(Arc::new(Alone));
+
+        // Each member has a turn in ten rounds, and has flushed to the tenant.
+        for _ in 0..10 {
+            member.round().await;
+        }
+        member.add("t", &some_lines("app", Seq::new(BLOCKS as u64 + 1), &[BLOCKS])).await;
+        assert!(member.catalog.is_crowded(&tenant("t")));
+        member.round().await;
+        visits += usize::from(member.compactor.worker.visits(&tenant("t"), 0));
+    }
+    assert!(visits <= 10, "{visits} of 30 members visit the tenant");
 }
 
 #[tokio::test]
