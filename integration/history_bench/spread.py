@@ -2,25 +2,31 @@
 
 It needs root, for a cgroup per querier. All processes are real, and the blocks are in MinIO. The
 corpus is a file with one JSON push per line, in the order of time. It is stretched over 24 hours.
+
+With `--product victorialogs`, the binary is that of VictoriaLogs. Its storage nodes take the place
+of the queriers, each with its part of the lines on disk, so the corpus is loaded for each size.
 """
 
 import argparse
 import itertools
 import json
 import os
+import re
 import statistics
 import subprocess
 import tempfile
 import time
 import urllib.parse
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any
 
 from .corpus import NANOS
+from .loading import COMPACTOR_WAITS, EAGER_COMPACTOR
 from .servers import LOOPBACK, REQUEST_TIMEOUT_SECONDS, Contender, Product, Server, free_port, running
 
 DAY_SECONDS = 86_400
@@ -28,6 +34,10 @@ STEP_SECONDS = 120
 CGROUP_PERIOD_MICROS = 20_000
 MINIO_KEY = "spread-bench"
 WAIT_SECONDS = 120
+LINE_LIMIT = 100
+
+# Quotes within a line are escaped, so this finds only the timestamps of entries.
+TIMESTAMP = re.compile(rb'\["([0-9]{19})"')
 
 ALL = '{service_name=~".+"}'
 QUESTIONS = {
@@ -35,6 +45,12 @@ QUESTIONS = {
     "chart of a regexp": f'sum by (service_name) (count_over_time({ALL} |~ "[0-9]{{3}}[a-f]" [{STEP_SECONDS}s]))',
     "chart of a template": f'sum(bytes_over_time({ALL} | line_format "{{{{ __line__ | lower }}}}" [{STEP_SECONDS}s]))',
     "rare lines": f'{ALL} |~ "[g-z][0-9]{{14}}[g-z]"',
+}
+BUCKET = f"_time:{STEP_SECONDS}s"
+LOGSQL_QUESTIONS = {
+    "chart of a regexp": f'{ALL} ~"[0-9]{{3}}[a-f]" | stats by ({BUCKET}, service_name) count() v',
+    "chart of a template": f'{ALL} | format "<lc:_msg>" as line | stats by ({BUCKET}) sum_len(line) v',
+    "rare lines": f'{ALL} ~"[g-z][0-9]{{14}}[g-z]" | sort by (_time desc) limit {LINE_LIMIT}',
 }
 
 
@@ -45,6 +61,14 @@ class Bench:
     variables: dict[str, str]
     end: int
     """End of the corpus in Unix seconds, at a step."""
+
+
+@dataclass(frozen=True)
+class Figures:
+    seconds: float
+    cpu_seconds: float
+    """Sum of all processes that answer."""
+    answer: str
 
 
 @contextmanager
@@ -95,19 +119,36 @@ def default_cgroup() -> Path:
 
 
 @contextmanager
-def cgroup(folder: Path, share: float) -> Iterator[Path]:
-    """Creates a group whose processes get a share of a core together."""
-    quota = round(share * CGROUP_PERIOD_MICROS)
+def cgroup(parent: Path, name: str) -> Iterator[Path]:
+    folder = parent / f"tailwater-{os.getpid()}-{name}"
     folder.mkdir()
     try:
-        if (folder / "cpu.max").exists():
-            (folder / "cpu.max").write_text(f"{quota} {CGROUP_PERIOD_MICROS}")
-        else:
-            (folder / "cpu.cfs_period_us").write_text(str(CGROUP_PERIOD_MICROS))
-            (folder / "cpu.cfs_quota_us").write_text(str(quota))
         yield folder
     finally:
         folder.rmdir()
+
+
+@contextmanager
+def limited(groups: list[Path], share: float) -> Iterator[None]:
+    """Holds the processes of each group to a share of a core together."""
+
+    def set_quota(quota: int | None) -> None:
+        for group in groups:
+            if (group / "cpu.max").exists():
+                (group / "cpu.max").write_text(f"{quota or 'max'} {CGROUP_PERIOD_MICROS}")
+            else:
+                (group / "cpu.cfs_period_us").write_text(str(CGROUP_PERIOD_MICROS))
+                (group / "cpu.cfs_quota_us").write_text(str(quota or -1))
+
+    set_quota(round(share * CGROUP_PERIOD_MICROS))
+    try:
+        yield
+    finally:
+        set_quota(None)
+
+
+def enter(group: Path, server: Server) -> None:
+    (group / "cgroup.procs").write_text(str(server.process.pid))
 
 
 @contextmanager
@@ -122,34 +163,25 @@ def member_arguments(target: str, gossip: str) -> list[str]:
     return ["--target", target, "--grpc-listen", f"{LOOPBACK}:0", "--gossip-listen", gossip]
 
 
-def read_pushes(corpus: Path, count: int | None) -> Iterator[dict[str, Any]]:
-    with corpus.open("rb") as lines:
-        yield from map(json.loads, itertools.islice(lines, count))
+def read_pushes(options: argparse.Namespace) -> Iterator[bytes]:
+    with options.corpus.open("rb") as lines:
+        yield from itertools.islice(lines, options.pushes)
 
 
-def entries_of(push: dict[str, Any]) -> list[list[Any]]:
-    return [entry for stream in push["streams"] for entry in stream["values"]]
-
-
-def load(server: Server, corpus: Path, count: int | None, copies: int, end: int) -> int:
+def load(server: Server, path: str, options: argparse.Namespace, end: int) -> int:
     """Pushes copies of the corpus one after the other in time, and returns the number of lines."""
-    extremes = []
-    for push in read_pushes(corpus, count):
-        times = [int(entry[0]) for entry in entries_of(push)]
-        extremes += [min(times), max(times)]
-    first = min(extremes)
-    span = max(extremes) - first + 1
+    first = min(map(int, TIMESTAMP.findall(next(read_pushes(options)))))
+    last = max(map(int, TIMESTAMP.findall(deque(read_pushes(options), maxlen=1)[0])))
+    factor = DAY_SECONDS * NANOS / options.copies / (last - first + 1)
 
     lines = 0
-    for copy in range(copies):
-        for push in read_pushes(corpus, count):
-            for entry in entries_of(push):
-                offset = (copy * span + int(entry[0]) - first) * DAY_SECONDS * NANOS // (copies * span)
-                entry[0] = str((end - DAY_SECONDS) * NANOS + offset)
-                lines += 1
-            server.request("/loki/api/v1/push", body=json.dumps(push).encode())
-    server.request("/flush", body=b"")
-    server.settle(WAIT_SECONDS)
+    for copy in range(options.copies):
+        start = (end - DAY_SECONDS) * NANOS + copy * DAY_SECONDS * NANOS // options.copies
+        for push in read_pushes(options):
+            pieces = TIMESTAMP.split(push)
+            pieces[1::2] = [b'["%d"' % (start + int((int(text) - first) * factor)) for text in pieces[1::2]]
+            lines += len(pieces) // 2
+            server.request(path, body=b"".join(pieces))
     return lines
 
 
@@ -166,22 +198,32 @@ def ask(server: Server, query: str, end: int, *, cached: bool) -> str:
     return json.dumps(json.loads(body)["data"]["result"], sort_keys=True)
 
 
+def warm_up(server: Server, end: int) -> None:
+    """Reads all lines once, so that no question pays for the cold caches of the others."""
+    ask(server, QUESTIONS["rare lines"], end, cached=False)
+
+
+def ask_victorialogs(server: Server, query: str, end: int) -> str:
+    body = server.request("/select/logsql/query", {"query": query, "start": end - DAY_SECONDS, "end": end})
+    return "\n".join(sorted(body.decode().splitlines()))
+
+
 def measure_dashboard(server: Server, end: int) -> None:
     """Prints the processor time of all questions together."""
     print("| dashboard of 24 hours | CPU, s | of the first |\n|---|---|---|")
     rounds = [
-        ("without the cache", 0, False),
-        ("first", 0, True),
-        ("again", 0, True),
-        ("one step later", STEP_SECONDS, True),
+        ("first", 0),
+        ("again", 0),
+        ("one step later", STEP_SECONDS),
     ]
     costs = {}
-    for name, later, cached in [("warm-up", 0, False), *rounds]:
+    warm_up(server, end)
+    for name, later in rounds:
         before = server.cpu_seconds()
         for query in QUESTIONS.values():
-            ask(server, query, end - STEP_SECONDS + later, cached=cached)
+            ask(server, query, end - STEP_SECONDS + later, cached=True)
         costs[name] = server.cpu_seconds() - before
-    for name, _, _ in rounds:
+    for name, _ in rounds:
         print(f"| {name} | {costs[name]:.3f} | {costs[name] / costs['first']:.1%} |", flush=True)
 
 
@@ -195,41 +237,117 @@ def wait_for_members(server: Server, count: int) -> None:
     raise SystemExit(f"the cluster did not reach {count} members")
 
 
+def measure(servers: list[Server], question: Callable[[Server], str], runs: int) -> Figures:
+    """Asks the first server, and returns the medians."""
+    seconds = []
+    cpu_seconds = []
+    answers = set()
+    for _ in range(runs):
+        cpu_before = sum(server.cpu_seconds() for server in servers)
+        began = time.perf_counter()
+        answers.add(question(servers[0]))
+        seconds.append(time.perf_counter() - began)
+        cpu_seconds.append(sum(server.cpu_seconds() for server in servers) - cpu_before)
+    if len(answers) > 1:
+        raise SystemExit("the same question got different answers")
+    return Figures(statistics.median(seconds), statistics.median(cpu_seconds), answers.pop())
+
+
+class Table:
+    """Prints a row for each size of the cluster, compared with the first."""
+
+    def __init__(self, title: str, questions: list[str]) -> None:
+        self.baseline: dict[str, Figures] = {}
+        print(f"\n| {title} | {' | '.join(questions)} |")
+        print("|---" * (len(questions) + 1) + "|")
+
+    def add(self, count: int, row: dict[str, Figures]) -> None:
+        cells = []
+        for name, figures in row.items():
+            first = self.baseline.setdefault(name, figures)
+            if figures.answer != first.answer:
+                raise SystemExit(f"{count} members give another answer to the question {name!r}")
+            speed_up = first.seconds / figures.seconds
+            cells.append(f"{figures.seconds:.2f} s, {speed_up:.1f}×, CPU {figures.cpu_seconds:.2f} s")
+        print(f"| {count} | " + " | ".join(cells) + " |", flush=True)
+
+
 def measure_queriers(bench: Bench, seed: str, options: argparse.Namespace) -> None:
-    """Adds queriers step by step, and prints the median time of each question at the first one."""
-    print(f"\n| queriers of {options.share} cores | {' | '.join(QUESTIONS)} |")
-    print("|---" * (len(QUESTIONS) + 1) + "|")
-    answers: dict[str, str] = {}
-    baselines: dict[str, float] = {}
+    """Adds queriers step by step, and asks the first one."""
+    table = Table(f"queriers of {options.share} cores", list(QUESTIONS))
+    groups: list[Path] = []
     queriers: list[Server] = []
     with ExitStack() as stack:
         for count in sorted(options.queriers):
             while len(queriers) < count:
                 name = f"querier-{len(queriers)}"
-                group = stack.enter_context(cgroup(options.cgroup / f"tailwater-{os.getpid()}-{name}", options.share))
+                groups.append(stack.enter_context(cgroup(options.cgroup, name)))
                 arguments = [*member_arguments("querier", f"{LOOPBACK}:0"), "--join", seed]
                 queriers.append(stack.enter_context(process(bench, name, arguments)))
-                (group / "cgroup.procs").write_text(str(queriers[-1].process.pid))
+                enter(groups[-1], queriers[-1])
             wait_for_members(queriers[0], count + 1)
+            warm_up(queriers[0], bench.end)
 
-            cells = []
-            for name, query in QUESTIONS.items():
-                times = []
-                for _ in range(options.runs):
-                    began = time.perf_counter()
-                    answer = ask(queriers[0], query, bench.end, cached=False)
-                    times.append(time.perf_counter() - began)
-                    if answers.setdefault(name, answer) != answer:
-                        raise SystemExit(f"{count} queriers give another answer to {query}")
-                seconds = statistics.median(times)
-                cells.append(f"{seconds:.2f} s, {baselines.setdefault(name, seconds) / seconds:.1f}×")
-            print(f"| {count} | " + " | ".join(cells) + " |", flush=True)
+            row = {}
+            with limited(groups, options.share):
+                for name, query in QUESTIONS.items():
+                    row[name] = measure(queriers, partial(ask, query=query, end=bench.end, cached=False), options.runs)
+            table.add(count, row)
+
+
+def measure_tailwater(bench: Bench, options: argparse.Namespace) -> None:
+    with minio(options.minio, bench.folder / "minio") as variables:
+        bench = replace(bench, variables=variables | {"TAILWATER_CLUSTER_SECRET": "secret-of-spread-bench"})
+        with process(bench, "ingester", []) as single:
+            print(f"{load(single, '/loki/api/v1/push', options, bench.end)} lines\n", flush=True)
+            single.request("/flush", body=b"")
+
+        # History consists of merged blocks, and no merge may run beside a measurement.
+        with process(replace(bench, variables=bench.variables | EAGER_COMPACTOR), "ingester", []) as single:
+            for _ in range(COMPACTOR_WAITS):
+                single.settle(WAIT_SECONDS)
+            measure_dashboard(single, bench.end)
+
+        seed = f"{LOOPBACK}:{free_port()}"
+        with process(bench, "ingester", member_arguments("ingester", seed)):
+            measure_queriers(bench, seed, options)
+
+
+def measure_victorialogs(bench: Bench, options: argparse.Namespace) -> None:
+    """The node that is asked shares the group of the first storage node, as a querier does both."""
+    table = Table(f"storage nodes of {options.share} cores", list(LOGSQL_QUESTIONS))
+    for count in sorted(options.queriers):
+        with ExitStack() as stack:
+            of_size = replace(bench, folder=Path(stack.enter_context(tempfile.TemporaryDirectory(dir=bench.folder))))
+            names = [f"storage-{number}" for number in range(count)]
+            groups = [stack.enter_context(cgroup(options.cgroup, name)) for name in names]
+            nodes = [stack.enter_context(process(of_size, name, [])) for name in names]
+            addresses = ",".join(f"{LOOPBACK}:{node.port}" for node in nodes)
+            # The questions search whole lines, which VictoriaLogs would divide into fields.
+            arguments = [f"-storageNode={addresses}", "-loki.disableMessageParsing"]
+            asked = stack.enter_context(process(of_size, "asked", arguments))
+
+            load(asked, "/insert/loki/api/v1/push", options, bench.end)
+            asked.settle(WAIT_SECONDS)
+            enter(groups[0], asked)
+            for node, group in zip(nodes, groups):
+                node.request("/internal/force_flush", body=b"")
+                node.settle(WAIT_SECONDS)
+                enter(group, node)
+
+            row = {}
+            with limited(groups, options.share):
+                for name, query in LOGSQL_QUESTIONS.items():
+                    question = partial(ask_victorialogs, query=query, end=bench.end)
+                    row[name] = measure([asked, *nodes], question, options.runs)
+            table.add(count, row)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="spread-bench", description=__doc__)
     parser.add_argument("binary", type=Path)
     parser.add_argument("corpus", type=Path)
+    parser.add_argument("--product", choices=["tailwater", "victorialogs"], default="tailwater")
     parser.add_argument("--minio", default=os.environ.get("TAILWATER_TEST_MINIO", "minio"), help="MinIO's program")
     parser.add_argument("--queriers", type=int, nargs="+", default=[1, 2, 4, 8])
     parser.add_argument("--share", type=float, default=0.1, help="cores of each querier")
@@ -239,16 +357,12 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=3)
     options = parser.parse_args()
 
-    contender = Contender("tailwater", Product.TAILWATER, options.binary.resolve())
+    contender = Contender(options.product, Product(options.product), options.binary.resolve())
     end = int(time.time()) // STEP_SECONDS * STEP_SECONDS
-    with tempfile.TemporaryDirectory() as folder, minio(options.minio, Path(folder) / "minio") as variables:
-        bench = Bench(contender, Path(folder), variables | {"TAILWATER_CLUSTER_SECRET": "secret-of-spread-bench"}, end)
-        with process(bench, "ingester", []) as single:
-            lines = load(single, options.corpus, options.pushes, options.copies, end)
-            print(f"{lines} lines\n")
-            measure_dashboard(single, end)
-
-        seed = f"{LOOPBACK}:{free_port()}"
-        with process(bench, "ingester", member_arguments("ingester", seed)):
-            measure_queriers(bench, seed, options)
+    with tempfile.TemporaryDirectory() as folder:
+        bench = Bench(contender, Path(folder), {}, end)
+        if contender.product is Product.VICTORIALOGS:
+            measure_victorialogs(bench, options)
+        else:
+            measure_tailwater(bench, options)
     return 0
