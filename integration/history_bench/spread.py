@@ -36,6 +36,9 @@ MINIO_KEY = "spread-bench"
 WAIT_SECONDS = 120
 LINE_LIMIT = 100
 
+# A question is not repeated once it has taken this long.
+REPEAT_SECONDS = 5
+
 # Quotes within a line are escaped, so this finds only the timestamps of entries.
 TIMESTAMP = re.compile(rb'\["([0-9]{19})"')
 
@@ -239,10 +242,10 @@ def wait_for_members(server: Server, count: int) -> None:
 
 def measure(servers: list[Server], question: Callable[[Server], str], runs: int) -> Figures:
     """Asks the first server, and returns the medians."""
-    seconds = []
+    seconds: list[float] = []
     cpu_seconds = []
     answers = set()
-    for _ in range(runs):
+    while len(seconds) < runs and sum(seconds) < REPEAT_SECONDS:
         cpu_before = sum(server.cpu_seconds() for server in servers)
         began = time.perf_counter()
         answers.add(question(servers[0]))
@@ -353,8 +356,8 @@ def main() -> int:
     parser.add_argument("--share", type=float, default=0.1, help="cores of each querier")
     parser.add_argument("--cgroup", type=Path, default=default_cgroup(), help="parent of the queriers' groups")
     parser.add_argument("--pushes", type=int, help="reads only the first pushes of the corpus")
-    parser.add_argument("--copies", type=int, default=3, help="number of times that the corpus is loaded")
-    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--copies", type=int, default=1, help="number of times that the corpus is loaded")
+    parser.add_argument("--runs", type=int, default=5, help="most repetitions of a quick question")
     options = parser.parse_args()
 
     contender = Contender(options.product, Product(options.product), options.binary.resolve())
