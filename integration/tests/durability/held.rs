@@ -78,7 +78,7 @@ async fn newer_manifest_holds_back_only_its_tenant() {
     server.tenant("small").push_ok(&Batch::one(LOAD, "before")).await;
     flush(&server.client()).await;
     let manifests = files(&home.data().join("store"), "manifest.json");
-    let (path, content) = replace_manifest(manifests, |text| text.replace(r#""version":1"#, r#""version":2"#));
+    let (path, content) = replace_manifest(manifests, |text| text.replace(r#""version":1"#, r#""version":3"#));
     server.tenant("small").push_ok(&Batch::one(LOAD, "held")).await;
     // More than the log can take.
     let mut rng = TestRng::new(1);

@@ -311,7 +311,7 @@ async fn corrupt_manifests_do_not_affect_other_days() {
         let day = day(number.into());
         let _done = catalog.commit(&t, day, &add(number.into(), day)).await.unwrap();
     }
-    let newer = r#"{"version":2,"colour":"blue"}"#;
+    let newer = r#"{"version":3,"colour":"blue"}"#;
     for (number, content) in [(0, "{}"), (1, newer), (2, "")] {
         let path = names::manifest_path(&t, day(number));
         objects.put(&path, vec![Bytes::from_static(content.as_bytes())]).await.unwrap();
@@ -321,7 +321,7 @@ async fn corrupt_manifests_do_not_affect_other_days() {
     assert_eq!(ids(&found.blocks), [3]);
     assert_eq!(found.corrupt.len(), 3);
     let text = found.corrupt[1].to_string();
-    assert!(text.contains("memory:/t/1970-01-02/manifest.json") && text.contains("newer version (2)"), "{text}");
+    assert!(text.contains("memory:/t/1970-01-02/manifest.json") && text.contains("newer version (3)"), "{text}");
     assert!(!text.contains("damaged"), "{text}");
     for number in 0..3 {
         let refused = catalog.commit(&t, day(number), &add(9, day(number))).await;

@@ -10,7 +10,7 @@ use tailwater_store::catalog::{Advance, Change, Committed, Day};
 use super::*;
 use crate::flush::{MAX_FLUSH_SCALE, scale_after};
 
-const NEWER: &[u8] = br#"{"version":2}"#;
+const NEWER: &[u8] = br#"{"version":3}"#;
 
 fn tenant() -> TenantId {
     TenantId::parse("a").unwrap()

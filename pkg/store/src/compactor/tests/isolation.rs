@@ -63,7 +63,7 @@ async fn unreadable_manifests_stop_nothing_else() {
         let seq = Seq::new(store.objects().await as u64 + 1);
         store.add(of, &some_lines("a", seq, &[day * DAY])).await;
     }
-    for (day, content) in [(1, "{"), (2, r#"{"version":2}"#)] {
+    for (day, content) in [(1, "{"), (2, r#"{"version":3}"#)] {
         let path = names::manifest_path(&tenant("a"), Day::from_nanos(day * DAY));
         store.objects.put(&path, vec![content.into()]).await.unwrap();
     }
