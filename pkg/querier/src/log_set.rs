@@ -1,10 +1,11 @@
 //! The set of logs that a querier reads.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tailwater_model::{TenantId, Timestamp};
+use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::sync::watch;
 
@@ -32,6 +33,18 @@ pub struct TenantLogs {
     /// A caller that misses a number may have missed a log.
     pub layout: u64,
 }
+
+/// A log whose owner has left or was given up.
+#[derive(Clone, Copy, Debug)]
+pub struct EndedLog {
+    /// ID of the log.
+    pub log: LogId,
+    /// Its last batch, unless it was given up.
+    pub head: Option<Seq>,
+}
+
+/// The first batch of each log in some blocks, or the reason why the catalog cannot be read.
+pub type FirstBatches = Result<HashMap<LogId, Seq>, String>;
 
 /// The logs of a cluster or process, with one [`LogReader`] each.
 pub trait LogSet: Send + Sync + 'static {
@@ -65,6 +78,16 @@ pub trait LogSet: Send + Sync + 'static {
     /// Returns the logs that may have accepted lines of a tenant since a time.
     fn logs_since(&self, _tenant: &TenantId, _time: Timestamp) -> Arc<[Arc<dyn LogReader>]> {
         Arc::clone(&self.logs().borrow())
+    }
+
+    /// Returns at least the logs that have ended within the last `age`, listed or not.
+    fn ended_within(&self, _age: Duration) -> Vec<EndedLog> {
+        Vec::new()
+    }
+
+    /// Returns the first batches in the blocks of a tenant that were created since a time.
+    fn first_batches_since<'a>(&'a self, _tenant: &'a TenantId, _time: Timestamp) -> BoxFuture<'a, FirstBatches> {
+        Box::pin(std::future::ready(Ok(HashMap::new())))
     }
 
     /// Returns the blocks, if the querier reads them itself. Otherwise each log also returns the

@@ -26,12 +26,21 @@ use crate::query::logs::by_time_and_stream;
 pub(crate) struct TestLogSet {
     logs: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
     blocks: Option<Arc<dyn BlockStore>>,
+    /// All their batches are in blocks.
+    pub(crate) ended: Mutex<Vec<crate::EndedLog>>,
+    /// Logs that the tenants have left. Tails do not follow them.
+    pub(crate) former: Mutex<Vec<LogId>>,
 }
 
 impl TestLogSet {
     /// Creates an empty log set.
     pub(crate) fn new(blocks: Option<Arc<dyn BlockStore>>) -> Arc<Self> {
-        Arc::new(Self { logs: watch::Sender::new(Arc::new([])), blocks })
+        Arc::new(Self {
+            logs: watch::Sender::new(Arc::new([])),
+            blocks,
+            ended: Mutex::default(),
+            former: Mutex::default(),
+        })
     }
 
     pub(crate) fn set<L: LogReader>(&self, logs: &[&Arc<L>]) {
@@ -46,6 +55,25 @@ impl TestLogSet {
 impl crate::LogSet for TestLogSet {
     fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
         self.logs.subscribe()
+    }
+
+    fn follow_logs_of(&self, _: &[TenantId]) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
+        let former = self.former.lock();
+        let current = self.logs.borrow().iter().filter(|log| !former.contains(&log.log_id())).cloned().collect();
+        if former.is_empty() { self.logs() } else { watch::channel(current).1 }
+    }
+
+    fn ended_within(&self, _: std::time::Duration) -> Vec<crate::EndedLog> {
+        self.ended.lock().clone()
+    }
+
+    fn first_batches_since<'a>(
+        &'a self,
+        _: &'a TenantId,
+        _: Timestamp,
+    ) -> futures_util::future::BoxFuture<'a, crate::FirstBatches> {
+        let first_batches = self.ended.lock().iter().map(|ended| (ended.log, Seq::new(1))).collect();
+        Box::pin(std::future::ready(Ok(first_batches)))
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

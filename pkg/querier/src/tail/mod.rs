@@ -3,6 +3,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod delivered;
+pub(crate) mod ended_logs;
 pub(crate) mod feed;
 pub(crate) mod follow_budget;
 pub(crate) mod follower;

@@ -21,6 +21,7 @@ use tailwater_wire::peer::{PeerService, ReplicationSource};
 use tokio::sync::watch;
 
 use super::committers::SendCommit;
+use super::ended_logs::EndedLogs;
 use super::forward::PushTargets;
 use super::log_set::ClusterLogSet;
 use super::push_targets::{SubsetTargets, random_target};
@@ -162,6 +163,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     });
     let tenant_subsets = subsets.as_ref().map(|sync| Arc::clone(&sync.subsets));
 
+    let ended = storage.as_ref().map(|storage| EndedLogs::start(storage.roster.subscribe()));
     let roster = storage.zip(objects).map(|(storage, objects)| {
         let own =
             options.ingester.map(|ingester| OwnLog { ingester, replicator: replicator.as_ref().map(Arc::downgrade) });
@@ -173,6 +175,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         directory: Arc::clone(&directory),
         history,
         roster: roster.clone(),
+        ended,
         subsets: tenant_subsets.clone(),
     });
     let recipients = Arc::clone(&peers);

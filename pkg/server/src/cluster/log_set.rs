@@ -1,17 +1,19 @@
 //! The logs of the cluster, as the querier asks for them.
 
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
 use tailwater_cluster::{Directory, Logs};
 use tailwater_model::{TenantId, Timestamp};
-use tailwater_querier::{LogCoverage, LogSet, TenantLogs};
+use tailwater_querier::{EndedLog, FirstBatches, LogCoverage, LogSet, TenantLogs};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_wire::log::BlockStore;
 use tokio::sync::watch;
 
+use super::ended_logs::EndedLogs;
 use super::roster_sync::RosterSync;
 
 /// All logs of the cluster, and the blocks that this process reads itself. The options are `None`
@@ -20,6 +22,7 @@ pub(super) struct ClusterLogSet {
     pub(super) directory: Arc<Directory>,
     pub(super) history: Option<BlockReader>,
     pub(super) roster: Option<Arc<RosterSync>>,
+    pub(super) ended: Option<Arc<EndedLogs>>,
     pub(super) subsets: Option<Arc<Subsets>>,
 }
 
@@ -59,6 +62,30 @@ impl LogSet for ClusterLogSet {
             Some(subsets) => subsets.logs_since(tenant, time),
             None => Arc::clone(&self.logs().borrow()),
         }
+    }
+
+    fn ended_within(&self, age: Duration) -> Vec<EndedLog> {
+        self.ended.as_ref().map(|ended| ended.within(age)).unwrap_or_default()
+    }
+
+    fn first_batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, FirstBatches> {
+        Box::pin(async move {
+            let mut first_batches = HashMap::new();
+            let Some(history) = &self.history else { return Ok(first_batches) };
+
+            let found = history.catalog().blocks_since(tenant, i64::MIN, i64::MAX, Some(Instant::now())).await;
+            let found = found.map_err(|error| error.to_string())?;
+            if let Some(error) = found.corrupt.first() {
+                return Err(error.to_string());
+            }
+
+            let recent = found.blocks.iter().chain(&found.held).filter(|block| block.created >= time.nanos());
+            for batches in recent.flat_map(|block| &block.logs) {
+                let first = first_batches.entry(batches.log).or_insert(batches.first);
+                *first = batches.first.min(*first);
+            }
+            Ok(first_batches)
+        })
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

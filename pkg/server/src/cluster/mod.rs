@@ -7,6 +7,7 @@
 mod addresses;
 pub(crate) mod committers;
 mod connections;
+mod ended_logs;
 pub(crate) mod forward;
 mod join;
 mod log_set;

@@ -19,9 +19,10 @@ use tokio::time::Instant;
 
 use super::{AfterReplay, Session, SessionState};
 use crate::resume::{ResumePoint, ResumeToken};
-use crate::tail::catch_up::CatchUp;
+use crate::tail::catch_up::{CatchUp, LostRange};
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::Delivered;
+use crate::tail::feed::lost_notice;
 use crate::tail::replay::ReplayedLines;
 
 /// Time for which a resumed session waits for logs that its feed does not follow. It exceeds the
@@ -43,9 +44,10 @@ impl ResumeState {
 
 impl Session {
     /// Starts at the position of a token.
-    pub(super) fn resume_from(&mut self, token: ResumeToken) {
+    pub(super) fn resume_from(&mut self, token: ResumeToken, lost: Option<&LostRange>) {
         self.metrics.resumed.inc();
-        self.resumed = Some(true);
+        self.resumed = Some(lost.is_none());
+        self.dropped.extend(lost.map(|lost| lost_notice(lost, self.clock.now())));
         let ResumeToken { origin, resume_point, .. } = token;
         self.origin = origin;
         let delivered = match resume_point {

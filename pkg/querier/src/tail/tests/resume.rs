@@ -17,7 +17,7 @@ use crate::{Config, Error, Querier, ResumeMode, Session, SessionEvent, TailReque
 
 /// Blocks with all lines of all logs.
 #[derive(Clone)]
-struct AllBlocks(Vec<Arc<TestLog>>);
+pub(super) struct AllBlocks(pub(super) Vec<Arc<TestLog>>);
 
 impl BlockStore for AllBlocks {
     fn through(&self, _: Arc<[(LogId, Seq)]>, own: LogId, _: std::time::Instant) -> Arc<dyn LogReader> {
@@ -25,15 +25,15 @@ impl BlockStore for AllBlocks {
     }
 }
 
-struct ResumeFixture {
-    clock: Arc<ManualClock>,
-    logs: Vec<Arc<TestLog>>,
-    blocks: AllBlocks,
+pub(super) struct ResumeFixture {
+    pub(super) clock: Arc<ManualClock>,
+    pub(super) logs: Vec<Arc<TestLog>>,
+    pub(super) blocks: AllBlocks,
     buffer_bytes: usize,
 }
 
 impl ResumeFixture {
-    fn new(logs: u128, buffer_bytes: usize) -> Self {
+    pub(super) fn new(logs: u128, buffer_bytes: usize) -> Self {
         let clock = Arc::new(ManualClock::new(Timestamp(1000 * SECOND)));
         let build = || (1..=logs).map(|id| TestLog::with_clock(id, &clock)).collect();
         Self { logs: build(), blocks: AllBlocks(build()), clock: Arc::clone(&clock), buffer_bytes }
@@ -48,11 +48,11 @@ impl ResumeFixture {
     }
 
     /// Returns a querier of these logs.
-    fn querier(&self, order: &[usize], has_blocks: bool) -> Arc<Querier> {
+    pub(super) fn querier(&self, order: &[usize], has_blocks: bool) -> Arc<Querier> {
         self.querier_and_log_set(order, has_blocks).0
     }
 
-    fn querier_and_log_set(&self, order: &[usize], has_blocks: bool) -> (Arc<Querier>, Arc<TestLogSet>) {
+    pub(super) fn querier_and_log_set(&self, order: &[usize], has_blocks: bool) -> (Arc<Querier>, Arc<TestLogSet>) {
         let blocks = has_blocks.then(|| Arc::new(self.blocks.clone()) as Arc<dyn BlockStore>);
         let log_set = TestLogSet::new(blocks);
         self.set_logs(&log_set, order);
@@ -68,7 +68,7 @@ impl ResumeFixture {
     }
 }
 
-fn tail(tenants: &str, delay: u64) -> TailRequest {
+pub(super) fn tail(tenants: &str, delay: u64) -> TailRequest {
     let tenants = TenantIds::parse(tenants).unwrap();
     TailRequest {
         views: Views::unrestricted(tenants),
@@ -79,19 +79,19 @@ fn tail(tenants: &str, delay: u64) -> TailRequest {
     }
 }
 
-async fn resume(querier: &Arc<Querier>, request: &TailRequest, token: &str) -> Session {
+pub(super) async fn resume(querier: &Arc<Querier>, request: &TailRequest, token: &str) -> Session {
     let token = querier.verify_token(request, token).unwrap();
     assert_eq!(token.delay_for(), request.delay_for);
     querier.tail(TailRequest { resume: ResumeMode::From(token), ..request.clone() }).await.unwrap()
 }
 
 #[derive(Debug)]
-struct ParsedFrame {
-    lines: Vec<String>,
+pub(super) struct ParsedFrame {
+    pub(super) lines: Vec<String>,
     dropped: u64,
-    token: String,
-    resumed: Option<bool>,
-    dropped_entries: Vec<serde_json::Value>,
+    pub(super) token: String,
+    pub(super) resumed: Option<bool>,
+    pub(super) dropped_entries: Vec<serde_json::Value>,
 }
 
 fn parse(frame: &[u8]) -> ParsedFrame {
@@ -102,7 +102,7 @@ fn parse(frame: &[u8]) -> ParsedFrame {
     ParsedFrame { lines, dropped, token, resumed, dropped_entries }
 }
 
-async fn next(session: &mut Session, timeout: Duration) -> Option<ParsedFrame> {
+pub(super) async fn next(session: &mut Session, timeout: Duration) -> Option<ParsedFrame> {
     match tokio::time::timeout(timeout, session.next()).await {
         Ok(SessionEvent::Frame(frame)) => Some(parse(&frame)),
         Ok(SessionEvent::End(reason)) => panic!("the tail ended: {reason:?}"),
@@ -111,7 +111,7 @@ async fn next(session: &mut Session, timeout: Duration) -> Option<ParsedFrame> {
 }
 
 /// Returns all lines until no frame arrives for a while.
-async fn remaining_lines(session: &mut Session) -> Vec<String> {
+pub(super) async fn remaining_lines(session: &mut Session) -> Vec<String> {
     let mut lines = Vec::new();
     while let Some(frame) = next(session, Duration::from_secs(5)).await {
         assert_eq!(frame.dropped, 0, "{frame:?}");
@@ -120,11 +120,11 @@ async fn remaining_lines(session: &mut Session) -> Vec<String> {
     lines
 }
 
-fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
+pub(super) fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|i| format!("line {i:05}")).collect()
 }
 
-fn push(w: &ResumeFixture, log: usize, range: std::ops::Range<u32>) {
+pub(super) fn push(w: &ResumeFixture, log: usize, range: std::ops::Range<u32>) {
     numbers(range).iter().for_each(|text| w.push(log, "t", 0, text));
 }
 

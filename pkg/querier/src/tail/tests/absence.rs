@@ -1,0 +1,70 @@
+//! Tails that resume after a log, which their token does not name, has had their lines.
+
+use std::time::Duration;
+
+use tailwater_model::Seq;
+use tailwater_wire::log::LogReader as _;
+
+use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
+use crate::EndedLog;
+
+/// The second log has five lines from before the tail, and ten that the client has missed.
+async fn interrupted_tail() -> (ResumeFixture, String) {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    push(&fixture, 1, 0..5);
+    fixture.clock.advance(Duration::from_secs(600));
+
+    let mut session = fixture.querier(&[0], false).tail(tail("t", 0)).await.unwrap();
+    push(&fixture, 0, 5..6);
+    let token = next(&mut session, Duration::from_secs(1)).await.unwrap().token;
+
+    fixture.clock.advance(Duration::from_secs(60));
+    push(&fixture, 1, 10..20);
+    fixture.clock.advance(Duration::from_secs(600));
+    (fixture, token)
+}
+
+fn ended(fixture: &ResumeFixture) -> EndedLog {
+    EndedLog { log: fixture.logs[1].log_id(), head: Some(Seq::new(15)) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_has_ended_is_read_from_blocks() {
+    let (fixture, token) = interrupted_tail().await;
+    for listed in [&[0][..], &[0, 1]] {
+        let (querier, log_set) = fixture.querier_and_log_set(listed, true);
+        log_set.ended.lock().push(ended(&fixture));
+
+        let mut session = resume(&querier, &tail("t", 0), &token).await;
+        let first = next(&mut session, Duration::from_secs(1)).await.unwrap();
+        assert_eq!(first.resumed, Some(true));
+        let rest = remaining_lines(&mut session).await;
+        assert_eq!([first.lines, rest.clone()].concat(), numbers(10..20));
+
+        let mut again = resume(&querier, &tail("t", 0), &first.token).await;
+        assert_eq!(remaining_lines(&mut again).await, rest);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_blocks_of_an_ended_log_are_reported() {
+    let (fixture, token) = interrupted_tail().await;
+    let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+    log_set.ended.lock().push(ended(&fixture));
+    fixture.blocks.0[1].set_unavailable(Some("the store is away"));
+
+    let mut session = resume(&querier, &tail("t", 0), &token).await;
+    let report = next(&mut session, Duration::from_secs(1)).await.unwrap();
+    assert_eq!(report.resumed, Some(false));
+    assert_eq!(report.dropped_entries[0]["labels"]["reason"], "log_gone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_the_tenant_has_left_is_read() {
+    let (fixture, token) = interrupted_tail().await;
+    let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
+    log_set.former.lock().push(fixture.logs[1].log_id());
+
+    let mut session = resume(&querier, &tail("t", 0), &token).await;
+    assert_eq!(remaining_lines(&mut session).await, numbers(10..20));
+}
