@@ -80,23 +80,48 @@ impl Roster {
 
     /// Takes the entries of `other` that are at least as new. Returns true if any entry changed.
     pub fn merge(&mut self, other: &Self) -> bool {
-        let before = self.clone();
-        for (log, entry) in other.iter() {
-            let version = |entry: &RosterEntry| (entry.generation, entry.revision);
-            if self.get(log).is_none_or(|own| version(own) <= version(entry)) {
-                self.0.insert(log, entry.clone());
+        let version = |entry: &RosterEntry| (entry.generation, entry.revision);
+        let mut added = BTreeSet::new();
+        let mut changed = false;
+        for (log, entry) in &other.0 {
+            match self.0.get_mut(log) {
+                Some(own) if version(own) > version(entry) || own == entry => {}
+                Some(own) => {
+                    own.clone_from(entry);
+                    changed = true;
+                }
+                None => {
+                    self.0.insert(*log, entry.clone());
+                    added.insert(*log);
+                }
             }
         }
-        let mut ended: Vec<_> = self
-            .iter()
-            .filter(|(_, entry)| entry.status != LogStatus::Open)
-            .map(|(log, e)| (e.generation, log))
-            .collect();
+
+        let ended = self.0.iter().filter(|(_, entry)| entry.status != LogStatus::Open);
+        let mut ended: Vec<_> = ended.map(|(log, entry)| (entry.generation, *log)).collect();
         ended.sort_unstable();
         for (_, log) in ended.iter().rev().skip(MAX_ENDED_LOGS) {
             self.0.remove(log);
+            changed |= !added.remove(log);
         }
-        *self != before
+        changed || !added.is_empty()
+    }
+
+    /// Becomes equal to `other`. Returns the logs whose entries were different.
+    pub(crate) fn copy_from(&mut self, other: &Self) -> Vec<LogId> {
+        let mut changed = Vec::new();
+        for (log, entry) in &other.0 {
+            if self.0.get(log) != Some(entry) {
+                self.0.insert(*log, entry.clone());
+                changed.push(*log);
+            }
+        }
+
+        if self.0.len() > other.0.len() {
+            changed.extend(self.0.keys().filter(|log| !other.0.contains_key(log)));
+            self.0.retain(|log, _| other.0.contains_key(log));
+        }
+        changed
     }
 
     /// Changes the entry of a log, if it has one. Returns true if the entry changed.
@@ -139,6 +164,11 @@ impl Roster {
         // A member accepts no push while it is joining.
         for member in members.members.iter().filter(|member| member.state != MemberState::Joining) {
             let Some(log) = member.own_log() else { continue };
+            let is_known = |entry: &RosterEntry| entry.generation == member.generation && member.flushed.is_none();
+            if self.get(log).is_some_and(is_known) {
+                continue;
+            }
+
             changed |= self.register(log, member);
             // The values of a silent member may be those of an earlier start.
             if !member.alive {
@@ -224,6 +254,23 @@ mod tests {
         observe(&mut witness, |m| m.generation = 2);
         assert!(stored.merge(&witness));
         assert_eq!(stored.get(LOG).unwrap().status, LogStatus::Open);
+    }
+
+    #[test]
+    fn copy_names_the_entries_that_differed() {
+        let roster_of = |owners: &[(u128, u64)]| {
+            let mut roster = Roster::default();
+            for (log, generation) in owners {
+                let owner = Member { generation: *generation, ..member("a", Role::All, None, &[]) };
+                roster.register(LogId::from_u128(*log), &owner);
+            }
+            roster
+        };
+        let mut copy = roster_of(&[(1, 1), (2, 1), (3, 1)]);
+        let original = roster_of(&[(1, 1), (2, 2), (4, 1)]);
+
+        assert_eq!(copy.copy_from(&original), [2, 4, 3].map(LogId::from_u128));
+        assert_eq!(copy, original);
     }
 
     #[test]

@@ -42,8 +42,12 @@ pub use self::metrics::DirectoryMetrics;
 use self::routes::{LogRoutes, MemberAccess};
 pub use self::transport::LogTransport;
 use self::updater::DirectoryUpdater;
-use crate::member::Members;
+use crate::member::{Member, MemberState, Members};
 use crate::roster::{LogStatus, Roster};
+
+/// Number of members, the first by name, that look at every orphaned log. Its holders may be of a
+/// release without a roster.
+const ORPHAN_WATCHERS: usize = 3;
 
 /// Readers of all logs of the cluster.
 pub type Logs = Arc<[Arc<dyn LogReader>]>;
@@ -158,29 +162,38 @@ impl Directory {
     }
 
     /// Ends the orphaned logs whose replicas have all answered, and have flushed all their lines.
-    pub async fn end_flushed_orphans(&self) {
-        let Some(roster) = &self.roster else { return };
-        let all = self.routes.borrow().clone();
+    /// Only the holders of a log and [`ORPHAN_WATCHERS`] further members look at it. The others
+    /// learn of its end from the roster. Returns true if a log has ended.
+    pub async fn end_flushed_orphans(&self) -> bool {
+        let Some(roster) = &self.roster else { return false };
+        let watches_all = self.watches_all_orphans();
+        let is_watched = |log_routes: &&Arc<LogRoutes>| {
+            let routes = log_routes.routes();
+            routes.is_orphaned()
+                && routes.owner().is_none_or(|owner| owner.away)
+                && routes.list.iter().any(|route| route.usable && (watches_all || route.name == self.access.me))
+        };
+        let orphans: Vec<_> = self.routes.borrow().iter().filter(is_watched).cloned().collect();
+
         let end = |log_routes: Arc<LogRoutes>| async move {
-            let (log, routes) = (log_routes.log, log_routes.routes());
-            let is_readable = routes.list.iter().any(|route| route.usable);
-            if !routes.is_orphaned() || !is_readable || routes.owner().is_some_and(|owner| !owner.away) {
-                return;
-            }
+            let log = log_routes.log;
             let entry = roster.borrow().get(log).cloned();
-            let unannounced = log_routes.unannounced(&routes.list).await;
-            let heads = log_routes.heads(routes.list.iter().chain(&unannounced), true).await;
-            let is_flushed = heads.silent.is_empty()
-                && !heads.list.is_empty()
-                && heads.list.iter().all(|(head, route)| !route.owner && *head <= heads.flushed_through);
+            let Some(head) = log_routes.flushed_head().await else { return false };
+
             // The owner may have started again meanwhile.
             roster.send_if_modified(|roster| {
-                is_flushed
-                    && roster.get(log) == entry.as_ref()
-                    && roster.edit(log, |entry| entry.status = LogStatus::Flushed(heads.flushed_through))
-            });
+                roster.get(log) == entry.as_ref() && roster.edit(log, |entry| entry.status = LogStatus::Flushed(head))
+            })
         };
-        join_all(all.into_iter().map(end)).await;
+        join_all(orphans.into_iter().map(end)).await.contains(&true)
+    }
+
+    fn watches_all_orphans(&self) -> bool {
+        let members = self.access.members.borrow();
+        let is_able =
+            |member: &&Member| member.alive && member.state == MemberState::Active && member.knows_version_2();
+        let earlier = members.members.iter().take_while(|member| member.name < self.access.me);
+        earlier.filter(is_able).nth(ORPHAN_WATCHERS - 1).is_none()
     }
 }
 

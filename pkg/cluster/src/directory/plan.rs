@@ -8,7 +8,7 @@
 
 use std::net::SocketAddr;
 
-use tailwater_model::{LogId, Seq};
+use tailwater_model::Seq;
 
 use super::registry::LogHolder;
 use crate::member::{Member, MemberState, Members};
@@ -71,9 +71,10 @@ impl PlannedRoute<'_> {
 }
 
 /// Returns the routes of a log, the owner first. `holders` are those that gossip has announced.
+/// Gossip alone does not register the log of an owner that is joining, so that is given apart.
 pub(super) fn routes<'a>(
-    log: LogId,
     holders: &[&'a LogHolder],
+    joining_owner: Option<&'a Member>,
     entry: Option<&'a RosterEntry>,
     members: &'a Members,
 ) -> Vec<PlannedRoute<'a>> {
@@ -81,9 +82,9 @@ pub(super) fn routes<'a>(
         |member: &'a Member, owner| PlannedRoute { name: &member.name, owner, target: Target::Member(member) };
     let mut routes: Vec<_> = holders.iter().map(|holder| to_member(&holder.member, holder.owner)).collect();
     let Some(entry) = entry else { return routes };
-    // Gossip alone does not register the log of a member that is joining.
-    let joining = members.members.iter().find(|m| m.state == MemberState::Joining && m.own_log() == Some(log));
-    if let Some(owner) = joining.filter(|_| !routes.iter().any(|route| route.owner)) {
+    if let Some(owner) = joining_owner
+        && !routes.iter().any(|route| route.owner)
+    {
         routes.insert(0, to_member(owner, true));
     }
     match entry.status {

@@ -9,7 +9,7 @@
 //! * A member owns the log that it announces first, and no other. A member that announces a new log
 //!   first has given up its old one, even while it is joining.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tailwater_model::LogId;
@@ -45,6 +45,22 @@ impl LogHolder {
         self.member.alive && self.member.state != MemberState::Joining
     }
 
+    /// Applies the member as gossip lists it, if it does. Returns true if that is news.
+    fn update(&mut self, now: Instant, member: Option<&Member>, owns_another: bool) -> bool {
+        let has_lost_ownership = owns_another && std::mem::take(&mut self.owner);
+        let has_changed = match member {
+            Some(member) if *member == self.member => false,
+            Some(member) => {
+                self.member.clone_from(member);
+                true
+            }
+            None => std::mem::take(&mut self.member.alive),
+        };
+
+        self.silent_since = if self.member.alive { None } else { self.silent_since.or(Some(now)) };
+        has_changed || has_lost_ownership
+    }
+
     fn has_gone(&self, now: Instant) -> bool {
         let timeout = if self.member.state == MemberState::Leaving { LEFT_MEMBER_TIMEOUT } else { GONE_MEMBER_TIMEOUT };
         self.silent_since.is_some_and(|since| now.duration_since(since) >= timeout)
@@ -64,73 +80,101 @@ struct RegisteredLog {
 pub(super) struct LogRegistry(BTreeMap<LogId, RegisteredLog>);
 
 impl LogRegistry {
-    /// Applies the current members. `local_logs` are the logs of the node `me`.
-    pub(super) fn update(&mut self, now: Instant, members: &Members, me: &str, local_logs: &[LogId]) {
-        for member in &members.members {
-            let logs = if member.name == me { local_logs } else { &member.logs };
-            self.add_holder(member, logs);
-            self.remove_holder(now, member, logs);
-        }
-        self.0.retain(|_, log| {
-            for (name, holder) in &mut log.holders {
-                match members.get(name) {
-                    Some(member) => holder.member = member.clone(),
-                    None => holder.member.alive = false,
+    /// Applies the current members. `local_logs` are the logs of the node `me`. Returns the logs
+    /// whose holders have changed.
+    pub(super) fn update(
+        &mut self,
+        now: Instant,
+        members: &Members,
+        me: &str,
+        local_logs: &[LogId],
+    ) -> BTreeSet<LogId> {
+        let mut changed = BTreeSet::new();
+        for (log, registered) in &mut self.0 {
+            registered.holders.retain(|name, holder| {
+                let member = members.get(name);
+                let logs = member.map_or(&[][..], |member| if name == me { local_logs } else { &member.logs });
+                // While a member is joining, its list of logs may be incomplete.
+                let is_complete = member.is_some_and(|member| member.alive && member.state != MemberState::Joining);
+                let is_disowned = is_complete && !logs.contains(log);
+                if is_disowned {
+                    registered.disowned_at = Some(now);
                 }
-                holder.silent_since = if holder.member.alive { None } else { holder.silent_since.or(Some(now)) };
-            }
-            log.holders.retain(|_, holder| !holder.has_gone(now));
-            !log.holders.is_empty()
-                || log.disowned_at.is_some_and(|since| now.duration_since(since) < DISOWNED_LOG_TIMEOUT)
-        });
+
+                let owns_another = member.and_then(|member| owned_log(member, logs)).is_some_and(|owned| owned != *log);
+                if is_disowned || holder.update(now, member, owns_another) {
+                    changed.insert(*log);
+                }
+                !is_disowned
+            });
+        }
+
+        // Joining members come last, because they only hold logs that others have registered.
+        let is_joining = |member: &&Member| member.state == MemberState::Joining;
+        let joined = members.members.iter().filter(|member| !is_joining(member));
+        for member in joined.chain(members.members.iter().filter(is_joining)) {
+            let logs = if member.name == me { local_logs } else { &member.logs };
+            self.add_holder(now, member, logs, &mut changed);
+        }
+
+        changed.extend(self.expire(now));
+        changed
     }
 
-    /// Registers a member as holder of the logs that it announces.
-    fn add_holder(&mut self, member: &Member, logs: &[LogId]) {
+    /// Applies the passing of time. Returns the logs that have lost a holder or their registration.
+    pub(super) fn expire(&mut self, now: Instant) -> BTreeSet<LogId> {
+        let mut changed = BTreeSet::new();
+        self.0.retain(|log, registered| {
+            let count = registered.holders.len();
+            registered.holders.retain(|_, holder| !holder.has_gone(now));
+
+            let stays = !registered.holders.is_empty()
+                || registered.disowned_at.is_some_and(|since| now.duration_since(since) < DISOWNED_LOG_TIMEOUT);
+            if !stays || registered.holders.len() < count {
+                changed.insert(*log);
+            }
+            stays
+        });
+        changed
+    }
+
+    /// Registers a member as holder of the logs that it announces, and adds those to `changed` for
+    /// which that is news.
+    fn add_holder(&mut self, now: Instant, member: &Member, logs: &[LogId], changed: &mut BTreeSet<LogId>) {
         let owned_log = owned_log(member, logs);
         for log in logs {
-            let registered = self.0.get(log);
-            if registered.is_none() && (member.state == MemberState::Joining || self.0.len() >= MAX_LOGS) {
-                continue;
-            }
-            // Gossip lists members for a while after they have left.
-            let has_left = !member.alive && member.state == MemberState::Leaving;
-            if has_left && registered.is_none_or(|registered| !registered.holders.contains_key(&member.name)) {
-                continue;
-            }
-            let registered = self.0.entry(*log).or_default();
-            registered.disowned_at = None;
             let owner = owned_log == Some(*log);
-            let new_holder = || LogHolder { member: member.clone(), owner, silent_since: None };
-            registered.holders.entry(member.name.clone()).or_insert_with(new_holder).owner = owner;
-        }
-    }
-
-    /// Removes a member from the logs that it no longer announces, and its ownership of all logs
-    /// but the first that it announces.
-    fn remove_holder(&mut self, now: Instant, member: &Member, logs: &[LogId]) {
-        let owned_log = owned_log(member, logs);
-        // While a member is joining, its list of logs may be incomplete.
-        let is_complete = member.alive && member.state != MemberState::Joining;
-        for (log, registered) in &mut self.0 {
-            if is_complete && !logs.contains(log) && registered.holders.remove(&member.name).is_some() {
-                registered.disowned_at = Some(now);
-            }
-            if owned_log.is_some_and(|owned| owned != *log)
+            let registered = self.0.get_mut(log);
+            let is_registered = registered.is_some();
+            if let Some(registered) = registered
                 && let Some(holder) = registered.holders.get_mut(&member.name)
             {
-                holder.owner = false;
+                registered.disowned_at = None;
+                if std::mem::replace(&mut holder.owner, owner) != owner {
+                    changed.insert(*log);
+                }
+                continue;
             }
+
+            // Gossip lists members for a while after they have left.
+            let has_left = !member.alive && member.state == MemberState::Leaving;
+            if has_left || (!is_registered && (member.state == MemberState::Joining || self.0.len() >= MAX_LOGS)) {
+                continue;
+            }
+
+            let holder = LogHolder { member: member.clone(), owner, silent_since: (!member.alive).then_some(now) };
+            let registered = self.0.entry(*log).or_default();
+            registered.disowned_at = None;
+            registered.holders.insert(member.name.clone(), holder);
+            changed.insert(*log);
         }
     }
 
-    /// Returns every registered log with its holders: the owner first, then the usable ones.
-    pub(super) fn logs(&self) -> impl Iterator<Item = (LogId, Vec<&LogHolder>)> {
-        self.0.iter().map(|(log, registered)| {
-            let mut holders: Vec<_> = registered.holders.values().collect();
-            holders.sort_by_key(|holder| (!holder.owner, !holder.is_usable()));
-            (*log, holders)
-        })
+    /// Returns the holders of a registered log: the owner first, then the usable ones.
+    pub(super) fn holders(&self, log: LogId) -> Option<Vec<&LogHolder>> {
+        let mut holders: Vec<_> = self.0.get(&log)?.holders.values().collect();
+        holders.sort_by_key(|holder| (!holder.owner, !holder.is_usable()));
+        Some(holders)
     }
 }
 
@@ -152,8 +196,7 @@ mod tests {
     }
 
     fn names(registry: &LogRegistry, log: u128) -> Option<Vec<String>> {
-        let mut logs = registry.logs();
-        let (_, holders) = logs.find(|(id, _)| *id == LogId::from_u128(log))?;
+        let holders = registry.holders(LogId::from_u128(log))?;
         Some(holders.iter().map(|holder| holder.member.name.clone()).collect())
     }
 
@@ -195,8 +238,7 @@ mod tests {
         let a = member("a", Role::All, None, &[1]);
         let b = member("b", Role::All, None, &[2, 1]);
         let owner = |registry: &LogRegistry, log: u128| {
-            let mut logs = registry.logs();
-            let (_, holders) = logs.find(|(id, _)| *id == LogId::from_u128(log))?;
+            let holders = registry.holders(LogId::from_u128(log))?;
             holders.iter().find(|holder| holder.owner).map(|holder| holder.member.name.clone())
         };
         registry.update(start, &members(&[a.clone(), b.clone()]), "me", &[]);
@@ -238,5 +280,24 @@ mod tests {
         assert_eq!(names(&registry, 1), Some(vec!["a".to_owned()]));
         registry.update(start + GONE_MEMBER_TIMEOUT * 2, &members(&[]), "me", &[]);
         assert_eq!(names(&registry, 1), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_logs_of_changed_members_count_as_changed() {
+        let mut registry = LogRegistry::default();
+        let start = Instant::now();
+        let a = member("a", Role::All, None, &[1, 2]);
+        let b = member("b", Role::All, None, &[2, 3]);
+        let c = member("c", Role::All, None, &[3, 1]);
+        let mut changed = |b: Member| {
+            let changed = registry.update(start, &members(&[a.clone(), b, c.clone()]), "me", &[]);
+            changed.into_iter().map(LogId::as_u128).collect::<Vec<_>>()
+        };
+
+        assert_eq!(changed(b.clone()), [1, 2, 3]);
+        assert!(changed(b.clone()).is_empty());
+        assert_eq!(changed(with(&b, |m| m.alive = false)), [2, 3]);
+        assert!(registry.expire(start + GONE_MEMBER_TIMEOUT / 2).is_empty());
+        assert_eq!(registry.expire(start + GONE_MEMBER_TIMEOUT), [2, 3].map(LogId::from_u128).into());
     }
 }

@@ -6,9 +6,9 @@
 //! * A replica answers only up to its end. A call for a higher position goes to another holder.
 //! * Any of several replicas may be the one with all acknowledged lines. The owner changes its
 //!   replicas, and a replaced one keeps what it had.
-//! * So calls wait for all replicas on usable members, announced or not. A replica's response is
-//!   complete if all other replicas have reported their heads; otherwise it has a warning that
-//!   lines may be missing.
+//! * So calls wait for all replicas on usable members, announced or not. An unannounced one can
+//!   only be on the owner's shortlist. A replica's response is complete if all other replicas have
+//!   reported their heads; otherwise it has a warning that lines may be missing.
 
 use std::sync::Arc;
 

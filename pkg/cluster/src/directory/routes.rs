@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use super::metrics::DirectoryMetrics;
 use super::transport::LogTransport;
-use crate::member::{Member, MemberState, Members};
+use crate::member::{Member, Members};
+use crate::replicate::possible_replicas;
 
 /// Timeout for the head of a replica.
 const HEAD_TIMEOUT: Duration = Duration::from_millis(300);
@@ -144,6 +145,11 @@ impl Routes {
         self.list.iter().any(|route| route.is_blocks())
     }
 
+    /// Returns true if the log has its owner, and all holders are usable.
+    pub(super) fn is_settled(&self) -> bool {
+        self.owner().is_some() && !self.is_flushed() && self.list.iter().all(|route| route.usable)
+    }
+
     /// Returns true if the log may have lines outside blocks, and its owner does not answer.
     pub(super) fn is_orphaned(&self) -> bool {
         !self.is_flushed() && !self.owner().is_some_and(|owner| owner.usable)
@@ -159,6 +165,14 @@ pub(super) struct Heads {
     pub(super) silent: Vec<String>,
     /// Highest flush checkpoint that any holder has reported.
     pub(super) flushed_through: Seq,
+}
+
+impl Heads {
+    /// Returns the flush checkpoint if only replicas have answered, all of them, and none has more.
+    fn flushed_head(&self) -> Option<Seq> {
+        let is_flushed = self.list.iter().all(|(head, route)| !route.owner && *head <= self.flushed_through);
+        (is_flushed && self.silent.is_empty() && !self.list.is_empty()).then_some(self.flushed_through)
+    }
 }
 
 /// Routes of a log as shared by all its calls and follows.
@@ -190,15 +204,15 @@ impl LogRoutes {
         self.routes.send_replace(Arc::new(Routes { ended: true, ..Routes::default() }));
     }
 
-    /// Asks the other running ingesters for replicas that gossip has not announced yet. An owner
-    /// uses a new replica at once. Members that do not answer are returned as absent.
+    /// Asks for replicas that gossip has not announced yet, wherever the owner may have begun one.
+    /// An owner uses a new replica at once. Members that do not answer are returned as absent.
     pub(super) async fn unannounced(&self, known: &[Arc<Route>]) -> Vec<Arc<Route>> {
         let members = Arc::clone(&self.access.members.borrow());
-        let may_have_it = |member: &&Member| {
-            let is_running = member.alive && member.state != MemberState::Joining;
-            is_running && member.role.ingests() && known.iter().all(|route| route.name != member.name)
-        };
-        let routes = members.members.iter().filter(may_have_it).map(|member| async move {
+        let owner = self.owner.lock().clone().and_then(|name| members.get(&name));
+        let mut possible = possible_replicas(self.log, owner, &members);
+        possible.retain(|member| known.iter().all(|route| route.name != member.name));
+
+        let routes = possible.into_iter().map(|member| async move {
             let endpoint = match self.access.has_log(member, self.log).await {
                 Some(false) => return None,
                 Some(true) => self.access.endpoint(self.log, member, false),
@@ -208,6 +222,17 @@ impl LogRoutes {
             Some(Arc::new(Route { name, owner: false, usable: true, away: false, needed: true, endpoint, health }))
         });
         join_all(routes).await.into_iter().flatten().collect()
+    }
+
+    /// Returns the last batch of an orphaned log, if all its replicas answer and have flushed all
+    /// their lines.
+    pub(super) async fn flushed_head(&self) -> Option<Seq> {
+        let routes = self.routes();
+        // The search for further replicas takes many calls, so it waits for the known ones.
+        self.heads(routes.list.iter(), true).await.flushed_head()?;
+
+        let unannounced = self.unannounced(&routes.list).await;
+        self.heads(routes.list.iter().chain(&unannounced), true).await.flushed_head()
     }
 
     /// Requests the last positions of the log from these holders. With `wait_longer`, replicas on

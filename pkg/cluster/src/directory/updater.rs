@@ -1,6 +1,9 @@
 //! Background task of a directory: turns changes of members and roster into routes.
+//!
+//! Invariant: the routes of a log are planned again only if its holders or its entry in the roster
+//! have changed, or if it is unsettled. A cluster has hundreds of logs, and few of them change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +19,7 @@ use super::registry::LogRegistry;
 use super::routed_log::RoutedLog;
 use super::routes::{Endpoint, LogRoutes, MemberAccess, PeerHealth, Route, Routes};
 use super::{DirectoryMetrics, Logs, SharedStorage};
+use crate::member::{Member, MemberState, Members};
 use crate::roster::{Roster, RosterEntry};
 
 /// Interval at which timeouts are checked while a holder of a log is not usable.
@@ -46,7 +50,18 @@ pub(super) struct DirectoryUpdater {
     storage: Option<SharedStorage>,
     metrics: DirectoryMetrics,
     registry: LogRegistry,
+    /// The members as they were last applied.
+    members: Arc<Members>,
+    /// The logs of this node as they were last applied.
+    local_logs: Vec<LogId>,
+    /// The roster as it was last applied.
+    roster: Roster,
+    roster_changes: Option<watch::Receiver<Roster>>,
+    /// The members that are joining, by their own logs.
+    joining_owners: BTreeMap<LogId, Member>,
     logs: BTreeMap<LogId, LogEntry>,
+    /// Logs for which a timeout may be running: they lack their owner, or a holder is not usable.
+    unsettled: BTreeSet<LogId>,
     readers: watch::Sender<Logs>,
     routes: watch::Sender<Vec<Arc<LogRoutes>>>,
 }
@@ -59,9 +74,22 @@ impl DirectoryUpdater {
         storage: Option<SharedStorage>,
         metrics: DirectoryMetrics,
     ) -> Self {
-        let (registry, logs) = (LogRegistry::default(), BTreeMap::new());
-        let (readers, routes) = (watch::Sender::default(), watch::Sender::default());
-        let mut updater = Self { access, require_complete, storage, metrics, registry, logs, readers, routes };
+        let mut updater = Self {
+            access,
+            require_complete,
+            roster_changes: storage.as_ref().map(|storage| storage.roster.subscribe()),
+            storage,
+            metrics,
+            registry: LogRegistry::default(),
+            members: Arc::default(),
+            local_logs: Vec::new(),
+            roster: Roster::default(),
+            joining_owners: BTreeMap::new(),
+            logs: BTreeMap::new(),
+            unsettled: BTreeSet::new(),
+            readers: watch::Sender::default(),
+            routes: watch::Sender::default(),
+        };
         updater.update();
         updater
     }
@@ -76,7 +104,7 @@ impl DirectoryUpdater {
         let mut has_sender = true;
         loop {
             updater.lock().update();
-            let is_settled = updater.lock().is_settled();
+            let is_settled = updater.lock().unsettled.is_empty();
             tokio::select! {
                 // The members no longer change once their sender is dropped.
                 changed = members.changed(), if has_sender => has_sender = changed.is_ok(),
@@ -87,64 +115,112 @@ impl DirectoryUpdater {
         }
     }
 
-    /// Returns true if no timeout is running: every log has its owner, and all holders are usable.
-    fn is_settled(&self) -> bool {
-        let is_settled = |routes: &Routes| {
-            routes.owner().is_some() && !routes.is_flushed() && routes.list.iter().all(|route| route.usable)
-        };
-        self.logs.values().all(|entry| is_settled(&entry.log_routes.routes()))
-    }
-
     pub(super) fn update(&mut self) {
-        let (now, members) = (Instant::now(), Arc::clone(&self.access.members.borrow()));
-        self.registry.update(now, &members, &self.access.me, &self.access.local.logs());
-        let roster = self.storage.as_ref().map_or_else(Roster::default, |storage| {
-            storage.roster.send_if_modified(|roster| roster.observe(&members));
-            storage.roster.borrow().clone()
-        });
-        let mut holders: BTreeMap<_, _> = roster.iter().map(|(log, _)| (log, Vec::new())).collect();
-        holders.extend(self.registry.logs());
-        let mut previous = std::mem::take(&mut self.logs);
-        let mut current = BTreeMap::new();
-        let (mut changed, mut unreachable) = (false, 0);
-        for (log, holders) in holders {
-            let recorded = roster.get(log);
-            let planned = plan::routes(log, &holders, recorded, &members);
-            let is_flushed = planned.iter().any(|route| matches!(route.target, Target::Blocks(_)))
-                && !planned.iter().any(|route| route.owner && !route.is_away());
-            let is_recent = |entry: &LogEntry| entry.flushed_since.is_none_or(|at| now - at < FLUSHED_LOG_TIMEOUT);
-            let has_ended = if is_flushed {
-                !previous.get(&log).is_some_and(is_recent)
-            } else {
-                planned.is_empty() && recorded.is_some()
-            };
-            if has_ended {
-                continue;
-            }
-            let mut entry = previous.remove(&log).unwrap_or_else(|| {
-                changed = true;
-                self.new_entry(log)
-            });
-            entry.flushed_since = is_flushed.then(|| entry.flushed_since.unwrap_or(now));
-            entry.endpoints.retain(|name, _| planned.iter().any(|route| route.name == name));
-            let list: Vec<_> = planned.iter().map(|route| self.route(&mut entry, route, recorded)).collect();
-            unreachable += i64::from(!list.iter().any(|route| route.usable));
-            let owner_absence = recorded.and_then(|recorded| plan::owner_absence(recorded, &planned, &members));
-            let owner = planned.iter().find(|route| route.owner).map(|route| route.name);
-            if let Some(name) = owner.or(recorded.map(|recorded| recorded.owner.as_str())) {
-                *entry.log_routes.owner.lock() = Some(name.into());
-            }
-            publish_routes(&entry.log_routes, list, owner_absence);
-            current.insert(log, entry);
+        let now = Instant::now();
+        let members = Arc::clone(&self.access.members.borrow());
+        let local_logs = self.access.local.logs();
+        let has_new_members = !Arc::ptr_eq(&members, &self.members);
+
+        let mut due = std::mem::take(&mut self.unsettled);
+        if has_new_members || local_logs != self.local_logs {
+            due.extend(self.registry.update(now, &members, &self.access.me, &local_logs));
+        } else {
+            due.extend(self.registry.expire(now));
         }
-        self.logs = current;
+        self.members = members;
+        self.local_logs = local_logs;
+
+        if has_new_members {
+            due.extend(self.update_joining_owners());
+        }
+        due.extend(self.update_roster(has_new_members));
+
+        let mut ended = Vec::new();
+        let mut has_new_logs = false;
+        for log in due {
+            let previous = self.logs.remove(&log);
+            let previous_routes = previous.as_ref().map(|entry| Arc::clone(&entry.log_routes));
+            let Some(entry) = self.plan(now, log, previous) else {
+                ended.extend(previous_routes);
+                continue;
+            };
+
+            has_new_logs |= previous_routes.is_none();
+            if !entry.log_routes.routes().is_settled() {
+                self.unsettled.insert(log);
+            }
+            self.logs.insert(log, entry);
+        }
+
+        let unsettled = self.unsettled.iter().filter_map(|log| self.logs.get(log));
+        let unreachable = unsettled.filter(|entry| !entry.log_routes.routes().list.iter().any(|route| route.usable));
+        self.metrics.unreachable.set(unreachable.count() as i64);
         self.metrics.logs.set(self.logs.len() as i64);
-        self.metrics.unreachable.set(unreachable);
-        if changed || !previous.is_empty() {
+
+        if has_new_logs || !ended.is_empty() {
             self.routes.send_replace(self.logs.values().map(|entry| Arc::clone(&entry.log_routes)).collect());
             self.readers.send_replace(self.logs.values().map(|entry| Arc::clone(&entry.reader)).collect());
         }
-        previous.values().for_each(|entry| entry.log_routes.end());
+        for log_routes in ended {
+            log_routes.end();
+        }
+    }
+
+    /// Notes the members that are joining. Returns their logs, and those of the previous ones.
+    fn update_joining_owners(&mut self) -> Vec<LogId> {
+        let joining = self.members.members.iter().rev().filter(|member| member.state == MemberState::Joining);
+        let owners = joining.filter_map(|member| Some((member.own_log()?, member.clone()))).collect();
+
+        let previous = std::mem::replace(&mut self.joining_owners, owners);
+        previous.into_keys().chain(self.joining_owners.keys().copied()).collect()
+    }
+
+    /// Applies the members to the shared roster, and copies that. Returns the logs whose entries
+    /// have changed.
+    fn update_roster(&mut self, has_new_members: bool) -> Vec<LogId> {
+        let Some((storage, changes)) = self.storage.as_ref().zip(self.roster_changes.as_mut()) else {
+            return Vec::new();
+        };
+        if !has_new_members && !changes.has_changed().unwrap_or(false) {
+            return Vec::new();
+        }
+
+        // An edit after this line is observed by the next update.
+        changes.mark_unchanged();
+        storage.roster.send_if_modified(|roster| roster.observe(&self.members));
+        self.roster.copy_from(&storage.roster.borrow())
+    }
+
+    /// Publishes the routes of a log. Returns its entry, or `None` if it has ended.
+    fn plan(&self, now: Instant, log: LogId, previous: Option<LogEntry>) -> Option<LogEntry> {
+        let recorded = self.roster.get(log);
+        let holders = self.registry.holders(log).or_else(|| recorded.map(|_| Vec::new()))?;
+        let planned = plan::routes(&holders, self.joining_owners.get(&log), recorded, &self.members);
+
+        let is_flushed = planned.iter().any(|route| matches!(route.target, Target::Blocks(_)))
+            && !planned.iter().any(|route| route.owner && !route.is_away());
+        let is_recent = |entry: &LogEntry| entry.flushed_since.is_none_or(|at| now - at < FLUSHED_LOG_TIMEOUT);
+        let has_ended = if is_flushed {
+            !previous.as_ref().is_some_and(is_recent)
+        } else {
+            planned.is_empty() && recorded.is_some()
+        };
+        if has_ended {
+            return None;
+        }
+
+        let mut entry = previous.unwrap_or_else(|| self.new_entry(log));
+        entry.flushed_since = is_flushed.then(|| entry.flushed_since.unwrap_or(now));
+        entry.endpoints.retain(|name, _| planned.iter().any(|route| route.name == name));
+        let list = planned.iter().map(|route| self.route(&mut entry, route, recorded)).collect();
+
+        let owner = planned.iter().find(|route| route.owner).map(|route| route.name);
+        if let Some(name) = owner.or(recorded.map(|recorded| recorded.owner.as_str())) {
+            *entry.log_routes.owner.lock() = Some(name.into());
+        }
+        let owner_absence = recorded.and_then(|recorded| plan::owner_absence(recorded, &planned, &self.members));
+        publish_routes(&entry.log_routes, list, owner_absence);
+        Some(entry)
     }
 
     fn new_entry(&self, log: LogId) -> LogEntry {

@@ -8,6 +8,9 @@
 //!   better candidate for [`MIN_CANDIDATE_AGE`]. Its stream stays open until the new replica is up
 //!   to date.
 //! * A failed node is retried after an exponential backoff, or at once if it has restarted.
+//! * While most nodes of a large cluster are joining, the first replica waits for them, for at most
+//!   [`CROWDED_START_DELAY`] after this node has become active. Otherwise the first active node
+//!   would get the replicas of all logs.
 
 mod metrics;
 mod placement;
@@ -22,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_model::Backoff;
+use tailwater_model::{Backoff, LogId};
 use tailwater_wire::peer::ReplicationSource;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinHandle, JoinSet};
@@ -30,7 +33,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::Instrument as _;
 
 pub use self::metrics::ReplicatorMetrics;
-use self::placement::choose;
+pub(crate) use self::placement::possible_replicas;
+use self::placement::{SHORTLIST_LENGTH, choose, shortlist};
 pub use self::progress::ReplicaStatus;
 use self::progress::ReplicationProgress;
 use self::stream::{StreamEnd, write_replica};
@@ -47,6 +51,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 /// Duration of a shortage of replicas after which it is logged. Streams that broke earlier than
 /// this are not worth a warning either.
 const SHORTAGE_LOG_DELAY: Duration = Duration::from_secs(2);
+
+/// Time in which gossip reports the nodes that have become active together with this one.
+const CROWDED_START_DELAY: Duration = Duration::from_secs(3);
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
@@ -108,6 +115,7 @@ impl Replicator {
             candidates: BTreeMap::new(),
             migration: None,
             shortage: None,
+            active_since: None,
         };
         Self { factor, progress, task: tokio::spawn(manager.run(members)) }
     }
@@ -160,6 +168,30 @@ struct ReplicaManager {
     migration: Option<(Id, Id)>,
     /// Start of the current shortage of replicas, and whether it has been logged.
     shortage: Option<(Instant, bool)>,
+    /// Time since which this node is no longer joining.
+    active_since: Option<Instant>,
+}
+
+/// The members, and what follows from them for the log. It is computed once per change.
+#[derive(Default)]
+struct ClusterView {
+    members: Arc<Members>,
+    shortlist: Vec<Member>,
+    /// True if most nodes of a large cluster are joining.
+    is_crowded_start: bool,
+}
+
+impl ClusterView {
+    fn new(log: LogId, me: &Member, members: Arc<Members>) -> Self {
+        let ingesters = || members.members.iter().filter(|member| member.alive && member.role.ingests());
+        let joining = ingesters().filter(|member| member.state == MemberState::Joining).count();
+
+        Self {
+            shortlist: shortlist(log, me, &members).into_iter().cloned().collect(),
+            is_crowded_start: joining > SHORTLIST_LENGTH.max(ingesters().count() / 2),
+            members,
+        }
+    }
 }
 
 impl ReplicaManager {
@@ -168,6 +200,7 @@ impl ReplicaManager {
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut has_sender = true;
         let progress = Arc::clone(&self.progress);
+        let mut view = ClusterView::default();
         while self.target_count > 0 {
             tokio::select! {
                 Some(ended) = self.streams.join_next_with_id() => match ended {
@@ -182,7 +215,10 @@ impl ReplicaManager {
                 _ = refresh.tick() => {}
             }
             let members = members.borrow_and_update().clone();
-            self.update(&members);
+            if !Arc::ptr_eq(&members, &view.members) {
+                view = ClusterView::new(self.source.log_id(), &self.me, members);
+            }
+            self.update(&view);
         }
     }
 
@@ -212,11 +248,21 @@ impl ReplicaManager {
         }
     }
 
-    fn update(&mut self, members: &Members) {
+    fn update(&mut self, view: &ClusterView) {
         let now = Instant::now();
-        let candidates: Vec<&Member> =
-            members.members.iter().filter(|member| member.accepts_pushes() && member.name != self.me.name).collect();
+        let members = &*view.members;
+        let candidates: Vec<&Member> = view.shortlist.iter().collect();
         self.update_candidates(now, &candidates);
+
+        if members.get(&self.me.name).is_some_and(|me| me.state != MemberState::Joining) {
+            self.active_since.get_or_insert(now);
+        }
+        let is_starting = self.active_since.is_none_or(|since| now.duration_since(since) < CROWDED_START_DELAY);
+        if view.is_crowded_start && is_starting && self.running.is_empty() {
+            self.log_shortage(now, members.members.len());
+            return;
+        }
+
         let ready: Vec<&Member> = candidates.iter().copied().filter(|member| self.is_ready(now, member)).collect();
         let log = self.source.log_id();
         let zone = self.me.zone.clone();

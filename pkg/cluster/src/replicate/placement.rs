@@ -4,11 +4,52 @@
 //! * The choice depends only on the log and the candidates: rendezvous hashing of (log, name). Each
 //!   log has its own order of nodes.
 //! * Nodes in zones that have neither the owner nor a replica come first.
+//! * An owner begins replicas only on its shortlist. Readers therefore find a replica that gossip
+//!   has not announced yet with a number of calls that does not grow with the cluster.
+
+use std::cmp::Reverse;
 
 use ring::digest::{SHA256, digest};
 use tailwater_model::LogId;
 
-use crate::member::Member;
+use crate::member::{Member, MemberState, Members};
+
+/// Number of the best nodes that are on an owner's shortlist.
+pub(super) const SHORTLIST_LENGTH: usize = 16;
+
+/// Returns the nodes on which the owner of a log may begin a replica.
+pub(super) fn shortlist<'a>(log: LogId, owner: &Member, members: &'a Members) -> Vec<&'a Member> {
+    let candidates = members.members.iter().filter(|member| member.accepts_pushes() && member.name != owner.name);
+    best(log, owner.zone.as_deref(), candidates, SHORTLIST_LENGTH)
+}
+
+/// Returns the running nodes on which the owner may just have begun a replica. The list is twice as
+/// long as a shortlist, because the owner may take nodes for away that this one hears of. `owner`
+/// is `None` if gossip does not list it.
+pub(crate) fn possible_replicas<'a>(log: LogId, owner: Option<&Member>, members: &'a Members) -> Vec<&'a Member> {
+    let is_running = |member: &&Member| member.alive && member.role.ingests() && member.state != MemberState::Joining;
+    let running = members.members.iter().filter(is_running);
+    if owner.is_some_and(|owner| !owner.knows_version_2()) {
+        // Earlier releases have no shortlist.
+        return running.collect();
+    }
+    best(log, owner.and_then(|owner| owner.zone.as_deref()), running, 2 * SHORTLIST_LENGTH)
+}
+
+/// Returns the `count` best nodes, those outside `zone` first. A quarter as many of the others are
+/// added, for the case that all other zones refuse.
+fn best<'a>(log: LogId, zone: Option<&str>, nodes: impl Iterator<Item = &'a Member>, count: usize) -> Vec<&'a Member> {
+    let is_outside = |member: &Member| member.zone.is_some() && member.zone.as_deref() != zone;
+    let mut nodes: Vec<_> = nodes.collect();
+    if nodes.len() <= count {
+        return nodes;
+    }
+
+    nodes.sort_by_cached_key(|member| Reverse((is_outside(member), score(log, &member.name))));
+    let rest = nodes.split_off(count);
+    nodes.extend(rest.into_iter().filter(|member| !is_outside(member)).take(count / 4));
+    nodes
+}
 
 /// Returns the rendezvous hash of a node for a log. Nodes with higher scores are preferred.
 pub(super) fn score(log: LogId, name: &str) -> u64 {
@@ -73,6 +114,44 @@ mod tests {
         }
         assert_eq!(counts.len(), 6);
         assert!(counts.values().all(|count| (50..150).contains(count)), "{counts:?}");
+    }
+
+    fn large_cluster() -> Members {
+        let node = |n: usize| member(&format!("n{n:03}"), Role::All, Some(["a", "b", "c"][n % 3]), &[]);
+        Members { members: (0..300).map(node).collect() }
+    }
+
+    #[test]
+    fn shortlist_has_the_best_nodes_and_some_of_the_own_zone() {
+        let members = large_cluster();
+        let owner = &members.members[0];
+        let others: Vec<_> = members.members.iter().skip(1).collect();
+
+        for log in (0..20).map(LogId::from_u128) {
+            let listed = shortlist(log, owner, &members);
+            assert_eq!(choose(log, Some("a"), &[], &listed, 2), choose(log, Some("a"), &[], &others, 2));
+            assert_eq!(listed.len(), 20);
+            assert_eq!(listed.iter().filter(|member| member.zone == owner.zone).count(), 4);
+        }
+    }
+
+    #[test]
+    fn readers_ask_the_shortlist_of_an_owner_that_misses_nodes() {
+        let members = large_cluster();
+        let owner = &members.members[0];
+        let mut seen_by_owner = members.clone();
+        for member in seen_by_owner.members.iter_mut().skip(1).step_by(10) {
+            member.alive = false;
+        }
+
+        for log in (0..20).map(LogId::from_u128) {
+            let asked = possible_replicas(log, Some(owner), &members);
+            assert_eq!(asked.len(), 40);
+            assert!(shortlist(log, owner, &seen_by_owner).iter().all(|member| asked.contains(member)));
+        }
+
+        let older = Member { protocol: 1, ..owner.clone() };
+        assert_eq!(possible_replicas(LogId::from_u128(1), Some(&older), &members).len(), 300);
     }
 
     #[test]

@@ -345,3 +345,24 @@ async fn log_without_replicas_has_no_quorum() {
     assert_eq!(*log.reported.borrow(), (Vec::new(), 0));
     assert_eq!(replicator.state(), Replication { factor: 1, quorum: 0, replicas: Vec::new() });
 }
+
+#[tokio::test(start_paused = true)]
+async fn first_replica_waits_briefly_for_a_crowd_that_is_joining() {
+    let joining = |n| Member { state: MemberState::Joining, ..member(&format!("n{n}"), Role::All, None, &[]) };
+    let mut all: Vec<_> = (0..40).map(joining).collect();
+    all.push(member("first", Role::All, None, &[]));
+    all.push(Member { state: MemberState::Joining, ..me() });
+    let (published, receiver) = watch::channel(members(&all));
+    let log = FakeSource::new(Seq::new(1), 10);
+    let network = FakeNetwork::new(&["first"]);
+    let replicator = Replicator::start(Arc::clone(&log) as _, receiver, me(), network, 2, ReplicatorMetrics::default());
+
+    sleep(2 * CROWDED_START_DELAY).await;
+    all.last_mut().unwrap().state = MemberState::Active;
+    published.send_replace(members(&all));
+    sleep(CROWDED_START_DELAY / 2).await;
+    assert!(replicator.state().replicas.is_empty());
+
+    sleep(CROWDED_START_DELAY).await;
+    assert_eq!(replicator.state().replicas[0].node, "first");
+}

@@ -196,3 +196,18 @@ async fn replica_is_found_before_gossip_announces_it() {
     cluster.up("new", false);
     assert!(warnings(&directory).await[0].contains("new did not answer"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn orphan_is_left_to_its_holders_and_the_first_members() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "a", "b", "c"]);
+    let roster = watch::Sender::default();
+    let directory = cluster.observer(&roster);
+    cluster.remove("owner", MemberState::Active).await;
+    assert!(!directory.end_flushed_orphans().await);
+
+    // This node is now the third by name.
+    cluster.change("c", |member| member.alive = false);
+    sleep(Duration::from_millis(1)).await;
+    assert!(directory.end_flushed_orphans().await);
+    assert_eq!(roster.borrow().get(LOG).unwrap().status, LogStatus::Flushed(Seq::BEGINNING));
+}
