@@ -51,7 +51,8 @@ pub async fn open_logs(objects: &Objects) -> Result<BTreeMap<String, String>, cr
     let mut file = RosterFile::new(objects.clone(), String::new());
     file.read().await.map_err(|error| crate::Error::Storage(error.to_string()))?;
 
-    let entries = file.content.clusters.into_values().flatten();
+    let own = file.roster.iter().map(|(log, entry)| (log.to_string(), entry.clone()));
+    let entries = file.content.clusters.into_values().flatten().chain(own);
     Ok(entries.filter(|(_, entry)| entry.status == LogStatus::Open).map(|(log, entry)| (log, entry.owner)).collect())
 }
 
@@ -59,6 +60,7 @@ pub async fn open_logs(objects: &Objects) -> Result<BTreeMap<String, String>, cr
 pub(super) struct RosterFile {
     objects: Objects,
     cluster: String,
+    /// The object without the entries of this cluster.
     content: Content,
     roster: Roster,
     /// `None` if the object does not exist, or was not read yet.
@@ -86,9 +88,9 @@ impl RosterFile {
             },
         };
 
-        let content = found.as_ref().map_or_else(|| Ok(Content::default()), |(bytes, _)| self.parse(bytes))?;
-        let entries = content.clusters.get(&self.cluster).into_iter().flatten();
-        let entries = entries.map(|(log, entry)| log.parse().map(|log: LogId| (log, entry.clone())));
+        let mut content = found.as_ref().map_or_else(|| Ok(Content::default()), |(bytes, _)| self.parse(bytes))?;
+        let entries = content.clusters.remove(&self.cluster).into_iter().flatten();
+        let entries = entries.map(|(log, entry)| log.parse().map(|log: LogId| (log, entry)));
         self.roster = entries.collect::<Result<_, _>>().map_err(|error| self.damaged(&error))?;
         self.content = content;
         self.version = found.map(|(_, version)| version);
@@ -107,18 +109,22 @@ impl RosterFile {
         let outcome = self.objects.put_if(PATH, Bytes::from(bytes), self.version.as_ref()).await?;
         let PutOutcome::Done(version) = outcome else { return Ok(false) };
 
-        self.content = content;
         self.roster = roster;
         self.version = Some(version);
         Ok(true)
     }
 
     fn parse(&self, bytes: &[u8]) -> Result<Content, RosterError> {
-        let Header { version } = serde_json::from_slice(bytes).map_err(|error| self.damaged(&error))?;
+        let content = serde_json::from_slice::<Content>(bytes);
+        // A newer version need not have the form of this one.
+        let version = match &content {
+            Ok(content) => content.version,
+            Err(_) => serde_json::from_slice::<Header>(bytes).map_err(|error| self.damaged(&error))?.version,
+        };
         if version > VERSION {
             return Err(RosterError::Newer(self.objects.url_of(PATH), version));
         }
-        serde_json::from_slice(bytes).map_err(|error| self.damaged(&error))
+        content.map_err(|error| self.damaged(&error))
     }
 
     fn damaged(&self, error: &dyn ToString) -> RosterError {

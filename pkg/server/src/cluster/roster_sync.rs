@@ -7,6 +7,8 @@
 //! * Until the roster has been read, the set of logs counts as unknown.
 //! * The holders of the own log together have all its acknowledged lines. A former replica stays
 //!   among them until a current one has caught up.
+//! * The more members there are, the longer one waits after it has lost a race for the object. The
+//!   attempts of all members together then keep about the same rate.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +20,7 @@ use tailwater_cluster::{
     AwayLog, Directory, LogStatus, MemberState, Members, Membership, ReplicaStatus, Replicator, Roster,
 };
 use tailwater_ingester::Ingester;
-use tailwater_model::{LogId, LogLimiter};
+use tailwater_model::{Backoff, LogId, LogLimiter, with_jitter};
 use tailwater_querier::LogCoverage;
 use tailwater_store::objects::Objects;
 use tailwater_wire::log::{LogReader as _, StateRequest};
@@ -33,13 +35,22 @@ const ENTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest delay of the shutdown for the store.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Interval at which local changes are written, and at which the roster is read while members come
-/// and go.
+/// Interval at which local changes are written, and at which the roster is read while an owner is
+/// away.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Interval at which the roster is read otherwise, and the time after a change of the members for
-/// which it is read at every tick.
+/// which it is read more often.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Each member lengthens the interval of reads by this while members come and go.
+const POLL_TIME_PER_MEMBER: Duration = Duration::from_millis(10);
+
+/// Each member lengthens the longest wait after a lost race by this, about half a request.
+const BACKOFF_PER_MEMBER: Duration = Duration::from_millis(15);
+
+/// Longest wait after a lost race in a small cluster.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Maximum number of attempts to change an object that others change too.
 const MAX_ATTEMPTS: usize = 16;
@@ -222,29 +233,43 @@ impl RosterSync {
 
     /// Merges the stored roster into the local one, and stores the result.
     async fn sync(&self) -> Result<(), RosterError> {
-        let mut file = self.file.lock().await;
+        let mut backoff = race_backoff(self.member_count());
         for _ in 0..MAX_ATTEMPTS {
-            if let Err(error) = file.read().await {
-                let mut unknown = self.unknown.lock();
-                // A roster that was read before stays in use while the store is away.
-                if unknown.is_some() || !matches!(error, RosterError::Store(_)) {
-                    *unknown = Some(error.to_string());
-                }
-                return Err(error);
-            }
-
-            self.roster.send_if_modified(|roster| roster.merge(file.roster()));
-            // The directory must list the logs of the roster before it counts as complete.
-            self.directory.refresh();
-            *self.unknown.lock() = None;
-
-            self.update_own_entry().await;
-            let roster = self.roster.borrow().clone();
-            if self.is_read_only || roster == *file.roster() || file.write(roster).await? {
+            if self.try_sync().await? {
                 return Ok(());
             }
+            sleep(backoff.next_delay()).await;
         }
         Err(tailwater_store::Error::Conflict.into())
+    }
+
+    /// Makes one attempt at [`RosterSync::sync`]. Returns false if another member has written first.
+    async fn try_sync(&self) -> Result<bool, RosterError> {
+        let mut file = self.file.lock().await;
+        if let Err(error) = file.read().await {
+            let mut unknown = self.unknown.lock();
+            // A roster that was read before stays in use while the store is away.
+            if unknown.is_some() || !matches!(error, RosterError::Store(_)) {
+                *unknown = Some(error.to_string());
+            }
+            return Err(error);
+        }
+
+        self.roster.send_if_modified(|roster| roster.merge(file.roster()));
+        // The directory must list the logs of the roster before it counts as complete.
+        self.directory.refresh();
+        *self.unknown.lock() = None;
+
+        self.update_own_entry().await;
+        if self.is_read_only || *self.roster.borrow() == *file.roster() {
+            return Ok(true);
+        }
+        let roster = self.roster.borrow().clone();
+        file.write(roster).await
+    }
+
+    fn member_count(&self) -> u32 {
+        u32::try_from(self.membership.members().borrow().members.len()).unwrap_or(u32::MAX)
     }
 
     async fn sync_and_log(&self) -> bool {
@@ -257,10 +282,11 @@ impl RosterSync {
         result.is_ok()
     }
 
-    async fn update_own_entry(&self) {
-        let Some(own) = &self.own else { return };
+    /// Returns true if the entry has changed.
+    async fn update_own_entry(&self) -> bool {
+        let Some(own) = &self.own else { return false };
         if !self.has_entered.load(Ordering::Relaxed) {
-            return;
+            return false;
         }
 
         let state = own.ingester.state(StateRequest::default()).await;
@@ -278,7 +304,7 @@ impl RosterSync {
                 entry.forgotten.retain(|name| *name != me.name && !replicas.iter().flatten().any(|r| r.node == *name));
             });
             is_new || edited
-        });
+        })
     }
 }
 
@@ -301,6 +327,12 @@ fn holders(
     holders
 }
 
+/// Returns the waits of a member that loses races for the object.
+fn race_backoff(members: u32) -> Backoff {
+    let longest = (BACKOFF_PER_MEMBER * members).clamp(MIN_BACKOFF, POLL_INTERVAL);
+    Backoff::new(longest / 4, longest)
+}
+
 async fn run(sync: Weak<RosterSync>) {
     let Some(first) = sync.upgrade() else { return };
     let mut members = first.membership.members();
@@ -309,6 +341,7 @@ async fn run(sync: Weak<RosterSync>) {
 
     let mut busy_until = Instant::now() + POLL_INTERVAL;
     let mut next_poll = Instant::now();
+    let mut next_busy_poll = Instant::now();
 
     while let Some(sync) = sync.upgrade() {
         if members.has_changed().unwrap_or(false) {
@@ -316,14 +349,18 @@ async fn run(sync: Weak<RosterSync>) {
             busy_until = Instant::now() + POLL_INTERVAL;
         }
 
-        sync.update_own_entry().await;
-        sync.directory.end_flushed_orphans().await;
+        let has_new_entry = sync.update_own_entry().await;
+        let has_ended_logs = sync.directory.end_flushed_orphans().await;
+        let is_urgent = has_new_entry || has_ended_logs || !sync.directory.away_logs().is_empty();
 
-        let is_busy = Instant::now() < busy_until || !sync.directory.away_logs().is_empty();
-        if is_busy || Instant::now() >= next_poll || roster.has_changed().unwrap_or(false) {
+        // Every member has the news of gossip, so one of many writes it soon.
+        let now = Instant::now();
+        let is_busy = now < busy_until || roster.has_changed().unwrap_or(false);
+        if is_urgent || now >= next_poll || (is_busy && now >= next_busy_poll) {
             roster.mark_unchanged();
             let is_done = sync.sync_and_log().await || (sync.own.is_none() && sync.unknown.lock().is_none());
             next_poll = Instant::now() + if is_done { POLL_INTERVAL } else { Duration::ZERO };
+            next_busy_poll = Instant::now() + with_jitter(POLL_TIME_PER_MEMBER * sync.member_count());
         }
 
         drop(sync);
