@@ -16,6 +16,7 @@
 mod auth;
 mod cluster_filter;
 mod confirm;
+mod external;
 mod keys;
 mod metrics;
 mod seeds;

@@ -29,6 +29,8 @@ const ONE_WAY: Duration = Duration::from_millis(20);
 pub struct SimulatedBucket {
     store: InMemory,
     write_interval: Duration,
+    /// The only objects whose requests take time. `None` means all.
+    slow_paths: Option<&'static [&'static str]>,
     written: Mutex<HashMap<Path, Instant>>,
     reads: AtomicU64,
     throttled: AtomicU64,
@@ -38,9 +40,21 @@ impl SimulatedBucket {
     /// Creates an empty bucket that allows one write per `write_interval` to a name.
     #[must_use]
     pub fn new(write_interval: Duration) -> Arc<Self> {
+        Self::create(write_interval, None)
+    }
+
+    /// Creates an empty bucket without a limit, in which only requests for `paths` take time. A
+    /// paused clock stands still during blocking work, so a scan must not wait for it.
+    #[must_use]
+    pub fn with_slow_paths(paths: &'static [&'static str]) -> Arc<Self> {
+        Self::create(Duration::ZERO, Some(paths))
+    }
+
+    fn create(write_interval: Duration, slow_paths: Option<&'static [&'static str]>) -> Arc<Self> {
         Arc::new(Self {
             store: InMemory::new(),
             write_interval,
+            slow_paths,
             written: Mutex::default(),
             reads: AtomicU64::new(0),
             throttled: AtomicU64::new(0),
@@ -83,13 +97,17 @@ impl SimulatedBucket {
         self.written.lock().insert(location.clone(), Instant::now());
         Ok(written)
     }
-}
 
-async fn remotely<T>(request: impl Future<Output = T>) -> T {
-    sleep(ONE_WAY).await;
-    let response = request.await;
-    sleep(ONE_WAY).await;
-    response
+    async fn remotely<T>(&self, location: &Path, request: impl Future<Output = T>) -> T {
+        if self.slow_paths.is_some_and(|paths| !paths.contains(&location.as_ref())) {
+            return request.await;
+        }
+
+        sleep(ONE_WAY).await;
+        let response = request.await;
+        sleep(ONE_WAY).await;
+        response
+    }
 }
 
 impl fmt::Display for SimulatedBucket {
@@ -101,7 +119,7 @@ impl fmt::Display for SimulatedBucket {
 #[async_trait::async_trait]
 impl ObjectStore for SimulatedBucket {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        remotely(self.write(location, payload, options)).await
+        self.remotely(location, self.write(location, payload, options)).await
     }
 
     async fn put_multipart_opts(
@@ -114,7 +132,7 @@ impl ObjectStore for SimulatedBucket {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        remotely(self.store.get_opts(location, options)).await
+        self.remotely(location, self.store.get_opts(location, options)).await
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
