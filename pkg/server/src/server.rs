@@ -17,6 +17,7 @@ use prometheus_client::registry::Registry;
 use tailwater_config::{ClientAuth, Config};
 use tailwater_model::{Clock, SystemClock};
 use tailwater_querier::Querier;
+use tailwater_store::objects::Objects;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -77,6 +78,21 @@ impl fmt::Display for Addrs {
     }
 }
 
+/// The surroundings of a server that tests replace.
+pub(crate) struct Environment {
+    pub(crate) clock: Arc<dyn Clock>,
+    /// The object store, in place of the configured one.
+    pub(crate) objects: Option<Objects>,
+    pub(crate) join: JoinFn,
+}
+
+impl Default for Environment {
+    fn default() -> Self {
+        let join: JoinFn = Box::new(|options, peer_service| Box::pin(cluster::join(options, peer_service)));
+        Self { clock: Arc::new(SystemClock), objects: None, join }
+    }
+}
+
 /// A server that has bound its addresses. It accepts requests once [`Server::run_until`] is called.
 pub struct Server {
     app: Arc<App>,
@@ -92,13 +108,12 @@ impl Server {
     /// # Errors
     /// An address cannot be bound, the configuration is invalid, or the storage cannot be opened.
     pub fn start(config: Config) -> BoxFuture<'static, Result<Self, Error>> {
-        let join: JoinFn = Box::new(|options, peer_service| Box::pin(cluster::join(options, peer_service)));
-        Box::pin(Self::start_with(config, join))
+        Box::pin(Self::start_in(config, Environment::default()))
     }
 
-    /// Like [`Server::start`], with another way to join a cluster. For tests.
-    pub(crate) async fn start_with(config: Config, join: JoinFn) -> Result<Self, Error> {
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    /// Like [`Server::start`], in another environment. For tests.
+    pub(crate) async fn start_in(config: Config, environment: Environment) -> Result<Self, Error> {
+        let Environment { clock, objects, join } = environment;
         let mut registry = Registry::default();
         let access = Access::open(&config, &clock, &mut registry)?;
 
@@ -110,7 +125,7 @@ impl Server {
 
         let limits = config.tenant_limits();
         let maintenance = MaintenanceLeader::new();
-        let storage = Storage::open(&config, &limits, &clock, &maintenance).await?;
+        let storage = Storage::open(&config, &limits, &clock, &maintenance, objects).await?;
         let metering = Metering::open(&config, &storage, Arc::clone(&limits), &mut registry).await;
         let distributor = Distributor::new(&config, &clock, storage.ingester.clone());
 
@@ -246,6 +261,12 @@ impl Server {
     #[must_use]
     pub fn loader(&self) -> Loader {
         Loader(Arc::clone(&self.app))
+    }
+
+    /// The routes of the HTTP port, for requests without a connection.
+    #[cfg(test)]
+    pub(crate) fn routes(&self) -> Routes {
+        self.listeners[0].1.clone()
     }
 
     /// Serves requests until `shutdown` resolves, then shuts down in order.

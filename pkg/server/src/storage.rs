@@ -88,7 +88,7 @@ impl LogSet for LocalLogSet {
 }
 
 impl Storage {
-    /// Opens the write-ahead log and the object store.
+    /// Opens the write-ahead log, and the configured object store unless `objects` replaces it.
     ///
     /// # Errors
     /// The log cannot be opened, or the storage URL is invalid.
@@ -97,6 +97,7 @@ impl Storage {
         limits: &Arc<dyn TenantLimits>,
         clock: &Arc<dyn Clock>,
         maintenance: &Arc<MaintenanceLeader>,
+        objects: Option<Objects>,
     ) -> Result<Self, Error> {
         let mebibytes = |n: u32| u64::from(n) << 20;
         crate::data_folder::protect(config);
@@ -106,11 +107,11 @@ impl Storage {
             return Ok(Self { ingester, history: None, deletes: None, replicas: None, stores: None });
         }
 
-        let objects = if config.target.ingests() || !config.is_storage_local() {
-            open_storage(config)?
-        } else {
+        let objects = match objects {
+            Some(objects) => objects,
+            None if config.target.ingests() || !config.is_storage_local() => open_storage(config)?,
             // Only one process may write to a local folder, and that is the ingester.
-            open_storage_read_only(config)?
+            None => open_storage_read_only(config)?,
         };
         if let Some(source) = objects.credentials() {
             tracing::info!(store = objects.url(), source, "the credentials of the store are chosen");

@@ -1,6 +1,7 @@
 //! Starts the cluster components of a process: gossip, calls between members, the registry of logs,
 //! and replication.
 
+use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -8,10 +9,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::http::HeaderValue;
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::json;
-use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Incoming, Io, Peers, RpcMetrics, ServeMetrics};
+use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
     Confirmer, Directory, DirectoryMetrics, Logs, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
     ReplicatorMetrics, Secret, SharedStorage, generation,
@@ -53,8 +53,8 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     let secret = options.secret.as_ref().map(gossip_secret).transpose()?;
     let mut identity = ClusterIdentity::new(options.cluster_id.clone(), secret.as_ref(), options.has_access_control);
-    let confirms_members = secret.is_none() && options.dialer.verifies_members();
-    let peers = Peers::new(Arc::new(options.dialer), identity.clone(), call_metrics.clone());
+    let confirms_members = secret.is_none() && options.verifies_members;
+    let peers = Peers::new(options.dialer, identity.clone(), call_metrics.clone());
     let confirmer = confirms_members.then(|| confirmer(&peers));
     if confirms_members {
         tracing::warn!(
@@ -83,7 +83,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         gossip_interval: options.gossip_interval,
     };
 
-    let membership = Membership::start(config, membership_metrics.clone()).await.map_err(unusable)?;
+    let membership = (options.start_gossip)(config, membership_metrics.clone()).await.map_err(unusable)?;
     membership.set_logs(host.logs());
     if options.replication_factor > 1 && options.ingester.is_some() {
         tokio::spawn(publish_logs(Arc::downgrade(&membership), Arc::downgrade(&host)));
@@ -95,14 +95,12 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     }
 
     let (closing, mut closed) = watch::channel(false);
-    let incoming =
-        options.incoming.map(|stream| stream.map(|stream| Incoming { peer: stream.peer_addr(), io: Box::new(stream) }));
     let shutdown = async move {
         // A dropped sender means the same as `true`.
         let _ = closed.wait_for(|closed| *closed).await;
     };
     tokio::spawn(rpc::serve(
-        incoming,
+        options.incoming,
         Arc::clone(&host),
         identity.with_member(membership.watch_me()),
         options.client_routes.into(),
@@ -277,7 +275,8 @@ async fn forget_peers(mut members: watch::Receiver<Arc<Members>>, peers: Weak<Pe
     while members.changed().await.is_ok() {
         let now = members.borrow_and_update().clone();
         let Some(peers) = peers.upgrade() else { return };
-        peers.retain(|at| now.members.iter().any(|member| member.grpc == at));
+        let addresses: HashSet<_> = now.members.iter().map(|member| member.grpc).collect();
+        peers.retain(|at| addresses.contains(&at));
     }
 }
 

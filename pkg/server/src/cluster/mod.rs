@@ -20,16 +20,19 @@ mod slice_members;
 #[cfg(test)]
 mod tests;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
-use tailwater_cluster::{Member, MemberState, Members, Quotas, Role};
+use tailwater_cluster::rpc::{Connect, Incoming};
+use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::Ingester;
 use tailwater_model::LogId;
@@ -42,7 +45,7 @@ use tailwater_wire::peer::{FlushOutcome, PeerService};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub(crate) use self::connections::{Dialer, IncomingConnections};
+use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
 use self::replica_wait::ReplicaWait;
 pub use self::roster_file::open_logs;
@@ -63,6 +66,15 @@ const MAX_ALTERNATIVES: usize = 16;
 /// The way to join a cluster: [`join()`], or a fake in tests.
 pub(crate) type JoinFn =
     Box<dyn FnOnce(JoinOptions, Arc<dyn PeerService>) -> BoxFuture<'static, Result<ClusterHandles, Error>> + Send>;
+
+/// The way to start gossip: [`Membership::start`], or a stand-in in simulations.
+pub(crate) type StartGossip = Box<
+    dyn FnOnce(
+            MembershipConfig,
+            MembershipMetrics,
+        ) -> BoxFuture<'static, Result<Arc<Membership>, tailwater_cluster::Error>>
+        + Send,
+>;
 
 /// Makes the member at a gRPC address flush. The result is `None` if its release lacks that call.
 pub(crate) type RequestFlush =
@@ -108,9 +120,12 @@ pub(crate) struct JoinOptions {
     /// Services for clients on the gRPC port.
     pub(crate) client_routes: axum::Router,
     /// Incoming gRPC connections.
-    pub(crate) incoming: IncomingConnections,
+    pub(crate) incoming: BoxStream<'static, io::Result<Incoming>>,
     /// Opens connections to other members.
-    pub(crate) dialer: Dialer,
+    pub(crate) dialer: Arc<dyn Connect>,
+    /// True if a called member must have a valid certificate.
+    pub(crate) verifies_members: bool,
+    pub(crate) start_gossip: StartGossip,
 }
 
 /// The cluster as seen by a process that has joined it.
@@ -231,8 +246,12 @@ impl JoinOptions {
             blocks: storage.history.clone().zip(storage.objects().cloned()),
             quotas: None,
             client_routes,
-            incoming: IncomingConnections::new(listener, tls),
-            dialer,
+            incoming: IncomingConnections::new(listener, tls)
+                .map_ok(|stream| Incoming { peer: stream.peer_addr(), io: Box::new(stream) })
+                .boxed(),
+            verifies_members: dialer.verifies_members(),
+            dialer: Arc::new(dialer),
+            start_gossip: Box::new(|config, metrics| Box::pin(Membership::start(config, metrics))),
         };
 
         let local = LocalMember {

@@ -1,6 +1,8 @@
 //! A cluster of real servers in one process. Membership is set by the test, and members call each
 //! other directly instead of over the network.
 
+mod simulation;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use tokio::task::JoinHandle;
 
 use super::ClusterHandles;
 use super::forward::{ForwardError, ForwardTarget};
+use crate::server::Environment;
 use crate::{Addrs, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -85,7 +88,7 @@ impl TestCluster {
         let join = Box::new(move |options: super::JoinOptions, host: Arc<dyn PeerService>| {
             Box::pin(async move { Ok(world.join(&options, host)) }) as BoxFuture<'static, _>
         });
-        let server = Box::pin(Server::start_with(config, join)).await.unwrap();
+        let server = Box::pin(Server::start_in(config, Environment { join, ..Environment::default() })).await.unwrap();
 
         let addrs = server.addrs();
         let (stop, stopped) = oneshot::channel();

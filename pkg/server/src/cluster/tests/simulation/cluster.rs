@@ -1,0 +1,139 @@
+//! The hosts of a simulated cluster, and the passing of time.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tailwater_cluster::Role;
+use tailwater_config::Config;
+use tailwater_model::Timestamp;
+use tailwater_store::objects::SimulatedBucket;
+
+use super::TICK;
+use super::process::{Process, World, copy_folder, create_log};
+
+pub(super) const ZONES: usize = 3;
+
+/// The objects for which all members compete. Only their requests take time.
+const SHARED_OBJECTS: &[&str] = &[".roster", ".block-version", ".subsets"];
+
+const HOUR_NANOS: i64 = 3_600_000_000_000;
+
+/// The settings that all members have. The store is replaced, and so is the gRPC port.
+const SETTINGS: &str = "
+server: {http_listen_port: 0, grpc_listen_port: 0}
+storage:
+  url: 's3://simulated'
+  s3: {endpoint: 'http://127.0.0.1:9', allow_http: true, access_key_id: none, secret_access_key: none}
+ingester: {orphan_after: 5s, wal: {sync: os}}
+querier: {resume_secret: simulated}
+cluster: {global_limits: true}
+";
+
+pub(super) struct SimulatedCluster {
+    pub(super) now: Duration,
+    pub(super) hosts: Vec<Host>,
+    pub(super) world: World,
+    /// Operations on the store by processes that have ended.
+    past_operations: BTreeMap<String, u64>,
+    folder: tempfile::TempDir,
+}
+
+pub(super) struct Host {
+    name: String,
+    pub(super) role: Role,
+    data_folder: PathBuf,
+    pub(super) process: Option<Process>,
+}
+
+impl SimulatedCluster {
+    pub(super) fn new() -> Self {
+        // A run within one hour never crosses the end of a day, which would add manifests.
+        let begin = Timestamp(Timestamp::now().nanos() / HOUR_NANOS * HOUR_NANOS);
+        let bucket = SimulatedBucket::with_slow_paths(SHARED_OBJECTS);
+        Self {
+            now: Duration::ZERO,
+            hosts: Vec::new(),
+            world: World { begin, network: Default::default(), gossip: Default::default(), bucket },
+            past_operations: BTreeMap::new(),
+            folder: tempfile::tempdir().unwrap(),
+        }
+    }
+
+    /// Starts a new member, and returns its host. Its zone is that number modulo [`ZONES`].
+    pub(super) fn add(&mut self, role: Role, random: &mut fastrand::Rng) -> usize {
+        let host = self.hosts.len();
+        let name = format!("{role}-{host:03}");
+        let data_folder = self.folder.path().join(&name);
+        if role.ingests() {
+            create_log(&data_folder, random.u128(..));
+        }
+
+        self.hosts.push(Host { name, role, data_folder, process: None });
+        self.start(host);
+        host
+    }
+
+    pub(super) fn start(&mut self, host: usize) {
+        let Host { name, role, data_folder, process } = &mut self.hosts[host];
+        let text = format!(
+            "{SETTINGS}target: {role}\ndata_dir: '{}'\ncommon: {{replication_factor: 2, instance_availability_zone: z{}}}\n\
+             memberlist: {{node_name: {name}, join_members: [127.0.0.1]}}",
+            data_folder.display(),
+            host % ZONES,
+        );
+        let config = Config::parse(&text, "simulation").unwrap().config;
+        *process = Some(Process::start(&self.world, host, config, self.now));
+    }
+
+    pub(super) fn kill(&mut self, host: usize) {
+        let data_folder = &mut self.hosts[host].data_folder;
+        if data_folder.exists() {
+            let copy = data_folder.with_extension(self.now.as_millis().to_string());
+            copy_folder(data_folder, &copy);
+            *data_folder = copy;
+        }
+
+        self.end(host);
+        self.world.gossip.lock().on_kill(host);
+    }
+
+    /// Runs every process for one tick, then delivers what they have sent.
+    pub(super) fn step(&mut self) {
+        self.now += TICK;
+        for number in 0..self.hosts.len() {
+            let Host { name, process: Some(process), .. } = &self.hosts[number] else { continue };
+            tracing::error_span!("member", %name, at = ?self.now).in_scope(|| process.run_until(self.now));
+
+            if process.has_exited() {
+                self.end(number);
+                self.world.gossip.lock().on_exit(number);
+            }
+        }
+
+        self.world.network.deliver();
+        self.world.gossip.lock().step(self.now, &self.world.network.isolated());
+    }
+
+    pub(super) fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.hosts.iter().filter_map(|host| host.process.as_ref())
+    }
+
+    pub(super) fn is_ready(&self, host: usize) -> bool {
+        self.hosts[host].process.as_ref().is_some_and(|process| process.ready().is_some())
+    }
+
+    /// Returns the operations of all processes on the store so far.
+    pub(super) fn store_operations(&self) -> BTreeMap<String, u64> {
+        let mut counts = self.past_operations.clone();
+        for process in self.processes() {
+            process.count_store_operations(&mut counts);
+        }
+        counts
+    }
+
+    fn end(&mut self, host: usize) {
+        let process = self.hosts[host].process.take().unwrap();
+        process.count_store_operations(&mut self.past_operations);
+    }
+}

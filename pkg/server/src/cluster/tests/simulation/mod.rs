@@ -1,0 +1,135 @@
+//! Hundreds of whole servers in one thread, with a simulated clock, network, store and gossip.
+//!
+//! Members are killed, restarted, lost, separated, removed and added under load. No acknowledged
+//! line may be missing from a tail or a query without a warning, and none may come twice. The load
+//! per member is the same at every size, so the traffic per member shows how the cluster scales.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `TAILWATER_TEST_LONG=1` | runs with 10, 30, 100 and 300 ingesters, and not only with 10 |
+//! | `TAILWATER_TEST_INGESTERS=10,60` | runs with these sizes |
+//! | `TAILWATER_TEST_SEED=7` | chooses other faults, load and IDs of logs |
+//! | `TAILWATER_TEST_LOG=warn` | prints the log of all members, with this filter |
+//!
+//! A seed fixes the IDs of the logs, the faults and the plan of the load. Two runs still differ in
+//! details: blocking work runs on real threads, `select!` and hash maps have seeds of their own,
+//! blocks get random IDs, and the caches of manifests and read boundaries age in real time.
+
+mod checker;
+mod clients;
+mod cluster;
+mod gossip;
+mod network;
+mod process;
+mod scenario;
+mod traffic;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use self::scenario::{Outcome, Period, Scenario, Size};
+
+/// The step of time, which is also the latency of the network.
+const TICK: Duration = Duration::from_millis(25);
+
+const MAX_LOGS_OF_SMALL_TENANT: usize = 6;
+
+/// Messages per member and second that each doubling of the members may cost, at this load.
+const MAX_MESSAGES_PER_DOUBLING: f64 = 20.0;
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(format!("TAILWATER_TEST_{name}")).ok()
+}
+
+#[test]
+fn large_cluster_loses_nothing_and_scales() {
+    crate::raise_open_file_limit();
+    let _log = variable("LOG").map(|filter| {
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).without_time();
+        tracing::subscriber::set_default(subscriber.with_test_writer().finish())
+    });
+
+    let seed = variable("SEED").map_or(1, |seed| seed.parse().unwrap());
+    let usual_sizes = if variable("LONG").is_some_and(|long| long == "1") { "10,30,100,300" } else { "10" };
+    let sizes = variable("INGESTERS").unwrap_or_else(|| usual_sizes.to_owned());
+
+    let mut outcomes = Vec::new();
+    for ingesters in sizes.split(',') {
+        println!("TAILWATER_TEST_SEED={seed} TAILWATER_TEST_INGESTERS={ingesters}");
+        let started = Instant::now();
+        outcomes.push(Scenario::run(Size { ingesters: ingesters.parse().unwrap() }, seed));
+        println!("took {:.0?}", started.elapsed());
+    }
+
+    print_tables(&outcomes);
+    for outcome in &outcomes {
+        check(outcome, &outcomes[0]);
+    }
+}
+
+/// Asserts the goals for one size. Traffic is compared with that of the smallest.
+fn check(outcome: &Outcome, smallest: &Outcome) {
+    let Outcome { size, steady, faults, counts, violations, .. } = outcome;
+    assert!(violations.is_empty(), "{} violations: {:#?}", violations.len(), &violations[..violations.len().min(20)]);
+    assert_eq!(counts.incomplete_tails, 0);
+
+    // The run has done what it claims.
+    assert!(counts.acknowledged_lines > counts.pushed_lines / 2, "{counts:?}");
+    assert!(counts.resumed_tails > 0, "{counts:?}");
+    let [logs_at_start, logs_at_end] = outcome.logs_of_large_tenant;
+    assert!(logs_at_end >= 2 * logs_at_start - 1, "the large tenant has {logs_at_end} logs after {logs_at_start}");
+
+    let doublings = |size: Size| (size.members() as f64).log2();
+    let growth = doublings(*size) / doublings(smallest.size);
+    for (period, of_smallest) in [(steady, &smallest.steady), (faults, &smallest.faults)] {
+        assert!((1..=MAX_LOGS_OF_SMALL_TENANT).contains(&period.most_logs), "{} logs", period.most_logs);
+        assert!(period.messages <= MAX_MESSAGES_PER_DOUBLING * doublings(*size), "{} messages", period.messages);
+        assert!(period.messages <= growth * of_smallest.messages, "{} messages", period.messages);
+    }
+}
+
+fn print_tables(outcomes: &[Outcome]) {
+    let print_row = |name: &str, cell: &dyn Fn(&Outcome) -> String| {
+        let cells: Vec<_> = outcomes.iter().map(|outcome| format!("{:>7}", cell(outcome))).collect();
+        println!("| {name:<44} | {} |", cells.join(" | "));
+    };
+    let print_head = |title: &str| {
+        println!();
+        print_row(title, &|outcome| outcome.size.members().to_string());
+        print_row("---", &|_| "---:".to_owned());
+    };
+
+    print_head("members");
+    print_row("ingesters", &|it| it.size.ingesters.to_string());
+    print_row("queriers", &|it| it.size.queriers().to_string());
+    print_row("tenants", &|it| it.size.tenants().to_string());
+    print_row("tails", &|it| it.size.tails().to_string());
+    print_row("pushed lines", &|it| it.counts.pushed_lines.to_string());
+    print_row("acknowledged lines", &|it| it.counts.acknowledged_lines.to_string());
+    print_row("lines in tails", &|it| it.counts.tailed_lines.to_string());
+    print_row("tails that resumed", &|it| it.counts.resumed_tails.to_string());
+    print_row("tails that lack lines, with a warning", &|it| it.counts.incomplete_tails.to_string());
+    print_row("complete queries", &|it| it.counts.complete_queries.to_string());
+    print_row("queries with a warning or an error", &|it| it.counts.warned_queries.to_string());
+    print_row("violations", &|it| it.violations.len().to_string());
+    print_row("logs of a large tenant, before and after", &|it| format!("{:?}", it.logs_of_large_tenant));
+
+    let periods: [(&str, SelectPeriod); 3] =
+        [("start", |it| &it.start), ("steady load", |it| &it.steady), ("faults", |it| &it.faults)];
+    for (title, period) in periods {
+        print_head(&format!("{title}, per member and second"));
+        print_row("simulated seconds", &|it| format!("{:.1}", period(it).seconds));
+        print_row("most logs of a small tenant's query", &|it| period(it).most_logs.to_string());
+        print_row("all messages", &|it| format!("{:.2}", period(it).messages));
+        print_row("messages from and to the busiest member", &|it| format!("{:.0}", period(it).messages_of_busiest));
+        print_row("all operations on the store", &|it| format!("{:.2}", period(it).store_operations));
+
+        let rates = outcomes.iter().flat_map(|it| &period(it).rates);
+        let names: BTreeSet<_> = rates.filter(|(_, rate)| **rate > 0.0).map(|(name, _)| name).collect();
+        for name in names {
+            print_row(name, &|it| format!("{:.2}", period(it).rates.get(name).unwrap_or(&0.0)));
+        }
+    }
+}
+
+type SelectPeriod = fn(&Outcome) -> &Period;

@@ -1,0 +1,483 @@
+//! The load and the faults of a run. Both are the same per member at every size.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tailwater_cluster::Role;
+use tokio::task::JoinHandle;
+
+use super::TICK;
+use super::checker::{Checker, Counts, Health};
+use super::clients::{Client, PushSize};
+use super::cluster::{SimulatedCluster, ZONES};
+
+/// Time within which all tails open, and all tenants push for the first time.
+const RAMP_UP: Duration = Duration::from_secs(3);
+
+/// Time between two queries of a querier.
+const QUERY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time between two queries whose logs are counted.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Longest wait for the start, and for the last lines.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+const ONE_LINE: PushSize = PushSize { streams: 1, padding_bytes: 40 };
+
+/// The pushes of the tenant whose subset must grow: 32 kB per second.
+const LARGE_TENANT: Rate =
+    Rate { interval: Duration::from_millis(500), size: PushSize { streams: 8, padding_bytes: 2000 } };
+
+/// The pushes of the tenants that have lines under way during every fault.
+const BUSY_TENANT: Rate = Rate { interval: Duration::from_millis(500), size: ONE_LINE };
+
+const QUIET_TENANT: Rate = Rate { interval: Duration::from_secs(12), size: ONE_LINE };
+
+#[derive(Clone, Copy)]
+struct Rate {
+    interval: Duration,
+    size: PushSize,
+}
+
+/// The size of a cluster. Everything else is in proportion to its ingesters.
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    pub(super) ingesters: usize,
+}
+
+impl Size {
+    pub(super) fn queriers(self) -> usize {
+        (2 * self.ingesters).div_ceil(3)
+    }
+
+    pub(super) fn members(self) -> usize {
+        self.ingesters + self.queriers()
+    }
+
+    pub(super) fn tenants(self) -> usize {
+        100 * self.ingesters / 3
+    }
+
+    pub(super) fn tails(self) -> usize {
+        self.tenants() / 2
+    }
+
+    /// Number of large tenants, which come first, and of the members that each fault hits.
+    fn few(self) -> usize {
+        self.ingesters.div_ceil(30)
+    }
+
+    /// Number of large and busy tenants.
+    fn active_tenants(self) -> usize {
+        self.few() + self.ingesters / 3
+    }
+
+    fn rate(self, tenant: usize) -> Rate {
+        match tenant {
+            _ if tenant < self.few() => LARGE_TENANT,
+            _ if tenant < self.active_tenants() => BUSY_TENANT,
+            _ => QUIET_TENANT,
+        }
+    }
+}
+
+/// The results of a run.
+pub(super) struct Outcome {
+    pub(super) size: Size,
+    pub(super) start: Period,
+    pub(super) steady: Period,
+    pub(super) faults: Period,
+    /// Logs that a query of a large tenant asks before its first push, and at the end.
+    pub(super) logs_of_large_tenant: [usize; 2],
+    pub(super) counts: Counts,
+    pub(super) violations: Vec<String>,
+}
+
+/// The traffic of a period, per member and second.
+pub(super) struct Period {
+    pub(super) seconds: f64,
+    pub(super) rates: BTreeMap<String, f64>,
+    pub(super) messages: f64,
+    pub(super) store_operations: f64,
+    /// Messages per second that the busiest member has sent or received.
+    pub(super) messages_of_busiest: f64,
+    /// Largest number of logs that a query of a small tenant has asked.
+    pub(super) most_logs: usize,
+}
+
+enum Fault {
+    Kill(Vec<usize>),
+    Restart(Vec<usize>),
+    Remove(Vec<usize>),
+    Add(usize),
+    Isolate(BTreeSet<usize>),
+}
+
+/// The sender of a tenant. It stays with one member while that runs.
+struct Sender {
+    host: usize,
+    next_push: Duration,
+}
+
+struct Tail {
+    opens_at: Duration,
+    task: Option<JoinHandle<()>>,
+}
+
+pub(super) struct Scenario {
+    size: Size,
+    cluster: SimulatedCluster,
+    random: fastrand::Rng,
+    checker: Arc<Mutex<Checker>>,
+    /// The state that the requests which begin now can count on.
+    health: Health,
+    senders: Vec<Sender>,
+    tails: Vec<Tail>,
+    /// Pushes, queries and flushes that may be under way.
+    requests: Vec<JoinHandle<()>>,
+    /// A querier that gets one query at a time and nothing else, so that all its calls are of that.
+    probe: usize,
+    probe_query: Option<JoinHandle<()>>,
+    most_logs: usize,
+    period_start: Duration,
+    earlier_operations: BTreeMap<String, u64>,
+}
+
+impl Scenario {
+    pub(super) fn run(size: Size, seed: u64) -> Outcome {
+        // The servers take their jitter from the generator of this thread.
+        fastrand::seed(seed);
+        let mut scenario = Self::new(size, seed);
+        scenario.wait_for_start();
+        let start = scenario.end_period();
+        let logs_at_start = scenario.logs_of(0);
+
+        scenario.begin_load();
+        scenario.run_load(RAMP_UP + Duration::from_secs(1));
+        scenario.end_period();
+        scenario.flush_some();
+        scenario.run_load(Duration::from_secs(4));
+        // A request that begins now may last into the faults.
+        scenario.health = Health::Faulty;
+        scenario.run_load(Duration::from_secs(1));
+        let steady = scenario.end_period();
+
+        scenario.run_faults();
+        let faults = scenario.end_period();
+
+        scenario.check_end();
+        let logs_of_large_tenant = [logs_at_start, scenario.logs_of(0)];
+        let Checker { counts, violations, .. } = std::mem::take(&mut *scenario.checker.lock());
+        Outcome { size, start, steady, faults, logs_of_large_tenant, counts, violations }
+    }
+
+    /// Starts all members at the same moment.
+    fn new(size: Size, seed: u64) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut cluster = SimulatedCluster::new();
+        for number in 0..size.members() {
+            cluster.add(if number < size.ingesters { Role::Ingester } else { Role::Querier }, &mut random);
+        }
+
+        let probe = size.members() - 1;
+        cluster.world.network.traffic.lock().probe = probe;
+        Self {
+            size,
+            cluster,
+            random,
+            checker: Arc::new(Mutex::new(Checker::new(size.tenants(), size.tails()))),
+            health: Health::Good,
+            senders: Vec::new(),
+            tails: Vec::new(),
+            requests: Vec::new(),
+            probe,
+            probe_query: None,
+            most_logs: 0,
+            period_start: Duration::ZERO,
+            earlier_operations: BTreeMap::new(),
+        }
+    }
+
+    /// Waits until all members are ready, and the roster names a replica of every log.
+    fn wait_for_start(&mut self) {
+        self.wait_until("the start", |scenario| {
+            let Self { cluster, size, .. } = scenario;
+            let apps: Vec<_> = cluster.processes().filter_map(|process| Some(&process.ready()?.app)).collect();
+            let roster = apps.last().and_then(|app| app.cluster.as_ref()?.roster.as_ref()?.known_roster());
+            let replicated = roster.unwrap_or_default().iter().filter(|(_, entry)| !entry.holders.is_empty()).count();
+            apps.len() == size.members() && replicated == size.ingesters
+        });
+
+        // The first subsets need these seconds in a small cluster.
+        while self.cluster.now < Duration::from_secs(10) {
+            self.cluster.step();
+        }
+    }
+
+    fn begin_load(&mut self) {
+        for _ in 0..self.size.tenants() {
+            let sender = Sender { host: self.pick_host(None), next_push: self.time_within(RAMP_UP) };
+            self.senders.push(sender);
+        }
+        for _ in 0..self.size.tails() {
+            let tail = Tail { opens_at: self.time_within(RAMP_UP), task: None };
+            self.tails.push(tail);
+        }
+    }
+
+    /// Flushes every tenth ingester.
+    fn flush_some(&mut self) {
+        for host in (0..self.size.ingesters).step_by(10) {
+            let flush = self.spawn(host, 0, Client::flush);
+            self.requests.push(flush);
+        }
+    }
+
+    fn run_faults(&mut self) {
+        let mut faults = self.plan_faults();
+        faults.sort_by_key(|(time, _)| *time);
+
+        for (time, fault) in faults {
+            self.run_load(time.saturating_sub(self.cluster.now));
+            self.apply(fault);
+        }
+        self.run_load(Duration::from_secs(4));
+    }
+
+    fn plan_faults(&mut self) -> Vec<(Duration, Fault)> {
+        let few = self.size.few();
+        let mut ingesters: Vec<_> = (0..self.size.ingesters).collect();
+        let mut queriers: Vec<_> = (self.size.ingesters..self.probe).collect();
+        self.random.shuffle(&mut ingesters);
+        self.random.shuffle(&mut queriers);
+
+        // The ingesters that never return are of one zone, so none has the replica of another.
+        let zone = self.random.usize(..ZONES);
+        let mut lost: Vec<_> = ingesters.iter().copied().filter(|host| host % ZONES == zone).take(2 * few).collect();
+        ingesters.retain(|host| !lost.contains(host));
+        let removed = lost.split_off(few);
+        let restarted = [&ingesters[..few], &queriers[..few]].concat();
+        let isolated = [&ingesters[few..3 * few], &queriers[few..2 * few]].concat();
+
+        let killed_at = self.time_within(Duration::from_secs(3));
+        let split_at = self.time_within(Duration::from_secs(3));
+        let scaled_at = self.time_within(Duration::from_secs(3));
+        vec![
+            (killed_at, Fault::Kill([&lost[..], &restarted[..]].concat())),
+            (killed_at + Duration::from_secs(7), Fault::Restart(restarted)),
+            (split_at, Fault::Isolate(isolated.into_iter().collect())),
+            (split_at + Duration::from_secs(8), Fault::Isolate(BTreeSet::new())),
+            (scaled_at, Fault::Remove(removed)),
+            (scaled_at, Fault::Add(few)),
+        ]
+    }
+
+    fn apply(&mut self, fault: Fault) {
+        match fault {
+            Fault::Kill(hosts) => {
+                tracing::warn!(at = ?self.cluster.now, ?hosts, "killed");
+                for host in hosts {
+                    self.cluster.kill(host);
+                }
+            }
+            Fault::Restart(hosts) => {
+                tracing::warn!(at = ?self.cluster.now, ?hosts, "restarted");
+                for host in hosts {
+                    self.cluster.start(host);
+                }
+            }
+            Fault::Remove(hosts) => {
+                tracing::warn!(at = ?self.cluster.now, ?hosts, "removed");
+                for host in hosts {
+                    self.cluster.hosts[host].process.as_ref().unwrap().stop();
+                }
+            }
+            Fault::Add(count) => {
+                for _ in 0..count {
+                    self.cluster.add(Role::Ingester, &mut self.random);
+                }
+            }
+            Fault::Isolate(hosts) => {
+                tracing::warn!(at = ?self.cluster.now, ?hosts, "isolated");
+                self.cluster.world.network.isolate(hosts);
+            }
+        }
+    }
+
+    /// Waits for the tails, and queries the tenants that no tail covers, and the active ones.
+    fn check_end(&mut self) {
+        self.wait_until("the last requests", Self::is_idle);
+        self.health = Health::Good;
+        for tenant in (0..self.size.active_tenants()).chain(self.size.tails()..self.size.tenants()) {
+            self.query(tenant);
+            if tenant % self.size.ingesters == 0 {
+                self.cluster.step();
+            }
+        }
+        self.wait_until("the last queries", Self::is_idle);
+
+        self.wait_until("the lines of the tails", |scenario| !scenario.checker.lock().awaits_lines());
+        self.checker.lock().finish();
+    }
+
+    fn is_idle(&self) -> bool {
+        self.requests.iter().chain(&self.probe_query).all(JoinHandle::is_finished)
+    }
+
+    fn wait_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+        let deadline = self.cluster.now + TIMEOUT;
+        while !is_done(self) {
+            if self.cluster.now >= deadline {
+                self.checker.lock().violations.push(format!("waited for {what} in vain"));
+                return;
+            }
+            for _ in 0..4 {
+                self.open_tails();
+                self.cluster.step();
+            }
+        }
+    }
+
+    fn run_load(&mut self, time: Duration) {
+        let until = self.cluster.now + time;
+        while self.cluster.now < until {
+            self.open_tails();
+            self.push_due();
+            self.query_some();
+            self.requests.retain(|request| !request.is_finished());
+            self.cluster.step();
+        }
+    }
+
+    /// Opens the tails that are due, and those that have ended, at any querier.
+    fn open_tails(&mut self) {
+        let now = self.cluster.now;
+        for number in 0..self.tails.len() {
+            let Tail { opens_at, task } = &self.tails[number];
+            if now >= *opens_at && task.as_ref().is_none_or(JoinHandle::is_finished) {
+                let host = self.pick_host(Some(Role::Querier));
+                let task = self.spawn(host, number, Client::tail);
+                self.tails[number] = Tail { opens_at: now + Duration::from_secs(1), task: Some(task) };
+            }
+        }
+    }
+
+    fn push_due(&mut self) {
+        for tenant in 0..self.senders.len() {
+            let Sender { mut host, next_push } = self.senders[tenant];
+            if self.cluster.now < next_push {
+                continue;
+            }
+            if !self.cluster.is_ready(host) {
+                host = self.pick_host(None);
+            }
+
+            let Rate { interval, size } = self.size.rate(tenant);
+            let health = self.health;
+            let push = self.spawn(host, tenant, |client| client.push(size, health));
+            self.requests.push(push);
+
+            // Random pauses spread the pushes that have begun together.
+            let pause = if tenant < self.size.few() { interval } else { interval.mul_f64(2.0 * self.random.f64()) };
+            self.senders[tenant] = Sender { host, next_push: self.cluster.now + pause };
+        }
+    }
+
+    fn query_some(&mut self) {
+        let ticks = QUERY_INTERVAL.as_millis() / TICK.as_millis();
+        for _ in 0..self.size.queriers() {
+            if self.random.u128(..ticks) == 0 {
+                let tenant = self.pick_small_tenant();
+                self.query(tenant);
+            }
+        }
+
+        let is_due = self.cluster.now.as_millis().is_multiple_of(PROBE_INTERVAL.as_millis());
+        if is_due && self.probe_query.as_ref().is_none_or(JoinHandle::is_finished) {
+            let asked = self.take_asked_logs();
+            self.most_logs = self.most_logs.max(asked);
+
+            let tenant = self.pick_small_tenant();
+            let health = self.health;
+            self.probe_query = Some(self.spawn(self.probe, tenant, |client| client.query(health)));
+        }
+    }
+
+    fn query(&mut self, tenant: usize) {
+        let host = self.pick_host(Some(Role::Querier));
+        let health = self.health;
+        let query = self.spawn(host, tenant, |client| client.query(health));
+        self.requests.push(query);
+    }
+
+    /// Returns the number of logs that a query of a tenant asks now.
+    fn logs_of(&mut self, tenant: usize) -> usize {
+        self.take_asked_logs();
+        self.probe_query = Some(self.spawn(self.probe, tenant, |client| client.query(Health::Good)));
+        self.wait_until("a query", Self::is_idle);
+        self.take_asked_logs()
+    }
+
+    fn take_asked_logs(&self) -> usize {
+        std::mem::take(&mut self.cluster.world.network.traffic.lock().asked_logs).len()
+    }
+
+    fn spawn<F>(&self, host: usize, tenant: usize, request: impl FnOnce(Client) -> F) -> JoinHandle<()>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let process = self.cluster.hosts[host].process.as_ref().unwrap();
+        let server = process.ready().unwrap().clone();
+        let client = Client { server, tenant, begin: self.cluster.world.begin, checker: Arc::clone(&self.checker) };
+        process.spawn(request(client))
+    }
+
+    /// Picks a ready member, as a load balancer does.
+    fn pick_host(&mut self, role: Option<Role>) -> usize {
+        loop {
+            let host = self.random.usize(..self.cluster.hosts.len());
+            let has_role = role.is_none_or(|role| self.cluster.hosts[host].role == role);
+            if has_role && host != self.probe && self.cluster.is_ready(host) {
+                return host;
+            }
+        }
+    }
+
+    /// Picks a busy tenant as often as a quiet one.
+    fn pick_small_tenant(&mut self) -> usize {
+        let end = if self.random.bool() { self.size.active_tenants() } else { self.size.tenants() };
+        self.random.usize(self.size.few()..end)
+    }
+
+    fn time_within(&mut self, span: Duration) -> Duration {
+        self.cluster.now + span.mul_f64(self.random.f64())
+    }
+
+    /// Returns the traffic since the last call.
+    fn end_period(&mut self) -> Period {
+        let seconds = (self.cluster.now - self.period_start).as_secs_f64();
+        self.period_start = self.cluster.now;
+        let members = self.size.members() as f64;
+        let rate = |count: u64| count as f64 / seconds / members;
+
+        let mut traffic = self.cluster.world.network.traffic.lock().take();
+        let mut store_operations = 0;
+        for (name, total) in self.cluster.store_operations() {
+            let count = total - self.earlier_operations.insert(name.clone(), total).unwrap_or(0);
+            store_operations += count;
+            traffic.rows.insert(name, count);
+        }
+
+        Period {
+            seconds,
+            rates: traffic.rows.into_iter().map(|(name, count)| (name, rate(count))).collect(),
+            messages: rate(traffic.messages),
+            store_operations: rate(store_operations),
+            messages_of_busiest: traffic.messages_of_busiest_host as f64 / seconds,
+            most_logs: std::mem::take(&mut self.most_logs),
+        }
+    }
+}
