@@ -20,7 +20,7 @@ use tailwater_cluster::{
     AwayLog, Directory, LogStatus, MemberState, Members, Membership, ReplicaStatus, Replicator, Roster,
 };
 use tailwater_ingester::Ingester;
-use tailwater_model::{Backoff, LogId, LogLimiter, with_jitter};
+use tailwater_model::{LogId, LogLimiter, with_jitter};
 use tailwater_querier::LogCoverage;
 use tailwater_store::objects::Objects;
 use tailwater_wire::log::{LogReader as _, StateRequest};
@@ -233,12 +233,11 @@ impl RosterSync {
 
     /// Merges the stored roster into the local one, and stores the result.
     async fn sync(&self) -> Result<(), RosterError> {
-        let mut backoff = race_backoff(self.member_count());
-        for _ in 0..MAX_ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             if self.try_sync().await? {
                 return Ok(());
             }
-            sleep(backoff.next_delay()).await;
+            sleep(race_delay(self.member_count(), attempt)).await;
         }
         Err(tailwater_store::Error::Conflict.into())
     }
@@ -268,8 +267,11 @@ impl RosterSync {
         file.write(roster).await
     }
 
+    /// Estimates the size of the cluster. At the start, the roster may know more than gossip.
     fn member_count(&self) -> u32 {
-        u32::try_from(self.membership.members().borrow().members.len()).unwrap_or(u32::MAX)
+        let listed = self.membership.members().borrow().members.len();
+        let owners = self.roster.borrow().iter().filter(|(_, entry)| entry.status == LogStatus::Open).count();
+        u32::try_from(listed.max(owners)).unwrap_or(u32::MAX)
     }
 
     async fn sync_and_log(&self) -> bool {
@@ -327,10 +329,10 @@ fn holders(
     holders
 }
 
-/// Returns the waits of a member that loses races for the object.
-fn race_backoff(members: u32) -> Backoff {
+/// Returns the wait of a member that has lost a race for the object. It doubles twice.
+fn race_delay(members: u32, attempt: usize) -> Duration {
     let longest = (BACKOFF_PER_MEMBER * members).clamp(MIN_BACKOFF, POLL_INTERVAL);
-    Backoff::new(longest / 4, longest)
+    with_jitter(longest / (4 >> attempt.min(2)))
 }
 
 async fn run(sync: Weak<RosterSync>) {

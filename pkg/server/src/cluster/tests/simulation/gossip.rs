@@ -15,7 +15,7 @@ use super::TICK;
 const ROUND: Duration = Duration::from_secs(1);
 
 /// Silence after which a member is listed as away.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Gossip {

@@ -25,7 +25,7 @@ mod scenario;
 mod traffic;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use self::scenario::{Outcome, Period, Scenario, Size};
 
@@ -44,10 +44,10 @@ fn variable(name: &str) -> Option<String> {
 #[test]
 fn large_cluster_loses_nothing_and_scales() {
     crate::raise_open_file_limit();
-    let _log = variable("LOG").map(|filter| {
-        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).without_time();
-        tracing::subscriber::set_default(subscriber.with_test_writer().finish())
-    });
+    // Without a subscriber, every event would be offered to the crate `log`, which takes time.
+    let filter = variable("LOG").unwrap_or_else(|| "off".to_owned());
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).without_time();
+    let _log = tracing::subscriber::set_default(subscriber.with_test_writer().finish());
 
     let seed = variable("SEED").map_or(1, |seed| seed.parse().unwrap());
     let usual_sizes = if variable("LONG").is_some_and(|long| long == "1") { "10,30,100,300" } else { "10" };
@@ -56,9 +56,7 @@ fn large_cluster_loses_nothing_and_scales() {
     let mut outcomes = Vec::new();
     for ingesters in sizes.split(',') {
         println!("TAILWATER_TEST_SEED={seed} TAILWATER_TEST_INGESTERS={ingesters}");
-        let started = Instant::now();
         outcomes.push(Scenario::run(Size { ingesters: ingesters.parse().unwrap() }, seed));
-        println!("took {:.0?}", started.elapsed());
     }
 
     print_tables(&outcomes);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tailwater_cluster::Role;
@@ -13,8 +13,18 @@ use super::checker::{Checker, Counts, Health};
 use super::clients::{Client, PushSize};
 use super::cluster::{SimulatedCluster, ZONES};
 
-/// Time within which all tails open, and all tenants push for the first time.
-const RAMP_UP: Duration = Duration::from_secs(3);
+/// Time within which the tails of some tenants open, and these tenants push for the first time.
+const RAMP_UP: Duration = Duration::from_secs(2);
+
+/// Time by which the active tenants begin before the quiet ones, which cost most of the work. The
+/// subsets of the large tenants then grow under the whole load.
+const HEAD_START: Duration = Duration::from_secs(4);
+
+/// Time within which all faults begin.
+const FAULTS_SPREAD: Duration = Duration::from_millis(1500);
+
+/// Duration of the period of faults. It suffices for tenants to move to other ingesters.
+const FAULTS_DURATION: Duration = Duration::from_secs(12);
 
 /// Time between two queries of a querier.
 const QUERY_INTERVAL: Duration = Duration::from_secs(2);
@@ -144,6 +154,8 @@ pub(super) struct Scenario {
     most_logs: usize,
     period_start: Duration,
     earlier_operations: BTreeMap<String, u64>,
+    /// In real time.
+    created_at: Instant,
 }
 
 impl Scenario {
@@ -152,24 +164,25 @@ impl Scenario {
         fastrand::seed(seed);
         let mut scenario = Self::new(size, seed);
         scenario.wait_for_start();
-        let start = scenario.end_period();
+        let start = scenario.end_period("start");
         let logs_at_start = scenario.logs_of(0);
 
         scenario.begin_load();
-        scenario.run_load(RAMP_UP + Duration::from_secs(1));
-        scenario.end_period();
+        scenario.run_load(HEAD_START + RAMP_UP + Duration::from_secs(1));
+        scenario.end_period("ramp-up");
         scenario.flush_some();
-        scenario.run_load(Duration::from_secs(4));
+        scenario.run_load(Duration::from_millis(1500));
         // A request that begins now may last into the faults.
         scenario.health = Health::Faulty;
-        scenario.run_load(Duration::from_secs(1));
-        let steady = scenario.end_period();
+        scenario.run_load(Duration::from_millis(500));
+        let steady = scenario.end_period("steady load");
 
         scenario.run_faults();
-        let faults = scenario.end_period();
+        let faults = scenario.end_period("faults");
 
         scenario.check_end();
         let logs_of_large_tenant = [logs_at_start, scenario.logs_of(0)];
+        scenario.end_period("checks");
         let Checker { counts, violations, .. } = std::mem::take(&mut *scenario.checker.lock());
         Outcome { size, start, steady, faults, logs_of_large_tenant, counts, violations }
     }
@@ -198,6 +211,7 @@ impl Scenario {
             most_logs: 0,
             period_start: Duration::ZERO,
             earlier_operations: BTreeMap::new(),
+            created_at: Instant::now(),
         }
     }
 
@@ -218,13 +232,15 @@ impl Scenario {
     }
 
     fn begin_load(&mut self) {
-        for _ in 0..self.size.tenants() {
-            let sender = Sender { host: self.pick_host(None), next_push: self.time_within(RAMP_UP) };
+        for tenant in 0..self.size.tenants() {
+            let delay = if tenant < self.size.active_tenants() { Duration::ZERO } else { HEAD_START };
+            let sender = Sender { host: self.pick_host(None), next_push: self.time_within(RAMP_UP) + delay };
             self.senders.push(sender);
-        }
-        for _ in 0..self.size.tails() {
-            let tail = Tail { opens_at: self.time_within(RAMP_UP), task: None };
-            self.tails.push(tail);
+
+            if tenant < self.size.tails() {
+                let tail = Tail { opens_at: self.time_within(RAMP_UP) + delay, task: None };
+                self.tails.push(tail);
+            }
         }
     }
 
@@ -237,6 +253,7 @@ impl Scenario {
     }
 
     fn run_faults(&mut self) {
+        let end = self.cluster.now + FAULTS_DURATION;
         let mut faults = self.plan_faults();
         faults.sort_by_key(|(time, _)| *time);
 
@@ -244,7 +261,7 @@ impl Scenario {
             self.run_load(time.saturating_sub(self.cluster.now));
             self.apply(fault);
         }
-        self.run_load(Duration::from_secs(4));
+        self.run_load(end - self.cluster.now);
     }
 
     fn plan_faults(&mut self) -> Vec<(Duration, Fault)> {
@@ -262,14 +279,14 @@ impl Scenario {
         let restarted = [&ingesters[..few], &queriers[..few]].concat();
         let isolated = [&ingesters[few..3 * few], &queriers[few..2 * few]].concat();
 
-        let killed_at = self.time_within(Duration::from_secs(3));
-        let split_at = self.time_within(Duration::from_secs(3));
-        let scaled_at = self.time_within(Duration::from_secs(3));
+        let killed_at = self.time_within(FAULTS_SPREAD);
+        let split_at = self.time_within(FAULTS_SPREAD);
+        let scaled_at = self.time_within(FAULTS_SPREAD);
         vec![
             (killed_at, Fault::Kill([&lost[..], &restarted[..]].concat())),
-            (killed_at + Duration::from_secs(7), Fault::Restart(restarted)),
+            (killed_at + Duration::from_secs(5), Fault::Restart(restarted)),
             (split_at, Fault::Isolate(isolated.into_iter().collect())),
-            (split_at + Duration::from_secs(8), Fault::Isolate(BTreeSet::new())),
+            (split_at + Duration::from_secs(6), Fault::Isolate(BTreeSet::new())),
             (scaled_at, Fault::Remove(removed)),
             (scaled_at, Fault::Add(few)),
         ]
@@ -457,7 +474,11 @@ impl Scenario {
     }
 
     /// Returns the traffic since the last call.
-    fn end_period(&mut self) -> Period {
+    fn end_period(&mut self, name: &str) -> Period {
+        let violations = self.checker.lock().violations.len();
+        let real_time = self.created_at.elapsed();
+        println!("end of {name}: {:.1?} simulated, {real_time:.0?} real, {violations} violations", self.cluster.now);
+
         let seconds = (self.cluster.now - self.period_start).as_secs_f64();
         self.period_start = self.cluster.now;
         let members = self.size.members() as f64;
