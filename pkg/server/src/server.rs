@@ -149,7 +149,8 @@ impl Server {
         let (cluster, nodes) = if config.is_clustered() {
             let pusher = grpc::pusher(&receiver);
             let (mut options, local) =
-                JoinOptions::from_config(&config, http, &certificates, &storage, pusher, rule_stores.is_ok()).await?;
+                JoinOptions::from_config(&config, &clock, http, &certificates, &storage, pusher, rule_stores.is_ok())
+                    .await?;
             options.quotas.clone_from(&metering.quotas);
             options.subset_settings = Some(Box::new(metering.subset_settings(&config)));
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());

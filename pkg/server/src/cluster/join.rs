@@ -149,6 +149,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     let subsets = options.subset_settings.zip(objects.clone()).map(|(settings, objects)| {
         SubsetsSync::start(SubsetParts {
+            clock: options.clock,
             settings,
             objects,
             cluster_id: options.cluster_id.clone(),

@@ -39,7 +39,7 @@ use tailwater_cluster::rpc::{Connect, Incoming};
 use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::Ingester;
-use tailwater_model::LogId;
+use tailwater_model::{Clock, LogId};
 use tailwater_querier::LogSet;
 use tailwater_store::block::BlockVersion;
 use tailwater_store::block_reader::BlockReader;
@@ -116,6 +116,7 @@ pub(crate) struct JoinOptions {
     pub(crate) replication_factor: usize,
     /// True if queries may return partial results with a warning.
     pub(crate) allow_partial: bool,
+    pub(crate) clock: Arc<dyn Clock>,
     /// The ingester of this process, if it has one.
     pub(crate) ingester: Option<Arc<Ingester>>,
     /// The reader of blocks, and their store. `None` if lines are in memory only.
@@ -208,6 +209,7 @@ impl JoinOptions {
     /// An address cannot be bound or resolved, or a secret or certificate cannot be read.
     pub(crate) async fn from_config(
         config: &Config,
+        clock: &Arc<dyn Clock>,
         http: SocketAddr,
         certificates: &Certificates,
         storage: &Storage,
@@ -252,6 +254,7 @@ impl JoinOptions {
             gossip_interval: config.cluster.gossip_interval,
             replication_factor: config.common.replication_factor,
             allow_partial: config.querier.allow_partial,
+            clock: Arc::clone(clock),
             ingester,
             blocks: storage.history.clone().zip(storage.objects().cloned()),
             quotas: None,

@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use tailwater_cluster::subsets::{READ_TIMEOUT, SubsetConfig, Subsets};
 use tailwater_cluster::{Directory, MemberState, Membership, Quotas};
 use tailwater_ingester::Ingester;
-use tailwater_model::{LogLimiter, Timestamp};
+use tailwater_model::{Clock, LogLimiter};
 use tailwater_store::objects::Objects;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -34,6 +34,7 @@ pub(crate) type SubsetSettings = Box<dyn Fn() -> SubsetConfig + Send + Sync>;
 pub(super) struct SubsetParts {
     pub(super) settings: SubsetSettings,
     pub(super) objects: Objects,
+    pub(super) clock: Arc<dyn Clock>,
     pub(super) cluster_id: String,
     pub(super) directory: Arc<Directory>,
     pub(super) membership: Arc<Membership>,
@@ -145,7 +146,7 @@ impl SubsetsSync {
             return Ok(());
         }
         let rates = self.parts.quotas.as_ref().map(|quotas| quotas.rates_above(config.rate)).unwrap_or_default();
-        let Some(proposal) = self.subsets.propose(config, &rates, Timestamp::now()) else { return Ok(()) };
+        let Some(proposal) = self.subsets.propose(config, &rates, self.parts.clock.now()) else { return Ok(()) };
 
         // After a conflict or a failure, only a read tells what the store has.
         state.read_at = None;
