@@ -25,19 +25,22 @@ mod subsets_sync;
 #[cfg(test)]
 mod tests;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
-use tailwater_cluster::{Member, MemberState, Members, Quotas, Role};
+use tailwater_cluster::rpc::{Connect, Incoming};
+use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::Ingester;
-use tailwater_model::LogId;
+use tailwater_model::{Clock, LogId};
 use tailwater_querier::LogSet;
 use tailwater_store::block::BlockVersion;
 use tailwater_store::block_reader::BlockReader;
@@ -47,7 +50,7 @@ use tailwater_wire::peer::{FlushOutcome, PeerService};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub(crate) use self::connections::{Dialer, IncomingConnections};
+use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
 use self::replica_wait::ReplicaWait;
 pub use self::roster_file::open_logs;
@@ -69,6 +72,15 @@ const MAX_ALTERNATIVES: usize = 16;
 /// The way to join a cluster: [`join()`], or a fake in tests.
 pub(crate) type JoinFn =
     Box<dyn FnOnce(JoinOptions, Arc<dyn PeerService>) -> BoxFuture<'static, Result<ClusterHandles, Error>> + Send>;
+
+/// The way to start gossip: [`Membership::start`], or a stand-in in simulations.
+pub(crate) type StartGossip = Box<
+    dyn FnOnce(
+            MembershipConfig,
+            MembershipMetrics,
+        ) -> BoxFuture<'static, Result<Arc<Membership>, tailwater_cluster::Error>>
+        + Send,
+>;
 
 /// Makes the member at a gRPC address flush. The result is `None` if its release lacks that call.
 pub(crate) type RequestFlush =
@@ -105,6 +117,7 @@ pub(crate) struct JoinOptions {
     pub(crate) replication_factor: usize,
     /// True if queries may return partial results with a warning.
     pub(crate) allow_partial: bool,
+    pub(crate) clock: Arc<dyn Clock>,
     /// The ingester of this process, if it has one.
     pub(crate) ingester: Option<Arc<Ingester>>,
     /// The reader of blocks, and their store. `None` if lines are in memory only.
@@ -116,9 +129,12 @@ pub(crate) struct JoinOptions {
     /// Services for clients on the gRPC port.
     pub(crate) client_routes: axum::Router,
     /// Incoming gRPC connections.
-    pub(crate) incoming: IncomingConnections,
+    pub(crate) incoming: BoxStream<'static, io::Result<Incoming>>,
     /// Opens connections to other members.
-    pub(crate) dialer: Dialer,
+    pub(crate) dialer: Arc<dyn Connect>,
+    /// True if a called member must have a valid certificate.
+    pub(crate) verifies_members: bool,
+    pub(crate) start_gossip: StartGossip,
 }
 
 /// The cluster as seen by a process that has joined it.
@@ -194,6 +210,7 @@ impl JoinOptions {
     /// An address cannot be bound or resolved, or a secret or certificate cannot be read.
     pub(crate) async fn from_config(
         config: &Config,
+        clock: &Arc<dyn Clock>,
         http: SocketAddr,
         certificates: &Certificates,
         storage: &Storage,
@@ -238,13 +255,18 @@ impl JoinOptions {
             gossip_interval: config.cluster.gossip_interval,
             replication_factor: config.common.replication_factor,
             allow_partial: config.querier.allow_partial,
+            clock: Arc::clone(clock),
             ingester,
             blocks: storage.history.clone().zip(storage.objects().cloned()),
             quotas: None,
             subset_settings: None,
             client_routes,
-            incoming: IncomingConnections::new(listener, tls),
-            dialer,
+            incoming: IncomingConnections::new(listener, tls)
+                .map_ok(|stream| Incoming { peer: stream.peer_addr(), io: Box::new(stream) })
+                .boxed(),
+            verifies_members: dialer.verifies_members(),
+            dialer: Arc::new(dialer),
+            start_gossip: Box::new(|config, metrics| Box::pin(Membership::start(config, metrics))),
         };
 
         let local = LocalMember {
