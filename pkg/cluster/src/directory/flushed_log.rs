@@ -48,13 +48,20 @@ impl FlushedLog {
     }
 }
 
+/// Returns the time in a log's ID, which is a ULID.
+fn created_at(log: LogId) -> Timestamp {
+    let millis = i64::try_from(log.as_u128() >> 80).unwrap_or(i64::MAX);
+    Timestamp(millis.saturating_mul(1_000_000))
+}
+
 impl LogReader for FlushedLog {
     fn log_id(&self) -> LogId {
         self.log
     }
 
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
-        if request.age.is_some_and(|age| age > self.since.elapsed()) {
+        let is_younger = request.age.is_some_and(|age| created_at(self.log) >= Timestamp::now().saturating_sub(age));
+        if !is_younger && request.age.is_some_and(|age| age > self.since.elapsed()) {
             let reason = "it has left, and only it knows when its lines were accepted".to_owned();
             return Box::pin(ready(Err(LogError::Unavailable { log: self.log, reason })));
         }
@@ -62,7 +69,7 @@ impl LogReader for FlushedLog {
         Box::pin(ready(Ok(LogState {
             head,
             complete_through: head,
-            aged_through: head,
+            aged_through: if is_younger { Seq::BEGINNING } else { head },
             flushed_through: head,
             stored_through: head,
             watermark,

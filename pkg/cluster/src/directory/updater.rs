@@ -30,6 +30,10 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// meanwhile, and continue without a break if the owner restarts.
 pub(super) const FLUSHED_LOG_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Time for which a running owner must do without a replica that is away, before nobody waits for
+/// that replica. It exceeds the time in which gossip notices that both have died together.
+pub(super) const REPLACED_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A log with its reader and the endpoints of its holders, by name.
 struct LogEntry {
     log_routes: Arc<LogRoutes>,
@@ -37,6 +41,8 @@ struct LogEntry {
     endpoints: BTreeMap<String, HolderEndpoint>,
     /// Time since which only blocks answer for the log.
     flushed_since: Option<Instant>,
+    /// Replicas that are away, with the time since which the owner does without them.
+    replaced_since: BTreeMap<String, Instant>,
 }
 
 struct HolderEndpoint {
@@ -61,6 +67,8 @@ pub(super) struct DirectoryUpdater {
     /// The members that are joining, by their own logs.
     joining_owners: BTreeMap<LogId, Member>,
     logs: BTreeMap<LogId, LogEntry>,
+    /// The generation of its owner in which each log of the roster was last listed.
+    listed_runs: BTreeMap<LogId, u64>,
     /// Logs for which a timeout may be running: they lack their owner, or a holder is not usable.
     unsettled: BTreeSet<LogId>,
     readers: watch::Sender<Logs>,
@@ -87,6 +95,7 @@ impl DirectoryUpdater {
             roster: Roster::default(),
             joining_owners: BTreeMap::new(),
             logs: BTreeMap::new(),
+            listed_runs: BTreeMap::new(),
             unsettled: BTreeSet::new(),
             readers: watch::Sender::default(),
             routes: watch::Sender::default(),
@@ -146,6 +155,9 @@ impl DirectoryUpdater {
                 continue;
             };
 
+            if let Some(recorded) = self.roster.get(log) {
+                self.listed_runs.insert(log, recorded.generation);
+            }
             has_new_logs |= previous_routes.is_none();
             if !entry.log_routes.routes().is_settled() {
                 self.unsettled.insert(log);
@@ -161,6 +173,9 @@ impl DirectoryUpdater {
         if has_new_logs || !ended.is_empty() {
             self.routes.send_replace(self.logs.values().map(|entry| Arc::clone(&entry.log_routes)).collect());
             self.readers.send_replace(self.logs.values().map(|entry| Arc::clone(&entry.reader)).collect());
+        }
+        if !ended.is_empty() {
+            self.listed_runs.retain(|log, _| self.roster.get(*log).is_some());
         }
         for log_routes in ended {
             log_routes.end();
@@ -196,13 +211,13 @@ impl DirectoryUpdater {
     fn plan(&self, now: Instant, log: LogId, previous: Option<LogEntry>) -> Option<LogEntry> {
         let recorded = self.roster.get(log);
         let holders = self.registry.holders(log).or_else(|| recorded.map(|_| Vec::new()))?;
-        let planned = plan::routes(&holders, self.joining_owners.get(&log), recorded, &self.members);
+        let mut planned = plan::routes(&holders, self.joining_owners.get(&log), recorded, &self.members);
 
         let is_flushed = planned.iter().any(|route| matches!(route.target, Target::Blocks(_)))
             && !planned.iter().any(|route| route.owner && !route.is_away());
         let is_recent = |entry: &LogEntry| entry.flushed_since.is_none_or(|at| now - at < FLUSHED_LOG_TIMEOUT);
         let has_ended = if is_flushed {
-            !previous.as_ref().is_some_and(is_recent)
+            !previous.as_ref().map_or_else(|| self.was_missed(log), is_recent)
         } else {
             planned.is_empty() && recorded.is_some()
         };
@@ -212,6 +227,9 @@ impl DirectoryUpdater {
 
         let mut entry = previous.unwrap_or_else(|| self.new_entry(log));
         entry.flushed_since = is_flushed.then(|| entry.flushed_since.unwrap_or(now));
+        if let Some(recorded) = recorded {
+            entry.drop_replaced(now, recorded, &mut planned);
+        }
         entry.endpoints.retain(|name, _| planned.iter().any(|route| route.name == name));
         let list = planned.iter().map(|route| self.route(&mut entry, route, recorded)).collect();
 
@@ -222,6 +240,13 @@ impl DirectoryUpdater {
         let owner_absence = recorded.and_then(|recorded| plan::owner_absence(recorded, &planned, &self.members));
         publish_routes(&entry.log_routes, list, owner_absence);
         Some(entry)
+    }
+
+    /// Returns true if a log has had its whole run unseen by this node, as during a pause or a split
+    /// network. Open tails then still need its lines.
+    fn was_missed(&self, log: LogId) -> bool {
+        let Some((entry, me)) = self.roster.get(log).zip(self.members.get(&self.access.me)) else { return false };
+        entry.generation > me.generation && self.listed_runs.get(&log) != Some(&entry.generation)
     }
 
     fn new_entry(&self, log: LogId) -> LogEntry {
@@ -235,7 +260,13 @@ impl DirectoryUpdater {
             metrics: self.metrics.clone(),
         });
         let reader = Arc::new(RoutedLog(Arc::clone(&log_routes)));
-        LogEntry { reader, log_routes, endpoints: BTreeMap::new(), flushed_since: None }
+        LogEntry {
+            reader,
+            log_routes,
+            endpoints: BTreeMap::new(),
+            flushed_since: None,
+            replaced_since: BTreeMap::new(),
+        }
     }
 
     /// Returns a route. Its endpoint and health are kept while its target stays the same.
@@ -263,6 +294,22 @@ impl DirectoryUpdater {
         };
         entry.endpoints.insert(name, holder);
         Arc::new(route)
+    }
+}
+
+impl LogEntry {
+    /// Removes the routes to replicas that the owner has replaced after they went away.
+    fn drop_replaced(&mut self, now: Instant, recorded: &RosterEntry, planned: &mut Vec<PlannedRoute<'_>>) {
+        let has_owner = planned.iter().any(|route| route.owner && route.is_usable()) && !recorded.holders.is_empty();
+        let before = std::mem::take(&mut self.replaced_since);
+
+        for route in planned.iter().filter(|route| !route.owner && route.is_away() && !recorded.needs(route.name)) {
+            let since = before.get(route.name).copied();
+            if has_owner || since.is_some_and(|since| now - since >= REPLACED_TIMEOUT) {
+                self.replaced_since.insert(route.name.to_owned(), since.unwrap_or(now));
+            }
+        }
+        planned.retain(|route| self.replaced_since.get(route.name).is_none_or(|since| now - *since < REPLACED_TIMEOUT));
     }
 }
 

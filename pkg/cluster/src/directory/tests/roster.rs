@@ -3,7 +3,7 @@
 use tailwater_wire::log::{BlockStore, ReadScope, SkippedBackfill};
 
 use super::*;
-use crate::directory::updater::FLUSHED_LOG_TIMEOUT;
+use crate::directory::updater::{FLUSHED_LOG_TIMEOUT, REPLACED_TIMEOUT};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -210,4 +210,46 @@ async fn orphan_is_left_to_its_holders_and_the_first_members() {
     sleep(Duration::from_millis(1)).await;
     assert!(directory.end_flushed_orphans().await);
     assert_eq!(roster.borrow().get(LOG).unwrap().status, LogStatus::Flushed(Seq::BEGINNING));
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_replica_is_not_waited_for() {
+    for (owner_survives, is_replaced) in [(2 * REPLACED_TIMEOUT, true), (Duration::ZERO, false)] {
+        let (mut cluster, _) = FakeCluster::new(&["owner", "lost", "new"]);
+        let roster = watch::Sender::default();
+        let directory = cluster.observer(&roster);
+        set_holders(&roster, &["new"]);
+        cluster.remove("lost", MemberState::Active).await;
+        sleep(owner_survives).await;
+        cluster.remove("owner", MemberState::Active).await;
+        sleep(2 * REPLACED_TIMEOUT).await;
+
+        assert_eq!(warnings(&directory).await.is_empty(), is_replaced);
+        directory.end_flushed_orphans().await;
+        assert_eq!(roster.borrow().get(LOG).unwrap().status != LogStatus::Open, is_replaced);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_ran_unseen_is_listed_once() {
+    let (mut cluster, _) = FakeCluster::new(&["owner"]);
+    cluster.members = vec![Member { generation: 5, ..member("me", Role::Querier, None, &[]) }];
+    cluster.published.send_replace(members(&cluster.members));
+    let roster = watch::Sender::<Roster>::default();
+    let directory = cluster.observer(&roster);
+
+    let log = LogId::generate();
+    let flushed = |generation| Member { generation, flushed: Some(Seq::new(3)), ..member("x", Role::All, None, &[]) };
+    roster.send_if_modified(|roster| roster.register(LOG, &flushed(4)) && roster.register(log, &flushed(6)));
+    sleep(Duration::from_millis(1)).await;
+
+    let listed = directory.logs().borrow().to_vec();
+    assert_eq!(listed.iter().map(|reader| reader.log_id()).collect::<Vec<_>>(), [log]);
+    let state = listed[0].state(StateRequest { age: Some(DAY) }).await.unwrap();
+    assert_eq!((state.aged_through, state.head), (Seq::BEGINNING, Seq::new(3)));
+
+    sleep(FLUSHED_LOG_TIMEOUT + Duration::from_secs(1)).await;
+    roster.send_if_modified(|roster| roster.edit(log, |entry| entry.holders = ["x".to_owned()].into()));
+    sleep(Duration::from_millis(1)).await;
+    assert!(directory.logs().borrow().is_empty());
 }
