@@ -68,7 +68,7 @@ async fn failed_load_is_retried_with_warnings() {
         assert!(!next_result(&mut set).await.warnings.is_empty());
 
         node.fails_samples.store(false, Ordering::Relaxed);
-        world.querier.flushed_positions().expire();
+        world.querier.flushed_positions().expire(&tailwater_model::TenantId::parse(crate::testing::TENANT).unwrap());
         assert_eq!(count_once_complete(&mut set).await, 2.0);
     }
 }

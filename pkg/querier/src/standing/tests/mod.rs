@@ -283,7 +283,7 @@ impl World {
 
     async fn flush(&self, node: &Node) {
         node.ingester.flush().await.unwrap();
-        self.querier.flushed_positions().expire();
+        self.querier.flushed_positions().expire(&tailwater_model::TenantId::parse(crate::testing::TENANT).unwrap());
     }
 
     async fn delete(&self, query: &str, start: Timestamp, end: Timestamp) -> String {

@@ -178,7 +178,11 @@ async fn compare_history(seed: u64) -> usize {
         }
         if let Some(node) = away {
             node.set_away(false);
-            history.world.querier.flushed_positions().expire();
+            history
+                .world
+                .querier
+                .flushed_positions()
+                .expire(&tailwater_model::TenantId::parse(crate::testing::TENANT).unwrap());
         }
 
         turns_since_outage += 1;
