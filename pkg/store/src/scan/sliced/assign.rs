@@ -13,40 +13,34 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::cut::{TimeSlice, lines_within};
 
-/// Divisor of the average work of the members that gives the excess which one of them may get.
+/// Divisor of the average lines of the members that gives the excess which one of them may get.
 const EXCESS_DIVISOR: u64 = 16;
 
 /// Returns an index into `members` for each slice. The largest slice goes first, to the member of
-/// the highest rank that has room for it. Each scan decodes `border_lines` beyond its own.
-pub(super) fn assign(
-    slices: &[TimeSlice<'_>],
-    members: &[SliceMember],
-    tenant: &TenantId,
-    border_lines: u64,
-) -> Vec<usize> {
+/// the highest rank that has room for it.
+pub(super) fn assign(slices: &[TimeSlice<'_>], members: &[SliceMember], tenant: &TenantId) -> Vec<usize> {
     let mut chosen = vec![0; slices.len()];
     if members.len() < 2 {
         return chosen;
     }
 
-    let work_of =
-        |slice: &TimeSlice<'_>| lines_within(slice.units.iter().copied(), slice.times).saturating_add(border_lines);
-    let mut works: Vec<(usize, u64)> = slices.iter().map(work_of).enumerate().collect();
-    works.sort_by_key(|(_, work)| Reverse(*work));
+    let lines_of = |slice: &TimeSlice<'_>| lines_within(slice.units.iter().copied(), slice.times);
+    let mut sizes: Vec<(usize, u64)> = slices.iter().map(lines_of).enumerate().collect();
+    sizes.sort_by_key(|(_, lines)| Reverse(*lines));
 
-    let average = works.iter().map(|(_, work)| *work).fold(0, u64::saturating_add) / members.len() as u64;
+    let average = sizes.iter().map(|(_, lines)| *lines).fold(0, u64::saturating_add) / members.len() as u64;
     let max_load = average.saturating_add(average / EXCESS_DIVISOR);
     let tenant = xxh3_64(tenant.as_str().as_bytes());
     let mut loads = vec![0_u64; members.len()];
 
-    for (slice, work) in works {
+    for (slice, lines) in sizes {
         let seed = xxh3_64_with_seed(&slices[slice].times.1.to_le_bytes(), tenant);
         let rank = |member: &usize| {
-            let excess = loads[*member].saturating_add(work).saturating_sub(max_load);
+            let excess = loads[*member].saturating_add(lines).saturating_sub(max_load);
             (Reverse(excess), xxh3_64_with_seed(members[*member].name.as_bytes(), seed))
         };
         let member = (0..members.len()).max_by_key(rank).unwrap_or_default();
-        loads[member] = loads[member].saturating_add(work);
+        loads[member] = loads[member].saturating_add(lines);
         chosen[slice] = member;
     }
     chosen

@@ -186,7 +186,7 @@ impl Query {
         let Extent { times, lines, slice_lines, .. } = extent;
         let scale = Scale::of(&self.read);
         let slices = scale.cut(times, units, extent.sizes(scale, members.len() as u64, are_cached_whole));
-        let preferred = assign(&slices, members, self.read.view().tenant(), extent.border_lines);
+        let preferred = assign(&slices, members, self.read.view().tenant());
         let slices = slices.iter().zip(preferred);
 
         if !uses_cache {

@@ -40,7 +40,7 @@ pub(super) struct Extent {
     pub(super) times: Times,
     pub(super) lines: u64,
     /// Number of lines that cost as much as a border: those of the row groups that span it.
-    pub(super) border_lines: u64,
+    border_lines: u64,
     /// The configured lines of a slice.
     pub(super) slice_lines: u64,
     /// Number of lines that are worth another member.
