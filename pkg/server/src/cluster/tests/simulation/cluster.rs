@@ -27,7 +27,7 @@ storage:
   s3: {endpoint: 'http://127.0.0.1:9', allow_http: true, access_key_id: none, secret_access_key: none}
 ingester: {orphan_after: 5s, wal: {sync: os}}
 querier: {resume_secret: simulated}
-cluster: {global_limits: true}
+cluster: {global_limits: true, subset_rate_mb: 0.007}
 ";
 
 pub(super) struct SimulatedCluster {

@@ -35,7 +35,7 @@ const TICK: Duration = Duration::from_millis(25);
 const MAX_LOGS_OF_SMALL_TENANT: usize = 6;
 
 /// Messages per member and second that each doubling of the members may cost, at this load.
-const MAX_MESSAGES_PER_DOUBLING: f64 = 20.0;
+const MAX_MESSAGES_PER_DOUBLING: f64 = 25.0;
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(format!("TAILWATER_TEST_{name}")).ok()

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tailwater_cluster::Role;
+use tailwater_model::TenantId;
 use tokio::task::JoinHandle;
 
 use super::TICK;
@@ -37,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 const ONE_LINE: PushSize = PushSize { streams: 1, padding_bytes: 40 };
 
-/// The pushes of the tenant whose subset must grow: 32 kB per second.
+/// The pushes of the tenant whose subset must grow: 32 kB per second, which needs 6 ingesters.
 const LARGE_TENANT: Rate =
     Rate { interval: Duration::from_millis(500), size: PushSize { streams: 8, padding_bytes: 2000 } };
 
@@ -215,20 +216,27 @@ impl Scenario {
         }
     }
 
-    /// Waits until all members are ready, and the roster names a replica of every log.
+    /// Waits until all members are ready, the roster names a replica of every log, and all logs
+    /// follow the newest layout of subsets.
     fn wait_for_start(&mut self) {
-        self.wait_until("the start", |scenario| {
-            let Self { cluster, size, .. } = scenario;
+        self.wait_until("the start", |Self { cluster, size, .. }| {
             let apps: Vec<_> = cluster.processes().filter_map(|process| Some(&process.ready()?.app)).collect();
-            let roster = apps.last().and_then(|app| app.cluster.as_ref()?.roster.as_ref()?.known_roster());
-            let replicated = roster.unwrap_or_default().iter().filter(|(_, entry)| !entry.holders.is_empty()).count();
-            apps.len() == size.members() && replicated == size.ingesters
+            if apps.len() < size.members() {
+                return false;
+            }
+
+            let view = apps[0].cluster.as_ref().unwrap();
+            let roster = view.roster.as_ref().unwrap().known_roster().unwrap_or_default();
+            let replicated = roster.iter().filter(|(_, entry)| !entry.holders.is_empty()).count();
+
+            let layout = view.subsets.as_ref().unwrap().subsets.logs_of(&TenantId::parse("any").unwrap()).layout;
+            let current = view.members.borrow().members.iter().filter(|member| member.floor == Some(layout)).count();
+            replicated == size.ingesters && layout > 0 && current >= size.ingesters
         });
 
-        // The first subsets need these seconds in a small cluster.
-        while self.cluster.now < Duration::from_secs(10) {
-            self.cluster.step();
-        }
+        // The other members hear the same within a round of gossip.
+        let until = self.cluster.now + Duration::from_secs(1);
+        self.wait_until("gossip", |scenario| scenario.cluster.now >= until);
     }
 
     fn begin_load(&mut self) {
