@@ -369,3 +369,17 @@ async fn run(sync: Weak<RosterSync>) {
         sleep(TICK).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_after_a_lost_race_grows_with_the_cluster() {
+        for (members, attempt, longest) in [(3, 0, 25), (3, 9, 100), (500, 0, 1875), (500, 9, 7500), (9000, 9, 10_000)]
+        {
+            let delay = race_delay(members, attempt).as_millis();
+            assert!((longest / 2..=longest).contains(&delay), "{delay} ms with {members} members");
+        }
+    }
+}

@@ -66,6 +66,11 @@ impl Checker {
         }
     }
 
+    /// Returns the number of a tenant's lines so far.
+    pub(super) fn pushed(&self, tenant: usize) -> u64 {
+        self.tenants[tenant].pushed
+    }
+
     /// Returns the numbers of new lines.
     pub(super) fn on_push(&mut self, tenant: usize, lines: u64) -> Range<u64> {
         let pushed = &mut self.tenants[tenant].pushed;

@@ -6,7 +6,7 @@
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `TAILWATER_TEST_LONG=1` | runs with 10, 30, 100 and 300 ingesters, and not only with 10 |
+//! | `TAILWATER_TEST_LONG=1` | runs with 10, 30, 100 and 300 ingesters, and not with 10 under a light load |
 //! | `TAILWATER_TEST_INGESTERS=10,60` | runs with these sizes |
 //! | `TAILWATER_TEST_SEED=7` | chooses other faults, load and IDs of logs |
 //! | `TAILWATER_TEST_LOG=warn` | prints the log of all members, with this filter |
@@ -41,6 +41,14 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(format!("TAILWATER_TEST_{name}")).ok()
 }
 
+fn sizes() -> Vec<Size> {
+    match variable("INGESTERS") {
+        Some(list) => list.split(',').map(|ingesters| Size::in_proportion(ingesters.parse().unwrap())).collect(),
+        None if variable("LONG").is_some_and(|long| long == "1") => [10, 30, 100, 300].map(Size::in_proportion).into(),
+        None => vec![Size { ingesters: 10, tenants: 80 }],
+    }
+}
+
 #[test]
 fn large_cluster_loses_nothing_and_scales() {
     crate::raise_open_file_limit();
@@ -50,13 +58,10 @@ fn large_cluster_loses_nothing_and_scales() {
     let _log = tracing::subscriber::set_default(subscriber.with_test_writer().finish());
 
     let seed = variable("SEED").map_or(1, |seed| seed.parse().unwrap());
-    let usual_sizes = if variable("LONG").is_some_and(|long| long == "1") { "10,30,100,300" } else { "10" };
-    let sizes = variable("INGESTERS").unwrap_or_else(|| usual_sizes.to_owned());
-
     let mut outcomes = Vec::new();
-    for ingesters in sizes.split(',') {
-        println!("TAILWATER_TEST_SEED={seed} TAILWATER_TEST_INGESTERS={ingesters}");
-        outcomes.push(Scenario::run(Size { ingesters: ingesters.parse().unwrap() }, seed));
+    for size in sizes() {
+        println!("TAILWATER_TEST_SEED={seed} with {} ingesters and {} tenants", size.ingesters, size.tenants);
+        outcomes.push(Scenario::run(size, seed));
     }
 
     print_tables(&outcomes);
@@ -100,7 +105,7 @@ fn print_tables(outcomes: &[Outcome]) {
     print_head("members");
     print_row("ingesters", &|it| it.size.ingesters.to_string());
     print_row("queriers", &|it| it.size.queriers().to_string());
-    print_row("tenants", &|it| it.size.tenants().to_string());
+    print_row("tenants", &|it| it.size.tenants.to_string());
     print_row("tails", &|it| it.size.tails().to_string());
     print_row("pushed lines", &|it| it.counts.pushed_lines.to_string());
     print_row("acknowledged lines", &|it| it.counts.acknowledged_lines.to_string());

@@ -1,4 +1,4 @@
-//! The load and the faults of a run. Both are the same per member at every size.
+//! The load and the faults of a run. Both are in proportion to its size.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use tailwater_cluster::Role;
 use tailwater_model::TenantId;
 use tokio::task::JoinHandle;
 
-use super::TICK;
 use super::checker::{Checker, Counts, Health};
 use super::clients::{Client, PushSize};
 use super::cluster::{SimulatedCluster, ZONES};
+use super::{MAX_LOGS_OF_SMALL_TENANT, TICK};
 
 /// Time within which the tails of some tenants open, and these tenants push for the first time.
 const RAMP_UP: Duration = Duration::from_secs(2);
@@ -42,6 +42,10 @@ const ONE_LINE: PushSize = PushSize { streams: 1, padding_bytes: 40 };
 const LARGE_TENANT: Rate =
     Rate { interval: Duration::from_millis(500), size: PushSize { streams: 8, padding_bytes: 2000 } };
 
+/// The first pushes are larger, so that the average rate needs two seconds to rise, and not twelve.
+const FIRST_PUSHES: u64 = 4;
+const FIRST_PUSHES_SCALE: usize = 6;
+
 /// The pushes of the tenants that have lines under way during every fault.
 const BUSY_TENANT: Rate = Rate { interval: Duration::from_millis(500), size: ONE_LINE };
 
@@ -53,13 +57,19 @@ struct Rate {
     size: PushSize,
 }
 
-/// The size of a cluster. Everything else is in proportion to its ingesters.
+/// The size of a cluster and of its load.
 #[derive(Clone, Copy)]
 pub(super) struct Size {
     pub(super) ingesters: usize,
+    pub(super) tenants: usize,
 }
 
 impl Size {
+    /// The share of 300 ingesters, 200 queriers, 10,000 tenants and 5,000 tails.
+    pub(super) fn in_proportion(ingesters: usize) -> Self {
+        Self { ingesters, tenants: 100 * ingesters / 3 }
+    }
+
     pub(super) fn queriers(self) -> usize {
         (2 * self.ingesters).div_ceil(3)
     }
@@ -68,12 +78,8 @@ impl Size {
         self.ingesters + self.queriers()
     }
 
-    pub(super) fn tenants(self) -> usize {
-        100 * self.ingesters / 3
-    }
-
     pub(super) fn tails(self) -> usize {
-        self.tenants() / 2
+        self.tenants / 2
     }
 
     /// Number of large tenants, which come first, and of the members that each fault hits.
@@ -202,7 +208,7 @@ impl Scenario {
             size,
             cluster,
             random,
-            checker: Arc::new(Mutex::new(Checker::new(size.tenants(), size.tails()))),
+            checker: Arc::new(Mutex::new(Checker::new(size.tenants, size.tails()))),
             health: Health::Good,
             senders: Vec::new(),
             tails: Vec::new(),
@@ -240,7 +246,7 @@ impl Scenario {
     }
 
     fn begin_load(&mut self) {
-        for tenant in 0..self.size.tenants() {
+        for tenant in 0..self.size.tenants {
             let delay = if tenant < self.size.active_tenants() { Duration::ZERO } else { HEAD_START };
             let sender = Sender { host: self.pick_host(None), next_push: self.time_within(RAMP_UP) + delay };
             self.senders.push(sender);
@@ -336,7 +342,7 @@ impl Scenario {
     fn check_end(&mut self) {
         self.wait_until("the last requests", Self::is_idle);
         self.health = Health::Good;
-        for tenant in (0..self.size.active_tenants()).chain(self.size.tails()..self.size.tenants()) {
+        for tenant in (0..self.size.active_tenants()).chain(self.size.tails()..self.size.tenants) {
             self.query(tenant);
             if tenant % self.size.ingesters == 0 {
                 self.cluster.step();
@@ -400,7 +406,10 @@ impl Scenario {
                 host = self.pick_host(None);
             }
 
-            let Rate { interval, size } = self.size.rate(tenant);
+            let Rate { interval, mut size } = self.size.rate(tenant);
+            if self.checker.lock().pushed(tenant) < FIRST_PUSHES * size.streams {
+                size.padding_bytes *= FIRST_PUSHES_SCALE;
+            }
             let health = self.health;
             let push = self.spawn(host, tenant, |client| client.push(size, health));
             self.requests.push(push);
@@ -424,6 +433,9 @@ impl Scenario {
         if is_due && self.probe_query.as_ref().is_none_or(JoinHandle::is_finished) {
             let asked = self.take_asked_logs();
             self.most_logs = self.most_logs.max(asked);
+            if asked > MAX_LOGS_OF_SMALL_TENANT {
+                println!("a query before {:.1?} has asked {asked} logs", self.cluster.now);
+            }
 
             let tenant = self.pick_small_tenant();
             let health = self.health;
@@ -473,7 +485,7 @@ impl Scenario {
 
     /// Picks a busy tenant as often as a quiet one.
     fn pick_small_tenant(&mut self) -> usize {
-        let end = if self.random.bool() { self.size.active_tenants() } else { self.size.tenants() };
+        let end = if self.random.bool() { self.size.active_tenants() } else { self.size.tenants };
         self.random.usize(self.size.few()..end)
     }
 
