@@ -80,6 +80,9 @@ pub struct Member {
     /// Last batch of the node's own log, once that is closed and all of it is in blocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flushed: Option<Seq>,
+    /// True if the node has no store, or settings with which it cannot write to it.
+    #[serde(skip)]
+    pub lacks_store: bool,
     /// The first digits of the SHA-256 of the node's tokens file, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<String>,

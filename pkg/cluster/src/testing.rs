@@ -23,6 +23,7 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
         gossip: ([127, 0, 0, 3], port).into(),
         logs: logs.iter().copied().map(LogId::from_u128).collect(),
         flushed: None,
+        lacks_store: false,
         tokens: None,
         replicas: None,
         floor: None,

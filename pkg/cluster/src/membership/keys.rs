@@ -25,6 +25,7 @@ pub(super) const MAX_LOGS: usize = 1024;
 pub(super) const STATE: &str = "state";
 pub(super) const LOGS: &str = "logs";
 pub(super) const FLUSHED: &str = "flushed";
+pub(super) const LACKS_STORE: &str = "lacks_store";
 pub(super) const TOKENS: &str = "tokens";
 pub(super) const REPLICAS: &str = "replicas";
 pub(super) const FLOOR: &str = "floor";
@@ -57,6 +58,7 @@ pub(crate) fn describe(member: &Member) -> Vec<String> {
         ("generation", Some(member.generation.to_string())),
         ("gossip", Some(member.gossip.to_string())),
         (FLUSHED, member.flushed.map(|head| head.get().to_string())),
+        (LACKS_STORE, member.lacks_store.then(|| true.to_string())),
         (TOKENS, member.tokens.clone()),
         (REPLICAS, member.replicas.map(replicas)),
         (FLOOR, member.floor.map(|floor| floor.to_string())),
@@ -121,6 +123,7 @@ pub(super) fn parse<'a>(
         gossip,
         logs: logs.split(',').filter(|log| !log.is_empty()).map(|log| log.parse().ok()).collect::<Option<_>>()?,
         flushed: value(FLUSHED).and_then(|head| head.parse().ok()).map(Seq::new),
+        lacks_store: value(LACKS_STORE) == Some("true"),
         tokens: value(TOKENS).map(str::to_owned),
         replicas: value(REPLICAS).and_then(parse_replicas),
         floor: value(FLOOR).and_then(|floor| floor.parse().ok()),

@@ -193,6 +193,7 @@ impl Membership {
             gossip: advertised,
             logs: Vec::new(),
             flushed: None,
+            lacks_store: false,
             tokens: None,
             replicas: None,
             floor: None,
@@ -261,6 +262,11 @@ impl Membership {
     /// Announces that the log of this node is closed, and that all of it is in blocks.
     pub fn set_flushed(&self, head: Seq) {
         self.me.send_modify(|me| me.flushed = Some(head));
+    }
+
+    /// Announces whether this node is unable to write to the store.
+    pub fn set_lacks_store(&self, lacks_store: bool) {
+        self.me.send_if_modified(|me| std::mem::replace(&mut me.lacks_store, lacks_store) != lacks_store);
     }
 
     /// Announces the digest of this node's tokens file.
@@ -487,6 +493,9 @@ impl GossipTask {
             gossip.self_node_state().set(keys::STATE, me.state);
             if let Some(head) = me.flushed {
                 gossip.self_node_state().set(keys::FLUSHED, head.get());
+            }
+            if me.lacks_store || gossip.self_node_state().get(keys::LACKS_STORE).is_some() {
+                gossip.self_node_state().set(keys::LACKS_STORE, me.lacks_store);
             }
             if let Some(digest) = &me.tokens {
                 gossip.self_node_state().set(keys::TOKENS, digest);

@@ -24,6 +24,7 @@ use super::committers::SendCommit;
 use super::ended_logs::EndedLogs;
 use super::forward::PushTargets;
 use super::log_set::ClusterLogSet;
+use super::maintenance::announce_store;
 use super::push_targets::{SubsetTargets, random_target};
 use super::replica_wait::announce_replicas;
 use super::roster_sync::{OwnLog, RosterSync};
@@ -46,6 +47,7 @@ const LOGS_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Result<ClusterHandles, Error> {
     let unusable = |error: tailwater_cluster::Error| Error::Cluster(error.to_string());
     let me = options.member(generation());
+    let store = options.blocks.as_ref().map(|(_, objects)| objects.clone());
     let call_metrics = RpcMetrics::default();
     let serve_metrics = ServeMetrics::default();
     let membership_metrics = MembershipMetrics::default();
@@ -194,6 +196,8 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         SubsetTargets::new(me.name.clone(), subsets, members.clone(), Arc::clone(&peers), Weak::clone(&has_logs))
     });
     let pick = Box::new(move || random_target(&directory, &peers));
+
+    tokio::spawn(announce_store(Arc::downgrade(&membership), store));
 
     let stating = Arc::clone(&membership);
     let announcing = Arc::clone(&membership);

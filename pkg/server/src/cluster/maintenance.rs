@@ -6,6 +6,7 @@
 //!   views may both act as leader. That is harmless, because the catalog is changed by
 //!   compare-and-swap.
 //! * A leader of an earlier release works on all manifests, so the others then own none.
+//! * A member that cannot write to the store says so, and gets no work on it.
 //! * All replicas of an orphaned log are flushed, one after the other, because each may have
 //!   records that the others lack.
 //! * Delete requests are processed only up to a time before which all accepted lines of all logs
@@ -15,12 +16,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use tailwater_cluster::{Member, MemberState, Members};
+use tailwater_cluster::{Member, Members, Membership};
 use tailwater_ingester::{FlusherConfig, ReplicaStore};
 use tailwater_model::{LogId, Timestamp};
 use tailwater_querier::{LogCoverage, LogSet};
 use tailwater_store::catalog::Catalog;
 use tailwater_store::compactor::Owners;
+use tailwater_store::objects::{Access, Objects};
 use tailwater_wire::log::{LogError, LogReader, StateRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -30,6 +32,9 @@ use super::roster_sync::RosterSync;
 
 /// Interval at which replicas are checked for missing owners.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Interval at which the answers of the store so far are checked for a fault of the setup.
+const STORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which logs are asked how far they are flushed.
 const STATE_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -82,8 +87,7 @@ impl MaintenanceLeader {
     /// Returns true if this process maintains the blocks.
     pub(crate) fn is_leader(&self) -> bool {
         let Some(ClusterView { members, name }) = self.view.get() else { return false };
-        let members = members.borrow();
-        members.members.iter().find(|member| maintains(member)).is_some_and(|first| first.name == *name)
+        leader(&members.borrow()).is_some_and(|leader| leader.name == *name)
     }
 
     /// All lines accepted before this time are in blocks. The earliest possible time if that is
@@ -114,16 +118,34 @@ impl MaintenanceLeader {
 
 /// Returns true if a member can be given work on the store.
 pub(super) fn maintains(member: &Member) -> bool {
-    member.alive && member.role.ingests() && member.state == MemberState::Active
+    member.accepts_pushes() && !member.lacks_store
+}
+
+/// Returns the first active ingester that has a usable store.
+fn leader(members: &Members) -> Option<&Member> {
+    let first = members.members.iter().find(|member| member.accepts_pushes())?;
+
+    // Earlier releases take the first one for the leader in any case, so they cannot replace it.
+    let can_lead = |member: &&Member| maintains(member) && (!first.lacks_store || member.knows_version_2());
+    members.members.iter().find(can_lead)
+}
+
+/// Tells the other members while this one cannot write to the store, until it has left them.
+pub(super) async fn announce_store(membership: Weak<Membership>, objects: Option<Objects>) {
+    while let Some(membership) = membership.upgrade() {
+        membership.set_lacks_store(objects.as_ref().is_none_or(|objects| objects.obstacle(Access::Write).is_some()));
+        drop(membership);
+        tokio::time::sleep(STORE_CHECK_INTERVAL).await;
+    }
 }
 
 /// Returns the names of the members that share the work on manifests.
 fn owner_names(members: &Members) -> Vec<&str> {
-    let mut able = members.members.iter().filter(|member| maintains(member)).peekable();
-    if able.peek().is_some_and(|leader| !leader.knows_version_2()) {
+    if leader(members).is_some_and(|leader| !leader.knows_version_2()) {
         return Vec::new();
     }
-    able.filter(|member| member.knows_version_2()).map(|member| member.name.as_str()).collect()
+    let able = members.members.iter().filter(|member| maintains(member) && member.knows_version_2());
+    able.map(|member| member.name.as_str()).collect()
 }
 
 /// Keeps the owners of manifests in step with gossip, until that ends.
@@ -258,7 +280,7 @@ fn adoption_delay(members: &Members, log: LogId, name: &str, after: Duration) ->
 
 #[cfg(test)]
 mod tests {
-    use tailwater_cluster::Role;
+    use tailwater_cluster::{MemberState, Role};
 
     use super::*;
 
@@ -278,6 +300,7 @@ mod tests {
             gossip: at,
             logs: logs.iter().map(|log| LogId::from_u128(*log)).collect(),
             flushed: None,
+            lacks_store: false,
             tokens: None,
             replicas: None,
             floor: None,
@@ -325,6 +348,18 @@ mod tests {
 
         members.members[0].alive = false;
         assert_eq!(owner_names(&members), ["b", "d"]);
+    }
+
+    #[test]
+    fn member_without_a_store_gets_no_work() {
+        let of_protocol =
+            |name, protocol| Member { protocol, ..member(name, Role::All, MemberState::Active, true, &[]) };
+        let without_store = |name| Member { lacks_store: true, ..of_protocol(name, 2) };
+        let members =
+            Members { members: vec![without_store("a"), of_protocol("b", 1), of_protocol("c", 2), without_store("d")] };
+
+        assert_eq!(leader(&members).unwrap().name, "c");
+        assert_eq!(owner_names(&members), ["c"]);
     }
 
     #[test]

@@ -300,6 +300,7 @@ impl JoinOptions {
             gossip: self.gossip_advertise,
             logs: self.own_log().into_iter().collect(),
             flushed: None,
+            lacks_store: false,
             tokens: None,
             replicas: None,
             floor: None,

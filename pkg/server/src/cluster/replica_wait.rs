@@ -81,6 +81,7 @@ mod tests {
             gossip: address,
             logs: Vec::new(),
             flushed: None,
+            lacks_store: false,
             tokens: None,
             replicas: None,
             floor: None,

@@ -68,6 +68,7 @@ pub(crate) fn members(names: &[&str]) -> Arc<Members> {
         gossip: address,
         logs: Vec::new(),
         flushed: None,
+        lacks_store: false,
         tokens: None,
         replicas: None,
         floor: None,

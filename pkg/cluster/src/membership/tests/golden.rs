@@ -33,6 +33,7 @@ fn ingester() -> Member {
         gossip: ([127, 0, 0, 1], 7946).into(),
         logs: LOGS.iter().map(|log| log.parse().unwrap()).collect(),
         flushed: None,
+        lacks_store: false,
         tokens: None,
         replicas: None,
         floor: None,

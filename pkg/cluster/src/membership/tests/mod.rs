@@ -140,6 +140,18 @@ async fn departure_within_the_first_round_reaches_all() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_learn_who_lacks_the_store() {
+    let net = network();
+    let seed = start(&net, config(0, &[])).await;
+    let other = start(&net, config(1, &[0])).await;
+
+    for lacks_store in [false, true, false] {
+        other.set_lacks_store(lacks_store);
+        sees(&seed, |members| members.get("node-01").is_some_and(|member| member.lacks_store == lacks_store)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn silent_member_is_forgotten_until_it_returns() {
     let net = network();
     let a = start(&net, slow_config(0, &[])).await;
