@@ -7,6 +7,7 @@ A run that fails keeps its folder, with the logs of the members and a journal of
 
 import argparse
 import asyncio
+import itertools
 import json
 import os
 import random
@@ -21,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from history_bench.servers import LOOPBACK
-from history_bench.spread import entries_of, minio, read_pushes
+from history_bench.spread import minio
 
 from .faults import KINDS, Faults
 from .ledger import Ledger, Selection
@@ -78,8 +79,9 @@ def nested(settings: Mapping[str, object]) -> dict[str, Any]:
 def read_corpus(file: Path | None) -> list[str]:
     if file is None:
         return PLAIN_CORPUS
-    lines = (entry[1] for push in read_pushes(file, CORPUS_PUSHES) for entry in entries_of(push))
-    return [line.replace("#", "_") for line in lines]
+    with file.open("rb") as lines:
+        pushes = [json.loads(line) for line in itertools.islice(lines, CORPUS_PUSHES)]
+    return [entry[1].replace("#", "_") for push in pushes for stream in push["streams"] for entry in stream["values"]]
 
 
 class Soak:

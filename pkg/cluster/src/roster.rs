@@ -18,8 +18,8 @@ use tailwater_model::{LogId, Seq};
 
 use crate::member::{Member, MemberState, Members};
 
-/// Number of ended logs that are remembered. Their entries tell nodes which knew a log that it has
-/// ended.
+/// Number of ended logs that are remembered, or twice the open ones if that is more. Their entries
+/// tell nodes which knew a log that it has ended.
 const MAX_ENDED_LOGS: usize = 256;
 
 /// Entries of the logs of one cluster.
@@ -100,7 +100,8 @@ impl Roster {
         let ended = self.0.iter().filter(|(_, entry)| entry.status != LogStatus::Open);
         let mut ended: Vec<_> = ended.map(|(log, entry)| (entry.generation, *log)).collect();
         ended.sort_unstable();
-        for (_, log) in ended.iter().rev().skip(MAX_ENDED_LOGS) {
+        let open = self.0.len() - ended.len();
+        for (_, log) in ended.iter().rev().skip(MAX_ENDED_LOGS.max(2 * open)) {
             self.0.remove(log);
             changed |= !added.remove(log);
         }
@@ -277,13 +278,13 @@ mod tests {
     fn only_the_oldest_ended_logs_are_dropped() {
         let mut roster = Roster::default();
         for number in 0..1000_u64 {
-            let flushed = (number % 2 == 1).then_some(Seq::BEGINNING);
+            let flushed = (number % 10 != 0).then_some(Seq::BEGINNING);
             let owner = Member { generation: number, flushed, ..member("a", Role::All, None, &[]) };
             roster.register(LogId::from_u128(number.into()), &owner);
         }
         roster.merge(&Roster::default());
-        assert_eq!(roster.iter().filter(|(_, entry)| entry.status == LogStatus::Open).count(), 500);
-        assert_eq!(roster.iter().count(), 500 + MAX_ENDED_LOGS);
+        assert_eq!(roster.iter().filter(|(_, entry)| entry.status == LogStatus::Open).count(), 100);
+        assert_eq!(roster.iter().count(), 100 + MAX_ENDED_LOGS);
         assert!(roster.get(LogId::from_u128(999)).is_some() && roster.get(LOG).is_none());
     }
 }

@@ -12,6 +12,9 @@ use tokio::sync::watch;
 /// Current logs, see [`LogSet::logs`].
 pub(crate) type LogSetWatch = watch::Receiver<Arc<[Arc<dyn LogReader>]>>;
 
+/// See [`LogSet::doubts`].
+pub type Doubts = watch::Receiver<Option<String>>;
+
 /// Certainty that a [`LogSet`] lists every log with lines that are not in blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogCoverage {
@@ -41,6 +44,8 @@ pub struct EndedLog {
     pub log: LogId,
     /// Its last batch, unless it was given up.
     pub head: Option<Seq>,
+    /// False if its owner has taken no pushes of the tenant.
+    pub may_have_tenant: bool,
 }
 
 /// The first batch of each log in some blocks, or the reason why the catalog cannot be read.
@@ -80,14 +85,21 @@ pub trait LogSet: Send + Sync + 'static {
         Arc::clone(&self.logs().borrow())
     }
 
-    /// Returns at least the logs that have ended within the last `age`, listed or not.
-    fn ended_within(&self, _age: Duration) -> Vec<EndedLog> {
+    /// Returns the reason why [`LogSet::follow_logs_of`] may lack logs for now, and notifies when
+    /// one appears or goes. Their lines are late, not lost.
+    fn doubts(&self) -> Doubts {
+        watch::channel(None).1
+    }
+
+    /// Returns at least the logs that have ended within the last `age`, listed or not. `since` is
+    /// the time for [`EndedLog::may_have_tenant`].
+    fn ended_within(&self, _age: Duration, _tenant: &TenantId, _since: Timestamp) -> Vec<EndedLog> {
         Vec::new()
     }
 
     /// Returns the first batches in the blocks of a tenant that were created since a time.
     fn first_batches_since<'a>(&'a self, _tenant: &'a TenantId, _time: Timestamp) -> BoxFuture<'a, FirstBatches> {
-        Box::pin(std::future::ready(Ok(HashMap::new())))
+        Box::pin(std::future::ready(Err("there is no catalog".to_owned())))
     }
 
     /// Returns the blocks, if the querier reads them itself. Otherwise each log also returns the

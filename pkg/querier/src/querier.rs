@@ -28,11 +28,11 @@ use crate::query::range::{check_range, past_lookback};
 use crate::query::read_plan::FlushedPositionsByTenant;
 use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
 use crate::standing::StandingFeeds;
-use crate::tail::ended_logs::add_ended_logs;
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedQuery, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
 use crate::tail::log_access::LogAccess;
 use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
+use crate::tail::unnamed_logs::add_ended_logs;
 use crate::{Config, Error, LogSet, ResumeMode, TailRequest, VerifiedToken};
 
 /// Maximum number of tenants of a tail. Each is followed on every log.
@@ -453,6 +453,7 @@ impl Querier {
         let options = FeedOptions {
             follows: self.follows.reserve(counted_follows).inspect_err(|_| _ = self.metrics.refused_tails.inc())?,
             log_set: self.wait_for_logs(&tenants).await?,
+            doubts: self.log_set.doubts(),
             closing: self.closing.subscribe(),
             query,
             clock: Arc::clone(&self.clock),

@@ -30,6 +30,9 @@ pub(crate) struct TestLogSet {
     pub(crate) ended: Mutex<Vec<crate::EndedLog>>,
     /// Logs that the tenants have left. Tails do not follow them.
     pub(crate) former: Mutex<Vec<LogId>>,
+    /// Logs that the catalog lists, from their first batch on. Without any, there is no catalog.
+    pub(crate) in_catalog: Mutex<Vec<LogId>>,
+    pub(crate) doubts: watch::Sender<Option<String>>,
 }
 
 impl TestLogSet {
@@ -40,6 +43,8 @@ impl TestLogSet {
             blocks,
             ended: Mutex::default(),
             former: Mutex::default(),
+            in_catalog: Mutex::default(),
+            doubts: watch::Sender::default(),
         })
     }
 
@@ -63,7 +68,11 @@ impl crate::LogSet for TestLogSet {
         if former.is_empty() { self.logs() } else { watch::channel(current).1 }
     }
 
-    fn ended_within(&self, _: std::time::Duration) -> Vec<crate::EndedLog> {
+    fn doubts(&self) -> crate::Doubts {
+        self.doubts.subscribe()
+    }
+
+    fn ended_within(&self, _: std::time::Duration, _: &TenantId, _: Timestamp) -> Vec<crate::EndedLog> {
         self.ended.lock().clone()
     }
 
@@ -72,8 +81,9 @@ impl crate::LogSet for TestLogSet {
         _: &'a TenantId,
         _: Timestamp,
     ) -> futures_util::future::BoxFuture<'a, crate::FirstBatches> {
-        let first_batches = self.ended.lock().iter().map(|ended| (ended.log, Seq::new(1))).collect();
-        Box::pin(std::future::ready(Ok(first_batches)))
+        let in_catalog = self.in_catalog.lock();
+        let first_batches = in_catalog.iter().map(|log| (*log, Seq::new(1))).collect();
+        Box::pin(std::future::ready(if in_catalog.is_empty() { Err("no catalog".into()) } else { Ok(first_batches) }))
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

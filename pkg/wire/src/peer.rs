@@ -103,8 +103,19 @@ pub enum Routing {
     Part(Draw),
 }
 
+impl Routing {
+    /// Returns the draw of a part.
+    #[must_use]
+    pub const fn draw(self) -> Option<Draw> {
+        match self {
+            Self::Part(draw) => Some(draw),
+            Self::Random | Self::Whole => None,
+        }
+    }
+}
+
 /// A random number that all parts of a push share. A rate limit that refuses a share of pushes
-/// decides by it, so that it takes all parts or none.
+/// decides by it, so that ingesters which agree on that share take all parts or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Draw(pub u32);
 

@@ -9,6 +9,8 @@
 //!   decide which node is used.
 //! * With shared storage, a log ends when the roster says so. Without it, lines are in memory only
 //!   and end with the last member that gossip knows.
+//! * A flushed log stays listed for a minute, also if this node has never seen it run.
+//! * A replica that is away is waited for, until its owner has had another one for ten seconds.
 
 mod balance;
 mod flushed_log;
@@ -116,6 +118,11 @@ impl Directory {
     /// Applies the current members and roster at once.
     pub fn refresh(&self) {
         self.updater.lock().update();
+    }
+
+    /// Like [`Directory::refresh`], after the stored roster has been merged.
+    pub fn on_roster_read(&self) {
+        self.updater.lock().on_roster_read();
     }
 
     /// Selects a member for a push: of two random ones, the one with fewer pending pushes of this

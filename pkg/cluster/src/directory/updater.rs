@@ -69,6 +69,7 @@ pub(super) struct DirectoryUpdater {
     logs: BTreeMap<LogId, LogEntry>,
     /// The generation of its owner in which each log of the roster was last listed.
     listed_runs: BTreeMap<LogId, u64>,
+    has_read_roster: bool,
     /// Logs for which a timeout may be running: they lack their owner, or a holder is not usable.
     unsettled: BTreeSet<LogId>,
     readers: watch::Sender<Logs>,
@@ -96,6 +97,7 @@ impl DirectoryUpdater {
             joining_owners: BTreeMap::new(),
             logs: BTreeMap::new(),
             listed_runs: BTreeMap::new(),
+            has_read_roster: false,
             unsettled: BTreeSet::new(),
             readers: watch::Sender::default(),
             routes: watch::Sender::default(),
@@ -216,8 +218,9 @@ impl DirectoryUpdater {
         let is_flushed = planned.iter().any(|route| matches!(route.target, Target::Blocks(_)))
             && !planned.iter().any(|route| route.owner && !route.is_away());
         let is_recent = |entry: &LogEntry| entry.flushed_since.is_none_or(|at| now - at < FLUSHED_LOG_TIMEOUT);
+        let was_missed = self.was_missed(log);
         let has_ended = if is_flushed {
-            !previous.as_ref().map_or_else(|| self.was_missed(log), is_recent)
+            !was_missed && !previous.as_ref().is_some_and(is_recent)
         } else {
             planned.is_empty() && recorded.is_some()
         };
@@ -226,7 +229,7 @@ impl DirectoryUpdater {
         }
 
         let mut entry = previous.unwrap_or_else(|| self.new_entry(log));
-        entry.flushed_since = is_flushed.then(|| entry.flushed_since.unwrap_or(now));
+        entry.flushed_since = is_flushed.then(|| entry.flushed_since.filter(|_at| !was_missed).unwrap_or(now));
         if let Some(recorded) = recorded {
             entry.drop_replaced(now, recorded, &mut planned);
         }
@@ -242,11 +245,20 @@ impl DirectoryUpdater {
         Some(entry)
     }
 
-    /// Returns true if a log has had its whole run unseen by this node, as during a pause or a split
+    /// Returns true if this node has not listed a log in its last run, as during a pause or a split
     /// network. Open tails then still need its lines.
     fn was_missed(&self, log: LogId) -> bool {
-        let Some((entry, me)) = self.roster.get(log).zip(self.members.get(&self.access.me)) else { return false };
-        entry.generation > me.generation && self.listed_runs.get(&log) != Some(&entry.generation)
+        let is_unlisted = |entry: &RosterEntry| self.listed_runs.get(&log) != Some(&entry.generation);
+        self.has_read_roster && self.roster.get(log).is_some_and(is_unlisted)
+    }
+
+    /// Applies a roster that includes the stored one. The logs that have ended before the first
+    /// concern no tail of this node.
+    pub(super) fn on_roster_read(&mut self) {
+        self.update();
+        if !std::mem::replace(&mut self.has_read_roster, true) {
+            self.listed_runs.extend(self.roster.iter().map(|(log, entry)| (log, entry.generation)));
+        }
     }
 
     fn new_entry(&self, log: LogId) -> LogEntry {
@@ -300,12 +312,16 @@ impl DirectoryUpdater {
 impl LogEntry {
     /// Removes the routes to replicas that the owner has replaced after they went away.
     fn drop_replaced(&mut self, now: Instant, recorded: &RosterEntry, planned: &mut Vec<PlannedRoute<'_>>) {
-        let has_owner = planned.iter().any(|route| route.owner && route.is_usable()) && !recorded.holders.is_empty();
+        // The roster is stale while the store is away, so the owner must say that it has a replica.
+        let has_replica = |owner: &Member| owner.replicas.is_some_and(|count| count.up_to_date > 0);
+        let is_replicated = planned.iter().any(|route| {
+            route.owner && route.is_usable() && matches!(route.target, Target::Member(owner) if has_replica(owner))
+        });
         let before = std::mem::take(&mut self.replaced_since);
 
         for route in planned.iter().filter(|route| !route.owner && route.is_away() && !recorded.needs(route.name)) {
             let since = before.get(route.name).copied();
-            if has_owner || since.is_some_and(|since| now - since >= REPLACED_TIMEOUT) {
+            if is_replicated || since.is_some_and(|since| now - since >= REPLACED_TIMEOUT) {
                 self.replaced_since.insert(route.name.to_owned(), since.unwrap_or(now));
             }
         }

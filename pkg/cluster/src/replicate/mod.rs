@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * Only the owner of the log selects nodes. It keeps `factor - 1` streams open while enough nodes
-//!   are available. When a stream breaks or is stuck, the next candidate gets a replica at once,
-//!   whatever gossip reports about the failed node.
+//!   of its shortlist are available. When a stream breaks or is stuck, the next candidate gets a
+//!   replica at once, whatever gossip reports about the failed node.
 //! * A working replica is replaced only if its node is leaving, or if another node has been a
 //!   better candidate for [`MIN_CANDIDATE_AGE`]. Its stream stays open until the new replica is up
 //!   to date.

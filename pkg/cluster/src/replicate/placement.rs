@@ -36,8 +36,8 @@ pub(crate) fn possible_replicas<'a>(log: LogId, owner: Option<&Member>, members:
     best(log, owner.and_then(|owner| owner.zone.as_deref()), running, 2 * SHORTLIST_LENGTH)
 }
 
-/// Returns the `count` best nodes, those outside `zone` first. A quarter as many of the others are
-/// added, for the case that all other zones refuse.
+/// Returns the `count` best nodes, those outside `zone` first, and the best of small zones that
+/// they lack. A quarter as many inside `zone` are added, for the case that all other zones refuse.
 fn best<'a>(log: LogId, zone: Option<&str>, nodes: impl Iterator<Item = &'a Member>, count: usize) -> Vec<&'a Member> {
     let is_outside = |member: &Member| member.zone.is_some() && member.zone.as_deref() != zone;
     let mut nodes: Vec<_> = nodes.collect();
@@ -47,6 +47,11 @@ fn best<'a>(log: LogId, zone: Option<&str>, nodes: impl Iterator<Item = &'a Memb
 
     nodes.sort_by_cached_key(|member| Reverse((is_outside(member), score(log, &member.name))));
     let rest = nodes.split_off(count);
+    for member in rest.iter().filter(|member| is_outside(member)) {
+        if nodes.len() < count + count / 4 && nodes.iter().all(|listed| listed.zone != member.zone) {
+            nodes.push(member);
+        }
+    }
     nodes.extend(rest.into_iter().filter(|member| !is_outside(member)).take(count / 4));
     nodes
 }

@@ -337,9 +337,7 @@ pub(super) async fn decode_patterns(
 pub(super) fn encode_push(push: ForwardedPush) -> proto::ForwardedPush {
     let mut message = proto::ForwardedPush { body: push.body, ..proto::ForwardedPush::default() };
     message.routed = push.routing != Routing::Random;
-    if let Routing::Part(Draw(draw)) = push.routing {
-        message.draw = Some(draw);
-    }
+    message.draw = push.routing.draw().map(|Draw(draw)| draw);
 
     if push.mode != PushMode::Live {
         push.mode.header_value().clone_into(&mut message.backfill);

@@ -41,6 +41,8 @@ pub(super) struct Situation<'a> {
     pub(super) layouts: &'a Layouts,
     /// Time since which this member knows the newest layout.
     pub(super) known_since: Instant,
+    /// The highest number that a layout is known to have had.
+    pub(super) highest: u64,
     pub(super) members: &'a Members,
     pub(super) view: &'a View,
     /// The rates of this member's tenants in the whole cluster, in bytes per second.
@@ -79,7 +81,7 @@ impl Coordinator {
     }
 
     fn coordinate(&mut self, next: &mut Layouts, situation: &Situation<'_>) {
-        let Situation { layouts, members, now, time, .. } = *situation;
+        let Situation { layouts, now, time, .. } = *situation;
         self.note_unavailable(situation);
         shrink_sizes(next, situation);
 
@@ -97,7 +99,7 @@ impl Coordinator {
             self.change_due_since = None;
             if next.layouts.is_empty() {
                 // Floors of an object that was deleted must not be taken for those of new layouts.
-                next.forgotten = members.members.iter().filter_map(|member| member.floor).max().unwrap_or(0);
+                next.forgotten = situation.highest;
             }
             next.push(&plan, time);
 

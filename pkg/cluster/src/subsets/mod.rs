@@ -81,6 +81,10 @@ struct Reads {
     known_since: Option<Instant>,
     /// Start of the last read that succeeded.
     confirmed_at: Option<Instant>,
+    /// Number of the newest layout that was ever seen.
+    highest: u64,
+    /// The layouts of an object that was deleted, and the time at which that was noticed.
+    deleted: Option<(Arc<Layouts>, Instant)>,
     /// End and reason of the last read, if it failed.
     failure: Option<(Instant, String)>,
 }
@@ -101,6 +105,7 @@ pub struct Subsets {
     reads: watch::Sender<Reads>,
     inputs: Mutex<Inputs>,
     views: watch::Sender<Arc<View>>,
+    doubts: watch::Sender<Option<String>>,
     gate: RwLock<Arc<Gate>>,
     /// Earlier gates, which pushes may still hold.
     closed_gates: Mutex<Vec<Weak<Gate>>>,
@@ -118,6 +123,7 @@ impl Subsets {
             reads: watch::Sender::default(),
             inputs: Mutex::default(),
             views: watch::Sender::new(Arc::new(View::empty())),
+            doubts: watch::Sender::default(),
             gate: RwLock::new(Arc::new(Gate::new(Some(Arc::default())))),
             closed_gates: Mutex::default(),
             coordinator: Mutex::default(),
@@ -131,6 +137,10 @@ impl Subsets {
             if reads.layouts.as_ref().is_none_or(|known| known.newest() != layouts.newest()) {
                 reads.known_since = Some(Instant::now());
             }
+            if let Some(known) = reads.layouts.take().filter(|known| known.newest() > layouts.newest()) {
+                reads.deleted = Some((known, Instant::now()));
+            }
+            reads.highest = reads.highest.max(layouts.newest());
             reads.layouts = Some(layouts);
             reads.confirmed_at = Some(started_at);
             reads.failure = None;
@@ -148,7 +158,13 @@ impl Subsets {
     pub fn refresh(&self) {
         self.update_view(true);
 
-        let layouts = self.reads.borrow().layouts.clone();
+        let doubt = self.doubt();
+        if doubt.is_some() != self.doubts.borrow().is_some() {
+            self.doubts.send_replace(doubt);
+        }
+
+        let reads = self.reads.borrow().clone();
+        let layouts = reads.still_leased().or(reads.layouts);
         let layouts = layouts.or_else(|| (self.highest_floor() == 0).then(Arc::default));
         let numbers = layouts.as_ref().map(|layouts| (layouts.active, layouts.newest()));
 
@@ -182,7 +198,11 @@ impl Subsets {
     /// `rates` are those of its tenants in the whole cluster, in bytes per second.
     #[must_use]
     pub fn propose(&self, config: SubsetConfig, rates: &[(TenantId, u64)], time: Timestamp) -> Option<Layouts> {
-        let Reads { layouts, known_since, failure: None, .. } = self.reads.borrow().clone() else { return None };
+        let reads = self.reads.borrow().clone();
+        if reads.failure.is_some() || reads.still_leased().is_some() {
+            return None;
+        }
+        let Reads { layouts, known_since, highest, .. } = reads;
         let members = Arc::clone(&self.members.borrow());
 
         self.coordinator.lock().propose(&Situation {
@@ -190,6 +210,7 @@ impl Subsets {
             config,
             layouts: layouts.as_deref()?,
             known_since: known_since?,
+            highest: highest.max(highest_floor(&members)),
             members: &members,
             view: &self.update_view(false),
             rates,
@@ -226,7 +247,7 @@ impl Subsets {
         Some(unflushed_tenants().iter().map(last_layout).fold(layouts.active, u64::min))
     }
 
-    /// Waits for the next read of the store if the lease has ended, as after a pause of the process.
+    /// Waits for the next read of the store if the lease has ended, as after a pause.
     pub async fn renew(&self) {
         let is_settled = |reads: &Reads| reads.has_lease() || reads.has_just_failed();
         let mut reads = self.reads.subscribe();
@@ -258,6 +279,25 @@ impl Subsets {
     pub fn logs_since(&self, tenant: &TenantId, time: Timestamp) -> Logs {
         let view = self.update_view(false);
         view.select(tenant, view.layouts.oldest_since(time)).map(|(log, _)| Arc::clone(log)).collect()
+    }
+
+    /// Returns true if an ingester may have accepted lines of a tenant since a time.
+    #[must_use]
+    pub fn had_tenant(&self, name: &str, tenant: &TenantId, since: Timestamp) -> bool {
+        let layouts = Arc::clone(&self.update_view(false).layouts);
+        layouts.ranking(tenant).residence(layouts.oldest_since(since), layouts.newest()).last_layout(name).is_some()
+    }
+
+    /// Returns the reason why tails may lack logs, and notifies when one appears or goes.
+    #[must_use]
+    pub fn doubts(&self) -> watch::Receiver<Option<String>> {
+        self.doubts.subscribe()
+    }
+
+    /// Returns the number of tenants that should have more ingesters than usual.
+    #[must_use]
+    pub fn large_tenants(&self) -> usize {
+        self.reads.borrow().layouts.as_ref().map_or(0, |layouts| layouts.wanted.len())
     }
 
     fn doubt(&self) -> Option<String> {
@@ -307,6 +347,12 @@ impl Subsets {
 }
 
 impl Reads {
+    /// Returns deleted layouts on which other members may still hold a lease.
+    fn still_leased(&self) -> Option<Arc<Layouts>> {
+        let (layouts, noticed_at) = self.deleted.as_ref()?;
+        (noticed_at.elapsed() < ACTIVATION_DELAY).then(|| Arc::clone(layouts))
+    }
+
     /// Returns true if readers that go by these layouts miss no log.
     fn has_lease(&self) -> bool {
         let asks_all_logs = self.layouts.as_ref().is_none_or(|layouts| !layouts.has_subsets());

@@ -317,6 +317,7 @@ async fn reader_without_a_lease_doubts_unless_gossip_agrees() {
     world.add();
     world.run(12).await;
     assert_eq!(doubt(&world).unwrap(), "the tenant may have moved to other ingesters: the store is away");
+    assert_eq!(*world.nodes[5].subsets.doubts().borrow(), doubt(&world));
 
     world.nodes[5].has_store = true;
     world.run(2).await;
@@ -325,6 +326,20 @@ async fn reader_without_a_lease_doubts_unless_gossip_agrees() {
     world.nodes[5].is_paused = true;
     world.run(7).await;
     assert!(doubt(&world).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_layouts_hold_until_their_leases_end() {
+    let mut world = World::with_ingesters(6).await;
+    let subset = world.push_to_all(&tenant(0));
+
+    world.stored = Arc::default();
+    world.run(4).await;
+    assert_eq!(world.push_to_all(&tenant(0)), subset);
+    assert_eq!(world.asked(3, &tenant(0)).len(), 6);
+
+    world.run(10).await;
+    assert_eq!((world.stored.active, world.asked(3, &tenant(0))), (2, subset));
 }
 
 #[tokio::test(start_paused = true)]

@@ -63,14 +63,19 @@ impl View {
         let entry = |log: &Arc<dyn LogReader>| {
             let id = log.log_id();
             let earlier = before.get(&id).copied();
-            let remembered = || layouts.floors.get(&id.to_string()).copied().max(earlier.and_then(Floor::known));
+            let owner = log.owner();
+            // The floor of a log that returns under a new name holds for the old name only.
+            let remembered = || {
+                let floor = layouts.floors.get(&id.to_string()).copied().max(earlier.and_then(Floor::known))?;
+                layouts.ingesters.iter().any(|stay| Some(stay.name.as_str()) == owner.as_deref()).then_some(floor)
+            };
             let floor = match (announced.get(&id).copied().or_else(remembered), earlier) {
                 (Some(floor), _) => Floor::Known(floor.min(layouts.newest())),
                 (None, Some(Floor::Awaited(since))) if now < since + FLOOR_TIMEOUT => Floor::Awaited(since),
                 (None, Some(_)) => Floor::Missing,
                 (None, None) => Floor::Awaited(now),
             };
-            LogEntry { id, owner: log.owner(), floor }
+            LogEntry { id, owner, floor }
         };
         let entries: Vec<_> = logs.iter().map(entry).collect();
 

@@ -396,7 +396,7 @@ impl ArrivalLog {
             && self.disk.as_ref().is_none_or(|disk| last < disk.first())
     }
 
-    /// Returns true if the tenant has batches after a position, even if readers do not see them yet.
+    /// Returns true if the tenant has batches after a position, also pending ones.
     pub(crate) fn has_batches_after(&self, account: &Account, after: Seq) -> bool {
         let _no_publishing = self.recent.read();
         let is_pending = account.written.load(Ordering::Relaxed) > account.total.load(Ordering::Relaxed);

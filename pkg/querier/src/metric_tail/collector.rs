@@ -155,7 +155,7 @@ impl LogCollector {
         };
         let unavailable = |reason: &str| LogError::Unavailable { log: self.reader.log_id(), reason: reason.to_owned() };
         let (timed_out, clock_behind) = (unavailable("it did not answer in time"), unavailable("its clock is behind"));
-        let relisted = unavailable("it has been listed again, and is read from the next step on");
+        let relisted = unavailable("it has come to the tenant or returned, and is read from the next step on");
         loop {
             // The watermark of an earlier step's read does not reflect the current time.
             let is_new_read = self.pending_read.is_none();

@@ -212,6 +212,7 @@ impl StepFeedTask {
             add_warnings(&mut read_warnings, block_warnings);
             aggregates.add(plan, parts)
         });
+        read_warnings.extend(plan.doubts.borrow().as_ref().map(|doubt| format!("the step may be partial: {doubt}")));
         let mut too_large = added.err();
         let (log_count, mut must_reset) = (contributions.len(), false);
         for StepContribution { parts, notices: log_notices, read_warnings: log_warnings, error, already_read } in

@@ -57,7 +57,7 @@ use tokio::sync::watch;
 use self::feed::{StepFeed, StepFeedKey, StepFeeds};
 pub use self::session::MetricSession;
 use crate::blocking::run_blocking;
-use crate::log_set::LogSetWatch;
+use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
 use crate::querier::MAX_TAIL_TENANTS;
 use crate::query::meta::MetaRequest;
@@ -119,6 +119,7 @@ pub(crate) struct StepPlan {
     /// `None`: the querier does not read blocks.
     blocks: Option<Arc<dyn BlockStore>>,
     log_set: LogSetWatch,
+    doubts: Doubts,
     /// Readers of all logs that contribute, ordered by their first listing.
     readers: RwLock<Vec<Arc<dyn LogReader>>>,
     limits: Arc<dyn TenantLimits>,
@@ -299,6 +300,7 @@ impl Querier {
             compiled,
             blocks: self.blocks(),
             log_set: self.wait_for_logs(tenants.as_slice()).await?,
+            doubts: self.log_set().doubts(),
             readers: RwLock::default(),
             limits: self.shared_limits(),
             clock: self.clock(),

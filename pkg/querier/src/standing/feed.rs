@@ -308,7 +308,7 @@ impl Feed {
     /// Does everything that is due. Returns the time at which more is.
     fn proceed(&mut self) -> Instant {
         if self.logs.update(&self.context) {
-            self.dispatcher.on_missed_lines(self.context.now());
+            self.on_progress(&Progress { has_missed_lines: true, ..Progress::default() });
         }
         self.deletes.settle(&mut self.aggregations);
         self.limit_memory();

@@ -28,7 +28,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::Error;
-use crate::log_set::LogSetWatch;
+use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
 use crate::resume::TokenCodec;
 use crate::tail::catch_up::LostRange;
@@ -128,6 +128,7 @@ pub(crate) struct Feed {
 pub(crate) struct FeedOptions {
     pub(crate) follows: FollowReservation,
     pub(crate) log_set: LogSetWatch,
+    pub(crate) doubts: Doubts,
     /// True once feeds should end.
     pub(crate) closing: watch::Receiver<bool>,
     pub(crate) query: FeedQuery,
@@ -150,7 +151,8 @@ impl Feed {
         let tenants = key.tenants.clone();
         let query = Arc::clone(&options.query.followed);
         let metrics = options.metrics.clone();
-        let opened = LogFollowers::open(options.log_set.clone(), options.closing, tenants, query, metrics).await;
+        let opened =
+            LogFollowers::open(options.log_set.clone(), options.doubts, options.closing, tenants, query, metrics).await;
         let (followers, start) = opened.ok_or(Error::TooManySources { limit: MAX_SOURCES })?;
         let sources = followers.sources().clone();
         let merger = Merger::new(start, key.delay, options.merge_bytes);

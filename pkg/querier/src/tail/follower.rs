@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::log_position::{heads, position_at};
-use crate::log_set::LogSetWatch;
+use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
 use crate::tail::feed::FeedTenant;
 use crate::tail::sources::{Positions, Source, SourceId, Sources};
@@ -46,6 +46,9 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time for which all logs are still followed after the querier closes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// ID that stands for logs which the log set may lack. No log has it.
+const UNKNOWN_LOGS: LogId = LogId::from_u128(0);
 
 /// Event for the feed.
 pub(crate) enum FollowerEvent {
@@ -96,6 +99,8 @@ struct SourceFollow {
 /// See the module documentation.
 pub(crate) struct LogFollowers {
     log_set: LogSetWatch,
+    /// `None` once it no longer changes.
+    doubts: Option<Doubts>,
     /// The log set is final.
     is_final: bool,
     closing: watch::Receiver<bool>,
@@ -121,6 +126,7 @@ impl LogFollowers {
     /// of the first sources. Returns `None` if there would be too many sources.
     pub(crate) async fn open(
         mut log_set: LogSetWatch,
+        doubts: Doubts,
         closing: watch::Receiver<bool>,
         tenants: Vec<FeedTenant>,
         query: Arc<LogQuery>,
@@ -132,6 +138,7 @@ impl LogFollowers {
         let mut followers = Self {
             is_final: log_set.has_changed().is_err(),
             log_set,
+            doubts: Some(doubts),
             closing,
             closes_at: None,
             opened,
@@ -162,6 +169,7 @@ impl LogFollowers {
                 followers.retry_position(reader.log_id(), &error);
             }
         }
+        followers.apply_doubt();
         followers.update_gauges();
         let start = followers.positions.clone();
         Some((followers, start))
@@ -179,7 +187,7 @@ impl LogFollowers {
     /// Waits for the next event. Cancel-safe.
     pub(crate) async fn next(&mut self) -> FollowerEvent {
         loop {
-            let Self { log_set, closing, wakeups, events, .. } = self;
+            let Self { log_set, doubts, closing, wakeups, events, .. } = self;
             if self.is_final && wakeups.is_empty() && events.is_empty() {
                 return FollowerEvent::Ended;
             }
@@ -190,6 +198,11 @@ impl LogFollowers {
                 result = log_set.changed(), if !self.is_final => match result {
                     Ok(()) => self.on_log_set_changed(),
                     Err(_gone) => { self.is_final = true; None }
+                },
+                Some(result) = async { Some(doubts.as_mut()?.changed().await) } => {
+                    self.doubts.take_if(|_| result.is_err());
+                    self.apply_doubt();
+                    result.ok().map(|()| FollowerEvent::AvailabilityChanged)
                 },
                 () = wait_until_closing(closing), if closes_at.is_none() => {
                     self.closes_at = Some(Instant::now() + CLOSE_TIMEOUT);
@@ -216,6 +229,14 @@ impl LogFollowers {
                     return event;
                 }
             }
+        }
+    }
+
+    /// Lists the logs that may be unknown as one that is unavailable.
+    fn apply_doubt(&mut self) {
+        match self.doubts.as_ref().and_then(|doubts| doubts.borrow().clone()) {
+            Some(reason) => self.unavailable.mark_unavailable(UNKNOWN_LOGS, Some("unknown".into()), &reason.into()),
+            None => self.unavailable.mark_available(UNKNOWN_LOGS),
         }
     }
 

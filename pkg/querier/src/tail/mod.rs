@@ -3,7 +3,6 @@
 pub(crate) mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod delivered;
-pub(crate) mod ended_logs;
 pub(crate) mod feed;
 pub(crate) mod follow_budget;
 pub(crate) mod follower;
@@ -18,6 +17,7 @@ pub(crate) mod session;
 pub(crate) mod sources;
 pub(crate) mod tenant_labels;
 pub(crate) mod unavailable;
+pub(crate) mod unnamed_logs;
 
 #[cfg(test)]
 mod tests;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_cluster::{LogStatus, Roster};
-use tailwater_model::LogId;
-use tailwater_querier::EndedLog;
+use tailwater_model::{LogId, Seq};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -15,6 +14,13 @@ use tokio::time::Instant;
 pub(super) struct EndedLogs {
     roster: watch::Receiver<Roster>,
     known_since: Mutex<HashMap<(LogId, u64), Instant>>,
+}
+
+pub(super) struct LogEnd {
+    pub(super) log: LogId,
+    /// `None` if the log was given up.
+    pub(super) head: Option<Seq>,
+    pub(super) owner: String,
 }
 
 impl EndedLogs {
@@ -26,7 +32,7 @@ impl EndedLogs {
     }
 
     /// Returns the logs whose end has been known for at most `age`.
-    pub(super) fn within(&self, age: Duration) -> Vec<EndedLog> {
+    pub(super) fn within(&self, age: Duration) -> Vec<LogEnd> {
         let mut known_since = self.known_since.lock();
         let before = std::mem::take(&mut *known_since);
 
@@ -43,7 +49,7 @@ impl EndedLogs {
             let since = before.get(&end).copied().unwrap_or_else(Instant::now);
             known_since.insert(end, since);
             if since.elapsed() <= age {
-                recent.push(EndedLog { log, head });
+                recent.push(LogEnd { log, head, owner: entry.owner.clone() });
             }
         }
         recent

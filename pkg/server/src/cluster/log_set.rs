@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
 use tailwater_cluster::{Directory, Logs};
 use tailwater_model::{TenantId, Timestamp};
-use tailwater_querier::{EndedLog, FirstBatches, LogCoverage, LogSet, TenantLogs};
+use tailwater_querier::{Doubts, EndedLog, FirstBatches, LogCoverage, LogSet, TenantLogs};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_wire::log::BlockStore;
 use tokio::sync::watch;
@@ -64,21 +64,26 @@ impl LogSet for ClusterLogSet {
         }
     }
 
-    fn ended_within(&self, age: Duration) -> Vec<EndedLog> {
-        self.ended.as_ref().map(|ended| ended.within(age)).unwrap_or_default()
+    fn doubts(&self) -> Doubts {
+        self.subsets.as_ref().map_or_else(|| watch::channel(None).1, |subsets| subsets.doubts())
+    }
+
+    fn ended_within(&self, age: Duration, tenant: &TenantId, since: Timestamp) -> Vec<EndedLog> {
+        let had_tenant = |owner: &str| self.subsets.as_ref().is_none_or(|it| it.had_tenant(owner, tenant, since));
+        let recent = self.ended.iter().flat_map(|ended| ended.within(age));
+        recent.map(|it| EndedLog { log: it.log, head: it.head, may_have_tenant: had_tenant(&it.owner) }).collect()
     }
 
     fn first_batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, FirstBatches> {
         Box::pin(async move {
-            let mut first_batches = HashMap::new();
-            let Some(history) = &self.history else { return Ok(first_batches) };
-
+            let history = self.history.as_ref().ok_or("there is no store")?;
             let found = history.catalog().blocks_since(tenant, i64::MIN, i64::MAX, Some(Instant::now())).await;
             let found = found.map_err(|error| error.to_string())?;
             if let Some(error) = found.corrupt.first() {
                 return Err(error.to_string());
             }
 
+            let mut first_batches = HashMap::new();
             let recent = found.blocks.iter().chain(&found.held).filter(|block| block.created >= time.nanos());
             for batches in recent.flat_map(|block| &block.logs) {
                 let first = first_batches.entry(batches.log).or_insert(batches.first);

@@ -19,6 +19,9 @@ use super::join::reason;
 /// eight seconds, and most senders give up after ten.
 const LAYOUT_TIMEOUT: Duration = Duration::from_millis(9500);
 
+/// Time for which a push still waits for an ingester that gossip lists as away, perhaps wrongly.
+const AWAY_TIMEOUT: Duration = Duration::from_secs(2);
+
 const LAYOUT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Selects any other member that accepts pushes.
@@ -46,6 +49,34 @@ fn remote_target(member: &Member, peers: &Peers) -> ForwardTarget {
     ForwardTarget { name: member.name.clone(), send }
 }
 
+/// Gives a push up if its target stays away. Nearly every push of a tenant has a part for it, so a
+/// frozen ingester would otherwise hold up all senders.
+fn while_alive(target: ForwardTarget, mut members: watch::Receiver<Arc<Members>>) -> ForwardTarget {
+    let ForwardTarget { name, send } = target;
+    let watched = name.clone();
+    let stays_away = async move {
+        let is_away = |members: &Arc<Members>| !members.get(&watched).is_some_and(|member| member.alive);
+        while members.wait_for(is_away).await.is_ok() {
+            sleep(AWAY_TIMEOUT).await;
+            if is_away(&members.borrow()) {
+                return;
+            }
+        }
+        std::future::pending().await
+    };
+
+    let send = Box::new(move |push| {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                answer = send(push) => answer,
+                () = stays_away => Err(ForwardError::Unconfirmed("it is away".to_owned())),
+            }
+        }) as BoxFuture<'static, _>
+    });
+    ForwardTarget { name, send }
+}
+
 /// The subsets of tenants, and the means to reach their ingesters.
 pub(crate) struct SubsetTargets {
     /// Name of this member.
@@ -68,13 +99,13 @@ impl SubsetTargets {
     }
 
     /// Waits up to [`LAYOUT_TIMEOUT`] while gossip lists no ingester of a tenant as ready.
-    pub(crate) async fn wait_for_ingester(&self, tenant: &TenantId) {
+    pub(crate) async fn wait_for_ingester(&self, tenant: &TenantId, arrived_at: Instant) {
         let has_ingester = || match self.subsets.gate().admitted(tenant) {
             Admitted::Subset(subset) => subset.names().iter().any(|name| self.is_ready(name)),
             Admitted::All | Admitted::Unknown => true,
         };
 
-        let deadline = Instant::now() + LAYOUT_TIMEOUT;
+        let deadline = arrived_at + LAYOUT_TIMEOUT;
         while !has_ingester() && Instant::now() < deadline {
             sleep(LAYOUT_POLL_INTERVAL).await;
         }
@@ -94,7 +125,7 @@ impl SubsetTargets {
         let members = Arc::clone(&self.members.borrow());
         let member = members.get(name).filter(|member| member.accepts_pushes())?;
         if name != self.me {
-            return Some(remote_target(member, &self.peers));
+            return Some(while_alive(remote_target(member, &self.peers), self.members.clone()));
         }
 
         let local = self.local.upgrade()?;

@@ -2,8 +2,9 @@
 //! own log.
 //!
 //! Invariants:
-//! * The own log is registered before it accepts a push, unless the store does not answer within
-//!   [`ENTER_TIMEOUT`]. Other members then register it from gossip.
+//! * The own log is registered before it accepts a push, unless that takes more than
+//!   [`ENTER_TIMEOUT`]: the store is away, or many members race for the object. Other members then
+//!   register it from gossip. The same holds for its end.
 //! * Until the roster has been read, the set of logs counts as unknown.
 //! * The holders of the own log together have all its acknowledged lines. A former replica stays
 //!   among them until a current one has caught up.
@@ -242,7 +243,7 @@ impl RosterSync {
         Err(tailwater_store::Error::Conflict.into())
     }
 
-    /// Makes one attempt at [`RosterSync::sync`]. Returns false if another member has written first.
+    /// Makes one attempt at [`RosterSync::sync`]. Returns false if another member was first.
     async fn try_sync(&self) -> Result<bool, RosterError> {
         let mut file = self.file.lock().await;
         if let Err(error) = file.read().await {
@@ -256,7 +257,7 @@ impl RosterSync {
 
         self.roster.send_if_modified(|roster| roster.merge(file.roster()));
         // The directory must list the logs of the roster before it counts as complete.
-        self.directory.refresh();
+        self.directory.on_roster_read();
         *self.unknown.lock() = None;
 
         self.update_own_entry().await;

@@ -48,6 +48,7 @@ pub(crate) struct SubsetsSync {
     state: tokio::sync::Mutex<State>,
     layout: Gauge,
     floor: Gauge,
+    large_tenants: Gauge,
     failures: Counter,
 }
 
@@ -74,6 +75,7 @@ impl SubsetsSync {
             state: State { file, read_at: None, has_entered: false, flushed_for: 0 }.into(),
             layout: Gauge::default(),
             floor: Gauge::default(),
+            large_tenants: Gauge::default(),
             failures: Counter::default(),
         });
         tokio::spawn(run(Arc::downgrade(&sync)));
@@ -92,6 +94,11 @@ impl SubsetsSync {
             self.floor.clone(),
         );
         registry.register(
+            "tailwater_subsets_large_tenants",
+            "Tenants with more ingesters than a small one. Beyond 4096, further ones do not grow",
+            self.large_tenants.clone(),
+        );
+        registry.register(
             "tailwater_subsets_store_failures",
             "Reads and writes of the layouts of subsets that failed",
             self.failures.clone(),
@@ -106,7 +113,10 @@ impl SubsetsSync {
             self.read(&mut state).await;
             self.announce_floor(&mut state);
         };
-        let _in_time = timeout(ENTER_TIMEOUT, entered).await;
+        if timeout(ENTER_TIMEOUT, entered).await.is_err() {
+            // Gossip may show that others have subsets.
+            self.subsets.refresh();
+        }
     }
 
     async fn round(&self) {
@@ -120,6 +130,7 @@ impl SubsetsSync {
             self.read(&mut state).await;
         }
         self.subsets.refresh();
+        self.large_tenants.set(i64::try_from(self.subsets.large_tenants()).unwrap_or(i64::MAX));
 
         if let Err(error) = self.propose(&mut state, config).await {
             self.note_failure(&error);

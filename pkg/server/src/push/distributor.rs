@@ -21,12 +21,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tailwater_cluster::subsets::{Admitted, Subset};
 use tailwater_config::Config;
-use tailwater_ingester::{Ingester, PushAck};
-use tailwater_model::{Clock, TenantId};
+use tailwater_ingester::{Ingester, PushAck, PushErrorKind};
+use tailwater_model::{Clock, TenantId, TenantLimits};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::peer::{Draw, ForwardedPush, PushResponse, Routing};
 use tailwater_wire::push::{self, DecodedPush, Push, PushMode};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::outcome::PushOutcome;
 use super::split;
@@ -45,6 +46,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) struct Distributor {
     ingester: Option<Arc<Ingester>>,
+    limits: Arc<dyn TenantLimits>,
     decode_options: DecodeOptions,
     /// Longest time that a push waits for its share of the decode budget.
     decode_timeout: Duration,
@@ -61,9 +63,26 @@ pub(crate) struct Distributor {
 /// A decoded push, or some of its streams, on its way to an ingester.
 enum Destination {
     /// Appended to the log of this process; the receipt resolves when the push is durable.
-    Local(PushAck),
-    /// To be sent to another member, in the encoding of the arrival log.
-    Remote { body: Bytes, routing: Routing, route: Option<SubsetRoute> },
+    Local(PushAck, Fallback),
+    Remote(RemotePart),
+}
+
+/// A push, or some of its streams, for another member.
+struct RemotePart {
+    /// In the encoding of the arrival log.
+    body: Bytes,
+    routing: Routing,
+    route: Option<SubsetRoute>,
+}
+
+/// The treatment of a push that the local disk refuses. Its sender's retry would come here again if
+/// its streams prefer this ingester.
+enum Fallback {
+    /// The sender gets the error.
+    None,
+    /// The member that has sent it tries the next ingester.
+    Refuse,
+    Send(RemotePart),
 }
 
 /// A decoded push.
@@ -79,6 +98,7 @@ impl Distributor {
     pub(crate) fn new(config: &Config, clock: &Arc<dyn Clock>, ingester: Option<Arc<Ingester>>) -> Arc<Self> {
         Arc::new(Self {
             ingester,
+            limits: config.tenant_limits(),
             decode_options: DecodeOptions {
                 caps: BodyLimits {
                     max_body: config.distributor.max_recv_msg_size,
@@ -173,10 +193,11 @@ impl Distributor {
         decoder: PushDecoder,
         body: RequestBody,
     ) -> Result<PushOutcome, ApiError> {
+        let arrived_at = Instant::now();
         self.wait_for_recovery().await;
 
         if let Some(targets) = self.subset_targets().filter(|_targets| decoder.routing == Routing::Random) {
-            targets.wait_for_ingester(tenant).await;
+            targets.wait_for_ingester(tenant, arrived_at).await;
         }
 
         let mode = decoder.mode;
@@ -186,25 +207,38 @@ impl Distributor {
         Ok(PushOutcome {
             mode: parts.first().map_or(mode, |part| part.mode),
             backfill_lines: parts.iter().map(|part| part.backfill_lines).sum(),
-            stored: split::unite(parts.into_iter().map(|part| part.stored)),
+            stored: split::unite(parts.into_iter().map(|part| part.stored).collect()),
             ..outcome
         })
     }
 
     /// Waits until a part of a push is durable.
     async fn store(&self, tenant: &TenantId, mode: PushMode, destination: Destination) -> PartOutcome {
-        match (destination, self.forwarder.get()) {
-            (Destination::Local(receipt), _) => {
-                let appended = receipt.backfill_lines();
-                let stored = receipt.await.map(drop).map_err(ApiError::from);
-                let has_failed = stored.as_ref().is_err_and(|error| error.status.is_server_error());
-                PartOutcome { stored, mode, backfill_lines: if has_failed { 0 } else { appended } }
+        let (receipt, fallback) = match destination {
+            Destination::Local(receipt, fallback) => (receipt, fallback),
+            Destination::Remote(remote) => return self.forward(tenant, mode, remote).await,
+        };
+
+        let appended = receipt.backfill_lines();
+        let stored = match (receipt.await, fallback) {
+            (Err(error), Fallback::Send(elsewhere)) if error.kind == PushErrorKind::StorageFailed => {
+                return self.forward(tenant, mode, elsewhere).await;
             }
-            (Destination::Remote { body, routing, route }, Some(forwarder)) => {
-                forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode, routing }, route.as_ref()).await
+            (Err(error), Fallback::Refuse) if error.kind == PushErrorKind::StorageFailed => {
+                return PartOutcome { stored: Err(ApiError::new(NOT_ACCEPTING, error.text)), mode, backfill_lines: 0 };
             }
-            (Destination::Remote { .. }, None) => PartOutcome { stored: Err(not_accepting()), mode, backfill_lines: 0 },
-        }
+            (result, _) => result.map(drop).map_err(ApiError::from),
+        };
+        let has_failed = stored.as_ref().is_err_and(|error| error.status.is_server_error());
+        PartOutcome { stored, mode, backfill_lines: if has_failed { 0 } else { appended } }
+    }
+
+    async fn forward(&self, tenant: &TenantId, mode: PushMode, remote: RemotePart) -> PartOutcome {
+        let RemotePart { body, routing, route } = remote;
+        let Some(forwarder) = self.forwarder.get() else {
+            return PartOutcome { stored: Err(not_accepting()), mode, backfill_lines: 0 };
+        };
+        forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode, routing }, route.as_ref()).await
     }
 
     /// Stores a push that another member has forwarded.
@@ -289,23 +323,28 @@ impl Distributor {
         let gate = self.subset_targets().map(|targets| targets.subsets.gate());
         let admitted = gate.as_ref().map_or(Admitted::All, |gate| gate.admitted(delivery.tenant));
         let me = self.subset_targets().map_or("", |targets| targets.me.as_str());
+        let routing = delivery.decoder.routing;
+        let is_routed = routing != Routing::Random;
 
         let is_admitted = match &admitted {
             Admitted::All => true,
-            Admitted::Subset(subset) if delivery.decoder.routing == Routing::Random => {
-                return self.deliver_to_subset(delivery, subset, me);
-            }
+            Admitted::Subset(subset) if !is_routed => return self.deliver_to_subset(delivery, subset, me),
             Admitted::Subset(subset) => subset.names().iter().any(|name| name == me),
-            Admitted::Unknown => false,
+            // The sender knows the layout, and so do the readers.
+            Admitted::Unknown => is_routed,
         };
 
         let may_forward = self.forwarder.get().is_some() && !delivery.decoder.is_forwarded();
         let destination = match self.accepting_ingester() {
             Some(ingester) if is_admitted => {
-                let routing = delivery.decoder.routing;
-                append(ingester, delivery, routing)
+                let Delivery { tenant, decoder, push, original_body } = delivery;
+                let receipt = ingester.push_part(decoder.mode, routing.draw(), tenant, push, original_body.as_deref());
+                Destination::Local(receipt, if is_routed { Fallback::Refuse } else { Fallback::None })
             }
-            _ if may_forward => self.encode(delivery, Routing::Random, None)?,
+            _ if may_forward => {
+                let body = self.encode(&delivery.push, delivery.original_body)?;
+                Destination::Remote(RemotePart { body, routing, route: None })
+            }
             _ => return Err(not_accepting()),
         };
         Ok(vec![destination])
@@ -317,55 +356,50 @@ impl Distributor {
         subset: &Arc<Subset>,
         me: &str,
     ) -> Result<Vec<Destination>, ApiError> {
-        let send = |delivery: Delivery<'_>, preferred: usize, routing: Routing| {
+        let Delivery { tenant, decoder, push, original_body } = delivery;
+        let send = |push: Push, body: Bytes, preferred: usize, routing: Routing| {
             let is_me = subset.names().get(preferred).is_some_and(|name| name == me);
-            match self.accepting_ingester() {
-                Some(ingester) if is_me => Ok(append(ingester, delivery, routing)),
-                _ => self.encode(delivery, routing, Some(SubsetRoute { subset: Arc::clone(subset), preferred })),
-            }
+            let route = Some(SubsetRoute { subset: Arc::clone(subset), preferred });
+            let remote = RemotePart { body, routing, route };
+            let Some(ingester) = self.accepting_ingester().filter(|_ingester| is_me) else {
+                return Destination::Remote(remote);
+            };
+
+            let receipt = ingester.push_part(decoder.mode, routing.draw(), tenant, push, Some(&remote.body));
+            Destination::Local(receipt, Fallback::Send(remote))
         };
 
-        let parts = split::streams_by_ingester(&delivery.push, subset);
-        if parts.len() <= 1 {
+        // An ingester refuses a push above the burst, but might take its parts.
+        let burst = self.limits.limits(tenant).ingestion_burst_size_mb * f64::from(1 << 20);
+        let parts = split::streams_by_ingester(&push, subset);
+        if parts.len() <= 1 || push.body.len() as f64 > burst {
             let preferred = parts.into_keys().next().unwrap_or(0);
-            return Ok(vec![send(delivery, preferred, Routing::Whole)?]);
+            let body = self.encode(&push, original_body)?;
+            return Ok(vec![send(push, body, preferred, Routing::Whole)]);
         }
 
-        let routing = Routing::Part(Draw(fastrand::u32(..)));
-        let mut destinations = Vec::new();
+        // No part is stored unless all can be encoded.
+        let mut encoded = Vec::new();
         for (preferred, streams) in parts {
-            let push = split::part_of(&delivery.push, &streams)?;
-            let part = Delivery { tenant: delivery.tenant, decoder: delivery.decoder, push, original_body: None };
-            destinations.push(send(part, preferred, routing)?);
+            let part = split::part_of(&push, &streams)?;
+            encoded.push((self.encode(&part, None)?, part, preferred));
         }
-        Ok(destinations)
+        let routing = Routing::Part(Draw(fastrand::u32(..)));
+        Ok(encoded.into_iter().map(|(body, part, preferred)| send(part, body, preferred, routing)).collect())
     }
 
-    fn encode(
-        &self,
-        delivery: Delivery<'_>,
-        routing: Routing,
-        route: Option<SubsetRoute>,
-    ) -> Result<Destination, ApiError> {
-        let body = match delivery.original_body {
+    /// Returns a push in the encoding of the arrival log, which its original body has.
+    fn encode(&self, push: &Push, original_body: Option<RequestBody>) -> Result<Bytes, ApiError> {
+        let body = match original_body {
             Some(body) => body,
-            None => RequestBody::from_bytes(push::encode_snappy(&delivery.push)?, &self.body_memory)?,
+            None => RequestBody::from_bytes(push::encode_snappy(push)?, &self.body_memory)?,
         };
-        Ok(Destination::Remote { body: Bytes::from_owner(body), routing, route })
+        Ok(Bytes::from_owner(body))
     }
 
     fn subset_targets(&self) -> Option<&SubsetTargets> {
         self.forwarder.get()?.subsets()
     }
-}
-
-fn append(ingester: &Ingester, delivery: Delivery<'_>, routing: Routing) -> Destination {
-    let Delivery { tenant, decoder, push, original_body } = delivery;
-    let draw = match routing {
-        Routing::Part(draw) => Some(draw),
-        Routing::Random | Routing::Whole => None,
-    };
-    Destination::Local(ingester.push_part(decoder.mode, draw, tenant, push, original_body.as_deref()))
 }
 
 fn not_accepting() -> ApiError {

@@ -1,7 +1,7 @@
 //! Divides a push among the ingesters of its tenant, and unites their answers.
 //!
 //! Invariant: the parts do not depend on which ingesters run. A retry has the same parts, so those
-//! that were stored meet their first attempt, and tails do not see them again.
+//! that were stored usually meet their first attempt, and tails do not see them again.
 
 use std::collections::BTreeMap;
 
@@ -30,24 +30,49 @@ pub(super) fn part_of(push: &Push, streams: &[StreamSpan]) -> Result<Push, Error
 }
 
 /// Returns the answer to a push from those to its parts. A retry is asked for if any part needs it.
-pub(super) fn unite(results: impl IntoIterator<Item = Result<(), ApiError>>) -> Result<(), ApiError> {
-    let urgency = |error: &ApiError| (error.status.is_server_error(), error.status == StatusCode::TOO_MANY_REQUESTS);
+pub(super) fn unite(results: Vec<Result<(), ApiError>>) -> Result<(), ApiError> {
+    let parts = results.len();
     let mut errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    errors.sort_by_key(urgency);
-    let Some(mut united) = errors.pop() else { return Ok(()) };
+    errors.sort_by_key(Urgency::of);
 
-    // The retry will meet the other errors again.
-    if urgency(&united) != (false, false) {
+    let mut errors = errors.into_iter();
+    let Some(mut united) = errors.next() else { return Ok(()) };
+    if Urgency::of(&united) == Urgency::Failed {
+        if parts > 1 {
+            united.text.push_str("; other streams of the push may have been stored");
+        }
         return Err(united);
     }
-    for error in errors.iter().rev() {
+
+    // Senders tell by the texts whether a retry helps, and count the refused lines as their loss.
+    for error in errors {
         let are_counted = united.refused_lines > 0 && error.refused_lines > 0;
         united.refused_lines = if are_counted { united.refused_lines + error.refused_lines } else { 0 };
         if united.text.len() < MAX_TEXT_BYTES {
-            united.text = format!("{}; {}", error.text, united.text);
+            united.text = format!("{}; {}", united.text, error.text);
         }
     }
     Err(united)
+}
+
+/// The order in which the errors of parts decide the answer.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    Failed,
+    RateLimit,
+    StreamLimit,
+    Invalid,
+}
+
+impl Urgency {
+    fn of(error: &ApiError) -> Self {
+        match error.status {
+            status if status.is_server_error() => Self::Failed,
+            StatusCode::TOO_MANY_REQUESTS if error.refused_lines == 0 => Self::RateLimit,
+            StatusCode::TOO_MANY_REQUESTS => Self::StreamLimit,
+            _ => Self::Invalid,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -94,10 +119,20 @@ mod tests {
             Err(error)
         };
 
-        assert_eq!(unite([Ok(()), Ok(())]), Ok(()));
-        assert_eq!(unite([error(400, "a", 1), Ok(()), error(400, "b", 2)]), error(400, "a; b", 3));
-        assert_eq!(unite([error(400, "a", 0), error(400, "b", 2)]), error(400, "a; b", 0));
-        assert_eq!(unite([error(429, "a", 0), error(400, "b", 2)]), error(429, "a", 0));
-        assert_eq!(unite([error(503, "a", 0), error(429, "b", 0), Ok(())]), error(503, "a", 0));
+        let failed = "a; other streams of the push may have been stored";
+        for (parts, united) in [
+            (vec![Ok(()), Ok(())], Ok(())),
+            (vec![error(400, "a", 1), Ok(()), error(400, "b", 2)], error(400, "a; b", 3)),
+            (vec![error(400, "a", 0), error(400, "b", 2)], error(400, "a; b", 0)),
+            (
+                vec![error(400, "a", 1), error(429, "streams", 2), error(429, "too", 4)],
+                error(429, "streams; too; a", 7),
+            ),
+            (vec![error(429, "streams", 2), error(429, "rate", 0)], error(429, "rate; streams", 0)),
+            (vec![error(429, "b", 0), error(503, "a", 0), Ok(())], error(503, failed, 0)),
+            (vec![error(503, "a", 0)], error(503, "a", 0)),
+        ] {
+            assert_eq!(unite(parts), united);
+        }
     }
 }

@@ -214,11 +214,13 @@ async fn orphan_is_left_to_its_holders_and_the_first_members() {
 
 #[tokio::test(start_paused = true)]
 async fn replaced_replica_is_not_waited_for() {
-    for (owner_survives, is_replaced) in [(2 * REPLACED_TIMEOUT, true), (Duration::ZERO, false)] {
+    let long = 2 * REPLACED_TIMEOUT;
+    for (owner_survives, up_to_date, is_replaced) in [(long, 1, true), (long, 0, false), (Duration::ZERO, 1, false)] {
         let (mut cluster, _) = FakeCluster::new(&["owner", "lost", "new"]);
         let roster = watch::Sender::default();
         let directory = cluster.observer(&roster);
         set_holders(&roster, &["new"]);
+        cluster.change("owner", |owner| owner.replicas = Some(crate::ReplicaCount { up_to_date, wanted: 1 }));
         cluster.remove("lost", MemberState::Active).await;
         sleep(owner_survives).await;
         cluster.remove("owner", MemberState::Active).await;
@@ -233,15 +235,17 @@ async fn replaced_replica_is_not_waited_for() {
 #[tokio::test(start_paused = true)]
 async fn log_that_ran_unseen_is_listed_once() {
     let (mut cluster, _) = FakeCluster::new(&["owner"]);
-    cluster.members = vec![Member { generation: 5, ..member("me", Role::Querier, None, &[]) }];
+    cluster.members.clear();
     cluster.published.send_replace(members(&cluster.members));
     let roster = watch::Sender::<Roster>::default();
     let directory = cluster.observer(&roster);
 
     let log = LogId::generate();
     let flushed = |generation| Member { generation, flushed: Some(Seq::new(3)), ..member("x", Role::All, None, &[]) };
-    roster.send_if_modified(|roster| roster.register(LOG, &flushed(4)) && roster.register(log, &flushed(6)));
-    sleep(Duration::from_millis(1)).await;
+    for (log, generation) in [(LOG, 6), (log, 4)] {
+        roster.send_if_modified(|roster| roster.register(log, &flushed(generation)));
+        directory.on_roster_read();
+    }
 
     let listed = directory.logs().borrow().to_vec();
     assert_eq!(listed.iter().map(|reader| reader.log_id()).collect::<Vec<_>>(), [log]);

@@ -108,7 +108,7 @@ impl Querier {
         Ok(ReadPlan { reads, unavailable, warning, has_blocks: true })
     }
 
-    /// Queries the logs and blocks of a tenant concurrently. `request` creates the request for each.
+    /// Queries the logs and blocks of a tenant concurrently, each with the result of `request`.
     ///
     /// # Errors
     /// [`Error::NoIngester`], blocks are unreadable, a log fails for another reason than being

@@ -170,7 +170,8 @@ impl FlushedPositions {
             };
             state.logs.insert(log, cached);
         }
-        (state.readers, state.at) = (Arc::clone(readers), Some(now));
+        state.readers = Arc::clone(readers);
+        state.at = Some(now);
     }
 
     /// Records that a log has trimmed all batches up to `through`, which are therefore in blocks.

@@ -40,6 +40,19 @@ async fn turns_warn_while_a_log_is_away() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_of_a_missed_layout_is_loaded() {
+    let (world, _node) = World::with_node();
+    let mut set = world.stand(&[HOURLY]);
+    next_turn(&mut set).await;
+
+    let unseen = world.node();
+    unseen.push(&[world.line(0, "elsewhere")]).await;
+    world.flush(&unseen).await;
+    world.members.layout.store(2, Ordering::Relaxed);
+    assert_eq!(count_once_complete(&mut set).await, 1.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn log_that_is_away_at_first_is_loaded_later() {
     for is_cluster in [false, true] {
         let world = World::new(is_cluster, Config::default());
@@ -68,7 +81,7 @@ async fn failed_load_is_retried_with_warnings() {
         assert!(!next_result(&mut set).await.warnings.is_empty());
 
         node.fails_samples.store(false, Ordering::Relaxed);
-        world.querier.flushed_positions().expire(&tailwater_model::TenantId::parse(crate::testing::TENANT).unwrap());
+        world.querier.flushed_positions().expire(&tenant());
         assert_eq!(count_once_complete(&mut set).await, 2.0);
     }
 }

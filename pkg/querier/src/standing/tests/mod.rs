@@ -168,6 +168,7 @@ struct TestLine {
 struct Members {
     logs: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
     coverage: Mutex<LogCoverage>,
+    layout: AtomicU64,
     blocks: BlockReader,
     /// The querier reads blocks itself, as in a cluster.
     is_cluster: bool,
@@ -180,6 +181,11 @@ impl LogSet for Members {
 
     fn coverage(&self) -> LogCoverage {
         self.coverage.lock().clone()
+    }
+
+    fn logs_of(&self, _: &TenantId) -> crate::TenantLogs {
+        let layout = self.layout.load(Ordering::Relaxed);
+        crate::TenantLogs { coverage: self.coverage(), readers: Arc::clone(&self.logs.borrow()), layout }
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
@@ -222,6 +228,7 @@ impl World {
         let members = Arc::new(Members {
             logs: watch::Sender::new(Arc::default()),
             coverage: Mutex::new(LogCoverage::Complete),
+            layout: AtomicU64::new(0),
             blocks: BlockReader::new(catalog, Some(Arc::clone(&deletes)), 8 << 20, runtime),
             is_cluster,
         });
@@ -283,7 +290,7 @@ impl World {
 
     async fn flush(&self, node: &Node) {
         node.ingester.flush().await.unwrap();
-        self.querier.flushed_positions().expire(&tailwater_model::TenantId::parse(crate::testing::TENANT).unwrap());
+        self.querier.flushed_positions().expire(&tenant());
     }
 
     async fn delete(&self, query: &str, start: Timestamp, end: Timestamp) -> String {

@@ -178,11 +178,7 @@ async fn compare_history(seed: u64) -> usize {
         }
         if let Some(node) = away {
             node.set_away(false);
-            history
-                .world
-                .querier
-                .flushed_positions()
-                .expire(&tailwater_model::TenantId::parse(crate::testing::TENANT).unwrap());
+            history.world.querier.flushed_positions().expire(&tenant());
         }
 
         turns_since_outage += 1;

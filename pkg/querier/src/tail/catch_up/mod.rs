@@ -25,7 +25,6 @@ use tailwater_wire::log::{MatchedLine, ReadChunk, StateRequest};
 use tokio::time::Instant;
 
 use self::interleave::HeldChunk;
-use crate::log_position::position_at;
 use crate::resume::{PartialRead, ResumePoint};
 use crate::tail::checkpoint::SortKey;
 use crate::tail::delivered::{Delivered, PortableCheckpoint, SourceKey};
@@ -34,6 +33,7 @@ use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{ReplayedLines, with_tenant_label};
 use crate::tail::sources::SourceId;
 use crate::tail::tenant_labels::TenantLabels;
+use crate::tail::unnamed_logs::position_of_source;
 
 /// Maximum length of matching text held at a time, in bytes.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
@@ -564,12 +564,9 @@ impl SourceProgress {
                 return Box::pin(async move { with_timeout(state).await.map(|state| ReadOutcome::Head(state.head)) });
             }
             let age = logs.clock.now().since(origin);
-            return Box::pin(async move {
-                position_at(source.reader.as_ref(), age)
-                    .await
-                    .map(ReadOutcome::Start)
-                    .map_err(|error| error.to_string())
-            });
+            let logs = logs.clone();
+            let source_key = self.source_key.clone();
+            return Box::pin(async move { position_of_source(&logs, &source_key, age).await.map(ReadOutcome::Start) });
         };
         // A range of which lines were sent keeps its end.
         let through =

@@ -1,4 +1,4 @@
-//! Tails that resume after a log, which their token does not name, has had their lines.
+//! Tails whose lines are in logs that their token does not name, or their member does not know.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use tailwater_model::Seq;
 use tailwater_wire::log::LogReader as _;
 
 use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
-use crate::EndedLog;
+use crate::testing::TestLogSet;
+use crate::{EndedLog, SessionEvent, TailRequest};
 
 /// The second log has five lines from before the tail, and ten that the client has missed.
 async fn interrupted_tail() -> (ResumeFixture, String) {
@@ -24,8 +25,10 @@ async fn interrupted_tail() -> (ResumeFixture, String) {
     (fixture, token)
 }
 
-fn ended(fixture: &ResumeFixture) -> EndedLog {
-    EndedLog { log: fixture.logs[1].log_id(), head: Some(Seq::new(15)) }
+fn end_second_log(fixture: &ResumeFixture, log_set: &TestLogSet) {
+    let log = fixture.logs[1].log_id();
+    log_set.ended.lock().push(EndedLog { log, head: Some(Seq::new(15)), may_have_tenant: true });
+    log_set.in_catalog.lock().push(log);
 }
 
 #[tokio::test(start_paused = true)]
@@ -33,7 +36,7 @@ async fn log_that_has_ended_is_read_from_blocks() {
     let (fixture, token) = interrupted_tail().await;
     for listed in [&[0][..], &[0, 1]] {
         let (querier, log_set) = fixture.querier_and_log_set(listed, true);
-        log_set.ended.lock().push(ended(&fixture));
+        end_second_log(&fixture, &log_set);
 
         let mut session = resume(&querier, &tail("t", 0), &token).await;
         let first = next(&mut session, Duration::from_secs(1)).await.unwrap();
@@ -50,7 +53,7 @@ async fn log_that_has_ended_is_read_from_blocks() {
 async fn unreadable_blocks_of_an_ended_log_are_reported() {
     let (fixture, token) = interrupted_tail().await;
     let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
-    log_set.ended.lock().push(ended(&fixture));
+    end_second_log(&fixture, &log_set);
     fixture.blocks.0[1].set_unavailable(Some("the store is away"));
 
     let mut session = resume(&querier, &tail("t", 0), &token).await;
@@ -67,4 +70,18 @@ async fn log_that_the_tenant_has_left_is_read() {
 
     let mut session = resume(&querier, &tail("t", 0), &token).await;
     assert_eq!(remaining_lines(&mut session).await, numbers(10..20));
+}
+
+#[tokio::test(start_paused = true)]
+async fn doubt_about_the_logs_is_noticed() {
+    let fixture = ResumeFixture::new(1, 1 << 20);
+    let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+    let mut session = querier.tail(TailRequest { notices: true, limit: 0, ..tail("t", 0) }).await.unwrap();
+
+    for (doubt, expected) in [(Some("it may have moved".to_owned()), "it may have moved"), (None, "back")] {
+        log_set.doubts.send_replace(doubt);
+        let SessionEvent::Frame(frame) = session.next().await else { panic!("the tail has ended") };
+        let text = String::from_utf8_lossy(&frame);
+        assert!(text.contains(expected) && !text.contains("missing"), "{text}");
+    }
 }

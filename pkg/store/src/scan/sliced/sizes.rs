@@ -24,7 +24,8 @@ const SLICES_PER_MEMBER: u64 = 8;
 /// Number of entries in the cache that a query aims at. The two at its ends are seldom used again.
 pub(super) const CELLS_PER_QUERY: u64 = 64;
 
-/// Factor by which slices may exceed the configured lines. Other tenants wait for one at most.
+/// Factor by which slices may exceed the configured lines, unless their borders cost too much.
+/// Other tenants wait for one slice at most.
 const MAX_SLICE_GROWTH: u64 = 16;
 
 /// Number of slices beyond which they grow further. A query may have about twice as many.

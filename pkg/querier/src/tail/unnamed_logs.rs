@@ -1,17 +1,20 @@
-//! Logs that have come to a tail and ended while its client was away.
+//! The start of a resumed tail in logs that its token does not name.
 //!
-//! Its token does not name them, and their owners can no longer tell where they stood when the tail
-//! began. Blocks have the acceptance times of their lines, from which that position follows.
+//! A log that has ended or restarted cannot tell where it stood when the tail began. Blocks have
+//! the acceptance times of their lines, from which that position follows.
 //!
 //! Invariant: the token that a session starts with names every ended log that has lines of the
 //! tail, or the client is told that lines may be missing.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use tailwater_model::{Seq, SeqRange, TenantId, Timestamp};
-use tokio::time::timeout;
+use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
+use tailwater_wire::log::StateRequest;
+use tokio::time::{Instant, timeout};
 
 use crate::EndedLog;
+use crate::log_position::position_at;
 use crate::resume::{ResumePoint, ResumeToken};
 use crate::tail::catch_up::LostRange;
 use crate::tail::delivered::SourceKey;
@@ -31,17 +34,20 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// Adds the ended logs to a token. Returns a loss if blocks cannot be read.
 pub(crate) async fn add_ended_logs(logs: &LogAccess, token: &mut ResumeToken) -> Option<LostRange> {
-    let age = logs.clock.now().since(token.origin);
-    let ended = logs.log_set.ended_within(age.saturating_add(LISTED_TIME));
+    let age = logs.clock.now().since(token.origin).saturating_add(LISTED_TIME);
     let since = token.origin.saturating_sub(CLOCK_MARGIN);
+    let mut read_anyway: HashSet<_> = logs.logs_since(token.origin).into_keys().collect();
+    read_anyway.extend(logs.feed.logs().iter().map(|reader| reader.log_id()));
 
+    let mut lost = None;
     for tenant in logs.feed.key().tenants.iter().map(|tenant| tenant.view.tenant()) {
         let key = |ended: &EndedLog| SourceKey { log: ended.log, tenant: tenant.clone() };
-        let unknown: Vec<_> = ended.iter().filter(|it| !token.resume_point.has_start_of(&key(it))).copied().collect();
+        let mut unknown = logs.log_set.ended_within(age, tenant, token.origin);
+        unknown.retain(|ended| ended.may_have_tenant || read_anyway.contains(&ended.log));
+        unknown.retain(|ended| !token.resume_point.has_start_of(&key(ended)));
         let Some(first) = unknown.first() else { continue };
 
-        let found = timeout(SEARCH_TIMEOUT, starts(logs, tenant, &unknown, since)).await;
-        match found.unwrap_or_else(|_elapsed| Err("the store has not answered in time".to_owned())) {
+        match within_timeout(starts(logs, tenant, &unknown, since)).await {
             Ok(starts) => {
                 for (source_key, start) in starts {
                     token.resume_point.set_start(source_key, start);
@@ -50,11 +56,40 @@ pub(crate) async fn add_ended_logs(logs: &LogAccess, token: &mut ResumeToken) ->
             Err(reason) => {
                 tracing::warn!(%tenant, reason, "a resumed tail goes on without the logs that have ended meanwhile");
                 let after = Seq::BEGINNING;
-                return Some(LostRange { source_key: key(first), after, through: None, lines: 0, reason: "log_gone" });
+                lost = Some(LostRange { source_key: key(first), after, through: None, lines: 0, reason: "log_gone" });
             }
         }
     }
-    None
+    lost
+}
+
+/// Returns the position of a running log `age` ago, as far as it matters to a source of a tail.
+pub(crate) async fn position_of_source(logs: &LogAccess, source_key: &SourceKey, age: Duration) -> Result<Seq, String> {
+    let asked_at = Instant::now();
+    let reader = logs.source(source_key).ok_or("nobody answers for it")?.reader;
+    let position = position_at(reader.as_ref(), age).await.map_err(|error| error.to_string())?;
+    if position > Seq::BEGINNING || !logs.log_set.store_outage().is_zero() {
+        return Ok(position);
+    }
+
+    // After a restart, a log knows no times of flushed batches. The tenant may have been there long
+    // before the tail.
+    let in_blocks = async {
+        let state = reader.state(StateRequest::default()).await.map_err(|error| error.to_string())?;
+        if state.flushed_through == Seq::BEGINNING {
+            return Ok(position);
+        }
+
+        let since = state.watermark.saturating_sub(age.saturating_add(asked_at.elapsed()));
+        let first_batches = logs.log_set.first_batches_since(&source_key.tenant, since).await?;
+        let before_lines = before_first_line(logs, source_key, &first_batches, since).await?;
+        Ok(before_lines.unwrap_or(Seq::MAX).min(state.flushed_through))
+    };
+    Ok(within_timeout(in_blocks).await.unwrap_or(position))
+}
+
+async fn within_timeout<T>(search: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    timeout(SEARCH_TIMEOUT, search).await.unwrap_or_else(|_elapsed| Err("the store has not answered in time".into()))
 }
 
 /// Returns the last batch before `since` for those logs that a session will read.
@@ -67,12 +102,9 @@ async fn starts(
     let first_batches = logs.log_set.first_batches_since(tenant, since).await?;
 
     let mut starts = Vec::new();
-    for EndedLog { log, head } in ended {
+    for EndedLog { log, head, .. } in ended {
         let source_key = SourceKey { log: *log, tenant: tenant.clone() };
-        let before_lines = match first_batches.get(log) {
-            Some(first) => before_first_line(logs, &source_key, first.previous(), since).await?,
-            None => None,
-        };
+        let before_lines = before_first_line(logs, &source_key, &first_batches, since).await?;
 
         // A listed log is read even if it has no lines.
         if let Some(start) = before_lines.or_else(|| logs.source(&source_key).and(*head)) {
@@ -86,10 +118,11 @@ async fn starts(
 async fn before_first_line(
     logs: &LogAccess,
     source_key: &SourceKey,
-    mut after: Seq,
+    first_batches: &HashMap<LogId, Seq>,
     since: Timestamp,
 ) -> Result<Option<Seq>, String> {
-    let Some(blocks) = logs.blocks(source_key, Seq::MAX) else { return Ok(None) };
+    let Some(mut after) = first_batches.get(&source_key.log).map(|first| first.previous()) else { return Ok(None) };
+    let blocks = logs.blocks(source_key, Seq::MAX).ok_or("there are no blocks")?;
     loop {
         let chunk = blocks.read(&logs.feed.query, SeqRange::new(after, Seq::MAX), CHUNK_BYTES);
         let chunk = chunk.await.map_err(|error| error.to_string())?;
