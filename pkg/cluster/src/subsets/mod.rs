@@ -21,13 +21,14 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tailwater_model::{TenantId, Timestamp};
+use tailwater_wire::log::LogReader;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use self::coordinator::{Coordinator, Situation};
 pub use self::gate::{Admitted, Gate, Subset};
 pub use self::layouts::Layouts;
-use self::view::View;
+use self::view::{Floor, View};
 use crate::directory::Logs;
 use crate::member::Members;
 
@@ -278,7 +279,14 @@ impl Subsets {
     #[must_use]
     pub fn logs_since(&self, tenant: &TenantId, time: Timestamp) -> Logs {
         let view = self.update_view(false);
-        view.select(tenant, view.layouts.oldest_since(time)).map(|(log, _)| Arc::clone(log)).collect()
+        let since = view.layouts.oldest_since(time);
+        let residence = view.layouts.ranking(tenant).residence(since, view.layouts.newest());
+
+        // Tails get a log without a known floor anyway, unless it turns out to lack the tenant.
+        let had_tenant = |log: &Arc<dyn LogReader>| log.owner().is_none_or(|it| residence.last_layout(&it).is_some());
+        let logs =
+            view.select(tenant, since).filter(|(log, floor)| matches!(floor, Floor::Known(_)) || had_tenant(log));
+        logs.map(|(log, _)| Arc::clone(log)).collect()
     }
 
     /// Returns true if an ingester may have accepted lines of a tenant since a time.

@@ -392,11 +392,11 @@ impl HistoryReader {
     /// Returns the history's end in logs that the feed has not started: their position at the
     /// origin.
     async fn unstarted_positions(&self) -> BTreeMap<LogId, Seq> {
-        let mut listed = self.logs.logs_since(self.origin);
-        if !self.resumed {
+        let followed = self.logs.feed.logs();
+        let mut listed: BTreeMap<_, _> = followed.iter().map(|reader| (reader.log_id(), Arc::clone(reader))).collect();
+        if self.resumed {
             // Only a resumed session reads live lines of logs that its feed does not follow.
-            let followed = self.logs.feed.logs();
-            listed.retain(|log, _| followed.iter().any(|reader| reader.log_id() == *log));
+            listed.extend(self.logs.logs_since(self.origin));
         }
         let started = |log: LogId| self.sources().any(|(_, source_key)| source_key.log == log);
         let unstarted = listed

@@ -63,21 +63,21 @@ pub(crate) async fn add_ended_logs(logs: &LogAccess, token: &mut ResumeToken) ->
     lost
 }
 
-/// Returns the position of a running log `age` ago, as far as it matters to a source of a tail.
+/// Returns the position of a listed log `age` ago, as far as it matters to a source of a tail.
 pub(crate) async fn position_of_source(logs: &LogAccess, source_key: &SourceKey, age: Duration) -> Result<Seq, String> {
     let asked_at = Instant::now();
     let reader = logs.source(source_key).ok_or("nobody answers for it")?.reader;
-    let position = position_at(reader.as_ref(), age).await.map_err(|error| error.to_string())?;
-    if position > Seq::BEGINNING || !logs.log_set.store_outage().is_zero() {
-        return Ok(position);
+    let position = position_at(reader.as_ref(), age).await.map_err(|error| error.to_string());
+    if position.as_ref().is_ok_and(|position| *position > Seq::BEGINNING) || !logs.log_set.store_outage().is_zero() {
+        return position;
     }
 
-    // After a restart, a log knows no times of flushed batches. The tenant may have been there long
-    // before the tail.
+    // After a restart or its end, a log knows no times of flushed batches. The tenant may have been
+    // there long before the tail.
     let in_blocks = async {
         let state = reader.state(StateRequest::default()).await.map_err(|error| error.to_string())?;
-        if state.flushed_through == Seq::BEGINNING {
-            return Ok(position);
+        if state.flushed_through == Seq::BEGINNING || (position.is_err() && state.flushed_through < state.head) {
+            return position.clone();
         }
 
         let since = state.watermark.saturating_sub(age.saturating_add(asked_at.elapsed()));
@@ -85,7 +85,7 @@ pub(crate) async fn position_of_source(logs: &LogAccess, source_key: &SourceKey,
         let before_lines = before_first_line(logs, source_key, &first_batches, since).await?;
         Ok(before_lines.unwrap_or(Seq::MAX).min(state.flushed_through))
     };
-    Ok(within_timeout(in_blocks).await.unwrap_or(position))
+    within_timeout(in_blocks).await.or(position)
 }
 
 async fn within_timeout<T>(search: impl Future<Output = Result<T, String>>) -> Result<T, String> {

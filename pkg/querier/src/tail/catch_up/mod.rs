@@ -195,6 +195,13 @@ impl SourceProgress {
         self.backoff.reset();
     }
 
+    fn start_after(&mut self, before: Seq) {
+        self.on_success();
+        self.after = Some(before);
+        self.last = before;
+        self.part_after = before;
+    }
+
     fn is_complete(&self) -> bool {
         matches!((self.after, self.through), (Some(after), Some(through)) if after >= through)
     }
@@ -354,7 +361,7 @@ impl CatchUp {
             self.request = None;
             let chunk = match outcome {
                 Ok(ReadOutcome::Start(before)) => {
-                    self.on_start(index, before);
+                    self.sources.get_mut(index)?.start_after(before);
                     None
                 }
                 Ok(ReadOutcome::Head(head)) => {
@@ -398,13 +405,6 @@ impl CatchUp {
             let Some(retry_at) = retry_at else { return false };
             tokio::time::sleep_until(retry_at).await;
         }
-    }
-
-    fn on_start(&mut self, index: usize, before: Seq) {
-        let Some(progress) = self.sources.get_mut(index) else { return };
-        progress.on_success();
-        progress.after = Some(before);
-        (progress.last, progress.part_after) = (before, before);
     }
 
     fn on_head(&mut self, index: usize, head: Seq) {
@@ -499,9 +499,10 @@ impl CatchUp {
         let since = progress.failure.as_ref().map_or(now, |failure| failure.since);
         let has_read_log = !progress.from_blocks && progress.after.is_none_or(|after| progress.trimmed <= after);
         let may_recover = !(has_read_log && logs.has_ended(progress.source_key.log));
-        // Sources that the feed does not follow are not retried now, but when the feed changes. The
-        // client may have paused, so the timeout applies to the start of the attempt.
-        if started_at < since + SOURCE_TIMEOUT && may_recover && !progress.missing_from_feed {
+        // A source that the feed does not follow can wait for a later attempt once it has a start.
+        let can_postpone = progress.missing_from_feed && progress.after.is_some();
+        // The client may have paused, so the timeout applies to the start of the attempt.
+        if started_at < since + SOURCE_TIMEOUT && may_recover && !can_postpone {
             progress.failure = Some(Failure { since, retry_at: now + progress.backoff.next_delay() });
             return None;
         }
@@ -509,12 +510,11 @@ impl CatchUp {
         let source_key = progress.source_key.clone();
         let listed = logs.source(&source_key).is_some();
         let Some(after) = progress.after else {
-            let start = self.target.inner().start.seq(progress.id);
             tracing::warn!(log = %source_key.log, reason, "a resumed tail goes on without a part of a log");
-            progress.after = Some(start);
-            (progress.last, progress.part_after) = (start, start);
-            let lost =
-                LostRange { source_key, after: Seq::BEGINNING, through: Some(start), lines: 0, reason: "log_away" };
+            let through = (!progress.missing_from_feed).then(|| self.target.inner().start.seq(progress.id));
+            progress.start_after(through.unwrap_or_default());
+            progress.through.get_or_insert_default();
+            let lost = LostRange { source_key, after: Seq::BEGINNING, through, lines: 0, reason: "log_away" };
             return Some(CatchUpChunk { lost: vec![lost], ..CatchUpChunk::default() });
         };
         if progress.trimmed > after && !progress.from_blocks {

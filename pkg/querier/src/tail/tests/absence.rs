@@ -67,8 +67,12 @@ async fn log_that_the_tenant_has_left_is_read() {
     let (fixture, token) = interrupted_tail().await;
     let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
     log_set.former.lock().push(fixture.logs[1].log_id());
+    fixture.logs[1].set_unavailable(Some("it restarts"));
 
     let mut session = resume(&querier, &tail("t", 0), &token).await;
+    assert_eq!(remaining_lines(&mut session).await, [""; 0]);
+    fixture.logs[1].set_unavailable(None);
+    tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(remaining_lines(&mut session).await, numbers(10..20));
 }
 
