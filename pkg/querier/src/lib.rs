@@ -32,7 +32,7 @@ pub use blocking::run_blocking;
 pub use config::Config;
 pub use context::page::{LogsPage, PageCursor, PagePlace};
 pub use error::{Error, ErrorKind};
-pub use log_set::{Doubts, EndedLog, FirstBatches, LogCoverage, LogSet, StaticLogSet, TenantLogs};
+pub use log_set::{Doubts, EndedLog, LogCoverage, LogSet, StaticLogSet, StoredBatches, TenantLogs};
 pub use meter::{ReadMeter, TailPlace};
 pub use metric_tail::{MetricSession, MetricTailRequest};
 pub use querier::Querier;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tailwater_model::{LogId, Seq, TenantId, Timestamp};
+use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::sync::watch;
 
@@ -48,8 +48,8 @@ pub struct EndedLog {
     pub may_have_tenant: bool,
 }
 
-/// The first batch of each log in some blocks, or the reason why the catalog cannot be read.
-pub type FirstBatches = Result<HashMap<LogId, Seq>, String>;
+/// The range of each log's batches in some blocks, or the reason why the catalog cannot be read.
+pub type StoredBatches = Result<HashMap<LogId, SeqRange>, String>;
 
 /// The logs of a cluster or process, with one [`LogReader`] each.
 pub trait LogSet: Send + Sync + 'static {
@@ -97,8 +97,8 @@ pub trait LogSet: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns the first batches in the blocks of a tenant that were created since a time.
-    fn first_batches_since<'a>(&'a self, _tenant: &'a TenantId, _time: Timestamp) -> BoxFuture<'a, FirstBatches> {
+    /// Returns the batches in the blocks of a tenant that were created since a time.
+    fn batches_since<'a>(&'a self, _tenant: &'a TenantId, _time: Timestamp) -> BoxFuture<'a, StoredBatches> {
         Box::pin(std::future::ready(Err("there is no catalog".to_owned())))
     }
 

@@ -30,9 +30,7 @@ use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
 use crate::standing::StandingFeeds;
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedQuery, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
-use crate::tail::log_access::LogAccess;
 use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
-use crate::tail::unnamed_logs::add_ended_logs;
 use crate::{Config, Error, LogSet, ResumeMode, TailRequest, VerifiedToken};
 
 /// Maximum number of tenants of a tail. Each is followed on every log.
@@ -171,19 +169,8 @@ impl Querier {
         };
         let max_duration = if request.is_internal { INTERNAL_TAIL_DURATION } else { self.config.tail_max_duration };
         let feed = self.feed(&request).await?;
-        let logs = LogAccess { feed, log_set: Arc::clone(&self.log_set), clock: Arc::clone(&self.clock) };
-
-        let mut resume = match request.resume {
-            ResumeMode::From(VerifiedToken(token)) => Some(*token),
-            ResumeMode::Disabled | ResumeMode::WithTokens => None,
-        };
-        let lost = match &mut resume {
-            Some(token) => add_ended_logs(&logs, token).await,
-            None => None,
-        };
-
         Ok(Session::join(
-            logs,
+            feed,
             SessionOptions {
                 querier: Arc::clone(self),
                 views: request.views,
@@ -195,8 +182,11 @@ impl Querier {
                 clock: Arc::clone(&self.clock),
                 metrics: self.metrics.clone(),
                 admission,
-                resume,
-                lost,
+                log_set: Arc::clone(&self.log_set),
+                resume: match request.resume {
+                    ResumeMode::From(VerifiedToken(token)) => Some(*token),
+                    ResumeMode::Disabled | ResumeMode::WithTokens => None,
+                },
             },
         ))
     }

@@ -30,7 +30,7 @@ pub(crate) struct TestLogSet {
     pub(crate) ended: Mutex<Vec<crate::EndedLog>>,
     /// Logs that the tenants have left. Tails do not follow them.
     pub(crate) former: Mutex<Vec<LogId>>,
-    /// Logs that the catalog lists, from their first batch on. Without any, there is no catalog.
+    /// Logs that the catalog lists, with up to 1,000 batches. Without any, there is no catalog.
     pub(crate) in_catalog: Mutex<Vec<LogId>>,
     pub(crate) doubts: watch::Sender<Option<String>>,
 }
@@ -76,14 +76,14 @@ impl crate::LogSet for TestLogSet {
         self.ended.lock().clone()
     }
 
-    fn first_batches_since<'a>(
+    fn batches_since<'a>(
         &'a self,
         _: &'a TenantId,
         _: Timestamp,
-    ) -> futures_util::future::BoxFuture<'a, crate::FirstBatches> {
+    ) -> futures_util::future::BoxFuture<'a, crate::StoredBatches> {
         let in_catalog = self.in_catalog.lock();
-        let first_batches = in_catalog.iter().map(|log| (*log, Seq::new(1))).collect();
-        Box::pin(std::future::ready(if in_catalog.is_empty() { Err("no catalog".into()) } else { Ok(first_batches) }))
+        let stored = in_catalog.iter().map(|log| (*log, SeqRange::new(Seq::BEGINNING, Seq::new(1000)))).collect();
+        Box::pin(std::future::ready(if in_catalog.is_empty() { Err("no catalog".into()) } else { Ok(stored) }))
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

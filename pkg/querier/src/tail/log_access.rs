@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailwater_model::{Clock, LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::log::LogReader;
@@ -25,6 +26,12 @@ impl LogAccess {
     pub(crate) fn has_ended(&self, log: LogId) -> bool {
         self.log_set.coverage() == LogCoverage::Complete
             && self.log_set.logs().borrow().iter().all(|reader| reader.log_id() != log)
+    }
+
+    /// Returns true if a log has ended with all its batches up to a position in blocks.
+    pub(crate) fn is_in_blocks(&self, source_key: &SourceKey, through: Seq) -> bool {
+        let ended = self.log_set.ended_within(Duration::MAX, &source_key.tenant, self.clock.now());
+        ended.iter().any(|ended| ended.log == source_key.log && ended.head >= Some(through))
     }
 
     /// Returns the logs that may have lines of the tail which were accepted since a time.

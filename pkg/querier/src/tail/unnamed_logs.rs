@@ -6,12 +6,12 @@
 //! Invariant: the token that a session starts with names every ended log that has lines of the
 //! tail, or the client is told that lines may be missing.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
-use tailwater_wire::log::StateRequest;
-use tokio::time::{Instant, timeout};
+use tailwater_wire::log::{MatchedLine, StateRequest};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::EndedLog;
 use crate::log_position::position_at;
@@ -19,6 +19,7 @@ use crate::resume::{ResumePoint, ResumeToken};
 use crate::tail::catch_up::LostRange;
 use crate::tail::delivered::SourceKey;
 use crate::tail::log_access::LogAccess;
+use crate::tail::sources::Source;
 
 /// Time after its end for which a log may still be listed, and so be among the sources of a feed.
 const LISTED_TIME: Duration = Duration::from_secs(120);
@@ -26,41 +27,75 @@ const LISTED_TIME: Duration = Duration::from_secs(120);
 /// Time by which the clock of an ingester may be behind that of the tail's first querier.
 const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 
-/// Time for which the blocks of one tenant may delay the tail.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for which a search of blocks may delay the tail.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Size of the lines that one read returns, in bytes.
-const CHUNK_BYTES: usize = 1 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Adds the ended logs to a token. Returns a loss if blocks cannot be read.
-pub(crate) async fn add_ended_logs(logs: &LogAccess, token: &mut ResumeToken) -> Option<LostRange> {
+/// A token that names the ended logs with lines of its tail.
+pub(crate) struct CompletedToken {
+    pub(crate) token: ResumeToken,
+    /// Set if blocks could not be read.
+    pub(crate) lost: Option<LostRange>,
+}
+
+/// Returns the ended logs that may have lines of a tail and that its token does not name.
+pub(crate) fn unnamed_ended_logs(logs: &LogAccess, token: &ResumeToken) -> BTreeMap<TenantId, Vec<EndedLog>> {
     let age = logs.clock.now().since(token.origin).saturating_add(LISTED_TIME);
-    let since = token.origin.saturating_sub(CLOCK_MARGIN);
     let mut read_anyway: HashSet<_> = logs.logs_since(token.origin).into_keys().collect();
     read_anyway.extend(logs.feed.logs().iter().map(|reader| reader.log_id()));
 
-    let mut lost = None;
+    let mut unnamed = BTreeMap::new();
     for tenant in logs.feed.key().tenants.iter().map(|tenant| tenant.view.tenant()) {
-        let key = |ended: &EndedLog| SourceKey { log: ended.log, tenant: tenant.clone() };
-        let mut unknown = logs.log_set.ended_within(age, tenant, token.origin);
-        unknown.retain(|ended| ended.may_have_tenant || read_anyway.contains(&ended.log));
-        unknown.retain(|ended| !token.resume_point.has_start_of(&key(ended)));
-        let Some(first) = unknown.first() else { continue };
-
-        match within_timeout(starts(logs, tenant, &unknown, since)).await {
-            Ok(starts) => {
-                for (source_key, start) in starts {
-                    token.resume_point.set_start(source_key, start);
-                }
-            }
-            Err(reason) => {
-                tracing::warn!(%tenant, reason, "a resumed tail goes on without the logs that have ended meanwhile");
-                let after = Seq::BEGINNING;
-                lost = Some(LostRange { source_key: key(first), after, through: None, lines: 0, reason: "log_gone" });
-            }
+        let mut ended = logs.log_set.ended_within(age, tenant, token.origin);
+        ended.retain(|it| it.may_have_tenant || read_anyway.contains(&it.log));
+        ended.retain(|it| !token.resume_point.has_start_of(&SourceKey { log: it.log, tenant: tenant.clone() }));
+        if !ended.is_empty() {
+            unnamed.insert(tenant.clone(), ended);
         }
     }
-    lost
+    unnamed
+}
+
+/// Adds to a token where its tail begins in these logs.
+pub(crate) async fn complete_token(
+    logs: LogAccess,
+    mut token: ResumeToken,
+    unnamed: BTreeMap<TenantId, Vec<EndedLog>>,
+) -> CompletedToken {
+    let since = token.origin.saturating_sub(CLOCK_MARGIN);
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
+
+    let mut lost = None;
+    for (tenant, ended) in unnamed {
+        let search = async {
+            loop {
+                match starts(&logs, &tenant, &ended, since).await {
+                    Ok(starts) => return starts,
+                    Err(reason) => tracing::debug!(%tenant, reason, "the blocks of ended logs cannot be read yet"),
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
+        };
+
+        let Ok(starts) = timeout_at(deadline, search).await else {
+            tracing::warn!(%tenant, "a resumed tail goes on without the logs that have ended meanwhile");
+            let source_key = ended.first().map(|ended| SourceKey { log: ended.log, tenant });
+            let after = Seq::BEGINNING;
+            lost = source_key.map(|source_key| LostRange {
+                source_key,
+                after,
+                through: None,
+                lines: 0,
+                reason: "log_gone",
+            });
+            continue;
+        };
+        for (source_key, start) in starts {
+            token.resume_point.set_start(source_key, start);
+        }
+    }
+    CompletedToken { token, lost }
 }
 
 /// Returns the position of a listed log `age` ago, as far as it matters to a source of a tail.
@@ -81,15 +116,11 @@ pub(crate) async fn position_of_source(logs: &LogAccess, source_key: &SourceKey,
         }
 
         let since = state.watermark.saturating_sub(age.saturating_add(asked_at.elapsed()));
-        let first_batches = logs.log_set.first_batches_since(&source_key.tenant, since).await?;
-        let before_lines = before_first_line(logs, source_key, &first_batches, since).await?;
+        let stored = logs.log_set.batches_since(&source_key.tenant, since).await?;
+        let before_lines = before_first_line(logs, source_key, &stored, since).await?;
         Ok(before_lines.unwrap_or(Seq::MAX).min(state.flushed_through))
     };
-    within_timeout(in_blocks).await.or(position)
-}
-
-async fn within_timeout<T>(search: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    timeout(SEARCH_TIMEOUT, search).await.unwrap_or_else(|_elapsed| Err("the store has not answered in time".into()))
+    timeout(SEARCH_TIMEOUT, in_blocks).await.ok().and_then(Result::ok).map_or(position, Ok)
 }
 
 /// Returns the last batch before `since` for those logs that a session will read.
@@ -99,12 +130,12 @@ async fn starts(
     ended: &[EndedLog],
     since: Timestamp,
 ) -> Result<Vec<(SourceKey, Seq)>, String> {
-    let first_batches = logs.log_set.first_batches_since(tenant, since).await?;
+    let stored = logs.log_set.batches_since(tenant, since).await?;
 
     let mut starts = Vec::new();
     for EndedLog { log, head, .. } in ended {
         let source_key = SourceKey { log: *log, tenant: tenant.clone() };
-        let before_lines = before_first_line(logs, &source_key, &first_batches, since).await?;
+        let before_lines = before_first_line(logs, &source_key, &stored, since).await?;
 
         // A listed log is read even if it has no lines.
         if let Some(start) = before_lines.or_else(|| logs.source(&source_key).and(*head)) {
@@ -114,26 +145,43 @@ async fn starts(
     Ok(starts)
 }
 
-/// Returns the batch before the first matching line that was accepted since a time.
+/// Returns the batch before the first matching line that was accepted since a time. A merged block
+/// may have a day of earlier lines, so this is a binary search.
 async fn before_first_line(
     logs: &LogAccess,
     source_key: &SourceKey,
-    first_batches: &HashMap<LogId, Seq>,
+    stored: &HashMap<LogId, SeqRange>,
     since: Timestamp,
 ) -> Result<Option<Seq>, String> {
-    let Some(mut after) = first_batches.get(&source_key.log).map(|first| first.previous()) else { return Ok(None) };
+    let Some(mut rest) = stored.get(&source_key.log).copied() else { return Ok(None) };
     let blocks = logs.blocks(source_key, Seq::MAX).ok_or("there are no blocks")?;
-    loop {
-        let chunk = blocks.read(&logs.feed.query, SeqRange::new(after, Seq::MAX), CHUNK_BYTES);
-        let chunk = chunk.await.map_err(|error| error.to_string())?;
-        if let Some(line) = chunk.batch.lines.iter().find(|line| line.accepted_at >= since) {
-            return Ok(Some(line.seq.previous()));
+
+    // Most often all lines are late enough, which the first read shows.
+    let mut middle = rest.after;
+    let mut before = None;
+    while !rest.is_empty() {
+        match first_line(logs, &blocks, SeqRange::new(middle, rest.through)).await? {
+            Some(line) if line.accepted_at < since => rest.after = line.seq.max(middle.next()),
+            Some(line) => {
+                before = Some(line.seq.previous());
+                rest.through = middle;
+            }
+            None => rest.through = middle,
         }
-        if chunk.through <= after || chunk.through == Seq::MAX {
-            return Ok(None);
-        }
-        after = chunk.through;
+        middle = Seq::new(rest.after.get().midpoint(rest.through.get()));
     }
+    Ok(before)
+}
+
+async fn first_line(logs: &LogAccess, blocks: &Source, mut range: SeqRange) -> Result<Option<MatchedLine>, String> {
+    while !range.is_empty() {
+        let chunk = blocks.read(&logs.feed.query, range, 1).await.map_err(|error| error.to_string())?;
+        if !chunk.batch.lines.is_empty() || chunk.through <= range.after {
+            return Ok(chunk.batch.lines.into_iter().next());
+        }
+        range.after = chunk.through;
+    }
+    Ok(None)
 }
 
 impl ResumePoint {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
 use tailwater_cluster::{Directory, Logs};
-use tailwater_model::{TenantId, Timestamp};
-use tailwater_querier::{Doubts, EndedLog, FirstBatches, LogCoverage, LogSet, TenantLogs};
+use tailwater_model::{SeqRange, TenantId, Timestamp};
+use tailwater_querier::{Doubts, EndedLog, LogCoverage, LogSet, StoredBatches, TenantLogs};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_wire::log::BlockStore;
 use tokio::sync::watch;
@@ -74,7 +74,7 @@ impl LogSet for ClusterLogSet {
         recent.map(|it| EndedLog { log: it.log, head: it.head, may_have_tenant: had_tenant(&it.owner) }).collect()
     }
 
-    fn first_batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, FirstBatches> {
+    fn batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, StoredBatches> {
         Box::pin(async move {
             let history = self.history.as_ref().ok_or("there is no store")?;
             let found = history.catalog().blocks_since(tenant, i64::MIN, i64::MAX, Some(Instant::now())).await;
@@ -83,13 +83,14 @@ impl LogSet for ClusterLogSet {
                 return Err(error.to_string());
             }
 
-            let mut first_batches = HashMap::new();
+            let mut stored = HashMap::new();
             let recent = found.blocks.iter().chain(&found.held).filter(|block| block.created >= time.nanos());
             for batches in recent.flat_map(|block| &block.logs) {
-                let first = first_batches.entry(batches.log).or_insert(batches.first);
-                *first = batches.first.min(*first);
+                let after = batches.first.previous();
+                let range = stored.entry(batches.log).or_insert(SeqRange::new(after, batches.last));
+                *range = SeqRange::new(range.after.min(after), range.through.max(batches.last));
             }
-            Ok(first_batches)
+            Ok(stored)
         })
     }
 

@@ -34,7 +34,9 @@ impl CatchUp {
         started_at: Instant,
         chunk: ReadChunk,
     ) -> Option<CatchUpChunk> {
-        if logs.feed.context.is_none() || chunk.gap.is_some() || chunk.batch.lines.is_empty() {
+        // No other source is read before a range that is partly sent.
+        let is_partial = self.sources.get(index)?.resume_after.is_some();
+        if logs.feed.context.is_none() || is_partial || chunk.gap.is_some() || chunk.batch.lines.is_empty() {
             return self.on_chunk(logs, index, started_at, &chunk);
         }
 

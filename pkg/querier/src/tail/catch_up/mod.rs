@@ -15,13 +15,14 @@
 //!   unreadable, its position is kept for the next attempt, unless this is the last.
 
 mod interleave;
+mod request;
 
 use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tailwater_model::{Backoff, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{MatchedLine, ReadChunk, StateRequest};
+use tailwater_wire::log::{MatchedLine, ReadChunk};
 use tokio::time::Instant;
 
 use self::interleave::HeldChunk;
@@ -33,7 +34,6 @@ use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{ReplayedLines, with_tenant_label};
 use crate::tail::sources::SourceId;
 use crate::tail::tenant_labels::TenantLabels;
-use crate::tail::unnamed_logs::position_of_source;
 
 /// Maximum length of matching text held at a time, in bytes.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
@@ -43,9 +43,6 @@ const MIN_SOURCE_BYTES: usize = 64 << 10;
 
 /// Time for which an unreadable source is retried.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Timeout of a single request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Delay before an unreadable source is retried.
 const READ_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -394,14 +391,17 @@ impl CatchUp {
             let now = Instant::now();
             let ready =
                 |progress: &SourceProgress| progress.failure.as_ref().is_none_or(|failure| failure.retry_at <= now);
-            let next = self.sources.iter().enumerate().filter(|(_, progress)| ready(progress));
+            // A token has room for one range that is partly sent, so that one is finished first.
+            let has_partial = self.sources.iter().any(|progress| progress.resume_after.is_some());
+            let is_due = |progress: &SourceProgress| !has_partial || progress.resume_after.is_some();
+            let next = self.sources.iter().enumerate().filter(|(_, progress)| is_due(progress) && ready(progress));
             if let Some((index, progress)) = next.min_by_key(|(_, progress)| progress.read_until) {
                 let answer = progress.request(logs, self.delivered.origin, self.max_bytes);
                 self.request = Some(PendingRequest { source: index, started_at: now, answer });
                 return true;
             }
-            let retry_at =
-                self.sources.iter().filter_map(|progress| progress.failure.as_ref().map(|f| f.retry_at)).min();
+            let due = self.sources.iter().filter(|progress| is_due(progress));
+            let retry_at = due.filter_map(|progress| progress.failure.as_ref().map(|f| f.retry_at)).min();
             let Some(retry_at) = retry_at else { return false };
             tokio::time::sleep_until(retry_at).await;
         }
@@ -455,7 +455,8 @@ impl CatchUp {
                 ));
             }
         }
-        if progress.from_blocks && !progress.missing_from_feed && progress.is_complete() && progress.last < through {
+        let may_lack_end = progress.from_blocks && !progress.missing_from_feed && progress.last < through;
+        if may_lack_end && progress.is_complete() && !logs.is_in_blocks(&progress.source_key, through) {
             let (source_key, after) = (progress.source_key.clone(), progress.last);
             progress.lost.push(LostRange { source_key, after, through: Some(through), lines: 0, reason: "log_away" });
         }
@@ -548,46 +549,5 @@ impl CatchUp {
             reason: if listed { "log_away" } else { "log_gone" },
         };
         Some(self.take_chunk(index, vec![lost]))
-    }
-}
-
-impl SourceProgress {
-    fn request(&self, logs: &LogAccess, origin: Timestamp, max_bytes: usize) -> PendingOutcome {
-        if self.held.is_some() {
-            return Box::pin(std::future::ready(Ok(ReadOutcome::Held)));
-        }
-        let no_reader = || -> PendingOutcome { Box::pin(std::future::ready(Err("nobody answers for it".to_owned()))) };
-        let (Some(after), Some(through)) = (self.after, self.through) else {
-            let Some(source) = logs.source(&self.source_key) else { return no_reader() };
-            if self.after.is_some() {
-                let state = source.reader.state(StateRequest::default());
-                return Box::pin(async move { with_timeout(state).await.map(|state| ReadOutcome::Head(state.head)) });
-            }
-            let age = logs.clock.now().since(origin);
-            let logs = logs.clone();
-            let source_key = self.source_key.clone();
-            return Box::pin(async move { position_of_source(&logs, &source_key, age).await.map(ReadOutcome::Start) });
-        };
-        // A range of which lines were sent keeps its end.
-        let through =
-            self.resume_after.map_or(through, |(end, _)| if end > after { through.min(end) } else { through });
-        let (source, through) = if self.from_blocks {
-            (logs.blocks(&self.source_key, through), through)
-        } else if self.trimmed > after {
-            let through = through.min(self.trimmed);
-            (logs.blocks(&self.source_key, through), through)
-        } else {
-            (logs.source(&self.source_key), through)
-        };
-        let Some(source) = source else { return no_reader() };
-        let chunk = source.read(&logs.feed.query, SeqRange::new(after, through), max_bytes);
-        Box::pin(async move { with_timeout(chunk).await.map(ReadOutcome::Chunk) })
-    }
-}
-
-async fn with_timeout<T>(response: tailwater_wire::log::LogFuture<T>) -> Result<T, String> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_elapsed) => Err(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs())),
     }
 }

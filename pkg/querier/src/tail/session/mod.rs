@@ -57,7 +57,7 @@ use crate::context::live::{ContextProgress, LiveContext, Pasts};
 use crate::metrics::Metrics;
 use crate::querier::Admission;
 use crate::resume::{HistoryProgress, ResumeToken};
-use crate::tail::catch_up::{CatchUp, CatchUpChunk, LostRange};
+use crate::tail::catch_up::{CatchUp, CatchUpChunk};
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::Delivered;
 use crate::tail::feed::{Feed, dropped_notice, lost_notice, trimmed_notice};
@@ -66,7 +66,8 @@ use crate::tail::history::{History, read_history};
 use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{PendingRead, ReplayedLines};
 use crate::tail::unavailable::UnavailableLogs;
-use crate::{OnSlow, Querier};
+use crate::tail::unnamed_logs::CompletedToken;
+use crate::{LogSet, OnSlow, Querier};
 
 /// Maximum number of historic lines of a tail. Larger limits are reduced to it.
 pub(crate) const MAX_HISTORY_LINES: usize = 500_000;
@@ -95,6 +96,8 @@ pub enum SessionEvent {
 }
 
 enum SessionState {
+    /// Searching blocks for logs that the resume token does not name.
+    CompletingToken(PendingRead<CompletedToken>),
     /// Reading history.
     History(PendingRead<History>),
     /// Sending lines that were read for this session, before the next state.
@@ -187,18 +190,18 @@ pub(crate) struct SessionOptions {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
     pub(crate) admission: Option<Admission>,
-    /// Lines that a resumed session cannot look for.
-    pub(crate) lost: Option<LostRange>,
+    pub(crate) log_set: Arc<dyn LogSet>,
     pub(crate) resume: Option<ResumeToken>,
 }
 
 impl Session {
-    pub(crate) fn join(log_access: LogAccess, options: SessionOptions) -> Self {
-        let feed = Arc::clone(&log_access.feed);
+    pub(crate) fn join(feed: Arc<Feed>, options: SessionOptions) -> Self {
         let number = feed.session_number();
         let joined_at = options.clock.now();
         let on_slow = context::on_slow(&feed, options.on_slow);
         let (snapshot, cursor) = feed.buffer.lock().join(number, on_slow == OnSlow::Drop);
+        let log_set = Arc::clone(&options.log_set);
+        let log_access = LogAccess { feed: Arc::clone(&feed), log_set, clock: Arc::clone(&options.clock) };
         options.metrics.tails.inc();
         let notices = if feed.key().notices {
             snapshot.unavailable.changes_since(&UnavailableLogs::default())
@@ -245,7 +248,7 @@ impl Session {
         session.start_context(progress.unwrap_or_else(|| ContextProgress::new(joined_at, session.feed.key().delay)));
 
         if let Some(token) = options.resume {
-            session.resume_from(token, options.lost.as_ref());
+            session.resume_from(token);
         } else {
             let limit = options.limit.min(MAX_HISTORY_LINES);
             let (checkpoint, pending_lines) = (session.feed.portable(snapshot.checkpoint), snapshot.pending_lines);
@@ -315,6 +318,10 @@ impl Session {
                         () = self.deadline.as_mut() => { self.end(EndReason::MaxDuration); continue }
                     };
                     self.on_history_read(read);
+                }
+                SessionState::CompletingToken(search) => {
+                    let completed = search.as_mut().await;
+                    self.continue_at(completed);
                 }
                 SessionState::Replaying(..) => {
                     if let Some(frame) = self.next_replay_frame() {

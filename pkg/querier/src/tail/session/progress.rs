@@ -58,9 +58,10 @@ impl Session {
             SessionState::Replaying(lines, AfterReplay::CatchUp(_)) => {
                 lines.iter().map(|(line, _)| line.accepted_at).min().or(Some(self.unsent_since))
             }
-            SessionState::CatchUp(_) | SessionState::Joining | SessionState::ReadingPasts(..) => {
-                Some(self.unsent_since)
-            }
+            SessionState::CompletingToken(_)
+            | SessionState::CatchUp(_)
+            | SessionState::Joining
+            | SessionState::ReadingPasts(..) => Some(self.unsent_since),
             SessionState::Lagging | SessionState::Done(_) => None,
             SessionState::History(_) | SessionState::Replaying(..) | SessionState::Live => {
                 match self.feed.buffer.lock().frames_from(self.next) {

@@ -19,11 +19,12 @@ use tokio::time::Instant;
 
 use super::{AfterReplay, Session, SessionState};
 use crate::resume::{ResumePoint, ResumeToken};
-use crate::tail::catch_up::{CatchUp, LostRange};
+use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::Delivered;
 use crate::tail::feed::lost_notice;
 use crate::tail::replay::ReplayedLines;
+use crate::tail::unnamed_logs::{CompletedToken, complete_token, unnamed_ended_logs};
 
 /// Time for which a resumed session waits for logs that its feed does not follow. It exceeds the
 /// restart time of an ingester, and the time until its replicas flush its log.
@@ -44,10 +45,22 @@ impl ResumeState {
 
 impl Session {
     /// Starts at the position of a token.
-    pub(super) fn resume_from(&mut self, token: ResumeToken, lost: Option<&LostRange>) {
+    pub(super) fn resume_from(&mut self, token: ResumeToken) {
         self.metrics.resumed.inc();
+        let unnamed = unnamed_ended_logs(&self.log_access, &token);
+        if unnamed.is_empty() {
+            self.continue_at(CompletedToken { token, lost: None });
+        } else {
+            let search = complete_token(self.log_access.clone(), token, unnamed);
+            self.state = SessionState::CompletingToken(Box::pin(search));
+        }
+    }
+
+    pub(super) fn continue_at(&mut self, CompletedToken { token, lost }: CompletedToken) {
         self.resumed = Some(lost.is_none());
-        self.dropped.extend(lost.map(|lost| lost_notice(lost, self.clock.now())));
+        self.dropped.extend(lost.map(|lost| lost_notice(&lost, self.clock.now())));
+        self.state = SessionState::Joining;
+
         let ResumeToken { origin, resume_point, .. } = token;
         self.origin = origin;
         let delivered = match resume_point {

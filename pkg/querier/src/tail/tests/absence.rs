@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tailwater_model::Seq;
+use tailwater_model::{Clock as _, Seq};
 use tailwater_wire::log::LogReader as _;
 
 use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
@@ -57,7 +57,7 @@ async fn unreadable_blocks_of_an_ended_log_are_reported() {
     fixture.blocks.0[1].set_unavailable(Some("the store is away"));
 
     let mut session = resume(&querier, &tail("t", 0), &token).await;
-    let report = next(&mut session, Duration::from_secs(1)).await.unwrap();
+    let report = next(&mut session, Duration::from_secs(100)).await.unwrap();
     assert_eq!(report.resumed, Some(false));
     assert_eq!(report.dropped_entries[0]["labels"]["reason"], "log_gone");
 }
@@ -88,4 +88,35 @@ async fn doubt_about_the_logs_is_noticed() {
         let text = String::from_utf8_lossy(&frame);
         assert!(text.contains(expected) && !text.contains("missing"), "{text}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn catch_up_is_interrupted_after_every_frame() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let querier = fixture.querier(&[0, 1], false);
+    let mut session = querier.tail(tail("t", 0)).await.unwrap();
+    push(&fixture, 0, 0..1);
+    let mut token = next(&mut session, Duration::from_secs(1)).await.unwrap().token;
+    drop(session);
+
+    // Each batch takes several frames, and the first log has another while the second is sent.
+    let missed = numbers(1..1001);
+    for (log, batch) in [0, 1, 0, 1].into_iter().zip(missed.chunks(250)) {
+        fixture.clock.advance(Duration::from_secs(1));
+        let now = fixture.clock.now().nanos();
+        fixture.logs[log].push(now, &batch.iter().map(|line| (now, line.as_str())).collect::<Vec<_>>());
+    }
+
+    // Only a session that lasts reads its sources in turn.
+    let mut delivered = Vec::new();
+    for frames in [4].into_iter().chain([1; 20]) {
+        let mut session = resume(&querier, &tail("t", 0), &token).await;
+        for _ in 0..frames {
+            let Some(frame) = next(&mut session, Duration::from_secs(1)).await else { break };
+            delivered.extend(frame.lines);
+            token = frame.token;
+        }
+    }
+    delivered.sort();
+    assert_eq!(delivered, missed);
 }
