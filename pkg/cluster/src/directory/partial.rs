@@ -1,5 +1,6 @@
 //! Responses that can carry a warning about missing data.
 
+use tailwater_model::Timestamp;
 use tailwater_wire::log::{LogState, Partial, ReadChunk, SampledSeries, SelectedLines, add_warnings};
 
 /// A response that a replica may give incompletely.
@@ -9,6 +10,9 @@ pub(super) trait PartialAnswer {
 
     /// Adds a warning, if the response has room for one.
     fn add_warning(&mut self, warning: String);
+
+    /// Takes back a claim to be up to date, because a silent replica may have more.
+    fn mark_uncertain(&mut self) {}
 }
 
 impl PartialAnswer for SelectedLines {
@@ -34,6 +38,10 @@ impl PartialAnswer for LogState {
     const HAS_WARNINGS: bool = false;
 
     fn add_warning(&mut self, _: String) {}
+
+    fn mark_uncertain(&mut self) {
+        self.watermark = Timestamp::MIN;
+    }
 }
 
 /// The chunk names the position up to which it is complete.

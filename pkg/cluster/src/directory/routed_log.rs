@@ -99,7 +99,10 @@ where
             Ok(response) => {
                 log_routes.metrics.failovers.inc_by((!route.is_blocks()).into());
                 let is_partial = may_be_partial && !silent.is_empty();
-                return response.map(|response| {
+                return response.map(|mut response| {
+                    if !silent.is_empty() && !route.is_blocks() {
+                        response.mark_uncertain();
+                    }
                     if is_partial { with_warning(log_routes, response, &route, &silent) } else { response }
                 });
             }

@@ -199,7 +199,10 @@ impl Logs {
     /// Returns the reasons why lines that were accepted before a time may be unread.
     pub(super) fn warnings_at(&self, time: Timestamp) -> Vec<String> {
         let warning = |cursor: &Cursor| {
-            let reason = if cursor.read.is_some() { "it did not answer in time" } else { "its clock is behind" };
+            let reason = match cursor.read {
+                Some(_) => "it did not answer in time",
+                None => "its clock is behind, or only some of its replicas answer",
+            };
             let silent = || LogError::Unavailable { log: cursor.reader.log_id(), reason: reason.to_owned() };
             let error = cursor.error.clone().unwrap_or_else(silent);
             format!("the answer is partial: {error}; its newest lines are missing")

@@ -111,7 +111,8 @@ pub(crate) async fn position_of_source(logs: &LogAccess, source_key: &SourceKey,
     // there long before the tail.
     let in_blocks = async {
         let state = reader.state(StateRequest::default()).await.map_err(|error| error.to_string())?;
-        if state.flushed_through == Seq::BEGINNING || (position.is_err() && state.flushed_through < state.head) {
+        let has_no_times = state.flushed_through == Seq::BEGINNING || state.watermark == Timestamp::MIN;
+        if has_no_times || (position.is_err() && state.flushed_through < state.head) {
             return position.clone();
         }
 

@@ -132,9 +132,11 @@ async fn replica_that_left_is_waited_for() {
     sleep(Duration::from_secs(5)).await;
     directory.end_flushed_orphans().await;
     assert!(warnings(&directory).await[0].contains("fresh did not answer"));
+    let watermark = async || reader(&directory).state(StateRequest::default()).await.unwrap().watermark;
+    assert_eq!(watermark().await, Timestamp::MIN, "rules must not take the log for read");
     assert_eq!(directory.forget("fresh"), [LOG]);
     sleep(Duration::from_millis(1)).await;
-    assert!(warnings(&directory).await.is_empty());
+    assert!(warnings(&directory).await.is_empty() && watermark().await > Timestamp::MIN);
     directory.end_flushed_orphans().await;
     assert_eq!(roster.borrow().get(LOG).unwrap().status, LogStatus::Flushed(Seq::new(2)));
 }
