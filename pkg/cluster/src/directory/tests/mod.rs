@@ -106,7 +106,7 @@ impl testing::FakeLog for HolderReader {
             aged_through: Seq::new(head),
             flushed_through,
             stored_through: flushed_through,
-            watermark: Timestamp::MIN,
+            watermark: Timestamp(1),
         })
     }
 
