@@ -242,7 +242,7 @@ impl RosterSync {
         Err(tailwater_store::Error::Conflict.into())
     }
 
-    /// Makes one attempt at [`RosterSync::sync`]. Returns false if another member has written first.
+    /// Makes one attempt at [`RosterSync::sync`]. Returns false if another member was first.
     async fn try_sync(&self) -> Result<bool, RosterError> {
         let mut file = self.file.lock().await;
         if let Err(error) = file.read().await {

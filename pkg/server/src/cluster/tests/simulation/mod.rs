@@ -6,7 +6,7 @@
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `TAILWATER_TEST_LONG=1` | runs with 10, 30, 100 and 300 ingesters, and not with 10 under a light load |
+//! | `TAILWATER_TEST_LONG=1` | runs with 10, 30, 100 and 300 ingesters under the full load |
 //! | `TAILWATER_TEST_INGESTERS=10,60` | runs with these sizes |
 //! | `TAILWATER_TEST_SEED=7` | chooses other faults, load and IDs of logs |
 //! | `TAILWATER_TEST_LOG=warn` | prints the log of all members, with this filter |
@@ -34,8 +34,9 @@ const TICK: Duration = Duration::from_millis(25);
 
 const MAX_LOGS_OF_SMALL_TENANT: usize = 6;
 
-/// Messages per member and second that each doubling of the members may cost, at this load.
-const MAX_MESSAGES_PER_DOUBLING: f64 = 25.0;
+/// Messages per member and second that each doubling of the members may cost: under steady load,
+/// and during faults. The bounds are the same at every size.
+const MAX_MESSAGES_PER_DOUBLING: [f64; 2] = [18.0, 25.0];
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(format!("TAILWATER_TEST_{name}")).ok()
@@ -66,12 +67,12 @@ fn large_cluster_loses_nothing_and_scales() {
 
     print_tables(&outcomes);
     for outcome in &outcomes {
-        check(outcome, &outcomes[0]);
+        check(outcome);
     }
 }
 
-/// Asserts the goals for one size. Traffic is compared with that of the smallest.
-fn check(outcome: &Outcome, smallest: &Outcome) {
+/// Asserts the goals for one size.
+fn check(outcome: &Outcome) {
     let Outcome { size, steady, faults, counts, violations, .. } = outcome;
     assert!(violations.is_empty(), "{} violations: {:#?}", violations.len(), &violations[..violations.len().min(20)]);
     assert_eq!(counts.incomplete_tails, 0);
@@ -82,12 +83,12 @@ fn check(outcome: &Outcome, smallest: &Outcome) {
     let [logs_at_start, logs_at_end] = outcome.logs_of_large_tenant;
     assert!(logs_at_end >= 2 * logs_at_start - 1, "the large tenant has {logs_at_end} logs after {logs_at_start}");
 
-    let doublings = |size: Size| (size.members() as f64).log2();
-    let growth = doublings(*size) / doublings(smallest.size);
-    for (period, of_smallest) in [(steady, &smallest.steady), (faults, &smallest.faults)] {
-        assert!((1..=MAX_LOGS_OF_SMALL_TENANT).contains(&period.most_logs), "{} logs", period.most_logs);
-        assert!(period.messages <= MAX_MESSAGES_PER_DOUBLING * doublings(*size), "{} messages", period.messages);
-        assert!(period.messages <= growth * of_smallest.messages, "{} messages", period.messages);
+    // Every query asks a new ingester until gossip has brought its floor.
+    let most_logs = [MAX_LOGS_OF_SMALL_TENANT, MAX_LOGS_OF_SMALL_TENANT + size.few()];
+    let doublings = (size.members() as f64).log2();
+    for (index, period) in [steady, faults].into_iter().enumerate() {
+        assert!((1..=most_logs[index]).contains(&period.most_logs), "{} logs", period.most_logs);
+        assert!(period.messages <= MAX_MESSAGES_PER_DOUBLING[index] * doublings, "{} messages", period.messages);
     }
 }
 

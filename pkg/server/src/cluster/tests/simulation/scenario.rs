@@ -83,7 +83,7 @@ impl Size {
     }
 
     /// Number of large tenants, which come first, and of the members that each fault hits.
-    fn few(self) -> usize {
+    pub(super) fn few(self) -> usize {
         self.ingesters.div_ceil(30)
     }
 
