@@ -282,6 +282,18 @@ async fn dead_ingester_concerns_only_its_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn joining_ingester_is_asked_until_it_has_a_floor() {
+    let mut world = World::with_ingesters(6).await;
+    world.add();
+    world.nodes[6].me.state = MemberState::Joining;
+    world.hear_gossip(0);
+    assert!(world.asked(0, &tenant(0)).contains(&6));
+
+    world.run(1).await;
+    assert_eq!(world.asked(0, &tenant(0)).len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_of_an_earlier_release_turns_subsets_off() {
     let mut world = World::with_ingesters(6).await;
     world.add();

@@ -56,8 +56,8 @@ impl View {
     pub(super) fn updated(previous: &Self, layouts: &Arc<Layouts>, logs: &Logs, members: &Members) -> Option<Self> {
         let now = Instant::now();
         let before: HashMap<_, _> = previous.entries.iter().map(|entry| (entry.id, entry.floor)).collect();
-        // A member that is joining has not looked at its log yet.
-        let ready = members.members.iter().filter(|member| member.state != MemberState::Joining);
+        // A member that is joining announces 0 until it has looked at its log.
+        let ready = members.members.iter().filter(|it| it.state != MemberState::Joining || it.floor > Some(0));
         let announced: HashMap<_, _> = ready.filter_map(|it| Some((it.own_log()?, it.floor.unwrap_or(0)))).collect();
 
         let entry = |log: &Arc<dyn LogReader>| {
