@@ -87,6 +87,8 @@ async fn small_tenant_involves_three_ingesters() {
 
     let subset = ingesters_of(&cluster, "small").await;
     assert_eq!(subset.len(), 3);
+    let listed = querier.get("/usage").await.json()["tenants"][0]["ingesters"].take();
+    assert_eq!(serde_json::from_value::<BTreeSet<String>>(listed).unwrap(), subset);
     assert_eq!(read::metric(&querier, "tailwater_rpc_follows_active").await, Some(3.0));
 
     let mut streams = 0.0;

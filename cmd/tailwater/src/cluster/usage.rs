@@ -16,6 +16,9 @@ const USAGE_PATH: &str = "/usage";
 /// Number of tenants below the table of members.
 const SUMMARY_TENANTS: usize = 10;
 
+/// Size of a subset above which the table has only its size.
+const MAX_NAMED_INGESTERS: usize = 6;
+
 const COLUMNS: [&str; 4] = ["tenant", "received", "stored", "scanned"];
 
 #[derive(Debug, Deserialize)]
@@ -33,11 +36,21 @@ struct TenantUsage {
     received_bytes: u64,
     stored_bytes: Option<u64>,
     scanned_bytes: u64,
+    /// `None` if the tenant has no subset.
+    ingesters: Option<Vec<String>>,
 }
 
 impl TenantUsage {
     fn name(&self) -> String {
         escape::message(&self.tenant).replace(['\t', '\n'], " ")
+    }
+
+    fn ingesters(&self) -> String {
+        match self.ingesters.as_deref() {
+            Some(names) if names.len() > MAX_NAMED_INGESTERS => format!("  {}", names.len()),
+            Some(names) => format!("  {}", escape::message(&names.join(", "))),
+            None => String::new(),
+        }
     }
 
     fn table_cells(&self) -> [String; 4] {
@@ -137,9 +150,10 @@ fn write_table(out: &mut impl Write, palette: Palette, tenants: &mut [TenantUsag
 
     let count = format_count(tenants.len() as u64, "tenant");
     writeln!(out, "{}  {count}; received and scanned since each member's start\n", palette.bold("usage"))?;
-    writeln!(out, "{}", palette.dim(line(COLUMNS)))?;
-    for row in &rows {
-        writeln!(out, "{}", line(row.each_ref().map(String::as_str)))?;
+    let last_column = if tenants.iter().any(|usage| usage.ingesters.is_some()) { "  ingesters" } else { "" };
+    writeln!(out, "{}", palette.dim(line(COLUMNS) + last_column))?;
+    for (row, usage) in rows.iter().zip(tenants.iter()) {
+        writeln!(out, "{}{}", line(row.each_ref().map(String::as_str)), usage.ingesters())?;
     }
     if tenants.len() > max {
         writeln!(out, "  {}", palette.dim("`tailwater cluster usage` lists all tenants"))?;

@@ -37,10 +37,11 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 use tailwater_cluster::rpc::{Connect, Incoming};
+use tailwater_cluster::subsets::Admitted;
 use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::Ingester;
-use tailwater_model::{Clock, LogId};
+use tailwater_model::{Clock, LogId, TenantId};
 use tailwater_querier::LogSet;
 use tailwater_store::block::BlockVersion;
 use tailwater_store::block_reader::BlockReader;
@@ -386,6 +387,14 @@ impl Cluster {
     pub(crate) async fn leave(&self) {
         if tokio::time::timeout(LEAVE_TIMEOUT, (self.leave)()).await.is_err() {
             tracing::warn!("the cluster was left without a goodbye; others find out by themselves");
+        }
+    }
+
+    /// Returns the ingesters that take a tenant's pushes, or `None` if all do.
+    pub(crate) fn ingesters_of(&self, tenant: &TenantId) -> Option<Vec<String>> {
+        match self.subsets.as_ref()?.subsets.gate().admitted(tenant) {
+            Admitted::Subset(subset) => Some(subset.names().to_vec()),
+            Admitted::All | Admitted::Unknown => None,
         }
     }
 

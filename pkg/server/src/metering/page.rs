@@ -12,6 +12,7 @@ use axum::response::Response;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tailwater_cluster::{Member, MemberUsage, Quotas, TenantUsage, UsageSource as _};
+use tailwater_model::TenantId;
 
 use crate::app::App;
 use crate::response;
@@ -34,6 +35,11 @@ pub(crate) async fn usage(State(app): State<Arc<App>>) -> Response {
     sum.add(me, Answer::Counts(own));
     for (member, answer) in others {
         sum.add(&member.name, answer);
+    }
+
+    if let Some(cluster) = &app.cluster {
+        let subset = |name: &String| Some((name.clone(), cluster.ingesters_of(&TenantId::parse(name).ok()?)?));
+        sum.ingesters = sum.tenants.keys().filter_map(subset).collect();
     }
 
     let mut response = response::ok("application/json", sum.to_json(metering.scope.is_global()).to_string());
@@ -67,6 +73,8 @@ async fn ask<'a>(quotas: &Quotas, member: &'a Member) -> (&'a Member, Answer) {
 #[derive(Default)]
 struct UsageSum {
     tenants: BTreeMap<String, TenantUsage>,
+    /// The subsets of the tenants that have one.
+    ingesters: BTreeMap<String, Vec<String>>,
     warnings: Vec<String>,
     /// True if a tenant without a size may have blocks all the same.
     lacks_sizes: bool,
@@ -105,6 +113,7 @@ impl UsageSum {
                 "received_bytes": usage.received_bytes,
                 "stored_bytes": usage.stored_bytes.or((!self.lacks_sizes).then_some(0)),
                 "scanned_bytes": usage.scanned_bytes,
+                "ingesters": self.ingesters.get(tenant),
             })
         };
 
@@ -130,7 +139,8 @@ mod tests {
         sum.add("m2", counts("a", Some(7)));
         sum.add("m3", counts("b", None));
 
-        let first = json!({"tenant": "a", "received_bytes": 20, "stored_bytes": 7, "scanned_bytes": 6});
+        let first =
+            json!({"tenant": "a", "received_bytes": 20, "stored_bytes": 7, "scanned_bytes": 6, "ingesters": null});
         assert_eq!(sum.to_json(true)["tenants"][0], first);
         assert_eq!(sum.to_json(true)["tenants"][1]["stored_bytes"], 0);
 

@@ -45,10 +45,11 @@ pub(super) fn unite(results: Vec<Result<(), ApiError>>) -> Result<(), ApiError> 
     }
 
     // Senders tell by the texts whether a retry helps, and count the refused lines as their loss.
+    // One text about a rate is enough for that.
     for error in errors {
         let are_counted = united.refused_lines > 0 && error.refused_lines > 0;
         united.refused_lines = if are_counted { united.refused_lines + error.refused_lines } else { 0 };
-        if united.text.len() < MAX_TEXT_BYTES {
+        if Urgency::of(&error) != Urgency::RateLimit && united.text.len() < MAX_TEXT_BYTES {
             united.text = format!("{}; {}", united.text, error.text);
         }
     }
@@ -130,6 +131,7 @@ mod tests {
             ),
             (vec![error(429, "streams", 2), error(429, "rate", 0)], error(429, "rate; streams", 0)),
             (vec![error(429, "b", 0), error(503, "a", 0), Ok(())], error(503, failed, 0)),
+            (vec![error(429, "rate", 0), error(429, "again", 0)], error(429, "rate", 0)),
             (vec![error(503, "a", 0)], error(503, "a", 0)),
         ] {
             assert_eq!(unite(parts), united);
