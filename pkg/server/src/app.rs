@@ -118,7 +118,7 @@ impl App {
     /// already. Must be called once the log is recovered.
     pub(crate) async fn activate(&self) {
         let Some(cluster) = &self.cluster else { return self.distributor.start() };
-        let entering = cluster.enter(!self.config.memberlist.join_members.is_empty());
+        let entering = Box::pin(cluster.enter(!self.config.memberlist.join_members.is_empty()));
         match self.storage.block_versions() {
             Some(versions) => versions.enter(entering).await,
             None => entering.await,

@@ -34,7 +34,7 @@ pub(super) fn follow(tenants: Vec<TenantId>, mut views: watch::Receiver<Arc<View
                 changed = views.changed() => if changed.is_err() { return },
             }
             let view = Arc::clone(&views.borrow_and_update());
-            if followed.update(view) {
+            if followed.update(&view) {
                 sender.send_replace(followed.list());
             }
         }
@@ -72,8 +72,8 @@ impl FollowedLogs {
     }
 
     /// Returns true if the list has changed.
-    fn update(&mut self, view: Arc<View>) -> bool {
-        let previous = std::mem::replace(&mut self.view, Arc::clone(&view));
+    fn update(&mut self, view: &Arc<View>) -> bool {
+        let previous = std::mem::replace(&mut self.view, Arc::clone(view));
         let unseen = previous.layouts.newest().saturating_add(1);
 
         let mut newcomers = HashSet::new();
@@ -94,7 +94,7 @@ impl FollowedLogs {
 
             let listed = kept.unwrap_or_else(|| {
                 let original = Arc::clone(log);
-                let reader: Arc<dyn LogReader> = match absent_until(&previous, &view, id) {
+                let reader: Arc<dyn LogReader> = match absent_until(&previous, view, id) {
                     Some(absent_until) if newcomers.contains(&id) => Arc::new(Newcomer { log: original, absent_until }),
                     _ => original,
                 };
