@@ -58,6 +58,9 @@ pub(super) struct RecentBatches {
     max_samples: usize,
     /// Gaps that begin before this batch may have more lines than the samples show.
     exact_after: Seq,
+    /// Last flushed batch that a replica has skipped. It never saw whose lines those batches had,
+    /// so its line counts cannot prove that a gap before this batch is empty.
+    pub(super) unseen_through: Seq,
     /// True if line counts of former tenants are lost.
     forgot_tenants: bool,
     pub(super) evicted: EvictedTotals,
@@ -105,6 +108,7 @@ impl RecentBatches {
             line_counts: VecDeque::new(),
             max_samples: max_samples(max_bytes),
             exact_after: head,
+            unseen_through: Seq::BEGINNING,
             forgot_tenants: head > Seq::BEGINNING,
             evicted: EvictedTotals::default(),
         }
@@ -249,10 +253,11 @@ impl RecentBatches {
             self.lines_at(account, range.through)
         };
         let begin = seen.unwrap_or_else(|| self.sampled_lines(account, range.after));
+        let has_counts = end.is_some() && (seen.is_some() || range.after >= self.exact_after);
         Fetched::Trimmed {
             gap: Gap { range, lines: end.map_or(0, |end| end.saturating_sub(begin)) },
             tenant_lines: end.or(seen),
-            exact: end.is_some() && (seen.is_some() || range.after >= self.exact_after),
+            exact: has_counts && range.after >= self.unseen_through,
         }
     }
 

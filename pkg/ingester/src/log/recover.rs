@@ -232,6 +232,9 @@ impl ArrivalLog {
             GapReason::Failed => recent.skip(last),
             GapReason::Trimmed | GapReason::Crash | GapReason::Corrupt => recent.evict_through(last, &mut evicted),
         }
+        if self.is_replica && reason == GapReason::Trimmed {
+            recent.unseen_through = recent.unseen_through.max(last);
+        }
         if let Some(disk) = &self.disk {
             disk.record_buffer.skip(recent.head);
         }

@@ -177,3 +177,38 @@ async fn short_replica_learns_later_flush_checkpoint() {
     replica_node.replicas().tidy();
     assert!(replica_node.replicas().logs().is_empty(), "nobody needs it");
 }
+
+#[tokio::test]
+async fn replica_reports_flushed_batches_that_it_has_skipped() {
+    for later_tenant in ["t", "other"] {
+        let data_dir = DataDir::new(SyncPolicy::Os);
+        let bench = data_dir.open(no_limits(), 64 << 20).await;
+        let mut replica_node = ReplicaNode::new(SyncPolicy::Os, 1 << 20);
+        let replica = replica_node.begin(&bench.ingester).await;
+        for i in 0..3 {
+            push(&bench, "t", i);
+        }
+        copy_records(&bench.ingester, &replica).await;
+        // The owner has flushed only the first batch when it turns to another node.
+        bench.ingester.log.set_flushed(Seq::new(1));
+        drop(replica);
+
+        for i in 3..6 {
+            push(&bench, "t", i);
+        }
+        bench.ingester.log.set_flushed(Seq::new(6));
+        let replica = replica_node.begin(&bench.ingester).await;
+        push(&bench, later_tenant, 6);
+        copy_records(&bench.ingester, &replica).await;
+        drop(replica);
+
+        for is_restarted in [false, true] {
+            for after in 0..6 {
+                let node = replica_node.node(&bench.ingester);
+                let (_, lost) = read(&*node, "t", Seq::new(after)).await;
+                assert!(lost.is_some(), "after {after}, before lines of {later_tenant}, restarted: {is_restarted}");
+            }
+            replica_node.reopen(false).await;
+        }
+    }
+}
