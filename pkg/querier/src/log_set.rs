@@ -85,8 +85,8 @@ pub trait LogSet: Send + Sync + 'static {
         Arc::clone(&self.logs().borrow())
     }
 
-    /// Returns the reason why [`LogSet::follow_logs_of`] may lack logs for now, and notifies when
-    /// one appears or goes. Their lines are late, not lost.
+    /// Returns the reason why [`LogSet::follow_logs_of`] may lack logs, and notifies when such a
+    /// reason appears or goes. Their lines are late, not lost.
     fn doubts(&self) -> Doubts {
         watch::channel(None).1
     }

@@ -168,7 +168,7 @@ struct ReplicaManager {
     migration: Option<(Id, Id)>,
     /// Start of the current shortage of replicas, and whether it has been logged.
     shortage: Option<(Instant, bool)>,
-    /// Time since which this node is no longer joining.
+    /// Time at which this node finished joining.
     active_since: Option<Instant>,
 }
 

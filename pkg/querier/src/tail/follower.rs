@@ -99,7 +99,7 @@ struct SourceFollow {
 /// See the module documentation.
 pub(crate) struct LogFollowers {
     log_set: LogSetWatch,
-    /// `None` once it no longer changes.
+    /// `None` once the value is final.
     doubts: Option<Doubts>,
     /// The log set is final.
     is_final: bool,

@@ -1,4 +1,4 @@
-//! Heartbeats on the called node. An entry lives no longer than its stream, so the limits of
+//! Heartbeats on the called node. An entry ends with its stream at the latest, so the limits of
 //! connections and streams bound all tables.
 
 use std::collections::BTreeMap;
