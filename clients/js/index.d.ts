@@ -151,6 +151,20 @@ export interface QueryOptions {
   signal?: AbortSignal;
 }
 
+export interface ExpectOptions {
+  /** A mark. Default: the start of the call. */
+  after?: string;
+  /** Runs after the mark. `withinMs` begins when it has ended. */
+  action?: () => unknown;
+  /** Default: 30,000. With 0, only the lines that have arrived are judged. */
+  withinMs?: number;
+  /** Fewest lines. Default: 1. */
+  count?: number;
+  /** Expect no line, and wait all of `withinMs`. */
+  none?: boolean;
+  signal?: AbortSignal;
+}
+
 export interface Series {
   labels: Record<string, string>;
   values: [seconds: number, value: number][];
@@ -205,6 +219,10 @@ export class TailwaterClient {
   metrics(query: string, options?: QueryOptions & { step?: number }): Promise<Series[]>;
   labels(options?: QueryOptions): Promise<string[]>;
   labelValues(name: string, options?: QueryOptions): Promise<string[]>;
+  /** The present moment in the order of arrival, for any query of the tenant. */
+  mark(options?: { signal?: AbortSignal }): Promise<string>;
+  /** Waits for lines after a mark. Rejects with the code `unexpected` if they are not so. */
+  expect(query: string, options?: ExpectOptions): Promise<Line[]>;
   /** One push, with retries. */
   push(labels: Record<string, string>, entries: (Entry | string)[]): Promise<void>;
   pusher(labels: Record<string, string>, options?: PusherOptions): Pusher;
@@ -218,6 +236,8 @@ export class TailwaterError extends Error {
   retryAfterMs?: number;
   /** Of a push with status 400: the lines that were not stored, if the server knows the number. */
   refusedLines?: number;
+  /** With the codes `unexpected` and `incomplete`: the lines that have arrived. */
+  lines?: Line[];
 }
 
 export { TailwaterClient as LogFleetClient };

@@ -50,25 +50,29 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("config", "access golang ingester logql model notify private relabel store visibility wire yaml"),
     (
         "server",
-        "access capture cluster config golang ingester logql meaning model net notify oidc private querier ruler rules \
-         sessions store text ui visibility wire",
+        "access capture client cluster config golang ingester logql mcp meaning model net notify oidc private querier \
+         ruler rules sessions store text ui visibility wire",
     ),
     ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),
     ("terminal", "client filter meaning model text wire"),
+    ("mcp", "client filter meaning model terminal"),
     ("bench", "client model terminal wire"),
+    ("import", "client logql meaning model private wire"),
     ("source", "meaning model net private yaml"),
     ("recorder", "capture client model net"),
     ("kube", "capture client model private recorder source"),
     ("agent", "client logql meaning model net private sessions source visibility wire"),
+    ("broker", "client golang model source"),
     ("promtail", "agent client golang logql model net private relabel source text wire yaml"),
     ("viewer", "capture client filter meaning model terminal wire"),
     (
         "tailwater",
-        "access agent bench capture client config filter kube meaning model net private promtail recorder rules server sessions source store \
-         terminal viewer visibility wire yaml",
+        "access agent bench broker capture client config filter import kube mcp meaning model net private promtail recorder \
+         rules server sessions source store terminal viewer visibility wire yaml",
     ),
     ("integration", ""),
+    ("integration-brokers", ""),
     ("test-summary", ""),
 ];
 
@@ -76,12 +80,15 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
 const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
     // Traits of chitchat, which cluster implements, return it.
     ("anyhow", "cluster"),
+    ("async-nats", "broker integration-brokers"),
     ("axum", "server"),
     ("chitchat", "cluster"),
     ("hyper", "agent bench client cluster integration kube net promtail recorder server source tailwater viewer"),
     ("oauth2", "oidc"),
     ("object_store", "bucket capture store"),
     ("pest", "logql"),
+    ("rdkafka", "broker integration-brokers"),
+    ("rmcp", "mcp"),
     ("snap", "integration notify wire"),
     ("tantivy", "store"),
     ("tonic", "cluster"),

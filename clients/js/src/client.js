@@ -3,6 +3,7 @@
 import { Api } from './http/api.js';
 import { Stream } from './live/stream.js';
 import { Tail } from './live/tail.js';
+import { expectLines, takeMark } from './marks.js';
 import { push, toValue } from './push.js';
 import { Pusher } from './pusher.js';
 import { queryLabels, queryLines, queryMetrics } from './query.js';
@@ -79,6 +80,19 @@ export class TailwaterClient {
    */
   labelValues(name, options = {}) {
     return queryLabels(this.#api, `label/${encodeURIComponent(name)}/values`, options);
+  }
+
+  /** @param {{ signal?: AbortSignal }} [options] */
+  mark({ signal } = {}) {
+    return takeMark(this.#api, { signal });
+  }
+
+  /**
+   * @param {string} query
+   * @param {types.ExpectOptions} [options]
+   */
+  expect(query, options = {}) {
+    return expectLines(this.#api, query, options);
   }
 
   /**

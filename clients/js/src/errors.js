@@ -21,6 +21,8 @@ const MAX_MESSAGE_LENGTH = 2000;
 export class TailwaterError extends Error {
   /** @type {number | undefined} */
   refusedLines;
+  /** @type {import('../index.js').Line[] | undefined} */
+  lines;
 
   /**
    * @param {string} message

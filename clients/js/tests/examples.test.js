@@ -41,6 +41,7 @@ describe('examples', CONCURRENT, () => {
       /^\d{19}n shop order 17 paid/,
       /^order 17 paid$.*'shop'/ms,
       /^0 lines dropped/,
+      /^order 30 paid/,
       /^404 agent_unknown/,
       /edge-01 is online/,
     ];

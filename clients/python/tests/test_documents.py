@@ -39,7 +39,16 @@ class Documents(ServerCase):
     def test_c4_readme_examples_run(self) -> None:
         readme = (Path(__file__).parent.parent / "README.md").read_text(encoding="utf-8")
         examples = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
-        expected = ["timed out", "order 18 paid", "order 17 paid", "dropped: 0", "timed out", "404", "edge-01"]
+        expected = [
+            "timed out",
+            "order 18 paid",
+            "order 17 paid",
+            "dropped: 0",
+            "order 20 paid",
+            "timed out",
+            "404",
+            "edge-01",
+        ]
         write = self.server.start_agent("edge-01")
         with repeating(lambda: write("level=error upstream timed out"), 0.05):
             for example, text in zip(examples, expected, strict=True):
@@ -47,6 +56,18 @@ class Documents(ServerCase):
                 output, errors = process.communicate(timeout=DEADLINE)
                 assert (process.returncode, errors) == (0, ""), example + errors
                 assert text in output, example + output
+
+    def test_pytest_example_of_the_manual_passes_and_fails(self) -> None:
+        page = (Path(__file__).parents[3] / "docs/expect.md").read_text(encoding="utf-8")
+        [example] = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+        run_pytest = "import pytest; raise SystemExit(pytest.main(['-q', '-p', 'no:cacheprovider', 'test_shop.py']))"
+
+        for level, code, text in (("info", 0, "1 passed"), ("error", 1, "Unexpected: expected no line")):
+            (self.server.folder / "test_shop.py").write_text(example.replace("level=info", f"level={level}"))
+            process = self.start(run_pytest, TAILWATER_TOKEN=str(self.server.token), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+            output, errors = process.communicate(timeout=DEADLINE)
+            assert process.returncode == code, output + errors
+            assert text in output, output
 
     def test_e1_logfleet_program_runs_until_ctrl_c(self) -> None:
         write = self.server.start_agent("edge-02")

@@ -92,6 +92,19 @@ class Faults(Case):
         with self.assertRaises(Unavailable):
             self.serve(http(503), timeout=0.2).tail("{}")
 
+    def test_incomplete_arrivals_give_no_verdict(self) -> None:
+        def page(*lines: str) -> Answer:
+            result = [{"stream": {}, "values": [["1", line] for line in lines]}]
+            return http(200, {"warnings": ["a log is away"], "data": {"result": result, "mark": "m", "more": False}})
+
+        for none in (False, True):
+            with self.assertRaisesRegex(Unavailable, "cannot tell: a log is away"):
+                self.serve(page()).expect("q", after="m", within=0.05, none=none)
+        assert self.serve(http(503), page(), page("found")).expect("q", after="m")[0].line == "found"
+
+        with self.assertRaisesRegex(TailwaterError, "has no marks"):
+            self.serve(http(404)).mark()
+
     def test_redirects_are_not_followed(self) -> None:
         client = self.serve(http(302, Location="/elsewhere"))
         for call in (client.labels, lambda: client.tail("{}")):

@@ -1,5 +1,5 @@
 //! The error of all commands and its exit codes: 1 for failures, 2 for bad usage or configuration,
-//! 3 for a partial answer.
+//! 3 for a partial or missing answer.
 
 use std::io;
 use std::process::ExitCode;
@@ -19,6 +19,9 @@ pub(crate) enum Error {
     /// An answer lacks lines, and `--fail-on-partial` is set. Exit code 3.
     #[error("the answer is partial")]
     Partial,
+    /// The server or a log has not answered `mark` or `expect`. Exit code 3.
+    #[error("{0}")]
+    Unanswered(String),
     /// The exit code of the user's program, or of a signal.
     #[error("exit code {0}")]
     Exit(u8),
@@ -69,6 +72,15 @@ impl From<tailwater_viewer::Error> for Error {
     }
 }
 
+impl From<tailwater_import::Error> for Error {
+    fn from(error: tailwater_import::Error) -> Self {
+        match error {
+            tailwater_import::Error::Usage(text) => Self::Usage(text),
+            other => Self::Failed(other.to_string()),
+        }
+    }
+}
+
 impl From<tailwater_bench::Error> for Error {
     fn from(error: tailwater_bench::Error) -> Self {
         match error {
@@ -85,7 +97,7 @@ impl Error {
         match self {
             Self::Exit(code) => ExitCode::from(*code),
             Self::Usage(_) => ExitCode::from(2),
-            Self::Partial => ExitCode::from(3),
+            Self::Partial | Self::Unanswered(_) => ExitCode::from(3),
             Self::Output(e) if e.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,
         }

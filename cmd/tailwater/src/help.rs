@@ -5,12 +5,13 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// Each heading with its commands. A test checks that no visible command is missing.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Start", &["demo", "stream", "open", "serve"]),
     ("Read", &["view", "tail", "query", "request", "sessions", "login", "logout"]),
-    ("Explore", &["labels", "series", "fields", "compare"]),
+    ("Explore", &["labels", "series", "fields", "compare", "mcp"]),
+    ("Test", &["mark", "expect"]),
     ("Alert", &["rules"]),
-    ("Send", &["push", "agent"]),
+    ("Send", &["push", "agent", "import"]),
     ("Capture", &["capture", "kube"]),
     ("Operate", &["config", "storage", "cluster", "token", "bench", "completions"]),
 ];

@@ -11,14 +11,17 @@ mod compare;
 mod config;
 mod demo;
 mod error;
+mod expect;
 mod flags;
 #[cfg(feature = "kubernetes")]
 mod forwarder;
 mod help;
 mod huge_pages;
+mod import;
 mod listing;
 mod login;
 mod manual;
+mod mcp;
 mod open;
 mod partial;
 mod project;
@@ -28,7 +31,6 @@ mod query;
 mod request;
 mod rules;
 mod runtime;
-mod selection;
 mod serve;
 mod sessions;
 mod storage;
@@ -57,8 +59,11 @@ Examples:
   tailwater query --since 24h '{app=\"web\"}'          lines of the past
   tailwater labels app                               the values of a label
   tailwater compare app=web --at 11:41               what is different since then
+  tailwater mcp                                      the logs as tools for a coding agent
+  tailwater expect 'app=web ready' -- ./deploy.sh    act, and wait for the line that proves it
   tailwater rules backtest shop.yaml --since 7d      when its alerts would have fired
   some-program | tailwater push --label app=web      send lines to a server
+  tailwater import --source http://loki:3100         copy the history of a Loki
   tailwater sessions start edge-01 --level error     the errors of an agent, for 5 minutes
   tailwater capture record '{app=\"web\"}' --for 5m    a folder of lines to share and open anywhere
   tailwater kube tap --help                          the logs of a workload, from inside its cluster
@@ -66,7 +71,7 @@ Examples:
   tailwater token create --help                      tokens and roles
 
 Exit codes: 0 success, 1 failure, 2 bad usage or configuration, 3 a partial answer with
---fail-on-partial.";
+--fail-on-partial, or no complete answer for mark and expect.";
 
 /// Live tail for logs that speaks Loki's API and loses no line silently
 #[derive(Parser)]
@@ -88,11 +93,15 @@ enum Command {
     Tail(tail::TailArgs),
     Query(query::QueryArgs),
     Compare(compare::CompareArgs),
+    Mark(expect::MarkArgs),
+    Expect(expect::ExpectArgs),
     Labels(listing::LabelsArgs),
     Series(listing::SeriesArgs),
     Fields(listing::FieldsArgs),
+    Mcp(mcp::McpArgs),
     Rules(Box<rules::RulesArgs>),
     Push(push::PushArgs),
+    Import(Box<import::ImportArgs>),
     Bench(bench::BenchArgs),
     Storage(storage::StorageArgs),
     Config(config::ConfigArgs),
@@ -142,11 +151,15 @@ fn main() -> ExitCode {
             Command::Tail(args) => Box::pin(tail::run(args, &mut project)).await,
             Command::Query(args) => Box::pin(query::run(args, &mut project)).await,
             Command::Compare(args) => Box::pin(compare::run(args, &mut project)).await,
+            Command::Mark(args) => Box::pin(expect::mark(args, &mut project)).await,
+            Command::Expect(args) => Box::pin(expect::run(args, &mut project)).await,
             Command::Labels(args) => Box::pin(listing::list_labels(args, &mut project)).await,
             Command::Series(args) => Box::pin(listing::list_series(args, &mut project)).await,
             Command::Fields(args) => Box::pin(listing::list_fields(args, &mut project)).await,
+            Command::Mcp(args) => Box::pin(mcp::run(args, &mut project)).await,
             Command::Rules(args) => Box::pin(rules::run(*args)).await,
             Command::Push(args) => push::run(args).await,
+            Command::Import(args) => Box::pin(import::run(*args, given)).await,
             Command::Bench(args) => bench::run(args).await,
             Command::Storage(args) => storage::run(args).await,
             Command::Config(args) => config::run(args),

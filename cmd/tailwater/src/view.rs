@@ -15,13 +15,13 @@ use tailwater_terminal::Screen;
 use tailwater_terminal::lookup::Lookup;
 use tailwater_terminal::metric::{Grid, into_series};
 use tailwater_terminal::report::printed_warnings;
+use tailwater_terminal::selection::parse_filter;
 use tailwater_viewer::{DEFAULT_KEPT_LINES, Link, Options, Route, is_available, print_plain, show};
 
 use crate::error::Error;
 use crate::flags::{RangeArgs, ServerArgs, end_of_flag, time_of_flag};
 use crate::project::{self, ProjectServer};
 use crate::query::write_table;
-use crate::selection::parse_filter;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -16,6 +16,7 @@ mod credentials;
 mod ingest;
 mod jwt;
 mod keys_url;
+mod mcp;
 mod members;
 mod metrics_reference;
 mod privacy;

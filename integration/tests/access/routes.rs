@@ -20,7 +20,7 @@ const ROLES: [(&str, &[&str]); 5] = [
 
 /// Beginnings of paths and their rights, so that a change of both router and table is noticed. The
 /// first match counts.
-const RIGHTS: [(&str, &[&str]); 9] = [
+const RIGHTS: [(&str, &[&str]); 10] = [
     ("agent", &["/api/v1/agents/connect"]),
     ("push", &["/loki/api/v1/push", "/api/prom/push", "/otlp/"]),
     ("admin", &["/loki/api/v1/delete", "/api/v1/agents/"]),
@@ -28,8 +28,19 @@ const RIGHTS: [(&str, &[&str]); 9] = [
     ("any", &["/loki/api/v1/format_query", "/loki/api/v1/status/", "/prometheus/", "/api/v1/ticket", "/session"]),
     (
         "read",
-        &["/loki/", "/api/prom/", "/config/tenant/", "/api/v1/tails", "/api/v1/capture", "/api/v1/compare", "/ws/logs"],
+        &[
+            "/loki/",
+            "/api/prom/",
+            "/config/tenant/",
+            "/api/v1/tails",
+            "/api/v1/capture",
+            "/api/v1/compare",
+            "/api/v1/mark",
+            "/api/v1/arrivals",
+            "/ws/logs",
+        ],
     ),
+    ("read", &["/mcp"]),
     ("metrics *", &["/metrics"]),
     ("admin *", &["/config", "/services", "/ring", "/usage", "/memberlist", "/log_level", "/flush", "/losses"]),
     ("open", &["/ready", "/ui", "/api/v1/oidc"]),

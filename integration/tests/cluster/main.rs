@@ -14,6 +14,7 @@ mod context;
 mod deaths;
 mod leaving;
 mod limits;
+mod marks;
 mod members;
 mod network;
 mod power;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use tailwater_integration::cluster::{Cluster, Role, Settings};
 use tailwater_integration::tail::{self, Tail};
-use tailwater_integration::{Batch, Client, eventually, now_ns, read};
+use tailwater_integration::{Batch, Client, client, eventually, now_ns, read};
 
+use crate::marks::mark;
 use crate::{S3_SERVER, assert_no_violations, pause, with_two_replicas};
 
 const QUERY: &str = r#"{app="t"}"#;
@@ -33,6 +34,23 @@ impl Pusher {
         let mut found: Vec<_> = answer.lines.into_iter().map(|line| line.line).collect();
         found.sort();
         assert!(answer.warnings.is_empty() && found == self.sent, "{} lines, {:?}", found.len(), answer.warnings);
+    }
+
+    /// Checks that the lines after a mark are those from the number `first` on.
+    async fn assert_arrived(&self, client: &Client, mark: &str, first: usize) {
+        let mut after = mark.to_owned();
+        let mut arrived = Vec::new();
+        eventually("a complete answer", async || {
+            let params = [("query", QUERY), ("after", &after), ("limit", "200")];
+            let page = client.get_with("/api/v1/arrivals", &params).await.json();
+            arrived.extend(client::lines(&page).into_iter().map(|it| it.line));
+            after = client::text(&page["data"]["mark"]);
+            page["data"]["more"] == false && read::warnings(&page).is_empty()
+        })
+        .await;
+
+        arrived.sort();
+        assert!(arrived == self.sent[first..], "{} lines from {:?} on", arrived.len(), arrived.first());
     }
 
     /// Checks that the next lines of a tail are those from the number `first` on.
@@ -99,8 +117,10 @@ async fn small_tenant_involves_three_ingesters() {
 
     let outsider = ["i0", "i1", "i2", "i3", "i4"].into_iter().find(|name| !subset.contains(*name)).unwrap();
     cluster.kill(outsider).await;
+    let mark = mark(&cluster, "q0", "small").await;
     pusher.push(&querier, 0).await;
     pusher.assert_found(&querier).await;
+    pusher.assert_arrived(&querier, &mark, 6 * STREAMS).await;
 
     // A push waits for a layout that has running ingesters.
     cluster.run(outsider).await;
@@ -112,6 +132,7 @@ async fn small_tenant_involves_three_ingesters() {
     pusher.sent.push("late".to_owned());
     pusher.assert_found(&querier).await;
     pusher.assert_delivered(&mut tail, 6 * STREAMS).await;
+    pusher.assert_arrived(&querier, &mark, 6 * STREAMS).await;
     cluster.assert_healthy();
 }
 
@@ -132,6 +153,7 @@ async fn subset_grows_under_load_without_loss() {
         token = frame["resume"].as_str().map_or(token, str::to_owned);
     }
     drop(interrupted);
+    let mark = mark(&cluster, "i2", "large").await;
 
     cluster.add("i5", Role::Ingester).await;
     let mut turns = ["i0", "i3", "q0", "i5"].into_iter().cycle();
@@ -146,6 +168,7 @@ async fn subset_grows_under_load_without_loss() {
     pusher.assert_delivered(&mut open, 0).await;
     let mut resumed = cluster.tenant("i1", "large").tail(&[("query", QUERY), ("resume", &token)]).await;
     pusher.assert_delivered(&mut resumed, STREAMS).await;
+    pusher.assert_arrived(&querier, &mark, STREAMS).await;
 
     // A repeated line would come before these.
     let before = pusher.sent.len();

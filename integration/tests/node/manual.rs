@@ -15,7 +15,7 @@ use tailwater_integration::server::command;
 use tailwater_integration::{ReservedPort, binary, eventually, skip};
 
 /// Pages, each with the commands that come before its own.
-const PAGES: [(&str, &str); 15] = [
+const PAGES: [(&str, &str); 17] = [
     ("README.md", ""),
     ("docs/tutorial.md", SERVER),
     ("docs/install.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
@@ -23,6 +23,7 @@ const PAGES: [(&str, &str); 15] = [
     ("docs/operations.md", SERVER),
     ("docs/cluster.md", ""),
     ("docs/commands.md", SERVER),
+    ("docs/expect.md", SERVER),
     ("docs/loki-configuration.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
     ("docs/access.md", "mkdir -p /var/lib/tailwater"),
     ("docs/api.md", SERVER),
@@ -31,6 +32,7 @@ const PAGES: [(&str, &str); 15] = [
     ("docs/rules-commands.md", SERVER),
     ("docs/terminal.md", SERVER),
     ("docs/promtail.md", PROMTAIL),
+    ("docs/import.md", TWO_SERVERS),
 ];
 
 const PROMTAIL: &str = "
@@ -46,6 +48,16 @@ mkdir -p /var/log/shop .local/bin
 echo 'data_dir: /var/lib/tailwater' > /etc/tailwater/tailwater.yaml
 echo 'level=error msg=timeout request_id=req-abc-123' | tee app.log /var/log/a.log > /var/log/shop/a.log
 tailwater push --label app=shop app.log
+";
+
+/// Starts a destination, and a source with a line of each tenant that the examples name.
+const TWO_SERVERS: &str = "
+tailwater serve --data-dir /var/lib/tailwater &
+tailwater serve --data-dir /var/lib/source --http-listen SOURCE_ADDRESS &
+for tenant in fake shop billing; do
+    echo line | tailwater push --addr http://SOURCE_ADDRESS --org-id $tenant --label app=shop
+done
+echo line | tailwater push --org-id other --label app=shop
 ";
 
 /// A block with one of these texts needs another program, another machine or root.
@@ -105,6 +117,7 @@ async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
     let home = folder.path();
     let port = ReservedPort::any();
     let http = port.addr;
+    let source = ReservedPort::any();
     let gossip = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let localize = |text: &str| {
         text.replace("/var/", &format!("{}/", home.display()))
@@ -112,6 +125,8 @@ async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
             .replace(" /etc/tailwater/tailwater.yaml", " server.yaml")
             .replace(" /backup/", " backup/")
             .replace("127.0.0.1:3100", &http.to_string())
+            .replace("--source http://loki:3100", "--source http://SOURCE_ADDRESS")
+            .replace("SOURCE_ADDRESS", &source.addr.to_string())
             .replace("logs:3100", &http.to_string())
             .replace("127.0.0.1:3101", "127.0.0.1:0")
             .replace("127.0.0.1:7946", &gossip.to_string())

@@ -64,6 +64,22 @@ async fn mistakes_in_the_configuration_are_named() {
 }
 
 #[tokio::test]
+async fn brokers_are_valid_or_name_their_feature() {
+    let setup = Setup::new().await;
+    for feature in ["kafka", "nats"] {
+        setup.project.write("agent.yaml", format!("sources: ['{feature}://127.0.0.1:1/logs']"));
+        let mut check = setup.project.spawn(&["agent", "check", "agent.yaml"]);
+
+        // `TAILWATER_BIN` may name a build with the features.
+        if check.exit_code().await == 0 {
+            assert_contains(&check.stdout(), &[&format!("source  {feature}://127.0.0.1:1/logs")]);
+        } else {
+            assert_contains(&check.stderr(), &[&format!("cargo build --release --features {feature}")]);
+        }
+    }
+}
+
+#[tokio::test]
 async fn stages_and_flags_rewrite_lines_and_labels() {
     let setup = Setup::new().await;
     setup.project.write("app.log", "msg=paid customer=ann card=4111\nmsg=ping\nmsg=left customer=bob\n");

@@ -295,10 +295,10 @@ async fn check_names_every_problem_with_its_place() {
     let check = setup.project.run(&["agent", "check", "promtail.yaml"], 0).await;
     assert_contains(&check.stdout(), &["*.log", "Valid config file"]);
 
-    let wrong = "    pipeline_stages: [regex: {expression: '('}, lables: {}]\n  - job_name: orders\n    kafka: {}";
+    let wrong = "    pipeline_stages: [regex: {expression: '('}, lables: {}]\n  - job_name: orders\n    gcplog: {}";
     configure(&setup, &format!("{FILE_JOB}{wrong}"));
     let check = setup.project.run(&["agent", "check", "promtail.yaml"], 2).await;
-    assert_contains(&check.stderr(), &["promtail.yaml:11:31", "promtail.yaml:11:49", "kafka is not supported"]);
+    assert_contains(&check.stderr(), &["promtail.yaml:11:31", "promtail.yaml:11:49", "gcplog is not supported"]);
     ends(promtail(&setup, &["-check-syntax"]), 1).await;
 }
 

@@ -54,6 +54,10 @@ impl DiskBuffer {
         self.bytes
     }
 
+    pub(crate) fn batches(&self) -> usize {
+        self.batches.len()
+    }
+
     /// The number of lines that wait.
     pub fn lines(&self) -> u64 {
         self.batches.iter().map(|batch| batch.lines).sum()

@@ -180,6 +180,9 @@ impl Agent {
         };
 
         fanout.close();
+        for sink in &sinks {
+            sink.end_delivery().await;
+        }
         blocking(|| {
             for sink in &sinks {
                 sink.maintain(true);

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tailwater_client::HttpResponse;
 use tailwater_client::push::{Body, Destination, PushError};
 use tailwater_model::{Labels, Timestamp};
+use tailwater_source::broker::Receipt;
 use tailwater_source::{Checkpoints, Chunk, Event, Progress, Sink, scrape};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::push::decode_snappy;
@@ -219,6 +220,13 @@ impl TestRun {
     /// Adds lines that can be read again, with the position after them.
     pub(crate) fn read(&self, lines: &[&str], position: i64) {
         self.send(lines, Some(Progress::numbered(INPUT, position)));
+    }
+
+    /// Adds lines of a broker.
+    pub(crate) fn consume(&self, lines: &[&str]) -> Receipt {
+        let receipt = Receipt::for_test();
+        self.send(lines, Some(receipt.clone().into()));
+        receipt
     }
 
     /// Adds lines that cannot be read again.

@@ -1,6 +1,7 @@
 //! Address and credentials of a server.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -15,7 +16,7 @@ use crate::address_file::AddressFile;
 use crate::logins::Logins;
 use crate::proxy::Proxy;
 use crate::tls::{Tls, TlsOptions};
-use crate::{ClientError, ConnectError, Error, TransportError};
+use crate::{ClientError, ConnectError, Error, Responder, TransportError};
 
 /// Characters that are escaped in the value of a query parameter.
 const ESCAPED_IN_QUERY_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -220,9 +221,16 @@ pub struct Endpoint {
     proxy: Option<Proxy>,
     /// Read for each request, because others renew the token in it.
     token_file: Option<PathBuf>,
+    /// Answers the requests of an [`HttpClient`](crate::HttpClient) in place of a connection.
+    responder: Option<Arc<dyn Responder>>,
 }
 
 impl Endpoint {
+    /// This endpoint for a server in the same process, which needs no connection.
+    pub fn answered_by(self, responder: Arc<dyn Responder>) -> Self {
+        Self { responder: Some(responder), ..self }
+    }
+
     /// The endpoint of another node of the same cluster, with the same headers. `None` if `addr` is
     /// not a valid URL, or if it would send in clear what this endpoint sends over TLS.
     pub fn with_addr(&self, addr: &str) -> Option<Self> {
@@ -243,6 +251,12 @@ impl Endpoint {
     pub(crate) fn with_default_tenant(&self) -> Self {
         let mut endpoint = self.clone();
         endpoint.headers.entry(TENANT_HEADER).or_insert(HeaderValue::from_static("fake"));
+        endpoint
+    }
+
+    pub(crate) fn with_invalid_tenant(&self) -> Self {
+        let mut endpoint = self.clone();
+        endpoint.headers.insert(TENANT_HEADER, HeaderValue::from_static(".."));
         endpoint
     }
 
@@ -312,12 +326,19 @@ impl Endpoint {
             address_file: None,
             proxy: None,
             token_file: None,
+            responder: None,
         })
     }
 
     /// The URL of the server, without a slash at its end.
     pub fn url(&self) -> String {
         self.origin() + &self.prefix
+    }
+
+    /// Returns true if both have the same URL, or differ only in their names for this machine.
+    pub fn has_address_of(&self, other: &Self) -> bool {
+        let are_local = is_loopback(&self.host) && is_loopback(&other.host);
+        self.url() == other.url() || (are_local && self.port == other.port && self.prefix == other.prefix)
     }
 
     /// `scheme://host:port`
@@ -352,6 +373,10 @@ impl Endpoint {
 
     pub(crate) fn proxy(&self) -> Option<&Proxy> {
         self.proxy.as_ref()
+    }
+
+    pub(crate) fn responder(&self) -> Option<&dyn Responder> {
+        self.responder.as_deref()
     }
 
     pub(crate) fn address_file(&self) -> Option<&AddressFile> {
@@ -434,6 +459,20 @@ mod tests {
             endpoint.target("/loki/api/v1/tail", &[("query", "{a=\"b c\"} |= `&`"), ("limit", "5")]),
             "/loki-proxy/loki/api/v1/tail?query=%7Ba%3D%22b%20c%22%7D%20%7C%3D%20%60%26%60&limit=5"
         );
+    }
+
+    #[test]
+    fn names_of_this_machine_are_one_address() {
+        let local = options("http://127.0.0.1:3100").endpoint().unwrap();
+        for (addr, expected) in [
+            ("http://localhost:3100", true),
+            ("http://[::1]:3100/", true),
+            ("http://localhost:3101", false),
+            ("http://localhost:3100/loki", false),
+            ("http://loki:3100", false),
+        ] {
+            assert_eq!(options(addr).endpoint().unwrap().has_address_of(&local), expected, "{addr}");
+        }
     }
 
     #[test]

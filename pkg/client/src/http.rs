@@ -7,14 +7,17 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode};
+use tailwater_wire::push::PushMode;
 use tokio::time::timeout;
 
 use crate::transport::Transport;
-use crate::{ClientError, Endpoint, TransportError};
+use crate::{ClientError, Endpoint, TransportError, is_temporary};
 
 /// Longer than the default query timeout of servers, which is one minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
+const MAX_RETRY_AFTER_SECONDS: u64 = 300;
+const LIMITS_PATH: &str = "/config/tenant/v1/limits";
 
 /// The header that makes servers separate structured metadata from labels.
 pub(crate) fn categorize_labels() -> (HeaderName, HeaderValue) {
@@ -45,6 +48,12 @@ impl HttpResponse {
         }
     }
 
+    /// The delay that the server asks for, between a second and five minutes.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let seconds: u64 = self.headers.get("retry-after")?.to_str().ok()?.parse().ok()?;
+        Some(Duration::from_secs(seconds.clamp(1, MAX_RETRY_AFTER_SECONDS)))
+    }
+
     /// Returns the body as text, without trailing white space.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).trim_end().to_owned()
@@ -56,8 +65,8 @@ pub struct HttpClient {
     endpoint: Arc<Endpoint>,
     transport: Transport,
     max_response_bytes: usize,
-    /// True if pushes ask for backfill of their old lines.
-    pub(crate) backfills: bool,
+    /// The treatment of old lines that its pushes ask for.
+    pub(crate) push_mode: PushMode,
     /// The lines that its pushes have stored as backfill, until they are asked for.
     pub(crate) backfill_lines: u64,
 }
@@ -69,7 +78,7 @@ impl HttpClient {
             endpoint,
             transport: Transport::default(),
             max_response_bytes: MAX_RESPONSE_BYTES,
-            backfills: false,
+            push_mode: PushMode::Live,
             backfill_lines: 0,
         }
     }
@@ -81,7 +90,7 @@ impl HttpClient {
             endpoint,
             transport: Transport::dedicated(),
             max_response_bytes: MAX_RESPONSE_BYTES,
-            backfills: false,
+            push_mode: PushMode::Live,
             backfill_lines: 0,
         }
     }
@@ -89,14 +98,20 @@ impl HttpClient {
     /// This client with a lower limit, above which a response is [`ClientError::TooLarge`].
     #[must_use]
     pub fn with_response_limit(self, max_response_bytes: usize) -> Self {
-        Self { max_response_bytes, ..self }
+        Self { max_response_bytes: max_response_bytes.min(self.max_response_bytes), ..self }
     }
 
     /// This client for lines with their own times: its pushes ask the server to store those as
     /// backfill that are too old to be live.
     #[must_use]
     pub fn with_backfill(self, backfills: bool) -> Self {
-        Self { backfills, ..self }
+        Self { push_mode: if backfills { PushMode::Auto } else { PushMode::Live }, ..self }
+    }
+
+    /// This client for history: its pushes ask the server to store every line as backfill.
+    #[must_use]
+    pub fn with_only_backfill(self) -> Self {
+        Self { push_mode: PushMode::Backfill, ..self }
     }
 
     /// The server that gets the requests.
@@ -135,10 +150,43 @@ impl HttpClient {
     /// # Errors
     /// Those of [`Self::get`].
     pub async fn get_uncached(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<Bytes, ClientError> {
+        self.get_uncached_response(path, parameters).await?.success_body()
+    }
+
+    /// Like [`Self::get_uncached`], but a refusal is a response.
+    pub async fn get_uncached_response(
+        &mut self,
+        path: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<HttpResponse, ClientError> {
         let target = self.endpoint.target(path, parameters);
         let no_cache = (HeaderName::from_static("cache-control"), HeaderValue::from_static("no-cache"));
         let request = self.endpoint.request(Method::GET, &target, [categorize_labels(), no_cache], Bytes::new())?;
-        self.send(request).await?.success_body()
+        self.send(request).await
+    }
+
+    /// The value of one of the tenant's limits, or `None` if the server does not publish it.
+    ///
+    /// # Errors
+    /// The server cannot be asked now.
+    pub async fn published_limit(&self, name: &str) -> Result<Option<String>, ClientError> {
+        // This path requires a tenant even where other requests do not.
+        let mut http = Self::new(self.endpoint.with_default_tenant().into());
+        let response = http.get_response(LIMITS_PATH, &[]).await?;
+        let text = response.text();
+        if is_temporary(response.status) {
+            return Err(ClientError::Refused { status: response.status, text });
+        }
+
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        Ok(value.map(|value| value.trim_matches([' ', '"']).to_owned()))
+    }
+
+    /// Returns true if the server, or a proxy before it, answers for one tenant whichever is named.
+    /// A server that reads the name refuses an invalid one.
+    pub async fn ignores_tenant(&self) -> bool {
+        let mut http = Self::new(self.endpoint.with_invalid_tenant().into());
+        http.get("/loki/api/v1/labels", &[("since", "1s")]).await.is_ok()
     }
 
     /// Sends a `DELETE` request.

@@ -3,10 +3,21 @@
 //! Loki has no error codes, so its texts are all that tells causes apart. This file is the only one
 //! that reads them, except for the outcome of a push, which `push` classifies.
 
+use std::time::Duration;
+
 use hyper::StatusCode;
+use tailwater_model::parse::parse_duration;
 
 const TOO_MANY_TAILS: &str = "max concurrent tail requests limit exceeded";
 const METRIC_TAIL: &str = "only log selector is supported";
+const COSTLY_QUERY: [&str; 5] = [
+    "would read too many bytes",
+    "too large to execute on a single querier",
+    "max number of chunks",
+    "maximum number of series",
+    // The wording of earlier releases of Loki.
+    "maximum of series",
+];
 /// Parts of close reasons that a retry cannot change.
 const PERMANENT_CLOSE_REASONS: [&str; 7] = [
     "the token is revoked",
@@ -76,6 +87,23 @@ pub enum RefusalCause {
     },
     /// The lines of a query exceed the server's memory for it.
     QueryMemory,
+    /// The answer exceeds the size of messages between the server's components.
+    MessageTooLarge,
+    /// The time range of a query is longer than the server allows.
+    RangeTooLong,
+    /// A query would read more bytes, chunks or series than the server allows.
+    QueryTooCostly,
+    /// The server has given up a query for its duration.
+    QueryTimeout,
+    /// A query lies before the oldest time that the server shows.
+    BeyondLookback {
+        /// The server's `max_query_lookback`, if its text has it.
+        lookback: Option<Duration>,
+    },
+    /// A metric query has met a line with the label `__error__`.
+    PipelineError,
+    /// The server cannot parse the query.
+    InvalidQuery,
     /// A flush has written all lines into blocks, some of them into held ones.
     LinesHeld,
     /// The server does not know the path.
@@ -115,6 +143,13 @@ impl RefusalCause {
             _ if has("the resume token is of another query") => Self::ResumeTokenOfOtherQuery,
             _ if has("the resume token is") => Self::ResumeTokenInvalid,
             _ if has("lines are held back") => Self::LinesHeld,
+            StatusCode::BAD_REQUEST if text.starts_with("parse error") => Self::InvalidQuery,
+            _ if has("pipeline error: ") => Self::PipelineError,
+            _ if has("larger than max") || has("larger than the max message size") => Self::MessageTooLarge,
+            _ if has("time range exceeds the limit") || has("[interval] value exceeds limit") => Self::RangeTooLong,
+            _ if COSTLY_QUERY.iter().any(|part| has(part)) => Self::QueryTooCostly,
+            _ if has("max_query_lookback") => Self::BeyondLookback { lookback: quoted_lookback(text) },
+            _ if status == StatusCode::GATEWAY_TIMEOUT || has("deadline exceeded") => Self::QueryTimeout,
             _ => Self::Other,
         }
     }
@@ -172,6 +207,13 @@ impl RefusalCause {
             | Self::ResumeTokenOfOtherQuery
             | Self::ResumeTokenInvalid
             | Self::QueryMemory
+            | Self::MessageTooLarge
+            | Self::RangeTooLong
+            | Self::QueryTooCostly
+            | Self::QueryTimeout
+            | Self::BeyondLookback { .. }
+            | Self::PipelineError
+            | Self::InvalidQuery
             | Self::LinesHeld
             | Self::Other => return None,
         };
@@ -187,6 +229,12 @@ impl RefusalCause {
 /// Reads the limit from a text that contains `(5001 > 5000)`.
 fn quoted_limit(text: &str) -> Option<u64> {
     text.split(" > ").find_map(|part| part.split_once(')')?.0.parse().ok())
+}
+
+/// Reads the duration from a text that contains `max_query_lookback (30d)`.
+fn quoted_lookback(text: &str) -> Option<Duration> {
+    let (_, rest) = text.split_once("max_query_lookback (")?;
+    parse_duration(rest.split_once(')')?.0).ok()
 }
 
 /// The cause of the end of a tail's connection.
@@ -251,6 +299,16 @@ mod tests {
             (400, "the resume token is of another query", RefusalCause::ResumeTokenOfOtherQuery),
             (400, "the resume token is not valid", RefusalCause::ResumeTokenInvalid),
             (503, "lines are held back: the store is full", RefusalCause::LinesHeld),
+            (400, "parse error : x", RefusalCause::InvalidQuery),
+            (500, "grpc: received message larger than max (5002457 vs. 4194304)", RefusalCause::MessageTooLarge),
+            (400, "the query time range exceeds the limit (query length: 2h, limit: 1h)", RefusalCause::RangeTooLong),
+            (400, "the query would read too many bytes (query: 2 GB, limit: 1 GB)", RefusalCause::QueryTooCostly),
+            (504, "", RefusalCause::QueryTimeout),
+            (
+                400,
+                "it is past now - max_query_lookback (1d2h)",
+                RefusalCause::BeyondLookback { lookback: Some(Duration::from_hours(26)) },
+            ),
         ] {
             assert_eq!(RefusalCause::of(status(code), text), cause, "{code} {text}");
         }

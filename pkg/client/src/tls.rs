@@ -42,15 +42,21 @@ impl TlsOptions {
             return Err(Error::Usage(format!("{}: {host:?} is not a valid host name for TLS", names.addr)));
         };
 
+        Ok(Tls { config: Arc::new(self.config(names)?), name, has_other_name: self.server_name.is_some() })
+    }
+
+    /// Creates the TLS settings for any host.
+    ///
+    /// # Errors
+    /// [`Error::Usage`] if a file is invalid or no CA certificate is available.
+    pub fn config(&self, names: &SettingNames) -> Result<ClientConfig, Error> {
         let advice = Advice { ca_file: names.tls_ca, address: names.addr };
         let verifier = Arc::new(self.verifier(names)?.with_advice(advice));
         let builder = config_builder().dangerous().with_custom_certificate_verifier(verifier);
-        let config = match self.identity(names)? {
+        Ok(match self.identity(names)? {
             Some(identity) => builder.with_client_cert_resolver(identity),
             None => builder.with_no_client_auth(),
-        };
-
-        Ok(Tls { config: Arc::new(config), name, has_other_name: self.server_name.is_some() })
+        })
     }
 
     fn verifier(&self, names: &SettingNames) -> Result<Verifier, Error> {

@@ -62,6 +62,14 @@ impl Filter {
         Self { head: Head::Written(query.to_owned()), stages: Vec::new() }
     }
 
+    /// Adds a matcher to the selector, or as a stage if a user wrote that.
+    pub fn narrow(&mut self, matcher: Matcher) {
+        match &mut self.head {
+            Head::Selector(matchers) => matchers.push(matcher),
+            Head::Written(_) => self.push(Stage::Labels(Condition::Label(matcher))),
+        }
+    }
+
     /// Appends a stage.
     pub fn push(&mut self, stage: Stage) {
         self.stages.push(stage);

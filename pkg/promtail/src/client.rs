@@ -7,6 +7,7 @@ use tailwater_agent::Server;
 use tailwater_client::push::{Action, Body, Destination, PushError, RetryPolicy};
 use tokio::time::timeout;
 
+use crate::config::job::{JobConfig, Source};
 use crate::status::{ClientKey, CountedPush, Counters};
 use crate::{Client, Connection};
 
@@ -21,9 +22,40 @@ pub(crate) struct Metered {
     counters: Arc<Counters>,
 }
 
-pub(crate) fn server(client: &Client, connection: Connection, counters: Arc<Counters>) -> Server<Metered> {
+/// The demands of `kafka` jobs on all clients of their file, because a dropped line is committed.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Needs {
+    retries_denied: bool,
+    backfills: bool,
+}
+
+impl Needs {
+    pub(crate) fn of(jobs: &[JobConfig]) -> Self {
+        let mut needs = Self::default();
+        for job in jobs {
+            if let Source::Kafka(kafka) = &job.source {
+                needs.retries_denied = true;
+                needs.backfills |= kafka.uses_incoming_time;
+            }
+        }
+        needs
+    }
+}
+
+pub(crate) fn server(
+    client: &Client,
+    mut connection: Connection,
+    needs: Needs,
+    counters: Arc<Counters>,
+) -> Server<Metered> {
     let on_throttled = if client.drops_throttled { Action::Drop } else { Action::Throttle };
-    let policy = RetryPolicy::promtail(client.backoff, on_throttled);
+    let mut policy = RetryPolicy::promtail(client.backoff, on_throttled);
+    if needs.retries_denied {
+        policy = policy.retrying_denied();
+    }
+    if needs.backfills {
+        connection.ask_for_backfill();
+    }
 
     let destination = Metered {
         connection,

@@ -12,6 +12,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use tailwater_client::push::sender::PROTOBUF_CONTENT_TYPE;
 use tailwater_client::push::{PushError, PushErrorKind};
 use tailwater_client::{Endpoint, EndpointOptions, HttpClient, HttpResponse, SettingNames, TlsOptions};
+use tailwater_wire::push::{BACKFILL_HEADER, PushMode};
 
 use crate::{Authorization, Client, OAuth2, Tls};
 
@@ -172,6 +173,12 @@ impl Connection {
             _ => None,
         };
         Ok(Self { pushes, authorization: client.authorization.clone(), issuer, token: None })
+    }
+
+    /// Asks the server to store old lines as backfill, unless the client's `headers` name a mode.
+    pub(crate) fn ask_for_backfill(&mut self) {
+        let mode = HeaderValue::from_static(PushMode::Auto.header_value());
+        self.pushes.headers.entry(HeaderName::from_static(BACKFILL_HEADER)).or_insert(mode);
     }
 
     /// Sends a body in protobuf once. Returns the status with which it was accepted.

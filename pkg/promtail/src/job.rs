@@ -115,6 +115,7 @@ impl Reader {
                 });
                 join_all(readers).await;
             }
+            Source::Kafka(job) => self.read(Input::Broker(job.consumer), options).await,
             Source::Stdin => self.read(Input::Stdin(relabel::public(self.labels.clone())), options).await,
             Source::Push(_) | Source::Gelf(_) if !options.follow => {}
             Source::Push(listener) => receivers::push::run(listener, self.job, Arc::clone(&self.sink)).await,

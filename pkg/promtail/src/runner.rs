@@ -126,9 +126,10 @@ pub async fn run(
         checkpoints: &control.checkpoints,
         settings,
     };
+    let needs = client::Needs::of(&jobs);
     let mut sources = JoinSet::new();
     let jobs = jobs.into_iter().map(|job| context.start(job, &mut agent, &mut sources)).collect();
-    let clients = start_clients(&clients, connections, &mut agent, status);
+    let clients = start_clients(&clients, connections, needs, &mut agent, status);
 
     let running = Arc::new(Running { server, jobs, fanout: Arc::clone(&fanout), metrics, clients, shown });
     *status.running.lock() = Some(Arc::clone(&running));
@@ -236,6 +237,7 @@ fn route(client: &Client) -> Route {
 fn start_clients(
     clients: &[Client],
     connections: Vec<Connection>,
+    needs: client::Needs,
     agent: &mut Agent,
     status: &Status,
 ) -> Vec<ClientKey> {
@@ -245,7 +247,7 @@ fn start_clients(
         status.counters.add_client(key.clone());
         keys.push(key);
 
-        agent.spawn_server(index, client::server(client, connection, Arc::clone(&status.counters)));
+        agent.spawn_server(index, client::server(client, connection, needs, Arc::clone(&status.counters)));
     }
     keys
 }

@@ -128,6 +128,25 @@ pub enum Error {
     /// The resume token was made for other tenants, another query or another encoding.
     #[error("the resume token is of another query")]
     TokenMismatch,
+    /// The mark is malformed, damaged or signed with another secret.
+    #[error(
+        "the mark is not valid: it is incomplete, of another server, or older than a restart without a write-ahead log"
+    )]
+    InvalidMark,
+    /// The mark was made for other tenants.
+    #[error("the mark is of another tenant")]
+    MarkMismatch,
+    /// A mark cannot be exact or cannot be written, for this reason.
+    #[error("there is no mark: {0}")]
+    NoMark(String),
+    /// The querier has no room for another request for arrivals.
+    #[error(
+        "this server has room for {limit} requests for arrivals, and half of it for one tenant; retry, or add a querier"
+    )]
+    TooManyWaits {
+        /// Maximum number of tenants of all requests together.
+        limit: usize,
+    },
     /// The tenants are invalid for the request.
     #[error(transparent)]
     Tenant(#[from] TenantError),
@@ -157,8 +176,12 @@ impl Error {
         match self {
             Self::Evaluation(error) if error.kind() == EvaluationErrorKind::Internal => ErrorKind::Internal,
             Self::Log(LogError::TooLarge { .. }) => ErrorKind::BadRequest,
-            Self::TooManyFollows { .. } | Self::TooManySources { .. } => ErrorKind::Overloaded,
-            Self::NoIngester | Self::UnknownLogs(_) | Self::Store(_) | Self::Log(_) => ErrorKind::Unavailable,
+            Self::TooManyFollows { .. } | Self::TooManySources { .. } | Self::TooManyWaits { .. } => {
+                ErrorKind::Overloaded
+            }
+            Self::NoIngester | Self::UnknownLogs(_) | Self::Store(_) | Self::Log(_) | Self::NoMark(_) => {
+                ErrorKind::Unavailable
+            }
             Self::Timeout => ErrorKind::Timeout,
             _ => ErrorKind::BadRequest,
         }

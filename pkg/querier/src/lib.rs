@@ -9,6 +9,7 @@
 //! * [`tail::follower`] follows logs that appear, disappear and fail while a feed is open.
 //! * [`metric_tail`] evaluates metric queries step by step; [`query`] answers historic queries.
 //! * [`standing`] keeps the windows of many metric queries current, for rules.
+//! * [`marks`] reads the lines that have arrived after a moment, for any query.
 //! * [`context`] adds the lines around matches to tails and queries.
 
 mod blocking;
@@ -17,12 +18,14 @@ mod context;
 mod error;
 mod log_position;
 mod log_set;
+mod marks;
 mod meter;
 mod metric_tail;
 mod metrics;
 mod querier;
 mod query;
 mod resume;
+mod shares;
 mod standing;
 mod tail;
 #[cfg(test)]
@@ -33,6 +36,7 @@ pub use config::Config;
 pub use context::page::{LogsPage, PageCursor, PagePlace};
 pub use error::{Error, ErrorKind};
 pub use log_set::{Doubts, EndedLog, LogCoverage, LogSet, StaticLogSet, StoredBatches, TenantLogs};
+pub use marks::{Arrivals, ArrivalsRequest};
 pub use meter::{ReadMeter, TailPlace};
 pub use metric_tail::{MetricSession, MetricTailRequest};
 pub use querier::Querier;
@@ -47,6 +51,7 @@ pub use query::metric::{MetricAnswer, MetricRequest, check_metric};
 pub use query::patterns::MAX_PATTERNS;
 pub use query::range::check_range;
 pub use query::volume::{Volume, VolumeBy, VolumeRequest};
+pub use shares::{Share, Shares};
 pub use standing::{Lateness, StandingEvent, StandingQuery, StandingRequest, StandingSet, Turn, TurnResult};
 pub use tail::request::{OnSlow, ResumeMode, TailRequest, VerifiedToken};
 pub use tail::session::{EndReason, Ledger, Progress, QuerySwitch, Session, SessionEvent, TailInfo};

@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
-use tailwater_wire::log::{BlockStore, LogReader};
+use tailwater_wire::log::{BlockStore, LogError, LogReader, LogState, Partial, StateRequest};
 use tokio::sync::watch;
 
 /// Current logs, see [`LogSet::logs`].
@@ -85,6 +86,12 @@ pub trait LogSet: Send + Sync + 'static {
         Arc::clone(&self.logs().borrow())
     }
 
+    /// Returns the state of a listed log. Without warnings, its head is after all batches that have
+    /// been acknowledged.
+    fn verified_state(&self, reader: &dyn LogReader) -> BoxFuture<'_, Result<Partial<LogState>, LogError>> {
+        Box::pin(reader.state(StateRequest::default()).map_ok(Partial::complete))
+    }
+
     /// Returns the reason why [`LogSet::follow_logs_of`] may lack logs, and notifies when such a
     /// reason appears or goes. Their lines are late, not lost.
     fn doubts(&self) -> Doubts {
@@ -100,6 +107,12 @@ pub trait LogSet: Send + Sync + 'static {
     /// Returns the batches in the blocks of a tenant that were created since a time.
     fn batches_since<'a>(&'a self, _tenant: &'a TenantId, _time: Timestamp) -> BoxFuture<'a, StoredBatches> {
         Box::pin(std::future::ready(Err("there is no catalog".to_owned())))
+    }
+
+    /// Returns true if a flush has passed some batches of a range without their lines, or the
+    /// reason why that is unknown.
+    fn has_loss(&self, _log: LogId, _range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(std::future::ready(Ok(false)))
     }
 
     /// Returns the blocks, if the querier reads them itself. Otherwise each log also returns the

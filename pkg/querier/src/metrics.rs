@@ -28,6 +28,9 @@ pub(crate) struct Metrics {
     pub(crate) resume_gaps: Counter,
     pub(crate) missing_tokens: Counter,
     pub(crate) ledger_violations: Counter,
+    pub(crate) arrivals: Gauge,
+    pub(crate) refused_arrivals: Counter,
+    pub(crate) incomplete_arrivals: Counter,
     pub(crate) sampled_comparisons: Counter,
     pub(crate) context_reads: Counter,
     pub(crate) context_failures: Counter,
@@ -107,6 +110,17 @@ impl Metrics {
             "tail_invariant_violations",
             "Tails whose delivered and dropped lines did not add up; a bug, must stay 0",
             self.ledger_violations.clone(),
+        );
+        r.register("arrivals_active", "Requests that read or wait for the lines after a mark", self.arrivals.clone());
+        r.register(
+            "arrivals_refused",
+            "Requests for the lines after a mark that were refused because too many were waiting",
+            self.refused_arrivals.clone(),
+        );
+        r.register(
+            "arrivals_incomplete",
+            "Answers with the lines after a mark that lacked a part of some log; this was reported to the client",
+            self.incomplete_arrivals.clone(),
         );
         r.register(
             "sampled_comparisons",

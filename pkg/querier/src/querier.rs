@@ -13,6 +13,7 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_logql::context::ContextQuery;
 use tailwater_model::{Clock, Limits, TenantId, TenantIds, TenantLimits, Timestamp};
+use tailwater_visibility::Views;
 use tailwater_wire::log::{BlockStore, LogReader, ScanStats, StateRequest};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 use crate::blocking::run_blocking;
 use crate::log_position::STATE_TIMEOUT;
 use crate::log_set::LogSetWatch;
+use crate::marks::ArrivalsBudget;
 use crate::meter::{ReadMeter, TailPlace};
 use crate::metric_tail::MetricTails;
 use crate::metrics::Metrics;
@@ -51,6 +53,7 @@ pub struct Querier {
     metrics: Metrics,
     feeds: Arc<Feeds>,
     follows: FollowBudget,
+    arrivals_budget: ArrivalsBudget,
     tails: Arc<Tails>,
     meter: OnceLock<Arc<dyn ReadMeter>>,
     metric_tails: MetricTails,
@@ -110,6 +113,7 @@ impl Querier {
             metrics: Metrics::default(),
             feeds: Arc::default(),
             follows: FollowBudget::default(),
+            arrivals_budget: ArrivalsBudget::default(),
             tails: Arc::default(),
             meter: OnceLock::new(),
             metric_tails: MetricTails::default(),
@@ -243,7 +247,7 @@ impl Querier {
 
     /// Returns the key of the feed for a tail, and its query.
     fn feed_key(&self, request: &TailRequest) -> Result<(FeedKey, FeedQuery), Error> {
-        let (matches, tenants) = followed_tenants(request)?;
+        let (matches, tenants) = followed_tenants(&request.views, &request.expr, &request.query)?;
         let mut text = matches.canonical().to_owned();
         let mut query = FeedQuery { followed: matches, context: None };
 
@@ -256,12 +260,8 @@ impl Querier {
             }
         }
 
-        let tenant = |id: TenantId| {
-            let limits = self.limits.limits(&id);
-            FeedTenant { view: request.views.of(&id), detect_level: limits.detects_levels() }
-        };
         let key = FeedKey {
-            tenants: tenants.into_iter().map(tenant).collect(),
+            tenants: tenants.iter().map(|tenant| self.feed_tenant(&request.views, tenant)).collect(),
             names_tenants: request.views.tenants().as_slice().len() > 1,
             query: text,
             encoding: request.encoding.clone(),
@@ -270,6 +270,10 @@ impl Querier {
             resume: !matches!(request.resume, ResumeMode::Disabled),
         };
         Ok((key, query))
+    }
+
+    pub(crate) fn feed_tenant(&self, views: &Views, tenant: &TenantId) -> FeedTenant {
+        FeedTenant { view: views.of(tenant), detect_level: self.limits.limits(tenant).detects_levels() }
     }
 
     /// Returns all open tails, ordered by ID.
@@ -315,6 +319,14 @@ impl Querier {
 
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.metrics
+    }
+
+    pub(crate) fn secret(&self) -> &TokenSecret {
+        &self.secret
+    }
+
+    pub(crate) fn arrivals_budget(&self) -> &ArrivalsBudget {
+        &self.arrivals_budget
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -474,19 +486,23 @@ fn check_matchers(request: &TailRequest, limits: &Limits) -> Result<(), Error> {
 
 /// Returns the query and the tenants that a tail follows, after applying matchers on the tenant
 /// label.
-fn followed_tenants(request: &TailRequest) -> Result<(Arc<LogQuery>, Vec<TenantId>), Error> {
-    let tenants = request.views.tenants().as_slice();
+pub(crate) fn followed_tenants(
+    views: &Views,
+    expr: &LogExpr,
+    query: &Arc<LogQuery>,
+) -> Result<(Arc<LogQuery>, Vec<TenantId>), Error> {
+    let tenants = views.tenants().as_slice();
     let on_tenant = |matcher: &Matcher| matcher.name == TENANT_LABEL;
-    if tenants.len() == 1 || !request.expr.selector.iter().any(on_tenant) {
-        return Ok((Arc::clone(&request.query), tenants.to_vec()));
+    if tenants.len() == 1 || !expr.selector.iter().any(on_tenant) {
+        return Ok((Arc::clone(query), tenants.to_vec()));
     }
-    let (mut selector, mut followed) = tenants_of(&request.expr.selector, request.views.tenants())?;
+    let (mut selector, mut followed) = tenants_of(&expr.selector, views.tenants())?;
     if followed.is_empty() {
         // Without tenants, the tail follows a selector that no stream can match.
         let equal = |value: &str| Matcher { name: TENANT_LABEL.to_owned(), op: MatchOp::Eq, value: value.into() };
         selector = vec![equal("a"), equal("b")];
         followed.extend(tenants.first().cloned());
     }
-    let expr = LogExpr { selector, stages: request.expr.without_context().stages };
+    let expr = LogExpr { selector, stages: expr.without_context().stages };
     Ok((Arc::new(run_blocking(|| LogQuery::compile(&expr))?), followed))
 }

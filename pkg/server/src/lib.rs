@@ -22,6 +22,7 @@ mod form;
 mod listener;
 pub mod logging;
 mod losses;
+mod mcp;
 mod metering;
 mod metrics;
 mod open_files;

@@ -1,13 +1,16 @@
-//! `DELETE /losses`: accepts the loss of the lines that write-ahead logs could not read.
+//! The lines that write-ahead logs could not read. `DELETE /losses` accepts their loss.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use tailwater_model::{LogId, Seq, SeqRange};
 use tailwater_store::ErrorKind;
-use tailwater_store::catalog::Loss;
+use tailwater_store::block_reader::BlockReader;
+use tailwater_store::catalog::{LineBounds, Loss};
 
 use crate::api_error::ApiError;
 use crate::app::App;
@@ -44,4 +47,14 @@ async fn accept_all(app: &App) -> Result<Vec<Loss>, ApiError> {
         tracing::warn!(%loss, "an operator has accepted a loss");
     }
     Ok(accepted)
+}
+
+/// Returns true if the catalog lists a loss, accepted or not, that may be among these batches.
+pub(crate) async fn is_listed(history: Option<&BlockReader>, log: LogId, range: SeqRange) -> Result<bool, String> {
+    let Some(history) = history else { return Ok(false) };
+    let losses = history.catalog().losses(Some(Instant::now())).await.map_err(|error| error.to_string())?;
+
+    let batches = Loss { log, first: range.first(), last: range.through, lines: LineBounds::UNKNOWN, accepted: false };
+    let has_damaged_list = losses.open().any(|loss| loss.first == Seq::BEGINNING);
+    Ok(has_damaged_list || losses.overlaps(&batches))
 }

@@ -9,9 +9,9 @@ use axum::extract::Request;
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
 };
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tailwater_config::Config;
 use tailwater_net::browser::{AllowLists, Guard, ListSource, Protection, is_browser, is_listed_origin};
@@ -32,7 +32,22 @@ pub(crate) fn guard(config: &Config, address: SocketAddr) -> Guard {
     Guard::new(allowed, ListSource::Configuration, address, protection)
 }
 
-/// Checks that a WebSocket has an allowed origin or a valid pass.
+/// The URL of this server for the sender of a request, without a slash at its end.
+pub(crate) fn public_url(app: &App, headers: &HeaderMap) -> String {
+    // Clients send their credentials to this address, so it has TLS if their request had. A false
+    // claim of TLS harms only its sender, so the proxy need not be a trusted one.
+    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let first_scheme = header("x-forwarded-proto").and_then(|schemes| schemes.split(',').next());
+    let is_tls = app.config.server.http_tls.is_on()
+        || first_scheme.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"));
+
+    match app.config.server.public_url.trim_end_matches('/').strip_prefix("http") {
+        Some(rest) if !is_tls || rest.starts_with('s') => format!("http{rest}"),
+        _ => format!("http{}://{}", if is_tls { "s" } else { "" }, header(HOST.as_str()).unwrap_or("localhost")),
+    }
+}
+
+/// Checks that a WebSocket or a request of MCP has an allowed origin or a valid pass.
 ///
 /// # Errors
 /// 403 otherwise.

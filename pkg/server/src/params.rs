@@ -256,7 +256,7 @@ pub(crate) fn parse_step(form: &Form, start: Timestamp, end: Timestamp) -> Resul
     Ok(step)
 }
 
-fn parse_limit(form: &Form) -> Result<u32, String> {
+pub(crate) fn parse_limit(form: &Form) -> Result<u32, String> {
     parse_positive(form.get("limit"), DEFAULT_LIMIT)
 }
 
@@ -282,7 +282,7 @@ fn parse_direction(form: &Form) -> Result<Direction, String> {
 }
 
 /// Parses a decimal number of seconds or a Prometheus duration. Returns nanoseconds.
-fn parse_duration(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<i64, String> {
     let bad = || format!("cannot parse {} to a valid duration", quote::quote(text));
     if let Ok(seconds) = number::parse_float(text) {
         let nanos = seconds * NANOS as f64;

@@ -35,7 +35,7 @@ use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::request_id::{REQUEST_ID, RequestId};
 use crate::sessions::{agents, api, viewer};
-use crate::{admin, delete, origin, push, rules, tail, ui};
+use crate::{admin, delete, mcp, origin, push, rules, tail, ui};
 
 const READY_PATH: &str = "/ready";
 
@@ -76,7 +76,12 @@ impl Routes {
     }
 
     /// Answers a request.
-    pub(crate) fn call(&self, request: Request) -> impl Future<Output = Response> + use<> {
+    pub(crate) fn call(&self, mut request: Request) -> impl Future<Output = Response> + use<> {
+        // The tools call the other routes. A handler that owned the router would never be dropped.
+        if request.uri().path() == mcp::PATH {
+            request.extensions_mut().insert(self.clone());
+        }
+
         // The push of a page must pass the check of its origin, which is in the router.
         let is_direct = request.method() == Method::POST && !may_be_from_page(request.headers());
         let is_called = |(path, _): &(&str, _)| is_direct && request.uri().path() == *path;
@@ -145,6 +150,9 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/api/prom/series", READ, endpoint(read::series)),
         Route("/api/prom/tail", TAIL, tail()),
         Route("/api/v1/capture", READ, get(read::capture).post(read::capture)),
+        Route(mcp::PATH, READ, mcp::route()),
+        Route("/api/v1/mark", READ, get(read::mark).post(read::mark)),
+        Route("/api/v1/arrivals", READ, get(read::arrivals).post(read::arrivals)),
         Route("/api/v1/tails", READ, get(tail::list)),
         Route("/prometheus/api/v1/rules", Need::Any, get(rules::status::rules)),
         Route("/prometheus/api/v1/alerts", Need::Any, get(rules::status::alerts)),

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tailwater_config::{Config, WalSync};
 use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, Redaction, ReplicaConfig, ReplicaStore, Replication};
-use tailwater_model::{Clock, TenantLimits};
+use tailwater_model::{Clock, LogId, SeqRange, TenantLimits};
 use tailwater_querier::{LogSet, StaticLogSet};
 use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::block_reader::BlockReader;
@@ -76,6 +77,10 @@ struct LocalLogSet {
 impl LogSet for LocalLogSet {
     fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
         self.own.logs()
+    }
+
+    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
     }
 
     fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {

@@ -101,6 +101,17 @@ impl Context {
 
     /// Creates a stream with `host` and the user's labels. Empty values are left out.
     pub(crate) fn stream(&self, name: &str, labels: &[(&str, &str)], metadata: &[(&str, &str)]) -> Arc<Stream> {
+        self.stream_on(Some(&HOST), name, labels, metadata)
+    }
+
+    /// Like [`Self::stream`], with another `host` or none.
+    pub(crate) fn stream_on(
+        &self,
+        host: Option<&str>,
+        name: &str,
+        labels: &[(&str, &str)],
+        metadata: &[(&str, &str)],
+    ) -> Arc<Stream> {
         if let Some(target) = &self.target {
             let filename = labels.iter().copied().find(|(name, _)| *name == "filename");
             let inherited = target.iter().filter(|(name, _)| *name != "filename" || filename.is_none());
@@ -108,7 +119,7 @@ impl Context {
             return scrape::stream(name, Some(Labels::from_pairs(pairs.collect())));
         }
 
-        let mut all = BTreeMap::from([("host".to_owned(), HOST.as_str())]);
+        let mut all = BTreeMap::from_iter(host.map(|host| ("host".to_owned(), host)));
         all.extend(
             labels.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (label_name(name), *value)),
         );

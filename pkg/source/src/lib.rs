@@ -9,6 +9,7 @@
 //! retries).
 
 mod assembler;
+pub mod broker;
 mod checkpoint;
 mod chunk;
 mod context;

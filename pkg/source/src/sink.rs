@@ -3,7 +3,8 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_model::Timestamp;
@@ -19,6 +20,8 @@ use crate::{Checkpoints, Chunk, Counts, Event, Ledger, Notice, NoticeKind, Queue
 const SERVER_READ_AHEAD: usize = 16 << 20;
 /// Small, because all of it is printed after Ctrl-C.
 const TERMINAL_READ_AHEAD: usize = 1 << 20;
+/// Time for the last commits to brokers.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The destination that all sources of a command share, and their signal to stop.
 pub struct Sink {
@@ -34,6 +37,9 @@ pub struct Sink {
     repeats: Mutex<Repeats>,
     claims: Mutex<HashSet<String>>,
     stop: watch::Sender<bool>,
+    /// The channel of each consumer of a broker, which closes after its last commit.
+    consumers: Mutex<Vec<watch::Receiver<bool>>>,
+    has_delivery_ended: AtomicBool,
 }
 
 /// The exclusive right to read an input that several sources select.
@@ -61,6 +67,8 @@ impl Sink {
             repeats: Mutex::default(),
             claims: Mutex::default(),
             stop: watch::Sender::new(false),
+            consumers: Mutex::default(),
+            has_delivery_ended: AtomicBool::new(false),
         })
     }
 
@@ -86,6 +94,30 @@ impl Sink {
             () = self.stopped() => None,
             result = work => Some(result),
         }
+    }
+
+    pub(crate) fn await_at_end(&self, consumer: watch::Receiver<bool>) {
+        self.consumers.lock().push(consumer);
+    }
+
+    /// Declares that no more receipts are confirmed, and waits for the last commits to brokers.
+    pub async fn end_delivery(&self) {
+        self.has_delivery_ended.store(true, Ordering::Release);
+        let consumers = std::mem::take(&mut *self.consumers.lock());
+        let committed = async {
+            for mut consumer in consumers {
+                while consumer.changed().await.is_ok() {}
+            }
+        };
+
+        if tokio::time::timeout(COMMIT_TIMEOUT, committed).await.is_err() {
+            self.notify(NoticeKind::Warning, "tailwater", "a broker does not answer; a restart may repeat lines");
+        }
+    }
+
+    /// Returns true after [`Self::end_delivery`].
+    pub fn has_delivery_ended(&self) -> bool {
+        self.has_delivery_ended.load(Ordering::Acquire)
     }
 
     #[cfg(feature = "kubernetes")]

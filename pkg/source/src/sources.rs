@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
+use tailwater_private::url::hide_secrets_in;
 use tokio::task::JoinSet;
 
+use crate::broker::{self, Consumer};
 use crate::context::Context;
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes;
@@ -28,6 +30,8 @@ enum Kind {
     Pods(file::kubelet::Selection),
     Journal(journal::Filter),
     Syslog(Vec<syslog::Address>),
+    /// A consumer with its scope.
+    Broker(Box<dyn Consumer>, String),
 }
 
 struct Source {
@@ -45,7 +49,7 @@ impl Source {
             path.as_ref().and_then(|path| std::path::absolute(path).ok()).map(|path| path.display().to_string())
         };
         let scope = match &self.kind {
-            Kind::Pipe(_) | Kind::Syslog(_) => return None,
+            Kind::Pipe(_) | Kind::Syslog(_) | Kind::Broker(..) => return None,
             Kind::Files(pattern) => return Some(format!("files {}", pattern.path.display())),
             Kind::Docker(selection) => vec![options.docker.host.clone(), selection.project().map(str::to_owned)],
             #[cfg(feature = "kubernetes")]
@@ -73,7 +77,7 @@ impl Source {
             Kind::Kubernetes(selection) => kubernetes::services(selection, &self.options).await?,
             #[cfg(feature = "kubernetes")]
             Kind::Pods(_) => return None,
-            Kind::Pipe(_) | Kind::Journal(_) | Kind::Syslog(_) => return None,
+            Kind::Pipe(_) | Kind::Journal(_) | Kind::Syslog(_) | Kind::Broker(..) => return None,
         };
         (!names.is_empty()).then_some(names)
     }
@@ -86,7 +90,7 @@ pub struct Sources(Vec<Source>);
 impl Sources {
     /// Adds a source as the user writes it, such as `docker:api` or `logs/*.log`.
     pub async fn add(&mut self, text: &str, options: &Arc<Options>) -> Result<(), Error> {
-        let invalid = |what: String| Error::Usage(format!("{text}: {what}"));
+        let invalid = |what: String| Error::Usage(hide_secrets_in(&format!("{text}: {what}")));
         #[cfg(feature = "kubernetes")]
         let options =
             &if Self::names_pods(text) { Arc::new(file::kubelet::options(options)) } else { Arc::clone(options) };
@@ -112,7 +116,7 @@ impl Sources {
             (kind, _) => match std::fs::metadata(text) {
                 Ok(metadata) if metadata.file_type().is_fifo() => Kind::Pipe(Some(text.into())),
                 Err(_) if kind != text && kind.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
-                    let known = "docker, compose, k8s, pods, journal and syslog";
+                    let known = "docker, compose, k8s, pods, journal, syslog, kafka and nats";
                     return Err(invalid(format!("unknown kind of source; there are {known}. A file is ./{text}")));
                 }
                 _ => Kind::Files(file::Pattern::parse(text, &options.excludes).map_err(invalid)?),
@@ -138,6 +142,40 @@ impl Sources {
             self.0.push(source);
         }
         Ok(())
+    }
+
+    /// Adds a source whose positions a broker keeps. `text` must have no secret. `scope` tells
+    /// apart sources with the same text that read other messages, or read them for another group.
+    ///
+    /// # Errors
+    /// A source with other settings reads the same messages.
+    pub fn add_broker(
+        &mut self,
+        text: &str,
+        scope: String,
+        consumer: Box<dyn Consumer>,
+        options: Options,
+    ) -> Result<(), Error> {
+        let is_repeat =
+            |known: &&Source| known.text == text && matches!(&known.kind, Kind::Broker(_, other) if *other == scope);
+
+        match self.0.iter().find(is_repeat) {
+            Some(known) if known.options.group != options.group => {
+                let advice = "another source reads the same messages; give each its own consumer-group";
+                return Err(Error::Usage(format!("{text}: {advice}")));
+            }
+            Some(_) => {}
+            None => {
+                let kind = Kind::Broker(consumer, scope);
+                self.0.push(Source { text: text.to_owned(), kind, options: Arc::new(options) });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if a broker is read. Its messages have their own times.
+    pub fn has_brokers(&self) -> bool {
+        self.0.iter().any(|source| matches!(source.kind, Kind::Broker(..)))
     }
 
     /// Returns true if a text is the source `pods:`. A file of that name goes first, and `pods`
@@ -216,6 +254,7 @@ impl Sources {
                 Kind::Pods(selection) => tasks.spawn(file::kubelet::run(context, selection)),
                 Kind::Journal(filter) => tasks.spawn(journal::run(context, filter)),
                 Kind::Syslog(addresses) => tasks.spawn(syslog::run(context, addresses)),
+                Kind::Broker(consumer, _) => tasks.spawn(broker::run(context, consumer)),
             };
         }
 

@@ -14,6 +14,7 @@ mod group;
 pub mod inspect;
 pub mod limits_record;
 pub mod objects;
+mod removals;
 pub mod scan;
 mod stream;
 pub mod wal;

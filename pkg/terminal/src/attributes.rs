@@ -8,11 +8,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use regex::Regex;
+use tailwater_client::marks::{self, ArrivalsRequest, Mark};
 use tailwater_client::query::pages::{QUERY_RANGE_PATH, decode_response};
 use tailwater_client::response::{LogEntry, QueryResult};
-use tailwater_client::{ClientError, Error};
+use tailwater_client::{ClientError, Error, HttpClient};
 use tailwater_filter::language::{Kind, Operator, Pattern, Schema, Term, attribute_patterns, fixed, to_filter};
 use tailwater_filter::query_text::first_selector;
 use tailwater_filter::{Condition, Filter, MatchOp, Stage, label_name};
@@ -20,6 +22,7 @@ use tailwater_meaning::level;
 use tailwater_model::Category;
 
 use crate::lookup::Lookup;
+use crate::selection::Selection;
 
 /// They are rare, so a sample may lack them, and they hold what people search for.
 const EXCEPTION_NAMES: [&str; 3] = ["exception_message", "exception_type", "exception_stacktrace"];
@@ -27,6 +30,8 @@ const EXCEPTION_NAMES: [&str; 3] = ["exception_message", "exception_type", "exce
 const RECORD_NAMES: [&str; 4] = ["severity_number", "severity_text", "observed_timestamp", "scope_name"];
 const SAMPLE_LINES: usize = 200;
 const MAX_SAMPLES: usize = 4;
+/// Each page of arrivals brings new names, or ends a long scan.
+pub(crate) const MAX_ARRIVAL_PAGES: usize = 20;
 /// A query may have 100 regular expressions, and each name takes one per text.
 const MAX_TESTS: usize = 80;
 /// Reading this many lines takes a fraction of a second.
@@ -68,14 +73,15 @@ fn selection_of(terms: &[Term], schema: &Schema) -> Vec<Term> {
     terms.iter().filter(selects_streams).cloned().collect()
 }
 
-/// Returns the filter for lines that have a text only in attributes which the schema lacks.
-fn missed_lines(text: &Pattern, terms: &[Term], schema: &Schema) -> Filter {
+/// Returns the filter for lines that have a text only in attributes which the schema lacks. Labels
+/// with the `known` names do not count.
+fn missed_lines(text: &Pattern, terms: &[Term], schema: &Schema, known: &BTreeSet<String>) -> Filter {
     let mut absent = text.clone();
     absent.is_negated = true;
     let mut selection = selection_of(terms, schema);
     selection.push(Term::Pattern(absent));
 
-    let labels = schema.labels.iter().map(String::as_str).filter(|name| label_name(name) == *name);
+    let labels = schema.labels.iter().chain(known).map(String::as_str).filter(|name| label_name(name) == *name);
     let dropped = labels.chain([level::LABEL]).collect::<Vec<_>>().join(", ");
     let template = r#""{{range .}}{{.}}\n{{end}}""#;
 
@@ -85,9 +91,91 @@ fn missed_lines(text: &Pattern, terms: &[Term], schema: &Schema) -> Filter {
     filter
 }
 
+pub(crate) fn is_lasting_refusal(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { status, .. } if status.is_client_error()) && !error.is_temporary()
+}
+
+impl Selection {
+    /// Returns the attributes in which lines after a mark have a wanted text that they lack
+    /// themselves. No sample and no timestamp plays a part.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if not all of these lines were read, or one query cannot search the names.
+    pub async fn arrived_attributes(&self, http: &mut HttpClient, mark: &Mark) -> Result<Vec<String>, Error> {
+        let texts = attribute_patterns(&self.terms);
+        let mut names = BTreeSet::new();
+        for text in &texts {
+            if !text.is_negated {
+                names.extend(self.attributes_with(text, http, mark).await?);
+            }
+        }
+
+        if names.len() * texts.len() > MAX_TESTS {
+            return Err(Error::Failed("too many attributes have the text; filter by the name of one".to_owned()));
+        }
+        Ok(names.into_iter().collect())
+    }
+
+    /// Searches the texts also in these attributes. Returns true if the query has changed.
+    pub fn add_attributes(&mut self, names: &[String]) -> bool {
+        if names.iter().all(|name| self.schema.attributes.contains(name)) {
+            return false;
+        }
+
+        let most = MAX_TESTS / attribute_patterns(&self.terms).len().max(1);
+        let others = self.schema.attributes.iter().filter(|name| !names.contains(name));
+        let attributes = names.iter().chain(others).take(most).cloned().collect();
+
+        let schema = Schema { attributes, ..self.schema.clone() };
+        self.logql = self.logql_by(&schema);
+        self.schema = schema;
+        true
+    }
+
+    async fn attributes_with(&self, text: &Pattern, http: &mut HttpClient, mark: &Mark) -> Result<Vec<String>, Error> {
+        let regex = Regex::new(&text.group()).map_err(|error| Error::Failed(error.to_string()))?;
+        let schema = Schema { attributes: Vec::new(), ..self.schema.clone() };
+        let mut after = mark.clone();
+        let mut known = BTreeSet::new();
+        let mut found = Vec::new();
+
+        for _page in 0..MAX_ARRIVAL_PAGES {
+            let query = missed_lines(text, &self.terms, &schema, &known).to_logql();
+            let request = ArrivalsRequest { query: &query, after: &after, limit: None, wait: Duration::ZERO };
+            let page = marks::arrivals(http, request).await?;
+
+            for entry in &page.entries {
+                for pair in entry.labels.in_category(Category::Metadata) {
+                    if regex.is_match(&pair.value) && is_attribute(&pair.name) {
+                        found.push(pair.name.to_string());
+                    }
+                }
+                known.extend(names_with(&regex, entry));
+            }
+
+            if page.is_complete() {
+                return Ok(found);
+            }
+            if !page.more {
+                return Err(Error::Failed(page.warnings.join("; ")));
+            }
+            after = page.mark;
+        }
+        Err(Error::Failed("not all attributes were searched; select fewer streams, or filter by a name".to_owned()))
+    }
+}
+
+/// Returns the names of all labels of a line that have a text.
+fn names_with(text: &Regex, entry: &LogEntry) -> Vec<String> {
+    let categories = [Category::Stream, Category::Metadata, Category::Parsed];
+    let pairs = categories.into_iter().flat_map(|category| entry.labels.in_category(category));
+    let matching = pairs.filter(|pair| &*pair.name != ALL_ATTRIBUTES && text.is_match(&pair.value));
+    matching.map(|pair| pair.name.to_string()).collect()
+}
+
 impl Lookup {
     /// Returns the attributes in which the texts of a filter are to be searched. There are none if
-    /// the server refuses the filter, which its own query then reports.
+    /// the server refuses the filter for good, which its own query then reports.
     pub async fn searched_attributes(
         &mut self,
         terms: &[Term],
@@ -95,7 +183,7 @@ impl Lookup {
         reach: Reach,
     ) -> Result<Vec<String>, Error> {
         match Box::pin(self.choose_attributes(terms, schema, reach)).await {
-            Err(Error::Client(ClientError::Refused { status, .. })) if status.is_client_error() => Ok(Vec::new()),
+            Err(Error::Client(error)) if is_lasting_refusal(&error) => Ok(Vec::new()),
             outcome => outcome,
         }
     }
@@ -111,7 +199,8 @@ impl Lookup {
 
             // Each sample leaves out the lines that the names before it find.
             for _sample in 0..MAX_SAMPLES {
-                let lines = self.newest(&missed_lines(text, terms, &schema), SAMPLE_LINES).await?;
+                let missed = missed_lines(text, terms, &schema, &BTreeSet::new());
+                let lines = self.newest(&missed, SAMPLE_LINES).await?;
                 let metadata = lines.iter().flat_map(|entry| entry.labels.in_category(Category::Metadata));
                 let matching = metadata.filter(|pair| regex.is_match(&pair.value));
                 let mut found: BTreeSet<_> = matching.map(|pair| pair.name.to_string()).collect();
@@ -200,6 +289,26 @@ impl Lookup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn overload_is_no_lasting_refusal() {
+        let refusal = |status: u16| ClientError::Refused { status: status.try_into().unwrap(), text: String::new() };
+
+        assert!(is_lasting_refusal(&refusal(400)));
+        assert!(!is_lasting_refusal(&refusal(429)));
+    }
+
+    #[test]
+    fn added_attribute_is_searched_before_the_stages_of_flags() {
+        let terms = tailwater_filter::language::parse("declined");
+        let schema = Schema::new(Vec::new());
+        let logql = tailwater_filter::language::to_logql(&terms, &schema) + " | flag=`1`";
+        let mut selection = Selection { kind: tailwater_filter::query_text::QueryKind::Filter, logql, terms, schema };
+
+        assert!(selection.add_attributes(&["reason".to_owned()]));
+        assert!(selection.logql.contains("reason") && selection.logql.ends_with(" | flag=`1`"));
+        assert!(!selection.add_attributes(&["reason".to_owned()]));
+    }
 
     #[test]
     fn names_are_judged_as_in_the_page() {

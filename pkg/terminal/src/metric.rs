@@ -72,7 +72,7 @@ impl Grid {
     }
 
     /// Returns the nearest step, because a server may move the times to multiples of the step.
-    fn index_of(self, sample: &MetricSample) -> usize {
+    pub fn index_of(self, sample: &MetricSample) -> usize {
         let offset = sample.seconds - self.start.nanos() as f64 / 1e9;
         ((offset / self.step.as_secs_f64()).round() as usize).min(self.steps() - 1)
     }

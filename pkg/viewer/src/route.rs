@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::percent_decode_str;
 use tailwater_filter::language::{self, Kind, Term};
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
+use tailwater_terminal::link::page_link;
 use tailwater_terminal::time::{parse_end, parse_time};
 
 use crate::time::{TimeRange, now};
@@ -14,7 +15,6 @@ use crate::time::{TimeRange, now};
 pub(crate) const DEFAULT_SINCE: Duration = Duration::from_hours(1);
 /// The starts of parameters that track a link, or that choose displays which only the page has.
 const IGNORED_PREFIXES: [&str; 4] = ["utm_", "chart.", "compare.", "lines."];
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':').remove(b',');
 
 /// The position at which a view begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -152,28 +152,25 @@ impl Link {
 
     pub(crate) fn write(&self) -> String {
         let mut parameters = Vec::new();
-        let mut add = |name: &str, value: &str| {
-            parameters.push(format!("{name}={}", utf8_percent_encode(value, ESCAPED)));
-        };
         let rfc3339 = |time: Timestamp| tailwater_capture::Time::utc(time.nanos()).to_string();
 
         if let Some(terms) = &self.route.terms {
-            add("q", &language::write(terms));
+            parameters.push(("q", language::write(terms)));
         }
         if let Some(from) = self.route.from {
-            add("from", &rfc3339(from));
+            parameters.push(("from", rfc3339(from)));
         }
         if let Some(to) = self.route.to {
-            add("to", &rfc3339(to));
+            parameters.push(("to", rfc3339(to)));
         }
         if let Focus::Line { time, hash, number } = self.route.focus {
-            add("line", &format!("{}.{hash:08x}.{number}", time.nanos()));
+            parameters.push(("line", format!("{}.{hash:08x}.{number}", time.nanos())));
         }
         if let Some(tenant) = &self.tenant {
-            add("tenant", tenant);
+            parameters.push(("tenant", tenant.clone()));
         }
 
-        format!("{}/ui/?{}", self.server, parameters.join("&"))
+        page_link(&self.server, &parameters)
     }
 }
 

@@ -8,7 +8,7 @@ import logging
 from ._async_client import AsyncClient
 from ._blocking import Pusher, Stream, Tail
 from ._client import Client
-from ._errors import AuthError, Limited, NotFound, TailwaterError, Unavailable
+from ._errors import AuthError, Limited, NotFound, TailwaterError, Unavailable, Unexpected
 from ._pusher import AsyncPusher
 from ._stream import AsyncStream
 from ._tail import AsyncTail
@@ -36,6 +36,7 @@ __all__ = [
     "Tail",
     "TailwaterError",
     "Unavailable",
+    "Unexpected",
 ]
 
 # Without a handler, Python would print warnings in programs that have not configured logging.

@@ -1,8 +1,9 @@
 """The client for asyncio."""
 
 from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 
-from . import _push, _queries, _sessions
+from . import _marks, _push, _queries, _sessions
 from ._api import Api
 from ._core import Core
 from ._credential import Credential, TokenFunction
@@ -83,6 +84,25 @@ class AsyncClient:
 
     async def label_values(self, name: str, *, start: Time | None = None, end: Time | None = None) -> list[str]:
         return await _queries.label_values(self._api, name, start, end)
+
+    async def mark(self) -> str:
+        return await _marks.mark(self._api)
+
+    async def expect(
+        self, query: str, *, after: str | None = None, within: float = 30.0, count: int = 1, none: bool = False
+    ) -> list[Line]:
+        expectation = _marks.Expectation(query, within, count, none)
+        return expectation.judge(await expectation.read(self._api, after))
+
+    @asynccontextmanager
+    async def expecting(
+        self, query: str, *, within: float = 30.0, count: int = 1, none: bool = False
+    ) -> AsyncIterator[list[Line]]:
+        expectation = _marks.Expectation(query, within, count, none)
+        after = await self.mark()
+        lines: list[Line] = []
+        yield lines
+        lines += expectation.judge(await expectation.read(self._api, after))
 
     async def push(self, labels: dict[str, str], entries: Iterable[Entry | str]) -> None:
         await _push.send(self._api, labels, _push.encode_all(entries))

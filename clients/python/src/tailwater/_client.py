@@ -1,8 +1,9 @@
 """The blocking client."""
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 
-from . import _push, _queries, _sessions
+from . import _marks, _push, _queries, _sessions
 from ._api import Api
 from ._blocking import Pusher, Stream, Tail
 from ._core import Core
@@ -91,6 +92,31 @@ class Client:
 
     def label_values(self, name: str, *, start: Time | None = None, end: Time | None = None) -> list[str]:
         return run(_queries.label_values(self._api, name, start, end))
+
+    def mark(self) -> str:
+        """Returns the present moment in the order of arrival, for any query of the tenant."""
+        return run(_marks.mark(self._api))
+
+    def expect(
+        self, query: str, *, after: str | None = None, within: float = 30.0, count: int = 1, none: bool = False
+    ) -> list[Line]:
+        """Returns the first `count` lines after a mark, by default after this call.
+
+        Raises `Unexpected` if fewer arrive `within` seconds, or with `none`, if any does.
+        """
+        expectation = _marks.Expectation(query, within, count, none)
+        return expectation.judge(run(expectation.read(self._api, after)))
+
+    @contextmanager
+    def expecting(
+        self, query: str, *, within: float = 30.0, count: int = 1, none: bool = False
+    ) -> Iterator[list[Line]]:
+        """Takes a mark before a block, and calls `expect` after it, which fills the list."""
+        expectation = _marks.Expectation(query, within, count, none)
+        after = self.mark()
+        lines: list[Line] = []
+        yield lines
+        lines += expectation.judge(run(expectation.read(self._api, after)))
 
     def push(self, labels: dict[str, str], entries: Iterable[Entry | str]) -> None:
         """Stores the entries with one request. Its retries store no line twice."""

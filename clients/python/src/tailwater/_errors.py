@@ -6,6 +6,7 @@ import ssl
 from http import HTTPStatus
 
 from ._times import seconds_until
+from ._types import Line
 
 _MAX_TEXT = 4096
 
@@ -35,7 +36,15 @@ class Limited(TailwaterError):
 
 
 class Unavailable(TailwaterError):
-    """5xx or no connection, after all retries."""
+    """5xx or no connection, after all retries, or an incomplete answer to an expectation."""
+
+
+class Unexpected(AssertionError):
+    """The lines after a mark are not as expected. `lines` has those that have arrived."""
+
+    def __init__(self, message: str, lines: list[Line]) -> None:
+        super().__init__(message)
+        self.lines = lines
 
 
 TRANSIENT = (Limited, Unavailable)

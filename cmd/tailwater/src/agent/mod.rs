@@ -36,6 +36,7 @@ Examples:
   tailwater agent '/var/log/shop/*.log' --from-start --label env=prod --addr http://logs:3100
   tailwater agent pods: --exclude 'kube-system_*' --addr http://logs:3100
   tailwater agent syslog --disk-buffer 1GiB --addr http://logs:3100
+  tailwater agent kafka://broker:9092/logs --addr http://logs:3100
   tailwater agent app.log --stages '!= \"GET /health\"' --addr http://logs:3100
   tailwater agent --on-demand journal --name edge-01 --addr https://logs.example
   tailwater agent --config /etc/tailwater/agent.yaml
@@ -80,6 +81,22 @@ pub(crate) struct AgentArgs {
     identity: IdentityArgs,
     #[command(flatten)]
     server: ServerArgs,
+}
+
+impl AgentArgs {
+    /// The group of a broker that names none. An on-demand agent sends few of its lines, so it must
+    /// not take messages away from other agents.
+    fn consumer_group(&self, args: &GroupArgs, text: &str) -> Result<tailwater_broker::Group, Error> {
+        if !self.identity.on_demand {
+            return Ok(tailwater_broker::Group::Default);
+        }
+
+        if tailwater_broker::names_broker(text) && args.source.broker.consumer_group.is_some() {
+            let text = "--on-demand cannot join a --consumer-group, because most of its lines reach no server";
+            return Err(Error::Usage(text.to_owned()));
+        }
+        Ok(tailwater_broker::Group::None)
+    }
 }
 
 /// The value of `--disk-buffer`.
@@ -142,10 +159,12 @@ async fn check(mut args: AgentArgs, given: &ArgMatches) -> Result<(), Error> {
     let (args, groups) = config::apply(args, given)?;
 
     let mut rows = Vec::new();
-    for group in &groups {
-        let options = Arc::new(group.args.source.options(&args.collect, Multiline::Off));
+    let mut sources = Sources::default();
+    for (number, group) in groups.iter().enumerate() {
+        let options = Arc::new(Options { group: number, ..group.args.source.options(&args.collect, Multiline::Off) });
         for text in &group.sources {
-            Sources::default().add(text, &options).await?;
+            let default_group = args.consumer_group(&group.args, text)?;
+            group.args.source.add_to(&mut sources, text, &options, default_group).await?;
             rows.push(format!("source  {text}"));
         }
     }
@@ -178,9 +197,9 @@ impl Inputs {
         };
 
         let mut inputs = Self::default();
-        inputs.add_group(&own, args.collect.program(), &args.group, &args.collect).await?;
+        inputs.add_group(&own, args.collect.program(), &args.group, args).await?;
         for group in configured {
-            inputs.add_group(&group.sources, None, &group.args, &args.collect).await?;
+            inputs.add_group(&group.sources, None, &group.args, args).await?;
         }
 
         if inputs.sources.is_empty() && inputs.program.is_none() {
@@ -196,8 +215,9 @@ impl Inputs {
         texts: &[String],
         program: Option<Program>,
         args: &GroupArgs,
-        collect: &CollectArgs,
+        agent: &AgentArgs,
     ) -> Result<(), Error> {
+        let collect = &agent.collect;
         let options =
             Arc::new(Options { group: self.processing.len(), ..args.source.options(collect, Multiline::Off) });
         for text in texts {
@@ -205,7 +225,7 @@ impl Inputs {
                 self.sources.add(text, &Arc::new(args.pods_options(collect, options.group))).await?;
                 self.has_own_times = true;
             } else {
-                self.sources.add(text, &options).await?;
+                args.source.add_to(&mut self.sources, text, &options, agent.consumer_group(args, text)?).await?;
             }
         }
 

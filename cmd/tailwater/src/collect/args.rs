@@ -2,16 +2,20 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use regex::bytes::Regex;
+use tailwater_broker::Group;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::{SizeSyntax, parse_duration};
 use tailwater_source::lines::EncodingChoice;
-use tailwater_source::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Program, Start};
+use tailwater_source::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Program, Sources, Start};
 
+use super::brokers::BrokerArgs;
 use super::reading::{MultilineArgs, TimeArgs};
+use crate::error::Error;
 use crate::push::parse_label;
 
 pub(crate) const SOURCES_HELP: &str = "\
@@ -23,6 +27,8 @@ Sources:
   pods:  pods:/var/log/pods                    the log files of all pods on this node
   journal  journal:nginx                       systemd's journal
   syslog  syslog:udp://0.0.0.0:1514            messages of syslog senders
+  kafka://broker:9092/logs                     topics of Kafka
+  'nats://host:4222/logs.>'                    subjects of NATS, with JetStream
   -- PROGRAM ARGS…                             both outputs of a program";
 
 const DEFAULT_TAIL: u64 = 10;
@@ -90,7 +96,7 @@ impl CollectArgs {
 #[command(next_help_heading = "Collecting")]
 pub(crate) struct SourceArgs {
     /// Begin with this many lines of each input [default: 10; all with --no-follow, and for the
-    /// agent's pods:]
+    /// agent's pods: and consumer groups]
     #[arg(long, value_name = "N")]
     tail: Option<u64>,
     /// Begin with the lines of this period
@@ -170,6 +176,8 @@ pub(crate) struct SourceArgs {
     /// File with clusters and credentials [default: as for kubectl]
     #[arg(long, value_name = "FILE", help_heading = "Kubernetes")]
     kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) broker: BrokerArgs,
 }
 
 impl SourceArgs {
@@ -188,6 +196,27 @@ impl SourceArgs {
             all.push("compose".to_owned());
         }
         all
+    }
+
+    /// Adds a source. A broker joins `default_group` unless a flag names another.
+    pub(crate) async fn add_to(
+        &self,
+        sources: &mut Sources,
+        text: &str,
+        options: &Arc<Options>,
+        default_group: Group,
+    ) -> Result<(), Error> {
+        if !tailwater_broker::names_broker(text) {
+            return Ok(sources.add(text, options).await?);
+        }
+
+        // A group is for delivering all that the broker has buffered.
+        let settings = self.broker.settings(default_group)?;
+        let start = if self.has_start() || settings.group == Group::None { options.start } else { Start::default() };
+
+        let scope = format!("{:?} {:?}", settings.group, settings.nats_stream);
+        let consumer = tailwater_broker::open(text, settings).map_err(|error| Error::Usage(error.to_string()))?;
+        Ok(sources.add_broker(text, scope, consumer, Options { start, ..Options::clone(options) })?)
     }
 
     /// `default_multiline` applies if no flag says how lines are joined.

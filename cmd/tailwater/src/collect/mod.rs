@@ -2,6 +2,7 @@
 //! and turns signals into its end.
 
 pub(crate) mod args;
+pub(crate) mod brokers;
 pub(crate) mod flags;
 pub(crate) mod reading;
 pub(crate) mod report;
@@ -143,7 +144,7 @@ impl Collection {
         let http = if options.on_demand.is_some() {
             HttpClient::with_dedicated_connection(endpoint)
         } else {
-            HttpClient::new(endpoint).with_backfill(has_own_times)
+            HttpClient::new(endpoint).with_backfill(has_own_times || sources.has_brokers())
         };
         let agent = Agent::with_one_server(fanout, options, Server::new("server", http));
 

@@ -1,6 +1,5 @@
 //! `tailwater compare`: what is different in the lines after a time, against those before it.
 
-mod answer;
 mod report;
 
 use std::io::{BufWriter, Write as _};
@@ -8,26 +7,25 @@ use std::ops::Range;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use hyper::StatusCode;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
-use tailwater_client::{ClientError, HttpClient};
+use tailwater_client::HttpClient;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_private::url::{hide_secrets, without_user};
+use tailwater_terminal::comparison::CompareRequest;
+use tailwater_terminal::hints::print_hints;
 use tailwater_terminal::lookup::Lookup;
 use tailwater_terminal::progress::{self, ProgressLine};
 use tailwater_terminal::render::{TimeFormat, TimeFormatter};
+use tailwater_terminal::selection::Selection;
 use tailwater_terminal::{Screen, escape, print_status};
 
-use self::answer::Comparison;
 use self::report::Report;
 use crate::error::Error;
 use crate::flags::{ServerArgs, ZoneArgs, time_of_flag};
 use crate::partial::PartialArgs;
 use crate::project::{self, ProjectServer};
-use crate::query::print_hints;
-use crate::selection::Selection;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,7 +37,6 @@ It lists the values of labels and fields whose share of the lines has changed mo
 that are new, more or less frequent, or gone. The best explanation comes first, with the command
 that prints its lines. The server must be Tailwater 0.3.0 or later.";
 
-const COMPARE_PATH: &str = "/api/v1/compare";
 const SECOND_NANOS: i64 = 1_000_000_000;
 
 /// Print what is different in the lines after a time
@@ -169,19 +166,19 @@ async fn print_comparison(args: &CompareArgs, server: &mut Option<ProjectServer>
     selection.print_searched(screen, args.quiet);
 
     let line = ProgressLine::start("comparing", args.quiet);
-    let mut answer = ask(&mut lookup.http, &selection.logql, &spans, args.limit).await?;
+    let request = CompareRequest {
+        query: &selection.logql,
+        range: spans.after.clone(),
+        baseline: spans.before.clone(),
+        limit: args.limit,
+        options: &[],
+    };
+    let (comparison, data) = request.send(&mut lookup.http, &mut lookup.warnings).await?;
     drop(line);
-
-    let data = answer.get_mut("data").map(Value::take).unwrap_or_default();
-    let comparison: Comparison = serde_json::from_value(data.clone()).map_err(|error| invalid(&lookup.http, &error))?;
-    let warnings: Vec<String> = serde_json::from_value(answer["warnings"].clone()).unwrap_or_default();
-    for text in &warnings {
-        lookup.warnings.add(text.clone());
-    }
 
     let mut out = BufWriter::new(progress::stdout());
     if args.output == CompareFormat::Json {
-        writeln!(out, "{}", escape::json_document(&as_json(data, &spans, &warnings).to_string()))?;
+        writeln!(out, "{}", escape::json_document(&as_json(data, &spans, lookup.warnings.reported()).to_string()))?;
         if let Some(sample) = &comparison.sample {
             print_status(&escape::one_line(&format!("sample: {sample}")));
         }
@@ -195,31 +192,6 @@ async fn print_comparison(args: &CompareArgs, server: &mut Option<ProjectServer>
         Box::pin(print_hints(lookup, &selection, server.is_some(), screen)).await;
     }
     Ok(())
-}
-
-async fn ask(http: &mut HttpClient, query: &str, spans: &Spans, limit: u16) -> Result<Value, Error> {
-    let nanos = |time: Timestamp| time.nanos().to_string();
-    let parameters = [
-        ("query", query),
-        ("start", &nanos(spans.after.start)),
-        ("end", &nanos(spans.after.end)),
-        ("baseline_start", &nanos(spans.before.start)),
-        ("baseline_end", &nanos(spans.before.end)),
-        ("limit", &limit.to_string()),
-    ];
-
-    let response = http.get_response(COMPARE_PATH, &parameters).await?;
-    if response.status == StatusCode::NOT_FOUND {
-        return Err(Error::Failed(format!(
-            "{} has no {COMPARE_PATH}; comparing needs Tailwater 0.3.0 or later, and a proxy must pass that path",
-            http.endpoint().address()
-        )));
-    }
-    Ok(serde_json::from_slice(&response.success_body()?).map_err(|error| invalid(http, &error))?)
-}
-
-fn invalid(http: &HttpClient, error: &serde_json::Error) -> ClientError {
-    ClientError::InvalidResponse { address: http.endpoint().address(), reason: error.to_string() }
 }
 
 /// Adds to the server's data what only the command knows.

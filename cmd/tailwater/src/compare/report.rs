@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
-use tailwater_filter::language::Term;
 use tailwater_model::format::{format_count, format_number};
-use tailwater_terminal::metric::{format_share, format_value};
+use tailwater_terminal::comparison::{Comparison, MessageRow};
+use tailwater_terminal::metric::format_share;
 use tailwater_terminal::render::cut_to_cells;
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::table::{Align, TextTable};
@@ -12,7 +12,6 @@ use tailwater_terminal::time::format_range;
 use tailwater_terminal::{escape, terminal_width};
 
 use super::Spans;
-use super::answer::{Comparison, Condition, FieldRow, MessageRow, Span};
 
 const MAX_LISTED_NAMES: usize = 12;
 
@@ -53,7 +52,7 @@ impl Report<'_> {
         ]);
         for (name, times, span) in [("before", &self.spans.before, baseline), ("after", &self.spans.after, range)] {
             let times = format_range(times, &self.spans.zone);
-            table.push_row(vec![name.to_owned(), times, format_number(span.lines), per_minute(span.lines, span)]);
+            table.push_row(vec![name.to_owned(), times, format_number(span.lines), span.per_minute(span.lines)]);
         }
         self.write_table(out, table, &[])?;
         if let Some(sample) = sample {
@@ -81,7 +80,7 @@ impl Report<'_> {
             let has_fallen =
                 (row.lines as f64 / range.lines as f64) < (row.baseline_lines as f64 / baseline.lines as f64);
             return Some(Explanation {
-                subject: if has_fallen { fall(&conditions(row), row.lines) } else { conditions(row) },
+                subject: if has_fallen { fall(&row.filter(), row.lines) } else { row.filter() },
                 figures: format!(
                     "{after} of the lines after ({}), {before} before ({})",
                     format_number(row.lines),
@@ -98,8 +97,8 @@ impl Report<'_> {
             "fewer" | "gone" => fall(&format!("the {message}"), row.lines),
             other => format!("{other} {message}"),
         };
-        let after = per_minute(row.lines, range);
-        let before = per_minute(row.baseline_lines, baseline);
+        let after = range.per_minute(row.lines);
+        let before = baseline.per_minute(row.baseline_lines);
         Some(Explanation {
             subject,
             figures: format!(
@@ -126,12 +125,7 @@ impl Report<'_> {
         let mut commands = Vec::new();
         for row in fields {
             let before = format_share(row.baseline_lines, baseline.lines);
-            table.push_row(vec![
-                before,
-                format_share(row.lines, range.lines),
-                format_number(row.lines),
-                conditions(row),
-            ]);
+            table.push_row(vec![before, format_share(row.lines, range.lines), format_number(row.lines), row.filter()]);
             commands.push(self.spans.command_for(&row.query, row.lines));
         }
         self.write_table(out, table, &commands)
@@ -156,8 +150,8 @@ impl Report<'_> {
         let mut commands = Vec::new();
         for row in changed {
             let level = row.level.clone().filter(|level| level != "unknown").unwrap_or_default();
-            let before = per_minute(row.baseline_lines, baseline);
-            let after = per_minute(row.lines, range);
+            let before = baseline.per_minute(row.baseline_lines);
+            let after = range.per_minute(row.lines);
             table.push_row(vec![before, after, format_number(row.lines), row.change.clone(), level, row.shape.clone()]);
             commands.push(self.spans.command_for(&row.query, row.lines));
         }
@@ -220,15 +214,6 @@ impl Report<'_> {
     }
 }
 
-fn per_minute(lines: u64, span: &Span) -> String {
-    let rate = lines as f64 * 60.0 / span.seconds;
-    match rate {
-        _ if lines == 0 => "0".to_owned(),
-        ..0.1 => "<0.1".to_owned(),
-        _ => format_value((rate * 10.0).round() / 10.0),
-    }
-}
-
 /// Says that the lines with a property have become fewer, or have ended.
 fn fall(property: &str, lines_after: u64) -> String {
     if lines_after == 0 {
@@ -236,14 +221,4 @@ fn fall(property: &str, lines_after: u64) -> String {
     } else {
         format!("fewer lines with {property}")
     }
-}
-
-/// Writes the conditions of a row as a filter.
-fn conditions(row: &FieldRow) -> String {
-    let written = |Condition { name, op, value }: &Condition| match op.as_str() {
-        "=" => Term::field(name, vec![value.clone()]).to_string(),
-        "!=" => format!("{name}!=\"\""),
-        _ => format!("{name}{op}{value}"),
-    };
-    row.conditions.iter().map(written).collect::<Vec<_>>().join(" ")
 }

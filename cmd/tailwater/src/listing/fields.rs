@@ -1,28 +1,17 @@
-//! `tailwater fields`. It reads the newest lines itself, so it works with any server and finds the
-//! fields of access logs too.
-
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+//! `tailwater fields`: the fields of the newest lines, with their frequent values.
 
 use clap::Args;
 use serde_json::json;
-use tailwater_client::HttpClient;
-use tailwater_client::query::batches::{Direction, QueryBatches};
-use tailwater_client::query::pages::{Pages, Warnings};
-use tailwater_client::response::LogEntry;
-use tailwater_filter::query_text::without_context;
-use tailwater_model::Category;
 use tailwater_model::format::{format_count, format_number};
-use tailwater_terminal::fields;
-use tailwater_terminal::lookup::Lookup;
+use tailwater_terminal::hints::print_hints;
 use tailwater_terminal::metric::format_share;
+use tailwater_terminal::sample::{FieldCounts, FieldSample, SampleSize, most_frequent};
+use tailwater_terminal::selection::Selection;
 use tailwater_terminal::table::{Align, TextTable};
 
-use super::{Item, ListArgs, ListFormat, examples, most_frequent};
+use super::{Item, ListArgs, ListFormat, examples};
 use crate::error::Error;
 use crate::project::ProjectServer;
-use crate::query::print_hints;
-use crate::selection::Selection;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,12 +23,9 @@ Fields come from JSON, logfmt, access logs and structured metadata. They are nam
 LogQL need them: http.status is http_status. The counts are those of a sample, the newest lines of
 the range. A pipe gets one name per line.";
 
-const PAGE_LINES: u64 = 1000;
 const MAX_SAMPLE_LINES: u64 = 100_000;
 /// The memory for names and values. The sample ends with the line that fills it.
 const MAX_SAMPLE_BYTES: usize = 256 << 20;
-/// An estimate of what a counted name or value needs besides its text.
-const ENTRY_BYTES: usize = 64;
 /// The rows that a terminal gets unasked, so that the most frequent fields stay in sight.
 const MAX_ROWS: usize = 40;
 const MAX_JSON_VALUES: usize = 10;
@@ -58,81 +44,6 @@ pub(crate) struct FieldsArgs {
     list: ListArgs,
 }
 
-/// The occurrences of one field.
-#[derive(Default)]
-pub(crate) struct FieldCounts {
-    lines: u64,
-    /// The lines by value.
-    pub(crate) values: HashMap<String, u64>,
-}
-
-impl FieldCounts {
-    /// Returns the kind that all values have, which tells whether `>` can compare them.
-    fn kind(&self) -> &'static str {
-        let all = |test: fn(&str) -> bool| self.values.keys().all(|value| test(value));
-
-        if all(|value| value.parse::<f64>().is_ok_and(f64::is_finite)) {
-            "number"
-        } else if all(|value| value.ends_with(['s', 'm', 'h']) && value.parse::<jiff::SignedDuration>().is_ok()) {
-            "duration"
-        } else if all(|value| value == "true" || value == "false") {
-            "boolean"
-        } else {
-            "text"
-        }
-    }
-}
-
-/// The fields of the newest lines of a query, without the labels of their streams.
-#[derive(Default)]
-pub(crate) struct FieldSample {
-    pub(crate) lines: u64,
-    pub(crate) fields: BTreeMap<String, FieldCounts>,
-    bytes: usize,
-}
-
-impl FieldSample {
-    pub(crate) async fn take(lookup: &Lookup, query: &str, limit: u64, warnings: Warnings) -> Result<Self, Error> {
-        let http = HttpClient::new(Arc::clone(lookup.http.endpoint()));
-        let batches = QueryBatches::new(lookup.range.start, lookup.range.end, limit, PAGE_LINES, Direction::Backward);
-        let of_matches = without_context(query);
-        let mut pages = Pages::new(http, of_matches.as_deref().unwrap_or(query), batches, warnings);
-
-        let mut sample = Self::default();
-        while let Some(entries) = pages.next().await? {
-            for entry in &entries {
-                if sample.bytes >= MAX_SAMPLE_BYTES {
-                    return Ok(sample);
-                }
-                sample.add(entry);
-            }
-        }
-        Ok(sample)
-    }
-
-    fn add(&mut self, entry: &LogEntry) {
-        let is_of_stream = |name: &str| entry.labels.in_category(Category::Stream).any(|pair| &*pair.name == name);
-        // A parser's label and the field that it was made of are one.
-        let stored = fields::without_parsed(&entry.labels);
-        let parsed = entry.labels.in_category(Category::Parsed);
-        let mut own: BTreeMap<_, _> = fields::of_entry(&stored, &entry.line).into_iter().collect();
-        own.extend(parsed.map(|pair| (pair.name.to_string(), pair.value.to_string())));
-        own.retain(|name, value| !value.is_empty() && !name.starts_with("__") && !is_of_stream(name));
-
-        self.lines += 1;
-        for (name, value) in own {
-            let bytes = name.len() + value.len() + ENTRY_BYTES;
-            let field = self.fields.entry(name).or_default();
-            let lines = field.values.entry(value).or_default();
-            if *lines == 0 {
-                self.bytes += bytes;
-            }
-            *lines += 1;
-            field.lines += 1;
-        }
-    }
-}
-
 /// Runs the command.
 ///
 /// # Errors
@@ -146,7 +57,8 @@ async fn print_fields(args: &FieldsArgs, server: &mut Option<ProjectServer>) -> 
     let mut lookup = list.lookup(server).await?;
     let selection = Selection::of_lines(args.query.as_deref(), &mut lookup).await?;
     selection.print_searched(list.screen(), list.quiet);
-    let sample = FieldSample::take(&lookup, &selection.logql, args.limit, list.partial.warnings(list.screen())).await?;
+    let size = SampleSize { lines: args.limit, bytes: MAX_SAMPLE_BYTES };
+    let sample = FieldSample::take(&lookup, &selection.logql, size, list.partial.warnings(list.screen())).await?;
 
     let mut ranked: Vec<_> = sample.fields.iter().collect();
     ranked.sort_by_key(|(_, field)| std::cmp::Reverse(field.lines));

@@ -13,7 +13,7 @@ use tailwater_terminal::render::cut_to_cells;
 use tailwater_terminal::table::TextTable;
 use tailwater_terminal::{Screen, csv, escape, print_status, terminal_width};
 
-pub(crate) use self::fields::{FieldSample, FieldsArgs, list_fields};
+pub(crate) use self::fields::{FieldsArgs, list_fields};
 pub(crate) use self::streams::{LabelsArgs, SeriesArgs, list_labels, list_series};
 use crate::error::Error;
 use crate::flags::{RangeArgs, ServerArgs, ZoneArgs};
@@ -135,13 +135,6 @@ impl ListArgs {
         }
         out.flush()
     }
-}
-
-/// Returns values with their counts, the most frequent first.
-fn most_frequent<'a>(counts: impl IntoIterator<Item = (&'a String, &'a u64)>) -> Vec<(&'a str, u64)> {
-    let mut ranked: Vec<_> = counts.into_iter().map(|(value, count)| (value.as_str(), *count)).collect();
-    ranked.sort_by_key(|(value, count)| (std::cmp::Reverse(*count), *value));
-    ranked
 }
 
 /// Joins the first of these values for a cell of a table.

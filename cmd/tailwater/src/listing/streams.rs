@@ -12,16 +12,17 @@ use tailwater_filter::query_text::{first_selector, has_stages, with_matchers};
 use tailwater_filter::{Filter, MatchOp, label_name, matcher};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::selector_text;
+use tailwater_terminal::hints::{nearest, print_hints};
 use tailwater_terminal::lookup::{Lookup, Stream};
 use tailwater_terminal::metric::into_series;
+use tailwater_terminal::sample::most_frequent;
+use tailwater_terminal::selection::Selection;
 use tailwater_terminal::table::{Align, TextTable};
 use tailwater_terminal::terminal_width;
 
-use super::{Item, ListArgs, examples, most_frequent};
+use super::{Item, ListArgs, examples};
 use crate::error::Error;
 use crate::project::ProjectServer;
-use crate::query::{nearest, print_hints};
-use crate::selection::Selection;
 
 const LABELS_EXAMPLES: &str = "\
 Examples:

@@ -2,6 +2,7 @@
 //! and the default one.
 
 mod server;
+mod visit;
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -19,6 +20,7 @@ use tailwater_terminal::{Screen, escape, print_status};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::server::{ProjectServer, Role, temporary_config};
+pub(crate) use self::visit::{Lender, Visit, Visitor, lend_store};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 
@@ -170,6 +172,14 @@ fn implied_project(args: &ServerArgs) -> Option<Project> {
     Project::current_for_reading().ok()
 }
 
+/// The implied project, if its server runs or it has lines.
+fn project_for_reading(args: &ServerArgs) -> Option<Project> {
+    let has_lines = |project: &Project| {
+        project.address_file().running().is_some() || (project.last_stream().is_some() && !project.is_superseded())
+    };
+    implied_project(args).filter(has_lines)
+}
+
 /// The server that the user named, or the project's if it runs, or the default one.
 pub(crate) fn endpoint_for_push(args: &ServerArgs) -> Result<Endpoint, Error> {
     if let Some(project) = implied_project(args)
@@ -187,10 +197,7 @@ pub(crate) async fn endpoint_for_reading(
     quiet: bool,
     joined: &mut Option<ProjectServer>,
 ) -> Result<Arc<Endpoint>, Error> {
-    let has_lines = |project: &Project| {
-        project.address_file().running().is_some() || (project.last_stream().is_some() && !project.is_superseded())
-    };
-    let Some(project) = implied_project(args).filter(has_lines) else { return Ok(Arc::new(args.endpoint()?)) };
+    let Some(project) = project_for_reading(args) else { return Ok(Arc::new(args.endpoint()?)) };
 
     if !quiet {
         let text =

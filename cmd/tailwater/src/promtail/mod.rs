@@ -260,7 +260,9 @@ async fn serve(
 }
 
 async fn run(words: &[String]) -> Result<(), Error> {
-    let args = Args::parse(words).map_err(Error::Usage)?;
+    let mut args = Args::parse(words).map_err(Error::Usage)?;
+    args.overrides.open_kafka =
+        Some(|settings| tailwater_broker::open_kafka(settings).map_err(|error| error.to_string()));
     if args.prints_help || args.prints_version {
         let version = concat!("promtail, version ", env!("CARGO_PKG_VERSION"), " (tailwater)");
         return Ok(writeln!(io::stdout(), "{}", if args.prints_help { HELP } else { version })?);

@@ -1,6 +1,5 @@
 //! `tailwater query`: prints lines of the past or the result of a metric query.
 
-mod hints;
 mod series;
 mod table;
 
@@ -20,20 +19,20 @@ use tailwater_model::format::{format_count, format_time};
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::context::ContextGroups;
 use tailwater_terminal::fields::without_parsed;
+use tailwater_terminal::hints::print_hints;
 use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::lookup::{Lookup, Reach};
 use tailwater_terminal::metric::{Grid, format_length, into_series};
 use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat, common_labels};
+use tailwater_terminal::selection::Selection;
 use tailwater_terminal::{OutputFormat, Screen, escape, print_status};
 
-pub(crate) use self::hints::{nearest, print_hints};
 pub(crate) use self::table::write_table;
 use crate::error::Error;
 use crate::flags::{OutputArgs, RangeArgs, ServerArgs};
 use crate::partial::PartialArgs;
 use crate::project::{self, ProjectServer};
-use crate::selection::Selection;
 
 const EXAMPLES: &str = "\
 Examples:

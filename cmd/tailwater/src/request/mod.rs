@@ -2,30 +2,27 @@
 
 mod timeline;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use tailwater_client::query::batches::{Direction, QueryBatches};
-use tailwater_client::query::pages::Pages;
+use tailwater_client::Endpoint;
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::tail::writer::EntryWriter;
-use tailwater_client::{Endpoint, HttpClient};
-use tailwater_meaning::id::{CORRELATION_ID, is_id_byte};
 use tailwater_model::Timestamp;
-use tailwater_model::format::{format_count, format_number};
+use tailwater_model::format::format_number;
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::report::event_text;
+use tailwater_terminal::request::{self, Request, RequestSearch};
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::time::format_range;
-use tailwater_terminal::{OutputFormat, Screen, escape, print_status};
+use tailwater_terminal::{OutputFormat, Screen, print_status};
 
 use self::timeline::Timeline;
 use crate::error::Error;
@@ -44,16 +41,10 @@ A line belongs to the request if it has the ID in its text, or as the structured
 correlation_id or trace_id. In a project of `tailwater stream`, its lines are read. The exit code is
 1 if no ID or several match.";
 
-const ID_LABELS: [&str; 2] = [CORRELATION_ID, "trace_id"];
-/// A shorter text, such as `123`, is taken for a part even if it occurs as a word of its own.
-const MIN_ID_BYTES: usize = 6;
 const MAX_LINES: u64 = 20_000;
 const PAGE_LINES: u64 = 5000;
-const MAX_LISTED_IDS: usize = 20;
 /// Lines may come from a clock that is ahead.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
-/// A label that the query of a tail sets for lines with the ID.
-const MATCH_LABEL: &str = "tailwater_request";
 
 /// Print the timeline of one request over all services
 #[derive(Args, Debug)]
@@ -88,86 +79,6 @@ pub(crate) struct RequestArgs {
     server: ServerArgs,
 }
 
-/// A string of LogQL. It has the escapes of JSON.
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
-
-/// An expression for an ID that no other character of an ID touches.
-fn whole_word(id: &str) -> String {
-    format!(r"(?:^|[^\w.-]|\x1b\[[\d;]*m){}\.*(?:$|[^\w.-])", regex::escape(id))
-}
-
-/// A label filter for the metadata that may hold an ID.
-fn in_metadata(operator: &str, value: &str) -> String {
-    ID_LABELS.map(|name| format!("{name}{operator}{}", quoted(value))).join(" or ")
-}
-
-/// An ID that contains the text that the user has typed.
-struct Candidate {
-    id: String,
-    /// The entry has it as metadata, so it is more than a word of the line.
-    is_metadata: bool,
-}
-
-/// The lines that have one ID.
-struct Occurrences {
-    first_index: usize,
-    lines: u64,
-}
-
-/// The ID in an entry that contains `part`.
-fn id_around(entry: &LogEntry, part: &str) -> Option<Candidate> {
-    for name in ID_LABELS {
-        if let Some(id) = entry.labels.get(name)
-            && id.contains(part)
-        {
-            return Some(Candidate { id: id.to_owned(), is_metadata: true });
-        }
-    }
-
-    let mut plain = String::new();
-    escape::display(&entry.line, 0, &mut plain);
-    let (before, after) = plain.split_once(part)?;
-
-    let is_outside = |c: char| !u8::try_from(c).is_ok_and(is_id_byte);
-    let prefix = before.rsplit(is_outside).next()?;
-    let suffix = after.split(is_outside).next()?.trim_end_matches('.');
-    Some(Candidate { id: format!("{prefix}{part}{suffix}"), is_metadata: false })
-}
-
-/// Counts the lines of each ID that contains `part`.
-fn count_ids(entries: &[LogEntry], part: &str) -> BTreeMap<String, Occurrences> {
-    let mut candidates: Vec<_> = entries.iter().filter_map(|entry| id_around(entry, part)).collect();
-
-    // Recognised IDs beat words that happen to contain the part.
-    if candidates.iter().any(|candidate| candidate.is_metadata) {
-        candidates.retain(|candidate| candidate.is_metadata);
-    }
-
-    let mut ids = BTreeMap::new();
-    for (index, candidate) in candidates.into_iter().enumerate() {
-        let occurrences = ids.entry(candidate.id).or_insert(Occurrences { first_index: index, lines: 0 });
-        occurrences.lines += 1;
-    }
-    ids
-}
-
-/// Lists IDs for the user to choose from, the newest first. Each row starts with a line break.
-fn list_ids(ids: &BTreeMap<String, Occurrences>) -> String {
-    let mut ids: Vec<_> = ids.iter().collect();
-    ids.sort_by_key(|(_, occurrences)| Reverse(occurrences.first_index));
-
-    let mut rows = String::new();
-    for (id, occurrences) in ids.iter().take(MAX_LISTED_IDS) {
-        rows += &format!("\n  {id}   {}", format_count(occurrences.lines, "line"));
-    }
-    if ids.len() > MAX_LISTED_IDS {
-        rows += "\n  …";
-    }
-    rows
-}
-
 struct Search<'a> {
     args: &'a RequestArgs,
     endpoint: Arc<Endpoint>,
@@ -176,69 +87,17 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// The first entries that pass one of several disjoint pipelines, sorted by time.
-    async fn entries(&self, pipelines: &[String]) -> Result<Vec<LogEntry>, Error> {
+    async fn find(&self) -> Result<Request, Error> {
         let margin = if self.args.to.is_some() { Duration::ZERO } else { CLOCK_MARGIN };
-        let end = self.range.end.saturating_add(margin);
-
-        let mut entries = Vec::new();
-        for stages in pipelines {
-            let query = format!("{} {stages}", self.args.selector);
-            let batches = QueryBatches::new(self.range.start, end, MAX_LINES, PAGE_LINES, Direction::Forward);
-            let http = HttpClient::new(Arc::clone(&self.endpoint));
-
-            let mut pages = Pages::new(http, &query, batches, self.args.partial.warnings(self.screen));
-            while let Some(page) = pages.next().await? {
-                entries.extend(page);
-            }
-        }
-
-        entries.sort_by_key(|entry| entry.timestamp);
-        entries.truncate(MAX_LINES as usize);
-        Ok(entries)
-    }
-
-    async fn lines_of(&self, id: &str) -> Result<Vec<LogEntry>, Error> {
-        let word = quoted(&whole_word(id));
-        let id = quoted(id);
-        let [first, second] = ID_LABELS;
-
-        // Without `or`, servers skip the pages that lack the metadata.
-        self.entries(&[
-            format!("|= {id} |~ {word}"),
-            format!("| {first}={id} !~ {word}"),
-            format!("| {second}={id} | {first}!={id} !~ {word}"),
-        ])
-        .await
-    }
-
-    /// The only ID that contains `part`. `None` if there is none.
-    async fn complete(&self, part: &str) -> Result<Option<String>, Error> {
-        let text = quoted(part);
-        let metadata = in_metadata("=~", &format!(".*{}.*", regex::escape(part)));
-        let entries = self.entries(&[format!("|= {text}"), format!("!= {text} | {metadata}")]).await?;
-
-        let ids = count_ids(&entries, part);
-        if ids.len() <= 1 || ids.contains_key(part) {
-            return Ok(ids.into_keys().min_by_key(String::len));
-        }
-
-        let rows = list_ids(&ids);
-        let bound = if entries.len() as u64 == MAX_LINES { "at least " } else { "" };
-        Err(Error::Failed(format!("{bound}{} IDs match {part:?}; name one of them:{rows}", ids.len())))
-    }
-
-    /// The whole ID that the user means, and its entries.
-    async fn find(&self) -> Result<(String, Vec<LogEntry>), Error> {
-        let id = &self.args.id;
-        let entries = self.lines_of(id).await?;
-        if (entries.is_empty() || id.len() < MIN_ID_BYTES)
-            && let Some(whole) = self.complete(id).await?
-        {
-            let entries = self.lines_of(&whole).await?;
-            return Ok((whole, entries));
-        }
-        Ok((id.clone(), entries))
+        let search = RequestSearch {
+            endpoint: Arc::clone(&self.endpoint),
+            query: &self.args.selector,
+            range: self.range.start..self.range.end.saturating_add(margin),
+            max_lines: MAX_LINES,
+            max_bytes: usize::MAX,
+            warnings: &|| self.args.partial.warnings(self.screen),
+        };
+        Ok(search.find(&self.args.id).await?)
     }
 
     /// Prints the entries, and with `--follow` the later ones.
@@ -265,13 +124,8 @@ impl Search<'_> {
             return Ok(());
         }
 
-        let word = quoted(&format!("(?P<{MATCH_LABEL}>{})", whole_word(id)));
-        let metadata = in_metadata("=", id);
         let options = TailOptions {
-            query: format!(
-                "{} | regexp {word} | {MATCH_LABEL}!=\"\" or {metadata} | drop {MATCH_LABEL}",
-                self.args.selector
-            ),
+            query: request::tail_query(&self.args.selector, id),
             // Its history has the lines that arrived since the query, however old they are.
             start: self.range.start,
             limit: PAGE_LINES as u32,
@@ -329,13 +183,14 @@ async fn print_request(args: &RequestArgs, server: &mut Option<ProjectServer>) -
     let flags = RangeArgs { since: args.since, from: args.from.clone(), to: args.to.clone() };
     let mut search = Search { args, endpoint, screen, range: flags.resolve(&zone)? };
 
-    let (mut id, mut entries) = search.find().await?;
+    let mut found = search.find().await?;
     // A project is small, and may hold old files at their own times.
-    if entries.is_empty() && server.is_some() && flags.start_flag().is_none() && !args.follow {
+    if found.entries.is_empty() && server.is_some() && flags.start_flag().is_none() && !args.follow {
         search.range.start = Timestamp(0);
-        (id, entries) = search.find().await?;
+        found = search.find().await?;
     }
 
+    let Request { id, entries, .. } = found;
     if entries.is_empty() && !args.follow {
         let hint = if server.is_some() { ", and `tailwater stream --since 1h` collects older lines" } else { "" };
         if args.from.is_some() || args.to.is_some() {

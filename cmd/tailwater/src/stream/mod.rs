@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args};
 use tailwater_agent::{AgentOptions, BatchEncoder, Enricher, Fanout, Processing};
+use tailwater_broker::Group;
 use tailwater_client::Endpoint;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
@@ -281,7 +282,7 @@ async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sourc
 
     let mut sources = Sources::default();
     for text in &texts {
-        sources.add(text, options).await?;
+        args.source.add_to(&mut sources, text, options, Group::None).await?;
     }
 
     if !args.filter.services.is_empty()

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::StreamArgs;
+use crate::collect::brokers;
 use crate::collect::flags::{Flags, Settings, texts};
 use crate::error::Error;
 use crate::project::PRESETS_FILE;
@@ -17,10 +18,11 @@ struct PresetsFile {
     presets: BTreeMap<String, Option<Settings>>,
 }
 
-/// A file that comes with a repository must not send lines elsewhere, write files, or run the
-/// programs of a kubeconfig.
+/// A file that comes with a repository must not send lines elsewhere, write files, run the
+/// programs of a kubeconfig, send credentials to a broker, or take messages from a consumer group.
 fn is_allowed(arg: &Arg) -> bool {
-    arg.get_help_heading() != Some("Server") && !["preset", "state", "kubeconfig"].contains(&arg.get_id().as_str())
+    !matches!(arg.get_help_heading(), Some("Server" | brokers::HEADING))
+        && !["preset", "state", "kubeconfig"].contains(&arg.get_id().as_str())
 }
 
 struct Preset {

@@ -18,6 +18,7 @@ use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::lookup::{Lookup, Reach};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::report::{event_text, ledger_summary, printed_warnings};
+use tailwater_terminal::selection::Selection;
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{Screen, print_status};
 use tailwater_wire::frame::Notice;
@@ -25,7 +26,6 @@ use tailwater_wire::frame::Notice;
 use crate::error::Error;
 use crate::flags::{OutputArgs, RangeArgs, ServerArgs, time_of_flag};
 use crate::project::{self, ProjectServer};
-use crate::selection::Selection;
 
 const EXAMPLES: &str = "\
 Examples:

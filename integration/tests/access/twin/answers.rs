@@ -1,7 +1,7 @@
 //! Answers of a server, without the parts in which twins may differ.
 
 use serde_json::{Value, json};
-use tailwater_integration::{Client, Tail};
+use tailwater_integration::{Client, Tail, client, eventually};
 
 use super::requests::Request;
 use crate::support::{next_frame, outcome};
@@ -21,6 +21,42 @@ pub(super) async fn read(client: &Client, request: &Request) -> Value {
         answer["next"] = page(&request.target().replace("cursor=true", &format!("cursor={cursor}"))).await;
     }
     answer
+}
+
+pub(super) async fn mark(client: &Client) -> String {
+    let mut mark = None;
+    eventually("a mark", async || {
+        let reply = client.get("/api/v1/mark").await;
+        mark = (reply.status == 200).then(|| client::text(&reply.json()["data"]["mark"]));
+        mark.is_some()
+    })
+    .await;
+    mark.unwrap()
+}
+
+/// Returns the entries of all pages after a mark, sorted.
+pub(super) async fn arrivals(client: &Client, request: &Request, mark: &str) -> Value {
+    let client = client.clone().header("X-Loki-Response-Encoding-Flags", "categorize-labels");
+    let mut entries = Vec::new();
+    let mut after = mark.to_owned();
+
+    loop {
+        let page: Value = match outcome(&client.get(&format!("{}&after={after}", request.target())).await) {
+            (200, text) => serde_json::from_str(&text).unwrap(),
+            (status, text) => return json!({"status": status, "error": text}),
+        };
+        assert_eq!(scanned(&page["data"]["stats"]), [""; 0]);
+
+        for stream in page["data"]["result"].as_array().unwrap() {
+            let values = stream["values"].as_array().unwrap();
+            entries.extend(values.iter().map(|value| format!("{value} {}", stream["stream"])));
+        }
+        if page["data"]["more"] == false {
+            entries.sort();
+            return json!({"entries": entries, "warnings": page["warnings"]});
+        }
+        after = client::text(&page["data"]["mark"]);
+    }
 }
 
 /// Returns the entries of a tail, sorted, up to the frame with the last of the markers. Returns

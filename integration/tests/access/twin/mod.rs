@@ -107,6 +107,7 @@ impl Run {
             let live = "query=sum by ($NAME) (count_over_time($TAIL | drop __error__ [30m]))&metrics=1&step=1";
             of_steps.push(readers.tails(&Request::new(&mut rng, "/loki/api/v1/tail", live)).await);
         }
+        let marks = join_all(readers.iter().map(|readers| join_all(readers.clients.iter().map(answers::mark)))).await;
         let markers: Vec<_> = (0..LANES).map(|lane| format!("marker {lane} of round {} ends", self.round)).collect();
         let last_pushes = markers.iter().map(|text| vec![self.generator.marker(text)]).collect();
         push_live(&mut self.generator, last_pushes).await;
@@ -118,6 +119,13 @@ impl Run {
             }
         }
         drop(of_lines);
+        for (readers, marks) in readers.iter().zip(marks) {
+            for params in ["query=$WIDE&limit=7", "query=$LOG&limit=1000"] {
+                let request = Request::new(&mut rng, "/api/v1/arrivals", params);
+                let arrivals = |side: usize| answers::arrivals(&readers.clients[side], &request, &marks[side]);
+                self.compare(&format!("{}: {request}", readers.name), &tokio::join!(arrivals(0), arrivals(1)));
+            }
+        }
         for readers in readers {
             // With random timestamps, the neighbours of live lines would depend on timing.
             let history = format!("query=$WIDE |= `$TEXT` or `marker` $AROUND&limit=1000&start={start}");

@@ -9,7 +9,7 @@ use tailwater_integration::read::RangeQuery;
 use tailwater_integration::s3::{S3Server, files};
 use tailwater_integration::server::command;
 use tailwater_integration::wal_files::{records, split_segments};
-use tailwater_integration::{Batch, Client, Server, ServerConfig, eventually, now_ns};
+use tailwater_integration::{Batch, Client, Server, ServerConfig, client, eventually, now_ns};
 
 use crate::{LOAD, S3_SERVER, flush, segments};
 
@@ -130,6 +130,33 @@ const DAMAGES: [(&str, &[&str]); 6] = [
     ("cut", &["a", "b"]),
     ("all", &[]),
 ];
+
+#[tokio::test]
+async fn lost_segments_taint_earlier_marks() {
+    let mark = async |server: &Server| client::text(&server.client().get("/api/v1/mark").await.json()["data"]["mark"]);
+    let judge = async |server: &Server, mark: &str| {
+        run(&["expect", LOAD, "--count=3", "--within=0", "--after", mark, "--addr", &server.url()], &[]).await
+    };
+
+    for kind in ["first", "last", "flipped"] {
+        let home = ServerConfig::new("");
+        let server = home.start().await;
+        let earlier = mark(&server).await;
+        push(&server.client(), &["a", "b", "c"]).await;
+        server.kill().await;
+        assert_eq!(split_segments(&home.data().join("wal")), 3);
+        damage(kind, &segments(&home));
+
+        let server = home.start().await;
+        let later = mark(&server).await;
+        judge(&server, &earlier).await.is(3, "may be lost");
+
+        server.tenant("other").push_ok(&Batch::one(LOAD, "new")).await;
+        flush(&server.client()).await;
+        judge(&server, &earlier).await.is(3, "may be lost");
+        judge(&server, &later).await.is(1, "none arrived");
+    }
+}
 
 #[tokio::test]
 async fn lost_segments_warn_until_accepted() {

@@ -4,6 +4,7 @@
 //! Invariants:
 //! * Positions move past a batch once each server has stored or refused it, or has it on disk. They
 //!   move in the order of the batches.
+//! * The receipts of brokers move likewise, but a body on disk holds them back.
 //! * Positions never move past a body that was abandoned at the end.
 //! * A body moves to disk only if its server is stalled, and only if waiting could lose a line or
 //!   hold up the jobs.
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_client::push::{Body, Destination};
+use tailwater_source::broker::Receipt;
 use tailwater_source::{NoticeKind, Progress, Sink};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -59,10 +61,18 @@ struct PendingProgress {
     progress: Vec<Progress>,
 }
 
+/// A receipt that is confirmed once each server has a batch.
+struct PendingReceipt {
+    batch: u64,
+    receipt: Receipt,
+}
+
 #[derive(Default)]
 struct State {
     outboxes: Vec<Outbox>,
     pending: VecDeque<PendingProgress>,
+    /// Their sources bound their number.
+    receipts: VecDeque<PendingReceipt>,
     /// The number of the last batch.
     batches: u64,
     /// The number of pushes that have ended, of all servers.
@@ -76,10 +86,15 @@ struct State {
 }
 
 impl State {
-    fn add_progress(&mut self, progress: Vec<Progress>) {
+    fn add_progress(&mut self, mut progress: Vec<Progress>) {
         if self.has_abandoned {
             return;
         }
+
+        for receipt in progress.iter().filter_map(Progress::receipt) {
+            self.receipts.push_back(PendingReceipt { batch: self.batches, receipt: receipt.clone() });
+        }
+        progress.retain(|progress| progress.receipt().is_none());
 
         // Positions without lines follow those of the last batch, which bounds their number.
         match self.pending.back_mut() {
@@ -93,6 +108,11 @@ impl State {
         let oldest = self.outboxes.iter().filter_map(Outbox::oldest_batch).min().unwrap_or(u64::MAX);
         while let Some(done) = self.pending.pop_front_if(|pending| pending.batch < oldest) {
             sink.checkpoints.acknowledge(&done.progress);
+        }
+
+        let oldest = self.outboxes.iter_mut().filter_map(Outbox::oldest_unsent_batch).min().unwrap_or(u64::MAX);
+        while let Some(done) = self.receipts.pop_front_if(|pending| pending.batch < oldest) {
+            done.receipt.confirm();
         }
     }
 
@@ -413,6 +433,7 @@ impl Fanout {
             }
             state.has_abandoned = true;
             state.pending.clear();
+            state.receipts.clear();
 
             let unsent = outbox.abandon();
             let mut counters = counters.lock();

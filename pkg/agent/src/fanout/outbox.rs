@@ -35,13 +35,16 @@ pub(super) struct Unsent {
 
 pub(super) struct Outbox {
     pub(super) disk: Option<DiskBuffer>,
+    /// The batches of the bodies that this run has moved to disk. Those that are still there are
+    /// the last ones.
+    spilled: VecDeque<u64>,
     memory: VecDeque<Waiting>,
     memory_bytes: usize,
 }
 
 impl Outbox {
     pub(super) fn new(disk: Option<DiskBuffer>) -> Self {
-        Self { disk, memory: VecDeque::new(), memory_bytes: 0 }
+        Self { disk, spilled: VecDeque::new(), memory: VecDeque::new(), memory_bytes: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -63,6 +66,15 @@ impl Outbox {
     /// The number of the oldest batch in memory. Positions must stay before it.
     pub(super) fn oldest_batch(&self) -> Option<u64> {
         self.memory.front().map(|first| first.batch)
+    }
+
+    /// The number of the oldest batch of this run that the server lacks. Receipts must stay before
+    /// it.
+    pub(super) fn oldest_unsent_batch(&mut self) -> Option<u64> {
+        if let Some(disk) = &self.disk {
+            self.spilled.drain(..self.spilled.len().saturating_sub(disk.batches()));
+        }
+        self.spilled.front().copied().or(self.oldest_batch())
     }
 
     pub(super) fn push(&mut self, batch: u64, encoded: Encoded) {
@@ -118,6 +130,7 @@ impl Outbox {
 
             before_spill();
             blocking(|| disk.push(&first.encoded.body))?;
+            self.spilled.push_back(first.batch);
             self.pop_memory();
         }
         Ok(())

@@ -154,6 +154,52 @@ async fn outage_moves_lines_to_disk_and_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn receipts_wait_for_lines_on_disk() {
+    let disk = Disk::large();
+    let server = ScriptedServer::down();
+    let run = TestRun::one_server(&server, with_disk(&disk));
+
+    let with_lines = run.consume(&["a"]);
+    sleep(OUTAGE).await;
+    let without_lines = run.consume(&[]);
+    run.read(&["b"], 1);
+    sleep(OUTAGE).await;
+    assert_eq!(run.position(), Some(1));
+    assert!(!with_lines.is_confirmed() && !without_lines.is_confirmed());
+
+    server.recover();
+    sleep(OUTAGE).await;
+    assert!(with_lines.is_confirmed() && without_lines.is_confirmed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn receipts_wait_for_every_server() {
+    let disk = Disk::large();
+    let fast = ScriptedServer::answering(&[]);
+    let slow = ScriptedServer::down();
+    let run = TestRun::several_servers(vec![(&fast, None), (&slow, Some(disk.open()))]);
+
+    let receipt = run.consume(&["a"]);
+    sleep(OUTAGE).await;
+    assert_eq!(fast.stored(), ["a"]);
+    assert!(!receipt.is_confirmed());
+
+    run.end().await;
+    assert_eq!(disk.batches(), 1);
+    assert!(!receipt.is_confirmed(), "the disk of this agent may be gone when another one takes over");
+}
+
+#[tokio::test(start_paused = true)]
+async fn receipts_of_abandoned_lines_stay_unconfirmed() {
+    let server = ScriptedServer::down();
+    let run = TestRun::one_server(&server, Setup::default());
+
+    let receipts = [run.consume(&["a"]), run.consume(&[])];
+    assert_eq!(run.end().await.postponed, 1);
+    assert!(receipts.iter().all(|receipt| !receipt.is_confirmed()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn push_that_was_spilled_in_flight_is_sent_once() {
     let disk = Disk::large();
     let server = ScriptedServer::hanging();

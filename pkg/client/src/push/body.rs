@@ -1,5 +1,6 @@
 //! The body of a push, in protobuf or JSON.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -54,6 +55,9 @@ pub struct Body {
     pub tenant: Option<Arc<str>>,
     /// The streams that it has.
     pub grouping: Grouping,
+    /// True if no split may part entries with the same stream, time and line, because a server
+    /// would take those of the second part for a retry. It needs protobuf.
+    pub keeps_equal_entries: bool,
 }
 
 impl Body {
@@ -62,9 +66,9 @@ impl Body {
         Self { bytes, format: BodyFormat::Protobuf, lines, ..Self::default() }
     }
 
-    /// The first and the second half of the lines. `None` for a single line.
+    /// The first and the second half of the lines. `None` if they cannot be parted.
     pub(super) fn split(&self) -> Option<[Self; 2]> {
-        let middle = self.lines / 2;
+        let middle = if self.keeps_equal_entries { middle_outside_equal_entries(&self.bytes)? } else { self.lines / 2 };
         if middle == 0 {
             return None;
         }
@@ -77,6 +81,28 @@ impl Body {
         let second = Self { bytes: second, lines: self.lines - middle, ..self.clone() };
         Some([first, second])
     }
+}
+
+/// The index nearest to the middle such that no entry before it equals one after it.
+fn middle_outside_equal_entries(body: &Bytes) -> Option<u64> {
+    let push = decode_snappy(body, &BodyLimits::default()).ok()?;
+
+    let mut keys = Vec::new();
+    for stream in push.streams() {
+        let labels = push.labels(stream);
+        keys.extend(push.entries(stream).iter().map(|entry| (labels, entry.timestamp, push.line(entry))));
+    }
+    let last_indexes: HashMap<_, usize> = keys.iter().zip(0..).collect();
+
+    let mut borders = Vec::new();
+    let mut reach = 0;
+    for (index, key) in keys.iter().enumerate() {
+        if index > reach {
+            borders.push(index);
+        }
+        reach = reach.max(last_indexes[key]);
+    }
+    borders.into_iter().min_by_key(|index| index.abs_diff(keys.len() / 2)).map(|index| index as u64)
 }
 
 /// Encodes the first `middle` entries, and the others.
@@ -201,5 +227,14 @@ mod tests {
             assert_eq!(whole.split(), Some([first, second]));
             assert_eq!(body(format, &[("a", &[b"1"])]).split(), None);
         }
+    }
+
+    #[test]
+    fn halves_can_keep_equal_entries_together() {
+        let whole = |lines: &[&[u8]]| Body { keeps_equal_entries: true, ..body(BodyFormat::Protobuf, &[("a", lines)]) };
+
+        let halves = [whole(&[b"1", b"2", b"3", b"1"]), whole(&[b"4", b"5"])];
+        assert_eq!(whole(&[b"1", b"2", b"3", b"1", b"4", b"5"]).split(), Some(halves));
+        assert_eq!(whole(&[b"1", b"2", b"1", b"2"]).split(), None);
     }
 }

@@ -15,8 +15,8 @@ use crate::{ClientError, HttpResponse, RefusalCause, hint};
 
 /// The header in which Tailwater counts the refused lines of a push.
 const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
-const MAX_RETRY_AFTER_SECONDS: u64 = 300;
 const MAX_REASON_CHARS: usize = 400;
+const GROUP_MARK: &str = " errors like: ";
 
 const BACKFILL_DENIED: &str = "old lines need backfill, which needs a token with the right `admin` or \
     `backfill`; without it, the server's limits_config.reject_old_samples_max_age and ingester.max_chunk_age \
@@ -93,8 +93,7 @@ impl PushError {
 
         let number = |name: &str| response.headers.get(name)?.to_str().ok()?.parse::<u64>().ok();
         let refused_lines = number(REFUSED_LINES_HEADER);
-        let retry_after =
-            number("retry-after").map(|seconds| Duration::from_secs(seconds.clamp(1, MAX_RETRY_AFTER_SECONDS)));
+        let retry_after = response.retry_after();
 
         let text = response.text();
         let kind = classify(response.status, &text, refused_lines);
@@ -142,6 +141,18 @@ impl PushError {
     /// The beginning of the first line of the text.
     pub fn reason(&self) -> String {
         self.text.lines().next().unwrap_or_default().chars().take(MAX_REASON_CHARS).collect()
+    }
+
+    /// Each reason of a text that groups several as `2 errors like: …; 1 errors like: …`.
+    pub fn reasons(&self) -> impl Iterator<Item = &str> {
+        let is_grouped = self.text.contains(GROUP_MARK);
+        let groups = self.text.split(GROUP_MARK).skip(usize::from(is_grouped));
+
+        // A group ends with the count of the next one.
+        groups.map(|group| match group.rsplit_once("; ") {
+            Some((reason, count)) if count.trim_end_matches(" other errors").parse::<u64>().is_ok() => reason,
+            _ => group,
+        })
     }
 
     /// The status, the reason and advice, for a notice.
@@ -259,7 +270,7 @@ mod tests {
 
     #[test]
     fn retry_after_is_bounded() {
-        for (asked, seconds) in [(0, 1), (7, 7), (u64::MAX, MAX_RETRY_AFTER_SECONDS)] {
+        for (asked, seconds) in [(0, 1), (7, 7), (u64::MAX, 300)] {
             assert_eq!(error(429, "", Some(("retry-after", asked))).retry_after, Some(Duration::from_secs(seconds)));
         }
     }

@@ -3,15 +3,15 @@
 //! All senders retry broken connections and 5xx. All drop invalid lines, because the server has
 //! stored the others of that push, and a retry would repeat them. The rest differs:
 //!
-//! | failure | commands | agent | Promtail mode |
-//! |---|---|---|---|
-//! | TLS, before any success | stop | retry | retry |
-//! | denied (401, 404, …) | drop | retry | drop |
-//! | 408, redirect | drop | retry | retry |
-//! | 413 | drop | split | split |
-//! | 400, too large | drop | split | drop |
-//! | 429 | retry | throttle | throttle or drop |
-//! | 429, too many streams | retry | drop the surplus | drop the surplus |
+//! | failure | commands | agent | Promtail mode | import |
+//! |---|---|---|---|---|
+//! | TLS, before any success | stop | retry | retry | stop |
+//! | denied (401, 404, …) | drop | retry | drop; retry with a `kafka` job | stop |
+//! | 408, redirect | drop | retry | retry | retry |
+//! | 413 | drop | split | split | split |
+//! | 400, too large | drop | split | drop | split |
+//! | 429 | retry | throttle | throttle or drop | throttle |
+//! | 429, too many streams | retry | drop the surplus | drop the surplus | drop the surplus |
 
 use std::time::Duration;
 
@@ -44,6 +44,8 @@ pub struct RetryPolicy {
     /// Retries of one push before it is given up. A request to stop cuts them to one. Without a
     /// limit, that request only shortens the delays, and the caller decides when to give up.
     pub(super) max_retries: Option<u32>,
+    /// Once this many parts in a row are given up, so is the rest of their body.
+    pub(super) max_stopped_parts: Option<u32>,
     pub(super) on_first_tls_failure: Action,
     on_denied: Action,
     on_unexpected: Action,
@@ -60,6 +62,7 @@ impl RetryPolicy {
     pub const AGENT: Self = Self {
         backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(10)),
         max_retries: None,
+        max_stopped_parts: None,
         on_first_tls_failure: Action::Retry,
         on_denied: Action::Retry,
         on_unexpected: Action::Retry,
@@ -76,6 +79,7 @@ impl RetryPolicy {
         Self {
             backoff,
             max_retries: Some(max_retries),
+            max_stopped_parts: None,
             // At the start the arguments are wrong; later the server may be repaired.
             on_first_tls_failure: Action::Stop,
             on_denied: Action::Drop,
@@ -85,6 +89,18 @@ impl RetryPolicy {
             on_too_large: Action::Drop,
             on_too_large_line: Action::Drop,
             on_too_large_decompressed: Action::Drop,
+        }
+    }
+
+    /// The rules of `import`. Its source keeps the lines, so it may give up and be run again.
+    pub const fn import(max_retries: u32) -> Self {
+        Self {
+            max_retries: Some(max_retries),
+            max_stopped_parts: Some(3),
+            on_first_tls_failure: Action::Stop,
+            on_denied: Action::Stop,
+            on_too_large_line: Action::Drop,
+            ..Self::AGENT
         }
     }
 
@@ -99,6 +115,13 @@ impl RetryPolicy {
             on_too_large_decompressed: Action::Drop,
             ..Self::AGENT
         }
+    }
+
+    /// These rules for lines that a broker forgets once they are dropped, so that an expired token
+    /// does not drain a topic.
+    #[must_use]
+    pub const fn retrying_denied(self) -> Self {
+        Self { on_denied: Action::Retry, ..self }
     }
 
     /// Decides on a failed push.
@@ -129,6 +152,14 @@ impl RetryPolicy {
 mod tests {
     use super::Action::{Drop, Retry, Split, Throttle};
     use super::*;
+
+    #[test]
+    fn client_of_a_broker_retries_a_denial_but_no_invalid_lines() {
+        let policy = RetryPolicy::promtail(RetryPolicy::AGENT.backoff, Throttle).retrying_denied();
+
+        assert_eq!(policy.action_of_kind(PushErrorKind::Denied, 2), Retry);
+        assert_eq!(policy.action_of_kind(PushErrorKind::InvalidLines, 2), Drop);
+    }
 
     #[test]
     fn senders_keep_their_released_rules() {

@@ -44,13 +44,13 @@ pub trait Destination: Send {
 impl Destination for HttpClient {
     async fn push(&mut self, body: &Body) -> Result<(), PushError> {
         let content_type = body.format.content_type();
-        if !self.backfills {
+        if self.push_mode == PushMode::Live {
             return PushError::check(&self.post(PUSH_PATH, content_type, body.bytes.clone()).await?);
         }
 
         let headers = HeaderMap::from_iter([
             (CONTENT_TYPE, HeaderValue::from_static(content_type)),
-            (HeaderName::from_static(BACKFILL_HEADER), HeaderValue::from_static(PushMode::Auto.header_value())),
+            (HeaderName::from_static(BACKFILL_HEADER), HeaderValue::from_static(self.push_mode.header_value())),
         ]);
         let target = self.endpoint().target(PUSH_PATH, &[]);
         let response = self.post_to(&target, headers, body.bytes.clone()).await?;
@@ -96,7 +96,6 @@ impl Attempts {
 
     /// Counts a failure, and returns the delay before the retry.
     fn next_delay(&mut self, error: &PushError, action: Action) -> Duration {
-        self.retries = self.retries.saturating_add(1);
         match action {
             Action::Split => Duration::ZERO,
             Action::Throttle => {
@@ -104,7 +103,19 @@ impl Attempts {
                 let short = self.backoff.next_delay().min(SHORT_BACKOFF);
                 error.retry_after.unwrap_or(short)
             }
-            _ => self.backoff.next_delay(),
+            _ => {
+                self.retries = self.retries.saturating_add(1);
+                self.backoff.next_delay()
+            }
+        }
+    }
+
+    /// Returns true if `max` retries are used up. Throttling is no failure, and has a wider bound.
+    fn exceed(&self, max: u32, action: Action) -> bool {
+        match action {
+            Action::Split => false,
+            Action::Throttle => self.throttled / MAX_THROTTLED_TRIES > max,
+            _ => self.retries >= max,
         }
     }
 }
@@ -116,18 +127,32 @@ pub struct Retrier<D> {
     /// Larger bodies have been refused for their size.
     max_bytes: usize,
     has_succeeded: bool,
+    /// The parts that were given up in a row, also in earlier bodies.
+    stopped_parts: u32,
     streams: StreamFates,
 }
 
 impl<D: Destination> Retrier<D> {
     /// Creates a retrier. It sends nothing yet.
     pub fn new(destination: D, policy: RetryPolicy) -> Self {
-        Self { destination, policy, max_bytes: usize::MAX, has_succeeded: false, streams: StreamFates::default() }
+        Self {
+            destination,
+            policy,
+            max_bytes: usize::MAX,
+            has_succeeded: false,
+            stopped_parts: 0,
+            streams: StreamFates::default(),
+        }
     }
 
     /// The server that gets the pushes.
     pub fn destination(&mut self) -> &mut D {
         &mut self.destination
+    }
+
+    /// Returns true if so many parts in a row were given up that the caller should end.
+    pub fn has_given_up(&self) -> bool {
+        self.policy.max_stopped_parts.is_some_and(|max| self.stopped_parts >= max)
     }
 
     /// Returns once each line has a final outcome. `report` gets each attempt, with the part of the
@@ -152,8 +177,21 @@ impl<D: Destination> Retrier<D> {
             let is_stopping = stop.as_mut().now_or_never().is_some();
             let outcome = self.outcome(response, &part, &attempts, is_stopping);
 
+            self.stopped_parts = match &outcome {
+                Outcome::Accepted | Outcome::Drop(_) => 0,
+                Outcome::Retry(..) => self.stopped_parts,
+                Outcome::Stop(_) => self.stopped_parts.saturating_add(1),
+            };
+
             match &outcome {
                 Outcome::Accepted => self.streams.on_accepted(&part),
+                Outcome::Stop(error) if self.has_given_up() => {
+                    parts.push(part);
+                    for rest in parts.iter().rev() {
+                        report(rest, Outcome::Stop(error.clone()));
+                    }
+                    return;
+                }
                 Outcome::Drop(error)
                     if error.kind == PushErrorKind::StreamLimit && part.grouping != Grouping::Mixed =>
                 {
@@ -198,8 +236,10 @@ impl<D: Destination> Retrier<D> {
             PushErrorKind::Tls if !self.has_succeeded => self.policy.on_first_tls_failure,
             _ => self.policy.action(&error, part),
         };
-        let is_exhausted =
-            self.policy.max_retries.is_some_and(|max| attempts.retries >= max || (is_stopping && attempts.retries > 0));
+        let is_exhausted = self
+            .policy
+            .max_retries
+            .is_some_and(|max| attempts.exceed(max, action) || (is_stopping && attempts.retries > 0));
 
         match action {
             Action::Drop if error.kind == PushErrorKind::StreamLimit && part.grouping == Grouping::OneStream => {
@@ -222,9 +262,11 @@ mod tests {
     use std::collections::VecDeque;
     use std::future::{pending, ready};
 
+    use tailwater_model::{Labels, Timestamp};
     use tokio::time::Instant;
 
     use super::*;
+    use crate::push::BodyBuilder;
 
     const COMMAND: RetryPolicy = RetryPolicy::command(Backoff::new(Duration::from_secs(1), Duration::from_secs(1)), 20);
 
@@ -277,5 +319,40 @@ mod tests {
         outcomes(&mut Retrier::new(Script([Err(throttled)].into()), RetryPolicy::AGENT), pending()).await;
 
         assert!(began.elapsed() >= asked);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn import_gives_up_a_body_whose_parts_are_all_throttled() {
+        let mut builder = BodyBuilder::default();
+        let stream = builder.add_stream(&Labels::from_pairs(vec![("job".into(), "a".into())]));
+        for time in 1..=1000 {
+            builder.add_entry(stream, Timestamp(time), b"line", &[]);
+        }
+        let script = Script(vec![Err(failure(PushErrorKind::Throttled)); 500].into());
+        let mut retrier = Retrier::new(script, RetryPolicy::import(2));
+
+        let mut stopped_lines = 0;
+        let report = |part: &Body, outcome: Outcome| {
+            if matches!(outcome, Outcome::Stop(_)) {
+                stopped_lines += part.lines;
+            }
+        };
+        retrier.send(builder.finish().unwrap(), pending(), report).await;
+
+        assert_eq!(stopped_lines, 1000);
+        assert!(retrier.has_given_up());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn import_waits_for_a_rate_limit_longer_than_for_a_failure_but_not_for_ever() {
+        let mut last_outcomes = Vec::new();
+        for (kind, times) in
+            [(PushErrorKind::Throttled, 10), (PushErrorKind::Unavailable, 10), (PushErrorKind::Throttled, 100)]
+        {
+            let mut retrier = Retrier::new(Script(vec![Err(failure(kind)); times].into()), RetryPolicy::import(2));
+            last_outcomes.extend(outcomes(&mut retrier, pending()).await.pop());
+        }
+
+        assert!(matches!(last_outcomes[..], [Outcome::Accepted, Outcome::Stop(_), Outcome::Stop(_)]));
     }
 }

@@ -5,11 +5,10 @@ use tailwater_model::parse::parse_size;
 use tokio_util::sync::CancellationToken;
 
 use super::{Body, Destination as _, Outcome, PushError, Retrier, RetryPolicy};
-use crate::{HttpClient, is_temporary};
+use crate::HttpClient;
 
 /// The route of pushes.
 pub const PUSH_PATH: &str = "/loki/api/v1/push";
-const LIMITS_PATH: &str = "/config/tenant/v1/limits";
 /// The content type of pushes in protobuf with Snappy.
 pub const PROTOBUF_CONTENT_TYPE: &str = "application/x-protobuf";
 
@@ -66,16 +65,8 @@ impl PushSender {
     /// The longest line that the server accepts, or `default` if it does not tell. `None` if it
     /// cannot be asked now.
     pub async fn line_limit(&mut self, default: usize) -> Option<usize> {
-        // This path requires a tenant even where pushes do not.
-        let endpoint = self.retrier.destination().endpoint().with_default_tenant();
-        let response = HttpClient::new(endpoint.into()).get_response(LIMITS_PATH, &[]).await.ok()?;
-        if is_temporary(response.status) {
-            return None;
-        }
-
-        let limits = response.text();
-        let size = limits.lines().find_map(|line| line.strip_prefix("max_line_size:"));
-        Some(match size.and_then(|size| parse_size(size.trim_matches([' ', '"']))) {
+        let size = self.retrier.destination().published_limit("max_line_size").await.ok()?;
+        Some(match size.and_then(|size| parse_size(&size)) {
             Some(0) => usize::MAX,
             Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
             None => default,

@@ -7,9 +7,11 @@
 mod dedicated;
 mod pooled;
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -22,6 +24,12 @@ use crate::{ClientError, Endpoint};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type ResponseBody = Either<reqwest::Body, Incoming>;
+
+/// A server in the same process as its client.
+pub trait Responder: Debug + Send + Sync {
+    /// Answers a request. The work ends if the future is dropped.
+    fn respond(&self, request: Request<Bytes>) -> BoxFuture<'_, Response<Bytes>>;
+}
 
 /// The connections of one client to one server. Dropping it closes them.
 #[derive(Default)]
@@ -48,6 +56,10 @@ impl Transport {
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<ResponseBody>, ClientError> {
+        if let Some(responder) = endpoint.responder() {
+            return Ok(responder.respond(request).await.map(|body| Either::Left(body.into())));
+        }
+
         if self.dedicated.is_none()
             && let Some(url) = pooled::url_for(endpoint, request.uri())
         {

@@ -34,7 +34,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tailwater_model::LogId;
-use tailwater_wire::log::{BlockStore, LogReader};
+use tailwater_wire::log::{BlockStore, LogError, LogReader, LogState, Partial};
 use tailwater_wire::peer::PeerService;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -113,6 +113,17 @@ impl Directory {
     #[must_use]
     pub fn logs(&self) -> watch::Receiver<Logs> {
         self.logs.clone()
+    }
+
+    /// Returns the state of a log. Unlike [`LogReader::state`], it looks for replicas that gossip
+    /// has not announced, and warns if one that is silent may have more.
+    ///
+    /// # Errors
+    /// No holder answers, or the log has ended.
+    pub async fn verified_state(&self, log: LogId) -> Result<Partial<LogState>, LogError> {
+        let log_routes = self.routes.borrow().iter().find(|log_routes| log_routes.log == log).cloned();
+        let log_routes = log_routes.ok_or_else(|| LogError::Unavailable { log, reason: "it has ended".to_owned() })?;
+        routed_log::verified_state(&log_routes).await
     }
 
     /// Applies the current members and roster at once.

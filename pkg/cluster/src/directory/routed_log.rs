@@ -12,6 +12,7 @@
 
 use std::sync::Arc;
 
+use futures_util::TryFutureExt as _;
 use futures_util::stream::unfold;
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Labels, LogId, Seq};
@@ -38,6 +39,14 @@ impl RoutedLog {
         let log_routes = Arc::clone(&self.0);
         Box::pin(async move { call_best(&log_routes, request, required, method).await })
     }
+}
+
+/// Returns the state of a log, with a warning if a holder that did not answer may have more.
+pub(super) async fn verified_state(log_routes: &LogRoutes) -> Result<Partial<LogState>, LogError> {
+    let state = |reader: &dyn LogReader, request: StateRequest| -> LogFuture<Partial<LogState>> {
+        Box::pin(reader.state(request).map_ok(Partial::complete))
+    };
+    call_best(log_routes, StateRequest::default(), Seq::BEGINNING, state).await
 }
 
 async fn call_best<R, T>(

@@ -248,8 +248,11 @@ impl ArrivalLog {
         };
         // If either count is unknown, the certain minimum is 0. Later gaps include the lines.
         let lines = begin.zip(end).map_or(0, |(begin, end)| end.saturating_sub(begin));
-        // Counts may omit lines that a crash has taken, or that a replica has skipped.
-        let may_omit = reason == GapReason::Crash || range.after < self.recent.read().unseen_through;
+        // Counts may omit lines that a crash or a lost end of the log has taken, or that a replica
+        // has skipped.
+        let may_omit = reason == GapReason::Crash
+            || (reason == GapReason::Corrupt && self.may_have_lost(&account.tenant, range))
+            || range.after < self.recent.read().unseen_through;
         let exact = begin.is_some() && end.is_some() && !may_omit;
         Ok(Fetched::Trimmed { gap: Gap { range, lines }, tenant_lines: end.or(begin), exact })
     }

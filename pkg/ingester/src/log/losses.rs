@@ -128,6 +128,16 @@ impl ArrivalLog {
         (is_lost || is_skipped).then(|| Unit::Lost(Arc::new(Loss::warning())))
     }
 
+    /// Returns true if a loss within a range, accepted or not, may have lines of a tenant.
+    pub(super) fn may_have_lost(&self, tenant: &TenantId, range: SeqRange) -> bool {
+        let is_in_range = |loss: &&Loss| loss.last > range.after && loss.first <= range.through;
+        let list = self.losses.list.lock();
+        let stored = self.losses.stored.lock();
+
+        let mut losses = list.iter().chain(stored.iter()).filter(is_in_range);
+        losses.any(|loss| loss.lines.may_have(tenant, (i64::MIN, i64::MAX)))
+    }
+
     /// Number of losses that are not accepted: those of the whole store, and those not yet listed.
     pub(crate) fn open_losses(&self) -> usize {
         let listed = self.catalog.get().and_then(|catalog| catalog.known_losses()).unwrap_or_default();

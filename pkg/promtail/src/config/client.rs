@@ -12,6 +12,8 @@ use super::item::{Findings, Item};
 /// The keys that all of Prometheus's HTTP clients have.
 pub(super) const HTTP_KEYS: &str = "basic_auth bearer_token bearer_token_file authorization oauth2 tls_config proxy_url \
                                     no_proxy proxy_from_environment follow_redirects enable_http2";
+pub(super) const TLS_KEYS: &str =
+    "ca_file cert_file key_file server_name insecure_skip_verify min_version max_version ca cert key";
 const KEYS: &str = "url name tenant_id external_labels batchwait batchsize timeout headers backoff_config \
                     drop_rate_limited_batches stream_lag_labels";
 /// A longer pause would only delay the lines, since none is given up.
@@ -125,7 +127,11 @@ pub struct Tls {
 
 impl Tls {
     pub(super) fn parse(item: &Item<'_>) -> Self {
-        item.keys("ca_file cert_file key_file server_name insecure_skip_verify min_version max_version ca cert key");
+        Self::among_other_keys(item.keys(TLS_KEYS))
+    }
+
+    /// Reads the [`TLS_KEYS`] of an item whose keys the caller checks.
+    pub(super) fn among_other_keys(item: &Item<'_>) -> Self {
         for key in ["ca", "cert", "key"].into_iter().filter(|key| item.get(key).string().is_some()) {
             item.get(key).error(format!("is not supported. Save it in a file, and name that with {key}_file"));
         }

@@ -15,6 +15,7 @@ use tailwater_source::{ApiServer, KubernetesOptions};
 use super::Server;
 use super::client::{Authorization, HTTP_KEYS, Secret, Tls};
 use super::item::Item;
+use super::kafka::KafkaJob;
 use crate::discovery::{self, Discovery, Pods};
 use crate::relabel;
 use crate::stages::{Scope, Surroundings};
@@ -23,20 +24,20 @@ const KEYS: &str = "job_name pipeline_stages relabel_configs static_configs file
     docker_sd_configs journal syslog loki_push_api gelf windows_events encoding decompression entry_parser kafka gcplog \
     azure_event_hubs cloudflare heroku_drain *_sd_configs";
 /// The keys of sources, in the order in which the first one counts.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 9] = [
     "static_configs",
     "file_sd_configs",
     "kubernetes_sd_configs",
     "journal",
     "syslog",
     "loki_push_api",
+    "kafka",
     "gelf",
     "docker_sd_configs",
 ];
 /// The first so many of [`SOURCES`] work together.
 const FILE_SOURCES: usize = 3;
-const UNSUPPORTED: [(&str, &str); 5] = [
-    ("kafka", "your Kafka consumer"),
+const UNSUPPORTED: [(&str, &str); 4] = [
     ("gcplog", "a subscriber"),
     ("azure_event_hubs", "a consumer of the hub"),
     ("cloudflare", "another program"),
@@ -56,6 +57,7 @@ pub(crate) enum Source {
     Syslog(scrape::Syslog),
     Push(Listener),
     Gelf(Listener),
+    Kafka(KafkaJob),
     /// The address and the filters of each engine.
     Docker(Vec<(String, String)>),
     Stdin,
@@ -90,7 +92,7 @@ impl JobConfig {
                 Some(Source::Stdin)
             }
             _ if refuse_unsupported(item) => None,
-            Some(key) => parse_source(item, key, &rules),
+            Some(key) => parse_source(item, key, &rules, surroundings),
             None if item.get("windows_events").exists() => {
                 item.warn("windows_events needs Windows, so this job is left out");
                 None
@@ -144,6 +146,7 @@ impl JobConfig {
             }
             Source::Push(listener) => format!("pushes on {}", listener.address),
             Source::Gelf(listener) => format!("GELF on udp://{}", listener.address),
+            Source::Kafka(job) => job.description.clone(),
             Source::Docker(engines) => {
                 let hosts: Vec<_> =
                     engines.iter().map(|(host, _)| tailwater_private::url::hide_secrets(host)).collect();
@@ -196,7 +199,7 @@ fn refuse_unsupported(job: &Item<'_>) -> bool {
     is_refused
 }
 
-fn parse_source(job: &Item<'_>, key: &str, rules: &Relabel) -> Option<Source> {
+fn parse_source(job: &Item<'_>, key: &str, rules: &Relabel, surroundings: &Surroundings) -> Option<Source> {
     let item = job.get(key);
     let is_files = SOURCES[..FILE_SOURCES].contains(&key);
     let others = SOURCES[FILE_SOURCES..].iter().chain(&["windows_events"]);
@@ -212,6 +215,10 @@ fn parse_source(job: &Item<'_>, key: &str, rules: &Relabel) -> Option<Source> {
         "loki_push_api" => {
             item.keys("server labels use_incoming_timestamp max_send_msg_size");
             Source::Push(listener(Server::parse(&item.get("server")).address?))
+        }
+        "kafka" => {
+            KafkaJob::check_multiline(job, rules);
+            Source::Kafka(KafkaJob::parse(&item, rules, surroundings)?)
         }
         "gelf" => {
             item.keys("listen_address labels use_incoming_timestamp");

@@ -3,6 +3,7 @@
 mod client;
 pub(crate) mod item;
 pub(crate) mod job;
+mod kafka;
 mod variables;
 pub(crate) mod yaml;
 
@@ -11,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_source::broker::OpenKafka;
 use tailwater_yaml::{Dialect, Node, Position};
 
 pub use self::client::{Authorization, Client, OAuth2, Secret, Tls};
@@ -64,6 +66,8 @@ pub struct Overrides {
     pub labels: BTreeMap<String, String>,
     /// Standard input, dry run and inspection.
     pub mode: Mode,
+    /// The client for `kafka` jobs. Without one they are refused.
+    pub open_kafka: Option<OpenKafka>,
 }
 
 /// The listener for pages and metrics.
@@ -173,6 +177,7 @@ impl Config {
             limits: Limits::parse(&limits),
             metrics: Arc::default(),
             mode,
+            open_kafka: overrides.open_kafka,
             labels: clients.first().map(|client| client.labels.clone()),
         };
 
@@ -320,7 +325,7 @@ scrape_configs:
     static_configs: [{labels: {__path__: /a}}]
     pipline_stages: []
   - job_name: b
-    kafka: {topics: [x]}
+    gcplog: {project_id: x}
     pipeline_stages:
       - regex: {expression: '(x'}
 ";
@@ -329,7 +334,7 @@ scrape_configs:
         let expected = [
             "p.yaml:1:34: error: clients[0].batchwait: \"soon\" is no duration",
             "p.yaml:5:5: error: scrape_configs[0] \"a\".pipline_stages: unknown key; did you mean pipeline_stages?",
-            "p.yaml:6:5: error: scrape_configs[1] \"b\": kafka is not supported. Remove this job",
+            "p.yaml:6:5: error: scrape_configs[1] \"b\": gcplog is not supported. Remove this job",
             "p.yaml:9:17: error: scrape_configs[1] \"b\".pipeline_stages[0].regex.expression: ",
         ];
         assert!(found.len() == 4 && found.iter().zip(expected).all(|(a, b)| a.starts_with(b)), "{found:#?}");

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use tailwater_agent::pipeline::{Pipeline, Record, Shared, Stage, Verdict};
 use tailwater_model::Labels;
+use tailwater_source::broker::OpenKafka;
 
 pub(crate) use self::json::write_json;
 pub(crate) use self::limits::{LINE_TOO_LONG, Limits, STREAM_LIMITED};
@@ -66,6 +67,7 @@ pub(crate) struct Surroundings {
     pub(crate) limits: Limits,
     pub(crate) metrics: Arc<Registry>,
     pub(crate) mode: Mode,
+    pub(crate) open_kafka: Option<OpenKafka>,
     /// The external labels that a dry run prints.
     pub(crate) labels: Option<Labels>,
 }

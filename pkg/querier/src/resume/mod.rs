@@ -133,6 +133,7 @@ pub(crate) enum TokenError {
 type Keys = Arc<RwLock<Vec<hmac::Key>>>;
 
 /// Secrets with which a querier signs and verifies tokens.
+#[derive(Clone)]
 pub(crate) struct TokenSecret(Keys);
 
 impl TokenSecret {
@@ -151,9 +152,36 @@ impl TokenSecret {
         *self.0.write() = secrets.iter().map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret)).collect();
     }
 
+    /// Reason why [`TokenSecret::sign`] returned no token, unless it was too long.
+    pub(crate) fn absence(&self) -> Option<&'static str> {
+        self.0.read().is_empty().then_some(NO_SECRET)
+    }
+
+    /// Returns the token with this body. `None` if it would be too long or cannot be signed.
+    pub(crate) fn sign(&self, mut body: Vec<u8>) -> Option<String> {
+        // Base64 encodes 3 bytes as 4 characters.
+        if (body.len() + SIGNATURE_BYTES).div_ceil(3) * 4 > MAX_TOKEN_BYTES {
+            return None;
+        }
+        let signature = hmac::sign(self.0.read().first()?, &body);
+        body.extend_from_slice(signature.as_ref());
+        Some(BASE64_URL_SAFE_NO_PAD.encode(body))
+    }
+
+    /// Returns the body of a token with a valid signature.
+    pub(crate) fn verify(&self, text: &str) -> Option<Vec<u8>> {
+        if text.len() > MAX_TOKEN_BYTES {
+            return None;
+        }
+        let mut body = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+        let signature = body.split_off(body.len().checked_sub(SIGNATURE_BYTES)?);
+        let is_signed = self.0.read().iter().any(|key| hmac::verify(key, &body, &signature).is_ok());
+        is_signed.then_some(body)
+    }
+
     pub(crate) fn codec_for(&self, key: &FeedKey) -> TokenCodec {
         TokenCodec {
-            keys: Arc::clone(&self.0),
+            secret: self.clone(),
             query_hash: query_hash(key),
             delay: key.delay,
             tenants: key.tenants.iter().map(|tenant| tenant.view.tenant().clone()).collect(),
@@ -165,7 +193,7 @@ impl TokenSecret {
 /// encoding.
 #[derive(Clone)]
 pub(crate) struct TokenCodec {
-    keys: Keys,
+    secret: TokenSecret,
     query_hash: [u8; QUERY_HASH_BYTES],
     delay: Duration,
     tenants: Arc<[TenantId]>,
@@ -201,7 +229,7 @@ fn query_hash(key: &FeedKey) -> [u8; QUERY_HASH_BYTES] {
 impl TokenCodec {
     /// Reason why [`TokenCodec::encode`] returned no token.
     pub(crate) fn missing_reason(&self) -> &'static str {
-        if self.keys.read().is_empty() { NO_SECRET } else { TOO_LONG }
+        self.secret.absence().unwrap_or(TOO_LONG)
     }
 
     /// Encodes a token. Returns `None` if it would be too long or cannot be signed.
@@ -221,7 +249,7 @@ impl TokenCodec {
         if let Some(context) = context {
             writer.context(context);
         }
-        self.sign(writer.into_bytes())
+        self.secret.sign(writer.into_bytes())
     }
 
     /// Encodes the token of a client that has received all lines of a checkpoint.
@@ -243,36 +271,15 @@ impl TokenCodec {
         header
     }
 
-    fn sign(&self, mut body: Vec<u8>) -> Option<String> {
-        // Base64 encodes 3 bytes as 4 characters.
-        if (body.len() + SIGNATURE_BYTES).div_ceil(3) * 4 > MAX_TOKEN_BYTES {
-            return None;
-        }
-        let signature = hmac::sign(self.keys.read().first()?, &body);
-        body.extend_from_slice(signature.as_ref());
-        Some(BASE64_URL_SAFE_NO_PAD.encode(body))
-    }
-
     /// Verifies and decodes a token.
     pub(crate) fn decode(&self, text: &str) -> Result<ResumeToken, TokenError> {
-        let body = self.verify(text).ok_or(TokenError::Invalid)?;
+        let body = self.secret.verify(text).ok_or(TokenError::Invalid)?;
         let body = body.strip_prefix(&[VERSION]).ok_or(TokenError::Invalid)?;
         let (query_hash, body) = body.split_at_checked(QUERY_HASH_BYTES).ok_or(TokenError::Mismatch)?;
         if query_hash != self.query_hash {
             return Err(TokenError::Mismatch);
         }
         TokenReader::new(body).token(&self.tenants).ok_or(TokenError::Invalid)
-    }
-
-    /// Returns the body of a token with a valid signature.
-    fn verify(&self, text: &str) -> Option<Vec<u8>> {
-        if text.len() > MAX_TOKEN_BYTES {
-            return None;
-        }
-        let mut body = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
-        let signature = body.split_off(body.len().checked_sub(SIGNATURE_BYTES)?);
-        let is_signed = self.keys.read().iter().any(|key| hmac::verify(key, &body, &signature).is_ok());
-        is_signed.then_some(body)
     }
 }
 

@@ -101,7 +101,7 @@ proptest! {
         // A valid signature does not make the body well-formed.
         let mut body = codec().header(Timestamp(0));
         body.extend_from_slice(&bytes);
-        let _result = codec().decode(&codec().sign(body).unwrap());
+        let _result = codec().decode(&codec().secret.sign(body).unwrap());
     }
 
     #[test]
@@ -212,5 +212,5 @@ fn oversized_resume_points_have_no_token() {
     assert!(token(200).is_some_and(|token| token.len() <= MAX_TOKEN_BYTES));
     assert_eq!(token(1000), None);
     assert_eq!(codec().missing_reason(), TOO_LONG);
-    assert_eq!(TokenCodec { keys: Keys::default(), ..codec() }.missing_reason(), NO_SECRET);
+    assert_eq!(TokenCodec { secret: TokenSecret(Keys::default()), ..codec() }.missing_reason(), NO_SECRET);
 }

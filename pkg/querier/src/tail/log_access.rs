@@ -8,10 +8,16 @@ use tailwater_model::{Clock, LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::log::LogReader;
 
 use crate::tail::delivered::SourceKey;
-use crate::tail::feed::Feed;
+use crate::tail::feed::{Feed, FeedTenant};
 use crate::tail::sources::Source;
 use crate::tail::tenant_labels::TenantLabels;
+use crate::tail::unnamed_logs::StartSearch;
 use crate::{LogCoverage, LogSet};
+
+/// Returns a reader of a log's batches in blocks, up to a position. `None`: there are no blocks.
+pub(crate) fn blocks_of(log_set: &dyn LogSet, log: LogId, through: Seq) -> Option<Arc<dyn LogReader>> {
+    Some(log_set.catch_up_blocks()?.through(Arc::new([(log, through)]), log, std::time::Instant::now()))
+}
 
 /// See the module documentation.
 #[derive(Clone)]
@@ -76,15 +82,22 @@ impl LogAccess {
     /// Returns a source that reads blocks up to a position. `None`: the querier does not read
     /// blocks.
     pub(crate) fn blocks(&self, source_key: &SourceKey, through: Seq) -> Option<Source> {
-        let boundary: Arc<[(LogId, Seq)]> = Arc::new([(source_key.log, through)]);
-        let reader = self.log_set.catch_up_blocks()?.through(boundary, source_key.log, std::time::Instant::now());
-        self.source_from(&source_key.tenant, reader)
+        self.source_from(&source_key.tenant, blocks_of(self.log_set.as_ref(), source_key.log, through)?)
     }
 
     /// Returns a source with the given reader. `None`: the tail does not include the tenant.
     pub(crate) fn source_from(&self, tenant: &TenantId, reader: Arc<dyn LogReader>) -> Option<Source> {
-        let feed_tenant = self.feed.key().tenants.iter().find(|followed| followed.view.tenant() == tenant)?;
-        Some(Source { reader, view: feed_tenant.view.clone(), detect_level: feed_tenant.detect_level })
+        Some(Source::new(reader, self.tenant(tenant)?))
+    }
+
+    /// Returns the search for the start of a tail in the logs of a tenant. `None`: the tail does
+    /// not include the tenant.
+    pub(crate) fn start_search(&self, tenant: &TenantId) -> Option<StartSearch<'_>> {
+        Some(StartSearch { log_set: self.log_set.as_ref(), query: &self.feed.query, tenant: self.tenant(tenant)? })
+    }
+
+    fn tenant(&self, tenant: &TenantId) -> Option<&FeedTenant> {
+        self.feed.key().tenants.iter().find(|followed| followed.view.tenant() == tenant)
     }
 
     /// Returns the tenant labels for sources in this order. `None`: lines have no tenant label.

@@ -20,6 +20,8 @@ use tailwater_wire::log::{
     SelectedLines,
 };
 
+use crate::tail::feed::FeedTenant;
+
 /// Maximum number of sources of a feed over its lifetime.
 pub(crate) const MAX_SOURCES: usize = 1 << 14;
 
@@ -51,6 +53,10 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    pub(crate) fn new(reader: Arc<dyn LogReader>, tenant: &FeedTenant) -> Self {
+        Self { reader, view: tenant.view.clone(), detect_level: tenant.detect_level }
+    }
+
     pub(crate) fn follow(&self, query: &Arc<LogQuery>, after: Seq) -> FollowStream {
         self.reader.follow(FollowRequest {
             view: self.view.clone(),

@@ -7,30 +7,35 @@
 //! tail, or the client is told that lines may be missing.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_logql::LogQuery;
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
-use tailwater_wire::log::{MatchedLine, StateRequest};
+use tailwater_wire::log::{LogReader, MatchedLine, StateRequest};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::EndedLog;
 use crate::log_position::position_at;
 use crate::resume::{ResumePoint, ResumeToken};
 use crate::tail::catch_up::LostRange;
 use crate::tail::delivered::SourceKey;
-use crate::tail::log_access::LogAccess;
+use crate::tail::feed::FeedTenant;
+use crate::tail::log_access::{LogAccess, blocks_of};
 use crate::tail::sources::Source;
+use crate::{EndedLog, LogSet};
 
 /// Time after its end for which a log may still be listed, and so be among the sources of a feed.
-const LISTED_TIME: Duration = Duration::from_secs(120);
+pub(crate) const LISTED_TIME: Duration = Duration::from_secs(120);
 
 /// Time by which the clock of an ingester may be behind that of the tail's first querier.
-const CLOCK_MARGIN: Duration = Duration::from_secs(5);
+pub(crate) const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 
 /// Time for which a search of blocks may delay the tail.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+const OTHER_TENANT: &str = "the tail does not include the tenant";
 
 /// A token that names the ended logs with lines of its tail.
 pub(crate) struct CompletedToken {
@@ -100,28 +105,12 @@ pub(crate) async fn complete_token(
 
 /// Returns the position of a listed log `age` ago, as far as it matters to a source of a tail.
 pub(crate) async fn position_of_source(logs: &LogAccess, source_key: &SourceKey, age: Duration) -> Result<Seq, String> {
-    let asked_at = Instant::now();
     let reader = logs.source(source_key).ok_or("nobody answers for it")?.reader;
-    let position = position_at(reader.as_ref(), age).await.map_err(|error| error.to_string());
-    if position.as_ref().is_ok_and(|position| *position > Seq::BEGINNING) || !logs.log_set.store_outage().is_zero() {
-        return position;
-    }
-
-    // After a restart or its end, a log knows no times of flushed batches. The tenant may have been
-    // there long before the tail.
-    let in_blocks = async {
-        let state = reader.state(StateRequest::default()).await.map_err(|error| error.to_string())?;
-        let has_no_times = state.flushed_through == Seq::BEGINNING || state.watermark == Timestamp::MIN;
-        if has_no_times || (position.is_err() && state.flushed_through < state.head) {
-            return position.clone();
-        }
-
-        let since = state.watermark.saturating_sub(age.saturating_add(asked_at.elapsed()));
-        let stored = logs.log_set.batches_since(&source_key.tenant, since).await?;
-        let before_lines = before_first_line(logs, source_key, &stored, since).await?;
-        Ok(before_lines.unwrap_or(Seq::MAX).min(state.flushed_through))
-    };
-    timeout(SEARCH_TIMEOUT, in_blocks).await.ok().and_then(Result::ok).map_or(position, Ok)
+    logs.start_search(&source_key.tenant)
+        .ok_or(OTHER_TENANT)?
+        .position(reader.as_ref(), age)
+        .await
+        .map(|start| start.after)
 }
 
 /// Returns the last batch before `since` for those logs that a session will read.
@@ -131,12 +120,13 @@ async fn starts(
     ended: &[EndedLog],
     since: Timestamp,
 ) -> Result<Vec<(SourceKey, Seq)>, String> {
+    let search = logs.start_search(tenant).ok_or(OTHER_TENANT)?;
     let stored = logs.log_set.batches_since(tenant, since).await?;
 
     let mut starts = Vec::new();
     for EndedLog { log, head, .. } in ended {
         let source_key = SourceKey { log: *log, tenant: tenant.clone() };
-        let before_lines = before_first_line(logs, &source_key, &stored, since).await?;
+        let before_lines = search.before_first_line(*log, &stored, since).await?;
 
         // A listed log is read even if it has no lines.
         if let Some(start) = before_lines.or_else(|| logs.source(&source_key).and(*head)) {
@@ -146,43 +136,86 @@ async fn starts(
     Ok(starts)
 }
 
-/// Returns the batch before the first matching line that was accepted since a time. A merged block
-/// may have a day of earlier lines, so this is a binary search.
-async fn before_first_line(
-    logs: &LogAccess,
-    source_key: &SourceKey,
-    stored: &HashMap<LogId, SeqRange>,
-    since: Timestamp,
-) -> Result<Option<Seq>, String> {
-    let Some(mut rest) = stored.get(&source_key.log).copied() else { return Ok(None) };
-    let blocks = logs.blocks(source_key, Seq::MAX).ok_or("there are no blocks")?;
-
-    // Most often all lines are late enough, which the first read shows.
-    let mut middle = rest.after;
-    let mut before = None;
-    while !rest.is_empty() {
-        match first_line(logs, &blocks, SeqRange::new(middle, rest.through)).await? {
-            Some(line) if line.accepted_at < since => rest.after = line.seq.max(middle.next()),
-            Some(line) => {
-                before = Some(line.seq.previous());
-                rest.through = middle;
-            }
-            None => rest.through = middle,
-        }
-        middle = Seq::new(rest.after.get().midpoint(rest.through.get()));
-    }
-    Ok(before)
+/// The search for the first matching line of a tenant that a log has accepted since some time.
+pub(crate) struct StartSearch<'a> {
+    pub(crate) log_set: &'a dyn LogSet,
+    pub(crate) query: &'a Arc<LogQuery>,
+    pub(crate) tenant: &'a FeedTenant,
 }
 
-async fn first_line(logs: &LogAccess, blocks: &Source, mut range: SeqRange) -> Result<Option<MatchedLine>, String> {
-    while !range.is_empty() {
-        let chunk = blocks.read(&logs.feed.query, range, 1).await.map_err(|error| error.to_string())?;
-        if !chunk.batch.lines.is_empty() || chunk.through <= range.after {
-            return Ok(chunk.batch.lines.into_iter().next());
+/// A position that was found by its time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FoundStart {
+    pub(crate) after: Seq,
+    /// The position is after any lines that the blocks lack.
+    pub(crate) is_from_blocks: bool,
+}
+
+impl StartSearch<'_> {
+    /// Returns the position of a listed log `age` ago. It may be too early.
+    pub(crate) async fn position(&self, reader: &dyn LogReader, age: Duration) -> Result<FoundStart, String> {
+        let asked_at = Instant::now();
+        let position = position_at(reader, age).await.map_err(|error| error.to_string());
+        let position = position.map(|after| FoundStart { after, is_from_blocks: false });
+        if position.as_ref().is_ok_and(|start| start.after > Seq::BEGINNING) || !self.log_set.store_outage().is_zero() {
+            return position;
         }
-        range.after = chunk.through;
+
+        // After a restart or its end, a log knows no times of flushed batches. The tenant may have
+        // been there long before the tail.
+        let in_blocks = async {
+            let state = reader.state(StateRequest::default()).await.map_err(|error| error.to_string())?;
+            let has_no_times = state.flushed_through == Seq::BEGINNING || state.watermark == Timestamp::MIN;
+            if has_no_times || (position.is_err() && state.flushed_through < state.head) {
+                return position.clone();
+            }
+
+            let since = state.watermark.saturating_sub(age.saturating_add(asked_at.elapsed()));
+            let stored = self.log_set.batches_since(self.tenant.view.tenant(), since).await?;
+            let before_lines = self.before_first_line(reader.log_id(), &stored, since).await?;
+            Ok(FoundStart { after: before_lines.unwrap_or(Seq::MAX).min(state.flushed_through), is_from_blocks: true })
+        };
+        timeout(SEARCH_TIMEOUT, in_blocks).await.ok().and_then(Result::ok).map_or(position, Ok)
     }
-    Ok(None)
+
+    /// Returns the batch before the first matching line in blocks that was accepted since a time. A
+    /// merged block may have a day of earlier lines, so this is a binary search.
+    pub(crate) async fn before_first_line(
+        &self,
+        log: LogId,
+        stored: &HashMap<LogId, SeqRange>,
+        since: Timestamp,
+    ) -> Result<Option<Seq>, String> {
+        let Some(mut rest) = stored.get(&log).copied() else { return Ok(None) };
+        let blocks = Source::new(blocks_of(self.log_set, log, Seq::MAX).ok_or("there are no blocks")?, self.tenant);
+
+        // Most often all lines are late enough, which the first read shows.
+        let mut middle = rest.after;
+        let mut before = None;
+        while !rest.is_empty() {
+            match self.first_line(&blocks, SeqRange::new(middle, rest.through)).await? {
+                Some(line) if line.accepted_at < since => rest.after = line.seq.max(middle.next()),
+                Some(line) => {
+                    before = Some(line.seq.previous());
+                    rest.through = middle;
+                }
+                None => rest.through = middle,
+            }
+            middle = Seq::new(rest.after.get().midpoint(rest.through.get()));
+        }
+        Ok(before)
+    }
+
+    async fn first_line(&self, blocks: &Source, mut range: SeqRange) -> Result<Option<MatchedLine>, String> {
+        while !range.is_empty() {
+            let chunk = blocks.read(self.query, range, 1).await.map_err(|error| error.to_string())?;
+            if !chunk.batch.lines.is_empty() || chunk.through <= range.after {
+                return Ok(chunk.batch.lines.into_iter().next());
+            }
+            range.after = chunk.through;
+        }
+        Ok(None)
+    }
 }
 
 impl ResumePoint {

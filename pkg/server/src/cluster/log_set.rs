@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
 use tailwater_cluster::{Directory, Logs};
-use tailwater_model::{SeqRange, TenantId, Timestamp};
+use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
 use tailwater_querier::{Doubts, EndedLog, LogCoverage, LogSet, StoredBatches, TenantLogs};
 use tailwater_store::block_reader::BlockReader;
-use tailwater_wire::log::BlockStore;
+use tailwater_wire::log::{BlockStore, LogError, LogReader, LogState, Partial};
 use tokio::sync::watch;
 
 use super::ended_logs::EndedLogs;
@@ -64,6 +64,10 @@ impl LogSet for ClusterLogSet {
         }
     }
 
+    fn verified_state(&self, reader: &dyn LogReader) -> BoxFuture<'_, Result<Partial<LogState>, LogError>> {
+        Box::pin(self.directory.verified_state(reader.log_id()))
+    }
+
     fn doubts(&self) -> Doubts {
         self.subsets.as_ref().map_or_else(|| watch::channel(None).1, |subsets| subsets.doubts())
     }
@@ -92,6 +96,10 @@ impl LogSet for ClusterLogSet {
             }
             Ok(stored)
         })
+    }
+
+    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

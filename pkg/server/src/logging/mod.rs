@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use tailwater_config::Config;
 use tailwater_text::escape;
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
@@ -54,7 +55,10 @@ pub fn init(config: &Config) {
         lines.fmt_fields(Logfmt).event_format(Logfmt).boxed()
     };
 
-    if tracing_subscriber::registry().with(level).with(lines).try_init().is_ok() {
+    // The SDK of MCP logs several lines for each request, and some of them quote its arguments.
+    let without_mcp = filter_fn(|event| !event.target().starts_with("rmcp"));
+
+    if tracing_subscriber::registry().with(level).with(without_mcp).with(lines).try_init().is_ok() {
         let _first = LEVEL.set(handle);
     }
 }

@@ -6,6 +6,7 @@ mod compare;
 mod cursor;
 mod detected;
 mod logs;
+mod marks;
 mod meta;
 mod metric;
 pub(crate) mod queue;
@@ -38,6 +39,7 @@ pub(crate) use capture::capture;
 pub(crate) use compare::compare;
 pub(crate) use detected::{detected_fields, detected_labels, field_values, patterns};
 pub(crate) use logs::{instant, legacy_query, range};
+pub(crate) use marks::{arrivals, credential_ended, mark};
 pub(crate) use meta::{RecentStats, index_shards, index_stats, label_names, label_values, series};
 pub(crate) use volume::{index_volume, index_volume_range};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
-use axum::http::header::{CACHE_CONTROL, HOST};
+use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::Value;
@@ -72,17 +72,7 @@ struct Answer<'a> {
 
 impl<'a> Answer<'a> {
     fn new(app: &'a App, caller: Caller, request: &Request) -> Result<Self, CodedError> {
-        // Clients send their credentials to this address, so it has TLS if their request had. A
-        // false claim of TLS harms only its sender, so the proxy need not be a trusted one.
-        let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
-        let first_scheme = header("x-forwarded-proto").and_then(|schemes| schemes.split(',').next());
-        let is_tls = app.config.server.http_tls.is_on()
-            || first_scheme.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"));
-
-        let base = match app.config.server.public_url.trim_end_matches('/').strip_prefix("http") {
-            Some(rest) if !is_tls || rest.starts_with('s') => format!("ws{rest}"),
-            _ => format!("ws{}://{}", if is_tls { "s" } else { "" }, header(HOST.as_str()).unwrap_or("localhost")),
-        };
+        let base = crate::origin::public_url(app, request.headers()).replacen("http", "ws", 1);
         Ok(Self { app, requester: Requester::new(app, caller, request)?, base })
     }
 

@@ -21,6 +21,7 @@ pub(crate) use self::position::{
     FilePosition, Inode, JournalPosition, Naming, Position, SeenLine, StoredText, TimePosition, TimedRange,
 };
 use self::state_file::StateFile;
+use crate::broker::Receipt;
 use crate::{Chunk, Error, Sources, file};
 
 /// Approximate memory of the labels in a position.
@@ -34,17 +35,30 @@ pub struct Progress {
     key: Arc<str>,
     /// The position after the chunk. Its lists hold only the chunk's own lines. `None` removes it.
     position: Option<Position>,
+    /// Takes the place of key and position if a broker keeps them.
+    receipt: Option<Receipt>,
+}
+
+impl From<Receipt> for Progress {
+    fn from(receipt: Receipt) -> Self {
+        Self { key: Arc::default(), position: None, receipt: Some(receipt) }
+    }
 }
 
 impl Progress {
+    /// The receipt that a broker's source waits for. [`Checkpoints::acknowledge`] leaves it alone.
+    pub fn receipt(&self) -> Option<&Receipt> {
+        self.receipt.as_ref()
+    }
+
     pub(crate) fn to(key: &Arc<str>, position: Position) -> Option<Self> {
-        Some(Self { key: Arc::clone(key), position: Some(position) })
+        Some(Self { key: Arc::clone(key), position: Some(position), receipt: None })
     }
 
     /// A chunk that removes a position, after the lines before it are stored.
     pub(crate) fn removal(key: &Arc<str>) -> Chunk {
         let mut chunk = Chunk::default();
-        chunk.progress = Some(Self { key: Arc::clone(key), position: None });
+        chunk.progress = Some(Self { key: Arc::clone(key), position: None, receipt: None });
         chunk
     }
 
@@ -181,7 +195,7 @@ impl Checkpoints {
     pub fn before_send<'a>(&self, batch: impl IntoIterator<Item = &'a Progress>) {
         let mut state = self.0.lock();
         let mut keys = BTreeSet::new();
-        for Progress { key, position } in batch {
+        for Progress { key, position, .. } in batch {
             if let Some(Position::File(saved)) = state.positions.get_mut(key)
                 && let Some(Position::File(next)) = position
                 && saved.found == next.found
@@ -201,7 +215,7 @@ impl Checkpoints {
     /// Moves positions past stored lines. Batches must be acknowledged in order.
     pub fn acknowledge<'a>(&self, batch: impl IntoIterator<Item = &'a Progress>) {
         let mut state = self.0.lock();
-        for Progress { key, position } in batch {
+        for Progress { key, position, .. } in batch.into_iter().filter(|progress| progress.receipt.is_none()) {
             let next = match (state.positions.remove(key), position) {
                 // A container's position moves from file to file; `found` tells them apart.
                 (Some(Position::File(mut saved)), Some(Position::File(next))) if saved.found == next.found => {

@@ -5,7 +5,7 @@ use super::{Checkpoints, Position, Progress};
 impl Progress {
     /// Moves the input `key` to the position `number`.
     pub fn numbered(key: &str, number: i64) -> Self {
-        Self { key: key.into(), position: Some(Position::Source { since: Some(number) }) }
+        Self { key: key.into(), position: Some(Position::Source { since: Some(number) }), receipt: None }
     }
 }
 

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 pub use self::positions::ForeignPositions;
 pub(crate) use self::positions::cursor_time;
+use crate::broker::{self, Consumer};
 use crate::checkpoint::Inode;
 use crate::context::Context;
 use crate::{NoticeKind, Options, Sink, Stream, docker, file, journal, pipe, syslog};
@@ -108,7 +109,6 @@ pub struct Syslog {
 pub use crate::syslog::tls_config as syslog_tls;
 
 /// The origin of a job's lines.
-#[derive(Clone, Debug)]
 pub enum Input {
     /// The files of targets that may change.
     Files(watch::Receiver<Vec<FileTarget>>, Option<Decompression>),
@@ -119,6 +119,8 @@ pub enum Input {
     /// The containers of [`DockerOptions::host`](crate::DockerOptions::host) that pass the engine's
     /// filters, which are JSON.
     Docker(String),
+    /// The messages of a broker.
+    Broker(Box<dyn Consumer>),
     /// Standard input, with these labels.
     Stdin(Labels),
 }
@@ -275,6 +277,7 @@ pub async fn run(input: Input, options: Options, sink: Arc<Sink>, own_paths: Vec
         Input::Journal(settings) => journal::run(context, journal::Filter::of_job(settings)).await,
         Input::Syslog(settings) => syslog::run_job(context, settings).await,
         Input::Docker(filters) => docker::run(context, docker::Selection::Job(filters)).await,
+        Input::Broker(consumer) => broker::run(context, consumer).await,
         Input::Stdin(labels) => pipe::run(context.of_target(name, labels), None).await,
     }
 }

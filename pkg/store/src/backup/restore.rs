@@ -8,6 +8,7 @@
 
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
+use tailwater_model::Timestamp;
 
 use super::{Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, Progress, Summary};
 use crate::Error;
@@ -15,6 +16,7 @@ use crate::block_version::MARKER_PATH;
 use crate::catalog::names::{self, RESUME_SECRET_PATH};
 use crate::limits_record::LIMITS_PATH;
 use crate::objects::Objects;
+use crate::removals::{self, REMOVALS_PATH};
 
 /// Object in a store whose restore has not finished.
 pub const RESTORE_MARK: &str = ".restoring";
@@ -23,8 +25,8 @@ pub const RESTORE_MARK: &str = ".restoring";
 const MARK_TITLE: &str = "tailwater restore 1";
 
 /// Objects without lines that a server leaves in a store.
-const TRACES: [&str; 7] =
-    [RESUME_SECRET_PATH, MARKER_PATH, LIMITS_PATH, ".roster", ".subsets", ".clock", names::PROBE_PATH];
+const TRACES: [&str; 8] =
+    [RESUME_SECRET_PATH, MARKER_PATH, LIMITS_PATH, REMOVALS_PATH, ".roster", ".subsets", ".clock", names::PROBE_PATH];
 
 /// The bytes that [`verify`] and [`restore`] read.
 ///
@@ -92,6 +94,9 @@ pub async fn restore(
         let writes = iter(documents).map(|(path, content)| store.put(path, vec![content]));
         writes.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
     }
+    // All lines that arrived after the backup are missing.
+    let now = Timestamp::now();
+    removals::record(store, now, now).await?;
     store.delete(RESTORE_MARK).await?;
     Ok(summary)
 }

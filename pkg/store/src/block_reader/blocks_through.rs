@@ -14,12 +14,14 @@ use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Labels, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
     ActiveDelete, BlockStore, DeleteRequestsFuture, FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture,
-    LogReader, LogState, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest,
-    SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
+    LogReader, LogState, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, RemovedUntilFuture,
+    SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume,
+    VolumeRequest,
 };
 
 use super::{BlockReader, BlockScope, Boundaries, boundary_of, sorted_boundaries};
 use crate::deletes::Deletion;
+use crate::removals;
 use crate::scan::{self, Cancel, EntrySource, Search, Slicer, Unit};
 
 /// Log reader for the blocks of all tenants.
@@ -57,6 +59,11 @@ impl BlockStore for BlockReader {
             let deletions = deletes.filter(&tenant).await.map_err(|error| error.to_string())?;
             Ok(deletions.iter().map(ActiveDelete::from).collect())
         })
+    }
+
+    fn removed_until(&self) -> RemovedUntilFuture {
+        let objects = self.catalog().objects().clone();
+        Box::pin(async move { removals::accepted_until(&objects).await.map_err(|error| error.to_string()) })
     }
 }
 

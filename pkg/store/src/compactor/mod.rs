@@ -501,6 +501,8 @@ impl CompactionWorker {
         if blocks.is_empty() {
             return Ok(true);
         }
+
+        self.record_removal(blocks).await?;
         let change = Change::removing(blocks, self.clock.now().nanos());
         if self.commit(tenant, day, &change).await? != Committed::Done {
             return Ok(false);
@@ -508,6 +510,12 @@ impl CompactionWorker {
         let sum = |of: fn(&BlockMeta) -> u64| blocks.iter().map(|block| of(block)).sum();
         self.metrics.dropped(reason, sum(|b| b.lines), sum(|b| b.raw_bytes));
         Ok(true)
+    }
+
+    /// Records that lines of these blocks are about to be removed.
+    async fn record_removal(&self, blocks: &[Arc<BlockMeta>]) -> Result<(), Error> {
+        let created = blocks.iter().map(|block| Timestamp(block.created)).fold(Timestamp::MIN, Timestamp::max);
+        self.requests.run(|| crate::removals::record(self.catalog.objects(), created, self.clock.now())).await
     }
 
     /// Returns true if the block was already checked with the same fingerprint.

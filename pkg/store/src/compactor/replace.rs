@@ -69,6 +69,12 @@ impl CompactionWorker {
             self.delete_written(tenant, day, &written).await;
             return Ok(Some(dropped));
         }
+        if dropped.lines > dropped.repeated
+            && let Err(error) = Box::pin(self.record_removal(blocks)).await
+        {
+            self.delete_written(tenant, day, &written).await;
+            return Err(error);
+        }
         let change = Change { add: written, ..Change::removing(blocks, self.clock.now().nanos()) };
         // After an error the change may have been committed, so the objects are kept. Otherwise
         // they are orphans.

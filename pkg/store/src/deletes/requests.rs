@@ -21,9 +21,9 @@ use tailwater_model::{Clock, TenantId, Timestamp};
 use ulid::Ulid;
 
 use super::{DeleteRequest, Deletion, MAX_REQUESTS, RequestStatus};
-use crate::Error;
 use crate::catalog::names;
 use crate::objects::{Objects, PutOutcome, Version};
+use crate::{Error, removals};
 
 /// Version of the format. An object without one has version 1.
 const VERSION: u64 = 1;
@@ -228,6 +228,11 @@ impl Deletes {
     /// The requests cannot be read or written.
     pub async fn cancel(&self, tenant: &TenantId, id: &str, force: bool) -> Result<CancelOutcome, Error> {
         let now = self.clock.now();
+        let is_erasing = |request: &DeleteRequest| request.request_id == id && self.is_due(request, now);
+        if force && self.list(tenant).await?.iter().any(is_erasing) {
+            removals::record(&self.objects, now, now).await?;
+        }
+
         let mut outcome = CancelOutcome::Unknown;
         let change = |file: &mut RequestsFile| {
             let Some(at) = file.requests.iter().position(|r| r.request_id == id) else {
@@ -345,6 +350,8 @@ impl Deletes {
     /// Marks requests as processed. Requests that were cancelled in the meantime are ignored.
     pub(crate) async fn processed(&self, tenant: &TenantId, ids: &[String]) -> Result<(), Error> {
         let now = self.clock.now();
+        removals::record(&self.objects, now, now).await?;
+
         let change = |file: &mut RequestsFile| {
             file.requests.retain(|r| r.is_listed(now));
             for request in file.requests.iter_mut().filter(|r| ids.contains(&r.request_id)) {

@@ -222,7 +222,16 @@ pub trait BlockStore: Send + Sync + 'static {
     fn delete_requests(&self, _tenant: &TenantId) -> DeleteRequestsFuture {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
+
+    /// A time after which no line was accepted that has been removed from blocks, or the reason why
+    /// it is unknown. It covers the reads of blocks that have ended before this call.
+    fn removed_until(&self) -> RemovedUntilFuture {
+        Box::pin(std::future::ready(Ok(Timestamp::MIN)))
+    }
 }
+
+/// Response of [`BlockStore::removed_until`] that is on its way.
+pub type RemovedUntilFuture = Pin<Box<dyn Future<Output = Result<Timestamp, String>> + Send>>;
 
 /// Response of [`BlockStore::delete_requests`] that is on its way.
 pub type DeleteRequestsFuture = Pin<Box<dyn Future<Output = Result<Vec<ActiveDelete>, String>> + Send>>;

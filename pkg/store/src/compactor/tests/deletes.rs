@@ -151,6 +151,24 @@ async fn lines_are_deleted_after_cancel_period() {
 }
 
 #[tokio::test]
+async fn ended_requests_are_recorded_as_removals() {
+    let store = store();
+    let add = async || store.deletes.add(&tenant("t"), request(0, 1, r#"{app="a"}"#)).await.unwrap();
+
+    store.deletes.cancel(&tenant("t"), &add().await, true).await.unwrap();
+    assert_eq!(store.removed_until().await, i64::MIN, "nothing was erased yet");
+
+    let id = add().await;
+    store.wait(CANCEL);
+    store.deletes.cancel(&tenant("t"), &id, true).await.unwrap();
+    assert_eq!(store.removed_until().await, store.clock.now().nanos());
+
+    store.wait(CANCEL);
+    store.deletes.processed(&tenant("t"), &[add().await]).await.unwrap();
+    assert_eq!(store.removed_until().await, store.clock.now().nanos());
+}
+
+#[tokio::test]
 async fn filter_only_mode_keeps_lines_in_blocks() {
     let filter_only = Limits { deletion_mode: DeletionMode::FilterOnly, ..Limits::default() };
     for (settings, limits) in

@@ -201,6 +201,10 @@ impl TestStore {
         lines
     }
 
+    pub(super) async fn removed_until(&self) -> i64 {
+        crate::removals::accepted_until(&self.objects).await.unwrap().nanos()
+    }
+
     /// Returns the number of objects of blocks.
     pub(super) async fn objects(&self) -> usize {
         use futures_util::StreamExt;

@@ -237,6 +237,26 @@ async fn retention_rules_remove_streams_from_blocks() {
 }
 
 #[tokio::test]
+async fn removal_is_recorded_with_the_age_of_its_block() {
+    let day = Duration::from_hours(24);
+    let rule = StreamRetention { selector: r#"{app="dev"}"#.into(), priority: 1, period: day };
+    let store = TestStore::new(retention(), Limits { retention_stream: vec![rule], ..Limits::default() });
+    store.round().await;
+    assert_eq!(store.removed_until().await, i64::MIN);
+
+    // The first block is rewritten, and the second one is dropped.
+    for apps in [&["dev", "keep"][..], &["dev"]] {
+        let now = store.clock.now().nanos();
+        let lines: Vec<_> = apps.iter().flat_map(|app| some_lines(app, Seq::new(1), &[now])).collect();
+        let block = store.add("t", &lines).await;
+
+        store.wait(3 * day);
+        store.round().await;
+        assert_eq!(store.removed_until().await, block.created);
+    }
+}
+
+#[tokio::test]
 async fn size_limit_removes_oldest_blocks() {
     let probe = TestStore::new(settings(), Limits::default());
     let size = probe.add("t", &some_lines("a", Seq::new(1), &[0])).await.bytes;

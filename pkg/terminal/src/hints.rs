@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
+use tailwater_client::Error;
 use tailwater_client::query::pages::Warnings;
 use tailwater_filter::language::{Kind, Operator, ROUTE, Schema, Term, is_detected, to_logql};
 use tailwater_filter::query_text::{QueryKind, first_selector};
 use tailwater_filter::{MatchOp, Matcher, label_name};
 use tailwater_model::format::format_count;
-use tailwater_terminal::lookup::Lookup;
-use tailwater_terminal::{Screen, escape, print_status};
 
-use crate::error::Error;
-use crate::listing::FieldSample;
+use crate::lookup::Lookup;
+use crate::sample::{FieldSample, SampleSize};
 use crate::selection::Selection;
+use crate::{Screen, escape, print_status};
 
 /// Advice is not worth a longer wait.
 const TIMEOUT: Duration = Duration::from_secs(5);
-const SAMPLE_LINES: u64 = 500;
+const SAMPLE: SampleSize = SampleSize { lines: 500, bytes: 32 << 20 };
 const MAX_LISTED: usize = 8;
 const MAX_JUDGED_LABELS: usize = 4;
 const MAX_SERVICES: usize = 30;
@@ -24,21 +24,87 @@ const MAX_SERVICES: usize = 30;
 const MAX_COMPARED_BYTES: usize = 200;
 /// A shorter text is part of too many others.
 const MIN_PART_BYTES: usize = 3;
-const GENERAL_HINT: &str = "`tailwater labels` and `tailwater fields` list what there is to filter by";
 
-/// Prints advice to standard error. Its requests change neither the exit code nor the warnings.
-pub(crate) async fn print_hints(lookup: Lookup, selection: &Selection, is_project: bool, screen: Screen) {
-    let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
-    let Ok(Ok(hints)) = tokio::time::timeout(TIMEOUT, Box::pin(hints(&mut lookup, selection, is_project))).await else {
-        return;
-    };
+/// The reader of the advice, who has either commands or tools to list names and values with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// The user of a command.
+    Terminal,
+    /// A client of `tailwater mcp` or `/mcp`.
+    Tools,
+}
 
-    for hint in hints {
+impl Audience {
+    /// Names the command with these arguments, or the tool that does its work.
+    fn lister(self, arguments: &str) -> String {
+        match self {
+            Self::Terminal => format!("`tailwater {arguments}`"),
+            Self::Tools => "the tool fields".to_owned(),
+        }
+    }
+
+    fn general_hint(self) -> &'static str {
+        match self {
+            Self::Terminal => "`tailwater labels` and `tailwater fields` list what there is to filter by",
+            Self::Tools => "the tool fields lists what there is to filter by",
+        }
+    }
+}
+
+/// Prints advice to standard error.
+pub async fn print_hints(lookup: Lookup, selection: &Selection, is_project: bool, screen: Screen) {
+    for hint in find_hints(lookup, selection, is_project, Audience::Terminal).await {
         print_status(&screen.err.dim(escape::one_line(&hint)).to_string());
     }
 }
 
-async fn hints(lookup: &mut Lookup, selection: &Selection, is_project: bool) -> Result<Vec<String>, Error> {
+/// Returns advice, which quotes labels and is not escaped. Failures and warnings of its requests
+/// are not reported.
+pub async fn find_hints(lookup: Lookup, selection: &Selection, is_project: bool, audience: Audience) -> Vec<String> {
+    let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
+    match tokio::time::timeout(TIMEOUT, Box::pin(hints(&mut lookup, selection, is_project, audience))).await {
+        Ok(Ok(hints)) => hints,
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    }
+}
+
+/// Returns advice if a query seems to have a wrong name, so that no line could ever match. A query
+/// that merely finds nothing gets none, because its writer may expect that.
+pub async fn find_misnomers(lookup: Lookup, selection: &Selection, audience: Audience) -> Vec<String> {
+    let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
+    match tokio::time::timeout(TIMEOUT, Box::pin(misnomers(&mut lookup, selection, audience))).await {
+        Ok(Ok(hints)) => hints,
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    }
+}
+
+async fn misnomers(lookup: &mut Lookup, selection: &Selection, audience: Audience) -> Result<Vec<String>, Error> {
+    let labels = lookup.label_names(None).await?;
+    if labels.is_empty() {
+        return Ok(vec!["this tenant has no stream at all".to_owned()]);
+    }
+
+    let mut hints = Vec::new();
+    for matcher in first_selector(&selection.logql) {
+        hints.extend(judge_matcher(lookup, &matcher, &labels, audience).await?);
+    }
+    for term in &selection.terms {
+        if let Term::Field { name, .. } = term
+            && !labels.contains(name)
+            && let Some(label) = nearest(name, &labels).filter(|label| label.len().abs_diff(name.len()) <= 1)
+        {
+            hints.push(format!("no stream has the label {name}, so it was read as a field; did you mean {label}?"));
+        }
+    }
+    Ok(hints)
+}
+
+async fn hints(
+    lookup: &mut Lookup,
+    selection: &Selection,
+    is_project: bool,
+    audience: Audience,
+) -> Result<Vec<String>, Error> {
     let is_stage = |term: &Term| term.value_of(Kind::Text).is_some_and(|text| text.starts_with(['|', '~']));
     if selection.terms.iter().any(is_stage) {
         return Ok(vec![r#"this was read as a filter; LogQL begins with a selector such as {app="web"}"#.to_owned()]);
@@ -51,14 +117,14 @@ async fn hints(lookup: &mut Lookup, selection: &Selection, is_project: bool) -> 
 
     let mut hints = Vec::new();
     for matcher in first_selector(&selection.logql) {
-        hints.extend(judge_matcher(lookup, &matcher, &labels).await?);
+        hints.extend(judge_matcher(lookup, &matcher, &labels, audience).await?);
     }
     if hints.is_empty() && selection.kind == QueryKind::Filter {
-        hints = judge_terms(lookup, &selection.terms, labels).await?;
+        hints = judge_terms(lookup, &selection.terms, labels, audience).await?;
     }
     hints.extend(hidden_field(lookup, selection).await?);
     if hints.is_empty() {
-        hints.push(GENERAL_HINT.to_owned());
+        hints.push(audience.general_hint().to_owned());
     }
 
     // `stream` shows the names of files and containers, not those of services.
@@ -71,14 +137,22 @@ async fn hints(lookup: &mut Lookup, selection: &Selection, is_project: bool) -> 
     Ok(hints)
 }
 
-async fn judge_matcher(lookup: &mut Lookup, matcher: &Matcher, labels: &[String]) -> Result<Option<String>, Error> {
+async fn judge_matcher(
+    lookup: &mut Lookup,
+    matcher: &Matcher,
+    labels: &[String],
+    audience: Audience,
+) -> Result<Option<String>, Error> {
     let name = &matcher.name;
     let value = matcher.value.to_str_lossy();
     if !matches!(matcher.op, MatchOp::Eq | MatchOp::Re) || value.is_empty() || value == ".*" {
         return Ok(None);
     }
     if !labels.contains(name) {
-        return Ok(Some(format!("no stream has the label {name}; {}", advice(name, labels, "tailwater labels"))));
+        return Ok(Some(format!(
+            "no stream has the label {name}; {}",
+            advice(name, labels, &audience.lister("labels"))
+        )));
     }
 
     let values = lookup.label_values(name, Some(&format!("{{{matcher}}}"))).await?;
@@ -88,7 +162,10 @@ async fn judge_matcher(lookup: &mut Lookup, matcher: &Matcher, labels: &[String]
 
     let values = lookup.label_values(name, None).await?;
     let wanted = if matcher.op == MatchOp::Re { value.trim_matches(['.', '*', '+']) } else { &value };
-    Ok(Some(format!("no stream has {matcher}; {}", advice(wanted, &values, &format!("tailwater labels {name}")))))
+    Ok(Some(format!(
+        "no stream has {matcher}; {}",
+        advice(wanted, &values, &audience.lister(&format!("labels {name}")))
+    )))
 }
 
 /// Looks for a name that the filter has read as a label, and that is a field in the streams which
@@ -104,7 +181,7 @@ async fn hidden_field(lookup: &Lookup, selection: &Selection) -> Result<Option<S
         let is_other = |term: &&Term| label_of(term).is_some_and(|other| other != name);
         let others: Vec<_> = selection.terms.iter().filter(is_other).cloned().collect();
         let query = to_logql(&others, &selection.schema);
-        let sample = FieldSample::take(lookup, &query, SAMPLE_LINES, Warnings::new(|_text| {})).await?;
+        let sample = FieldSample::take(lookup, &query, SAMPLE, Warnings::new(|_text| {})).await?;
 
         if sample.fields.contains_key(&name) {
             let mut schema = selection.schema.clone();
@@ -119,7 +196,12 @@ async fn hidden_field(lookup: &Lookup, selection: &Selection) -> Result<Option<S
 }
 
 /// Looks for the fields of a filter in the newest lines of its streams.
-async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -> Result<Vec<String>, Error> {
+async fn judge_terms(
+    lookup: &mut Lookup,
+    terms: &[Term],
+    labels: Vec<String>,
+    audience: Audience,
+) -> Result<Vec<String>, Error> {
     if terms.iter().any(|term| term.value_of(Kind::Text) == Some("OR")) {
         return Ok(vec!["OR was searched as a word; it joins only texts, or values of one name".to_owned()]);
     }
@@ -145,10 +227,11 @@ async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -
     }
 
     let query = to_logql(&of_streams, &Schema::new(labels.clone()));
-    let sample = FieldSample::take(lookup, &query, SAMPLE_LINES, Warnings::new(|_text| {})).await?;
+    let sample = FieldSample::take(lookup, &query, SAMPLE, Warnings::new(|_text| {})).await?;
     let subject = format!("none of the newest {} has", format_count(sample.lines, "line"));
     let names: Vec<_> = labels.into_iter().chain(sample.fields.keys().cloned()).collect();
 
+    let lister = audience.lister("fields");
     let mut hints = Vec::new();
     for term in &of_lines {
         let Term::Field { name, op, values } = term else { continue };
@@ -161,7 +244,7 @@ async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -
 
         match sample.fields.get(name) {
             None if sample.lines > 0 => {
-                hints.push(format!("{subject} a label or field {name}; {}", advice(name, &names, "tailwater fields")));
+                hints.push(format!("{subject} a label or field {name}; {}", advice(name, &names, &lister)));
                 if name.eq_ignore_ascii_case("url") {
                     let meant = Term::Field { name: ROUTE.to_owned(), op: *op, values: values.clone() };
                     hints.push(format!("the URL of a request is the field {ROUTE}; did you mean {meant}?"));
@@ -169,7 +252,7 @@ async fn judge_terms(lookup: &mut Lookup, terms: &[Term], labels: Vec<String>) -
             }
             Some(field) if *op == Operator::EQUAL && !values.iter().any(|value| field.values.contains_key(value)) => {
                 let known: Vec<_> = field.values.keys().cloned().collect();
-                hints.push(format!("{subject} {term}; {}", advice(&values.concat(), &known, "tailwater fields")));
+                hints.push(format!("{subject} {term}; {}", advice(&values.concat(), &known, &lister)));
             }
             _ => {}
         }
@@ -184,17 +267,17 @@ fn status_wildcard(text: &str) -> Option<String> {
     is_class.then(|| format!("{digits}*"))
 }
 
-/// Names the nearest text, or all of a few, or the command that lists them.
-fn advice(wanted: &str, known: &[String], command: &str) -> String {
+/// Names the nearest text, or all of a few, or what lists them.
+fn advice(wanted: &str, known: &[String], lister: &str) -> String {
     match nearest(wanted, known) {
         Some(near) => format!("did you mean {near}?"),
         None if (1..=MAX_LISTED).contains(&known.len()) => format!("there are: {}", known.join(", ")),
-        None => format!("`{command}` lists what there is"),
+        None => format!("{lister} lists what there is"),
     }
 }
 
 /// Returns the text that differs by a typing error, or else the shortest that contains `wanted`.
-pub(crate) fn nearest<'a>(wanted: &str, known: &'a [String]) -> Option<&'a str> {
+pub fn nearest<'a>(wanted: &str, known: &'a [String]) -> Option<&'a str> {
     // One number is no misspelling of another.
     if wanted.len() > MAX_COMPARED_BYTES || wanted.parse::<f64>().is_ok() {
         return None;

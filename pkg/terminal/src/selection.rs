@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use tailwater_client::Error;
 use tailwater_filter::append_stages;
 use tailwater_filter::language::{self, Kind, Schema, Term, attribute_patterns};
 use tailwater_filter::query_text::QueryKind;
-use tailwater_terminal::level::{self, Level};
-use tailwater_terminal::lookup::{Lookup, Reach};
-use tailwater_terminal::report::print_warning;
-use tailwater_terminal::{Screen, escape, print_status};
 
-use crate::error::Error;
+use crate::level::{self, Level};
+use crate::lookup::{Lookup, Reach};
+use crate::report::print_warning;
+use crate::{Screen, escape, print_status};
 
 /// The time for reading all attributes, which nobody has asked for.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
@@ -18,20 +18,34 @@ const OR_ADVICE: &str = r#"write 'app=api timeout OR refused' or 'app=api,web'; 
   '{service_name=~".+"} | json | logfmt | drop __error__, __error_details__ | detect | app="api" or status>=500'"#;
 
 /// The query for the server, and what it was made of.
-pub(crate) struct Selection {
-    pub(crate) kind: QueryKind,
-    pub(crate) logql: String,
+pub struct Selection {
+    /// The language in which the user has written it.
+    pub kind: QueryKind,
+    /// The query for the server.
+    pub logql: String,
     /// The terms of a filter. LogQL has none.
-    pub(crate) terms: Vec<Term>,
+    pub terms: Vec<Term>,
     /// The schema by which the terms were translated.
-    pub(crate) schema: Schema,
+    pub schema: Schema,
+}
+
+/// The outcome of a search for the texts of a filter in all attributes.
+pub enum Widening {
+    /// The filter wants no text.
+    NoText,
+    /// Further attributes have a text, and the query now searches them.
+    Found,
+    /// No other attribute has a text.
+    NotFound,
+    /// The search has not ended. This is the warning for the user.
+    Failed(String),
 }
 
 /// Reads the filter of an argument.
 ///
 /// # Errors
 /// It has an `OR` that would be searched as a word.
-pub(crate) fn parse_filter(text: &str, labels: &[String]) -> Result<Vec<Term>, Error> {
+pub fn parse_filter(text: &str, labels: &[String]) -> Result<Vec<Term>, Error> {
     let text = language::without_colons(language::without_keep_sign(text), labels);
     if language::has_stray_or(&text) {
         return Err(Error::Usage(format!("{}\n  {OR_ADVICE}", language::STRAY_OR)));
@@ -40,8 +54,17 @@ pub(crate) fn parse_filter(text: &str, labels: &[String]) -> Result<Vec<Term>, E
 }
 
 impl Selection {
+    /// Like [`Self::translate`], and warns on standard error of a filter that is not exact.
+    pub async fn of(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
+        let selection = Self::translate(text, lookup, reach).await?;
+        if let Some(note) = selection.schema.note() {
+            print_warning(Screen::detect(false), note);
+        }
+        Ok(selection)
+    }
+
     /// Translates a filter. LogQL needs no request.
-    pub(crate) async fn of(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
+    pub async fn translate(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
         let kind = QueryKind::of(text);
         if kind != QueryKind::Filter {
             return Ok(Self { kind, logql: text.to_owned(), terms: Vec::new(), schema: Schema::new(Vec::new()) });
@@ -50,7 +73,7 @@ impl Selection {
     }
 
     /// Like [`Self::of`], for a command that needs lines. Without a text, it selects all.
-    pub(crate) async fn of_lines(text: Option<&str>, lookup: &mut Lookup) -> Result<Self, Error> {
+    pub async fn of_lines(text: Option<&str>, lookup: &mut Lookup) -> Result<Self, Error> {
         let Some(text) = text else { return Self::of_filter("", lookup, Reach::Stored).await };
 
         let selection = Self::of(text, lookup, Reach::Stored).await?;
@@ -64,26 +87,27 @@ impl Selection {
         Ok(selection)
     }
 
-    async fn of_filter(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
+    /// Translates a text that is known to be a filter. An empty one selects all lines.
+    pub async fn of_filter(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
         let mut schema = lookup.schema().await?;
         let terms = parse_filter(text, &schema.labels)?;
         schema.attributes = lookup.searched_attributes(&terms, &schema, reach).await?;
 
         let schema = lookup.make_thorough(schema, &terms).await?;
-        if let Some(note) = schema.note() {
-            print_warning(Screen::detect(false), note);
-        }
         Ok(Self { kind: QueryKind::Filter, logql: language::to_logql(&terms, &schema), terms, schema })
     }
 
     /// Translates the filter by another schema, with the stages that flags have added.
-    pub(crate) fn logql_by(&self, schema: &Schema) -> String {
-        let added = self.logql.strip_prefix(&language::to_logql(&self.terms, &self.schema)).unwrap_or_default();
-        language::to_logql(&self.terms, schema) + added
+    pub fn logql_by(&self, schema: &Schema) -> String {
+        language::to_logql(&self.terms, schema) + self.stages_of_flags()
+    }
+
+    pub(crate) fn stages_of_flags(&self) -> &str {
+        self.logql.strip_prefix(&language::to_logql(&self.terms, &self.schema)).unwrap_or_default()
     }
 
     /// Says where the texts of the filter are searched, if it has any.
-    pub(crate) fn print_searched(&self, screen: Screen, is_quiet: bool) {
+    pub fn print_searched(&self, screen: Screen, is_quiet: bool) {
         if is_quiet || attribute_patterns(&self.terms).is_empty() {
             return;
         }
@@ -96,35 +120,43 @@ impl Selection {
         print_status(&screen.err.dim(escape::one_line(&text)).to_string());
     }
 
-    /// Reads all attributes, and adds those that have a wanted text. Returns true if there are any.
-    pub(crate) async fn widen(&mut self, lookup: &mut Lookup, screen: Screen, is_quiet: bool) -> bool {
+    /// Like [`Self::search_further`], with its outcome on standard error. Returns true if the query
+    /// has changed.
+    pub async fn widen(&mut self, lookup: &mut Lookup, screen: Screen, is_quiet: bool) -> bool {
+        match self.search_further(lookup, SEARCH_TIME).await {
+            Widening::Found => return true,
+            Widening::NotFound if !is_quiet => {
+                print_status(&screen.err.dim("no other attribute has the text").to_string());
+            }
+            Widening::NotFound | Widening::NoText => {}
+            Widening::Failed(warning) => print_warning(screen, &warning),
+        }
+        false
+    }
+
+    /// Reads all attributes, and adds those that have a wanted text.
+    pub async fn search_further(&mut self, lookup: &mut Lookup, time_limit: Duration) -> Widening {
         if attribute_patterns(&self.terms).iter().all(|text| text.is_negated) {
-            return false;
+            return Widening::NoText;
         }
 
         let search = Box::pin(lookup.search_all_attributes(&self.terms, &self.schema));
-        let reason = match tokio::time::timeout(SEARCH_TIME, search).await {
-            Ok(Ok(attributes)) if attributes == self.schema.attributes => {
-                if !is_quiet {
-                    print_status(&screen.err.dim("no other attribute has the text").to_string());
-                }
-                return false;
-            }
+        let reason = match tokio::time::timeout(time_limit, search).await {
+            Ok(Ok(attributes)) if attributes == self.schema.attributes => return Widening::NotFound,
             Ok(Ok(attributes)) => {
                 let schema = Schema { attributes, ..self.schema.clone() };
                 self.logql = self.logql_by(&schema);
                 self.schema = schema;
-                return true;
+                return Widening::Found;
             }
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "the range has many lines; shorten it, or filter by the attribute's name".to_owned(),
         };
-        print_warning(screen, &format!("not all attributes were searched: {reason}"));
-        false
+        Widening::Failed(format!("not all attributes were searched: {reason}"))
     }
 
     /// Keeps a level and the worse ones.
-    pub(crate) fn keep_level(&mut self, lowest: Option<Level>) -> Result<(), Error> {
+    pub fn keep_level(&mut self, lowest: Option<Level>) -> Result<(), Error> {
         if lowest.is_some() && self.kind == QueryKind::Metric {
             return Err(Error::Usage("--level needs a log query, such as '{service_name=~\".+\"}'".to_owned()));
         }
@@ -136,7 +168,7 @@ impl Selection {
     }
 
     /// Adds this number of lines before and after each match.
-    pub(crate) fn add_context(&mut self, lines: Option<u16>) -> Result<(), Error> {
+    pub fn add_context(&mut self, lines: Option<u16>) -> Result<(), Error> {
         let Some(lines) = lines else { return Ok(()) };
         if self.kind == QueryKind::Metric {
             return Err(Error::Usage("--context needs a log query, such as '{app=\"web\"} |= \"error\"'".to_owned()));
@@ -147,7 +179,7 @@ impl Selection {
     }
 
     /// Returns true if the user has written none of the query's parsers, so their labels are noise.
-    pub(crate) fn hides_parsed_labels(&self) -> bool {
+    pub fn hides_parsed_labels(&self) -> bool {
         self.kind == QueryKind::Filter && self.terms.iter().all(|term| term.value_of(Kind::Logql).is_none())
     }
 }

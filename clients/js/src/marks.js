@@ -1,0 +1,117 @@
+// Marks, and expectations about the lines that arrive after them.
+//
+// Too few lines are a verdict only after a complete answer to a request that was sent after the
+// deadline.
+
+import { badRequest, badResponse, hasStatus, isTransient, TailwaterError } from './errors.js';
+import { toLines } from './query.js';
+import { sleep } from './time.js';
+
+/** @import { ExpectOptions, Line } from '../index.js' */
+/** @import { Api, Request } from './http/api.js' */
+
+const DEFAULT_WITHIN_MS = 30_000;
+/** Proxies commonly give up after a minute. */
+const MAX_WAIT_MS = 30_000;
+/** After the deadline, a scan without lines is continued for so long. */
+const MAX_SCAN_MS = 300_000;
+const PAGE_LINES = 1000;
+/** After a failure, and after an answer without lines: a server that shuts down does not wait. */
+const PAUSE_MS = 200;
+const NO_MARKS = 'the server has no marks; they need Tailwater 0.3.0 or later, and Loki has none';
+
+/**
+ * @param {Api} api
+ * @param {Pick<Request, 'signal' | 'attempts'>} options
+ * @returns {Promise<string>}
+ */
+export async function takeMark(api, options) {
+  return (await ask(api, { path: '/api/v1/mark', ...options })).data.mark;
+}
+
+/**
+ * @param {Api} api
+ * @param {string} query
+ * @param {ExpectOptions} options
+ */
+export async function expectLines(api, query, options) {
+  const { withinMs = DEFAULT_WITHIN_MS, count = 1, none = false, action, signal } = options;
+  if (!(Number.isFinite(withinMs) && withinMs >= 0)) throw badRequest('withinMs must be a number from 0');
+  if (!(Number.isInteger(count) && count >= 1)) throw badRequest('count must be at least 1; see the option none');
+  if (none && options.count !== undefined) throw badRequest('none and count exclude each other');
+
+  // Without an action, a mark from after an outage would miss the first lines.
+  const after = options.after ?? (await takeMark(api, { signal, attempts: action ? undefined : 1 }));
+  await action?.();
+
+  const lines = await readLines(api, { query, after, count, deadline: performance.now() + withinMs, signal });
+  if (none && lines.length) throw unexpected(`expected no line of ${query}, but got: ${lines[0].line}`, lines);
+  if (!none && lines.length < count) {
+    throw unexpected(`expected ${count} of ${query} within ${withinMs} ms, but got ${lines.length}`, lines);
+  }
+  return lines;
+}
+
+/**
+ * Returns `count` lines, or all that have arrived by the deadline.
+ * @param {Api} api
+ * @param {{ query: string, after: string, count: number, deadline: number, signal?: AbortSignal }} search
+ */
+async function readLines(api, { query, after, count, deadline, signal }) {
+  /** @type {Line[]} */
+  const lines = [];
+  const pause = () => sleep(Math.max(0, Math.min(PAUSE_MS, deadline - performance.now())), signal);
+
+  for (;;) {
+    const left = deadline - performance.now();
+    const wait = `${Math.ceil(Math.max(0, Math.min(left, MAX_WAIT_MS, api.timeoutMs / 2)))}ms`;
+    const parameters = { query, after, wait, limit: Math.min(count - lines.length, PAGE_LINES) };
+
+    let page;
+    try {
+      page = await ask(api, { path: '/api/v1/arrivals', parameters, attempts: 1, signal });
+    } catch (error) {
+      if (left <= 0 || !(error instanceof TailwaterError) || !isTransient(error)) throw error;
+      await pause();
+      continue;
+    }
+
+    const found = toLines(page.data.result ?? []).sort((a, b) => Number(a.timestamp - b.timestamp));
+    lines.push(...found);
+    if (lines.length >= count) return lines;
+
+    const isCut = page.data.more && (found.length > 0 || -left < MAX_SCAN_MS);
+    if (left <= 0 && !isCut) {
+      if (!page.data.more && !page.warnings?.length) return lines;
+      const reasons = page.warnings?.join('; ') || 'the server has not read all logs';
+      throw Object.assign(new TailwaterError(`cannot tell: ${reasons}`, { code: 'incomplete' }), { lines });
+    }
+
+    if (!found.length) await pause();
+    after = page.data.mark;
+  }
+}
+
+/**
+ * @param {Api} api
+ * @param {Omit<Request, 'method'>} request
+ */
+async function ask(api, request) {
+  let answer;
+  try {
+    answer = await api.request({ method: 'POST', ...request });
+  } catch (error) {
+    throw hasStatus(error, 404) ? new TailwaterError(NO_MARKS, { code: 'unsupported', status: 404 }) : error;
+  }
+
+  if (typeof answer.data?.mark !== 'string') throw badResponse(`the answer of ${request.path} has no mark`);
+  return answer;
+}
+
+/**
+ * @param {string} message
+ * @param {Line[]} lines
+ */
+function unexpected(message, lines) {
+  return Object.assign(new TailwaterError(message, { code: 'unexpected' }), { lines });
+}

@@ -1,0 +1,116 @@
+"""Marks, and expectations about the lines that arrive after them.
+
+Too few lines are a verdict only after a complete answer to a request that was sent after the
+deadline.
+"""
+
+import asyncio
+import math
+import time
+from dataclasses import dataclass
+from operator import attrgetter
+
+from . import _decode
+from ._api import Api
+from ._decode import Json
+from ._endpoint import Parameters
+from ._errors import TRANSIENT, NotFound, TailwaterError, Unavailable, Unexpected
+from ._types import Line
+
+_PAGE_LINES = 1000
+# Proxies commonly give up after a minute.
+_MAX_WAIT = 30.0
+# After the deadline, a scan without lines is continued for so long.
+_MAX_SCAN = 300.0
+# After a failure, and after an answer without lines: a server that shuts down does not wait.
+_PAUSE = 0.2
+_NO_MARKS = "the server has no marks; they need Tailwater 0.3.0 or later, and Loki has none"
+
+
+async def mark(api: Api, *, retry_for: float | None = None) -> str:
+    return str((await _ask(api, "/api/v1/mark", {}, retry_for))["data"]["mark"])
+
+
+@dataclass(frozen=True, slots=True)
+class Expectation:
+    """At least `count` lines of a query within some seconds, or with `none`, no line."""
+
+    query: str
+    within: float
+    count: int
+    none: bool
+
+    def __post_init__(self) -> None:
+        if not 0 <= self.within < math.inf:
+            raise ValueError("within must be a number of seconds from 0")
+        if self.count < 1:
+            raise ValueError("count must be at least 1; to expect no line, pass none=True")
+        if self.none and self.count != 1:
+            raise ValueError("none and count exclude each other")
+
+    async def read(self, api: Api, after: str | None) -> list[Line]:
+        """Returns `count` lines, or all that have arrived in time."""
+        # A mark from after an outage would miss the first lines.
+        after = await mark(api, retry_for=0) if after is None else after
+        deadline = time.monotonic() + self.within
+        lines: list[Line] = []
+
+        while True:
+            left = deadline - time.monotonic()
+            wait_ms = math.ceil(1000 * max(0.0, min(left, _MAX_WAIT, api.endpoint.timeout / 2)))
+            limit = min(self.count - len(lines), _PAGE_LINES)
+            parameters: Parameters = {"query": self.query, "after": after, "limit": limit, "wait": f"{wait_ms}ms"}
+
+            try:
+                page = await _ask(api, "/api/v1/arrivals", parameters, 0)
+            except TRANSIENT:
+                if left <= 0:
+                    raise
+                await _pause(deadline)
+                continue
+
+            found = [line for stream in page["data"]["result"] for line in _decode.lines(stream)]
+            lines += sorted(found, key=attrgetter("timestamp"))
+            if len(lines) >= self.count:
+                return lines
+
+            is_cut = page["data"]["more"] and (found or -left < _MAX_SCAN)
+            if left <= 0 and not is_cut:
+                _check_complete(page)
+                return lines
+
+            if not found:
+                await _pause(deadline)
+            after = page["data"]["mark"]
+
+    def judge(self, lines: list[Line]) -> list[Line]:
+        """Returns the result of `read` if it is as expected."""
+        __tracebackhide__ = True
+        if self.none and lines:
+            raise Unexpected(f"expected no line of {self.query}, but got: {lines[0].line!r}", lines)
+        if not self.none and len(lines) < self.count:
+            raise Unexpected(
+                f"expected {self.count} of {self.query} within {self.within} s, but got {len(lines)}", lines
+            )
+        return lines
+
+
+async def _pause(deadline: float) -> None:
+    await asyncio.sleep(min(_PAUSE, deadline - time.monotonic()))
+
+
+def _check_complete(page: Json) -> None:
+    if page["data"]["more"] or page.get("warnings"):
+        reasons = "; ".join(page.get("warnings") or ["the server has not read all logs"])
+        raise Unavailable(f"cannot tell: {reasons}", code="incomplete")
+
+
+async def _ask(api: Api, path: str, parameters: Parameters, retry_for: float | None) -> Json:
+    try:
+        answer = await api.get(path, parameters, retry_for=retry_for)
+    except NotFound as error:
+        raise NotFound(_NO_MARKS, code="unsupported", status=error.status) from None
+
+    if not isinstance(answer.get("data"), dict) or "mark" not in answer["data"]:
+        raise TailwaterError(f"the answer of {path} has no mark", code="bad_response")
+    return answer

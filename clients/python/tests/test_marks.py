@@ -1,0 +1,64 @@
+"""Marks and expectations, against a server."""
+
+import asyncio
+import threading
+import time
+
+from support import ServerCase, numbered
+from tailwater import AsyncClient, TailwaterError, Unavailable, Unexpected
+
+
+class Marks(ServerCase):
+    def test_lines_after_a_mark_are_counted_page_by_page(self) -> None:
+        self.push("before")
+        mark = self.client.mark()
+        self.push_numbers(2500)
+
+        lines = self.client.expect(self.selector, after=mark, count=2500, within=0)
+        assert [line.line for line in lines] == [numbered(number) for number in range(2500)]
+
+        with self.assertRaises(Unexpected) as failure:
+            self.client.expect(self.selector, after=mark, count=2501, within=0)
+        assert failure.exception.lines == lines
+
+    def test_none_waits_all_the_time_or_fails_at_once(self) -> None:
+        began = time.monotonic()
+        assert self.client.expect(self.selector, none=True, within=0.3) == []
+        assert time.monotonic() - began >= 0.3
+
+        with self.assertRaisesRegex(Unexpected, "boom"), self.client.expecting(self.selector, none=True, within=3600):
+            self.push("boom")
+
+    def test_failing_block_is_not_judged(self) -> None:
+        with self.assertRaises(KeyError), self.client.expecting(self.selector, within=3600):
+            raise KeyError
+
+    def test_broken_connection_is_retried(self) -> None:
+        def cut_and_push() -> None:
+            self.proxy.cut()
+            self.push("late")
+
+        with self.client.expecting(self.selector) as lines:
+            threading.Timer(0.2, cut_and_push).start()
+        assert lines[0].line == "late"
+
+    def test_missing_server_proves_nothing(self) -> None:
+        with self.assertRaises(Unavailable), self.client.expecting(self.selector, none=True, within=0.1):
+            self.proxy.go_down()
+
+    def test_wrong_arguments_are_refused(self) -> None:
+        with self.assertRaisesRegex(ValueError, "none=True"):
+            self.client.expect(self.selector, count=0)
+        with self.assertRaisesRegex(TailwaterError, "the mark is not valid"):
+            self.client.expect(self.selector, after="x")
+
+    def test_async_client_expects_too(self) -> None:
+        async def expect() -> None:
+            async with AsyncClient(self.server.token, self.server.url) as client:
+                mark = await client.mark()
+                async with client.expecting(self.selector) as lines:
+                    await client.push(self.labels, ["paid"])
+                assert [line.line for line in lines] == ["paid"]
+                assert await client.expect(self.selector, after=mark) == lines
+
+        asyncio.run(expect())

@@ -1,0 +1,225 @@
+//! Marks, and the lines that have arrived after them (`docs/adr/0052-marks.md`).
+//!
+//! A mark is a checkpoint without a query: one position in each log of its tenants.
+//!
+//! Invariants:
+//! * A line that was acknowledged before a mark was requested is before it. A line that is pushed
+//!   after the mark was returned is after it.
+//! * An answer without warnings that is not cut has every matching line between the mark and a
+//!   moment after the request. If it has no line, that moment is after the wait, unless the querier
+//!   is closing.
+//! * The mark of an answer stays before all lines that may yet be read. Once it has passed lost
+//!   ones, every answer after it has a warning.
+
+mod log_read;
+mod page;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod token;
+mod wait;
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prometheus_client::metrics::gauge::Gauge;
+use tailwater_logql::LogQuery;
+use tailwater_logql::ast::LogExpr;
+use tailwater_model::{TenantId, TenantIds};
+use tailwater_visibility::Views;
+use tailwater_wire::log::MatchedLine;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until};
+
+use self::page::Page;
+use self::survey::Survey;
+use self::token::Mark;
+use self::wait::Wait;
+use crate::querier::{MAX_TAIL_TENANTS, followed_tenants};
+use crate::query::range::past_lookback;
+use crate::tail::feed::FeedTenant;
+use crate::{Error, Querier, Share, Shares, run_blocking};
+
+/// Maximum number of tenants of all requests for arrivals together.
+const MAX_WAITS: usize = 1024;
+
+/// Maximum number of concurrent reads of blocks by all requests for arrivals.
+const MAX_BLOCK_READS: usize = 8;
+
+/// Time after which a wait reads again while some log does not answer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Pause after a wait whose page has no line, so that a failing log keeps no core busy.
+const FALSE_WAKEUP_PAUSE: Duration = Duration::from_millis(50);
+
+const LOSS_WARNING: &str = "the answer is partial: lines after the mark may be lost, because they have left the \
+    memory, or retention, storage.max_bytes or a delete request has removed lines, or their log is damaged or was \
+    given up; only a new mark gives complete answers";
+
+/// Request of [`Querier::arrivals`].
+pub struct ArrivalsRequest<'a> {
+    /// The tenants of the mark, as the caller may see them.
+    pub views: Views,
+    /// A log query without context.
+    pub expr: LogExpr,
+    /// The text of the mark.
+    pub after: &'a str,
+    /// Maximum number of lines, at least 1.
+    pub limit: usize,
+    /// Maximum time to wait for a first line.
+    pub wait: Duration,
+}
+
+/// The next lines after a mark.
+#[derive(Debug)]
+pub struct Arrivals {
+    /// In the order of arrival.
+    pub lines: Vec<(MatchedLine, Bytes)>,
+    /// The mark after which the next request continues.
+    pub mark: String,
+    /// The limit, the size or a long scan has ended the page before the present.
+    pub has_more: bool,
+    /// Reasons why lines may be missing.
+    pub warnings: Vec<String>,
+}
+
+/// The bound on concurrent requests for arrivals, which take no slot of a query or a tail.
+pub(crate) struct ArrivalsBudget {
+    waits: Shares,
+    block_reads: Semaphore,
+}
+
+impl Default for ArrivalsBudget {
+    fn default() -> Self {
+        Self { waits: Shares::new(MAX_WAITS), block_reads: Semaphore::new(MAX_BLOCK_READS) }
+    }
+}
+
+/// A request that is counted until it is dropped.
+struct Admitted<'a> {
+    _share: Share<'a>,
+    gauge: &'a Gauge,
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.gauge.dec();
+    }
+}
+
+/// The query, tenants and limit of one request for arrivals.
+struct Search<'a> {
+    querier: &'a Querier,
+    views: Views,
+    /// The tenants that the query selects.
+    tenants: Vec<FeedTenant>,
+    query: Arc<LogQuery>,
+    limit: usize,
+}
+
+impl Querier {
+    /// Returns the mark of the present, for any query of these tenants on any member.
+    ///
+    /// # Errors
+    /// [`Error::NoMark`] if a log does not answer, or may be unknown.
+    pub async fn mark(&self, tenants: &TenantIds) -> Result<String, Error> {
+        check_tenants(tenants)?;
+        let mark = Survey::take(self, tenants, None).await.mark().await?;
+        mark.encode(tenants, self.secret())
+    }
+
+    /// Returns the next matching lines that have arrived after a mark.
+    ///
+    /// # Errors
+    /// The mark is invalid or too old, the query is invalid, or too many requests are waiting.
+    pub async fn arrivals(&self, request: ArrivalsRequest<'_>) -> Result<Arrivals, Error> {
+        let ArrivalsRequest { views, expr, after, limit, wait } = request;
+        let deadline = Instant::now() + wait;
+        check_tenants(views.tenants())?;
+        let mark = Mark::decode(after, views.tenants(), self.secret())?;
+        self.check_mark_age(&mark, views.tenants())?;
+
+        let query = Arc::new(run_blocking(|| LogQuery::compile(&expr))?);
+        let (query, tenants) = followed_tenants(&views, &expr, &query)?;
+        let _admitted = self.admit_arrivals(&tenants)?;
+        let tenants: Vec<_> = tenants.iter().map(|tenant| self.feed_tenant(&views, tenant)).collect();
+
+        let search = Search { querier: self, views, tenants, query, limit: limit.max(1) };
+        let Page { lines, mark, has_more, mut warnings, .. } = Box::pin(search.first_lines(mark, deadline)).await;
+
+        if mark.has_losses {
+            warnings.push(LOSS_WARNING.to_owned());
+        }
+        if !warnings.is_empty() {
+            self.metrics().incomplete_arrivals.inc();
+        }
+        Ok(Arrivals { lines, mark: mark.encode(search.views.tenants(), self.secret())?, has_more, warnings })
+    }
+
+    fn check_mark_age(&self, mark: &Mark, tenants: &TenantIds) -> Result<(), Error> {
+        let age = self.clock().now().since(mark.origin);
+        for tenant in tenants.as_slice() {
+            let lookback = self.limits().limits(tenant).max_query_lookback;
+            if !lookback.is_zero() && lookback < age {
+                return Err(past_lookback(lookback));
+            }
+        }
+        Ok(())
+    }
+
+    fn admit_arrivals(&self, tenants: &[TenantId]) -> Result<Admitted<'_>, Error> {
+        let Some(share) = self.arrivals_budget().waits.take(tenants.to_vec()) else {
+            self.metrics().refused_arrivals.inc();
+            return Err(Error::TooManyWaits { limit: MAX_WAITS });
+        };
+
+        self.metrics().arrivals.inc();
+        Ok(Admitted { _share: share, gauge: &self.metrics().arrivals })
+    }
+}
+
+fn check_tenants(tenants: &TenantIds) -> Result<(), Error> {
+    let count = tenants.as_slice().len();
+    if count > MAX_TAIL_TENANTS { Err(Error::TooManyTenants { count, limit: MAX_TAIL_TENANTS }) } else { Ok(()) }
+}
+
+impl Search<'_> {
+    /// Returns the first page that has lines or is cut, or one that was begun after the deadline.
+    async fn first_lines(&self, mut mark: Mark, deadline: Instant) -> Page {
+        let mut closing = self.querier.closing();
+        let mut logs = self.querier.log_set().follow_logs_of(self.views.tenants().as_slice());
+        let mut has_waited = false;
+
+        loop {
+            logs.mark_unchanged();
+            let is_last = Instant::now() >= deadline;
+            let page = page::read(self, &mark).await;
+            if is_last || page.has_more || !page.lines.is_empty() || *closing.borrow() {
+                return page;
+            }
+
+            if std::mem::replace(&mut has_waited, true) {
+                sleep_until(deadline.min(Instant::now() + FALSE_WAKEUP_PAUSE)).await;
+            }
+            let until = if page.warnings.is_empty() { deadline } else { deadline.min(Instant::now() + RETRY_INTERVAL) };
+            let logs_changed = async {
+                if logs.changed().await.is_err() {
+                    pending::<()>().await;
+                }
+            };
+
+            let mut wait = Wait::start(self, &page.sources, &page.mark);
+            tokio::select! {
+                () = wait.news() => {}
+                () = logs_changed => {}
+                () = sleep_until(until) => {}
+                _ = closing.changed() => {}
+            }
+
+            mark = page.mark;
+            wait.finish(&mut mark);
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Requests to `/api/v1/compare`, and its data (docs/api.md#compare).
+
+use std::ops::Range;
+
+use serde::Deserialize;
+use serde_json::Value;
+use tailwater_client::query::pages::Warnings;
+use tailwater_client::{ClientError, Error, HttpClient};
+use tailwater_filter::language::Term;
+use tailwater_model::Timestamp;
+
+use crate::metric::format_value;
+
+const COMPARE_PATH: &str = "/api/v1/compare";
+const NOT_FOUND: u16 = 404;
+
+/// A question for the differences of two spans.
+pub struct CompareRequest<'a> {
+    /// A log query.
+    pub query: &'a str,
+    /// The span that is judged.
+    pub range: Range<Timestamp>,
+    /// The span that it is compared with.
+    pub baseline: Range<Timestamp>,
+    /// The most rows of each list.
+    pub limit: u16,
+    /// Further parameters of the route.
+    pub options: &'a [(&'a str, &'a str)],
+}
+
+impl CompareRequest<'_> {
+    /// Returns the comparison, and the server's data as it came.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if the server cannot compare, and otherwise [`Error::Client`].
+    pub async fn send(&self, http: &mut HttpClient, warnings: &mut Warnings) -> Result<(Comparison, Value), Error> {
+        let nanos = |time: Timestamp| time.nanos().to_string();
+        let parameters = [
+            ("query", self.query),
+            ("start", &nanos(self.range.start)),
+            ("end", &nanos(self.range.end)),
+            ("baseline_start", &nanos(self.baseline.start)),
+            ("baseline_end", &nanos(self.baseline.end)),
+            ("limit", &self.limit.to_string()),
+        ];
+
+        let response = http.get_response(COMPARE_PATH, &[&parameters, self.options].concat()).await?;
+        let address = http.endpoint().address();
+        if response.status == NOT_FOUND {
+            return Err(Error::Failed(format!(
+                "{address} has no {COMPARE_PATH}; comparing needs Tailwater 0.3.0 or later, and a proxy must pass that path"
+            )));
+        }
+
+        let invalid = |error: serde_json::Error| ClientError::InvalidResponse {
+            address: address.clone(),
+            reason: error.to_string(),
+        };
+        let envelope: Envelope = serde_json::from_slice(&response.success_body()?).map_err(invalid)?;
+        let comparison = Comparison::deserialize(&envelope.data).map_err(invalid)?;
+        for text in envelope.warnings.unwrap_or_default() {
+            warnings.add(text);
+        }
+        Ok((comparison, envelope.data))
+    }
+}
+
+#[derive(Deserialize)]
+struct Envelope {
+    data: Value,
+    warnings: Option<Vec<String>>,
+}
+
+/// The differences of a range from its baseline.
+#[derive(Deserialize)]
+pub struct Comparison {
+    /// The counted part of the range.
+    pub range: Span,
+    /// The counted part of the baseline.
+    pub baseline: Span,
+    /// The row that explains the most.
+    pub best: Option<Best>,
+    /// The values whose share of the lines differs.
+    pub fields: Vec<FieldRow>,
+    /// The shapes.
+    pub messages: Vec<MessageRow>,
+    /// The number of different shapes.
+    #[serde(default)]
+    pub messages_total: usize,
+    /// The fields whose values are spread about the same.
+    #[serde(default)]
+    pub same_fields: Vec<String>,
+    /// The fields that differ between any two ranges.
+    #[serde(default)]
+    pub skipped_fields: Vec<String>,
+    /// The lines whose messages were not counted.
+    #[serde(default)]
+    pub other_lines: OtherLines,
+    /// A sentence, unless all lines were counted exactly.
+    pub sample: Option<String>,
+}
+
+/// The counted part of a span.
+#[derive(Deserialize)]
+pub struct Span {
+    /// Its length.
+    pub seconds: f64,
+    /// Its lines.
+    pub lines: u64,
+}
+
+impl Span {
+    /// Formats a number of lines of this span as a rate.
+    pub fn per_minute(&self, lines: u64) -> String {
+        let rate = lines as f64 * 60.0 / self.seconds;
+        match rate {
+            _ if lines == 0 => "0".to_owned(),
+            ..0.1 => "<0.1".to_owned(),
+            _ => format_value((rate * 10.0).round() / 10.0),
+        }
+    }
+}
+
+/// The place of a row.
+#[derive(Deserialize)]
+pub struct Best {
+    /// `fields` or `messages`.
+    pub list: String,
+    /// The index in that list.
+    pub index: usize,
+}
+
+/// The lines with certain values.
+#[derive(Deserialize)]
+pub struct FieldRow {
+    conditions: Vec<Condition>,
+    /// Their number in the range.
+    pub lines: u64,
+    /// Their number in the baseline.
+    pub baseline_lines: u64,
+    /// The log query that selects them.
+    pub query: String,
+}
+
+impl FieldRow {
+    /// Writes the conditions as a filter.
+    pub fn filter(&self) -> String {
+        let written = |Condition { name, op, value }: &Condition| match op.as_str() {
+            "=" => Term::field(name, vec![value.clone()]).to_string(),
+            "!=" => format!("{name}!=\"\""),
+            _ => format!("{name}{op}{value}"),
+        };
+        self.conditions.iter().map(written).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[derive(Deserialize)]
+struct Condition {
+    name: String,
+    op: String,
+    value: String,
+}
+
+/// The lines of one shape.
+#[derive(Deserialize)]
+pub struct MessageRow {
+    /// The value of `detected_shape`.
+    pub shape: String,
+    /// The level of most of them.
+    pub level: Option<String>,
+    /// `new`, `more`, `fewer`, `gone` or `same`.
+    pub change: String,
+    /// Their number in the range.
+    pub lines: u64,
+    /// Their number in the baseline.
+    pub baseline_lines: u64,
+    first: Option<String>,
+    /// The start of each step that has lines, in seconds, and their number.
+    #[serde(default)]
+    pub samples: Vec<(f64, u64)>,
+    /// The log query that selects them.
+    pub query: String,
+}
+
+impl MessageRow {
+    /// Returns the time of the first line in the range.
+    pub fn first(&self) -> Option<Timestamp> {
+        self.first.as_ref()?.parse().ok().map(Timestamp)
+    }
+}
+
+/// The lines whose shapes did not fit into the server's memory.
+#[derive(Default, Deserialize)]
+pub struct OtherLines {
+    /// Those of the range.
+    pub range: u64,
+    /// Those of the baseline.
+    pub baseline: u64,
+}
