@@ -30,7 +30,7 @@ const FLAGS = [
 
 function findChromium() {
   const folders = (process.env.PATH ?? '').split(delimiter);
-  const names = ['chromium', 'chromium-browser', 'google-chrome'];
+  const names = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'google-chrome'];
   const found = process.env.CHROMIUM ?? names.flatMap((name) => folders.map((at) => join(at, name))).find(existsSync);
   return found ?? assert.fail('Chromium is not on the PATH. Install it, or set CHROMIUM.');
 }

@@ -17,8 +17,11 @@ export const PHONE = { viewport: { width: 375, height: 812 }, hasTouch: true, is
 export const PLAIN_HOST = 'logs.test';
 const TIMEOUT = 60_000;
 
+/** The headless shell comes first, because it needs less processor time than a whole browser. */
+const BROWSERS = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'google-chrome'];
+
 export function launch() {
-  const candidates = ['chromium', 'chromium-browser', 'google-chrome'].flatMap((name) =>
+  const candidates = BROWSERS.flatMap((name) =>
     (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, name)),
   );
   const executablePath = process.env.CHROMIUM ?? candidates.find(existsSync);
