@@ -167,3 +167,30 @@ async fn page_through(reader: &Reader, query: &Query, step: &Step) -> Paged {
     }
     Paged { entries, is_complete: false }
 }
+
+#[cfg(test)]
+mod tests {
+    use tailwater_logql::ast::MatchOp;
+    use tailwater_model::Timestamp;
+
+    use super::*;
+    use crate::entry::tests::entry;
+    use crate::steps::Limits;
+
+    #[test]
+    fn parts_of_a_divided_query_do_not_inherit_its_small_steps() {
+        let query = Query::default().with_matcher("job", MatchOp::Eq, "j");
+        let rest = Timestamp(1_000_000)..Timestamp(9_000_000_000);
+        let slowed = Task { query, steps: Steps::with_lines(rest.clone(), 40) };
+        let pods = 0..=MAX_STREAMS_PER_PAGE;
+        let page: Vec<_> = pods.map(|pod| entry(&[("pod", &pod.to_string())], "x", &[])).collect();
+        let mut scan = Scan { tasks: Vec::new() };
+
+        scan.continue_after(slowed, &page);
+
+        let limits = Limits::default();
+        let fresh = Steps::new(rest).next(&limits);
+        let planned: Vec<_> = scan.tasks.iter().map(|task| task.steps.next(&limits)).collect();
+        assert_eq!(planned, [fresh.clone(), fresh]);
+    }
+}
