@@ -19,9 +19,9 @@ use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::cluster::Cluster;
-use crate::form::Form;
+use crate::http::form::Form;
+use crate::http::response::{self, JSON_UTF8, TEXT};
 use crate::read::{parse_form, query_string};
-use crate::response::{self, JSON_UTF8, TEXT};
 use crate::tenancy::{Claim, TENANT_HEADER, Tenancy};
 use crate::{logging, metrics};
 

@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tailwater_ingester::{PushError, PushErrorKind};
 
-use crate::response::TEXT;
+use crate::http::response::TEXT;
 
 /// Status of a request whose client disconnected. It is not part of the HTTP standard, but common
 /// in proxies and used by Loki.

@@ -16,10 +16,10 @@ use tailwater_store::deletes::{CancelOutcome, DeleteError, DeleteRequest, Delete
 use crate::access::{Audit, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
+use crate::http::form::Form;
+use crate::http::response;
 use crate::params::{TIME_FORMS, parse_time};
 use crate::read::query_string;
-use crate::response;
 use crate::tenancy::Tenancy;
 
 /// Response header with the id of a new delete request.

@@ -12,7 +12,7 @@ use tailwater_wire::peer::FlushOutcome;
 
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
+use crate::http::form::Form;
 use crate::read::query_string;
 
 /// Header of a flush's response that names the store. A backup compares it with the one it copies.

@@ -2,7 +2,7 @@
 //! shutdown. It creates all components of the process and is the only crate that communicates with
 //! clients. In a cluster, [`cluster`] connects it with the other members.
 //!
-//! Path of a request: [`connection`] (timeouts) → `routes` (request id, metrics) → `access` →
+//! Path of a request: [`http`] (connections) → `routes` (request id, metrics) → `access` →
 //! `push`, `read`, `tail`, `sessions`, `ui` or `admin`. Errors of all crates become HTTP responses
 //! in [`api_error`].
 
@@ -11,30 +11,21 @@ mod admin;
 mod api_error;
 mod app;
 mod block_version;
-mod body;
 mod cluster;
-mod connection;
 mod data_folder;
 mod delete;
-mod exchange;
 mod flush;
-mod form;
-mod listener;
+mod http;
 pub mod logging;
 mod losses;
 mod mcp;
 mod metering;
 mod metrics;
-mod open_files;
-mod origin;
 mod params;
 mod pass;
 mod process_metrics;
 mod push;
 mod read;
-mod refusal;
-mod request_id;
-mod response;
 mod resume_secret;
 mod routes;
 mod rules;
@@ -42,7 +33,6 @@ mod server;
 mod sessions;
 mod stopped_log;
 mod storage;
-mod stream;
 mod tail;
 mod tenancy;
 mod tls;
@@ -51,8 +41,8 @@ mod ui;
 pub use access::AccessFiles;
 pub use cluster::open_logs;
 pub use flush::{MEMBER_HEADER, STORE_HEADER};
+pub use http::open_files::raise_open_file_limit;
 pub use losses::LOSSES_PATH;
-pub use open_files::raise_open_file_limit;
 pub use push::loader::{LoadState, Loader};
 pub use server::{Addrs, Server};
 pub use stopped_log::{LogEnd, LogTie, LogTrace, StoppedLog};

@@ -14,7 +14,7 @@ use tailwater_store::catalog::{LineBounds, Loss};
 
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::response;
+use crate::http::response;
 
 /// The route that accepts losses.
 pub const LOSSES_PATH: &str = "/losses";

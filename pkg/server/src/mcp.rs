@@ -22,11 +22,11 @@ use tailwater_querier::Shares;
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::connection::LONG_QUERY;
+use crate::http::connection::LONG_QUERY;
+use crate::http::{body, origin};
 use crate::read::credential_ended;
 use crate::routes::Routes;
 use crate::tenancy::{Claim, TENANT_HEADER};
-use crate::{body, origin};
 
 pub(crate) const PATH: &str = "/mcp";
 

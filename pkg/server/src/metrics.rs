@@ -187,7 +187,7 @@ impl Metrics {
             forwarded: Family::default(),
         };
 
-        registry.register_collector(Box::new(crate::open_files::OpenFilesCollector));
+        registry.register_collector(Box::new(crate::http::open_files::OpenFilesCollector));
         let mut add = registry.sub_registry_with_prefix("tailwater");
         let registry = &mut add;
         registry.register(

@@ -8,7 +8,7 @@ use tailwater_golang::{duration, instant, number, quote};
 use tailwater_model::Timestamp;
 use tailwater_wire::log::Direction;
 
-use crate::form::Form;
+use crate::http::form::Form;
 
 /// Default length of the time range.
 const DEFAULT_SINCE: Duration = Duration::from_secs(3600);

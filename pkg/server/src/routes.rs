@@ -31,11 +31,12 @@ use crate::api_error::{CLIENT_GONE, FailureReason};
 use crate::app::App;
 use crate::cluster::members_page;
 use crate::flush::flush;
+use crate::http::origin;
+use crate::http::request_id::{REQUEST_ID, RequestId};
 use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
-use crate::request_id::{REQUEST_ID, RequestId};
 use crate::sessions::{agents, api, viewer};
-use crate::{admin, delete, mcp, origin, push, rules, tail, ui};
+use crate::{admin, delete, mcp, push, rules, tail, ui};
 
 const READY_PATH: &str = "/ready";
 

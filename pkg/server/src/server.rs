@@ -28,7 +28,7 @@ use crate::cluster::forward::PushForwarder;
 use crate::cluster::maintenance::MaintenanceLeader;
 use crate::cluster::peer_service::LocalPeer;
 use crate::cluster::{self, Cluster, JoinFn, JoinOptions};
-use crate::listener::{Listener, Protocol};
+use crate::http::listener::{Listener, Protocol};
 use crate::metering::Metering;
 use crate::metrics::Metrics;
 use crate::pass::Passes;
@@ -213,7 +213,7 @@ impl Server {
             local_peer.ruler.get_or_init(|| Arc::downgrade(ruler));
         }
 
-        let browsers = crate::origin::guard(&config, http);
+        let browsers = crate::http::origin::guard(&config, http);
         let app =
             App::new(config, &receiver, clock, cluster, storage, metering, querier, rules, passes, browsers, registry);
         let app = Arc::new(app);

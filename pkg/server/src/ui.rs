@@ -19,8 +19,8 @@ use tailwater_ui::{Caching, File, Files, HASH};
 use crate::LoadState;
 use crate::api_error::ApiError;
 use crate::app::App;
+use crate::http::response::{self, TEXT};
 use crate::read::query_string;
-use crate::response::{self, TEXT};
 
 pub(crate) const PASS_PATH: &str = "/ui/pass";
 

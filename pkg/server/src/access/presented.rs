@@ -14,7 +14,7 @@ use tailwater_visibility::redact::LOGIN_PREFIX;
 use super::CodedError;
 use super::caller::Via;
 use super::sign_in::COOKIE_NAME;
-use crate::form::Form;
+use crate::http::form::Form;
 use crate::read::query_string;
 
 /// Longest header `Authorization`, and longest body of a sign-in.

@@ -21,7 +21,7 @@ use super::signed::{SignIn, TICKET_LIFETIME};
 use super::{Access, Caller, CodedError, oidc};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::{body, response};
+use crate::http::{body, response};
 
 pub(crate) const SESSION_PATH: &str = "/session";
 pub(crate) const TICKET_PATH: &str = "/api/v1/ticket";

@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::stream::Stream;
+use crate::http::stream::Stream;
 use crate::tls::{CertificateError, Reloadable};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

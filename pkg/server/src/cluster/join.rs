@@ -31,9 +31,10 @@ use super::roster_sync::{OwnLog, RosterSync};
 use super::slice_members::Queriers;
 use super::subsets_sync::{SubsetParts, SubsetsSync};
 use super::{AskRuler, ClusterHandles, Dialer, JoinOptions, RequestFlush};
+use crate::Error;
 use crate::access::SendKeys;
+use crate::http::request_id;
 use crate::sessions::SendRecords;
-use crate::{Error, request_id};
 
 /// Interval at which the set of local logs is announced, if there are replicas. They are created
 /// and deleted at any time.

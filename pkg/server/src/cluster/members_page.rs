@@ -21,9 +21,9 @@ use super::roster_sync::{ForgetError, ForgottenLog, RosterSync};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::block_version::{BlockVersions, VersionStatus};
-use crate::form::Form;
+use crate::http::form::Form;
+use crate::http::response;
 use crate::read::query_string;
-use crate::response;
 
 /// Time for reading the index of held blocks. The list of members must not depend on the store.
 const HELD_TIMEOUT: Duration = Duration::from_millis(250);

@@ -59,7 +59,7 @@ use self::roster_sync::RosterSync;
 use self::subsets_sync::{SubsetSettings, SubsetsSync};
 use crate::Error;
 use crate::access::SendKeys;
-use crate::listener::bind;
+use crate::http::listener::bind;
 use crate::sessions::SendRecords;
 use crate::storage::Storage;
 use crate::tls::{self, Certificates};

@@ -15,7 +15,7 @@ use tailwater_cluster::{Member, MemberUsage, Quotas, TenantUsage, UsageSource as
 use tailwater_model::TenantId;
 
 use crate::app::App;
-use crate::response;
+use crate::http::response;
 
 /// Time for another member to read the catalog and answer.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(6);

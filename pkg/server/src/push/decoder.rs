@@ -12,7 +12,7 @@ use tailwater_wire::peer::Routing;
 use tailwater_wire::push::{self, DecodedPush, Push, PushEndpoint, PushMode, PushReport};
 use tailwater_wire::{Error, labels};
 
-use crate::body::RequestBody;
+use crate::http::body::RequestBody;
 
 /// The format of a push body. Compression and, for Loki's formats, the choice between JSON and
 /// protobuf follow from the headers.

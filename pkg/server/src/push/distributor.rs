@@ -32,9 +32,9 @@ use tokio::time::Instant;
 use super::outcome::PushOutcome;
 use super::split;
 use crate::api_error::ApiError;
-use crate::body::{BodyMemory, DecodeBudget, MAX_INLINE_DECODE_BYTES, RequestBody};
 use crate::cluster::forward::{PartOutcome, PushForwarder, SubsetRoute};
 use crate::cluster::push_targets::SubsetTargets;
+use crate::http::body::{BodyMemory, DecodeBudget, MAX_INLINE_DECODE_BYTES, RequestBody};
 use crate::push::decoder::{DecodeOptions, PushDecoder};
 
 /// The status with which a member refuses a forwarded push before storing any of it. Clients never

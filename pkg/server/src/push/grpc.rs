@@ -26,7 +26,7 @@ use super::PushReceiver;
 use super::decoder::PushFormat;
 use super::http::log_misdirected;
 use crate::api_error::ApiError;
-use crate::request_id::{REQUEST_ID, RequestId};
+use crate::http::request_id::{REQUEST_ID, RequestId};
 
 const PUSHER: &str = "/logproto.Pusher/Push";
 const OTLP: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
@@ -58,7 +58,7 @@ fn router(receiver: &Arc<PushReceiver>, path: &'static str, format: PushFormat) 
 async fn call(receiver: &PushReceiver, request: Request, path: &str, format: PushFormat) -> Response {
     if is_from_page(&request) {
         let text = "web pages cannot push to a port of gRPC; use that of --http-listen, and server.allowed_origins";
-        return crate::origin::forbidden(text.to_owned()).into_response();
+        return crate::http::origin::forbidden(text.to_owned()).into_response();
     }
 
     let id = RequestId::from_headers(request.headers());

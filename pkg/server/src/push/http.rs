@@ -12,8 +12,8 @@ use tailwater_wire::otlp::OtlpEncoding;
 use super::decoder::PushFormat;
 use super::outcome::PushOutcome;
 use super::{PushReceiver, grpc};
-use crate::request_id::RequestId;
-use crate::response;
+use crate::http::request_id::RequestId;
+use crate::http::response;
 
 /// The number of lines that a response has not stored: with status 400, and with 429 for the
 /// limit of streams.

@@ -10,7 +10,7 @@ use tailwater_model::TenantId;
 use super::decoder::{PushDecoder, PushFormat};
 use crate::Error;
 use crate::app::App;
-use crate::body::RequestBody;
+use crate::http::body::RequestBody;
 
 /// The log refuses pushes while it is full, until a block is written.
 const RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -28,9 +28,9 @@ use self::distributor::Distributor;
 use self::outcome::PushOutcome;
 use crate::access::{self, Access, Caller, Need};
 use crate::api_error::ApiError;
-use crate::body;
+use crate::http::body;
+use crate::http::request_id::RequestId;
 use crate::metrics::Metrics;
-use crate::request_id::RequestId;
 use crate::sessions::Hub;
 use crate::tenancy::Tenancy;
 

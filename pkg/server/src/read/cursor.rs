@@ -16,7 +16,7 @@ use tailwater_wire::log::Direction;
 
 use super::logs::MAX_SKIP;
 use crate::api_error::ApiError;
-use crate::form::Form;
+use crate::http::form::Form;
 use crate::params::RangeParams;
 
 const VERSION: u8 = 1;

@@ -18,7 +18,7 @@ use super::cursor::Paging;
 use super::{QueryContext, encoding, is_legacy, metric};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
+use crate::http::form::Form;
 use crate::params::{InstantParams, RangeParams};
 
 /// Largest value of `skip`. The skipped lines are in memory during the query.

@@ -22,8 +22,9 @@ use super::{QueryContext, encoding, parse_request};
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
-use crate::{params, response};
+use crate::http::form::Form;
+use crate::http::response;
+use crate::params;
 
 /// Longest wait of a request.
 const MAX_WAIT: Duration = Duration::from_secs(60);

@@ -31,7 +31,7 @@ pub(super) async fn add(app: &App, tenants: &TenantIds, body: &mut Vec<u8>) {
     let applies =
         async { !is_in_blocks(app, Some(tenant)).await && (is_in_log(app, other) || is_in_blocks(app, other).await) };
     if tokio::time::timeout(STORE_TIMEOUT, applies).await == Ok(true) {
-        crate::response::add_warnings(body, &[format!("{OTHER_TENANTS_HINT}{advice}")]);
+        crate::http::response::add_warnings(body, &[format!("{OTHER_TENANTS_HINT}{advice}")]);
     }
 }
 

@@ -13,8 +13,8 @@ use super::{api_error, audit, ruler, scope};
 use crate::access::{Audit, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::{Form, unescape};
-use crate::{body, response};
+use crate::http::form::{Form, unescape};
+use crate::http::{body, response};
 
 /// The routes of all groups, of a namespace and of a group, in both of Loki's spellings.
 pub(crate) const PATHS: [[&str; 3]; 2] = [

@@ -15,8 +15,8 @@ use super::{api_error, audit, ruler, scope};
 use crate::access::{Audit, Caller};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
-use crate::response;
+use crate::http::form::Form;
+use crate::http::response;
 
 /// Longest mute. A rule that is never wanted should be deleted.
 const MAX_DURATION: Duration = Duration::from_hours(366 * 24);

@@ -13,8 +13,8 @@ use super::scope;
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
-use crate::response;
+use crate::http::form::Form;
+use crate::http::response;
 
 /// `/prometheus/api/v1/rules`
 pub(crate) async fn rules(

@@ -21,7 +21,8 @@ use super::{Urgency, agents, sync};
 use crate::access::{self, Audit, Caller, CodedError};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::{response, tail};
+use crate::http::response;
+use crate::tail;
 
 pub(crate) const SOCKET_PATH: &str = "/api/v1/stream/ws/{id}";
 
@@ -72,7 +73,7 @@ struct Answer<'a> {
 
 impl<'a> Answer<'a> {
     fn new(app: &'a App, caller: Caller, request: &Request) -> Result<Self, CodedError> {
-        let base = crate::origin::public_url(app, request.headers()).replacen("http", "ws", 1);
+        let base = crate::http::origin::public_url(app, request.headers()).replacen("http", "ws", 1);
         Ok(Self { app, requester: Requester::new(app, caller, request)?, base })
     }
 

@@ -20,8 +20,9 @@ use super::Hub;
 use crate::access::{Audit, Caller, CodedError};
 use crate::api_error::ApiError;
 use crate::app::App;
+use crate::http::body;
+use crate::tail;
 use crate::tenancy::Tenancy;
-use crate::{body, tail};
 
 const MAX_BODY_BYTES: usize = 64 << 10;
 
@@ -55,7 +56,7 @@ impl Requester {
 
         // Access control has an origin rule of its own.
         if caller.credential().is_none() && is_socket {
-            crate::origin::check_socket(app, request)?;
+            crate::http::origin::check_socket(app, request)?;
         }
         Ok(Self { caller, tenant })
     }

@@ -16,9 +16,9 @@ use super::resume::RESUME_HEADER;
 use super::socket::FrameSource;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
+use crate::http::form::Form;
+use crate::http::response;
 use crate::read::query_string;
-use crate::response;
 
 const STOPPING: &str = "Application is stopping";
 

@@ -11,7 +11,7 @@ use tailwater_access::{Right, Tenants};
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::response;
+use crate::http::response;
 use crate::tenancy::Claim;
 
 /// Lists the tails of the tenants that the request names, else of all tenants of the caller. A tail

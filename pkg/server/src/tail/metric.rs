@@ -10,7 +10,7 @@ use tailwater_querier::{MetricTailRequest, OnSlow, check_metric, run_blocking};
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
+use crate::http::form::Form;
 use crate::params::{StepParams, TailParams};
 use crate::read::is_legacy;
 use crate::tenancy::Claim;

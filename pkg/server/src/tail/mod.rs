@@ -79,7 +79,7 @@ struct AcceptedTail {
 pub(crate) async fn tail(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Response {
     // Access control has an origin rule of its own.
     if caller.credential().is_none()
-        && let Err(error) = crate::origin::check_socket(&app, &request)
+        && let Err(error) = crate::http::origin::check_socket(&app, &request)
     {
         return error.into_response();
     }

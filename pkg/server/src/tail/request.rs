@@ -17,7 +17,7 @@ use super::{explore, metric, resume};
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
+use crate::http::form::Form;
 use crate::params::{TIME_FORMS, TailParams, is_word};
 use crate::read::{encoding, is_legacy, query_string};
 

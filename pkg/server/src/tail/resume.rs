@@ -7,7 +7,7 @@ use tailwater_querier::{ResumeMode, TailRequest};
 
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::form::Form;
+use crate::http::form::Form;
 
 /// Alternative to the parameter `resume`, which takes precedence.
 pub(super) const RESUME_HEADER: &str = "x-tailwater-resume";

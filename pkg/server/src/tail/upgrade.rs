@@ -12,8 +12,8 @@ use super::end::TailEnd;
 use super::socket::{ClientOptions, Conversation, Socket};
 use crate::access::{Authenticated, Caller};
 use crate::app::App;
-use crate::connection::Connection;
-use crate::listener::ConnectionGuard;
+use crate::http::connection::Connection;
+use crate::http::listener::ConnectionGuard;
 
 /// Takes over the connection of a request once its response is sent. The future gives the socket,
 /// the bytes that the client has already sent, and guards that must live as long as the socket.

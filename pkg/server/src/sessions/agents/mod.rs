@@ -22,7 +22,7 @@ use super::{Hub, Urgency, sync};
 use crate::access::{Caller, CodedError};
 use crate::api_error::ApiError;
 use crate::app::App;
-use crate::response;
+use crate::http::response;
 
 const OTHER_TOKEN: &str = "agent_id belongs to another token";
 

@@ -28,8 +28,8 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 
 use super::codec::{self, ClientEvent, FrameReader};
 use super::end::TailEnd;
+use crate::http::stream::RawStream;
 use crate::metrics::Metrics;
-use crate::stream::RawStream;
 
 /// Time between pings, and before the first.
 const PING_INTERVAL: Duration = Duration::from_secs(1);

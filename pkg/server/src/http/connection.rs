@@ -23,8 +23,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::exchange::Exchange;
-use crate::stream::{RawStream, Stream};
+use crate::http::exchange::Exchange;
+use crate::http::stream::{RawStream, Stream};
 
 /// Header that carries the query string if the request target is too long for the HTTP library.
 pub(crate) const LONG_QUERY: &str = "x-tailwater-long-query";

@@ -1,4 +1,4 @@
-//! Refusal of connections and tails for which no open files are left ([`crate::open_files`]).
+//! Refusal of connections and tails for which no open files are left ([`crate::http::open_files`]).
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
@@ -15,8 +15,8 @@ use tailwater_model::LogLimiter;
 use tokio::net::TcpStream;
 
 use crate::api_error::ApiError;
-use crate::listener::Protocol;
-use crate::open_files;
+use crate::http::listener::Protocol;
+use crate::http::open_files;
 
 const RETRY_AFTER_SECONDS: u32 = 1;
 

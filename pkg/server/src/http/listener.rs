@@ -25,15 +25,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
+use crate::Error;
 use crate::app::App;
-use crate::connection::{Connection, MAX_HEAD_BYTES, Timeouts};
-use crate::exchange::Exchange;
+use crate::http::connection::{Connection, MAX_HEAD_BYTES, Timeouts};
+use crate::http::exchange::Exchange;
+use crate::http::open_files;
+use crate::http::refusal::ConnectionRefuser;
+use crate::http::stream::Stream;
 use crate::push::http::log_misdirected;
-use crate::refusal::ConnectionRefuser;
 use crate::routes::Routes;
-use crate::stream::Stream;
 use crate::tls::{self, Certificates, Reloadable};
-use crate::{Error, open_files};
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
