@@ -1,4 +1,4 @@
-//! Spans and names. `pkg/server/tests/edge/compare.rs` tests the ranking with planted causes.
+//! Spans and names. `pkg/server/tests/server/edge/compare.rs` tests the ranking of planted causes.
 
 use tailwater_model::Timestamp;
 

@@ -13,8 +13,8 @@ use tailwater_logql::metric::{
 use tailwater_logql::{metric, parse};
 use tailwater_model::{Labels, Timestamp};
 
-use crate::Differences;
-use crate::cases::{Case, Line, labels};
+use super::Differences;
+use super::cases::{Case, Line, labels};
 
 /// Expected result of a query at some times.
 struct ExpectedResult {
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     fn series(labels: &str, values: &[Option<f64>]) -> Series {
-        let pairs = crate::cases::labels(labels).into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let pairs = super::cases::labels(labels).into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         let mut series = Series::empty(Labels::from_pairs_keeping_empty(pairs), values.len() as u32);
         values.iter().zip(0..).for_each(|(value, step)| value.iter().for_each(|value| series.set(step, *value)));
         series

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{TestResponse, TestServer, form};
+use super::client::{TestResponse, TestServer, form};
 
 const INSTANT: &str = "/loki/api/v1/query";
 const RANGE: &str = "/loki/api/v1/query_range";
@@ -117,7 +117,7 @@ async fn metric_query_memory_covers_all_its_parts() {
     let server = TestServer::start("querier: {query_memory_mb: 1}").await;
     server.push(&json!({"app": "a"}), &["x"]).await;
     // 10,001 steps of 8 bytes in each part of the query.
-    let end = crate::client::now() / 1_000_000_000 + 1;
+    let end = super::client::now() / 1_000_000_000 + 1;
     let ask = async |parts: usize| {
         let query = vec![r#"sum(count_over_time({app="a"}[5m]))"#; parts].join(" + ");
         let start = (end - 10_000).to_string();

@@ -1,7 +1,5 @@
 //! End-to-end tests of the server over real sockets, with clients that send plain bytes.
 
-#![expect(clippy::unwrap_used, reason = "what cannot be unwrapped fails the test")]
-
 mod admin;
 mod client;
 mod compare;

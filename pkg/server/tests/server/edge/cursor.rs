@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{TestServer, now};
+use super::client::{TestServer, now};
 
 const RANGE: &str = "/loki/api/v1/query_range";
 const QUERY: (&str, &str) = ("query", r#"{app="a"}"#);

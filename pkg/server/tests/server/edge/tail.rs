@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{Frame, Tail, TestServer, form};
+use super::client::{Frame, Tail, TestServer, form};
 
 async fn refused(
     server: &TestServer,
     params: &[(&str, &str)],
     headers: &[(&str, &str)],
-) -> crate::client::TestResponse {
+) -> super::client::TestResponse {
     let target = format!("/loki/api/v1/tail?{}", form(params));
     Tail::open(server, &target, headers).await.err().expect("a refusal")
 }

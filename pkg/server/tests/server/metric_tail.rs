@@ -1,8 +1,6 @@
 //! Metric tails with a real ingester, in parallel and in real time. Every frame is compared with
 //! the result of the same query later.
 
-#![expect(clippy::unwrap_used, reason = "what cannot be unwrapped fails the test")]
-
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Runs the cases of the specification in this folder and of the user's guide. `README.md`
-//! describes their format.
+//! Runs the cases of the specification in `tests/spec` and of the user's guide. `README.md` in that
+//! folder describes their format.
 
 mod cases;
 mod log;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::client::{TestServer, now};
+use super::client::{TestServer, now};
 
 const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
 

@@ -7,8 +7,6 @@
 //! Each scenario runs with one fixed seed, or with as many new ones as `TAILWATER_TEST_SEEDS` says.
 //! A failing seed is printed and can be repeated with `TAILWATER_TEST_SEED`.
 
-#![expect(clippy::unwrap_used, reason = "what cannot be unwrapped fails the test")]
-
 mod hosts;
 
 use std::time::Duration;

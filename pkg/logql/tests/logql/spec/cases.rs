@@ -1,4 +1,4 @@
-//! Parser of test cases in Markdown; `README.md` in this folder describes their format.
+//! Parser of test cases in Markdown; `tests/spec/README.md` describes their format.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use serde_json::{Value, json};
 
-use crate::client::{TestServer, now};
+use super::client::{TestServer, now};
 
 const ALL: &str = r#"{cluster="prod"}"#;
 const ROUTES: [&str; 8] = ["/", "/cart", "/cart", "/search", "/search", "/search", "/orders", "/checkout"];

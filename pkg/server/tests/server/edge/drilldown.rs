@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{TestServer, form};
+use super::client::{TestServer, form};
 
 async fn filled(settings: &str) -> TestServer {
     let server = TestServer::start(settings).await;

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use serde_json::{Value, json};
 
-use crate::client::{Frame, Tail, TestServer, form};
+use super::client::{Frame, Tail, TestServer, form};
 
 #[tokio::test]
 async fn metadata_queries_have_lokis_format() {
@@ -127,7 +127,7 @@ async fn parquet_is_refused() {
 async fn query_of_several_tenants_labels_each_stream() {
     let server = TestServer::start("querier: {multi_tenant_queries_enabled: true}").await;
     let body = r#"{"streams":[{"stream":{"app":"s"},"values":[["TS","line"]]}]}"#
-        .replace("TS", &crate::client::now().to_string());
+        .replace("TS", &super::client::now().to_string());
     for tenant in ["t1", "t2"] {
         let headers = [("Content-Type", "application/json"), ("X-Scope-OrgID", tenant)];
         assert_eq!(server.send("POST", "/loki/api/v1/push", &headers, body.as_bytes()).await.status, 204);

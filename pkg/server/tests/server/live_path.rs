@@ -2,8 +2,6 @@
 //! in parallel and in real time. The checker compares the pushed lines with the delivered ones and
 //! depends on neither component.
 
-#![expect(clippy::unwrap_used, reason = "what cannot be unwrapped fails the test")]
-
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

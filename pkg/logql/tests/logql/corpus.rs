@@ -1,6 +1,6 @@
 //! Replays the fuzzing corpus as a regression test.
 
-#[path = "../fuzz/checks.rs"]
+#[path = "../../fuzz/checks.rs"]
 mod checks;
 
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{Frame, Tail, TestResponse, TestServer, form};
+use super::client::{Frame, Tail, TestResponse, TestServer, form};
 
 const SEVERAL: &str = "{auth_enabled: true, querier: {multi_tenant_queries_enabled: true}}";
 

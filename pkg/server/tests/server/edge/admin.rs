@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::client::TestServer;
+use super::client::TestServer;
 
 #[tokio::test]
 async fn small_endpoints_have_lokis_format() {

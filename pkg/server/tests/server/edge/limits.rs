@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::client::{Tail, TestServer};
+use super::client::{Tail, TestServer};
 
 /// Reads to the end of the stream.
 async fn rest(tcp: &mut tokio::net::TcpStream) -> String {

@@ -3,7 +3,7 @@
 use serde_json::json;
 use tailwater_config::Config;
 
-use crate::client::{Frame, Tail, TestServer, form};
+use super::client::{Frame, Tail, TestServer, form};
 
 fn tail_target(params: &str) -> String {
     format!("/loki/api/v1/tail?{}&{params}", form(&[("query", r#"{app="a"}"#)]))

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tailwater_logql::{LogQuery, Runner, ast::MatchOp};
 use tailwater_model::{Labels, Timestamp};
 
-use crate::Differences;
-use crate::cases::labels;
+use super::Differences;
+use super::cases::labels;
 
 /// Pipeline of a case and its last result.
 pub(crate) struct Feed {

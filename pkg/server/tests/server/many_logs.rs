@@ -2,8 +2,6 @@
 //! that reads blocks itself. Every line must be returned once, whatever is flushed, merged, trimmed
 //! and deleted before and during queries.
 
-#![expect(clippy::unwrap_used, reason = "what cannot be unwrapped fails the test")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::client::{Frame, Tail, TestServer, form, now};
+use super::client::{Frame, Tail, TestServer, form, now};
 
 async fn open(server: &TestServer, resume: &str) -> Tail {
     let params = form(&[("query", r#"{app="a"}"#), ("resume", resume)]);
