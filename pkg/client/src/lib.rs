@@ -14,7 +14,6 @@ mod refusal;
 pub mod response;
 pub mod socket;
 pub mod tail;
-#[cfg(any(test, feature = "testing"))]
 #[expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 pub mod testing;
 pub mod timer;

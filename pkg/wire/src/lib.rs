@@ -19,7 +19,6 @@ mod protobuf;
 pub mod push;
 pub mod response;
 mod sniff;
-#[cfg(feature = "testing")]
 pub mod testing;
 
 pub use error::{Error, ErrorKind};

@@ -77,7 +77,6 @@ impl Receipt {
     }
 
     /// Creates a receipt that no source waits for.
-    #[cfg(feature = "testing")]
     pub fn for_test() -> Self {
         Self { is_confirmed: Arc::default(), bytes: 0, unconfirmed_bytes: Arc::default() }
     }

@@ -6,7 +6,6 @@
 
 mod position;
 mod state_file;
-#[cfg(feature = "testing")]
 mod testing;
 
 use std::collections::{BTreeMap, BTreeSet};
