@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use tailwater_private::files::{Durability, Replacement};
 use bytes::Bytes;
 use tailwater_client::push::Body;
 
@@ -33,8 +34,8 @@ pub struct DiskBuffer {
     max_bytes: u64,
     batches: VecDeque<Stored>,
     bytes: u64,
-    /// The folder itself, for its lock and for syncing names.
-    handle: File,
+    /// The folder itself, which is locked while it is open.
+    _lock: File,
 }
 
 impl DiskBuffer {
@@ -47,7 +48,7 @@ impl DiskBuffer {
 
         let batches = list_batches(&folder).map_err(failed)?;
         let bytes = batches.iter().map(|batch| batch.bytes).sum();
-        Ok(Self { folder, max_bytes, batches: batches.into(), bytes, handle })
+        Ok(Self { folder, max_bytes, batches: batches.into(), bytes, _lock: handle })
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -80,13 +81,12 @@ impl DiskBuffer {
             bytes: ((header.len() + body.bytes.len()) as u64).next_multiple_of(BLOCK_BYTES),
         };
 
+        // With one temporary name for all batches, killed agents leave at most one such file.
         let temporary = self.folder.join("batch.tmp");
-        let mut file = tailwater_private::files::create(&temporary)?;
-        file.write_all(&header)?;
-        file.write_all(&body.bytes)?;
-        file.sync_data()?;
-        fs::rename(temporary, self.path(batch))?;
-        self.handle.sync_all()?;
+        Replacement::new(&self.path(batch), Durability::Durable).with_temporary(temporary).write_with(|file| {
+            file.write_all(&header)?;
+            file.write_all(&body.bytes)
+        })?;
 
         self.bytes += batch.bytes;
         self.batches.push_back(batch);

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tailwater_private::files::{Durability, Replacement};
 use tokio::net::TcpStream;
 
 /// Interval at which a client looks for a running server.
@@ -19,13 +20,10 @@ pub struct AddressFile(pub PathBuf);
 impl AddressFile {
     /// Writes the address. It counts as running until the returned file is closed.
     pub fn publish(&self, address: SocketAddr) -> io::Result<File> {
-        let temporary = self.0.with_extension("tmp");
-        let mut file = tailwater_private::files::create(&temporary)?;
-        file.lock()?;
-        writeln!(file, "{address}")?;
-
-        fs::rename(temporary, &self.0)?;
-        Ok(file)
+        Replacement::new(&self.0, Durability::Unsynced).write_with(|file| {
+            file.lock()?;
+            writeln!(file, "{address}")
+        })
     }
 
     /// The address of the running server.

@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use tailwater_model::TenantId;
-use tailwater_private::files;
+use tailwater_private::files::{self, Durability, Replacement};
 use tailwater_source::kubernetes::path;
 use tailwater_source::request_target;
 
@@ -223,8 +223,7 @@ impl RuleMaps {
         files::create_folder(place.parent().unwrap_or(&self.folder))?;
 
         let temporary = self.folder.join(TEMPORARY);
-        files::write(&temporary, content)?;
-        fs::rename(temporary, place)
+        Replacement::new(place, Durability::Unsynced).with_temporary(temporary).write(content)
     }
 
     /// The paths below the folder that the server would read. Links are not followed.

@@ -15,7 +15,7 @@ use prometheus_client::metrics::counter::Counter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tailwater_model::TenantId;
-use tailwater_private::files;
+use tailwater_private::files::{self, Durability, Replacement};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -146,20 +146,13 @@ impl Outbox {
 
     fn write(&self, path: &Path, body: &[u8]) -> io::Result<()> {
         let header = serde_json::to_string(&Header { tailwater_outbox: VERSION, checksum: checksum(body) })?;
-        let temporary = path.with_added_extension("tmp");
         files::create_folder(&self.folder)?;
 
-        let written = files::create(&temporary).and_then(|mut file| {
+        Replacement::new(path, Durability::Durable).write_with(|file| {
             writeln!(file, "{header}")?;
-            file.write_all(body)?;
-            file.sync_data()
-        });
-        if written.is_err() {
-            let _harmless = fs::remove_file(&temporary);
-        }
-        written?;
-
-        fs::rename(&temporary, path)
+            file.write_all(body)
+        })?;
+        Ok(())
     }
 
     fn report(&self, tenant: &TenantId, kind: &'static str, fault: Fault) {

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tailwater_private::files::{Durability, Replacement};
 use parking_lot::Mutex;
 use tailwater_source::scrape::ForeignPositions;
 use tailwater_source::{Checkpoints, NoticeKind, Sink};
@@ -193,18 +194,15 @@ fn write_file(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn replace_file(path: &Path, text: &str) -> io::Result<()> {
-    let temporary = path.with_added_extension("tmp");
-    let mut file = tailwater_private::files::create(&temporary)?;
-    file.write_all(text.as_bytes())?;
-
-    // Promtail may run as another user.
-    if let Ok(old) = path.metadata() {
-        let _not_allowed = std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()));
-        file.set_permissions(old.permissions())?;
-    }
-
-    file.sync_data()?;
-    fs::rename(&temporary, path)
+    Replacement::new(path, Durability::Whole).write_with(|file| {
+        // Promtail may run as another user.
+        if let Ok(old) = path.metadata() {
+            let _not_allowed = std::os::unix::fs::fchown(&*file, Some(old.uid()), Some(old.gid()));
+            file.set_permissions(old.permissions())?;
+        }
+        file.write_all(text.as_bytes())
+    })?;
+    Ok(())
 }
 
 /// The entries without those of files that have been rotated since.

@@ -11,6 +11,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tailwater_private::files::{Durability, Replacement};
 use bytes::Bytes;
 use tailwater_server::open_storage;
 use tailwater_store::objects::{Objects, PutOutcome};
@@ -181,14 +182,10 @@ fn move_folder(from: &Path, to: &Path) -> Result<(), Error> {
 
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     let folder = to.parent().unwrap_or(to);
-    let temporary = to.with_added_extension("tmp");
-
     tailwater_private::files::create_folder(folder)?;
-    let mut copy = tailwater_private::files::create(&temporary)?;
-    io::copy(&mut File::open(from)?, &mut copy)?;
-    copy.sync_all()?;
 
-    fs::rename(&temporary, to)?;
+    let mut original = File::open(from)?;
+    Replacement::new(to, Durability::Whole).write_with(|copy| io::copy(&mut original, copy).map(drop))?;
     sync_folders(folder)
 }
 

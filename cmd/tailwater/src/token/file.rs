@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_access::{MAX_TOKENS_FILE_BYTES, TokenList};
 use tailwater_terminal::print_status;
 
@@ -59,7 +60,6 @@ pub(super) fn change<T>(
     let result = change(&mut file.list)?;
 
     replace(&target, &file.list).map_err(unwritable)?;
-    folder.sync_all().map_err(unwritable)?;
 
     if file.has_comments {
         print_status(&format!("note: the comments of {} are not kept", path.display()));
@@ -68,34 +68,27 @@ pub(super) fn change<T>(
 }
 
 fn replace(target: &Path, list: &TokenList) -> io::Result<()> {
-    let mut temporary = target.as_os_str().to_owned();
-    temporary.push(".new");
-    let temporary = PathBuf::from(temporary);
+    let temporary = target.with_added_extension("new");
+    let replacement = Replacement::new(target, Durability::Durable).with_temporary(temporary).with_mode(0o600);
 
-    let replaced = write(&temporary, target, list).and_then(|()| fs::rename(&temporary, target));
-    if replaced.is_err() {
-        let _missing = fs::remove_file(&temporary);
-    }
-    replaced
+    replacement.write_with(|file| {
+        copy_access(target, file)?;
+        file.write_all(list.to_yaml().as_bytes())
+    })?;
+    Ok(())
 }
 
-/// Writes a new file with the mode and the owner of `old`, so that the server can read it.
-fn write(path: &Path, old: &Path, list: &TokenList) -> io::Result<()> {
-    // A command that was killed may have left one.
-    let _missing = fs::remove_file(path);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-
+/// Gives a new file the mode and the owner of `old`, so that the server can read it.
+fn copy_access(old: &Path, file: &File) -> io::Result<()> {
     if let Ok(old) = fs::metadata(old) {
         let new = file.metadata()?;
         if new.uid() != old.uid() || new.gid() != old.gid() {
-            std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
+            std::os::unix::fs::fchown(file, Some(old.uid()), Some(old.gid()))?;
         }
         file.set_permissions(old.permissions())?;
-    } else if let Some(Ok(folder)) = std::path::absolute(path)?.parent().map(fs::metadata) {
+    } else if let Some(Ok(folder)) = old.parent().map(fs::metadata) {
         // Only root may give a first file to the service that owns the folder.
-        let _not_root = std::os::unix::fs::fchown(&file, Some(folder.uid()), Some(folder.gid()));
+        let _not_root = std::os::unix::fs::fchown(file, Some(folder.uid()), Some(folder.gid()));
     }
-
-    file.write_all(list.to_yaml().as_bytes())?;
-    file.sync_all()
+    Ok(())
 }

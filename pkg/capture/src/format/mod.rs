@@ -12,6 +12,8 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use tailwater_private::files::{Durability, Replacement};
+
 /// Begins the names of files that are being written. Readers and copies ignore them.
 pub(crate) const TEMPORARY_PREFIX: &str = ".tmp-";
 
@@ -53,10 +55,8 @@ pub(crate) fn temporary_file(folder: &Path, mode: u32) -> io::Result<tempfile::N
         .tempfile_in(folder)
 }
 
-/// Writes a file durably. Readers see the old or the new content.
+/// Replaces a file of a capture. Several commands may do so at once, so the temporary name is new.
 pub(crate) fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let mut file = temporary_file(parent(path), mode)?;
-    file.write_all(content)?;
-    file.as_file().sync_data()?;
-    file.persist(path).map(drop).map_err(|error| error.error)
+    let temporary = parent(path).join(format!("{TEMPORARY_PREFIX}{:016x}", fastrand::u64(..)));
+    Replacement::new(path, Durability::Whole).with_temporary(temporary).with_mode(mode).write(content)
 }

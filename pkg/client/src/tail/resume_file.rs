@@ -10,6 +10,8 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use tailwater_private::files::{Durability, Replacement};
+
 use crate::Error;
 
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
@@ -81,16 +83,8 @@ impl ResumeFile {
 }
 
 fn replace(path: &Path, token: &str) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-
-    let mut file = tailwater_private::files::create(Path::new(&temporary))?;
-    file.write_all(token.as_bytes())?;
-    file.write_all(b"\n")?;
-    file.sync_data()?;
-    drop(file);
-
-    std::fs::rename(&temporary, path)
+    let temporary = path.with_added_extension("new");
+    Replacement::new(path, Durability::Whole).with_temporary(temporary).write(format!("{token}\n"))
 }
 
 #[cfg(test)]

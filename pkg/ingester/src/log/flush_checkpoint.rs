@@ -11,6 +11,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
+use tailwater_private::files::{Durability, Replacement};
 use parking_lot::Mutex;
 use tailwater_model::{AtomicSeq, LogId, Seq};
 use tailwater_store::{Error, wal};
@@ -50,10 +51,9 @@ impl FlushCheckpoint {
         if self.seq.fetch_max(seq, Ordering::AcqRel) >= seq {
             return;
         }
-        let new = self.dir.join("covered.tmp");
-        let written = tailwater_private::files::write(&new, print(seq.min(before_held), self.log))
-            .and_then(|()| std::fs::rename(&new, self.dir.join(FILE_NAME)));
-        if let Err(error) = written {
+
+        let text = print(seq.min(before_held), self.log);
+        if let Err(error) = Replacement::new(&self.dir.join(FILE_NAME), Durability::Unsynced).write(text) {
             tracing::debug!(%error, "cannot remember up to where the log is in blocks");
         }
     }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tailwater_private::files::{Durability, Replacement};
 use hyper::header::{HeaderMap, HeaderValue};
 use serde::{Deserialize, Serialize};
 use tailwater_capture::{Cursor, Origin, PushFormat};
@@ -72,12 +73,9 @@ impl Copier {
     }
 
     pub(super) fn save(&self) -> Result<(), Error> {
-        let failed = |error| Error::failed(format!("cannot write {}: {error}", self.file.display()));
-        let temporary = self.file.with_added_extension("tmp");
-
-        tailwater_private::files::write(&temporary, serde_json::to_vec(&self.state).unwrap_or_default())
-            .map_err(failed)?;
-        std::fs::rename(&temporary, &self.file).map_err(failed)
+        let json = serde_json::to_vec(&self.state).unwrap_or_default();
+        let written = Replacement::new(&self.file, Durability::Unsynced).write(json);
+        written.map_err(|error| Error::failed(format!("cannot write {}: {error}", self.file.display())))
     }
 
     /// Removes the state, after the receiver is deleted.

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_model::{LogLimiter, Timestamp};
 use tailwater_sessions::Table;
 
@@ -97,12 +98,12 @@ impl RecordFile {
             tailwater_private::files::create_folder(folder)?;
         }
 
-        let temporary = self.path.with_added_extension("tmp");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        writeln!(file, r#"{{"tailwater_sessions":{VERSION}}}"#)?;
-        let written = write_changes(hub, &mut file, 0)?;
-        file.sync_data()?;
-        fs::rename(&temporary, &self.path)?;
+        let mut written = Written { cursor: 0, bytes: 0 };
+        let file = Replacement::new(&self.path, Durability::Whole).with_mode(0o600).write_with(|file| {
+            writeln!(file, r#"{{"tailwater_sessions":{VERSION}}}"#)?;
+            written = write_changes(hub, file, 0)?;
+            Ok(())
+        })?;
 
         self.file = Some(file);
         self.cursor = written.cursor;

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailwater_private::files::{Durability, Replacement};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
@@ -182,15 +183,11 @@ impl Bookmarks {
             return if file.exists() { std::fs::remove_file(&*file) } else { Ok(()) };
         }
 
-        let temporary = file.with_extension("tmp");
         if let Some(folder) = file.parent() {
             tailwater_private::files::create_folder(folder)?;
         }
-        tailwater_private::files::write(
-            &temporary,
-            serde_json::to_vec(&BookmarkFile { version: VERSION, bookmarks })?,
-        )?;
-        std::fs::rename(temporary, &*file)
+        let json = serde_json::to_vec(&BookmarkFile { version: VERSION, bookmarks })?;
+        Replacement::new(&file, Durability::Unsynced).write(json)
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
-use tailwater_private::files;
+use tailwater_private::files::{self, Durability, Replacement};
 
 use super::{Position, Positions};
 use crate::Error;
@@ -105,14 +105,7 @@ impl StateFile {
             write_line(&mut text, &(&**key, position));
         }
 
-        let temporary = self.path.with_added_extension("tmp");
-        let replaced = files::create(&temporary).and_then(|mut file| {
-            file.write_all(&text)?;
-            file.sync_data()?;
-            fs::rename(&temporary, &self.path)?;
-            Ok(file)
-        });
-
+        let replaced = Replacement::new(&self.path, Durability::Whole).write_with(|file| file.write_all(&text));
         self.file = Some(replaced.map_err(|source| Error::State { path: self.path.clone(), source })?);
         self.snapshot_bytes = text.len();
         self.appended_bytes = 0;

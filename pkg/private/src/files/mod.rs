@@ -6,10 +6,14 @@
 //! * Only the owner has access, unless the folder is shared with its group. The group then gets
 //!   what the umask leaves it. Other users never get access.
 
+mod replace;
+
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
+
+pub use self::replace::{Durability, Replacement};
 
 /// The bit with which a folder passes its group on. Kubernetes sets it for `fsGroup`.
 const SET_GROUP_ID: u32 = 0o2000;
@@ -87,17 +91,14 @@ pub fn write(file: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     create(file)?.write_all(content.as_ref())
 }
 
-/// Replaces a file in one step with one that only its owner can read, and creates its folder.
+/// Replaces a file with one that only its owner can read, and creates its folder. The durability is
+/// [`Durability::Whole`].
 pub fn replace_secret(file: &Path, content: &[u8]) -> io::Result<()> {
     if let Some(folder) = file.parent() {
         create_folder(folder)?;
     }
 
-    let temporary = file.with_added_extension("tmp");
-    let mut new = Readers::Owner.options().write(true).create(true).truncate(true).open(&temporary)?;
-    new.write_all(content)?;
-    new.sync_data()?;
-    fs::rename(&temporary, file)
+    Replacement::new(file, Durability::Whole).with_mode(0o600).write(content)
 }
 
 /// Like [`fs::create_dir_all`], for private folders.
