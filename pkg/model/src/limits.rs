@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use crate::TenantId;
 
+/// Least time between two results that lines cause between the turns of a rule. The querier keeps
+/// to it, and tests of rules simulate it.
+pub const EARLY_RESULT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Limits of a tenant. Where a field says so, 0 means unlimited.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {

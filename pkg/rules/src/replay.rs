@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use tailwater_model::{Category, LabelSet, Timestamp};
 
-use crate::alerts::{
-    Alert, Alerts, Basis, DEFAULT_LINE_ALERT_DURATION, DEFAULT_LINE_ALERT_LIMIT, Instance, OVERFLOW_LABEL, Policy,
-    ResultError,
-};
-use crate::{CompiledRule, MAX_LINES, Pairs, RuleGroup};
+use crate::alerts::on_lines::{self, ActiveStreams, Hits};
+use crate::alerts::{Alert, Alerts, Basis, Instance, Policy, ResultError};
+use crate::{CompiledRule, Pairs, RuleGroup};
 
 /// The resolution of times.
 pub(crate) const TICK: Duration = Duration::from_nanos(1);
@@ -48,46 +46,34 @@ pub(crate) fn recorded_labels<'a>(
     Ok(labels)
 }
 
-/// The lines of a stream since its alert began.
-struct Burst {
-    count: u64,
-    last_at: Timestamp,
-    newest: Vec<String>,
-    instance: Instance,
-}
-
 pub(crate) struct Replay {
     policy: Policy,
     alerts: Alerts,
     changes: Vec<Alert>,
     /// Time without a line after which the alert of a stream ends. 0 for a metric query.
     quiet: Duration,
-    max_streams: u64,
+    max_streams: usize,
     interval: Duration,
     /// The time up to which the turns of a log query have run.
     clock: Timestamp,
-    bursts: BTreeMap<Pairs, Burst>,
+    streams: ActiveStreams,
+    /// The expanded templates of each of those streams. A line expands only those of its own.
+    instances: BTreeMap<Pairs, Instance>,
 }
 
 impl Replay {
     pub(crate) fn new(group: &RuleGroup, rule: &CompiledRule, interval: Duration) -> Self {
-        let mut policy = Policy::of(&rule.rule, group.limit);
-        let max_streams = if group.limit == 0 { DEFAULT_LINE_ALERT_LIMIT } else { group.limit };
-
-        let mut quiet = Duration::ZERO;
-        if matches!(rule.expr, tailwater_logql::ast::Expr::Log(_)) {
-            quiet = if policy.keep_firing_for.is_zero() { DEFAULT_LINE_ALERT_DURATION } else { policy.keep_firing_for };
-            policy = Policy { keep_firing_for: Duration::ZERO, limit: 0, ..policy };
-        }
+        let is_on_lines = matches!(rule.expr, tailwater_logql::ast::Expr::Log(_));
         Self {
-            policy,
+            policy: if is_on_lines { on_lines::policy(&rule.rule) } else { Policy::of(&rule.rule, group.limit) },
             alerts: Alerts::default(),
             changes: Vec::new(),
-            quiet,
-            max_streams,
+            quiet: if is_on_lines { on_lines::quiet_period(&rule.rule) } else { Duration::ZERO },
+            max_streams: on_lines::max_streams(group),
             interval,
             clock: Timestamp::MIN,
-            bursts: BTreeMap::new(),
+            streams: ActiveStreams::default(),
+            instances: BTreeMap::new(),
         }
     }
 
@@ -118,21 +104,11 @@ impl Replay {
     pub(crate) fn line(&mut self, time: Timestamp, stream: Pairs, text: &str, expand: Expand<'_>) {
         self.advance(time.saturating_sub(TICK), expand);
 
-        let named = self.bursts.keys().filter(|stream| !stream.contains_key(OVERFLOW_LABEL));
-        let has_room = self.bursts.contains_key(&stream) || (named.count() as u64) < self.max_streams;
-        let stream = if has_room { stream } else { Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]) };
-        let new = || Burst { count: 0, last_at: time, newest: Vec::new(), instance: Instance::default() };
-        let burst = self.bursts.entry(stream.clone()).or_insert_with(new);
+        let line = Hits { stream, count: 1, earliest: time, seen_at: time, lines: vec![text.to_owned()] };
+        let Hits { stream, count, lines, .. } = self.streams.add(line, self.max_streams);
+        self.instances.insert(stream.clone(), expand(time, stream.clone(), *count as f64, lines));
 
-        burst.count += 1;
-        burst.last_at = time;
-        if burst.newest.len() == MAX_LINES {
-            burst.newest.remove(0);
-        }
-        burst.newest.push(text.to_owned());
-        burst.instance = expand(time, stream, burst.count as f64, &burst.newest);
-
-        self.apply_bursts(time, Basis::Partial);
+        self.apply_streams(time, Basis::Partial);
     }
 
     /// Runs the turns of a log query up to and including `end`. Only a turn ends an alert.
@@ -143,23 +119,21 @@ impl Replay {
                 break;
             }
 
-            let expired = time.saturating_sub(self.quiet);
-            self.bursts.retain(|_, burst| burst.last_at > expired);
-            for (stream, burst) in &mut self.bursts {
-                burst.instance = expand(time, stream.clone(), burst.count as f64, &burst.newest);
+            self.streams.expire(time, self.quiet);
+            self.instances.clear();
+            for Hits { stream, count, lines, .. } in self.streams.iter() {
+                self.instances.insert(stream.clone(), expand(time, stream.clone(), *count as f64, lines));
             }
 
-            self.apply_bursts(time, Basis::Complete);
+            self.apply_streams(time, Basis::Complete);
             self.clock = time;
         }
         self.clock = self.clock.max(end);
     }
 
-    fn apply_bursts(&mut self, time: Timestamp, basis: Basis) {
-        // Streams that the rule's labels make equal share the alert of the first.
-        let mut instances: Vec<_> = self.bursts.values().map(|burst| burst.instance.clone()).collect();
-        instances.sort_by(|a, b| a.labels.cmp(&b.labels));
-        instances.dedup_by(|a, b| a.labels == b.labels);
+    fn apply_streams(&mut self, time: Timestamp, basis: Basis) {
+        let mut instances = self.instances.values().cloned().collect();
+        on_lines::merge_equal_alerts(&mut instances);
 
         // The labels are unique now, and the policy has no limit.
         let _infallible = self.turn(time, instances, basis);

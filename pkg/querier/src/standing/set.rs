@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tailwater_logql::ast::MetricExpr;
 use tailwater_logql::metric::{Evaluated, EvaluationLimits, Series, Steps, evaluate};
-use tailwater_model::{Limits, Timestamp};
+use tailwater_model::{EARLY_RESULT_INTERVAL, Limits, Timestamp};
 use tailwater_wire::log::add_warnings;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
@@ -25,9 +25,6 @@ use super::mailbox::Mailbox;
 use super::{Lateness, StandingQuery, Turn, TurnResult};
 use crate::query::metric::compile;
 use crate::{Error, MetricRequest, check_metric};
-
-/// Minimum time between two early results of a query.
-const EARLY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The values that windows have given to any set, by step. They are valid until lines are added.
 pub(super) type WindowResults = HashMap<(AggregationId, u32), WindowResult>;
@@ -219,7 +216,7 @@ impl Set {
         now: Instant,
     ) {
         for (index, query) in self.queries.iter_mut().enumerate().filter(|(_, query)| query.is_early) {
-            if query.evaluated_early_at.is_some_and(|at| now < at + EARLY_INTERVAL) {
+            if query.evaluated_early_at.is_some_and(|at| now < at + EARLY_RESULT_INTERVAL) {
                 continue;
             }
 

@@ -1,8 +1,7 @@
 //! Alerts on log queries: a tail of the query, and the streams whose lines have arrived lately.
 //!
-//! Invariants:
-//! * The position changes together with the lines before it, so a saved state misses no line.
-//! * Only a bounded number of streams is told apart. One series counts the lines of the others.
+//! Invariant: the position changes together with the lines before it, so a saved state misses no
+//! line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
 use tailwater_model::Timestamp;
 use tailwater_querier::{OnSlow, Querier, ResumeMode, Session, SessionEvent, TailRequest};
-use tailwater_rules::alerts::{DEFAULT_LINE_ALERT_LIMIT, OVERFLOW_LABEL, stored};
+use tailwater_rules::alerts::on_lines::{ActiveStreams, Hits, max_streams};
 use tailwater_rules::{MAX_LINES, Pairs};
 use tailwater_wire::frame::{CATEGORIZE_LABELS, Notice, TailEncoding, TailFrame, decode_tail};
 use tokio::sync::mpsc;
@@ -32,28 +31,12 @@ const QUIET_INTERVAL: Duration = Duration::from_secs(20);
 /// Time until a tail that has failed is opened again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The lines of one stream since its alert began.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Hits {
-    stream: Pairs,
-    count: u64,
-    /// Timestamp of the earliest line.
-    #[serde(with = "stored::time")]
-    earliest: Timestamp,
-    /// Time at which the last line was seen.
-    #[serde(with = "stored::time")]
-    seen_at: Timestamp,
-    /// The newest lines, oldest first.
-    lines: Vec<String>,
-}
-
 /// The streams with lines, and the position after those lines.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct LineState {
     /// A resume token.
     position: Option<String>,
-    /// Sorted by stream.
-    streams: Vec<Hits>,
+    pub(super) streams: ActiveStreams,
 }
 
 impl LineState {
@@ -61,49 +44,10 @@ impl LineState {
         self.position.is_none() && self.streams.is_empty()
     }
 
-    fn find(&self, stream: &Pairs) -> Result<usize, usize> {
-        self.streams.binary_search_by(|hits| hits.stream.cmp(stream))
-    }
-
-    fn add(&mut self, mut hits: Hits, limit: usize) {
-        let named = self.streams.iter().filter(|known| !known.stream.contains_key(OVERFLOW_LABEL)).count();
-        if self.find(&hits.stream).is_err() && named >= limit {
-            hits.stream = Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]);
-        }
-
-        match self.find(&hits.stream) {
-            Err(index) => self.streams.insert(index, hits),
-            Ok(index) => {
-                let known = &mut self.streams[index];
-                known.count += hits.count;
-                known.earliest = known.earliest.min(hits.earliest);
-                known.seen_at = hits.seen_at;
-                known.lines.append(&mut hits.lines);
-                known.lines.drain(..known.lines.len().saturating_sub(MAX_LINES));
-            }
-        }
-    }
-
     /// Adds the later lines of the same tail.
     pub(super) fn append(&mut self, later: Self, limit: usize) {
         self.position = later.position.or(self.position.take());
-        for hits in later.streams {
-            self.add(hits, limit);
-        }
-    }
-
-    /// Adds the streams that only another process has seen. The own tail finds the same lines.
-    pub(super) fn merge(&mut self, other: Self) {
-        for hits in other.streams {
-            if let Err(index) = self.find(&hits.stream) {
-                self.streams.insert(index, hits);
-            }
-        }
-    }
-
-    /// Forgets the streams that have had no line after a time.
-    pub(super) fn expire(&mut self, time: Timestamp) {
-        self.streams.retain(|hits| hits.seen_at > time);
+        self.streams.append(later.streams, limit);
     }
 
     pub(super) fn vector(&self) -> Vector {
@@ -111,18 +55,12 @@ impl LineState {
     }
 
     pub(super) fn lines_of(&self, stream: &Pairs) -> &[String] {
-        self.find(stream).map_or(&[], |index| &self.streams[index].lines)
+        self.streams.get(stream).map_or(&[], |hits| &hits.lines)
     }
 
     pub(super) fn earliest_of(&self, stream: &Pairs) -> Option<Timestamp> {
-        self.find(stream).ok().map(|index| self.streams[index].earliest)
+        self.streams.get(stream).map(|hits| hits.earliest)
     }
-}
-
-/// Returns the number of streams that get an alert of their own.
-pub(super) fn limit_of(context: &Context) -> usize {
-    let limit = if context.group.limit == 0 { DEFAULT_LINE_ALERT_LIMIT } else { context.group.limit };
-    usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 /// The news of a tail since its last event.
@@ -232,13 +170,13 @@ impl Tail {
 
     fn take(&mut self, frame: TailFrame) {
         let now = self.context.now();
-        let limit = limit_of(&self.context);
+        let limit = max_streams(&self.context.group);
         for stream in frame.streams {
             let Some(earliest) = stream.entries.iter().map(|entry| entry.timestamp).min() else { continue };
             let newest = &stream.entries[stream.entries.len().saturating_sub(MAX_LINES)..];
             let lines = newest.iter().map(|entry| shorten(&entry.line)).collect();
             let count = stream.entries.len() as u64;
-            self.event.lines.add(Hits { stream: stream.labels, count, earliest, seen_at: now, lines }, limit);
+            self.event.lines.streams.add(Hits { stream: stream.labels, count, earliest, seen_at: now, lines }, limit);
         }
 
         self.event.has_lost |= !frame.dropped.is_empty() || frame.resumed == Some(false);

@@ -10,12 +10,12 @@ use tailwater_logql::ast::{Expr, LogExpr, MetricExpr};
 use tailwater_logql::metric::Evaluated;
 use tailwater_model::Timestamp;
 use tailwater_querier::{Lateness, TurnResult};
-use tailwater_rules::alerts::{Alert, Basis, DEFAULT_LINE_ALERT_DURATION, Instance, Policy, ResultError, State};
+use tailwater_rules::alerts::{Alert, Basis, Instance, Policy, ResultError, State, on_lines};
 use tailwater_rules::{CompiledRule, Pairs, Rule, RuleKind};
 
 use super::context::Context;
 use super::history::{self, Failure, MissedTurns, Vector, vector_at};
-use super::line_alerts::{self, LineEvent};
+use super::line_alerts::LineEvent;
 use super::lookups::{self, Evidence, Fetch};
 use super::output::{self, Details};
 use super::state::RuleState;
@@ -250,8 +250,7 @@ impl RuleRun {
         let rule = self.compiled.as_ref().map_err(|reason| Failure::Lasting(reason.clone()))?;
         let policy = match fetch {
             Some(_) => Policy::of(&rule.rule, context.group.limit),
-            // The streams have their own limit and duration.
-            None => Policy { pending_for: rule.rule.pending_for, ..Policy::default() },
+            None => on_lines::policy(&rule.rule),
         };
 
         if let Some(fetch) = fetch
@@ -262,9 +261,7 @@ impl RuleRun {
         }
         let mut instances = lookups::instances(context, rule, time, vector, |series| self.lines_of(series)).await;
         if fetch.is_none() {
-            // Streams that the rule's labels make equal share an alert.
-            instances.sort_by(|a, b| a.labels.cmp(&b.labels));
-            instances.dedup_by(|a, b| a.labels == b.labels);
+            on_lines::merge_equal_alerts(&mut instances);
         }
 
         let policy = Policy { undelivered_since: self.state.undelivered_since, ..policy };
@@ -298,7 +295,7 @@ impl RuleRun {
     /// Starts and renews the alerts of a log query.
     pub(super) async fn apply_lines(&mut self, context: &Context, now: Timestamp, event: LineEvent) {
         let has_lines = event.has_lines();
-        self.state.lines.append(event.lines, line_alerts::limit_of(context));
+        self.state.lines.append(event.lines, on_lines::max_streams(&context.group));
         self.line_delay = event.delay;
 
         if event.has_lost {
@@ -314,10 +311,10 @@ impl RuleRun {
 
     /// Ends the alerts of the streams that have had no line for a while.
     async fn expire_lines(&mut self, context: &Context, time: Timestamp) -> Result<(), Failure> {
-        if self.line_delay.is_none() {
-            let duration = self.compiled.as_ref().map_or(Duration::ZERO, |rule| rule.rule.keep_firing_for);
-            let duration = if duration.is_zero() { DEFAULT_LINE_ALERT_DURATION } else { duration };
-            self.state.lines.expire(time.saturating_sub(duration));
+        if self.line_delay.is_none()
+            && let Ok(compiled) = &self.compiled
+        {
+            self.state.lines.streams.expire(time, on_lines::quiet_period(&compiled.rule));
         }
 
         let vector = self.state.lines.vector();
@@ -428,7 +425,7 @@ impl RuleRun {
     fn lines_query(&self, alert: &Alert) -> Option<String> {
         let mut series = alert.instance.series.clone();
         if self.log_expr().is_some() {
-            series.remove(tailwater_rules::alerts::OVERFLOW_LABEL);
+            series.remove(on_lines::OVERFLOW_LABEL);
         }
         self.compiled.as_ref().ok()?.lines_query(&series)
     }

@@ -124,7 +124,7 @@ impl RuleState {
         let is_ahead = other.complete_through >= self.complete_through;
         self.alerts = merge_alerts(&self.alerts, &other.alerts, is_ahead);
         self.failure = merge_alerts(&self.failure, &other.failure, is_ahead);
-        self.lines.merge(other.lines);
+        self.lines.streams.merge(other.lines.streams);
 
         if is_ahead {
             self.complete_through = other.complete_through;

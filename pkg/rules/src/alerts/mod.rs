@@ -11,6 +11,7 @@
 //!   late thus fires once, and then gets its true end.
 //! * A resolution is kept until receivers have got it, also if its labels have a new alert.
 
+pub mod on_lines;
 pub mod stored;
 #[cfg(test)]
 mod tests;
@@ -25,15 +26,6 @@ use crate::{Pairs, Rule};
 
 /// Time for which a resolved alert is sent again.
 const RESOLVED_RETENTION: Duration = Duration::from_mins(15);
-
-/// Time without a line after which an alert on a log query ends, unless `keep_firing_for` is set.
-pub const DEFAULT_LINE_ALERT_DURATION: Duration = Duration::from_mins(5);
-
-/// Most streams of a log query that get an alert each, unless the group has a `limit`.
-pub const DEFAULT_LINE_ALERT_LIMIT: u64 = 100;
-
-/// The only label of the series that counts the lines of all further streams. Its value is `true`.
-pub const OVERFLOW_LABEL: &str = "other_streams";
 
 /// The phase of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

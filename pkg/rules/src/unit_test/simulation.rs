@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tailwater_logql::ast::{Expr, MetricExpr};
-use tailwater_model::Timestamp;
 use tailwater_model::format::format_number;
+use tailwater_model::{EARLY_RESULT_INTERVAL, Timestamp};
 
 use super::clock_text;
 use super::file::{FiringAlert, Test};
@@ -15,9 +15,6 @@ use crate::replay::{Replay, TICK, recorded_labels, turn_from};
 use crate::{CompiledRule, MAX_LINES, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
 
 const MAX_TURNS: u32 = 1_000_000;
-
-/// Least time between two turns that lines cause.
-const EARLY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The alerts of the rules of one name at one time.
 #[derive(Clone, Default)]
@@ -224,7 +221,7 @@ fn wakeups(arrivals: &[Timestamp]) -> VecDeque<Timestamp> {
     for arrival in arrivals {
         match times.back() {
             Some(last) if arrival <= last => {}
-            Some(last) => times.push_back(last.saturating_add(EARLY_PAUSE).max(*arrival)),
+            Some(last) => times.push_back(last.saturating_add(EARLY_RESULT_INTERVAL).max(*arrival)),
             None => times.push_back(*arrival),
         }
     }

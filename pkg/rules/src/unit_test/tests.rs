@@ -159,7 +159,7 @@ fn streams_beyond_the_limit_share_an_alert() {
         - {exp_labels: {OVERFLOW: true}, exp_annotations: {n: 2}}
 ";
 
-    assert_eq!(failures(&rule, &test.replace("OVERFLOW", crate::alerts::OVERFLOW_LABEL)), [""; 0]);
+    assert_eq!(failures(&rule, &test.replace("OVERFLOW", crate::alerts::on_lines::OVERFLOW_LABEL)), [""; 0]);
 }
 
 #[test]

@@ -1,0 +1,178 @@
+//! Alerts on log queries: each stream whose lines have arrived lately is a series with an alert.
+//! The ruler, backtests and tests of rules all use this state, so that they agree.
+//!
+//! Invariant: only a bounded number of streams is told apart. One series counts the other lines.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tailwater_model::Timestamp;
+
+use super::{Instance, Policy, stored};
+use crate::{MAX_LINES, Pairs, Rule, RuleGroup};
+
+/// Time without a line after which an alert on a log query ends, unless `keep_firing_for` is set.
+pub const DEFAULT_LINE_ALERT_DURATION: Duration = Duration::from_mins(5);
+
+/// Most streams of a log query that get an alert each, unless the group has a `limit`.
+const DEFAULT_LINE_ALERT_LIMIT: u64 = 100;
+
+/// The only label of the series that counts the lines of all further streams. Its value is `true`.
+pub const OVERFLOW_LABEL: &str = "other_streams";
+
+/// Returns the number of streams that get an alert of their own.
+#[must_use]
+pub fn max_streams(group: &RuleGroup) -> usize {
+    let limit = if group.limit == 0 { DEFAULT_LINE_ALERT_LIMIT } else { group.limit };
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+/// Returns the time without a line after which the alert of a stream ends.
+#[must_use]
+pub fn quiet_period(rule: &Rule) -> Duration {
+    if rule.keep_firing_for.is_zero() { DEFAULT_LINE_ALERT_DURATION } else { rule.keep_firing_for }
+}
+
+/// Returns the policy of a rule's alerts. It lacks `limit` and `keep_firing_for`, because
+/// [`max_streams`] and [`quiet_period`] apply those to the streams.
+#[must_use]
+pub fn policy(rule: &Rule) -> Policy {
+    Policy { pending_for: rule.pending_for, ..Policy::default() }
+}
+
+/// Lets the streams that the rule's labels make equal share the alert of the first.
+pub fn merge_equal_alerts(instances: &mut Vec<Instance>) {
+    instances.sort_by(|a, b| a.labels.cmp(&b.labels));
+    instances.dedup_by(|a, b| a.labels == b.labels);
+}
+
+/// The lines of one stream since its alert began (docs/formats/rule-state.md).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Hits {
+    /// The labels of the stream, or only [`OVERFLOW_LABEL`].
+    pub stream: Pairs,
+    /// The number of lines.
+    pub count: u64,
+    /// Timestamp of the earliest line.
+    #[serde(with = "stored::time")]
+    pub earliest: Timestamp,
+    /// Time at which the last line was seen.
+    #[serde(with = "stored::time")]
+    pub seen_at: Timestamp,
+    /// The lines that were seen last, in that order. There are at most [`MAX_LINES`].
+    pub lines: Vec<String>,
+}
+
+/// The streams that have had lines lately, sorted by their labels.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ActiveStreams(Vec<Hits>);
+
+impl ActiveStreams {
+    /// Returns true if there is none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns all, in the order of their labels.
+    pub fn iter(&self) -> impl Iterator<Item = &Hits> {
+        self.0.iter()
+    }
+
+    /// Returns the lines of one stream.
+    #[must_use]
+    pub fn get(&self, stream: &Pairs) -> Option<&Hits> {
+        self.find(stream).ok().map(|index| &self.0[index])
+    }
+
+    fn find(&self, stream: &Pairs) -> Result<usize, usize> {
+        self.0.binary_search_by(|hits| hits.stream.cmp(stream))
+    }
+
+    /// Adds later lines, and returns the series that counts them.
+    pub fn add(&mut self, mut hits: Hits, max_streams: usize) -> &Hits {
+        let named = self.iter().filter(|known| !known.stream.contains_key(OVERFLOW_LABEL));
+        if self.get(&hits.stream).is_none() && named.count() >= max_streams {
+            hits.stream = Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]);
+        }
+
+        match self.find(&hits.stream) {
+            Err(index) => {
+                self.0.insert(index, hits);
+                &self.0[index]
+            }
+            Ok(index) => {
+                let known = &mut self.0[index];
+                known.count += hits.count;
+                known.earliest = known.earliest.min(hits.earliest);
+                known.seen_at = hits.seen_at;
+                known.lines.append(&mut hits.lines);
+                known.lines.drain(..known.lines.len().saturating_sub(MAX_LINES));
+                known
+            }
+        }
+    }
+
+    /// Adds the later lines of the same tail.
+    pub fn append(&mut self, later: Self, max_streams: usize) {
+        for hits in later.0 {
+            self.add(hits, max_streams);
+        }
+    }
+
+    /// Adds the streams that only another process has seen. The own tail finds the same lines.
+    pub fn merge(&mut self, other: Self) {
+        for hits in other.0 {
+            if let Err(index) = self.find(&hits.stream) {
+                self.0.insert(index, hits);
+            }
+        }
+    }
+
+    /// Forgets the streams that have had no line in the quiet period before a turn.
+    pub fn expire(&mut self, turn: Timestamp, quiet_period: Duration) {
+        let expired = turn.saturating_sub(quiet_period);
+        self.0.retain(|hits| hits.seen_at > expired);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::pairs;
+
+    fn line_at(stream: &str, nanos: i64) -> Hits {
+        let time = Timestamp(nanos);
+        Hits { stream: pairs(stream), count: 1, earliest: time, seen_at: time, lines: vec![nanos.to_string()] }
+    }
+
+    fn counts(streams: &ActiveStreams) -> Vec<(Pairs, u64)> {
+        streams.iter().map(|hits| (hits.stream.clone(), hits.count)).collect()
+    }
+
+    #[test]
+    fn further_streams_share_a_series_until_one_expires() {
+        let mut streams = ActiveStreams::default();
+        for (stream, nanos) in [("pod=a", 1), ("pod=b", 2), ("pod=a", 3), ("pod=c", 4)] {
+            streams.add(line_at(stream, nanos), 1);
+        }
+        assert_eq!(counts(&streams), [(pairs("other_streams=true"), 2), (pairs("pod=a"), 2)]);
+
+        streams.expire(Timestamp(13), Duration::from_nanos(10));
+        streams.add(line_at("pod=c", 14), 1);
+        assert_eq!(counts(&streams), [(pairs("other_streams=true"), 2), (pairs("pod=c"), 1)]);
+    }
+
+    #[test]
+    fn stream_keeps_its_last_lines_and_first_time() {
+        let mut streams = ActiveStreams::default();
+        for nanos in 1..=7 {
+            streams.add(line_at("pod=a", nanos), 1);
+        }
+
+        let hits = streams.get(&pairs("pod=a")).unwrap();
+        assert_eq!(hits.lines, ["3", "4", "5", "6", "7"]);
+        assert_eq!(hits.earliest, Timestamp(1));
+    }
+}
