@@ -14,6 +14,7 @@ mod block_version;
 mod cluster;
 mod data_folder;
 mod delete;
+mod first_start;
 mod flush;
 mod http;
 pub mod logging;

@@ -30,8 +30,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::Error;
-use crate::block_version::{BlockVersions, DataFolder, VersionOptions};
+use crate::block_version::{BlockVersions, VersionOptions};
 use crate::cluster::maintenance::{MaintenanceLeader, OrphanAdoption};
+use crate::first_start::DataFolder;
 
 /// Longest time for which the catalog is cached where other processes change it as well. Operations
 /// that need a newer state reload it.

@@ -30,10 +30,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::readers::ClusterView;
 pub(crate) use self::readers::OlderReader;
-pub(crate) use self::store::DataFolder;
 use self::store::StoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::roster_sync::RosterSync;
+use crate::first_start::DataFolder;
 
 /// Longest delay of the start for the marker.
 const START_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,36 +1,23 @@
 //! Reads the store's marker, and creates or changes it where needed.
 //!
 //! Invariants:
-//! * A store without a marker is new only if neither it nor the data folder has traces of a server
-//!   from before this start. The marker is this process's first object unless the store is slow or
-//!   away, so members that start together do not take each other for an earlier release.
+//! * The marker is this process's first object unless the store is slow or away, so members that
+//!   start together do not take each other for an earlier release.
 //! * The version in the marker never falls.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use tailwater_model::Timestamp;
 use tailwater_store::Error;
 use tailwater_store::block::BlockVersion;
-use tailwater_store::block_version::{Marker, MarkerFile, was_used_before};
+use tailwater_store::block_version::{Marker, MarkerFile};
 use tailwater_store::objects::Objects;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+use crate::first_start::{DataFolder, is_store_new};
+
 /// Maximum number of attempts to change a marker that others change too.
 const MAX_ATTEMPTS: usize = 16;
-
-/// Precision of the modification times of buckets.
-const TIME_PRECISION: Duration = Duration::from_secs(1);
-
-/// State of the data folder at the start of the process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DataFolder {
-    /// It has no log that has ever had lines.
-    New,
-    /// An earlier process has written lines to it.
-    Used,
-}
 
 /// The marker of the store that this process uses.
 pub(super) struct StoreMarker {
@@ -135,20 +122,7 @@ impl StoreMarker {
     }
 
     async fn is_store_new(&self) -> Result<bool, Error> {
-        if self.data_folder == DataFolder::Used {
-            return Ok(false);
-        }
-        if !was_used_before(&self.objects, Timestamp::MAX).await? {
-            return Ok(true);
-        }
-        if !self.has_started.load(Ordering::SeqCst) {
-            return Ok(false);
-        }
-
-        // The store was away at the start, and flushes or other members have reached it first.
-        let now = self.objects.now().await?;
-        let opened_at = now.saturating_sub(self.opened_at.elapsed() + TIME_PRECISION);
-        Ok(!was_used_before(&self.objects, opened_at).await?)
+        is_store_new(&self.objects, self.data_folder, self.opened_at, || self.has_started.load(Ordering::SeqCst)).await
     }
 }
 

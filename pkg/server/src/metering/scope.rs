@@ -9,8 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tailwater_model::Timestamp;
-use tailwater_store::block_version::was_used_before;
 use tailwater_store::limits_record::{is_global, record_global};
 use tailwater_store::objects::Objects;
 use tailwater_store::{Error, ErrorKind};
@@ -18,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::block_version::DataFolder;
+use crate::first_start::{DataFolder, is_store_new};
 
 /// Time for which the start of the process waits for the store.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,9 +27,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 const RECHECKS: usize = 20;
-
-/// Precision of the modification times of buckets.
-const TIME_PRECISION: Duration = Duration::from_secs(1);
 
 const COUNTS_ALONE: &str = "each member applies the limits of tenants alone, so a tenant gets its rate, streams and \
     tails once per member; set cluster.global_limits to true on all members to apply them to the whole cluster, or to \
@@ -127,20 +122,8 @@ impl Search {
     }
 
     async fn is_store_new(&self, is_retry: bool) -> Result<bool, Error> {
-        if self.data_folder == DataFolder::Used || self.objects.read_only() {
-            return Ok(false);
-        }
-        if !was_used_before(&self.objects, Timestamp::MAX).await? {
-            return Ok(true);
-        }
-        if !is_retry && self.opened_at.elapsed() < START_TIMEOUT {
-            return Ok(false);
-        }
-
-        // The start has not waited, so the objects may be this process's own.
-        let now = self.objects.now().await?;
-        let opened_at = now.saturating_sub(self.opened_at.elapsed() + TIME_PRECISION);
-        Ok(!was_used_before(&self.objects, opened_at).await?)
+        let Self { objects, data_folder, opened_at } = self;
+        is_store_new(objects, *data_folder, *opened_at, || is_retry || opened_at.elapsed() >= START_TIMEOUT).await
     }
 }
 

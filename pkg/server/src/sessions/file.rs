@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_private::files::{Durability, Replacement};
 use tailwater_model::{LogLimiter, Timestamp};
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_sessions::Table;
 
 use super::Hub;

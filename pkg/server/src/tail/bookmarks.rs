@@ -10,12 +10,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_private::files::{Durability, Replacement};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
 use tailwater_config::Config;
 use tailwater_model::{Clock, LogLimiter, Timestamp};
+use tailwater_private::files::{Durability, Replacement};
 use tokio::sync::Notify;
 
 const FILE_NAME: &str = "tail-bookmarks.json";
