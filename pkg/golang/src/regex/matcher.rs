@@ -174,12 +174,6 @@ impl Matcher {
         self.is_match(line)
     }
 
-    /// Returns true if every text matches.
-    #[must_use]
-    pub fn is_always(&self) -> bool {
-        matches!(self.test, Strategy::Always | Strategy::Wildcard(Wildcard::Any))
-    }
-
     /// A literal that every matching text contains: the longest one that is easily found, or
     /// `None`.
     #[must_use]

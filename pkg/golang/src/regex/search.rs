@@ -156,12 +156,6 @@ impl CaptureRegex {
         self.regex.memory_usage() + self.program.as_deref().map_or(0, Program::memory)
     }
 
-    /// Returns the first group name that repeats an earlier one.
-    #[must_use]
-    pub fn duplicate_name(&self) -> Option<&str> {
-        self.names().find(|&(at, name)| self.names().any(|(other, n)| other < at && n == name)).map(|(_, name)| name)
-    }
-
     /// Allocates groups for searches with this pattern.
     #[must_use]
     pub fn groups(&self) -> Groups {

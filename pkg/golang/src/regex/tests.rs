@@ -327,7 +327,6 @@ fn captures_are_leftmost_first() {
     assert_eq!(groups("(?P<a>.)b(?P<b>.+)", b"x\xff\xfeb\xe6\x97c"), some(&[b"\xfe", b"\xe6\x97c"]));
     assert_eq!(groups("(?P<a>a){0}(?P<b>b)", b"b"), Some(vec![None, Some(b"b".to_vec())]));
     let twice = compile_captures("(?P<a>.)(?P<b>.)(?P<a>.)").expect("valid");
-    assert_eq!(twice.duplicate_name(), Some("a"));
     assert_eq!(twice.names().collect::<Vec<_>>(), [(1, "a"), (2, "b"), (3, "a")]);
 }
 

@@ -6,7 +6,7 @@
 //! bitmap is therefore built too large and folded until it suits the page.
 //!
 //! Invariant: no false negatives. If a line of the page contains a literal, in any ASCII case,
-//! [`Grams::may_contain`] returns true for it.
+//! [`Grams::may_match`] returns true for it.
 
 use bytes::Bytes;
 
@@ -196,12 +196,6 @@ impl Grams {
     /// Returns false only if no line of the page contains the literal. Returns true for all
     /// literals shorter than [`GRAM_LEN`] bytes.
     #[must_use]
-    pub fn may_contain(&self, literal: &[u8]) -> bool {
-        self.may_match(&Probe::new(literal))
-    }
-
-    /// Same as [`Grams::may_contain`] for a prepared literal.
-    #[must_use]
     pub fn may_match(&self, probe: &Probe) -> bool {
         let mask = (self.words.len() * 8).wrapping_sub(1);
         probe.bits.iter().all(|bit| {
@@ -279,11 +273,11 @@ mod tests {
     fn grams_ignore_ascii_case() {
         let grams = grams(&["GET /Orders", "", "xyz", "status=500"]);
         for literal in [&b"get /orders"[..], b"GET /", b"Orders", b"tatus=50", b"abc", b"", b"\xff"] {
-            assert!(grams.may_contain(literal));
+            assert!(grams.may_match(&Probe::new(literal)));
         }
-        assert!(!grams.may_contain(b"/orders/17"));
+        assert!(!grams.may_match(&Probe::new(b"/orders/17")));
         // Grams do not cross lines.
-        assert!(!grams.may_contain(b"ers\nxyz\nstat"));
+        assert!(!grams.may_match(&Probe::new(b"ers\nxyz\nstat")));
     }
 
     #[test]
@@ -313,7 +307,7 @@ mod tests {
     fn grams_exclude_most_absent_literals() {
         let text = random(1, 200_000);
         let grams = grams(&[&text]);
-        let kept = (0..1000).filter(|seed| grams.may_contain(random(seed + 7, 10).as_bytes())).count();
+        let kept = (0..1000).filter(|seed| grams.may_match(&Probe::new(random(seed + 7, 10).as_bytes()))).count();
         assert!(kept < 100, "{kept} of 1000");
     }
 

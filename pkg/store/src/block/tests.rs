@@ -295,7 +295,7 @@ proptest! {
             let entries = page(&block, &footer, info).unwrap();
             let has = |e| memchr::memmem::find(&entries.line(e).to_ascii_lowercase(), &needle).is_some();
             let found = entries.entries(&entries.runs[0]).iter().any(has);
-            prop_assert!(!found || grams.is_none_or(|g| g.may_contain(&needle)));
+            prop_assert!(!found || grams.is_none_or(|g| g.may_match(&super::grams::Probe::new(&needle))));
         }
     }
 
