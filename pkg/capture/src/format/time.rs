@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tailwater_model::Timestamp;
 
@@ -11,6 +13,8 @@ pub(crate) const SECOND: i64 = 1_000_000_000;
 pub(crate) const MINUTE: i64 = 60 * SECOND;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
+
+const START_OF_1970: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// An instant between the years 1678 and 2262, and the offset with which it is shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,21 +183,23 @@ fn parse_minute(text: &[u8; 16]) -> Option<i64> {
     let year = field(0)? * 100 + field(2)?;
     let month = field(5)?;
     let day = field(8)?;
-    let hour = field(11).filter(|hour| *hour < 24)?;
-    let minute = field(14).filter(|minute| *minute < 60)?;
+    let hour = field(11)?;
+    let minute = field(14)?;
+    let time = DateTime::new(year as i16, month as i8, day as i8, hour as i8, minute as i8, 0, 0).ok()?;
 
-    let is_valid = [text[4], text[7], text[13]] == *b"--:"
-        && matches!(text[10], b'T' | b't' | b' ')
-        && jiff::civil::Date::new(year as i16, month as i8, day as i8).is_ok();
-    is_valid.then(|| days_since_1970(year, month, day) * 1440 + hour * 60 + minute)
+    let has_separators = [text[4], text[7], text[13]] == *b"--:" && matches!(text[10], b'T' | b't' | b' ');
+    has_separators.then(|| time.duration_since(START_OF_1970).as_mins())
 }
 
 fn minute_text(minutes: i64) -> [u8; 16] {
-    let (year, month, day) = date_of(minutes.div_euclid(1440));
-    let of_day = minutes.rem_euclid(1440) as u32;
+    let time = START_OF_1970.saturating_add(SignedDuration::from_mins(minutes));
+    let century = (time.year() / 100) as i8;
+    let year = (time.year() % 100) as i8;
 
     let mut text = *b"0000-00-00T00:00";
-    for (at, value) in [(0, year / 100), (2, year % 100), (5, month), (8, day), (11, of_day / 60), (14, of_day % 60)] {
+    for (at, value) in
+        [(0, century), (2, year), (5, time.month()), (8, time.day()), (11, time.hour()), (14, time.minute())]
+    {
         text[at] = b'0' + (value / 10) as u8;
         text[at + 1] = b'0' + (value % 10) as u8;
     }
@@ -205,27 +211,6 @@ fn two_digits(tens: u8, ones: u8) -> Option<i64> {
     let tens = tens.wrapping_sub(b'0');
     let ones = ones.wrapping_sub(b'0');
     (tens < 10 && ones < 10).then(|| i64::from(tens * 10 + ones))
-}
-
-/// Years begin in March here, so that a leap day is their last day.
-#[inline]
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 719_469
-}
-
-/// The inverse of [`days_since_1970`], for positive years.
-#[inline]
-fn date_of(days: i64) -> (u32, u32, u32) {
-    let quarter_days = (days + 719_468) as u32 * 4 + 3;
-    let century = quarter_days / 146_097;
-    let in_century = (quarter_days % 146_097) | 3;
-    let year = century * 100 + in_century / 1461;
-    let in_year = in_century % 1461 / 4;
-
-    let month = (in_year * 5 + 2) / 153;
-    let day = in_year - (month * 153 + 2) / 5 + 1;
-    if month < 10 { (year, month + 3, day) } else { (year + 1, month - 9, day) }
 }
 
 impl fmt::Display for Time {

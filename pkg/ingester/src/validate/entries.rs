@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use tailwater_model::format::format_time;
 use tailwater_model::{Labels, Limits, Timestamp};
 use tailwater_wire::push::{EntrySpan, NO_TIMESTAMP, Push};
 
+use super::Reason;
 use super::metadata;
-use super::{Reason, rfc3339};
 use crate::backfill::BatchRules;
 
 /// Earlier timestamps are missing or in another unit, so backfill does not take them either.
@@ -131,17 +132,17 @@ impl<'a> EntryRules<'a> {
         match reason {
             Reason::TooOld => format!(
                 "entry for stream '{stream}' has timestamp too old: {}, oldest acceptable timestamp is: {}{}",
-                rfc3339(Timestamp(detail)),
-                rfc3339(self.oldest),
+                format_time(Timestamp(detail)),
+                format_time(self.oldest),
                 timestamp_hint(detail)
             ),
             Reason::BeyondRetention => format!(
                 "entry for stream '{stream}' is beyond retention, oldest retained timestamp is: {}. It would be deleted \
                  at once; see `limits_config.retention_period` and `retention_stream`",
-                rfc3339(self.oldest_retained)
+                format_time(self.oldest_retained)
             ),
             Reason::TooNew => {
-                format!("entry for stream '{stream}' has timestamp too new: {}", rfc3339(Timestamp(detail)))
+                format!("entry for stream '{stream}' has timestamp too new: {}", format_time(Timestamp(detail)))
             }
             Reason::LineTooLong => format!(
                 "max entry size '{}' bytes exceeded for stream '{stream}' while adding an entry with length '{detail}' bytes",

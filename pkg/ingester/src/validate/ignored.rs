@@ -1,8 +1,9 @@
 //! The texts about entries that their stream has refused.
 
+use tailwater_model::format::format_time;
 use tailwater_model::{Labels, TenantId, Timestamp};
 
-use super::{go_time, rfc3339};
+use super::go_time;
 
 /// `behind` has timestamps of refused entries, each with the oldest timestamp allowed.
 pub(crate) fn too_far_behind_text(
@@ -15,8 +16,8 @@ pub(crate) fn too_far_behind_text(
     let listed = behind.iter().map(|(at, cutoff)| {
         let reason = format!(
             "entry too far behind, entry timestamp is: {}, oldest acceptable timestamp is: {}",
-            rfc3339(*at),
-            rfc3339(*cutoff)
+            format_time(*at),
+            format_time(*cutoff)
         );
         (*at, reason)
     });

@@ -13,4 +13,4 @@ pub(crate) use ignored::{ignored_text, too_far_behind_text};
 pub(crate) use labels::{SERVICE_NAME, accepted_labels, stream_labels};
 pub(crate) use refusals::{Reason, Refusals};
 pub(crate) use rewrite::retain_entries;
-pub(crate) use time::{byte_size, go_time, rfc3339};
+pub(crate) use time::{byte_size, go_time};

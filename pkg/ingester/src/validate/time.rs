@@ -4,43 +4,12 @@ use std::fmt::Write as _;
 
 use tailwater_model::Timestamp;
 
-const NANOS: i64 = 1_000_000_000;
-const DAY_SECONDS: i64 = 86_400;
-
-/// Formats a timestamp as `2006-01-02T15:04:05Z`.
-pub(crate) fn rfc3339(t: Timestamp) -> String {
-    let (date, second) = date(t);
-    format!("{date}T{:02}:{:02}:{:02}Z", second / 3600, second / 60 % 60, second % 60)
-}
-
 /// Formats a timestamp as `2006-01-02 15:04:05.999999999 +0000 UTC`, like Go's `Time.String` in
 /// UTC.
-pub(crate) fn go_time(t: Timestamp) -> String {
-    let (date, second) = date(t);
-    let mut out = format!("{date} {:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60);
-    let nanos = t.nanos().rem_euclid(NANOS);
-    if nanos != 0 {
-        let digits = format!("{nanos:09}");
-        out.push('.');
-        out.push_str(digits.trim_end_matches('0'));
-    }
-    out.push_str(" +0000 UTC");
-    out
-}
-
-/// Gregorian date and second of the day. All timestamps have years of four digits (1677 to 2262).
-fn date(t: Timestamp) -> (String, i64) {
-    let seconds = t.nanos().div_euclid(NANOS);
-    let (days, second) = (seconds.div_euclid(DAY_SECONDS), seconds.rem_euclid(DAY_SECONDS));
-    // In years that start in March, the leap day is the last day. 400 years have 146,097 days.
-    let from_march_0000 = days + 719_468;
-    let (era, day) = (from_march_0000.div_euclid(146_097), from_march_0000.rem_euclid(146_097));
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, carry) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    (format!("{:04}-{month:02}-{day:02}", era * 400 + year + carry), second)
+pub(crate) fn go_time(time: Timestamp) -> String {
+    // Every `i64` of nanoseconds is in jiff's range.
+    let time = jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default();
+    time.strftime("%Y-%m-%d %H:%M:%S%.f +0000 UTC").to_string()
 }
 
 /// Formats a number of bytes in the largest unit that divides it: `3MB`, `1000B`.
@@ -58,6 +27,8 @@ pub(crate) fn byte_size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tailwater_model::format::format_time;
+
     use super::*;
 
     #[test]
@@ -72,7 +43,7 @@ mod tests {
             (i64::MIN, "1677-09-21T00:12:43Z", "1677-09-21 00:12:43.145224192 +0000 UTC"),
             (i64::MAX, "2262-04-11T23:47:16Z", "2262-04-11 23:47:16.854775807 +0000 UTC"),
         ] {
-            assert_eq!(rfc3339(Timestamp(nanos)), rfc);
+            assert_eq!(format_time(Timestamp(nanos)), rfc);
             assert_eq!(go_time(Timestamp(nanos)), go);
         }
     }

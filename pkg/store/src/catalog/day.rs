@@ -4,12 +4,13 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use jiff::SignedDuration;
+use jiff::civil::Date;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const NANOS_PER_DAY: i64 = 86_400_000_000_000;
 
-/// Days in 400 years, after which the Gregorian calendar repeats.
-const DAYS_PER_ERA: i64 = 146_097;
+const FIRST_OF_1970: Date = Date::constant(1970, 1, 1);
 
 /// A UTC day, counted from 1970-01-01. Its text form is an ISO 8601 date. Covers all timestamps,
 /// which range from 1677 to 2262.
@@ -41,36 +42,12 @@ impl Day {
     pub const fn number(self) -> i32 {
         self.0
     }
-
-    /// Year, month and day of the month in the proleptic Gregorian calendar. Internally years start
-    /// in March, so that a leap day is the last day of its year.
-    fn civil(self) -> (i64, i64, i64) {
-        let days = i64::from(self.0) + 719_468;
-        let era = days.div_euclid(DAYS_PER_ERA);
-        let day_of_era = days.rem_euclid(DAYS_PER_ERA);
-        let year_of_era =
-            (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / (DAYS_PER_ERA - 1)) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let month = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * month + 2) / 5 + 1;
-        let (year, month) = if month < 10 { (0, month + 3) } else { (1, month - 9) };
-        (year_of_era + era * 400 + year, month, day)
-    }
-
-    fn from_civil(year: i64, month: i64, day: i64) -> i64 {
-        let year = if month <= 2 { year - 1 } else { year };
-        let era = year.div_euclid(400);
-        let year_of_era = year.rem_euclid(400);
-        let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-        let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-        era * DAYS_PER_ERA + day_of_era - 719_468
-    }
 }
 
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (year, month, day) = self.civil();
-        write!(f, "{year:04}-{month:02}-{day:02}")
+        let date = FIRST_OF_1970.saturating_add(SignedDuration::from_hours(24 * i64::from(self.0)));
+        write!(f, "{date}")
     }
 }
 
@@ -83,15 +60,10 @@ impl FromStr for Day {
     type Err = DayError;
 
     fn from_str(text: &str) -> Result<Self, DayError> {
-        let mut parts = text.split('-').map(|part| part.parse::<u16>().map_err(|_| DayError));
-        let mut next = || parts.next().unwrap_or(Err(DayError));
-        let (year, month, day) = (next()?, next()?, next()?);
-        if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-            return Err(DayError);
-        }
-        let number = Self::from_civil(year.into(), month.into(), day.into());
-        let found = i32::try_from(number).map(Self).map_err(|_| DayError)?;
-        // Each day has exactly one text form, and February has no 30th.
+        let date: Date = text.parse().map_err(|_| DayError)?;
+        let found = Self((date.duration_since(FIRST_OF_1970).as_hours() / 24) as i32);
+
+        // Each day has exactly one text form, whereas the parser takes several.
         if !(Self::MIN..=Self::MAX).contains(&found) || found.to_string() != text {
             return Err(DayError);
         }
@@ -139,6 +111,8 @@ mod tests {
             "2023-02-29",
             "1900-02-29",
             "2024-2-9",
+            "20240209",
+            "2024-02-09T00:00",
             "02024-02-09",
             "2024-13-01",
             "2024-01-01-01",
