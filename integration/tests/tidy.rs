@@ -55,8 +55,9 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ),
     ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),
-    ("terminal", "client filter meaning model text wire"),
-    ("mcp", "client filter meaning model terminal"),
+    ("explore", "client filter meaning model text"),
+    ("terminal", "client explore filter meaning model text wire"),
+    ("mcp", "client explore filter meaning model terminal"),
     ("bench", "client model terminal wire"),
     ("import", "client logql meaning model private wire"),
     ("source", "meaning model net private yaml"),
@@ -65,11 +66,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("agent", "client logql meaning model net private sessions source visibility wire"),
     ("broker", "client golang model source"),
     ("promtail", "agent client golang logql model net private relabel source text wire yaml"),
-    ("viewer", "capture client filter meaning model terminal wire"),
+    ("viewer", "capture client explore filter meaning model terminal wire"),
     (
         "tailwater",
-        "access agent bench broker capture client config filter import kube mcp meaning model net private promtail recorder \
-         rules server sessions source store terminal viewer visibility wire yaml",
+        "access agent bench broker capture client config explore filter import kube mcp meaning model net private \
+         promtail recorder rules server sessions source store terminal viewer visibility wire yaml",
     ),
     ("integration", ""),
     ("integration-brokers", ""),

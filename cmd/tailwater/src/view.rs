@@ -8,14 +8,14 @@ use clap::Args;
 use jiff::tz::TimeZone;
 use tailwater_client::HttpClient;
 use tailwater_client::query::pages::Warnings;
+use tailwater_explore::grid::{Grid, into_series};
+use tailwater_explore::lookup::Lookup;
+use tailwater_explore::selection::parse_filter;
 use tailwater_filter::language;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::Screen;
-use tailwater_terminal::lookup::Lookup;
-use tailwater_terminal::metric::{Grid, into_series};
 use tailwater_terminal::report::printed_warnings;
-use tailwater_terminal::selection::parse_filter;
 use tailwater_viewer::{DEFAULT_KEPT_LINES, Link, Options, Route, is_available, print_plain, show};
 
 use crate::error::Error;

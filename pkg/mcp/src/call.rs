@@ -8,15 +8,16 @@ use parking_lot::Mutex;
 use tailwater_client::HttpClient;
 use tailwater_client::query::pages::{QUERY_RANGE_PATH, Warnings, decode_response};
 use tailwater_client::response::{LogEntry, QueryResult};
+use tailwater_explore::Server;
+use tailwater_explore::grid::{into_series, value_of};
+use tailwater_explore::hints::{Audience, find_hints};
+use tailwater_explore::link::page_link;
+use tailwater_explore::lookup::{Lookup, Reach};
+use tailwater_explore::selection::{Selection, Widening};
 use tailwater_filter::language::{self, Kind, Term};
 use tailwater_filter::query_text::{QueryKind, check_log_query, first_selector, without_context};
 use tailwater_filter::{Filter, append_stages};
 use tailwater_model::{LabelSet, Timestamp};
-use tailwater_terminal::hints::{Audience, find_hints};
-use tailwater_terminal::link::page_link;
-use tailwater_terminal::lookup::{Lookup, Reach};
-use tailwater_terminal::metric::{into_series, value_of};
-use tailwater_terminal::selection::{Selection, Widening};
 
 use crate::answer::{Answer, Section, cut};
 use crate::arguments::{Arguments, written};
@@ -204,6 +205,16 @@ impl<'a> Call<'a> {
         let rows = hints.iter().map(|hint| cut(hint, MAX_HINT_BYTES)).collect();
         answer.add(Section::rows("Hints:", rows, "hints", "raise max_bytes"));
         answer.say("since or from look further back.");
+    }
+}
+
+impl Server for Call<'_> {
+    fn http(&self) -> HttpClient {
+        Self::http(self)
+    }
+
+    fn warnings(&self) -> Warnings {
+        Self::warnings(self)
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use tailwater_explore::comparison::{Comparison, MessageRow};
 use tailwater_meaning::Level;
-use tailwater_terminal::comparison::{Comparison, MessageRow};
 
 use crate::Error;
 use crate::answer::{Answer, Section, cut, quoted};

@@ -4,8 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tailwater_client::response::MetricSeries;
+use tailwater_explore::grid::{Grid, value_of};
 use tailwater_model::Timestamp;
-use tailwater_terminal::metric::{Grid, format_length, format_value, value_of};
+use tailwater_terminal::metric::{format_length, format_value};
 
 use crate::Error;
 use crate::arguments::written;

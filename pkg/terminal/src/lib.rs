@@ -1,25 +1,14 @@
 //! Output to people and programs: colours on a terminal, plain text in a pipe, foreign control
-//! characters escaped. The reading commands, the viewer and the MCP server also share their input
-//! here: times, the look-ups that turn a filter into a query, and the questions that they all ask.
+//! characters escaped. It also reads times as people type them.
 
-mod attributes;
-pub mod comparison;
+pub mod advice;
 pub mod context;
 pub mod csv;
-pub mod doubts;
-pub mod fields;
-pub mod hints;
-pub mod level;
-pub mod link;
-pub mod lookup;
 pub mod metric;
 pub mod pretty;
 pub mod progress;
 pub mod render;
 pub mod report;
-pub mod request;
-pub mod sample;
-pub mod selection;
 pub mod signals;
 pub mod style;
 pub mod table;

@@ -1,10 +1,9 @@
 //! Lines for reading: the message first, then the error, then the other fields.
 
 use jiff::tz::TimeZone;
+use tailwater_explore::fields::{self, Field, Parsed};
 use tailwater_meaning::{Level, Reading, TimeReader, level};
 use tailwater_model::Timestamp;
-
-use crate::fields::{self, Field, Parsed};
 
 const MIN_TIME_BYTES: usize = 8;
 const MAX_TIME_BYTES: usize = 64;

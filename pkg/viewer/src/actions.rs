@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_explore::steps::{MILLISECOND, SECOND, TimeRange, round_down};
 use tailwater_filter::MatchOp;
 use tailwater_filter::language::{self, Kind, Schema, Term};
 use tailwater_model::format::capture::count;
@@ -20,7 +21,7 @@ use crate::log::{Log, Replay};
 use crate::pickers;
 use crate::route::{DEFAULT_SINCE, Focus, Link, Route};
 use crate::save::as_text;
-use crate::time::{MILLISECOND, SECOND, TimeRange, end_of, now, round_down};
+use crate::time::{end_of, now};
 
 /// The limit of a copy. Terminals cut or ignore longer ones.
 const MAX_COPIED_BYTES: usize = 70_000;

@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use tailwater_client::response::LogEntry;
+use tailwater_explore::fields::{self, Field};
 use tailwater_filter::ranks::{ERROR, rank_of};
 use tailwater_meaning::{Level, Reading, id, level};
 use tailwater_model::{Category, LabelSet, Timestamp};
-use tailwater_terminal::fields::{self, Field};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const MAX_SHARED_LABEL_SETS: usize = 10_000;

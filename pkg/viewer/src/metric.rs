@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tailwater_client::Error;
 use tailwater_client::query::pages::Warnings;
+use tailwater_explore::grid::{Grid, into_series};
 use tailwater_model::LabelSet;
-use tailwater_terminal::metric::{Curve, Grid, into_series};
+use tailwater_terminal::metric::Curve;
 
 use crate::backend::{Backend, Event, RequestError, Task};
 use crate::route::{DEFAULT_SINCE, Route};

@@ -1,11 +1,11 @@
 //! The lists that commands open: keys, shapes and fields.
 
+use tailwater_explore::counts::ranked;
 use tailwater_filter::MatchOp;
 use tailwater_filter::language::Term;
 use tailwater_model::format::capture::{count, number};
 
 use crate::commands;
-use crate::counts::ranked;
 use crate::dialog::{Choice, Item, Picker};
 use crate::line::Line;
 use crate::log::Log;

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_client::{Endpoint, Error};
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::steps::TimeRange;
 use tailwater_terminal::context::ContextGroups;
-use tailwater_terminal::lookup::Reach;
 use tailwater_terminal::render::{EntryRenderer, RenderOptions, TimeFormat};
 use tailwater_terminal::report::event_text;
 use tailwater_terminal::signals::stop_on_signal;
@@ -16,7 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::backend::Backend;
 use crate::route::{DEFAULT_SINCE, Route};
-use crate::time::{TimeRange, end_of};
+use crate::time::end_of;
 
 const PLAIN_HISTORY_LINES: u32 = 10;
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use tailwater_explore::steps::{DAY, NANOSECOND, TimeRange};
 use tailwater_filter::language::{self, Kind, Pattern, Term};
 use tailwater_model::Timestamp;
 use tailwater_terminal::time::parse_time;
@@ -11,7 +12,7 @@ use crate::dialog::Purpose;
 use crate::log::{Alignment, Search, Sought};
 use crate::route::{Focus, Route};
 use crate::save::save;
-use crate::time::{DAY, NANOSECOND, TimeRange, now};
+use crate::time::now;
 use crate::window::Side;
 
 impl App {

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use percent_encoding::percent_decode_str;
+use tailwater_explore::link::page_link;
+use tailwater_explore::steps::TimeRange;
 use tailwater_filter::language::{self, Kind, Term};
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
-use tailwater_terminal::link::page_link;
 use tailwater_terminal::time::{parse_end, parse_time};
 
-use crate::time::{TimeRange, now};
+use crate::time::now;
 
 pub(crate) const DEFAULT_SINCE: Duration = Duration::from_hours(1);
 /// The starts of parameters that track a link, or that choose displays which only the page has.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tailwater_capture::{Batch, Converter, Recorder, RecorderOptions, Time};
 use tailwater_client::Error;
+use tailwater_explore::steps::TimeRange;
 use tailwater_meaning::level;
 use tailwater_model::format::capture::count;
 use tailwater_terminal::render::source_name;
@@ -14,7 +15,7 @@ use tokio::task::block_in_place;
 
 use crate::backend::{Backend, Event};
 use crate::line::{Line, LineBuilder};
-use crate::time::{TimeRange, to_jiff};
+use crate::time::to_jiff;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Without it, Excel does not read UTF-8.

@@ -13,11 +13,11 @@ use clap::{ArgMatches, Args};
 use tailwater_agent::{
     AgentOptions, BatchEncoder, DiskBuffer, Enricher, Fanout, Link, OnDemand, Processing, Stages, Tally,
 };
+use tailwater_explore::level::{self, Level};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_source::{Multiline, NoticeKind, Options, Program, Sink, Sources, Start};
-use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::{Screen, escape, print_status};
 
 use self::config::Group;

@@ -10,16 +10,15 @@ use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use tailwater_client::HttpClient;
+use tailwater_explore::comparison::CompareRequest;
+use tailwater_explore::lookup::Lookup;
+use tailwater_explore::selection::Selection;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_private::url::{hide_secrets, without_user};
-use tailwater_terminal::comparison::CompareRequest;
-use tailwater_terminal::hints::print_hints;
-use tailwater_terminal::lookup::Lookup;
 use tailwater_terminal::progress::{self, ProgressLine};
 use tailwater_terminal::render::{TimeFormat, TimeFormatter};
-use tailwater_terminal::selection::Selection;
-use tailwater_terminal::{Screen, escape, print_status};
+use tailwater_terminal::{Screen, advice, escape, print_status};
 
 use self::report::Report;
 use crate::error::Error;
@@ -162,8 +161,8 @@ async fn print_comparison(args: &CompareArgs, server: &mut Option<ProjectServer>
     let http = HttpClient::new(project::endpoint_for_reading(&args.server, args.quiet, server).await?);
     let mut lookup =
         Lookup { http, range: spans.before.start..spans.after.end, warnings: args.partial.warnings(screen) };
-    let selection = Selection::of_lines(args.query.as_deref(), &mut lookup).await?;
-    selection.print_searched(screen, args.quiet);
+    let selection = advice::select_lines(args.query.as_deref(), &mut lookup).await?;
+    advice::print_searched(&selection, screen, args.quiet);
 
     let line = ProgressLine::start("comparing", args.quiet);
     let request = CompareRequest {
@@ -189,7 +188,7 @@ async fn print_comparison(args: &CompareArgs, server: &mut Option<ProjectServer>
     out.flush()?;
 
     if comparison.range.lines == 0 && comparison.baseline.lines == 0 && !args.quiet {
-        Box::pin(print_hints(lookup, &selection, server.is_some(), screen)).await;
+        Box::pin(advice::print_hints(lookup, &selection, server.is_some(), screen)).await;
     }
     Ok(())
 }

@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
+use tailwater_explore::comparison::{Comparison, MessageRow};
 use tailwater_model::format::{format_count, format_number};
-use tailwater_terminal::comparison::{Comparison, MessageRow};
-use tailwater_terminal::metric::format_share;
+use tailwater_terminal::metric::{format_per_minute, format_share};
 use tailwater_terminal::render::cut_to_cells;
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::table::{Align, TextTable};
@@ -52,7 +52,12 @@ impl Report<'_> {
         ]);
         for (name, times, span) in [("before", &self.spans.before, baseline), ("after", &self.spans.after, range)] {
             let times = format_range(times, &self.spans.zone);
-            table.push_row(vec![name.to_owned(), times, format_number(span.lines), span.per_minute(span.lines)]);
+            table.push_row(vec![
+                name.to_owned(),
+                times,
+                format_number(span.lines),
+                format_per_minute(span.lines, &span),
+            ]);
         }
         self.write_table(out, table, &[])?;
         if let Some(sample) = sample {
@@ -97,8 +102,8 @@ impl Report<'_> {
             "fewer" | "gone" => fall(&format!("the {message}"), row.lines),
             other => format!("{other} {message}"),
         };
-        let after = range.per_minute(row.lines);
-        let before = baseline.per_minute(row.baseline_lines);
+        let after = format_per_minute(row.lines, &range);
+        let before = format_per_minute(row.baseline_lines, &baseline);
         Some(Explanation {
             subject,
             figures: format!(
@@ -150,8 +155,8 @@ impl Report<'_> {
         let mut commands = Vec::new();
         for row in changed {
             let level = row.level.clone().filter(|level| level != "unknown").unwrap_or_default();
-            let before = baseline.per_minute(row.baseline_lines);
-            let after = range.per_minute(row.lines);
+            let before = format_per_minute(row.baseline_lines, &baseline);
+            let after = format_per_minute(row.lines, &range);
             table.push_row(vec![before, after, format_number(row.lines), row.change.clone(), level, row.shape.clone()]);
             commands.push(self.spans.command_for(&row.query, row.lines));
         }

@@ -15,9 +15,9 @@ use clap::Args;
 use hyper::StatusCode;
 use tailwater_client::marks::{self, Mark};
 use tailwater_client::{ClientError, HttpClient};
+use tailwater_explore::level::{self, Level};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::parse::parse_duration;
-use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::{Screen, print_status};
 use tokio::time::Instant;
 

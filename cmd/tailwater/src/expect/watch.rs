@@ -14,14 +14,14 @@ use tailwater_client::query::pages::Warnings;
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_client::{ClientError, Endpoint, HttpClient};
+use tailwater_explore::hints::{Audience, find_misnomers};
+use tailwater_explore::lookup::{Lookup, Reach};
+use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::{QueryKind, check_log_query};
 use tailwater_model::Timestamp;
-use tailwater_terminal::Screen;
-use tailwater_terminal::hints::{Audience, find_misnomers};
-use tailwater_terminal::lookup::{Lookup, Reach};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::report::print_warning;
-use tailwater_terminal::selection::Selection;
+use tailwater_terminal::{Screen, advice};
 use tokio::time::{Instant, sleep_until};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -85,7 +85,7 @@ impl<'a> Watch<'a> {
         }
 
         let selection = outages.retry(async || translate(args, http.endpoint()).await).await?;
-        selection.print_searched(screen, args.quiet);
+        advice::print_searched(&selection, screen, args.quiet);
 
         let mut renderer = EntryRenderer::new(args.output.options(), screen, TimeFormat::DateAndTime);
         renderer.hides_parsed_labels = selection.hides_parsed_labels();
@@ -264,7 +264,7 @@ async fn translate(args: &ExpectArgs, endpoint: &Arc<Endpoint>) -> Result<Select
     let mut selection = if is_number(&args.query) {
         Selection::of_filter(&args.query, &mut lookup, Reach::Live).await?
     } else {
-        Selection::of(&args.query, &mut lookup, Reach::Live).await?
+        advice::select(&args.query, &mut lookup, Reach::Live).await?
     };
     selection.keep_level(args.level)?;
     Ok(selection)

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use serde_json::json;
+use tailwater_explore::sample::{FieldCounts, FieldSample, SampleSize, most_frequent};
+use tailwater_explore::selection::Selection;
 use tailwater_model::format::{format_count, format_number};
-use tailwater_terminal::hints::print_hints;
+use tailwater_terminal::advice;
 use tailwater_terminal::metric::format_share;
-use tailwater_terminal::sample::{FieldCounts, FieldSample, SampleSize, most_frequent};
-use tailwater_terminal::selection::Selection;
 use tailwater_terminal::table::{Align, TextTable};
 
 use super::{Item, ListArgs, ListFormat, examples};
@@ -55,8 +55,8 @@ pub(crate) async fn list_fields(args: FieldsArgs, server: &mut Option<ProjectSer
 async fn print_fields(args: &FieldsArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let list = &args.list;
     let mut lookup = list.lookup(server).await?;
-    let selection = Selection::of_lines(args.query.as_deref(), &mut lookup).await?;
-    selection.print_searched(list.screen(), list.quiet);
+    let selection = advice::select_lines(args.query.as_deref(), &mut lookup).await?;
+    advice::print_searched(&selection, list.screen(), list.quiet);
     let size = SampleSize { lines: args.limit, bytes: MAX_SAMPLE_BYTES };
     let sample = FieldSample::take(&lookup, &selection.logql, size, list.partial.warnings(list.screen())).await?;
 
@@ -77,7 +77,7 @@ async fn print_fields(args: &FieldsArgs, server: &mut Option<ProjectServer>) -> 
     let lines = format_count(sample.lines, "line");
     if sample.lines == 0 && !list.quiet {
         list.note(&format!("0 lines{}", list.range.advice()));
-        Box::pin(print_hints(lookup, &selection, false, list.screen())).await;
+        Box::pin(advice::print_hints(lookup, &selection, false, list.screen())).await;
     } else if sample.bytes >= MAX_SAMPLE_BYTES {
         list.note(&format!("{found} in a sample, the newest {lines}; the values of more would need too much memory"));
     } else if sample.lines == args.limit {

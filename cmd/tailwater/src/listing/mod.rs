@@ -8,7 +8,7 @@ use std::io::{self, BufWriter, Write};
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 use tailwater_client::HttpClient;
-use tailwater_terminal::lookup::Lookup;
+use tailwater_explore::lookup::Lookup;
 use tailwater_terminal::render::cut_to_cells;
 use tailwater_terminal::table::TextTable;
 use tailwater_terminal::{Screen, csv, escape, print_status, terminal_width};

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_client::query::pages::decode_response;
+use tailwater_explore::grid::into_series;
+use tailwater_explore::hints::nearest;
+use tailwater_explore::lookup::{Lookup, Stream};
+use tailwater_explore::sample::most_frequent;
+use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::{first_selector, has_stages, with_matchers};
 use tailwater_filter::{Filter, MatchOp, label_name, matcher};
 use tailwater_model::format::{format_count, format_number};
 use tailwater_model::selector_text;
-use tailwater_terminal::hints::{nearest, print_hints};
-use tailwater_terminal::lookup::{Lookup, Stream};
-use tailwater_terminal::metric::into_series;
-use tailwater_terminal::sample::most_frequent;
-use tailwater_terminal::selection::Selection;
 use tailwater_terminal::table::{Align, TextTable};
-use tailwater_terminal::terminal_width;
+use tailwater_terminal::{advice, terminal_width};
 
 use super::{Item, ListArgs, examples};
 use crate::error::Error;
@@ -128,7 +128,7 @@ async fn print_labels(args: &LabelsArgs, server: &mut Option<ProjectServer>) -> 
         };
         list.note(&format!("no stream has the label {name}; {advice}"));
     } else if let Some(selection) = &selection {
-        Box::pin(print_hints(lookup, selection, false, list.screen())).await;
+        Box::pin(advice::print_hints(lookup, selection, false, list.screen())).await;
     }
     Ok(())
 }
@@ -209,7 +209,7 @@ async fn print_series(args: &SeriesArgs, server: &mut Option<ProjectServer>) -> 
         && streams.is_empty()
         && !list.quiet
     {
-        Box::pin(print_hints(lookup, selection, false, list.screen())).await;
+        Box::pin(advice::print_hints(lookup, selection, false, list.screen())).await;
     }
     Ok(())
 }
@@ -253,8 +253,8 @@ async fn select(text: Option<&str>, lookup: &mut Lookup, list: &ListArgs) -> Res
         return Ok(None);
     }
 
-    let selection = Selection::of_lines(text, lookup).await?;
-    selection.print_searched(list.screen(), list.quiet);
+    let selection = advice::select_lines(text, lookup).await?;
+    advice::print_searched(&selection, list.screen(), list.quiet);
     Ok(Some(selection))
 }
 

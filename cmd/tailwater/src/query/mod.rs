@@ -14,19 +14,19 @@ use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::{Pages, decode_response};
 use tailwater_client::response::QueryResult;
 use tailwater_client::tail::writer::EntryWriter as _;
+use tailwater_explore::fields::without_parsed;
+use tailwater_explore::grid::{Grid, into_series};
+use tailwater_explore::level::{self, Level};
+use tailwater_explore::lookup::{Lookup, Reach};
+use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::QueryKind;
 use tailwater_model::format::{format_count, format_time};
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::context::ContextGroups;
-use tailwater_terminal::fields::without_parsed;
-use tailwater_terminal::hints::print_hints;
-use tailwater_terminal::level::{self, Level};
-use tailwater_terminal::lookup::{Lookup, Reach};
-use tailwater_terminal::metric::{Grid, format_length, into_series};
+use tailwater_terminal::metric::format_length;
 use tailwater_terminal::progress::{self, ProgressLine, Share};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat, common_labels};
-use tailwater_terminal::selection::Selection;
-use tailwater_terminal::{OutputFormat, Screen, escape, print_status};
+use tailwater_terminal::{OutputFormat, Screen, advice, escape, print_status};
 
 pub(crate) use self::table::write_table;
 use crate::error::Error;
@@ -109,7 +109,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
 
     let http = HttpClient::new(endpoint);
     let mut lookup = Lookup { http, range, warnings: args.partial.warnings(screen) };
-    let mut selection = Selection::of(&args.query, &mut lookup, Reach::Stored).await?;
+    let mut selection = advice::select(&args.query, &mut lookup, Reach::Stored).await?;
     selection.keep_level(args.level)?;
     selection.add_context(args.context)?;
 
@@ -121,7 +121,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     out.flush()?;
 
     if printed == 0 && !args.quiet {
-        Box::pin(print_hints(lookup, &selection, server.is_some(), screen)).await;
+        Box::pin(advice::print_hints(lookup, &selection, server.is_some(), screen)).await;
     }
     Ok(())
 }
@@ -139,7 +139,7 @@ async fn print_lines(
     renderer.context = ContextGroups::of_query(&selection.logql);
 
     let mut outcome = print_pages(lookup, selection, args, screen, &mut renderer, out).await?;
-    if outcome.lines == 0 && outcome.is_complete && selection.widen(lookup, screen, args.quiet).await {
+    if outcome.lines == 0 && outcome.is_complete && advice::widen(selection, lookup, screen, args.quiet).await {
         outcome = print_pages(lookup, selection, args, screen, &mut renderer, out).await?;
     }
     renderer.write_header(out)?;
@@ -181,7 +181,7 @@ async fn print_pages(
     let mut pages = Pages::new(http, &selection.logql, batches, args.partial.warnings(screen));
     let shows_common = !args.quiet && !args.output.no_labels && !args.output.include_common_labels;
 
-    selection.print_searched(screen, args.quiet);
+    advice::print_searched(&selection, screen, args.quiet);
     let line = ProgressLine::start("querying", args.quiet);
     let mut printed = 0_u64;
     while let Some(entries) = pages.next().await? {

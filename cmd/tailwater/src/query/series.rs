@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use jiff::tz::TimeZone;
 use serde_json::json;
 use tailwater_client::response::{MetricSample, MetricSeries, QueryResult};
+use tailwater_explore::grid::value_of;
 use tailwater_model::Timestamp;
-use tailwater_terminal::metric::value_of;
 use tailwater_terminal::render::{LabelsAsJson, TimeFormat, TimeFormatter};
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::{OutputFormat, csv, escape};
@@ -130,8 +130,8 @@ fn format_time(sample: &MetricSample, zone: &TimeZone) -> String {
 #[cfg(test)]
 mod tests {
     use tailwater_client::response::decode_query_response;
+    use tailwater_explore::grid::into_series;
     use tailwater_model::LabelSet;
-    use tailwater_terminal::metric::into_series;
 
     use super::*;
 

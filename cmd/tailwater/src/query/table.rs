@@ -4,9 +4,8 @@ use std::io::{self, Write};
 
 use jiff::tz::TimeZone;
 use tailwater_client::response::MetricSeries;
-use tailwater_terminal::metric::{
-    ASCII_BARS, BARS, Curve, FIGURES, Grid, LabelColumns, format_length, format_value, value_of,
-};
+use tailwater_explore::grid::{Grid, value_of};
+use tailwater_terminal::metric::{ASCII_BARS, BARS, Curve, FIGURES, LabelColumns, format_length, format_value};
 use tailwater_terminal::render::cut_middle;
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::table::TextTable;

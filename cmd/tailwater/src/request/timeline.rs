@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::writer::EntryWriter;
+use tailwater_explore::level::{self, Level};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tailwater_terminal::escape;
-use tailwater_terminal::level::{self, Level};
 use tailwater_terminal::render::{cut_to_cells, source_name};
 use tailwater_terminal::style::{Palette, SourceColours};
 use unicode_width::UnicodeWidthStr as _;

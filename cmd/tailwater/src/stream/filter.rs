@@ -6,11 +6,11 @@ use clap::Args;
 use regex::bytes::{Regex, RegexBuilder};
 use tailwater_agent::{Enricher, Stages};
 use tailwater_client::response::LogEntry;
+use tailwater_explore::level::{self, Level};
 use tailwater_filter::language::{Kind, Operator, Term};
 use tailwater_filter::{MatchOp, Stage, matcher};
 use tailwater_model::Timestamp;
 use tailwater_source::{Entry, Stream};
-use tailwater_terminal::level::{self, Level};
 
 use crate::error::Error;
 

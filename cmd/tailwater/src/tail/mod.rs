@@ -10,17 +10,17 @@ use tailwater_client::HttpClient;
 use tailwater_client::context;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
+use tailwater_explore::level::{self, Level};
+use tailwater_explore::lookup::{Lookup, Reach};
+use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::QueryKind;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::context::ContextGroups;
-use tailwater_terminal::level::{self, Level};
-use tailwater_terminal::lookup::{Lookup, Reach};
 use tailwater_terminal::render::{EntryRenderer, TimeFormat};
 use tailwater_terminal::report::{event_text, ledger_summary, printed_warnings};
-use tailwater_terminal::selection::Selection;
 use tailwater_terminal::signals::stop_on_signal;
-use tailwater_terminal::{Screen, print_status};
+use tailwater_terminal::{Screen, advice, print_status};
 use tailwater_wire::frame::Notice;
 
 use crate::error::Error;
@@ -107,14 +107,14 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
     // A short history would tell little about the labels of the streams to come.
     let range = start.min(now.saturating_sub(RangeArgs::DEFAULT_SINCE))..now;
     let mut lookup = Lookup { http: HttpClient::new(Arc::clone(&endpoint)), range, warnings: printed_warnings(screen) };
-    let mut selection = Selection::of(&args.query, &mut lookup, Reach::Live).await?;
+    let mut selection = advice::select(&args.query, &mut lookup, Reach::Live).await?;
     if args.resume_file.is_some() && selection.kind == QueryKind::Filter {
         return Err(Error::Usage(format!(
             "--resume-file needs LogQL, because the query of a filter changes with the streams; write\n  '{}'",
             selection.logql.replace('\'', r"'\''")
         )));
     }
-    selection.print_searched(screen, args.quiet);
+    advice::print_searched(&selection, screen, args.quiet);
     selection.keep_level(args.level)?;
     selection.add_context(args.context)?;
     drop(lookup);

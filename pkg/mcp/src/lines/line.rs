@@ -2,9 +2,9 @@
 
 use tailwater_client::context;
 use tailwater_client::response::LogEntry;
+use tailwater_explore::fields::metadata;
 use tailwater_meaning::{Level, id, level};
 use tailwater_model::{Category, LabelPair, LabelSet};
-use tailwater_terminal::fields::metadata;
 use tailwater_terminal::pretty::{Layout, lay_out};
 use tailwater_terminal::render::source_name;
 
@@ -78,6 +78,6 @@ pub(super) fn with_labels(entry: &LogEntry, text: &str, common: &LabelSet, bytes
 
 /// Writes the service and the text of an entry that stands alone.
 pub(crate) fn example(entry: &LogEntry, bytes: usize) -> String {
-    let entry = LogEntry { labels: tailwater_terminal::fields::without_parsed(&entry.labels), ..entry.clone() };
+    let entry = LogEntry { labels: tailwater_explore::fields::without_parsed(&entry.labels), ..entry.clone() };
     format!("{}: {}", service_of(&entry), with_labels(&entry, &readable(&entry), &LabelSet::default(), bytes))
 }

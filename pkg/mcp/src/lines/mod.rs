@@ -13,10 +13,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use tailwater_client::context::is_context;
 use tailwater_client::response::LogEntry;
+use tailwater_explore::fields::{metadata, without_parsed};
+use tailwater_explore::level;
 use tailwater_meaning::{Level, Reading};
 use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
-use tailwater_terminal::fields::{metadata, without_parsed};
-use tailwater_terminal::level;
 use tailwater_terminal::render::common_labels;
 
 pub(crate) use self::line::{example, level_name, pairs, service_of};

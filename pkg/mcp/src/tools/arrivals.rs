@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use tailwater_client::marks::{self, ArrivalsRequest, Mark};
 use tailwater_client::response::LogEntry;
+use tailwater_explore::hints::{Audience, find_misnomers};
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::selection::Selection;
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
-use tailwater_terminal::hints::{Audience, find_misnomers};
-use tailwater_terminal::lookup::Reach;
-use tailwater_terminal::selection::Selection;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::answer::{Answer, Section, cut};

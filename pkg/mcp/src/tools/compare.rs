@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use tailwater_explore::comparison::{CompareRequest, Comparison, FieldRow, MessageRow};
+use tailwater_explore::lookup::Reach;
 use tailwater_meaning::Level;
 use tailwater_model::format::format_count;
-use tailwater_terminal::comparison::{CompareRequest, Comparison, FieldRow, MessageRow};
-use tailwater_terminal::lookup::Reach;
-use tailwater_terminal::metric::format_share;
+use tailwater_terminal::metric::{format_per_minute, format_share};
 
 use crate::Error;
 use crate::answer::{Answer, Section, cut, joined, word};
@@ -70,7 +70,8 @@ async fn add_differences(call: &Call<'_>, comparison: &Comparison, answer: &mut 
         format!("{before} → {after} ({} → {}): {}", row.baseline_lines, row.lines, cut(&row.filter(), MAX_FILTER_BYTES))
     };
     let message_row = |row: &MessageRow| {
-        let rates = format!("{} → {}", baseline.per_minute(row.baseline_lines), range.per_minute(row.lines));
+        let rates =
+            format!("{} → {}", format_per_minute(row.baseline_lines, &baseline), format_per_minute(row.lines, &range));
         format!("{} {rates} a minute ({} → {}): {}", row.change, row.baseline_lines, row.lines, shapes::subject(row))
     };
 

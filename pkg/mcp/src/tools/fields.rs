@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::sample::{FieldSample, SampleSize, most_frequent};
 use tailwater_filter::Filter;
 use tailwater_filter::query_text::first_selector;
 use tailwater_model::format::format_count;
-use tailwater_terminal::lookup::Reach;
-use tailwater_terminal::sample::{FieldSample, SampleSize, most_frequent};
 
 use crate::Error;
 use crate::answer::{Answer, Section, joined, word};

@@ -4,14 +4,15 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tailwater_client::response::MetricSeries;
+use tailwater_explore::grid::{Grid, into_series, value_of};
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::sample::{FieldSample, SampleSize, most_frequent};
 use tailwater_filter::language::{Kind, REQUEST_FIELDS, Term, is_detected};
 use tailwater_filter::query_text::QueryKind;
 use tailwater_filter::{Condition, MatchOp, Stage, append_stages, label_name, one_of};
 use tailwater_meaning::level;
 use tailwater_model::{LabelSet, Timestamp};
-use tailwater_terminal::lookup::Reach;
-use tailwater_terminal::metric::{Grid, LabelColumns, format_value, into_series, value_of};
-use tailwater_terminal::sample::{FieldSample, SampleSize, most_frequent};
+use tailwater_terminal::metric::{LabelColumns, format_value};
 
 use crate::Error;
 use crate::answer::{Answer, Section, cut};

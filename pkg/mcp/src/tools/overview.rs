@@ -5,15 +5,17 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use tailwater_explore::comparison::{CompareRequest, Comparison, MessageRow};
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::rise::{Rise, RiseSearch};
+use tailwater_explore::steps::TimeRange;
+use tailwater_explore::{doubts, level};
 use tailwater_filter::append_stages;
 use tailwater_filter::language::SHAPE;
 use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
-use tailwater_terminal::comparison::{CompareRequest, Comparison, MessageRow};
-use tailwater_terminal::lookup::Reach;
 use tailwater_terminal::metric::format_length;
-use tailwater_terminal::{doubts, level};
 
 use super::compare::DEFAULT_SPAN;
 use crate::Error;
@@ -32,8 +34,8 @@ const SERVICES_BYTES: usize = 100;
 const BYTES_PER_EXAMPLE: usize = 1000;
 /// A cause precedes its errors, so the suggested comparison begins this much before them.
 const LEAD: Duration = Duration::from_mins(2);
-/// Fewer errors in a step are no rise.
-const MIN_RISE: u64 = 9;
+/// A shape with fewer lines has not grown notably.
+const MIN_NOTABLE_LINES: u64 = 9;
 
 /// The largest counts of a grouping, and the sum of all.
 struct Counts {
@@ -46,8 +48,6 @@ struct Overview<'a> {
     call: &'a Call<'a>,
     range: Range<Timestamp>,
     baseline: Range<Timestamp>,
-    /// The time of the oldest line of the selected streams in both ranges.
-    beginning: Option<Timestamp>,
     step: Duration,
     /// The label that names a service.
     service: String,
@@ -65,7 +65,7 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
         None => call.beginning(&selection.logql, &range).await?,
     };
     let baseline = trimmed(before, beginning);
-    let overview = Overview { call, step: round_step(&range), range: range.clone(), baseline, beginning, service };
+    let overview = Overview { call, step: round_step(&range), range: range.clone(), baseline, service };
 
     let lines = overview.count_services(&selection.logql).await?;
     let mut answer = Answer::default();
@@ -104,15 +104,18 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     };
 
     shapes::add_limits(if shapes::has_limits(&error_shapes) { &error_shapes } else { &other_shapes }, &mut answer);
-    let onset =
-        if errors.lines > 0 { overview.add_errors(&of_errors, &error_shapes, &mut answer).await? } else { None };
+    let mut rise = None;
+    if errors.lines > 0 {
+        overview.add_errors(&of_errors, &error_shapes, &mut answer).await?;
+        rise = overview.find_rise(&selection.logql, &of_errors).await?;
+    }
     answer.add(overview.other_messages(&other_shapes));
 
     answer.say(format!(
         "new, more and fewer compare with the {} before the range. search takes a shape as detected_shape=\"…\".",
         format_length(length(&overview.baseline))
     ));
-    if let Some(onset) = onset {
+    if let Some(Rise { time: onset, .. }) = rise {
         let at = Timestamp(onset.saturating_sub(LEAD).nanos() / 1_000_000_000 * 1_000_000_000);
         // The rise was seen in whole steps, and may not show in a shorter time.
         let step = format_length(overview.step);
@@ -191,13 +194,8 @@ impl Overview<'_> {
         curve
     }
 
-    /// Adds the errors by shape, and returns the time from which they rise.
-    async fn add_errors(
-        &self,
-        logql: &str,
-        found: &Comparison,
-        answer: &mut Answer,
-    ) -> Result<Option<Timestamp>, Error> {
+    /// Adds the errors by shape.
+    async fn add_errors(&self, logql: &str, found: &Comparison, answer: &mut Answer) -> Result<(), Error> {
         let counts = count_over(&append_stages(logql, "| detect"), length(&self.range));
         let query = format!("topk({MAX_SERIES}, sum by ({}, {SHAPE}) ({counts}))", self.service);
         let figures = self.call.figures(&query, self.range.end).await?;
@@ -225,7 +223,7 @@ impl Overview<'_> {
 
         let heading = "Errors by shape (lines, change, level, shape):";
         answer.add(Section::items(heading, items, found.messages_total, "shapes of errors", ADVICE).with_weight(4));
-        Ok(self.onset(&rows, &curve))
+        Ok(())
     }
 
     fn other_messages(&self, found: &Comparison) -> Section {
@@ -242,33 +240,27 @@ impl Overview<'_> {
     fn has_begun(&self, row: &MessageRow) -> bool {
         let curve = self.curve([row]);
         let calm_steps = curve.iter().take_while(|lines| **lines == 0).count();
-        row.change == "new" || (row.baseline_lines == 0 && calm_steps > 0 && row.lines >= MIN_RISE)
+        row.change == "new" || (row.baseline_lines == 0 && calm_steps > 0 && row.lines >= MIN_NOTABLE_LINES)
     }
 
     /// Puts the shapes first that have grown notably, then warnings, and then the frequent ones.
     fn ranked<'c>(&self, found: &'c Comparison) -> Vec<&'c MessageRow> {
         let mut rows: Vec<_> = found.messages.iter().collect();
         rows.sort_by_key(|row| {
-            let has_grown = row.lines >= MIN_RISE && ["new", "more"].contains(&row.change.as_str());
+            let has_grown = row.lines >= MIN_NOTABLE_LINES && ["new", "more"].contains(&row.change.as_str());
             (!has_grown, !shapes::level_of(row).is_at_least(Level::Warn), Reverse(row.lines))
         });
         rows
     }
 
-    /// Finds the step with the largest rise. The first line of a shape in it is a better time.
-    fn onset(&self, rows: &[&MessageRow], curve: &[u64]) -> Option<Timestamp> {
-        let is_rise = |index: &usize| curve[*index] >= MIN_RISE && curve[*index] > 2 * curve[index - 1];
-        // The steps before the first line tell nothing, and the step of that line is partial.
-        let unknown = self.beginning?.since(self.range.start).as_nanos().div_ceil(self.step.as_nanos()) as usize;
-        let steepest =
-            (unknown + 1..curve.len()).filter(is_rise).max_by_key(|index| curve[*index] - curve[index - 1])?;
-        let end = self.range.start.saturating_add(self.step * (steepest as u32 + 1));
+    /// Dates a rise of errors. It counts in the steps of the page, so that both name the same time.
+    async fn find_rise(&self, all_query: &str, error_query: &str) -> Result<Option<Rise>, Error> {
+        let range = TimeRange::new(self.range.start, self.range.end);
+        let search =
+            RiseSearch { all_query, error_query, service_label: &self.service, range, step: range.step_of_page() };
 
-        // The rise may have begun at the end of the step before.
-        let near = end.saturating_sub(2 * self.step)..end;
-        let is_large = |row: &&&MessageRow| self.curve([**row])[steepest] * 4 >= curve[steepest];
-        let firsts = rows.iter().filter(is_large).filter_map(|row| row.first());
-        Some(firsts.filter(|first| near.contains(first)).min().unwrap_or(end.saturating_sub(self.step)))
+        let steps = search.count(self.call, range).await?;
+        Ok(search.run(self.call, steps).await?)
     }
 }
 

@@ -4,13 +4,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use tailwater_client::response::LogEntry;
+use tailwater_explore::level;
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::request::{Request, RequestSearch};
 use tailwater_filter::language::{Kind, Term};
 use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
-use tailwater_terminal::level;
-use tailwater_terminal::lookup::Reach;
-use tailwater_terminal::request::{Request, RequestSearch};
 
 use crate::Error;
 use crate::answer::{Answer, Section, word};

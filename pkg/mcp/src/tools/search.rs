@@ -6,11 +6,11 @@ use tailwater_client::context::{self, is_context};
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
 use tailwater_client::response::LogEntry;
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::without_context;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
-use tailwater_terminal::lookup::Reach;
-use tailwater_terminal::selection::Selection;
 
 use crate::Error;
 use crate::answer::Answer;

@@ -8,17 +8,17 @@ use serde::Serialize;
 use tailwater_client::context::{LABEL as CONTEXT_LABEL, is_context};
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::writer::EntryWriter;
+use tailwater_explore::level::{self, Level};
+use tailwater_explore::{fields, is_attribute};
 use tailwater_filter::label_name;
 use tailwater_filter::language::is_detected;
 use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-use super::attributes::is_attribute;
 use super::context::{self, ContextGroups};
-use super::level::{self, Level};
 use super::pretty::{Layout, lay_out};
 use super::style::{Palette, SourceColour, SourceColours};
-use super::{OutputFormat, Screen, csv, escape, fields};
+use super::{OutputFormat, Screen, csv, escape};
 
 /// The width up to which the column of sources grows with the longest name seen.
 const MAX_SOURCE_CELLS: usize = 24;

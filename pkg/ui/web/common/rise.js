@@ -1,7 +1,7 @@
 // Finds a rise in the numbers of errors per step, by cumulative sums (CUSUM).
 //
 // Each step is judged by the calm steps before it, never by later ones or by the peak. So the start
-// and the end of a rise stay where they are as time passes. The terminal viewer has the same rule,
+// and the end of a rise stay where they are as time passes. pkg/explore has the same rule,
 // and both are held to tests/rise-cases.json.
 
 import { sum } from './steps.js';

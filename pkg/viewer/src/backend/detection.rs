@@ -3,14 +3,14 @@
 //! Invariant: the web page decides by the same sample (pkg/ui/web/common/schema.js).
 
 use tailwater_client::Error;
+use tailwater_explore::counts::ranked;
+use tailwater_explore::fields::is_only_detected;
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::steps::TimeRange;
 use tailwater_filter::MatchOp;
 use tailwater_filter::language::{Detection, Kind, Operator, REQUEST_FIELDS, Schema, Term, is_detected, to_logql};
-use tailwater_terminal::fields::is_only_detected;
-use tailwater_terminal::lookup::Reach;
 
 use super::Backend;
-use crate::counts::ranked;
-use crate::time::TimeRange;
 use crate::window::Side;
 
 const SAMPLE_LINES: usize = 300;

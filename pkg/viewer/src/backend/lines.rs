@@ -8,14 +8,15 @@ use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
 use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_explore::lookup::Lookup;
+use tailwater_explore::steps::{NANOSECOND, TimeRange};
 use tailwater_filter::language::{Kind, Schema, Term, id_in_metadata, to_filter, to_logql};
 use tailwater_filter::{Stage, TextMatch};
 use tailwater_model::Timestamp;
-use tailwater_terminal::lookup::Lookup;
 
 use super::{Backend, Event};
 use crate::line::{Line, LineBuilder};
-use crate::time::{NANOSECOND, TimeRange, end_of, now};
+use crate::time::{end_of, now};
 use crate::window::Side;
 
 const LINES_PER_REQUEST: u64 = 5000;

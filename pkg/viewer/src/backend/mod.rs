@@ -1,21 +1,22 @@
 //! The viewer's requests to its server. Each runs as a task, and reports through one channel.
 
-mod counting;
 mod detection;
 mod lines;
 
 use std::sync::Arc;
 
 use hyper::StatusCode;
+use tailwater_client::query::pages::Warnings;
 use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::{ClientError, Endpoint, Error, HttpClient};
+use tailwater_explore::Server;
+use tailwater_explore::counts::{Counts, Steps};
 use tailwater_filter::language::Schema;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, Id};
 
 pub(crate) use self::lines::Page;
-use crate::counts::{Counts, Steps};
 use crate::import::ImportState;
 use crate::line::Line;
 use crate::metric::Plot;
@@ -147,5 +148,15 @@ impl Backend {
 
     pub(crate) fn http(&self) -> HttpClient {
         HttpClient::new(Arc::clone(&self.endpoint))
+    }
+}
+
+impl Server for Backend {
+    fn http(&self) -> HttpClient {
+        Self::http(self)
+    }
+
+    fn warnings(&self) -> Warnings {
+        Self::warnings(self)
     }
 }

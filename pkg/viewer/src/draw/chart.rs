@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use anstyle::AnsiColor;
+use tailwater_explore::counts::{Counts, Steps, add_counts, errors_of, lines_of};
+use tailwater_explore::rise::rise_of;
+use tailwater_explore::steps::{NANOSECOND, TimeRange, multiple, round_down, step_end, whole_steps};
 use tailwater_filter::ranks::{LEVELS, UNKNOWN, WARN};
 use tailwater_model::Timestamp;
 use tailwater_model::format::capture::number;
 
 use super::LEVEL_STYLES;
 use super::row::{DIM, PLAIN, REVERSE, Row, coloured};
-use crate::counts::{Counts, Steps, add_counts, errors_of, lines_of, rise_of};
 use crate::log::Log;
-use crate::time::{NANOSECOND, TimeRange, multiple, round_down, step_end, whole_steps};
 use crate::window::Side;
 
 const MAX_BARS: usize = 120;

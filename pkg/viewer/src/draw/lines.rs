@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
+use tailwater_explore::steps::{SECOND, round_down};
 use tailwater_model::format::capture::{count, number};
 use tailwater_terminal::render::source_name;
 use tailwater_terminal::style::SourceColour;
@@ -13,7 +14,7 @@ use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Clock, LEVEL_STYLES, Settings};
 use crate::line::{Line, Place};
 use crate::log::{Alignment, Log};
-use crate::time::{SECOND, now, round_down};
+use crate::time::now;
 
 /// The display limit of a closed line.
 const MAX_SHOWN_BYTES: usize = 16 << 10;

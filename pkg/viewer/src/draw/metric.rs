@@ -3,14 +3,15 @@
 use std::ops::Range;
 
 use anstyle::{AnsiColor, Style};
-use tailwater_terminal::metric::{BARS, Curve, FIGURES, Grid, LabelColumns, format_length, format_value};
+use tailwater_explore::grid::Grid;
+use tailwater_explore::steps::DAY;
+use tailwater_terminal::metric::{BARS, Curve, FIGURES, LabelColumns, format_length, format_value};
 use tailwater_terminal::render::cut_middle;
 
 use super::row::{BOLD, DIM, PLAIN, Row, coloured};
 use super::{Settings, length_text};
 use crate::metric::{Metric, Plot};
 use crate::route::DEFAULT_SINCE;
-use crate::time::DAY;
 
 const CURVE: Style = coloured(AnsiColor::Cyan);
 const WARNING: Style = coloured(AnsiColor::Yellow).bold();

@@ -1,5 +1,7 @@
 //! The rows of the first screen.
 
+use tailwater_explore::counts::{errors_of, lines_of};
+use tailwater_explore::rise::Rise;
 use tailwater_filter::ranks::ERROR;
 use tailwater_model::format::capture::{count, number};
 use tailwater_terminal::pretty::statement;
@@ -8,8 +10,7 @@ use super::chart::{Chart, legend};
 use super::dialog::marks;
 use super::row::{BOLD, DIM, PLAIN, Row};
 use super::{LEVEL_STYLES, Settings, length_text};
-use crate::counts::{errors_of, lines_of};
-use crate::overview::{Overview, Rise, Service, Summary};
+use crate::overview::{Overview, Service, Summary};
 
 const MAX_NAME_CELLS: usize = 24;
 const CURVE_CELLS: usize = 10;

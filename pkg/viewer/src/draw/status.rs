@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_client::tail::TailUnavailable;
+use tailwater_explore::steps::NANOSECOND;
 use tailwater_model::format::capture::{count, number};
 use tailwater_terminal::escape;
 
@@ -14,7 +15,6 @@ use crate::app::{App, Mode, Screen};
 use crate::log::{ConnectionState, Log, Replay};
 use crate::metric::Metric;
 use crate::overview::Overview;
-use crate::time::NANOSECOND;
 use crate::window::Side;
 
 const GOOD: Style = coloured(AnsiColor::Green).bold();

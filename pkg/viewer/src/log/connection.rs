@@ -7,13 +7,14 @@ use tailwater_client::Error;
 use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::feed::Feed;
+use tailwater_explore::lookup::Reach;
+use tailwater_explore::steps::TimeRange;
 use tailwater_filter::language::Term;
 use tailwater_model::{Backoff, Timestamp};
-use tailwater_terminal::lookup::Reach;
 use tailwater_wire::frame::Notice;
 
 use crate::backend::{Backend, Event, RequestError, Task};
-use crate::time::{TimeRange, now};
+use crate::time::now;
 
 /// Maximum number of unavailable logs that are remembered. The status row has no room for more.
 const MAX_AWAY_LOGS: usize = 256;

@@ -3,11 +3,12 @@
 //! Invariant: a tailed line that the window does not take is counted, and a later page has it.
 //! While a page is requested, such lines are kept and offered again.
 
+use tailwater_explore::steps::{NANOSECOND, TimeRange};
+
 use super::Log;
 use crate::backend::{Event, Page, Task};
 use crate::line::Line;
 use crate::route::Focus;
-use crate::time::{NANOSECOND, TimeRange};
 use crate::window::Side;
 
 const PAGE_LINES: usize = 1000;

@@ -14,6 +14,9 @@ mod viewport;
 use std::collections::BTreeMap;
 
 use tailwater_client::tail::event::TailEvent;
+use tailwater_explore::counting::{count, count_steps};
+use tailwater_explore::counts::{lines_of, sum_counts, sum_steps};
+use tailwater_explore::steps::TimeRange;
 use tailwater_filter::language::{Kind, Schema, Term, to_logql};
 use tailwater_filter::query_text::without_context;
 use tailwater_meaning::level;
@@ -31,10 +34,9 @@ use self::statistics::Statistics;
 pub(crate) use self::viewport::Alignment;
 use self::viewport::Viewport;
 use crate::backend::{Alternative, Backend, Event, Task};
-use crate::counts::{lines_of, sum_counts, sum_steps};
 use crate::line::Line;
 use crate::route::{DEFAULT_SINCE, Focus, Route};
-use crate::time::{TimeRange, end_of, now};
+use crate::time::{end_of, now};
 use crate::window::{Side, Window};
 
 const MAX_ALTERNATIVES: usize = 4;
@@ -212,8 +214,8 @@ impl Log {
         let range = self.counted_range();
         let step = self.statistics.step;
         self.counting = Some(self.backend.spawn(|backend| async move {
-            let steps = Box::pin(backend.count_steps(&query, level::LABEL, range, step)).await?;
-            let totals = backend.count(&query, level::LABEL, range).await?;
+            let steps = Box::pin(count_steps(&backend, &query, level::LABEL, range, step)).await?;
+            let totals = count(&backend, &query, level::LABEL, range).await?;
             Ok(Event::Counted { steps: sum_steps(steps.values()), total: sum_counts(totals.values()) })
         }));
     }
@@ -228,7 +230,7 @@ impl Log {
             let mut alternatives = Vec::new();
             for term in terms.iter().rev().take(MAX_ALTERNATIVES) {
                 let others: Vec<_> = terms.iter().filter(|other| *other != term).cloned().collect();
-                let counts = backend.count(&to_logql(&others, &schema), level::LABEL, range).await?;
+                let counts = count(&backend, &to_logql(&others, &schema), level::LABEL, range).await?;
                 alternatives.push(Alternative { term: term.to_string(), lines: counts.values().map(lines_of).sum() });
             }
             Ok(Event::Alternatives(alternatives))

@@ -1,13 +1,13 @@
 //! The search for a text or an error, in the loaded lines and then on the server.
 
 use regex::{Regex, RegexBuilder};
+use tailwater_explore::steps::{NANOSECOND, TimeRange};
 use tailwater_filter::language::{Kind, Pattern, Term, to_logql};
 use tailwater_filter::ranks::ERROR;
 
 use super::{Alignment, Log};
 use crate::backend::Event;
 use crate::line::Line;
-use crate::time::{NANOSECOND, TimeRange};
 use crate::window::Side;
 
 #[derive(Clone)]

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use tailwater_explore::counts::{Counts, Steps, add_counts};
+use tailwater_explore::steps::{SECOND, TimeRange, step_end};
 use tailwater_model::Timestamp;
 
-use crate::counts::{Counts, Steps, add_counts};
 use crate::line::Line;
-use crate::time::{SECOND, TimeRange, step_end};
 
 /// The limit of the histogram's steps. Beyond it, their length is doubled.
 const MAX_KEPT_STEPS: usize = 2000;
@@ -119,7 +119,7 @@ impl Statistics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::counts::sum_counts;
+    use tailwater_explore::counts::sum_counts;
 
     #[test]
     fn merged_steps_lose_no_line() {

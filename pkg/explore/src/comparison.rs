@@ -9,8 +9,6 @@ use tailwater_client::{ClientError, Error, HttpClient};
 use tailwater_filter::language::Term;
 use tailwater_model::Timestamp;
 
-use crate::metric::format_value;
-
 const COMPARE_PATH: &str = "/api/v1/compare";
 const NOT_FOUND: u16 = 404;
 
@@ -107,18 +105,6 @@ pub struct Span {
     pub seconds: f64,
     /// Its lines.
     pub lines: u64,
-}
-
-impl Span {
-    /// Formats a number of lines of this span as a rate.
-    pub fn per_minute(&self, lines: u64) -> String {
-        let rate = lines as f64 * 60.0 / self.seconds;
-        match rate {
-            _ if lines == 0 => "0".to_owned(),
-            ..0.1 => "<0.1".to_owned(),
-            _ => format_value((rate * 10.0).round() / 10.0),
-        }
-    }
 }
 
 /// The place of a row.

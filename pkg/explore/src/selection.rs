@@ -9,11 +9,7 @@ use tailwater_filter::query_text::QueryKind;
 
 use crate::level::{self, Level};
 use crate::lookup::{Lookup, Reach};
-use crate::report::print_warning;
-use crate::{Screen, escape, print_status};
 
-/// The time for reading all attributes, which nobody has asked for.
-const SEARCH_TIME: Duration = Duration::from_secs(10);
 const OR_ADVICE: &str = r#"write 'app=api timeout OR refused' or 'app=api,web'; different names need LogQL, such as
   '{service_name=~".+"} | json | logfmt | drop __error__, __error_details__ | detect | app="api" or status>=500'"#;
 
@@ -54,15 +50,6 @@ pub fn parse_filter(text: &str, labels: &[String]) -> Result<Vec<Term>, Error> {
 }
 
 impl Selection {
-    /// Like [`Self::translate`], and warns on standard error of a filter that is not exact.
-    pub async fn of(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
-        let selection = Self::translate(text, lookup, reach).await?;
-        if let Some(note) = selection.schema.note() {
-            print_warning(Screen::detect(false), note);
-        }
-        Ok(selection)
-    }
-
     /// Translates a filter. LogQL needs no request.
     pub async fn translate(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
         let kind = QueryKind::of(text);
@@ -72,11 +59,11 @@ impl Selection {
         Self::of_filter(text, lookup, reach).await
     }
 
-    /// Like [`Self::of`], for a command that needs lines. Without a text, it selects all.
+    /// Like [`Self::translate`], for a command that needs lines. Without a text, it selects all.
     pub async fn of_lines(text: Option<&str>, lookup: &mut Lookup) -> Result<Self, Error> {
         let Some(text) = text else { return Self::of_filter("", lookup, Reach::Stored).await };
 
-        let selection = Self::of(text, lookup, Reach::Stored).await?;
+        let selection = Self::translate(text, lookup, Reach::Stored).await?;
         if let Err(reason) = tailwater_filter::query_text::check_log_query(&selection.logql)
             && selection.kind == QueryKind::Metric
         {
@@ -104,34 +91,6 @@ impl Selection {
 
     pub(crate) fn stages_of_flags(&self) -> &str {
         self.logql.strip_prefix(&language::to_logql(&self.terms, &self.schema)).unwrap_or_default()
-    }
-
-    /// Says where the texts of the filter are searched, if it has any.
-    pub fn print_searched(&self, screen: Screen, is_quiet: bool) {
-        if is_quiet || attribute_patterns(&self.terms).is_empty() {
-            return;
-        }
-
-        let text = match &self.schema.attributes[..] {
-            [] => "looking for the text in each line, but not in its attributes".to_owned(),
-            [name] => format!("looking for the text in each line, and in its attribute {name}"),
-            names => format!("looking for the text in each line, and in its attributes {}", names.join(", ")),
-        };
-        print_status(&screen.err.dim(escape::one_line(&text)).to_string());
-    }
-
-    /// Like [`Self::search_further`], with its outcome on standard error. Returns true if the query
-    /// has changed.
-    pub async fn widen(&mut self, lookup: &mut Lookup, screen: Screen, is_quiet: bool) -> bool {
-        match self.search_further(lookup, SEARCH_TIME).await {
-            Widening::Found => return true,
-            Widening::NotFound if !is_quiet => {
-                print_status(&screen.err.dim("no other attribute has the text").to_string());
-            }
-            Widening::NotFound | Widening::NoText => {}
-            Widening::Failed(warning) => print_warning(screen, &warning),
-        }
-        false
     }
 
     /// Reads all attributes, and adds those that have a wanted text.

@@ -59,7 +59,7 @@ const OTHER_NAMES: [&str; 6] = [
 ];
 
 /// Returns false for the level, and for metadata that describes the sender.
-pub(crate) fn is_attribute(name: &str) -> bool {
+pub fn is_attribute(name: &str) -> bool {
     static OTHER: LazyLock<Regex> = LazyLock::new(|| fixed(&format!("^(?:{})$", OTHER_NAMES.join("|"))));
     name != level::LABEL && name != tailwater_client::context::LABEL && !OTHER.is_match(name)
 }

@@ -6,7 +6,7 @@
 //! * This module and the web page decide the cases of pkg/ui/tests/rise-cases.json alike.
 
 /// The usual level is that of this many calm steps.
-pub(crate) const HISTORY_STEPS: usize = 30;
+pub(super) const HISTORY_STEPS: usize = 30;
 /// A rise needs this many calm steps before it, and is over after as many.
 const CALM_STEPS: usize = 4;
 /// Errors have a new usual level once they have kept it for this many steps.
@@ -18,24 +18,24 @@ const MIN_STEADY_ERRORS: f64 = 2.0;
 
 /// A run of steps with unusually many errors.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rise {
+pub(super) struct Rise {
     /// The first step.
-    pub(crate) start: usize,
+    pub(super) start: usize,
     /// The step after the last one.
-    pub(crate) end: usize,
-    pub(crate) is_over: bool,
+    pub(super) end: usize,
+    pub(super) is_over: bool,
     /// The errors per step before it.
-    pub(crate) usual: f64,
+    pub(super) usual: f64,
 }
 
 /// The counts of consecutive steps.
 #[derive(Clone, Copy)]
-pub(crate) struct Series<'a> {
-    pub(crate) errors: &'a [f64],
+pub(super) struct Series<'a> {
+    pub(super) errors: &'a [f64],
     /// The lines of all levels. There are at least as many steps as of errors.
-    pub(crate) lines: &'a [f64],
+    pub(super) lines: &'a [f64],
     /// The steps before the range. A rise that began there counts while it lasts.
-    pub(crate) lead: usize,
+    pub(super) lead: usize,
 }
 
 /// The thresholds that calm steps set.
@@ -117,7 +117,7 @@ fn rise_at(errors: &[f64], first: usize, calm: &[f64]) -> Option<Rise> {
 
 impl Series<'_> {
     /// Returns the rise that matters.
-    pub(crate) fn rise(self) -> Option<Rise> {
+    pub(super) fn rise(self) -> Option<Rise> {
         let Self { errors, lines, lead } = self;
 
         // The time before the first line tells nothing, unless the logs are mostly errors.
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn cases_of_the_web_page_give_the_same_rise() {
-        let file: Value = serde_json::from_str(include_str!("../../ui/tests/rise-cases.json")).unwrap();
+        let file: Value = serde_json::from_str(include_str!("../../../ui/tests/rise-cases.json")).unwrap();
 
         for case in file["cases"].as_array().unwrap() {
             let errors: Vec<f64> = from_value(case["errors"].clone()).unwrap();

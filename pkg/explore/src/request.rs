@@ -13,8 +13,7 @@ use tailwater_filter::append_stages;
 use tailwater_meaning::id::{CORRELATION_ID, is_id_byte};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
-
-use crate::escape;
+use tailwater_text::escape;
 
 const ID_LABELS: [&str; 2] = [CORRELATION_ID, "trace_id"];
 /// A shorter text, such as `123`, is taken for a part even if it occurs as a word of its own.

@@ -12,7 +12,6 @@ use tailwater_model::format::format_count;
 use crate::lookup::Lookup;
 use crate::sample::{FieldSample, SampleSize};
 use crate::selection::Selection;
-use crate::{Screen, escape, print_status};
 
 /// Advice is not worth a longer wait.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,13 +47,6 @@ impl Audience {
             Self::Terminal => "`tailwater labels` and `tailwater fields` list what there is to filter by",
             Self::Tools => "the tool fields lists what there is to filter by",
         }
-    }
-}
-
-/// Prints advice to standard error.
-pub async fn print_hints(lookup: Lookup, selection: &Selection, is_project: bool, screen: Screen) {
-    for hint in find_hints(lookup, selection, is_project, Audience::Terminal).await {
-        print_status(&screen.err.dim(escape::one_line(&hint)).to_string());
     }
 }
 
