@@ -114,7 +114,7 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
                 &mut io::stdout(),
             )?);
         }
-        return Ok(Box::pin(print_plain(endpoint, route, args.no_color)).await?);
+        return Ok(print_plain(endpoint, route, args.no_color).await?);
     }
 
     drop(lookup);

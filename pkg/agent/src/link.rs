@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::StatusCode;
 use tailwater_client::socket::{self, Socket};
@@ -133,50 +134,52 @@ impl Link {
     }
 
     /// Keeps the agent connected. Returns only if it must not come back.
-    pub async fn run(mut self) {
-        let losses = LogLimiter::new(NOTICE_INTERVAL);
-        let mut failures = 0;
-        let mut last_refusal = String::new();
+    pub fn run(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let losses = LogLimiter::new(NOTICE_INTERVAL);
+            let mut failures = 0;
+            let mut last_refusal = String::new();
 
-        loop {
-            self.is_welcome = false;
-            let Err(error) = self.connect().await;
-            if let Some(on_demand) = &self.on_demand {
-                on_demand.on_disconnect();
-            } else {
-                self.tally.set_numbers_lines(false);
+            loop {
+                self.is_welcome = false;
+                let Err(error) = self.connect().await;
+                if let Some(on_demand) = &self.on_demand {
+                    on_demand.on_disconnect();
+                } else {
+                    self.tally.set_numbers_lines(false);
+                }
+
+                let delay = match error {
+                    LinkError::Final(reason) => {
+                        self.sink.notify(NoticeKind::Error, "server", format!("{reason}; it does not connect again"));
+                        return;
+                    }
+                    LinkError::Refused(reason) => {
+                        if reason != last_refusal {
+                            self.notify(NoticeKind::Error, format!("{reason}; trying again every 10 minutes"));
+                            last_refusal = reason;
+                        }
+                        REFUSED_RETRY
+                    }
+                    LinkError::Lost { reason, retry_after } => {
+                        if self.is_welcome {
+                            failures = 0;
+                        }
+                        let delay = self.retry_delay(failures).max(retry_after.unwrap_or_default().min(REFUSED_RETRY));
+                        if !self.has_session() {
+                            failures += 1;
+                        }
+
+                        if losses.allow().is_some() {
+                            let text = format!("{reason}; connecting again in {}", format_duration(delay));
+                            self.notify(NoticeKind::Warning, text);
+                        }
+                        delay
+                    }
+                };
+                sleep(delay).await;
             }
-
-            let delay = match error {
-                LinkError::Final(reason) => {
-                    self.sink.notify(NoticeKind::Error, "server", format!("{reason}; it does not connect again"));
-                    return;
-                }
-                LinkError::Refused(reason) => {
-                    if reason != last_refusal {
-                        self.notify(NoticeKind::Error, format!("{reason}; trying again every 10 minutes"));
-                        last_refusal = reason;
-                    }
-                    REFUSED_RETRY
-                }
-                LinkError::Lost { reason, retry_after } => {
-                    if self.is_welcome {
-                        failures = 0;
-                    }
-                    let delay = self.retry_delay(failures).max(retry_after.unwrap_or_default().min(REFUSED_RETRY));
-                    if !self.has_session() {
-                        failures += 1;
-                    }
-
-                    if losses.allow().is_some() {
-                        let text = format!("{reason}; connecting again in {}", format_duration(delay));
-                        self.notify(NoticeKind::Warning, text);
-                    }
-                    delay
-                }
-            };
-            sleep(delay).await;
-        }
+        })
     }
 
     /// A random time within a window that doubles, so that a fleet does not return at once.

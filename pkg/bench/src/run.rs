@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use hyper::StatusCode;
 use tailwater_client::{ClientError, ConnectError, Endpoint, EndpointOptions, HttpClient, RefusalCause, hint};
 use tailwater_model::Timestamp;
@@ -70,88 +71,94 @@ impl Target {
 ///
 /// # Errors
 /// The server cannot be reached, or refuses tails, the flush or the query.
-pub async fn measure(scenario: &Scenario, target: &Target, stop: &CancellationToken) -> Result<Report, Error> {
-    let Target { endpoint, nodes, .. } = target;
-    let screen = Screen::detect(false);
-    let server_usage = || target.usage();
-    let own_usage = || process::read_usage("self").map_err(Error::Failed);
+pub fn measure<'a>(
+    scenario: &'a Scenario,
+    target: &'a Target,
+    stop: &'a CancellationToken,
+) -> LocalBoxFuture<'a, Result<Report, Error>> {
+    Box::pin(async move {
+        let Target { endpoint, nodes, .. } = target;
+        let screen = Screen::detect(false);
+        let server_usage = || target.usage();
+        let own_usage = || process::read_usage("self").map_err(Error::Failed);
 
-    let print_progress = |text: &str| {
-        if screen.err_is_terminal {
-            print_status(&screen.err.dim(text).to_string());
+        let print_progress = |text: &str| {
+            if screen.err_is_terminal {
+                print_status(&screen.err.dim(text).to_string());
+            }
+        };
+
+        let tag = format!("{:08x}", fastrand::u32(..));
+        let (phase, phases) = watch::channel(RunPhase::Pushing);
+
+        let idle_tails = if scenario.idle_tails > 0 {
+            print_progress(&format!("opening {}", format_count(scenario.idle_tails.into(), "idle tail")));
+            Some(measure_idle_tails(endpoint, scenario, &tag, &phases, &server_usage).await?)
+        } else {
+            None
+        };
+
+        let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}\"}}");
+        let filters = (0..scenario.filter_tails).map(|number| format!("{query} |= \"request_id={number:08x}\""));
+        let filtering = open_idle(endpoint, filters, &phases).await.map_err(too_many_files)?;
+        let _stuck = open_stuck(endpoint, &query, scenario.stuck_tails).await.map_err(too_many_files)?;
+
+        let options =
+            BenchTailOptions { query: &query, tag: &tag, streams: scenario.streams, delay_for: scenario.delay_for };
+        let tails = open_tails(endpoint, &options, scenario.tails, ReadPace::Full, &phases).await?;
+        let slow = open_tails(endpoint, &options, scenario.slow_tails, ReadPace::Slow, &phases).await?;
+
+        sleep(scenario.warmup).await;
+        check_open(&filtering, "filter tail")?;
+        if tails.iter().chain(&slow).any(BenchTail::has_ended) {
+            phase.send_replace(RunPhase::Over);
+            return Err(refused_tails(tails.into_iter().chain(slow), scenario).await);
         }
-    };
 
-    let tag = format!("{:08x}", fastrand::u32(..));
-    let (phase, phases) = watch::channel(RunPhase::Pushing);
+        let load = scenario.load(&tag);
+        let started_at = Timestamp::now();
+        let server_before = server_usage()?;
+        let own_before = own_usage()?;
 
-    let idle_tails = if scenario.idle_tails > 0 {
-        print_progress(&format!("opening {}", format_count(scenario.idle_tails.into(), "idle tail")));
-        Some(measure_idle_tails(endpoint, scenario, &tag, &phases, &server_usage).await?)
-    } else {
-        None
-    };
+        print_progress(&format!("pushing to {} for {}", target.url, format_duration(scenario.duration)));
+        let load_result = if scenario.duration.is_zero() {
+            LoadResult::empty(scenario.streams)
+        } else {
+            load::run(nodes, &load, stop).await?
+        };
 
-    let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}\"}}");
-    let filters = (0..scenario.filter_tails).map(|number| format!("{query} |= \"request_id={number:08x}\""));
-    let filtering = open_idle(endpoint, filters, &phases).await.map_err(too_many_files)?;
-    let _stuck = open_stuck(endpoint, &query, scenario.stuck_tails).await.map_err(too_many_files)?;
+        phase.send_replace(RunPhase::Settling);
+        print_progress("waiting for the last lines");
+        wait_for_lines(&tails, &slow, load_result.accepted, scenario.settle, stop.clone()).await;
+        if scenario.flush {
+            for node in nodes {
+                HttpClient::new(Arc::clone(node)).post("/flush", "text/plain", Bytes::new()).await?.success_body()?;
+            }
+        }
 
-    let options =
-        BenchTailOptions { query: &query, tag: &tag, streams: scenario.streams, delay_for: scenario.delay_for };
-    let tails = open_tails(endpoint, &options, scenario.tails, ReadPace::Full, &phases).await?;
-    let slow = open_tails(endpoint, &options, scenario.slow_tails, ReadPace::Slow, &phases).await?;
-
-    sleep(scenario.warmup).await;
-    check_open(&filtering, "filter tail")?;
-    if tails.iter().chain(&slow).any(BenchTail::has_ended) {
+        let server_after = server_usage()?;
+        let own_after = own_usage()?;
         phase.send_replace(RunPhase::Over);
-        return Err(refused_tails(tails.into_iter().chain(slow), scenario).await);
-    }
 
-    let load = scenario.load(&tag);
-    let started_at = Timestamp::now();
-    let server_before = server_usage()?;
-    let own_before = own_usage()?;
+        let query = match &scenario.query {
+            Some(text) => Some(time_query(endpoint, &text.replace(RUN_SELECTOR, &query), started_at).await?),
+            None => None,
+        };
 
-    print_progress(&format!("pushing to {} for {}", target.url, format_duration(scenario.duration)));
-    let load_result = if scenario.duration.is_zero() {
-        LoadResult::empty(scenario.streams)
-    } else {
-        load::run(nodes, &load, stop).await?
-    };
-
-    phase.send_replace(RunPhase::Settling);
-    print_progress("waiting for the last lines");
-    wait_for_lines(&tails, &slow, load_result.accepted, scenario.settle, stop.clone()).await;
-    if scenario.flush {
-        for node in nodes {
-            HttpClient::new(Arc::clone(node)).post("/flush", "text/plain", Bytes::new()).await?.success_body()?;
-        }
-    }
-
-    let server_after = server_usage()?;
-    let own_after = own_usage()?;
-    phase.send_replace(RunPhase::Over);
-
-    let query = match &scenario.query {
-        Some(text) => Some(time_query(endpoint, &text.replace(RUN_SELECTOR, &query), started_at).await?),
-        None => None,
-    };
-
-    let report = Report {
-        addr: target.url.clone(),
-        load: scenario.load_report(&load),
-        push: push_report(&load_result, scenario.size),
-        tails: tails_report(tails, &load_result.sent).await,
-        slow_tails: tails_report(slow, &load_result.sent).await,
-        idle_tails,
-        query,
-        server: None,
-        own_cpu_seconds: own_after.cpu.saturating_sub(own_before.cpu).as_secs_f64(),
-        tag,
-    };
-    Ok(Report { server: server_report(server_before, server_after, &report), ..report })
+        let report = Report {
+            addr: target.url.clone(),
+            load: scenario.load_report(&load),
+            push: push_report(&load_result, scenario.size),
+            tails: tails_report(tails, &load_result.sent).await,
+            slow_tails: tails_report(slow, &load_result.sent).await,
+            idle_tails,
+            query,
+            server: None,
+            own_cpu_seconds: own_after.cpu.saturating_sub(own_before.cpu).as_secs_f64(),
+            tag,
+        };
+        Ok(Report { server: server_report(server_before, server_after, &report), ..report })
+    })
 }
 
 /// Runs a range query over the time since `start` several times.

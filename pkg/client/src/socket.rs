@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::header::{
     CONNECTION, HeaderValue, RETRY_AFTER, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE,
@@ -41,23 +42,25 @@ pub async fn open(endpoint: &Endpoint, target: &str, read_buffer: usize) -> Resu
 }
 
 /// Like [`open`]. An error comes with the `Retry-After` of a refusal.
-pub async fn open_or_wait(
-    endpoint: &Endpoint,
-    target: &str,
+pub fn open_or_wait<'a>(
+    endpoint: &'a Endpoint,
+    target: &'a str,
     read_buffer: usize,
-) -> Result<Socket, (ClientError, Option<Duration>)> {
-    let mut retry_after = None;
-    let upgraded = match timeout(HANDSHAKE_TIMEOUT, upgrade(endpoint, target, &mut retry_after)).await {
-        Ok(result) => result,
-        Err(_) => Err(endpoint.transport_error(TransportError::UpgradeTimeout(HANDSHAKE_TIMEOUT))),
-    };
-    let upgraded = upgraded.map_err(|error| (error, retry_after))?;
+) -> BoxFuture<'a, Result<Socket, (ClientError, Option<Duration>)>> {
+    Box::pin(async move {
+        let mut retry_after = None;
+        let upgraded = match timeout(HANDSHAKE_TIMEOUT, upgrade(endpoint, target, &mut retry_after)).await {
+            Ok(result) => result,
+            Err(_) => Err(endpoint.transport_error(TransportError::UpgradeTimeout(HANDSHAKE_TIMEOUT))),
+        };
+        let upgraded = upgraded.map_err(|error| (error, retry_after))?;
 
-    let config = WebSocketConfig::default()
-        .read_buffer_size(read_buffer)
-        .max_message_size(Some(MAX_MESSAGE_BYTES))
-        .max_frame_size(Some(MAX_MESSAGE_BYTES));
-    Ok(WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Client, Some(config)).await)
+        let config = WebSocketConfig::default()
+            .read_buffer_size(read_buffer)
+            .max_message_size(Some(MAX_MESSAGE_BYTES))
+            .max_frame_size(Some(MAX_MESSAGE_BYTES));
+        Ok(WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Client, Some(config)).await)
+    })
 }
 
 /// Performs the handshake. A refusal sets `retry_after`, even if its body never ends.

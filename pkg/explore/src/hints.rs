@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailwater_client::Error;
 use tailwater_client::query::pages::Warnings;
 use tailwater_filter::language::{Kind, Operator, ROUTE, Schema, Term, is_detected, to_logql};
@@ -52,22 +53,31 @@ impl Audience {
 
 /// Returns advice, which quotes labels and is not escaped. Failures and warnings of its requests
 /// are not reported.
-pub async fn find_hints(lookup: Lookup, selection: &Selection, is_project: bool, audience: Audience) -> Vec<String> {
-    let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
-    match tokio::time::timeout(TIMEOUT, Box::pin(hints(&mut lookup, selection, is_project, audience))).await {
-        Ok(Ok(hints)) => hints,
-        Ok(Err(_)) | Err(_) => Vec::new(),
-    }
+pub fn find_hints(
+    lookup: Lookup,
+    selection: &Selection,
+    is_project: bool,
+    audience: Audience,
+) -> BoxFuture<'_, Vec<String>> {
+    Box::pin(async move {
+        let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
+        match tokio::time::timeout(TIMEOUT, Box::pin(hints(&mut lookup, selection, is_project, audience))).await {
+            Ok(Ok(hints)) => hints,
+            Ok(Err(_)) | Err(_) => Vec::new(),
+        }
+    })
 }
 
 /// Returns advice if a query seems to have a wrong name, so that no line could ever match. A query
 /// that merely finds nothing gets none, because its writer may expect that.
-pub async fn find_misnomers(lookup: Lookup, selection: &Selection, audience: Audience) -> Vec<String> {
-    let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
-    match tokio::time::timeout(TIMEOUT, Box::pin(misnomers(&mut lookup, selection, audience))).await {
-        Ok(Ok(hints)) => hints,
-        Ok(Err(_)) | Err(_) => Vec::new(),
-    }
+pub fn find_misnomers(lookup: Lookup, selection: &Selection, audience: Audience) -> BoxFuture<'_, Vec<String>> {
+    Box::pin(async move {
+        let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
+        match tokio::time::timeout(TIMEOUT, Box::pin(misnomers(&mut lookup, selection, audience))).await {
+            Ok(Ok(hints)) => hints,
+            Ok(Err(_)) | Err(_) => Vec::new(),
+        }
+    })
 }
 
 async fn misnomers(lookup: &mut Lookup, selection: &Selection, audience: Audience) -> Result<Vec<String>, Error> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailwater_client::Error;
 use tailwater_filter::append_stages;
 use tailwater_filter::language::{self, Kind, Schema, Term, attribute_patterns};
@@ -75,13 +76,15 @@ impl Selection {
     }
 
     /// Translates a text that is known to be a filter. An empty one selects all lines.
-    pub async fn of_filter(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
-        let mut schema = lookup.schema().await?;
-        let terms = parse_filter(text, &schema.labels)?;
-        schema.attributes = lookup.searched_attributes(&terms, &schema, reach).await?;
+    pub fn of_filter<'a>(text: &'a str, lookup: &'a mut Lookup, reach: Reach) -> BoxFuture<'a, Result<Self, Error>> {
+        Box::pin(async move {
+            let mut schema = lookup.schema().await?;
+            let terms = parse_filter(text, &schema.labels)?;
+            schema.attributes = lookup.searched_attributes(&terms, &schema, reach).await?;
 
-        let schema = lookup.make_thorough(schema, &terms).await?;
-        Ok(Self { kind: QueryKind::Filter, logql: language::to_logql(&terms, &schema), terms, schema })
+            let schema = lookup.make_thorough(schema, &terms).await?;
+            Ok(Self { kind: QueryKind::Filter, logql: language::to_logql(&terms, &schema), terms, schema })
+        })
     }
 
     /// Translates the filter by another schema, with the stages that flags have added.
@@ -94,24 +97,26 @@ impl Selection {
     }
 
     /// Reads all attributes, and adds those that have a wanted text.
-    pub async fn search_further(&mut self, lookup: &mut Lookup, time_limit: Duration) -> Widening {
-        if attribute_patterns(&self.terms).iter().all(|text| text.is_negated) {
-            return Widening::NoText;
-        }
-
-        let search = Box::pin(lookup.search_all_attributes(&self.terms, &self.schema));
-        let reason = match tokio::time::timeout(time_limit, search).await {
-            Ok(Ok(attributes)) if attributes == self.schema.attributes => return Widening::NotFound,
-            Ok(Ok(attributes)) => {
-                let schema = Schema { attributes, ..self.schema.clone() };
-                self.logql = self.logql_by(&schema);
-                self.schema = schema;
-                return Widening::Found;
+    pub fn search_further<'a>(&'a mut self, lookup: &'a mut Lookup, time_limit: Duration) -> BoxFuture<'a, Widening> {
+        Box::pin(async move {
+            if attribute_patterns(&self.terms).iter().all(|text| text.is_negated) {
+                return Widening::NoText;
             }
-            Ok(Err(error)) => error.to_string(),
-            Err(_elapsed) => "the range has many lines; shorten it, or filter by the attribute's name".to_owned(),
-        };
-        Widening::Failed(format!("not all attributes were searched: {reason}"))
+
+            let search = Box::pin(lookup.search_all_attributes(&self.terms, &self.schema));
+            let reason = match tokio::time::timeout(time_limit, search).await {
+                Ok(Ok(attributes)) if attributes == self.schema.attributes => return Widening::NotFound,
+                Ok(Ok(attributes)) => {
+                    let schema = Schema { attributes, ..self.schema.clone() };
+                    self.logql = self.logql_by(&schema);
+                    self.schema = schema;
+                    return Widening::Found;
+                }
+                Ok(Err(error)) => error.to_string(),
+                Err(_elapsed) => "the range has many lines; shorten it, or filter by the attribute's name".to_owned(),
+            };
+            Widening::Failed(format!("not all attributes were searched: {reason}"))
+        })
     }
 
     /// Keeps a level and the worse ones.

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use tailwater_client::Endpoint;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
@@ -65,54 +66,57 @@ pub enum Start {
 /// # Errors
 /// Both ends are the same, the destination is no Tailwater, or a server is away or denies access.
 /// Lines that cannot be copied are no error, but make the report incomplete.
-pub async fn import(
-    options: &Options,
-    progress: &Arc<Progress>,
-    on_start: impl FnOnce(&Range<Timestamp>, Duration),
-) -> Result<Report, Error> {
-    let identity = identity(options)?;
-    let connect = |side, endpoint| Reader::connect(side, Arc::clone(endpoint), options.retries, Arc::clone(progress));
-    let source = connect(Side::Source, &options.source).await?;
-    let mut destination = connect(Side::Destination, &options.destination).await?;
-    destination.require_tailwater().await?;
+pub fn import<'a>(
+    options: &'a Options,
+    progress: &'a Arc<Progress>,
+    on_start: &'a dyn Fn(&Range<Timestamp>, Duration),
+) -> LocalBoxFuture<'a, Result<Report, Error>> {
+    Box::pin(async move {
+        let identity = identity(options)?;
+        let connect =
+            |side, endpoint| Reader::connect(side, Arc::clone(endpoint), options.retries, Arc::clone(progress));
+        let source = connect(Side::Source, &options.source).await?;
+        let mut destination = connect(Side::Destination, &options.destination).await?;
+        destination.require_tailwater().await?;
 
-    let mut state = State::open(options.state_folder.as_deref(), identity, Arc::clone(progress));
-    let mut range = options.range.clone();
-    if let Some(unfinished) = state.unfinished.take().filter(|unfinished| unfinished.range == options.range_flags) {
-        range.start = range.start.min(Timestamp(unfinished.start));
-    }
-    state.unfinished = Some(Unfinished { range: options.range_flags.clone(), start: range.start.nanos() });
-    state.save();
+        let mut state = State::open(options.state_folder.as_deref(), identity, Arc::clone(progress));
+        let mut range = options.range.clone();
+        if let Some(unfinished) = state.unfinished.take().filter(|unfinished| unfinished.range == options.range_flags) {
+            range.start = range.start.min(Timestamp(unfinished.start));
+        }
+        state.unfinished = Some(Unfinished { range: options.range_flags.clone(), start: range.start.nanos() });
+        state.save();
 
-    let hidden = range.start..shown_part(&source, &range).start;
-    let lacks_beginning = options.start == Start::Given && !state.done.missing_of(&hidden).is_empty();
-    if lacks_beginning {
-        progress.warn(&format!("lines {} may be missing: {}", spans::describe(&hidden), source.lookback_reason()));
-    }
-    range.start = hidden.end;
-    on_start(&range, spans::length(&range) - state.done.missing_of(&range).iter().map(spans::length).sum());
+        let hidden = range.start..shown_part(&source, &range).start;
+        let lacks_beginning = options.start == Start::Given && !state.done.missing_of(&hidden).is_empty();
+        if lacks_beginning {
+            progress.warn(&format!("lines {} may be missing: {}", spans::describe(&hidden), source.lookback_reason()));
+        }
+        range.start = hidden.end;
+        on_start(&range, spans::length(&range) - state.done.missing_of(&range).iter().map(spans::length).sum());
 
-    let mut run = Run {
-        idle: (0..options.parallel.get()).map(|_| Worker::new(&source, &destination, options)).collect(),
-        days: spans::cut(&range, DAY).into_iter().map(|span| Day { span, ..Day::default() }).collect(),
-        source,
-        state,
-        progress: Arc::clone(progress),
-    };
-    run.copy_and_compare(&spans::cut(&range, DAY)).await?;
+        let mut run = Run {
+            idle: (0..options.parallel.get()).map(|_| Worker::new(&source, &destination, options)).collect(),
+            days: spans::cut(&range, DAY).into_iter().map(|span| Day { span, ..Day::default() }).collect(),
+            source,
+            state,
+            progress: Arc::clone(progress),
+        };
+        run.copy_and_compare(&spans::cut(&range, DAY)).await?;
 
-    // Lines may have reached the source late, or the destination may have lost some.
-    let short_days = run.days.iter().filter(|day| matches!(day.verdict(), Verdict::Fewer(_)));
-    let short_days: Vec<_> = short_days.map(|day| day.span.clone()).collect();
-    if !short_days.is_empty() {
-        let days = format_count(short_days.len() as u64, "day");
-        progress.warn(&format!("the destination has fewer lines on {days}, so the source is read once more"));
-        run.copy_and_compare(&short_days).await?;
-    }
+        // Lines may have reached the source late, or the destination may have lost some.
+        let short_days = run.days.iter().filter(|day| matches!(day.verdict(), Verdict::Fewer(_)));
+        let short_days: Vec<_> = short_days.map(|day| day.span.clone()).collect();
+        if !short_days.is_empty() {
+            let days = format_count(short_days.len() as u64, "day");
+            progress.warn(&format!("the destination has fewer lines on {days}, so the source is read once more"));
+            run.copy_and_compare(&short_days).await?;
+        }
 
-    run.state.unfinished = None;
-    run.state.save();
-    Ok(Report { days: run.days, lacks_beginning })
+        run.state.unfinished = None;
+        run.state.save();
+        Ok(Report { days: run.days, lacks_beginning })
+    })
 }
 
 fn identity(options: &Options) -> Result<Identity, Error> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -78,27 +79,29 @@ impl Check {
 
 /// Looks at the rights, quotas, leftovers and workloads of a namespace. `memory` is that of a
 /// sidecar.
-pub async fn check(cluster: &Cluster, memory: Quantity) -> Check {
-    let mut check = Check { json: serde_json::Map::new(), lines: Vec::new() };
+pub fn check(cluster: &Cluster, memory: Quantity) -> LocalBoxFuture<'_, Check> {
+    Box::pin(async move {
+        let mut check = Check { json: serde_json::Map::new(), lines: Vec::new() };
 
-    check.add("cluster", "Cluster:", "", version(cluster).await);
-    if let Err(error) = preflight::guard(cluster).await {
-        check.lines.push(format!("{:12}{error}", "Guard:"));
-    }
-    check.add("rbac", "Rights:", "all that tap, untap and deploy need", access_reviews(cluster).await);
-    check.add("quotas", "Quotas:", "none", quotas(cluster).await);
+        check.add("cluster", "Cluster:", "", version(cluster).await);
+        if let Err(error) = preflight::guard(cluster).await {
+            check.lines.push(format!("{:12}{error}", "Guard:"));
+        }
+        check.add("rbac", "Rights:", "all that tap, untap and deploy need", access_reviews(cluster).await);
+        check.add("quotas", "Quotas:", "none", quotas(cluster).await);
 
-    let workloads = WorkloadSelector::All.find(cluster).await;
-    let found = match &workloads {
-        Ok(workloads) => Box::pin(traces(cluster, workloads)).await,
-        Err(error) => Err(error.clone()),
-    };
-    if let Ok(traces) = &found {
-        check.add_rows("Taps:", "none", &traces.in_use);
-    }
-    check.add("orphans", "Leftovers:", "none", found.map(|traces| traces.leftovers));
-    check.add("candidates", "Candidates:", "none", workloads.map(|all| candidates(all, memory)));
-    check
+        let workloads = WorkloadSelector::All.find(cluster).await;
+        let found = match &workloads {
+            Ok(workloads) => Box::pin(traces(cluster, workloads)).await,
+            Err(error) => Err(error.clone()),
+        };
+        if let Ok(traces) = &found {
+            check.add_rows("Taps:", "none", &traces.in_use);
+        }
+        check.add("orphans", "Leftovers:", "none", found.map(|traces| traces.leftovers));
+        check.add("candidates", "Candidates:", "none", workloads.map(|all| candidates(all, memory)));
+        check
+    })
 }
 
 async fn version(cluster: &Cluster) -> Result<Section, Error> {

@@ -111,7 +111,7 @@ impl Cluster {
         print: impl Fn(Output<'_>) + 'static,
     ) -> Result<Self, Error> {
         let deadline = Instant::now() + limit;
-        let connecting = Box::pin(Api::connect(options));
+        let connecting = Api::connect(options);
         let api = timeout_at(deadline, connecting).await.map_err(|_| timed_out(limit))??;
 
         Ok(Self {

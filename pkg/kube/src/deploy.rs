@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use futures_util::future::LocalBoxFuture;
 use tailwater_capture::{Recorder, RecorderOptions};
 use tailwater_model::format::capture::count;
 use tailwater_recorder::{Receiver as LocalReceiver, ReceiverOptions, Reporter};
@@ -28,21 +29,27 @@ pub struct Deployed {
 /// # Errors
 /// Another receiver is there, the cluster refuses, or the pod does not run. A new one is deleted
 /// then.
-pub async fn deploy(cluster: &Cluster, wanted: &ReceiverSpec, cleanup_command: &str) -> Result<Deployed, Error> {
-    let mut deployed = find_or_create(cluster, wanted, cleanup_command).await?;
-    if !cluster.waits() {
-        return Ok(deployed);
-    }
+pub fn deploy<'a>(
+    cluster: &'a Cluster,
+    wanted: &'a ReceiverSpec,
+    cleanup_command: &'a str,
+) -> LocalBoxFuture<'a, Result<Deployed, Error>> {
+    Box::pin(async move {
+        let mut deployed = find_or_create(cluster, wanted, cleanup_command).await?;
+        if !cluster.waits() {
+            return Ok(deployed);
+        }
 
-    let Err(error) = deployed.receiver.wait_while(cluster, Receiver::not_ready_reason).await else {
-        return Ok(deployed);
-    };
-    if deployed.is_new
-        && let Err(later) = deployed.receiver.delete(cluster).await
-    {
-        cluster.warn(format!("{later}; `{cleanup_command}` removes the receiver"));
-    }
-    Err(error)
+        let Err(error) = deployed.receiver.wait_while(cluster, Receiver::not_ready_reason).await else {
+            return Ok(deployed);
+        };
+        if deployed.is_new
+            && let Err(later) = deployed.receiver.delete(cluster).await
+        {
+            cluster.warn(format!("{later}; `{cleanup_command}` removes the receiver"));
+        }
+        Err(error)
+    })
 }
 
 async fn find_or_create(cluster: &Cluster, wanted: &ReceiverSpec, cleanup_command: &str) -> Result<Deployed, Error> {
@@ -66,15 +73,20 @@ async fn find_or_create(cluster: &Cluster, wanted: &ReceiverSpec, cleanup_comman
 ///
 /// # Errors
 /// The receiver has ended or cannot hand its capture over, or the cluster refuses.
-pub async fn find_adoptable(cluster: &Cluster, cleanup_command: &str) -> Result<Option<Receiver>, Error> {
-    let Some(found) = Receiver::find(cluster).await? else { return Ok(None) };
+pub fn find_adoptable<'a>(
+    cluster: &'a Cluster,
+    cleanup_command: &'a str,
+) -> LocalBoxFuture<'a, Result<Option<Receiver>, Error>> {
+    Box::pin(async move {
+        let Some(found) = Receiver::find(cluster).await? else { return Ok(None) };
 
-    let reason = match found.end_reason() {
-        Some(reason) => reason,
-        None if found.token().is_none() => "logtap has started it".to_owned(),
-        None => return Ok(Some(found)),
-    };
-    Err(left_alone(&reason, &format!("Name another --namespace, or remove it with `{cleanup_command}`")))
+        let reason = match found.end_reason() {
+            Some(reason) => reason,
+            None if found.token().is_none() => "logtap has started it".to_owned(),
+            None => return Ok(Some(found)),
+        };
+        Err(left_alone(&reason, &format!("Name another --namespace, or remove it with `{cleanup_command}`")))
+    })
 }
 
 fn left_alone(reason: &str, advice: &str) -> Error {
@@ -100,12 +112,14 @@ pub struct CleanupOptions {
 ///
 /// # Errors
 /// The receiver belongs to another command, lines would be lost, or the cluster refuses.
-pub async fn cleanup(cluster: &Cluster, options: &CleanupOptions) -> Result<(), Error> {
-    remove_receiver(cluster, options).await?;
-    if !options.is_dry_run {
-        rbac::remove_left_over(cluster).await;
-    }
-    Ok(())
+pub fn cleanup<'a>(cluster: &'a Cluster, options: &'a CleanupOptions) -> LocalBoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        remove_receiver(cluster, options).await?;
+        if !options.is_dry_run {
+            rbac::remove_left_over(cluster).await;
+        }
+        Ok(())
+    })
 }
 
 fn nothing_to_fetch(reason: &str) -> Error {

@@ -12,6 +12,7 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::LocalBoxFuture;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use tailwater_model::TenantId;
@@ -133,22 +134,24 @@ impl RuleMaps {
     ///
     /// # Errors
     /// The ConfigMaps cannot be listed, or the folder cannot be read.
-    pub async fn mirror(&self, cluster: &Cluster) -> Result<Mirrored, Error> {
-        let collection = path("", cluster.namespace(), "configmaps");
-        let mut wanted = Wanted::default();
-        let mut next = String::new();
-        loop {
-            let query = [("labelSelector", self.selector.as_str()), ("limit", PAGE_SIZE), ("continue", &next)];
-            let page = cluster.call("GET", &request_target(&collection, &query), None, "list configmaps").await?;
-            for map in items(&page["items"]) {
-                self.add(map, &mut wanted);
-            }
+    pub fn mirror<'a>(&'a self, cluster: &'a Cluster) -> LocalBoxFuture<'a, Result<Mirrored, Error>> {
+        Box::pin(async move {
+            let collection = path("", cluster.namespace(), "configmaps");
+            let mut wanted = Wanted::default();
+            let mut next = String::new();
+            loop {
+                let query = [("labelSelector", self.selector.as_str()), ("limit", PAGE_SIZE), ("continue", &next)];
+                let page = cluster.call("GET", &request_target(&collection, &query), None, "list configmaps").await?;
+                for map in items(&page["items"]) {
+                    self.add(map, &mut wanted);
+                }
 
-            text(&page["metadata"]["continue"]).clone_into(&mut next);
-            if next.is_empty() {
-                return self.apply(wanted).map_err(|error| self.failure(&error));
+                text(&page["metadata"]["continue"]).clone_into(&mut next);
+                if next.is_empty() {
+                    return self.apply(wanted).map_err(|error| self.failure(&error));
+                }
             }
-        }
+        })
     }
 
     fn add(&self, map: &Value, wanted: &mut Wanted) {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -63,20 +64,22 @@ pub struct Status {
 ///
 /// # Errors
 /// Workloads or pods cannot be listed.
-pub async fn status(cluster: &Cluster) -> Result<Status, Error> {
-    let found = WorkloadSelector::All.find(cluster).await?;
-    let all = tapped(cluster, &found).await?;
-    let remnants = remnants(cluster, &found).await?.iter().map(ToString::to_string).collect();
-    let receivers = reach_all(cluster, &all).await;
+pub fn status(cluster: &Cluster) -> LocalBoxFuture<'_, Result<Status, Error>> {
+    Box::pin(async move {
+        let found = WorkloadSelector::All.find(cluster).await?;
+        let all = tapped(cluster, &found).await?;
+        let remnants = remnants(cluster, &found).await?.iter().map(ToString::to_string).collect();
+        let receivers = reach_all(cluster, &all).await;
 
-    let mut workloads = Vec::new();
-    for tapped in all {
-        cluster.renew_limit();
-        workloads.push(Box::pin(workload_status(cluster, tapped, &receivers)).await?);
-    }
+        let mut workloads = Vec::new();
+        for tapped in all {
+            cluster.renew_limit();
+            workloads.push(Box::pin(workload_status(cluster, tapped, &receivers)).await?);
+        }
 
-    let has_unused_receiver = workloads.is_empty() && matches!(Receiver::find(cluster).await, Ok(Some(_)));
-    Ok(Status { workloads, receivers, namespace: cluster.namespace().to_owned(), has_unused_receiver, remnants })
+        let has_unused_receiver = workloads.is_empty() && matches!(Receiver::find(cluster).await, Ok(Some(_)));
+        Ok(Status { workloads, receivers, namespace: cluster.namespace().to_owned(), has_unused_receiver, remnants })
+    })
 }
 
 /// The facts that all forwarders of a workload share.

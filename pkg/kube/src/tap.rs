@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::LocalBoxFuture;
 use serde_json::Value;
 
 use crate::cluster::{CONFIG_MAPS, PODS, name_of};
@@ -47,63 +48,70 @@ struct Changes {
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn find_receiver(
-    cluster: &Cluster,
-    target: Option<&Target>,
-    namespace: &str,
-) -> Result<Option<Receiver>, Error> {
-    let Some(namespace) = target.map_or(Some(namespace), |target| target.receiver_namespace(namespace)) else {
-        return Ok(None);
-    };
+pub fn find_receiver<'a>(
+    cluster: &'a Cluster,
+    target: Option<&'a Target>,
+    namespace: &'a str,
+) -> LocalBoxFuture<'a, Result<Option<Receiver>, Error>> {
+    Box::pin(async move {
+        let Some(namespace) = target.map_or(Some(namespace), |target| target.receiver_namespace(namespace)) else {
+            return Ok(None);
+        };
 
-    match Receiver::find_in(cluster, namespace).await {
-        Err(error) if error.kind != ErrorKind::Network => Ok(None),
-        found => found,
-    }
+        match Receiver::find_in(cluster, namespace).await {
+            Err(error) if error.kind != ErrorKind::Network => Ok(None),
+            found => found,
+        }
+    })
 }
 
 /// Taps workloads, waits until their forwarders work, and returns the ID of the session.
 ///
 /// # Errors
 /// A check refuses, a workload cannot be tapped, or the user interrupts.
-pub async fn tap(cluster: &Cluster, options: &TapOptions) -> Result<String, Error> {
-    let workloads = Box::pin(check(cluster, options)).await?;
-    let session = format!("lt-{:016x}", fastrand::u64(..));
-    if options.is_dry_run {
-        show(cluster, options, &workloads, &session).await;
-        return Ok(session);
-    }
-
-    if !options.follows && cluster.waits() {
-        let tried = Box::pin(try_sidecar(cluster, options, &workloads, &session)).await;
-        tried.map_err(|error| error.reworded(|text| format!("nothing is tapped: {text}")))?;
-    }
-
-    cluster.renew_limit();
-    let mut changes = Changes::default();
-    let result = if options.follows {
-        Box::pin(follow(cluster, options, &workloads, &session, &mut changes)).await
-    } else {
-        Box::pin(inject(cluster, options, &workloads, &session, &mut changes)).await
-    };
-    let Err(error) = result else { return Ok(session) };
-
-    let untap = format!("untap --session {session} -n {}", cluster.namespace());
-    if !options.rolls_back && !changes.workloads.is_empty() {
-        return Err(error.reworded(|text| format!("{text}. The changed workloads stay tapped; `{untap}` ends that")));
-    }
-
-    if !changes.workloads.is_empty() {
-        cluster.note(format!("Rolling back: {error}"));
-    }
-    cluster.renew_limit();
-    cluster.forget_interrupt();
-    match Box::pin(roll_back(cluster, &changes, &session, options.sidecar.forwarder)).await {
-        Ok(()) => Err(error),
-        Err(later) => {
-            Err(error.reworded(|text| format!("{text}. The rollback is not complete ({later}); then run `{untap}`")))
+pub fn tap<'a>(cluster: &'a Cluster, options: &'a TapOptions) -> LocalBoxFuture<'a, Result<String, Error>> {
+    Box::pin(async move {
+        let workloads = Box::pin(check(cluster, options)).await?;
+        let session = format!("lt-{:016x}", fastrand::u64(..));
+        if options.is_dry_run {
+            show(cluster, options, &workloads, &session).await;
+            return Ok(session);
         }
-    }
+
+        if !options.follows && cluster.waits() {
+            let tried = Box::pin(try_sidecar(cluster, options, &workloads, &session)).await;
+            tried.map_err(|error| error.reworded(|text| format!("nothing is tapped: {text}")))?;
+        }
+
+        cluster.renew_limit();
+        let mut changes = Changes::default();
+        let result = if options.follows {
+            Box::pin(follow(cluster, options, &workloads, &session, &mut changes)).await
+        } else {
+            Box::pin(inject(cluster, options, &workloads, &session, &mut changes)).await
+        };
+        let Err(error) = result else { return Ok(session) };
+
+        let untap = format!("untap --session {session} -n {}", cluster.namespace());
+        if !options.rolls_back && !changes.workloads.is_empty() {
+            return Err(
+                error.reworded(|text| format!("{text}. The changed workloads stay tapped; `{untap}` ends that"))
+            );
+        }
+
+        if !changes.workloads.is_empty() {
+            cluster.note(format!("Rolling back: {error}"));
+        }
+        cluster.renew_limit();
+        cluster.forget_interrupt();
+        match Box::pin(roll_back(cluster, &changes, &session, options.sidecar.forwarder)).await {
+            Ok(()) => Err(error),
+            Err(later) => {
+                Err(error
+                    .reworded(|text| format!("{text}. The rollback is not complete ({later}); then run `{untap}`")))
+            }
+        }
+    })
 }
 
 /// The workloads, if all checks pass.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::LocalBoxFuture;
 use serde_json::Value;
 
 use crate::cluster::{CONFIG_MAPS, if_found, name_of};
@@ -50,43 +51,45 @@ pub(crate) async fn remove(cluster: &Cluster, workload: &Workload, sessions: &[S
 ///
 /// # Errors
 /// The session does not exist, something could not be removed, or the user interrupts.
-pub async fn untap(cluster: &Cluster, options: &UntapOptions) -> Result<(), Error> {
-    let workloads = options.selector.find(cluster).await?;
-    let mut remnants = tapped::remnants(cluster, &workloads).await?;
-    let mut followers = follower::list(cluster).await?;
+pub fn untap<'a>(cluster: &'a Cluster, options: &'a UntapOptions) -> LocalBoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let workloads = options.selector.find(cluster).await?;
+        let mut remnants = tapped::remnants(cluster, &workloads).await?;
+        let mut followers = follower::list(cluster).await?;
 
-    let names: Vec<_> = workloads.iter().map(ToString::to_string).collect();
-    let is_selected = |name: &&str| {
-        matches!(options.selector, WorkloadSelector::All) || names.iter().any(|selected| selected == name)
-    };
-    followers.retain(|pod| follower::workloads(pod).iter().any(is_selected));
+        let names: Vec<_> = workloads.iter().map(ToString::to_string).collect();
+        let is_selected = |name: &&str| {
+            matches!(options.selector, WorkloadSelector::All) || names.iter().any(|selected| selected == name)
+        };
+        followers.retain(|pod| follower::workloads(pod).iter().any(is_selected));
 
-    let sessions = match sessions_to_end(cluster, &options.sessions, &workloads, &followers, &remnants) {
-        Err(error) if error.kind == ErrorKind::NotFound && !options.is_dry_run => {
-            // The pods may have been replaced since an earlier command has stopped waiting.
-            rbac::remove_left_over(cluster).await;
-            return Err(error);
+        let sessions = match sessions_to_end(cluster, &options.sessions, &workloads, &followers, &remnants) {
+            Err(error) if error.kind == ErrorKind::NotFound && !options.is_dry_run => {
+                // The pods may have been replaced since an earlier command has stopped waiting.
+                rbac::remove_left_over(cluster).await;
+                return Err(error);
+            }
+            sessions => sessions?,
+        };
+        remnants.retain(|remnant| remnant.sessions().iter().any(|id| sessions.contains(*id)));
+        followers.retain(|pod| sessions.contains(annotation(pod, TAPPED)));
+
+        if let Some(pod) = followers.iter().find(|pod| !follower::workloads(pod).iter().all(is_selected)) {
+            let id = annotation(pod, TAPPED);
+            let all = follower::workloads(pod).join(", ");
+            let text = format!("one pod follows {all}; end it as a whole with only --session {id}");
+            return Err(Error::new(ErrorKind::Usage, text));
         }
-        sessions => sessions?,
-    };
-    remnants.retain(|remnant| remnant.sessions().iter().any(|id| sessions.contains(*id)));
-    followers.retain(|pod| sessions.contains(annotation(pod, TAPPED)));
 
-    if let Some(pod) = followers.iter().find(|pod| !follower::workloads(pod).iter().all(is_selected)) {
-        let id = annotation(pod, TAPPED);
-        let all = follower::workloads(pod).join(", ");
-        let text = format!("one pod follows {all}; end it as a whole with only --session {id}");
-        return Err(Error::new(ErrorKind::Usage, text));
-    }
+        let ending = Ending { sessions, workloads: &workloads, followers, remnants };
+        if options.is_dry_run {
+            show(cluster, &ending);
+            return Ok(());
+        }
 
-    let ending = Ending { sessions, workloads: &workloads, followers, remnants };
-    if options.is_dry_run {
-        show(cluster, &ending);
-        return Ok(());
-    }
-
-    Box::pin(warn_of_waiting_lines(cluster, &ending)).await;
-    Box::pin(end(cluster, &ending)).await
+        Box::pin(warn_of_waiting_lines(cluster, &ending)).await;
+        Box::pin(end(cluster, &ending)).await
+    })
 }
 
 /// The subjects of an `untap`.

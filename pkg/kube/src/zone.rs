@@ -1,5 +1,7 @@
 //! The zone of a node, which Kubernetes does not tell its pods.
 
+use futures_util::future::LocalBoxFuture;
+
 use crate::cluster::{NODES, text};
 use crate::{Cluster, Error};
 
@@ -7,9 +9,15 @@ use crate::{Cluster, Error};
 ///
 /// # Errors
 /// The node cannot be read.
-pub async fn zone_of(cluster: &Cluster, node: &str, label: &str) -> Result<Option<String>, Error> {
-    let node = cluster.get(NODES, node).await?;
+pub fn zone_of<'a>(
+    cluster: &'a Cluster,
+    node: &'a str,
+    label: &'a str,
+) -> LocalBoxFuture<'a, Result<Option<String>, Error>> {
+    Box::pin(async move {
+        let node = cluster.get(NODES, node).await?;
 
-    let zone = text(&node["metadata"]["labels"][label]);
-    Ok((!zone.is_empty()).then(|| zone.to_owned()))
+        let zone = text(&node["metadata"]["labels"][label]);
+        Ok((!zone.is_empty()).then(|| zone.to_owned()))
+    })
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::Full;
 use http_body_util::combinators::BoxBody;
@@ -67,30 +68,34 @@ impl ServerHandler for Handler {
 ///
 /// # Errors
 /// The client does not begin as the protocol demands.
-pub async fn serve_stdio(logs: Arc<dyn Logs>, stop: CancellationToken) -> Result<(), Error> {
-    let (input, output) = rmcp::transport::stdio();
-    let transport = AsyncRwTransport::new_server(input, output).with_max_line_length(MAX_MESSAGE_BYTES);
+pub fn serve_stdio(logs: Arc<dyn Logs>, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let (input, output) = rmcp::transport::stdio();
+        let transport = AsyncRwTransport::new_server(input, output).with_max_line_length(MAX_MESSAGE_BYTES);
 
-    let service = match Box::pin(serve_server_with_ct(Handler(logs), transport, stop)).await {
-        Ok(service) => service,
-        Err(ServerInitializeError::ConnectionClosed(_) | ServerInitializeError::Cancelled) => return Ok(()),
-        Err(error) => return Err(Error::Failed(format!("the client does not speak MCP: {error}"))),
-    };
-    service.waiting().await.map(drop).map_err(|error| Error::Failed(error.to_string()))
+        let service = match Box::pin(serve_server_with_ct(Handler(logs), transport, stop)).await {
+            Ok(service) => service,
+            Err(ServerInitializeError::ConnectionClosed(_) | ServerInitializeError::Cancelled) => return Ok(()),
+            Err(error) => return Err(Error::Failed(format!("the client does not speak MCP: {error}"))),
+        };
+        service.waiting().await.map(drop).map_err(|error| Error::Failed(error.to_string()))
+    })
 }
 
 /// Answers one `POST` of the transport Streamable HTTP, without a session. The caller has checked
 /// its host, origin and credential. Dropping the future cancels the call.
-pub async fn answer_http(
+pub fn answer_http(
     logs: Arc<dyn Logs>,
     request: Request<Bytes>,
-) -> Response<BoxBody<Bytes, std::convert::Infallible>> {
-    let config = StreamableHttpServerConfig::default()
-        .with_legacy_session_mode(false)
-        .with_json_response(true)
-        .disable_allowed_hosts();
-    let handler = move || Ok(Handler(Arc::clone(&logs)));
+) -> BoxFuture<'static, Response<BoxBody<Bytes, std::convert::Infallible>>> {
+    Box::pin(async move {
+        let config = StreamableHttpServerConfig::default()
+            .with_legacy_session_mode(false)
+            .with_json_response(true)
+            .disable_allowed_hosts();
+        let handler = move || Ok(Handler(Arc::clone(&logs)));
 
-    let service = StreamableHttpService::new(handler, Arc::new(NeverSessionManager::default()), config);
-    Box::pin(service.handle(request.map(Full::new))).await
+        let service = StreamableHttpService::new(handler, Arc::new(NeverSessionManager::default()), config);
+        Box::pin(service.handle(request.map(Full::new))).await
+    })
 }

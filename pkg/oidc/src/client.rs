@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
 };
@@ -135,78 +136,95 @@ impl<'a> Client<'a> {
     ///
     /// # Errors
     /// The provider is away, or refuses the code or the client.
-    pub async fn exchange_code(&self, attempt: &Attempt, redirect_url: &str, code: &str) -> Result<Tokens, Error> {
-        let request = self
-            .oauth
-            .exchange_code(AuthorizationCode::new(code.to_owned()))
-            .set_redirect_uri(parse_redirect(redirect_url)?)
-            .set_pkce_verifier(attempt.verifier());
+    pub fn exchange_code<'f>(
+        &'f self,
+        attempt: &'f Attempt,
+        redirect_url: &'f str,
+        code: &'f str,
+    ) -> BoxFuture<'f, Result<Tokens, Error>> {
+        Box::pin(async move {
+            let request = self
+                .oauth
+                .exchange_code(AuthorizationCode::new(code.to_owned()))
+                .set_redirect_uri(parse_redirect(redirect_url)?)
+                .set_pkce_verifier(attempt.verifier());
 
-        tokens_of(&request.request_async(self.transport).await?)
+            tokens_of(&request.request_async(self.transport).await?)
+        })
     }
 
     /// Begins the device flow.
     ///
     /// # Errors
     /// The provider is away, lacks this flow, or does not allow it to the client.
-    pub async fn request_device_code(&self) -> Result<DeviceCode, Error> {
-        let Some(url) = self.metadata.device_authorization_endpoint.clone() else {
-            return Err(Error::Misconfigured("the provider does not offer the device flow".to_owned()));
-        };
+    pub fn request_device_code(&self) -> BoxFuture<'_, Result<DeviceCode, Error>> {
+        Box::pin(async move {
+            let Some(url) = self.metadata.device_authorization_endpoint.clone() else {
+                return Err(Error::Misconfigured("the provider does not offer the device flow".to_owned()));
+            };
 
-        let oauth = self.oauth.clone().set_device_authorization_url(url);
-        let mut request = oauth.exchange_device_code().add_scopes(self.scopes.clone());
-        // Some providers look for the client only in the form.
-        if self.has_basic_authentication {
-            request = request.add_extra_param("client_id", oauth.client_id().as_str());
-        }
-
-        match request.request_async(self.transport).await.map_err(Error::from) {
-            Ok(response) => Ok(DeviceCode(response)),
-            // No user has taken part yet.
-            Err(Error::Refused(text) | Error::Misconfigured(text)) => {
-                Err(Error::Misconfigured(format!("{text}; the client must also be allowed the device flow")))
+            let oauth = self.oauth.clone().set_device_authorization_url(url);
+            let mut request = oauth.exchange_device_code().add_scopes(self.scopes.clone());
+            // Some providers look for the client only in the form.
+            if self.has_basic_authentication {
+                request = request.add_extra_param("client_id", oauth.client_id().as_str());
             }
-            Err(error) => Err(error),
-        }
+
+            match request.request_async(self.transport).await.map_err(Error::from) {
+                Ok(response) => Ok(DeviceCode(response)),
+                // No user has taken part yet.
+                Err(Error::Refused(text) | Error::Misconfigured(text)) => {
+                    Err(Error::Misconfigured(format!("{text}; the client must also be allowed the device flow")))
+                }
+                Err(error) => Err(error),
+            }
+        })
     }
 
     /// Asks once whether the user has confirmed a device code. `interval` is the last pause.
     ///
     /// # Errors
     /// The provider is away, the user has declined, or the code has expired.
-    pub async fn poll_device_code(&self, device_code: &str, interval: Duration) -> Result<DevicePoll, Error> {
-        // Of the provider's first answer, a poll uses only the code and the interval.
-        let first_answer = json!({
-            "device_code": device_code, "interval": interval.min(MAX_INTERVAL).as_secs(), "expires_in": 60,
-            "user_code": "", "verification_uri": self.metadata.token_endpoint,
-        });
-        let first_answer: StandardDeviceAuthorizationResponse =
-            serde_json::from_value(first_answer).map_err(|error| Error::Refused(error.to_string()))?;
+    pub fn poll_device_code<'f>(
+        &'f self,
+        device_code: &'f str,
+        interval: Duration,
+    ) -> BoxFuture<'f, Result<DevicePoll, Error>> {
+        Box::pin(async move {
+            // Of the provider's first answer, a poll uses only the code and the interval.
+            let first_answer = json!({
+                "device_code": device_code, "interval": interval.min(MAX_INTERVAL).as_secs(), "expires_in": 60,
+                "user_code": "", "verification_uri": self.metadata.token_endpoint,
+            });
+            let first_answer: StandardDeviceAuthorizationResponse =
+                serde_json::from_value(first_answer).map_err(|error| Error::Refused(error.to_string()))?;
 
-        // The library would poll in a loop, also through an outage. Its first pause or failure
-        // ends the call, because it is the command that waits.
-        let (interrupt, mut interruptions) = mpsc::channel(1);
-        let pause = |next: Duration| {
-            let _unless_failed = interrupt.try_send(Ok(next));
-            std::future::pending()
-        };
-        let send = Reporting { transport: self.transport.clone(), failures: interrupt.clone() };
-        let polling = self.oauth.exchange_device_access_token(&first_answer).request_async(&send, pause, None);
+            // The library would poll in a loop, also through an outage. Its first pause or failure
+            // ends the call, because it is the command that waits.
+            let (interrupt, mut interruptions) = mpsc::channel(1);
+            let pause = |next: Duration| {
+                let _unless_failed = interrupt.try_send(Ok(next));
+                std::future::pending()
+            };
+            let send = Reporting { transport: self.transport.clone(), failures: interrupt.clone() };
+            let polling = self.oauth.exchange_device_access_token(&first_answer).request_async(&send, pause, None);
 
-        tokio::select! {
-            response = polling => Ok(DevicePoll::Granted(tokens_of(&response?)?)),
-            Some(interruption) = interruptions.recv() => interruption.map(DevicePoll::Pending),
-        }
+            tokio::select! {
+                response = polling => Ok(DevicePoll::Granted(tokens_of(&response?)?)),
+                Some(interruption) = interruptions.recv() => interruption.map(DevicePoll::Pending),
+            }
+        })
     }
 
     /// Fetches the claims of the UserInfo endpoint. `None` if the provider has none.
     ///
     /// # Errors
     /// [`Error::Unavailable`]
-    pub async fn user_info(&self, tokens: &Tokens) -> Result<Option<Vec<u8>>, Error> {
-        let Some(url) = &self.metadata.userinfo_endpoint else { return Ok(None) };
-        self.transport.get(url, Some(&tokens.access_token)).await.map(Some)
+    pub fn user_info<'f>(&'f self, tokens: &'f Tokens) -> BoxFuture<'f, Result<Option<Vec<u8>>, Error>> {
+        Box::pin(async move {
+            let Some(url) = &self.metadata.userinfo_endpoint else { return Ok(None) };
+            self.transport.get(url, Some(&tokens.access_token)).await.map(Some)
+        })
     }
 }
 

@@ -125,6 +125,6 @@ impl Reader {
     }
 
     async fn read(&self, input: Input, options: Options) {
-        Box::pin(scrape::run(input, options, Arc::clone(&self.sink), self.own_paths.clone(), self.jobs)).await;
+        scrape::run(input, options, Arc::clone(&self.sink), self.own_paths.clone(), self.jobs).await;
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use tailwater_agent::{Agent, Delivery, DiskBuffer, DrainPolicy, Fanout, Route};
 use tailwater_model::Timestamp;
 use tailwater_source::scrape::ForeignPositions;
@@ -71,111 +71,118 @@ impl Outcome {
 ///
 /// # Errors
 /// The positions cannot be read, or another process holds them.
-pub async fn run(
+pub fn run<'a>(
     config: Config,
     connections: Vec<Connection>,
-    settings: &Settings,
-    status: &Status,
-    stop: impl Future,
-    print: impl Fn(Timestamp, &Notice),
-) -> Result<Outcome, Error> {
-    let Config { server, mut clients, shown, positions: positions_config, jobs, mode, metrics, .. } = config;
-    if mode.is_dry_run {
-        clients.clear();
-    }
-    let state_path = settings.state.clone().unwrap_or_else(|| positions_config.file.with_added_extension("tailwater"));
-    let disk_folder = settings.disk_folder.clone().unwrap_or_else(|| state_path.with_added_extension("buffer"));
-
-    let State { control, is_saving } = if mode.is_dry_run || mode.reads_stdin {
-        State::in_memory(settings)
-    } else {
-        State::open(&state_path, settings)?
-    };
-    let positions = if mode.reads_stdin {
-        None
-    } else {
-        let names = jobs.iter().map(|job| job.name.clone()).collect();
-        Some(Arc::new(PositionsFile::open(&positions_config, &state_path, names, Arc::clone(&control))?))
-    };
-
-    let saved_positions = if is_saving { positions.clone() } else { None };
-    let fanout = Arc::new(match &saved_positions {
-        Some(file) => saving_fanout(file, open_disks(&disk_folder, &clients, settings.disk_bytes, &control), &control),
-        None => Fanout::new(Arc::clone(&control), clients.iter().map(|_| None).collect(), || ()),
-    });
-    let save_positions = || {
-        if let Some(file) = &saved_positions {
-            fanout.with_disk_state(|has_lines| if has_lines { file.freeze() } else { file.update() });
+    settings: &'a Settings,
+    status: &'a Status,
+    stop: LocalBoxFuture<'a, ()>,
+    print: &'a dyn Fn(Timestamp, &Notice),
+) -> LocalBoxFuture<'a, Result<Outcome, Error>> {
+    Box::pin(async move {
+        let Config { server, mut clients, shown, positions: positions_config, jobs, mode, metrics, .. } = config;
+        if mode.is_dry_run {
+            clients.clear();
         }
-    };
+        let state_path =
+            settings.state.clone().unwrap_or_else(|| positions_config.file.with_added_extension("tailwater"));
+        let disk_folder = settings.disk_folder.clone().unwrap_or_else(|| state_path.with_added_extension("buffer"));
 
-    let ends_by_itself = !settings.follows || mode.reads_stdin;
-    let drain =
-        DrainPolicy::UntilStalled { before_stop: ends_by_itself.then_some(STALL_TIMEOUT), after_stop: DRAIN_TIMEOUT };
-    let sync_period = positions_config.sync_period;
-    let mut agent = Agent::new(Arc::clone(&fanout), drain)
-        .with_maintenance_interval(sync_period.clamp(MIN_MAINTENANCE_INTERVAL, MAX_MAINTENANCE_INTERVAL));
+        let State { control, is_saving } = if mode.is_dry_run || mode.reads_stdin {
+            State::in_memory(settings)
+        } else {
+            State::open(&state_path, settings)?
+        };
+        let positions = if mode.reads_stdin {
+            None
+        } else {
+            let names = jobs.iter().map(|job| job.name.clone()).collect();
+            Some(Arc::new(PositionsFile::open(&positions_config, &state_path, names, Arc::clone(&control))?))
+        };
 
-    let no_positions = ForeignPositions::default();
-    let context = JobContext {
-        own_paths: own_paths(&[&positions_config.file, &state_path], disk_folder),
-        jobs: jobs.len(),
-        routes: clients.iter().map(route).collect(),
-        batch_wait: clients.iter().map(|client| client.batch_wait).min().unwrap_or_default(),
-        positions: positions.as_ref().map_or(&no_positions, |file| &file.at_start),
-        checkpoints: &control.checkpoints,
-        settings,
-    };
-    let needs = client::Needs::of(&jobs);
-    let mut sources = JoinSet::new();
-    let jobs = jobs.into_iter().map(|job| context.start(job, &mut agent, &mut sources)).collect();
-    let clients = start_clients(&clients, connections, needs, &mut agent, status);
+        let saved_positions = if is_saving { positions.clone() } else { None };
+        let fanout = Arc::new(match &saved_positions {
+            Some(file) => {
+                saving_fanout(file, open_disks(&disk_folder, &clients, settings.disk_bytes, &control), &control)
+            }
+            None => Fanout::new(Arc::clone(&control), clients.iter().map(|_| None).collect(), || ()),
+        });
+        let save_positions = || {
+            if let Some(file) = &saved_positions {
+                fanout.with_disk_state(|has_lines| if has_lines { file.freeze() } else { file.update() });
+            }
+        };
 
-    let running = Arc::new(Running { server, jobs, fanout: Arc::clone(&fanout), metrics, clients, shown });
-    *status.running.lock() = Some(Arc::clone(&running));
-    let sinks: Vec<_> = running.jobs.iter().map(|job| &job.sink).chain([&control]).collect();
+        let ends_by_itself = !settings.follows || mode.reads_stdin;
+        let drain = DrainPolicy::UntilStalled {
+            before_stop: ends_by_itself.then_some(STALL_TIMEOUT),
+            after_stop: DRAIN_TIMEOUT,
+        };
+        let sync_period = positions_config.sync_period;
+        let mut agent = Agent::new(Arc::clone(&fanout), drain)
+            .with_maintenance_interval(sync_period.clamp(MIN_MAINTENANCE_INTERVAL, MAX_MAINTENANCE_INTERVAL));
 
-    let reading = async {
-        while sources.join_next().await.is_some() {}
-        if !ends_by_itself {
-            control.stopped().await;
+        let no_positions = ForeignPositions::default();
+        let context = JobContext {
+            own_paths: own_paths(&[&positions_config.file, &state_path], disk_folder),
+            jobs: jobs.len(),
+            routes: clients.iter().map(route).collect(),
+            batch_wait: clients.iter().map(|client| client.batch_wait).min().unwrap_or_default(),
+            positions: positions.as_ref().map_or(&no_positions, |file| &file.at_start),
+            checkpoints: &control.checkpoints,
+            settings,
+        };
+        let needs = client::Needs::of(&jobs);
+        let mut sources = JoinSet::new();
+        let jobs = jobs.into_iter().map(|job| context.start(job, &mut agent, &mut sources)).collect();
+        let clients = start_clients(&clients, connections, needs, &mut agent, status);
+
+        let running = Arc::new(Running { server, jobs, fanout: Arc::clone(&fanout), metrics, clients, shown });
+        *status.running.lock() = Some(Arc::clone(&running));
+        let sinks: Vec<_> = running.jobs.iter().map(|job| &job.sink).chain([&control]).collect();
+
+        let reading = async {
+            while sources.join_next().await.is_some() {}
+            if !ends_by_itself {
+                control.stopped().await;
+            }
+        };
+        let mut saved_at = Instant::now();
+        let on_maintenance = || {
+            if saved_at.elapsed() >= sync_period {
+                saved_at = Instant::now();
+                save_positions();
+            }
+        };
+        let delivering = async {
+            let result = agent.run(reading, std::future::pending(), on_maintenance).await;
+            block_in_place(save_positions);
+            for sink in &sinks {
+                sink.to_terminal.close();
+            }
+            result
+        };
+        let stopping = async {
+            control.until_stopped(stop).await;
+            for sink in &sinks {
+                sink.stop();
+            }
+        };
+        let printing = join_all(sinks.iter().map(|sink| print_notices(sink, print)));
+        let (delivered, (), _) = tokio::join!(delivering, stopping, printing);
+
+        // A request for a page may keep the jobs alive, and the next run needs their files.
+        *status.running.lock() = None;
+        fanout.release_disks();
+        control.checkpoints.close();
+        delivered?;
+
+        let mut ledger = Ledger::default();
+        for sink in sinks {
+            ledger.add(&sink.ledger());
         }
-    };
-    let mut saved_at = Instant::now();
-    let on_maintenance = || {
-        if saved_at.elapsed() >= sync_period {
-            saved_at = Instant::now();
-            save_positions();
-        }
-    };
-    let delivering = async {
-        let result = agent.run(reading, std::future::pending(), on_maintenance).await;
-        block_in_place(save_positions);
-        for sink in &sinks {
-            sink.to_terminal.close();
-        }
-        result
-    };
-    let stopping = async {
-        control.until_stopped(stop).await;
-        for sink in &sinks {
-            sink.stop();
-        }
-    };
-    let printing = join_all(sinks.iter().map(|sink| print_notices(sink, &print)));
-    let (delivered, (), _) = tokio::join!(delivering, stopping, printing);
-
-    // A request for a page may keep the jobs alive, and the next run needs their files.
-    *status.running.lock() = None;
-    fanout.release_disks();
-    control.checkpoints.close();
-    delivered?;
-
-    let mut ledger = Ledger::default();
-    for sink in sinks {
-        ledger.add(&sink.ledger());
-    }
-    Ok(Outcome { ledger, delivery: fanout.delivery() })
+        Ok(Outcome { ledger, delivery: fanout.delivery() })
+    })
 }
 
 /// The agent's own positions.
@@ -252,7 +259,7 @@ fn start_clients(
     keys
 }
 
-async fn print_notices(sink: &Sink, print: &impl Fn(Timestamp, &Notice)) {
+async fn print_notices(sink: &Sink, print: &dyn Fn(Timestamp, &Notice)) {
     while sink.to_terminal.ready(1).await {
         for event in sink.to_terminal.take(usize::MAX) {
             if let Event::Notice(time, notice) = event {

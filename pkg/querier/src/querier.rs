@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_logql::LogQuery;
@@ -149,50 +149,52 @@ impl Querier {
     ///
     /// # Errors
     /// The request exceeds the tenants' limits, or no ingester is available.
-    pub async fn tail(self: &Arc<Self>, request: TailRequest) -> Result<Session, Error> {
-        let tenants = request.views.tenants().as_slice();
-        if tenants.len() > MAX_TAIL_TENANTS {
-            return Err(Error::TooManyTenants { count: tenants.len(), limit: MAX_TAIL_TENANTS });
-        }
-        let limits = Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant)));
-        let now = self.clock.now();
-        // The start of a resumed tail was checked when the tail began.
-        let requested_start = if matches!(request.resume, ResumeMode::From(_)) { now } else { request.start };
-        if requested_start > now {
-            return Err(past_lookback(limits.max_query_lookback));
-        }
-        let Some((start, _)) = check_range(&limits, requested_start, now, now)? else {
-            return Err(past_lookback(limits.max_query_lookback));
-        };
-        check_matchers(&request, &limits)?;
-        let account = self.account(request.views.tenants(), request.owner.clone(), request.expr.to_string(), now);
-        let admission = match request.resume {
-            _ if request.is_internal => None,
-            ResumeMode::From(_) => Some(self.admit_resumed(&account).await?),
-            ResumeMode::Disabled | ResumeMode::WithTokens => Some(self.admit(&account).await?),
-        };
-        let max_duration = if request.is_internal { INTERNAL_TAIL_DURATION } else { self.config.tail_max_duration };
-        let feed = self.feed(&request).await?;
-        Ok(Session::join(
-            feed,
-            SessionOptions {
-                querier: Arc::clone(self),
-                views: request.views,
-                on_slow: request.on_slow,
-                start,
-                limit: request.limit,
-                max_duration,
-                account,
-                clock: Arc::clone(&self.clock),
-                metrics: self.metrics.clone(),
-                admission,
-                log_set: Arc::clone(&self.log_set),
-                resume: match request.resume {
-                    ResumeMode::From(VerifiedToken(token)) => Some(*token),
-                    ResumeMode::Disabled | ResumeMode::WithTokens => None,
+    pub fn tail(self: &Arc<Self>, request: TailRequest) -> BoxFuture<'_, Result<Session, Error>> {
+        Box::pin(async move {
+            let tenants = request.views.tenants().as_slice();
+            if tenants.len() > MAX_TAIL_TENANTS {
+                return Err(Error::TooManyTenants { count: tenants.len(), limit: MAX_TAIL_TENANTS });
+            }
+            let limits = Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant)));
+            let now = self.clock.now();
+            // The start of a resumed tail was checked when the tail began.
+            let requested_start = if matches!(request.resume, ResumeMode::From(_)) { now } else { request.start };
+            if requested_start > now {
+                return Err(past_lookback(limits.max_query_lookback));
+            }
+            let Some((start, _)) = check_range(&limits, requested_start, now, now)? else {
+                return Err(past_lookback(limits.max_query_lookback));
+            };
+            check_matchers(&request, &limits)?;
+            let account = self.account(request.views.tenants(), request.owner.clone(), request.expr.to_string(), now);
+            let admission = match request.resume {
+                _ if request.is_internal => None,
+                ResumeMode::From(_) => Some(self.admit_resumed(&account).await?),
+                ResumeMode::Disabled | ResumeMode::WithTokens => Some(self.admit(&account).await?),
+            };
+            let max_duration = if request.is_internal { INTERNAL_TAIL_DURATION } else { self.config.tail_max_duration };
+            let feed = self.feed(&request).await?;
+            Ok(Session::join(
+                feed,
+                SessionOptions {
+                    querier: Arc::clone(self),
+                    views: request.views,
+                    on_slow: request.on_slow,
+                    start,
+                    limit: request.limit,
+                    max_duration,
+                    account,
+                    clock: Arc::clone(&self.clock),
+                    metrics: self.metrics.clone(),
+                    admission,
+                    log_set: Arc::clone(&self.log_set),
+                    resume: match request.resume {
+                        ResumeMode::From(VerifiedToken(token)) => Some(*token),
+                        ResumeMode::Disabled | ResumeMode::WithTokens => None,
+                    },
                 },
-            },
-        ))
+            ))
+        })
     }
 
     /// Opens the feed to which a session can [switch](Session::switch). `request` must differ from
@@ -200,17 +202,19 @@ impl Querier {
     ///
     /// # Errors
     /// The query exceeds the tenants' limits, or no ingester is available.
-    pub async fn prepare_switch(&self, request: &TailRequest) -> Result<QuerySwitch, Error> {
-        let tenants = request.views.tenants().as_slice();
-        check_matchers(request, &Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant))))?;
-        let feed = self.feed(request).await?;
-        let head = |log: &Arc<dyn LogReader>| {
-            let (id, state) = (log.log_id(), timeout(STATE_TIMEOUT, log.state(StateRequest::default())));
-            async move { Some((id, state.await.ok()?.ok()?.head)) }
-        };
-        let logs = feed.logs();
-        let heads = join_all(logs.iter().filter(|_| request.delay_for.is_zero()).map(head)).await;
-        Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect() })
+    pub fn prepare_switch<'a>(&'a self, request: &'a TailRequest) -> BoxFuture<'a, Result<QuerySwitch, Error>> {
+        Box::pin(async move {
+            let tenants = request.views.tenants().as_slice();
+            check_matchers(request, &Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant))))?;
+            let feed = self.feed(request).await?;
+            let head = |log: &Arc<dyn LogReader>| {
+                let (id, state) = (log.log_id(), timeout(STATE_TIMEOUT, log.state(StateRequest::default())));
+                async move { Some((id, state.await.ok()?.ok()?.head)) }
+            };
+            let logs = feed.logs();
+            let heads = join_all(logs.iter().filter(|_| request.delay_for.is_zero()).map(head)).await;
+            Ok(QuerySwitch { feed, heads: heads.into_iter().flatten().collect() })
+        })
     }
 
     /// Returns the token with which a tail of `request` would begin now. Once it is verified, it
@@ -218,17 +222,19 @@ impl Querier {
     ///
     /// # Errors
     /// No ingester is available.
-    pub async fn position(&self, request: &TailRequest) -> Result<Option<String>, Error> {
-        let feed = self.feed(request).await?;
-        let snapshot = feed.buffer.lock().snapshot();
-        let history = ResumePoint::History(HistoryProgress {
-            checkpoint: feed.portable(snapshot.checkpoint),
-            start: request.start,
-            limit: request.limit,
-            pending_lines: snapshot.pending_lines,
-            last_sent: None,
-        });
-        Ok(feed.token_codec.as_ref().and_then(|codec| codec.encode(feed.opened(), &history)))
+    pub fn position<'a>(&'a self, request: &'a TailRequest) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async move {
+            let feed = self.feed(request).await?;
+            let snapshot = feed.buffer.lock().snapshot();
+            let history = ResumePoint::History(HistoryProgress {
+                checkpoint: feed.portable(snapshot.checkpoint),
+                start: request.start,
+                limit: request.limit,
+                pending_lines: snapshot.pending_lines,
+                last_sent: None,
+            });
+            Ok(feed.token_codec.as_ref().and_then(|codec| codec.encode(feed.opened(), &history)))
+        })
     }
 
     /// Verifies that a resume token belongs to a tail. The start and limit of `request` are

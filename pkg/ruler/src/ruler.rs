@@ -171,13 +171,15 @@ impl Ruler {
     ///
     /// # Errors
     /// The store has failed.
-    pub async fn groups(&self, scope: &Scope) -> Result<Namespaces, Error> {
-        let mut namespaces = self.load(&scope.tenant).await?.namespaces.clone();
-        namespaces.retain(|_, groups| {
-            groups.retain(|group| scope.has(self.config.role_of(group)));
-            !groups.is_empty()
-        });
-        Ok(namespaces)
+    pub fn groups<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Namespaces, Error>> {
+        Box::pin(async move {
+            let mut namespaces = self.load(&scope.tenant).await?.namespaces.clone();
+            namespaces.retain(|_, groups| {
+                groups.retain(|group| scope.has(self.config.role_of(group)));
+                !groups.is_empty()
+            });
+            Ok(namespaces)
+        })
     }
 
     /// Returns one group.
@@ -185,84 +187,112 @@ impl Ruler {
     /// # Errors
     /// [`Error::NoGroup`]; [`Error::GroupInFolder`], by which Grafana knows that it cannot edit
     /// rules.
-    pub async fn group(&self, scope: &Scope, namespace: &str, name: &str) -> Result<Arc<RuleGroup>, Error> {
-        if matches!(self.source, Source::Folder(_)) {
-            return Err(Error::GroupInFolder);
-        }
+    pub fn group<'a>(
+        &'a self,
+        scope: &'a Scope,
+        namespace: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<RuleGroup>, Error>> {
+        Box::pin(async move {
+            if matches!(self.source, Source::Folder(_)) {
+                return Err(Error::GroupInFolder);
+            }
 
-        let groups = self.groups(scope).await?.remove(namespace).unwrap_or_default();
-        groups.into_iter().find(|group| group.name == name).ok_or(Error::NoGroup)
+            let groups = self.groups(scope).await?.remove(namespace).unwrap_or_default();
+            groups.into_iter().find(|group| group.name == name).ok_or(Error::NoGroup)
+        })
     }
 
     /// Creates or replaces a group, which then runs under the caller's role.
     ///
     /// # Errors
     /// The group exceeds a limit or belongs to another role, or the store cannot take it.
-    pub async fn set_group(&self, scope: &Scope, namespace: &str, mut group: RuleGroup) -> Result<(), Error> {
-        let bucket = self.source.writable("SetRuleGroup")?;
-        let rules = self.load(&scope.tenant).await?;
-        let replaced = rules.groups().find(|(other, known)| *other == namespace && known.name == group.name);
-        if replaced.is_some_and(|(_, known)| !scope.has(self.config.role_of(known))) {
-            return Err(Error::OtherRole);
-        }
+    pub fn set_group<'a>(
+        &'a self,
+        scope: &'a Scope,
+        namespace: &'a str,
+        mut group: RuleGroup,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let bucket = self.source.writable("SetRuleGroup")?;
+            let rules = self.load(&scope.tenant).await?;
+            let replaced = rules.groups().find(|(other, known)| *other == namespace && known.name == group.name);
+            if replaced.is_some_and(|(_, known)| !scope.has(self.config.role_of(known))) {
+                return Err(Error::OtherRole);
+            }
 
-        let limits = (self.environment.limits)(&scope.tenant);
-        let count = group.rules.len();
-        if limits.max_rules_per_group > 0 && count > limits.max_rules_per_group {
-            let limit = limits.max_rules_per_group;
-            return Err(Error::Invalid(format!(
-                "the group has {count} rules, and the limit is {limit}; split it, or raise ruler_max_rules_per_rule_group"
-            )));
-        }
-        if limits.max_groups > 0 && replaced.is_none() && rules.groups().count() >= limits.max_groups {
-            let limit = limits.max_groups;
-            return Err(Error::Invalid(format!(
-                "the limit of {limit} groups is reached; delete one, or raise ruler_max_rule_groups_per_tenant"
-            )));
-        }
+            let limits = (self.environment.limits)(&scope.tenant);
+            let count = group.rules.len();
+            if limits.max_rules_per_group > 0 && count > limits.max_rules_per_group {
+                let limit = limits.max_rules_per_group;
+                return Err(Error::Invalid(format!(
+                    "the group has {count} rules, and the limit is {limit}; split it, or raise ruler_max_rules_per_rule_group"
+                )));
+            }
+            if limits.max_groups > 0 && replaced.is_none() && rules.groups().count() >= limits.max_groups {
+                let limit = limits.max_groups;
+                return Err(Error::Invalid(format!(
+                    "the limit of {limit} groups is reached; delete one, or raise ruler_max_rule_groups_per_tenant"
+                )));
+            }
 
-        group.role.clone_from(&scope.role);
-        bucket.put(&scope.tenant, namespace, &group).await?;
-        self.announce(&scope.tenant).await;
-        Ok(())
+            group.role.clone_from(&scope.role);
+            bucket.put(&scope.tenant, namespace, &group).await?;
+            self.announce(&scope.tenant).await;
+            Ok(())
+        })
     }
 
     /// Deletes one group, or all of the caller's groups in a namespace.
     ///
     /// # Errors
     /// There is no such group, or the store cannot delete it.
-    pub async fn delete(&self, scope: &Scope, namespace: &str, name: Option<&str>) -> Result<(), Error> {
-        let bucket = self.source.writable(if name.is_some() { "DeleteRuleGroup" } else { "DeleteNamespace" })?;
-        let mut groups = self.groups(scope).await?.remove(namespace).unwrap_or_default();
-        groups.retain(|group| name.is_none_or(|name| group.name == name));
-        if groups.is_empty() {
-            return Err(if name.is_some() { Error::NoGroup } else { Error::NoNamespace });
-        }
+    pub fn delete<'a>(
+        &'a self,
+        scope: &'a Scope,
+        namespace: &'a str,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let bucket = self.source.writable(if name.is_some() { "DeleteRuleGroup" } else { "DeleteNamespace" })?;
+            let mut groups = self.groups(scope).await?.remove(namespace).unwrap_or_default();
+            groups.retain(|group| name.is_none_or(|name| group.name == name));
+            if groups.is_empty() {
+                return Err(if name.is_some() { Error::NoGroup } else { Error::NoNamespace });
+            }
 
-        let mut outcome = Ok(());
-        for group in groups {
-            outcome = outcome.and(bucket.delete(&scope.tenant, namespace, &group.name).await);
-        }
-        self.announce(&scope.tenant).await;
-        outcome
+            let mut outcome = Ok(());
+            for group in groups {
+                outcome = outcome.and(bucket.delete(&scope.tenant, namespace, &group.name).await);
+            }
+            self.announce(&scope.tenant).await;
+            outcome
+        })
     }
 
     /// Mutes the caller's alerting rules of a name at receivers until a time, or ends their mute.
     ///
     /// # Errors
     /// There is no such rule, or the store has failed.
-    pub async fn mute(&self, scope: &Scope, name: &str, until: Option<Timestamp>) -> Result<(), Error> {
-        let definitions = self.definitions.borrow().of(&scope.tenant);
-        let groups = definitions.groups().filter(|(_, group)| scope.has(self.config.role_of(group)));
-        let mut rules = groups.flat_map(|(_, group)| &group.rules);
-        if !rules.any(|rule| rule.kind == RuleKind::Alert && rule.name == name) {
-            return Err(Error::NoRule(name.to_owned()));
-        }
+    pub fn mute<'a>(
+        &'a self,
+        scope: &'a Scope,
+        name: &'a str,
+        until: Option<Timestamp>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let definitions = self.definitions.borrow().of(&scope.tenant);
+            let groups = definitions.groups().filter(|(_, group)| scope.has(self.config.role_of(group)));
+            let mut rules = groups.flat_map(|(_, group)| &group.rules);
+            if !rules.any(|rule| rule.kind == RuleKind::Alert && rule.name == name) {
+                return Err(Error::NoRule(name.to_owned()));
+            }
 
-        let role = scope.role.as_deref().filter(|_role| scope.is_restricted);
-        self.mutes.set(&scope.tenant, name, role, until, self.environment.clock.now()).await?;
-        self.announce(&scope.tenant).await;
-        Ok(())
+            let role = scope.role.as_deref().filter(|_role| scope.is_restricted);
+            self.mutes.set(&scope.tenant, name, role, until, self.environment.clock.now()).await?;
+            self.announce(&scope.tenant).await;
+            Ok(())
+        })
     }
 
     /// Puts a change into force on all members. One that misses it has it after its next poll.
@@ -276,38 +306,41 @@ impl Ruler {
     }
 
     /// Returns the state of the caller's rules, from all members.
-    pub async fn status(&self, scope: &Scope) -> Status {
-        let Scope { tenant, .. } = scope;
-        let definitions = Arc::clone(&self.definitions.borrow());
-        let rules = definitions.of(tenant);
-        let limits = (self.environment.limits)(tenant);
+    pub fn status<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Status> {
+        Box::pin(async move {
+            let Scope { tenant, .. } = scope;
+            let definitions = Arc::clone(&self.definitions.borrow());
+            let rules = definitions.of(tenant);
+            let limits = (self.environment.limits)(tenant);
 
-        let mut problems = [&definitions.problems[..], &rules.problems].concat();
-        let mut groups = Vec::new();
-        if self.config.is_enabled(tenant) && !rules.namespaces.is_empty() {
-            groups = self.group_statuses(tenant, &rules, &mut problems).await;
-        }
+            let mut problems = [&definitions.problems[..], &rules.problems].concat();
+            let mut groups = Vec::new();
+            if self.config.is_enabled(tenant) && !rules.namespaces.is_empty() {
+                groups = self.group_statuses(tenant, &rules, &mut problems).await;
+            }
 
-        groups.retain(|group| scope.has(group.role.as_deref()));
-        problems.extend(self.environment.notifier.problems(tenant));
-        if scope.is_restricted {
-            // They name the files and rules of others.
-            problems.clear();
-        }
-        problems.extend(limits.refusal);
-        if !rules.namespaces.is_empty() {
-            problems.extend(self.reason_not_to_run(tenant).map(|reason| format!("the rules do not run: {reason}")));
-        }
-        problems.extend(self.delivery_problems(tenant, &groups));
+            groups.retain(|group| scope.has(group.role.as_deref()));
+            problems.extend(self.environment.notifier.problems(tenant));
+            if scope.is_restricted {
+                // They name the files and rules of others.
+                problems.clear();
+            }
+            problems.extend(limits.refusal);
+            if !rules.namespaces.is_empty() {
+                problems.extend(self.reason_not_to_run(tenant).map(|reason| format!("the rules do not run: {reason}")));
+            }
+            problems.extend(self.delivery_problems(tenant, &groups));
 
-        let destinations = &limits.destinations;
-        let mut receivers: Vec<String> = destinations.receivers.iter().map(|receiver| receiver.name.clone()).collect();
-        if !destinations.alertmanagers.urls.is_empty() {
-            receivers.push("Alertmanager".to_owned());
-        }
-        let receiver_labels = self.environment.notifier.needed_labels(tenant);
-        let writable = matches!(self.source, Source::Bucket(_));
-        Status { groups, problems, receivers, receiver_labels, writable, may_mute: true }
+            let destinations = &limits.destinations;
+            let mut receivers: Vec<String> =
+                destinations.receivers.iter().map(|receiver| receiver.name.clone()).collect();
+            if !destinations.alertmanagers.urls.is_empty() {
+                receivers.push("Alertmanager".to_owned());
+            }
+            let receiver_labels = self.environment.notifier.needed_labels(tenant);
+            let writable = matches!(self.source, Source::Bucket(_));
+            Status { groups, problems, receivers, receiver_labels, writable, may_mute: true }
+        })
     }
 
     fn reason_not_to_run(&self, tenant: &TenantId) -> Option<&'static str> {
@@ -406,20 +439,22 @@ impl Ruler {
     ///
     /// # Errors
     /// The request is unknown to this release, or the store has failed.
-    pub async fn answer(&self, request: &[u8]) -> Result<Bytes, Error> {
-        let call: Call = serde_json::from_slice(request).map_err(|error| Error::Invalid(error.to_string()))?;
-        let (Call::Status { tenant } | Call::Reload { tenant }) = &call;
-        let tenant = TenantId::parse(tenant).map_err(|error| Error::Invalid(error.to_string()))?;
+    pub fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let call: Call = serde_json::from_slice(request).map_err(|error| Error::Invalid(error.to_string()))?;
+            let (Call::Status { tenant } | Call::Reload { tenant }) = &call;
+            let tenant = TenantId::parse(tenant).map_err(|error| Error::Invalid(error.to_string()))?;
 
-        if let Call::Reload { .. } = call {
-            self.mutes.load(&tenant).await?;
-            self.load(&tenant).await?;
-            return Ok(Bytes::new());
-        }
+            if let Call::Reload { .. } = call {
+                self.mutes.load(&tenant).await?;
+                self.load(&tenant).await?;
+                return Ok(Bytes::new());
+            }
 
-        let report =
-            Report { groups: self.own_statuses(&tenant), problems: self.environment.notifier.problems(&tenant) };
-        Ok(serde_json::to_vec(&report).expect("plain data is always JSON").into())
+            let report =
+                Report { groups: self.own_statuses(&tenant), problems: self.environment.notifier.problems(&tenant) };
+            Ok(serde_json::to_vec(&report).expect("plain data is always JSON").into())
+        })
     }
 
     /// Returns the name of this member. Empty outside a cluster.

@@ -91,7 +91,7 @@ impl StoppedLog {
         let last_use = LastUse::load(&folder.0).map_err(storage_error)?;
         let mut stored = None;
         if let Some(log) = folder.log() {
-            stored = Some(Box::pin(StoredPositions::read(store, log)).await?);
+            stored = Some(StoredPositions::read(store, log).await?);
         }
         if tie == LogTie::Unproven && !is_named(store, stored.as_ref()).await? {
             return Ok(None);
@@ -116,7 +116,7 @@ impl StoppedLog {
         let log = ingester.log_id();
         let stored = match stored.filter(|stored| stored.log == log) {
             Some(stored) => stored,
-            None => Box::pin(StoredPositions::read(store, log)).await?,
+            None => StoredPositions::read(store, log).await?,
         };
         let state = ingester.state(StateRequest::default()).await.map_err(storage_error)?;
         let flushed = state.stored_through;
@@ -131,7 +131,7 @@ impl StoppedLog {
         }
 
         let objects = Objects::open(&scratch.join("store").to_string_lossy(), &Options::default())?;
-        let blocks = Box::pin(LogBlocks::prepare(stored, objects, flushed)).await?;
+        let blocks = LogBlocks::prepare(stored, objects, flushed).await?;
         let flusher_config = FlusherConfig { deletes: Some(deletes(config, store)), ..FlusherConfig::default() };
         ingester.start_flusher(Arc::clone(&blocks.catalog), flusher_config);
         let outcome = ingester.flush().await;

@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal};
 use rustix::{pty, termios};
@@ -90,19 +91,21 @@ impl Program {
     }
 
     /// Runs the program and passes signals on to it. Returns its exit code as a shell would.
-    pub async fn run(&self, sink: Arc<Sink>, options: Arc<Options>) -> u8 {
-        let context = Context::new(sink, options, self.name(), String::new());
-        self.run_and_restart(&context).await.unwrap_or_else(|error| {
-            let (code, reason) = match error.kind() {
-                io::ErrorKind::NotFound => {
-                    (NOT_FOUND, "not found (for a line of shell, write -- sh -c '…')".to_owned())
-                }
-                _ => (NOT_EXECUTABLE, error.to_string()),
-            };
+    pub fn run(&self, sink: Arc<Sink>, options: Arc<Options>) -> BoxFuture<'_, u8> {
+        Box::pin(async move {
+            let context = Context::new(sink, options, self.name(), String::new());
+            self.run_and_restart(&context).await.unwrap_or_else(|error| {
+                let (code, reason) = match error.kind() {
+                    io::ErrorKind::NotFound => {
+                        (NOT_FOUND, "not found (for a line of shell, write -- sh -c '…')".to_owned())
+                    }
+                    _ => (NOT_EXECUTABLE, error.to_string()),
+                };
 
-            let text = format!("cannot run {}: {reason}", self.path.display());
-            context.sink.notify(NoticeKind::Error, &context.name, text);
-            code
+                let text = format!("cannot run {}: {reason}", self.path.display());
+                context.sink.notify(NoticeKind::Error, &context.name, text);
+                code
+            })
         })
     }
 

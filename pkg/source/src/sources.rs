@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tailwater_private::url::hide_secrets_in;
 use tokio::task::JoinSet;
@@ -89,59 +90,61 @@ pub struct Sources(Vec<Source>);
 
 impl Sources {
     /// Adds a source as the user writes it, such as `docker:api` or `logs/*.log`.
-    pub async fn add(&mut self, text: &str, options: &Arc<Options>) -> Result<(), Error> {
-        let invalid = |what: String| Error::Usage(hide_secrets_in(&format!("{text}: {what}")));
-        #[cfg(feature = "kubernetes")]
-        let options =
-            &if Self::names_pods(text) { Arc::new(file::kubelet::options(options)) } else { Arc::clone(options) };
-        let kind = match text.split_once(':').unwrap_or((text, "")) {
-            ("", "") => return Err(Error::Usage("a source is empty".to_owned())),
-            ("-" | "/dev/stdin", "") => Kind::Pipe(None),
-            ("docker", rest) => Kind::Docker(docker::Selection::parse(rest).map_err(invalid)?),
-            ("compose", rest) => Kind::Docker(docker::Selection::compose(rest, options).await?),
+    pub fn add<'a>(&'a mut self, text: &'a str, options: &'a Arc<Options>) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let invalid = |what: String| Error::Usage(hide_secrets_in(&format!("{text}: {what}")));
             #[cfg(feature = "kubernetes")]
-            ("k8s", rest) => Kind::Kubernetes(kubernetes::Selection::parse(rest).map_err(invalid)?),
-            #[cfg(not(feature = "kubernetes"))]
-            ("k8s", _) => return Err(invalid("this build lacks the feature `kubernetes`".to_owned())),
-            #[cfg(feature = "kubernetes")]
-            ("pods", rest) if Self::names_pods(text) => {
-                Kind::Pods(file::kubelet::Selection::parse(rest, options).map_err(invalid)?)
-            }
-            #[cfg(not(feature = "kubernetes"))]
-            ("pods", _) if Self::names_pods(text) => {
-                return Err(invalid("this build lacks the feature `kubernetes`".to_owned()));
-            }
-            ("journal", rest) => Kind::Journal(journal::Filter::parse(rest).map_err(invalid)?),
-            ("syslog", rest) => Kind::Syslog(syslog::Address::parse(rest).map_err(invalid)?),
-            (kind, _) => match std::fs::metadata(text) {
-                Ok(metadata) if metadata.file_type().is_fifo() => Kind::Pipe(Some(text.into())),
-                Err(_) if kind != text && kind.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
-                    let known = "docker, compose, k8s, pods, journal, syslog, kafka and nats";
-                    return Err(invalid(format!("unknown kind of source; there are {known}. A file is ./{text}")));
+            let options =
+                &if Self::names_pods(text) { Arc::new(file::kubelet::options(options)) } else { Arc::clone(options) };
+            let kind = match text.split_once(':').unwrap_or((text, "")) {
+                ("", "") => return Err(Error::Usage("a source is empty".to_owned())),
+                ("-" | "/dev/stdin", "") => Kind::Pipe(None),
+                ("docker", rest) => Kind::Docker(docker::Selection::parse(rest).map_err(invalid)?),
+                ("compose", rest) => Kind::Docker(docker::Selection::compose(rest, options).await?),
+                #[cfg(feature = "kubernetes")]
+                ("k8s", rest) => Kind::Kubernetes(kubernetes::Selection::parse(rest).map_err(invalid)?),
+                #[cfg(not(feature = "kubernetes"))]
+                ("k8s", _) => return Err(invalid("this build lacks the feature `kubernetes`".to_owned())),
+                #[cfg(feature = "kubernetes")]
+                ("pods", rest) if Self::names_pods(text) => {
+                    Kind::Pods(file::kubelet::Selection::parse(rest, options).map_err(invalid)?)
                 }
-                _ => Kind::Files(file::Pattern::parse(text, &options.excludes).map_err(invalid)?),
-            },
-        };
+                #[cfg(not(feature = "kubernetes"))]
+                ("pods", _) if Self::names_pods(text) => {
+                    return Err(invalid("this build lacks the feature `kubernetes`".to_owned()));
+                }
+                ("journal", rest) => Kind::Journal(journal::Filter::parse(rest).map_err(invalid)?),
+                ("syslog", rest) => Kind::Syslog(syslog::Address::parse(rest).map_err(invalid)?),
+                (kind, _) => match std::fs::metadata(text) {
+                    Ok(metadata) if metadata.file_type().is_fifo() => Kind::Pipe(Some(text.into())),
+                    Err(_) if kind != text && kind.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
+                        let known = "docker, compose, k8s, pods, journal, syslog, kafka and nats";
+                        return Err(invalid(format!("unknown kind of source; there are {known}. A file is ./{text}")));
+                    }
+                    _ => Kind::Files(file::Pattern::parse(text, &options.excludes).map_err(invalid)?),
+                },
+            };
 
-        let source = Source { text: text.to_owned(), kind, options: Arc::clone(options) };
-        #[cfg(feature = "kubernetes")]
-        if matches!(source.kind, Kind::Pods(_))
-            && let Some(known) = self.0.iter().find(|known| known.key() == source.key())
-        {
-            // Both would use the same positions.
-            let advice = "another source reads the same pods; give each its own namespace or pattern of folders";
-            return if known.options.group == options.group { Ok(()) } else { Err(invalid(advice.to_owned())) };
-        }
+            let source = Source { text: text.to_owned(), kind, options: Arc::clone(options) };
+            #[cfg(feature = "kubernetes")]
+            if matches!(source.kind, Kind::Pods(_))
+                && let Some(known) = self.0.iter().find(|known| known.key() == source.key())
+            {
+                // Both would use the same positions.
+                let advice = "another source reads the same pods; give each its own namespace or pattern of folders";
+                return if known.options.group == options.group { Ok(()) } else { Err(invalid(advice.to_owned())) };
+            }
 
-        let is_repeat = |known: &Source| {
-            // Files report which of two equal sources with their own settings reads them.
-            let is_rival = matches!(known.kind, Kind::Files(_)) && known.options.group != options.group;
-            known.text == text && known.key() == source.key() && !is_rival
-        };
-        if !self.0.iter().any(is_repeat) {
-            self.0.push(source);
-        }
-        Ok(())
+            let is_repeat = |known: &Source| {
+                // Files report which of two equal sources with their own settings reads them.
+                let is_rival = matches!(known.kind, Kind::Files(_)) && known.options.group != options.group;
+                known.text == text && known.key() == source.key() && !is_rival
+            };
+            if !self.0.iter().any(is_repeat) {
+                self.0.push(source);
+            }
+            Ok(())
+        })
     }
 
     /// Adds a source whose positions a broker keeps. `text` must have no secret. `scope` tells
@@ -233,41 +236,43 @@ impl Sources {
 
     /// Reads all sources until they end or the sink is stopped. Files below `own_paths` are never
     /// read, because reading makes them grow.
-    pub async fn run(self, sink: Arc<Sink>, own_paths: Vec<PathBuf>) {
-        let mut tasks = JoinSet::new();
-        let mut patterns = Vec::new();
-        let max_open_files = if self.is_empty() { 0 } else { raise_file_limit() / 2 };
+    pub fn run(self, sink: Arc<Sink>, own_paths: Vec<PathBuf>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut tasks = JoinSet::new();
+            let mut patterns = Vec::new();
+            let max_open_files = if self.is_empty() { 0 } else { raise_file_limit() / 2 };
 
-        for source in self.0 {
-            let key = source.key().unwrap_or_default();
-            let context = Context::new(Arc::clone(&sink), source.options, source.text, key);
-            match source.kind {
-                Kind::Files(pattern) => {
-                    patterns.push((pattern, context));
-                    continue;
-                }
-                Kind::Pipe(path) => tasks.spawn(pipe::run(context, path)),
-                Kind::Docker(selection) => tasks.spawn(docker::run(context, selection)),
-                #[cfg(feature = "kubernetes")]
-                Kind::Kubernetes(selection) => tasks.spawn(kubernetes::run(context, selection)),
-                #[cfg(feature = "kubernetes")]
-                Kind::Pods(selection) => tasks.spawn(file::kubelet::run(context, selection)),
-                Kind::Journal(filter) => tasks.spawn(journal::run(context, filter)),
-                Kind::Syslog(addresses) => tasks.spawn(syslog::run(context, addresses)),
-                Kind::Broker(consumer, _) => tasks.spawn(broker::run(context, consumer)),
-            };
-        }
-
-        if !patterns.is_empty() {
-            let files = file::Files::new(Arc::clone(&sink), patterns, None, own_paths, max_open_files);
-            tasks.spawn_blocking(move || files.run());
-        }
-
-        while let Some(result) = tasks.join_next().await {
-            if let Err(error) = result {
-                sink.notify(NoticeKind::Error, "tailwater", format!("a source has ended early: {error}"));
+            for source in self.0 {
+                let key = source.key().unwrap_or_default();
+                let context = Context::new(Arc::clone(&sink), source.options, source.text, key);
+                match source.kind {
+                    Kind::Files(pattern) => {
+                        patterns.push((pattern, context));
+                        continue;
+                    }
+                    Kind::Pipe(path) => tasks.spawn(pipe::run(context, path)),
+                    Kind::Docker(selection) => tasks.spawn(docker::run(context, selection)),
+                    #[cfg(feature = "kubernetes")]
+                    Kind::Kubernetes(selection) => tasks.spawn(kubernetes::run(context, selection)),
+                    #[cfg(feature = "kubernetes")]
+                    Kind::Pods(selection) => tasks.spawn(file::kubelet::run(context, selection)),
+                    Kind::Journal(filter) => tasks.spawn(journal::run(context, filter)),
+                    Kind::Syslog(addresses) => tasks.spawn(syslog::run(context, addresses)),
+                    Kind::Broker(consumer, _) => tasks.spawn(broker::run(context, consumer)),
+                };
             }
-        }
+
+            if !patterns.is_empty() {
+                let files = file::Files::new(Arc::clone(&sink), patterns, None, own_paths, max_open_files);
+                tasks.spawn_blocking(move || files.run());
+            }
+
+            while let Some(result) = tasks.join_next().await {
+                if let Err(error) = result {
+                    sink.notify(NoticeKind::Error, "tailwater", format!("a source has ended early: {error}"));
+                }
+            }
+        })
     }
 }
 

@@ -4,6 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailwater_logql::LogQuery;
 use tailwater_model::{LabelSet, Timestamp};
 
@@ -48,44 +49,48 @@ pub fn parse(query: &str) -> Result<Arc<LogQuery>, tailwater_logql::Error> {
 ///
 /// # Errors
 /// The object store is unavailable. Damage is reported in [`BlockReport::problems`].
-pub async fn check(objects: &Objects, path: String, meta: &BlockMeta) -> Result<BlockReport, Error> {
-    let mut checked = BlockReport::default();
-    let mut reader = match SequentialReader::open(objects, &path).await {
-        Ok(reader) => reader,
-        Err(error) => return checked.with_problem(error),
-    };
+pub fn check<'a>(objects: &'a Objects, path: String, meta: &'a BlockMeta) -> BoxFuture<'a, Result<BlockReport, Error>> {
+    Box::pin(async move {
+        let mut checked = BlockReport::default();
+        let mut reader = match SequentialReader::open(objects, &path).await {
+            Ok(reader) => reader,
+            Err(error) => return checked.with_problem(error),
+        };
 
-    let layout = Layout::of(&reader.footer);
-    let same = [
-        ("bytes", reader.len, meta.bytes),
-        ("lines", layout.units.iter().map(|unit| unit.lines).sum(), meta.lines),
-        ("bytes of lines", layout.units.iter().map(|unit| unit.bytes).sum(), meta.raw_bytes),
-        ("streams", layout.streams, meta.streams),
-    ];
-    for (what, found, expected) in same.into_iter().filter(|(_, found, expected)| found != expected) {
-        let reason = format!("it has {found} {what}, and its manifest says {expected}");
-        checked.problems.push(Error::corrupt(path.as_str(), reason));
-    }
-    if layout.units.iter().any(|unit| unit.min < meta.min || unit.max > meta.max) {
-        checked.problems.push(Error::corrupt(path.as_str(), "it has pages outside the time that its manifest says"));
-    }
-
-    // The rest is the footer, and what is verified below or together with the units.
-    checked.bytes += reader.len.saturating_sub(layout.units_end);
-    if let Some(footer) = reader.footer.pages() {
-        check_filters(&reader, footer, &mut checked).await?;
-    }
-    for (number, unit) in (0..).zip(&layout.units) {
-        match reader.verify(number).await {
-            Ok(bytes) => {
-                checked.bytes += bytes;
-                checked.lines += unit.lines;
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => return checked.with_problem(error),
-            Err(error) => checked.add_problem(error)?,
+        let layout = Layout::of(&reader.footer);
+        let same = [
+            ("bytes", reader.len, meta.bytes),
+            ("lines", layout.units.iter().map(|unit| unit.lines).sum(), meta.lines),
+            ("bytes of lines", layout.units.iter().map(|unit| unit.bytes).sum(), meta.raw_bytes),
+            ("streams", layout.streams, meta.streams),
+        ];
+        for (what, found, expected) in same.into_iter().filter(|(_, found, expected)| found != expected) {
+            let reason = format!("it has {found} {what}, and its manifest says {expected}");
+            checked.problems.push(Error::corrupt(path.as_str(), reason));
         }
-    }
-    Ok(checked)
+        if layout.units.iter().any(|unit| unit.min < meta.min || unit.max > meta.max) {
+            checked
+                .problems
+                .push(Error::corrupt(path.as_str(), "it has pages outside the time that its manifest says"));
+        }
+
+        // The rest is the footer, and what is verified below or together with the units.
+        checked.bytes += reader.len.saturating_sub(layout.units_end);
+        if let Some(footer) = reader.footer.pages() {
+            check_filters(&reader, footer, &mut checked).await?;
+        }
+        for (number, unit) in (0..).zip(&layout.units) {
+            match reader.verify(number).await {
+                Ok(bytes) => {
+                    checked.bytes += bytes;
+                    checked.lines += unit.lines;
+                }
+                Err(error) if error.kind() == ErrorKind::NotFound => return checked.with_problem(error),
+                Err(error) => checked.add_problem(error)?,
+            }
+        }
+        Ok(checked)
+    })
 }
 
 /// Content of a block according to its footer.

@@ -33,6 +33,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::LocalBoxFuture;
 use rustix::process::{Signal, getpid, kill_process};
 use tailwater_client::Endpoint;
 use tailwater_terminal::signals::{self, EndSignals};
@@ -110,64 +111,66 @@ impl Options {
 /// Shows the viewer until the user quits or a signal arrives. Messages of
 /// [`tailwater_terminal::print_status`] appear in its status line, and on standard error at its
 /// end.
-pub async fn show(endpoint: Arc<Endpoint>, options: Options) -> Result<(), Error> {
-    let mut ends = EndSignals::listen()?;
-    let mut resizes = listen(Signal::WINCH)?;
-    let mut suspends = listen(Signal::TSTP)?;
+pub fn show(endpoint: Arc<Endpoint>, options: Options) -> LocalBoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let mut ends = EndSignals::listen()?;
+        let mut resizes = listen(Signal::WINCH)?;
+        let mut suspends = listen(Signal::TSTP)?;
 
-    let (event_sender, mut events) = mpsc::channel(MAX_QUEUED_EVENTS);
-    let mut app = App::new(Backend { endpoint, events: event_sender, import: options.import.clone() }, options);
-    let mut terminal = Terminal::open()?;
+        let (event_sender, mut events) = mpsc::channel(MAX_QUEUED_EVENTS);
+        let mut app = App::new(Backend { endpoint, events: event_sender, import: options.import.clone() }, options);
+        let mut terminal = Terminal::open()?;
 
-    let mut last_frame = Instant::now();
-    let mut next_frame = last_frame;
-    let mut is_after_key = false;
-    loop {
-        if Instant::now() >= next_frame {
-            draw_frame(&mut app, &terminal, is_after_key);
-            is_after_key = false;
+        let mut last_frame = Instant::now();
+        let mut next_frame = last_frame;
+        let mut is_after_key = false;
+        loop {
+            if Instant::now() >= next_frame {
+                draw_frame(&mut app, &terminal, is_after_key);
+                is_after_key = false;
 
-            let is_replaying = app.log().is_some_and(|log| log.replay.is_some());
-            last_frame = Instant::now();
-            next_frame = last_frame + if is_replaying { FRAME_INTERVAL } else { IDLE_INTERVAL };
+                let is_replaying = app.log().is_some_and(|log| log.replay.is_some());
+                last_frame = Instant::now();
+                next_frame = last_frame + if is_replaying { FRAME_INTERVAL } else { IDLE_INTERVAL };
+            }
+
+            tokio::select! {
+                biased;
+                () = ends.next() => return Ok(()),
+                key = terminal.keys.recv() => {
+                    let Some(key) = key else { return Ok(()) };
+                    app.press(&key);
+                    is_after_key = true;
+                    next_frame = last_frame;
+                }
+                _ = resizes.recv() => {
+                    terminal.forget_screen();
+                    next_frame = last_frame;
+                }
+                _ = suspends.recv() => {
+                    drop(terminal);
+                    suspend_process().await?;
+                    terminal = Terminal::open()?;
+                    terminal.take_clicks(app.takes_clicks);
+                    next_frame = last_frame;
+                }
+                Some(report) = events.recv() => {
+                    next_frame = next_frame.min(last_frame + frame_delay(&mut app, &report.event));
+                    app.handle(report);
+                }
+                () = tokio::time::sleep_until(next_frame.into()) => {}
+            }
+
+            for effect in app.effects.drain(..) {
+                match effect {
+                    Effect::Copy(text) => terminal.copy(text),
+                    Effect::TakeClicks(is_on) => terminal.take_clicks(is_on),
+                    Effect::Ring => terminal.ring(),
+                    Effect::Quit => return Ok(()),
+                }
+            }
         }
-
-        tokio::select! {
-            biased;
-            () = ends.next() => return Ok(()),
-            key = terminal.keys.recv() => {
-                let Some(key) = key else { return Ok(()) };
-                app.press(&key);
-                is_after_key = true;
-                next_frame = last_frame;
-            }
-            _ = resizes.recv() => {
-                terminal.forget_screen();
-                next_frame = last_frame;
-            }
-            _ = suspends.recv() => {
-                drop(terminal);
-                suspend_process().await?;
-                terminal = Terminal::open()?;
-                terminal.take_clicks(app.takes_clicks);
-                next_frame = last_frame;
-            }
-            Some(report) = events.recv() => {
-                next_frame = next_frame.min(last_frame + frame_delay(&mut app, &report.event));
-                app.handle(report);
-            }
-            () = tokio::time::sleep_until(next_frame.into()) => {}
-        }
-
-        for effect in app.effects.drain(..) {
-            match effect {
-                Effect::Copy(text) => terminal.copy(text),
-                Effect::TakeClicks(is_on) => terminal.take_clicks(is_on),
-                Effect::Ring => terminal.ring(),
-                Effect::Quit => return Ok(()),
-            }
-        }
-    }
+    })
 }
 
 fn draw_frame(app: &mut App, terminal: &Terminal, is_after_key: bool) {

@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, Write as _};
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_client::{Endpoint, Error};
@@ -22,47 +23,53 @@ use crate::time::end_of;
 const PLAIN_HISTORY_LINES: u32 = 10;
 
 /// Prints a past range, or tails a live one.
-pub async fn print_plain(endpoint: Arc<Endpoint>, route: Route, no_color: bool) -> Result<(), Error> {
-    // No request runs as a task here, so nothing is sent to the channel.
-    let backend = Backend { endpoint: Arc::clone(&endpoint), events: mpsc::channel(1).0, import: None };
-    let range = TimeRange::new(route.range(DEFAULT_SINCE).start, end_of(route.to));
-    let terms = route.terms.unwrap_or_default();
-    let reach = if route.to.is_some() { Reach::Stored } else { Reach::Live };
-    let schema = Box::pin(backend.schema_for(&terms, range, reach)).await?;
-    let query = backend.translate(&terms, &schema, range).await?;
-    if let Some(note) = schema.note() {
-        print_status(note);
-    }
-
-    let screen = Screen::detect(no_color);
-    let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
-
-    let time_format = if route.to.is_some() { TimeFormat::DateAndTime } else { TimeFormat::TimeOnly };
-    let mut renderer = EntryRenderer::new(RenderOptions::default(), screen, time_format);
-    renderer.context = ContextGroups::of_query(&query);
-
-    if route.to.is_some() {
-        let mut pages = backend.all_pages(&query, range);
-        while let Some(entries) = pages.next().await? {
-            renderer.widen_source_column(&entries);
-            for entry in &entries {
-                renderer.write(&mut out, entry)?;
-            }
+pub fn print_plain(
+    endpoint: Arc<Endpoint>,
+    route: Route,
+    no_color: bool,
+) -> LocalBoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        // No request runs as a task here, so nothing is sent to the channel.
+        let backend = Backend { endpoint: Arc::clone(&endpoint), events: mpsc::channel(1).0, import: None };
+        let range = TimeRange::new(route.range(DEFAULT_SINCE).start, end_of(route.to));
+        let terms = route.terms.unwrap_or_default();
+        let reach = if route.to.is_some() { Reach::Stored } else { Reach::Live };
+        let schema = Box::pin(backend.schema_for(&terms, range, reach)).await?;
+        let query = backend.translate(&terms, &schema, range).await?;
+        if let Some(note) = schema.note() {
+            print_status(note);
         }
-        return Ok(out.flush()?);
-    }
 
-    let options = TailOptions {
-        query,
-        start: range.start,
-        limit: PLAIN_HISTORY_LINES,
-        delay_for: 0,
-        reconnect: true,
-        resume_file: None,
-    };
-    let stop = stop_on_signal().map_err(|error| Error::Failed(error.to_string()))?;
-    ReconnectingTail::new(endpoint, options, stop, renderer)
-        .run(&mut out, &mut |event| print_status(&event_text(&event, screen.err)))
-        .await?;
-    Ok(())
+        let screen = Screen::detect(no_color);
+        let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
+
+        let time_format = if route.to.is_some() { TimeFormat::DateAndTime } else { TimeFormat::TimeOnly };
+        let mut renderer = EntryRenderer::new(RenderOptions::default(), screen, time_format);
+        renderer.context = ContextGroups::of_query(&query);
+
+        if route.to.is_some() {
+            let mut pages = backend.all_pages(&query, range);
+            while let Some(entries) = pages.next().await? {
+                renderer.widen_source_column(&entries);
+                for entry in &entries {
+                    renderer.write(&mut out, entry)?;
+                }
+            }
+            return Ok(out.flush()?);
+        }
+
+        let options = TailOptions {
+            query,
+            start: range.start,
+            limit: PLAIN_HISTORY_LINES,
+            delay_for: 0,
+            reconnect: true,
+            resume_file: None,
+        };
+        let stop = stop_on_signal().map_err(|error| Error::Failed(error.to_string()))?;
+        ReconnectingTail::new(endpoint, options, stop, renderer)
+            .run(&mut out, &mut |event| print_status(&event_text(&event, screen.err)))
+            .await?;
+        Ok(())
+    })
 }

@@ -183,7 +183,7 @@ pub(super) async fn serve(opening: Opening) -> Result<(), CommandError> {
         let endpoint = EndpointOptions { addr, ..EndpointOptions::local(address) }.endpoint()?;
         let focus = if viewer.replay_speed.is_some() { Focus::Oldest } else { Focus::Newest };
         let options = tailwater_viewer::Options { route: Route { focus, ..route }, ..viewer };
-        Box::pin(tailwater_viewer::show(Arc::new(endpoint), options)).await.map_err(crate::error::Error::from)
+        tailwater_viewer::show(Arc::new(endpoint), options).await.map_err(crate::error::Error::from)
     };
 
     let mut outcome = Ok(());

@@ -137,7 +137,7 @@ async fn record(args: &RecordArgs, recording: Recording, output: Output) -> Resu
 
     let folder = args.out.clone().unwrap_or_else(new_folder);
     let line = ProgressLine::start("recording", false);
-    let recorded = Box::pin(recording.record(plan, &folder, args.max_disk)).await?;
+    let recorded = recording.record(plan, &folder, args.max_disk).await?;
     drop(line);
 
     output.summary(&Recorded {

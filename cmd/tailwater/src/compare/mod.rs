@@ -188,7 +188,7 @@ async fn print_comparison(args: &CompareArgs, server: &mut Option<ProjectServer>
     out.flush()?;
 
     if comparison.range.lines == 0 && comparison.baseline.lines == 0 && !args.quiet {
-        Box::pin(advice::print_hints(lookup, &selection, server.is_some(), screen)).await;
+        advice::print_hints(lookup, &selection, server.is_some(), screen).await;
     }
     Ok(())
 }

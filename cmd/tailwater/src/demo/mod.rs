@@ -117,7 +117,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), Error> {
         };
 
         tokio::select! {
-            outcome = Box::pin(tailwater_viewer::show(endpoint, options)) => outcome.map_err(Error::from),
+            outcome = tailwater_viewer::show(endpoint, options) => outcome.map_err(Error::from),
             () = stop.cancelled() => Ok(()),
         }
     } else {

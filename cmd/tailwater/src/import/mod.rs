@@ -116,7 +116,7 @@ pub(crate) async fn run(args: ImportArgs, given: &ArgMatches) -> Result<(), Erro
         }
         for options in &imports {
             let on_start = |range: &_, done| output.print_start(options, range, done);
-            reports.push((options, tailwater_import::import(options, output.progress(), on_start).await?));
+            reports.push((options, tailwater_import::import(options, output.progress(), &on_start).await?));
         }
         Ok(())
     };

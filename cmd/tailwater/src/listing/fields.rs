@@ -77,7 +77,7 @@ async fn print_fields(args: &FieldsArgs, server: &mut Option<ProjectServer>) -> 
     let lines = format_count(sample.lines, "line");
     if sample.lines == 0 && !list.quiet {
         list.note(&format!("0 lines{}", list.range.advice()));
-        Box::pin(advice::print_hints(lookup, &selection, false, list.screen())).await;
+        advice::print_hints(lookup, &selection, false, list.screen()).await;
     } else if sample.bytes >= MAX_SAMPLE_BYTES {
         list.note(&format!("{found} in a sample, the newest {lines}; the values of more would need too much memory"));
     } else if sample.lines == args.limit {

@@ -128,7 +128,7 @@ async fn print_labels(args: &LabelsArgs, server: &mut Option<ProjectServer>) -> 
         };
         list.note(&format!("no stream has the label {name}; {advice}"));
     } else if let Some(selection) = &selection {
-        Box::pin(advice::print_hints(lookup, selection, false, list.screen())).await;
+        advice::print_hints(lookup, selection, false, list.screen()).await;
     }
     Ok(())
 }
@@ -209,7 +209,7 @@ async fn print_series(args: &SeriesArgs, server: &mut Option<ProjectServer>) -> 
         && streams.is_empty()
         && !list.quiet
     {
-        Box::pin(advice::print_hints(lookup, selection, false, list.screen())).await;
+        advice::print_hints(lookup, selection, false, list.screen()).await;
     }
     Ok(())
 }

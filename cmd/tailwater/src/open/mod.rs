@@ -226,7 +226,7 @@ impl View {
             note: first.is_done.then(|| format!("{}. Web page: {}", first.summary(), self.page)),
             ..tailwater_viewer::Options::new(route)
         };
-        Ok(Box::pin(tailwater_viewer::show(Arc::new(endpoint), options)).await?)
+        Ok(tailwater_viewer::show(Arc::new(endpoint), options).await?)
     }
 
     fn addresses(&self, status: &Status) -> String {

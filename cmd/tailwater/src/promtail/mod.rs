@@ -299,8 +299,8 @@ async fn run_with_reloads(args: &Args, mut loaded: Loaded) -> Result<(), Error> 
         let mut next = None;
         let end = async { next = reloader.next(printer).await };
         let print = |time, notice: &Notice| printer.print(time, notice);
-        let running = tailwater_promtail::run(config, connections, &args.settings, &status, end, print);
-        total.add(&Box::pin(running).await.map_err(|error| Error::Failed(error.to_string()))?);
+        let running = tailwater_promtail::run(config, connections, &args.settings, &status, Box::pin(end), &print);
+        total.add(&running.await.map_err(|error| Error::Failed(error.to_string()))?);
 
         match next {
             Some(next) if !stop.is_cancelled() => loaded = next,

@@ -121,7 +121,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     out.flush()?;
 
     if printed == 0 && !args.quiet {
-        Box::pin(advice::print_hints(lookup, &selection, server.is_some(), screen)).await;
+        advice::print_hints(lookup, &selection, server.is_some(), screen).await;
     }
     Ok(())
 }

@@ -249,7 +249,7 @@ async fn show(collection: Collection, args: &StreamArgs, screen: Screen) -> Resu
     let route = Route { terms: Some(args.filter.terms()), ..Route::default() };
     let options = tailwater_viewer::Options { no_color: args.output.no_color, ..tailwater_viewer::Options::new(route) };
     let viewing = async {
-        let shown = Box::pin(tailwater_viewer::show(endpoint, options)).await.map_err(Error::from);
+        let shown = tailwater_viewer::show(endpoint, options).await.map_err(Error::from);
         sink.stop();
         shown
     };

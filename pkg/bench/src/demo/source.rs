@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tailwater_client::push::Body;
 use tailwater_client::push::sender::{PushOutcome, PushSender, RetryNotice};
 use tailwater_client::{Endpoint, HttpClient};
@@ -35,22 +36,26 @@ impl DemoSource {
     }
 
     /// Pushes the shop's past at once.
-    pub async fn push_history(&mut self) {
-        let now = Timestamp::now();
-        while self.push_due(HISTORY, now).await {}
+    pub fn push_history(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let now = Timestamp::now();
+            while self.push_due(HISTORY, now).await {}
+        })
     }
 
     /// Pushes each line at its time, until `stop` is cancelled.
-    pub async fn push_live(mut self, stop: CancellationToken) {
-        let start = Instant::now();
-        while let Some(due) = self.lines.peek().map(|(at, _)| start + at.saturating_sub(HISTORY)) {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = sleep_until(due) => {}
+    pub fn push_live(mut self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let start = Instant::now();
+            while let Some(due) = self.lines.peek().map(|(at, _)| start + at.saturating_sub(HISTORY)) {
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    () = sleep_until(due) => {}
+                }
+                // The wall clock is read each time, because it jumps when the machine was suspended.
+                self.push_due(HISTORY + start.elapsed(), Timestamp::now()).await;
             }
-            // The wall clock is read each time, because it jumps when the machine was suspended.
-            self.push_due(HISTORY + start.elapsed(), Timestamp::now()).await;
-        }
+        })
     }
 
     /// Sends one push of lines up to `shop_time`, which is `now` on the wall clock. Returns true if

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::buffered::BufWriter;
 use object_store::client::{HttpClient, HttpError, HttpErrorKind};
@@ -203,57 +204,60 @@ impl Bucket {
     /// # Errors
     /// A capture without redaction would be shared, the folder holds another capture (both unless
     /// `is_forced`), or a transfer fails.
-    pub async fn upload(
-        &self,
-        capture: &Capture,
+    pub fn upload<'f>(
+        &'f self,
+        capture: &'f Capture,
         expiry: Option<Duration>,
         is_forced: bool,
-    ) -> Result<Uploaded, Error> {
-        if expiry.is_some() && capture.metadata.redaction.is_none() && !is_forced {
-            let text = format!(
-                "{} was not redacted, and whoever has a link could read it; --force shares it anyway",
-                capture.shown
-            );
-            return Err(Error::failed(text));
-        }
-
-        let folder = SharedFolder::list(capture)?;
-        let files = &folder.files;
-        if !is_forced {
-            self.check_free_of_others(files).await?;
-        }
-
-        let transfer = Transfer::new("uploading", &capture.shown, capture.stored_bytes());
-        let others = stream::iter(files.iter().filter(|name| *name != METADATA));
-        let uploads = others.map(|name| self.put(capture, &folder, name, &transfer)).buffer_unordered(self.concurrency);
-        let mut bytes: u64 = uploads.try_collect::<Vec<_>>().await?.iter().sum();
-        // The metadata comes last, so that it marks a complete copy.
-        if files.contains(METADATA) {
-            bytes += self.put(capture, &folder, METADATA, &transfer).await?;
-        }
-
-        let mut expires = None;
-        let mut share_urls = BTreeMap::new();
-        if let Some(expiry) = expiry {
-            let now = Time::now();
-            expires = Some(now.at(now.nanos + expiry.as_nanos() as i64).whole_second());
-
-            for name in files {
-                let key = self.key(name)?;
-                let link = self.signer.signed_url(http::Method::GET, &key, expiry).await;
-                let link = link.map_err(|error| self.error(&error))?;
-                share_urls.insert(key.to_string(), link.into());
+    ) -> LocalBoxFuture<'f, Result<Uploaded, Error>> {
+        Box::pin(async move {
+            if expiry.is_some() && capture.metadata.redaction.is_none() && !is_forced {
+                let text = format!(
+                    "{} was not redacted, and whoever has a link could read it; --force shares it anyway",
+                    capture.shown
+                );
+                return Err(Error::failed(text));
             }
-        }
 
-        Ok(Uploaded {
-            source: capture.shown.clone(),
-            destination: self.url.clone(),
-            files: files.len(),
-            bytes,
-            expires,
-            share_urls,
-            skipped: folder.skipped,
+            let folder = SharedFolder::list(capture)?;
+            let files = &folder.files;
+            if !is_forced {
+                self.check_free_of_others(files).await?;
+            }
+
+            let transfer = Transfer::new("uploading", &capture.shown, capture.stored_bytes());
+            let others = stream::iter(files.iter().filter(|name| *name != METADATA));
+            let uploads =
+                others.map(|name| self.put(capture, &folder, name, &transfer)).buffer_unordered(self.concurrency);
+            let mut bytes: u64 = uploads.try_collect::<Vec<_>>().await?.iter().sum();
+            // The metadata comes last, so that it marks a complete copy.
+            if files.contains(METADATA) {
+                bytes += self.put(capture, &folder, METADATA, &transfer).await?;
+            }
+
+            let mut expires = None;
+            let mut share_urls = BTreeMap::new();
+            if let Some(expiry) = expiry {
+                let now = Time::now();
+                expires = Some(now.at(now.nanos + expiry.as_nanos() as i64).whole_second());
+
+                for name in files {
+                    let key = self.key(name)?;
+                    let link = self.signer.signed_url(http::Method::GET, &key, expiry).await;
+                    let link = link.map_err(|error| self.error(&error))?;
+                    share_urls.insert(key.to_string(), link.into());
+                }
+            }
+
+            Ok(Uploaded {
+                source: capture.shown.clone(),
+                destination: self.url.clone(),
+                files: files.len(),
+                bytes,
+                expires,
+                share_urls,
+                skipped: folder.skipped,
+            })
         })
     }
 
@@ -313,39 +317,41 @@ impl Bucket {
     ///
     /// # Errors
     /// There is no capture, or a transfer fails. The folder is then unchanged.
-    pub async fn download(&self, target: &Path) -> Result<Downloaded, Error> {
-        let staging = Staging::new(target)?;
-        let objects = self.list().await?;
-        let named: Vec<_> = objects
-            .iter()
-            .filter_map(|object| Some((object.location.filename().filter(|name| names::is_flat(name))?, object)))
-            .collect();
-        if !named.iter().any(|(name, _)| is_part(name)) {
-            return Err(Error::new(
-                ErrorKind::NotFound,
-                format!("{}: no capture found: it has neither {METADATA} nor data files", self.url),
-            ));
-        }
-
-        let bytes = named.iter().map(|(_, object)| object.size).sum();
-        let shown = hide_secrets(&self.url);
-        let transfer = Transfer::new("downloading", &shown, bytes);
-
-        let get = async |name: &str, object: &ObjectMeta| {
-            let failed = |error| self.error(&error);
-            let mut file = staging.create(name)?;
-            let mut parts = self.store.get(&object.location).await.map_err(failed)?.into_stream();
-            while let Some(part) = parts.try_next().await.map_err(failed)? {
-                file.write_all(&part).map_err(Error::at(target))?;
-                transfer.advance(part.len() as u64);
+    pub fn download<'f>(&'f self, target: &'f Path) -> LocalBoxFuture<'f, Result<Downloaded, Error>> {
+        Box::pin(async move {
+            let staging = Staging::new(target)?;
+            let objects = self.list().await?;
+            let named: Vec<_> = objects
+                .iter()
+                .filter_map(|object| Some((object.location.filename().filter(|name| names::is_flat(name))?, object)))
+                .collect();
+            if !named.iter().any(|(name, _)| is_part(name)) {
+                return Err(Error::new(
+                    ErrorKind::NotFound,
+                    format!("{}: no capture found: it has neither {METADATA} nor data files", self.url),
+                ));
             }
-            Ok::<_, Error>(())
-        };
-        let downloads = stream::iter(&named).map(|(name, object)| get(name, object));
-        downloads.buffer_unordered(self.concurrency).try_collect::<()>().await?;
-        staging.publish()?;
 
-        Ok(Downloaded { source: self.url.clone(), output: target.display().to_string(), files: named.len(), bytes })
+            let bytes = named.iter().map(|(_, object)| object.size).sum();
+            let shown = hide_secrets(&self.url);
+            let transfer = Transfer::new("downloading", &shown, bytes);
+
+            let get = async |name: &str, object: &ObjectMeta| {
+                let failed = |error| self.error(&error);
+                let mut file = staging.create(name)?;
+                let mut parts = self.store.get(&object.location).await.map_err(failed)?.into_stream();
+                while let Some(part) = parts.try_next().await.map_err(failed)? {
+                    file.write_all(&part).map_err(Error::at(target))?;
+                    transfer.advance(part.len() as u64);
+                }
+                Ok::<_, Error>(())
+            };
+            let downloads = stream::iter(&named).map(|(name, object)| get(name, object));
+            downloads.buffer_unordered(self.concurrency).try_collect::<()>().await?;
+            staging.publish()?;
+
+            Ok(Downloaded { source: self.url.clone(), output: target.display().to_string(), files: named.len(), bytes })
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailwater_model::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -58,33 +59,40 @@ impl EntryWriter for Sender {
 
 impl Feed {
     /// Returns once the tail is connected.
-    pub async fn open(endpoint: &Arc<Endpoint>, query: &str, start: Timestamp) -> Result<Self, Error> {
-        let options = TailOptions {
-            query: query.to_owned(),
-            start,
-            limit: HISTORY_LINES,
-            delay_for: 0,
-            reconnect: true,
-            resume_file: None,
-        };
-
-        let (sender, items) = mpsc::channel(QUEUE_ITEMS);
-        let sender = Sender(sender);
-        let stop = CancellationToken::new();
-        let mut tail = ReconnectingTail::new(Arc::clone(endpoint), options, stop.clone(), sender.clone()).with_lag();
-
-        let runtime = Handle::current();
-        let tail = spawn_blocking(move || {
-            let mut on_event = |event| {
-                let _reader_is_gone = sender.send(Item::Event(event));
+    pub fn open<'a>(
+        endpoint: &'a Arc<Endpoint>,
+        query: &'a str,
+        start: Timestamp,
+    ) -> BoxFuture<'a, Result<Self, Error>> {
+        Box::pin(async move {
+            let options = TailOptions {
+                query: query.to_owned(),
+                start,
+                limit: HISTORY_LINES,
+                delay_for: 0,
+                reconnect: true,
+                resume_file: None,
             };
-            runtime.block_on(tail.run(&mut io::sink(), &mut on_event))
-        });
 
-        let mut feed = Self { items, stop, tail };
-        // The first item reports the connection.
-        feed.next().await?;
-        Ok(feed)
+            let (sender, items) = mpsc::channel(QUEUE_ITEMS);
+            let sender = Sender(sender);
+            let stop = CancellationToken::new();
+            let mut tail =
+                ReconnectingTail::new(Arc::clone(endpoint), options, stop.clone(), sender.clone()).with_lag();
+
+            let runtime = Handle::current();
+            let tail = spawn_blocking(move || {
+                let mut on_event = |event| {
+                    let _reader_is_gone = sender.send(Item::Event(event));
+                };
+                runtime.block_on(tail.run(&mut io::sink(), &mut on_event))
+            });
+
+            let mut feed = Self { items, stop, tail };
+            // The first item reports the connection.
+            feed.next().await?;
+            Ok(feed)
+        })
     }
 
     /// Cancel-safe. Must not be called after an error.

@@ -35,7 +35,7 @@ use chitchat::transport::{Socket, Transport, UdpTransport};
 use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ProtocolVersion, spawn_chitchat,
 };
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use tailwater_model::{Backoff, LogId, Seq};
 use tokio::sync::{Notify, mpsc, watch};
@@ -160,68 +160,70 @@ impl Membership {
     ///
     /// # Errors
     /// As [`Membership::start`].
-    pub async fn start_with_transport(
+    pub fn start_with_transport(
         config: MembershipConfig,
         transport: Arc<dyn Transport>,
         metrics: MembershipMetrics,
-    ) -> Result<Arc<Self>, Error> {
-        if !keys::is_valid_name(&config.name) {
-            return Err(Error::Name { name: config.name });
-        }
-        let listen = config.gossip_listen;
-        let failed = |error: anyhow::Error| Error::Gossip { listen, reason: format!("{error:#}") };
-        let socket = transport.open(listen).await.map_err(failed)?;
-        let gossip_addr = socket.local_addr().map_err(failed)?;
-        let mut advertised = config.gossip_advertise.unwrap_or(gossip_addr);
-        if advertised.port() == 0 {
-            advertised.set_port(gossip_addr.port());
-        }
-        if advertised.ip().is_unspecified() {
-            return Err(Error::Advertise { listen: advertised });
-        }
-        let me = Member {
-            name: config.name.clone(),
-            generation: config.generation,
-            role: config.role,
-            state: MemberState::Joining,
-            zone: config.zone.clone(),
-            version: config.version.clone(),
-            protocol: crate::PROTOCOL_VERSION,
-            max_block_version: config.max_block_version,
-            http: config.http.clone(),
-            grpc: config.grpc,
-            gossip: advertised,
-            logs: Vec::new(),
-            flushed: None,
-            lacks_store: false,
-            tokens: None,
-            replicas: None,
-            floor: None,
-            has_ruler: config.has_ruler,
-            alive: true,
-        };
-        let (published, members) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));
-        let me = watch::Sender::new(me);
-        let stop = Arc::new(Notify::new());
-        let interval = config.gossip_interval;
-        let mut gossip = GossipTask {
-            me: me.clone(),
-            confirmations: config.confirmer.clone().map(Confirmations::new),
-            config: Arc::new(config),
-            transport,
-            gossip_addr,
-            published,
-            metrics,
-            stop: Arc::clone(&stop),
-            updated: Arc::default(),
-            starting: HashMap::new(),
-            conflicts: Vec::new(),
-            reported: HashSet::new(),
-            may_raise_until: Some(Instant::now() + RAISE_GENERATION_WINDOW),
-        };
-        let handle = gossip.open(socket).await.map_err(failed)?;
-        let task = tokio::spawn(async move { gossip.run(handle).await });
-        Ok(Arc::new(Self { me, members, gossip_addr, interval, stop, task: Mutex::new(Some(task)) }))
+    ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
+        Box::pin(async move {
+            if !keys::is_valid_name(&config.name) {
+                return Err(Error::Name { name: config.name });
+            }
+            let listen = config.gossip_listen;
+            let failed = |error: anyhow::Error| Error::Gossip { listen, reason: format!("{error:#}") };
+            let socket = transport.open(listen).await.map_err(failed)?;
+            let gossip_addr = socket.local_addr().map_err(failed)?;
+            let mut advertised = config.gossip_advertise.unwrap_or(gossip_addr);
+            if advertised.port() == 0 {
+                advertised.set_port(gossip_addr.port());
+            }
+            if advertised.ip().is_unspecified() {
+                return Err(Error::Advertise { listen: advertised });
+            }
+            let me = Member {
+                name: config.name.clone(),
+                generation: config.generation,
+                role: config.role,
+                state: MemberState::Joining,
+                zone: config.zone.clone(),
+                version: config.version.clone(),
+                protocol: crate::PROTOCOL_VERSION,
+                max_block_version: config.max_block_version,
+                http: config.http.clone(),
+                grpc: config.grpc,
+                gossip: advertised,
+                logs: Vec::new(),
+                flushed: None,
+                lacks_store: false,
+                tokens: None,
+                replicas: None,
+                floor: None,
+                has_ruler: config.has_ruler,
+                alive: true,
+            };
+            let (published, members) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));
+            let me = watch::Sender::new(me);
+            let stop = Arc::new(Notify::new());
+            let interval = config.gossip_interval;
+            let mut gossip = GossipTask {
+                me: me.clone(),
+                confirmations: config.confirmer.clone().map(Confirmations::new),
+                config: Arc::new(config),
+                transport,
+                gossip_addr,
+                published,
+                metrics,
+                stop: Arc::clone(&stop),
+                updated: Arc::default(),
+                starting: HashMap::new(),
+                conflicts: Vec::new(),
+                reported: HashSet::new(),
+                may_raise_until: Some(Instant::now() + RAISE_GENERATION_WINDOW),
+            };
+            let handle = gossip.open(socket).await.map_err(failed)?;
+            let task = tokio::spawn(async move { gossip.run(handle).await });
+            Ok(Arc::new(Self { me, members, gossip_addr, interval, stop, task: Mutex::new(Some(task)) }))
+        })
     }
 
     /// Returns all members, and notifies of changes.

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use hyper::server::conn::http2::Builder;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -54,54 +56,67 @@ const MAX_PUSH_HEADER_BYTES: usize = 1024;
 
 /// Serves incoming connections until `shutdown` completes, then waits for the calls in progress.
 /// `client_routes` are further services on the same port, for callers that are no members.
-pub async fn serve(
-    incoming: impl Stream<Item = io::Result<impl Into<Incoming> + Send>> + Send,
+pub fn serve<'a>(
+    incoming: impl Stream<Item = io::Result<impl Into<Incoming> + Send>> + Send + 'a,
     host: Arc<dyn PeerService>,
     cluster: ClusterIdentity,
     client_routes: Routes,
     metrics: ServeMetrics,
-    shutdown: impl Future<Output = ()> + Send,
-) {
-    let (close, closing) = watch::channel(false);
-    let queries = Arc::new(CompiledQueries::default());
-    let services = Services {
-        host,
-        queries,
-        callers: Arc::default(),
-        me: cluster.me.clone(),
-        quotas: cluster.quotas.clone(),
-        closing: closing.clone(),
-    };
-    let routes =
-        CountedRoutes { routes: routes(client_routes, services, cluster), metrics: metrics.clone(), peer: None };
-    let mut connections = JoinSet::new();
-    let (mut incoming, mut shutdown) = (pin!(incoming.fuse()), pin!(shutdown));
-    let mut accepts = true;
-    loop {
-        tokio::select! {
-            () = &mut shutdown => break,
-            Some(_) = connections.join_next() => {}
-            next = incoming.next(), if accepts => match next {
-                Some(Ok(_)) if connections.len() >= MAX_CONNECTIONS => {
-                    metrics.closed.inc();
-                    tracing::warn!("a connection of another node was closed: there are {MAX_CONNECTIONS}");
-                }
-                Some(Ok(incoming)) => {
-                    let Incoming { io, peer } = incoming.into();
-                    connections.spawn(connection(io, CountedRoutes { peer, ..routes.clone() }, closing.clone()));
-                }
-                Some(Err(error)) => {
-                    tracing::debug!(%error, "a connection of another node could not be accepted");
-                    tokio::time::sleep(ACCEPT_BACKOFF).await;
-                }
-                None => accepts = false,
-            },
+    shutdown: impl Future<Output = ()> + Send + 'a,
+) -> BoxFuture<'a, ()> {
+    let incoming = Box::pin(incoming.map(|accepted| accepted.map(Into::into)));
+    serve_boxed(incoming, host, cluster, client_routes, metrics, Box::pin(shutdown))
+}
+
+fn serve_boxed<'a>(
+    incoming: BoxStream<'a, io::Result<Incoming>>,
+    host: Arc<dyn PeerService>,
+    cluster: ClusterIdentity,
+    client_routes: Routes,
+    metrics: ServeMetrics,
+    mut shutdown: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let (close, closing) = watch::channel(false);
+        let queries = Arc::new(CompiledQueries::default());
+        let services = Services {
+            host,
+            queries,
+            callers: Arc::default(),
+            me: cluster.me.clone(),
+            quotas: cluster.quotas.clone(),
+            closing: closing.clone(),
+        };
+        let routes =
+            CountedRoutes { routes: routes(client_routes, services, cluster), metrics: metrics.clone(), peer: None };
+        let mut connections = JoinSet::new();
+        let mut incoming = incoming.fuse();
+        let mut accepts = true;
+        loop {
+            tokio::select! {
+                () = &mut shutdown => break,
+                Some(_) = connections.join_next() => {}
+                next = incoming.next(), if accepts => match next {
+                    Some(Ok(_)) if connections.len() >= MAX_CONNECTIONS => {
+                        metrics.closed.inc();
+                        tracing::warn!("a connection of another node was closed: there are {MAX_CONNECTIONS}");
+                    }
+                    Some(Ok(Incoming { io, peer })) => {
+                        connections.spawn(connection(io, CountedRoutes { peer, ..routes.clone() }, closing.clone()));
+                    }
+                    Some(Err(error)) => {
+                        tracing::debug!(%error, "a connection of another node could not be accepted");
+                        tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    }
+                    None => accepts = false,
+                },
+            }
         }
-    }
-    let _ = close.send(true);
-    let completed = async { while connections.join_next().await.is_some() {} };
-    // Dropping the connections aborts the remaining calls.
-    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, completed).await;
+        let _ = close.send(true);
+        let completed = async { while connections.join_next().await.is_some() {} };
+        // Dropping the connections aborts the remaining calls.
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, completed).await;
+    })
 }
 
 fn routes(client_routes: Routes, services: Services, cluster: ClusterIdentity) -> Routes {

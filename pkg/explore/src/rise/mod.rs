@@ -9,6 +9,7 @@ mod series;
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailwater_client::Error;
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
@@ -57,21 +58,23 @@ impl RiseSearch<'_> {
     }
 
     /// Returns the rise that matters. `steps` has the counts of the range.
-    pub async fn run(&self, server: &dyn Server, mut steps: Steps) -> Result<Option<Rise>, Error> {
-        // The server may refuse to look so far back, and the rule can do without.
-        steps.extend(self.count(server, self.history()).await.unwrap_or_default());
-        let Some(times) = rise_of(&steps, self.range, self.step, HISTORY_STEPS) else { return Ok(None) };
+    pub fn run<'a>(&'a self, server: &'a dyn Server, mut steps: Steps) -> BoxFuture<'a, Result<Option<Rise>, Error>> {
+        Box::pin(async move {
+            // The server may refuse to look so far back, and the rule can do without.
+            steps.extend(self.count(server, self.history()).await.unwrap_or_default());
+            let Some(times) = rise_of(&steps, self.range, self.step, HISTORY_STEPS) else { return Ok(None) };
 
-        let lead = self.step * LEAD_STEPS;
-        let earlier = TimeRange::new(times.begin.saturating_sub(2 * lead), times.begin);
-        let later = TimeRange::new(times.begin, times.begin.saturating_add(lead));
-        let (before, during) = tokio::try_join!(
-            self.sample_errors(server, earlier, Direction::Backward),
-            self.sample_errors(server, later, Direction::Forward),
-        )?;
+            let lead = self.step * LEAD_STEPS;
+            let earlier = TimeRange::new(times.begin.saturating_sub(2 * lead), times.begin);
+            let later = TimeRange::new(times.begin, times.begin.saturating_add(lead));
+            let (before, during) = tokio::try_join!(
+                self.sample_errors(server, earlier, Direction::Backward),
+                self.sample_errors(server, later, Direction::Forward),
+            )?;
 
-        let first = find_first(&before, &during, &times, self.step);
-        Ok(first.map(|line| Rise { time: line.time, service: line.service.clone(), end: times.end }))
+            let first = find_first(&before, &during, &times, self.step);
+            Ok(first.map(|line| Rise { time: line.time, service: line.service.clone(), end: times.end }))
+        })
     }
 
     /// Returns the steps before the range, with its first one. Without them, a rise would move as

@@ -97,7 +97,7 @@ impl Releaser {
             let has_ranges = self.catalog.known_held().is_some_and(|held| held.size().ranges > 0);
             if has_ranges && !is_current && self.catalog.is_shared() {
                 // After an error the last known index counts.
-                drop(timeout(WATCH_INTERVAL, Box::pin(self.catalog.held_now())).await);
+                drop(timeout(WATCH_INTERVAL, self.catalog.held_now()).await);
             }
             let Some(held) = self.catalog.known_held() else { continue };
             let waiting = held.ranges().filter(|range| range.is_waiting());

@@ -133,7 +133,7 @@ impl FlushWorker {
     ) -> Result<FlushSummary, Error> {
         let after = self.log.flushed_through();
         // Read after the checkpoint, so it lists all held lines up to there.
-        Box::pin(self.catalog.held_now()).await?;
+        self.catalog.held_now().await?;
         let log = Arc::clone(&self.log);
         let pace = self.pace.clone();
         let (plan, load, _pinned) = blocking("fetching lines from the log", move || {
@@ -177,7 +177,7 @@ impl FlushWorker {
         }
         if !held.is_empty() {
             summary.held = held.len() as u64;
-            Box::pin(self.catalog.hold(held)).await?;
+            self.catalog.hold(held).await?;
         }
         self.after_step(FlushStep::AllCommitted).await?;
         let log = Arc::clone(&self.log);

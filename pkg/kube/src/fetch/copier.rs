@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailwater_private::files::{Durability, Replacement};
 use hyper::header::{HeaderMap, HeaderValue};
 use serde::{Deserialize, Serialize};
 use tailwater_capture::{Cursor, Origin, PushFormat};
 use tailwater_client::{Endpoint, HttpClient, HttpResponse, TlsOptions};
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_recorder::Receiver as LocalReceiver;
 use tailwater_recorder::handover::{CURSOR_HEADER, MISSING_HEADER};
 use tokio::task::block_in_place;

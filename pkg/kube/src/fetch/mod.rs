@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::LocalBoxFuture;
 use tailwater_client::HttpResponse;
 use tailwater_model::Backoff;
 use tailwater_recorder::Receiver as LocalReceiver;
@@ -74,32 +75,37 @@ impl<'a> Fetcher<'a> {
     /// # Errors
     /// It does not start, no tunnel is allowed, or `interrupt` comes first. A new receiver is
     /// deleted then.
-    pub async fn attach(
+    pub fn attach<'f>(
         cluster: &'a Cluster,
         attachment: Attachment,
-        dir: &Path,
-        interrupt: impl Future<Output = ()>,
-    ) -> Result<Self, Error> {
-        let is_new = matches!(attachment, Attachment::Create(_));
-        let remote = match attachment {
-            Attachment::Adopt(found) => found,
-            Attachment::Create(spec) => Receiver::create(cluster, &spec).await?,
-        };
+        dir: &'f Path,
+        interrupt: LocalBoxFuture<'f, ()>,
+    ) -> LocalBoxFuture<'f, Result<Self, Error>>
+    where
+        'a: 'f,
+    {
+        Box::pin(async move {
+            let is_new = matches!(attachment, Attachment::Create(_));
+            let remote = match attachment {
+                Attachment::Adopt(found) => found,
+                Attachment::Create(spec) => Receiver::create(cluster, &spec).await?,
+            };
 
-        let mut fetcher = Self::open(cluster, remote, dir, is_new).await?;
-        fetcher.copier.save()?;
-        if !is_new {
-            cluster.note(format!("Adopting Pod/logtap-receiver in the namespace {}", cluster.namespace()));
-        }
-
-        let Err(error) = fetcher.wait_until_usable(interrupt).await else { return Ok(fetcher) };
-        if is_new {
-            if let Err(error) = fetcher.remote.delete(cluster).await {
-                cluster.warn(error.to_string());
+            let mut fetcher = Self::open(cluster, remote, dir, is_new).await?;
+            fetcher.copier.save()?;
+            if !is_new {
+                cluster.note(format!("Adopting Pod/logtap-receiver in the namespace {}", cluster.namespace()));
             }
-            fetcher.forget();
-        }
-        Err(error)
+
+            let Err(error) = fetcher.wait_until_usable(interrupt).await else { return Ok(fetcher) };
+            if is_new {
+                if let Err(error) = fetcher.remote.delete(cluster).await {
+                    cluster.warn(error.to_string());
+                }
+                fetcher.forget();
+            }
+            Err(error)
+        })
     }
 
     async fn wait_until_usable(&mut self, interrupt: impl Future<Output = ()>) -> Result<(), Error> {
@@ -134,24 +140,32 @@ impl<'a> Fetcher<'a> {
     ///
     /// # Errors
     /// The last lines cannot be fetched. The receiver must stay then.
-    pub async fn copy_until(&mut self, local: &Arc<LocalReceiver>, stop: impl Future) -> Result<(), Error> {
-        self.follow(local, stop).await;
+    pub fn copy_until<'f>(
+        &'f mut self,
+        local: &'f Arc<LocalReceiver>,
+        stop: LocalBoxFuture<'f, ()>,
+    ) -> LocalBoxFuture<'f, Result<(), Error>> {
+        Box::pin(async move {
+            self.follow(local, stop).await;
 
-        let drain = if self.is_owner() { Drain::Close } else { Drain::LeaveOpen };
-        self.drain(local, drain).await.map_err(receiver_stays)
+            let drain = if self.is_owner() { Drain::Close } else { Drain::LeaveOpen };
+            self.drain(local, drain).await.map_err(receiver_stays)
+        })
     }
 
     /// Deletes the receiver if it belongs to this folder. The local capture must be finished.
     ///
     /// # Errors
     /// The cluster refuses, or the receiver has ended before its last lines were fetched.
-    pub async fn detach(self) -> Result<(), Error> {
-        if self.is_owner() {
-            self.remote.delete(self.cluster).await?;
-            self.forget();
-        }
+    pub fn detach(self) -> LocalBoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if self.is_owner() {
+                self.remote.delete(self.cluster).await?;
+                self.forget();
+            }
 
-        if self.is_lost { Err(Error::failed("the receiver in the cluster has ended; see --ttl")) } else { Ok(()) }
+            if self.is_lost { Err(Error::failed("the receiver in the cluster has ended; see --ttl")) } else { Ok(()) }
+        })
     }
 
     /// Removes the cursor from the folder.

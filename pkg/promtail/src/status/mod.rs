@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use hyper::Method;
 use parking_lot::Mutex;
 use tailwater_agent::Fanout;
@@ -62,19 +63,24 @@ impl Status {
     ///
     /// # Errors
     /// [`Error::Listen`].
-    pub async fn serve(self: &Arc<Self>, address: &str) -> Result<(SocketAddr, mpsc::Receiver<ReloadRequest>), Error> {
-        let failed = |error| Error::Listen(address.to_owned(), error);
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
-        let bound = listener.local_addr().map_err(failed)?;
+    pub fn serve<'a>(
+        self: &'a Arc<Self>,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<(SocketAddr, mpsc::Receiver<ReloadRequest>), Error>> {
+        Box::pin(async move {
+            let failed = |error| Error::Listen(address.to_owned(), error);
+            let listener = TcpListener::bind(address).await.map_err(failed)?;
+            let bound = listener.local_addr().map_err(failed)?;
 
-        let status = Arc::clone(self);
-        let (reload, requests) = mpsc::channel(1);
-        tokio::spawn(crate::http::serve(listener, is_reload, move |request| {
-            let status = Arc::clone(&status);
-            let reload = reload.clone();
-            async move { status.respond(request.method().clone(), request.uri().path().to_owned(), reload).await }
-        }));
-        Ok((bound, requests))
+            let status = Arc::clone(self);
+            let (reload, requests) = mpsc::channel(1);
+            tokio::spawn(crate::http::serve(listener, is_reload, move |request| {
+                let status = Arc::clone(&status);
+                let reload = reload.clone();
+                async move { status.respond(request.method().clone(), request.uri().path().to_owned(), reload).await }
+            }));
+            Ok((bound, requests))
+        })
     }
 
     /// Counts an attempt to read the file again.

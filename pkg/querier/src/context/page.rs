@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tailwater_logql::ast::LogExpr;
 use tailwater_logql::context::ContextQuery;
@@ -121,24 +122,31 @@ impl Querier {
     ///
     /// # Errors
     /// Those of [`Querier::select_logs`].
-    pub async fn select_page(self: &Arc<Self>, request: LogsRequest, place: PagePlace) -> Result<LogsPage, Error> {
-        let mut selector = request.expr.selector.clone();
-        if request.views.tenants().as_slice().len() > 1 {
-            selector = tenants_of(&selector, request.views.tenants())?.0;
-        }
-        let expr = LogExpr { selector, stages: request.expr.stages.clone() };
-        let Some(query) = run_blocking(|| ContextQuery::compile(&expr))? else {
-            let answer = self.select_logs_after(request.clone(), place.skip).await?;
-            return Ok(LogsPage::new(answer, &request, place.skip));
-        };
+    pub fn select_page(
+        self: &Arc<Self>,
+        request: LogsRequest,
+        place: PagePlace,
+    ) -> BoxFuture<'_, Result<LogsPage, Error>> {
+        Box::pin(async move {
+            let mut selector = request.expr.selector.clone();
+            if request.views.tenants().as_slice().len() > 1 {
+                selector = tenants_of(&selector, request.views.tenants())?.0;
+            }
+            let expr = LogExpr { selector, stages: request.expr.stages.clone() };
+            let Some(query) = run_blocking(|| ContextQuery::compile(&expr))? else {
+                let answer = self.select_logs_after(request.clone(), place.skip).await?;
+                return Ok(LogsPage::new(answer, &request, place.skip));
+            };
 
-        let reader = ContextReader { querier: Arc::clone(self), views: request.views.clone(), query: Arc::new(query) };
-        let timeout = self.strictest_timeout(request.views.tenants());
-        match tokio::time::timeout(timeout, Box::pin(reader.select(request, place))).await {
-            Ok(Err(Error::Log(LogError::TooLarge { .. }))) => Err(self.refuse_large_lines()),
-            Ok(answer) => answer,
-            Err(_elapsed) => Err(Error::Timeout),
-        }
+            let reader =
+                ContextReader { querier: Arc::clone(self), views: request.views.clone(), query: Arc::new(query) };
+            let timeout = self.strictest_timeout(request.views.tenants());
+            match tokio::time::timeout(timeout, Box::pin(reader.select(request, place))).await {
+                Ok(Err(Error::Log(LogError::TooLarge { .. }))) => Err(self.refuse_large_lines()),
+                Ok(answer) => answer,
+                Err(_elapsed) => Err(Error::Timeout),
+            }
+        })
     }
 }
 

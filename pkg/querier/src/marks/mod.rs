@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
@@ -124,38 +125,42 @@ impl Querier {
     ///
     /// # Errors
     /// [`Error::NoMark`] if a log does not answer, or may be unknown.
-    pub async fn mark(&self, tenants: &TenantIds) -> Result<String, Error> {
-        check_tenants(tenants)?;
-        let mark = Survey::take(self, tenants, None).await.mark().await?;
-        mark.encode(tenants, self.secret())
+    pub fn mark<'a>(&'a self, tenants: &'a TenantIds) -> BoxFuture<'a, Result<String, Error>> {
+        Box::pin(async move {
+            check_tenants(tenants)?;
+            let mark = Survey::take(self, tenants, None).await.mark().await?;
+            mark.encode(tenants, self.secret())
+        })
     }
 
     /// Returns the next matching lines that have arrived after a mark.
     ///
     /// # Errors
     /// The mark is invalid or too old, the query is invalid, or too many requests are waiting.
-    pub async fn arrivals(&self, request: ArrivalsRequest<'_>) -> Result<Arrivals, Error> {
-        let ArrivalsRequest { views, expr, after, limit, wait } = request;
-        let deadline = Instant::now() + wait;
-        check_tenants(views.tenants())?;
-        let mark = Mark::decode(after, views.tenants(), self.secret())?;
-        self.check_mark_age(&mark, views.tenants())?;
+    pub fn arrivals<'a>(&'a self, request: ArrivalsRequest<'a>) -> BoxFuture<'a, Result<Arrivals, Error>> {
+        Box::pin(async move {
+            let ArrivalsRequest { views, expr, after, limit, wait } = request;
+            let deadline = Instant::now() + wait;
+            check_tenants(views.tenants())?;
+            let mark = Mark::decode(after, views.tenants(), self.secret())?;
+            self.check_mark_age(&mark, views.tenants())?;
 
-        let query = Arc::new(run_blocking(|| LogQuery::compile(&expr))?);
-        let (query, tenants) = followed_tenants(&views, &expr, &query)?;
-        let _admitted = self.admit_arrivals(&tenants)?;
-        let tenants: Vec<_> = tenants.iter().map(|tenant| self.feed_tenant(&views, tenant)).collect();
+            let query = Arc::new(run_blocking(|| LogQuery::compile(&expr))?);
+            let (query, tenants) = followed_tenants(&views, &expr, &query)?;
+            let _admitted = self.admit_arrivals(&tenants)?;
+            let tenants: Vec<_> = tenants.iter().map(|tenant| self.feed_tenant(&views, tenant)).collect();
 
-        let search = Search { querier: self, views, tenants, query, limit: limit.max(1) };
-        let Page { lines, mark, has_more, mut warnings, .. } = Box::pin(search.first_lines(mark, deadline)).await;
+            let search = Search { querier: self, views, tenants, query, limit: limit.max(1) };
+            let Page { lines, mark, has_more, mut warnings, .. } = Box::pin(search.first_lines(mark, deadline)).await;
 
-        if mark.has_losses {
-            warnings.push(LOSS_WARNING.to_owned());
-        }
-        if !warnings.is_empty() {
-            self.metrics().incomplete_arrivals.inc();
-        }
-        Ok(Arrivals { lines, mark: mark.encode(search.views.tenants(), self.secret())?, has_more, warnings })
+            if mark.has_losses {
+                warnings.push(LOSS_WARNING.to_owned());
+            }
+            if !warnings.is_empty() {
+                self.metrics().incomplete_arrivals.inc();
+            }
+            Ok(Arrivals { lines, mark: mark.encode(search.views.tenants(), self.secret())?, has_more, warnings })
+        })
     }
 
     fn check_mark_age(&self, mark: &Mark, tenants: &TenantIds) -> Result<(), Error> {

@@ -43,6 +43,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use tailwater_golang::bytes;
 use tailwater_logql::ast::MetricExpr;
@@ -266,53 +267,55 @@ impl Querier {
     /// # Errors
     /// The request exceeds the tenants' limits, a pipeline does not compile, or no ingester is
     /// available.
-    pub async fn tail_metric(&self, request: MetricTailRequest) -> Result<MetricSession, Error> {
-        let MetricTailRequest { views, expr, step, start, delay_for, owner } = request;
-        let tenants = views.tenants();
-        let tenant_list = tenants.as_slice();
-        if tenant_list.len() > MAX_TAIL_TENANTS {
-            return Err(Error::TooManyTenants { count: tenant_list.len(), limit: MAX_TAIL_TENANTS });
-        }
-        let limits = Limits::strictest(tenant_list.iter().map(|tenant| self.limits().limits(tenant)));
-        check_metric(&expr, &limits)?;
-        let now = self.clock().now();
-        if start > now {
-            return Err(past_lookback(limits.max_query_lookback));
-        }
-        let Some((start, _)) = check_range(&limits, start, now, now)? else {
-            return Err(past_lookback(limits.max_query_lookback));
-        };
-        let compiled = run_blocking(|| compile(&expr, tenants))?;
-        self.check_bytes(&views, &expr, (start, now), limits.max_query_bytes_read).await?;
-        let query = expr.to_string();
-        let account = self.account(tenants, owner, query.clone(), now);
-        let admission = self.admit(&account).await?;
-        let step = i64::try_from(step.as_nanos()).unwrap_or(i64::MAX).max(1);
-        let plan = Arc::new(StepPlan {
-            key: StepFeedKey {
-                views: views.clone(),
-                query,
-                step,
-                delay: delay_for,
-                max_series: limits.max_query_series,
-            },
-            expr,
-            compiled,
-            blocks: self.blocks(),
-            log_set: self.wait_for_logs(tenants.as_slice()).await?,
-            doubts: self.log_set().doubts(),
-            readers: RwLock::default(),
-            limits: self.shared_limits(),
-            clock: self.clock(),
-            metrics: self.metrics().clone(),
-            memory: self.config().query_memory_bytes,
-            buffer_bytes: self.config().feed_ring_bytes,
-            timeout: self.strictest_timeout(tenants),
-        });
-        let first = plan.step_from(start);
-        let MetricTails { feeds, closing } = self.metric_tails();
-        let feed = StepFeed::shared(plan, feeds, closing.subscribe()).await;
-        Ok(MetricSession::join(feed, first, self.config().tail_max_duration, account, admission))
+    pub fn tail_metric(&self, request: MetricTailRequest) -> BoxFuture<'_, Result<MetricSession, Error>> {
+        Box::pin(async move {
+            let MetricTailRequest { views, expr, step, start, delay_for, owner } = request;
+            let tenants = views.tenants();
+            let tenant_list = tenants.as_slice();
+            if tenant_list.len() > MAX_TAIL_TENANTS {
+                return Err(Error::TooManyTenants { count: tenant_list.len(), limit: MAX_TAIL_TENANTS });
+            }
+            let limits = Limits::strictest(tenant_list.iter().map(|tenant| self.limits().limits(tenant)));
+            check_metric(&expr, &limits)?;
+            let now = self.clock().now();
+            if start > now {
+                return Err(past_lookback(limits.max_query_lookback));
+            }
+            let Some((start, _)) = check_range(&limits, start, now, now)? else {
+                return Err(past_lookback(limits.max_query_lookback));
+            };
+            let compiled = run_blocking(|| compile(&expr, tenants))?;
+            self.check_bytes(&views, &expr, (start, now), limits.max_query_bytes_read).await?;
+            let query = expr.to_string();
+            let account = self.account(tenants, owner, query.clone(), now);
+            let admission = self.admit(&account).await?;
+            let step = i64::try_from(step.as_nanos()).unwrap_or(i64::MAX).max(1);
+            let plan = Arc::new(StepPlan {
+                key: StepFeedKey {
+                    views: views.clone(),
+                    query,
+                    step,
+                    delay: delay_for,
+                    max_series: limits.max_query_series,
+                },
+                expr,
+                compiled,
+                blocks: self.blocks(),
+                log_set: self.wait_for_logs(tenants.as_slice()).await?,
+                doubts: self.log_set().doubts(),
+                readers: RwLock::default(),
+                limits: self.shared_limits(),
+                clock: self.clock(),
+                metrics: self.metrics().clone(),
+                memory: self.config().query_memory_bytes,
+                buffer_bytes: self.config().feed_ring_bytes,
+                timeout: self.strictest_timeout(tenants),
+            });
+            let first = plan.step_from(start);
+            let MetricTails { feeds, closing } = self.metric_tails();
+            let feed = StepFeed::shared(plan, feeds, closing.subscribe()).await;
+            Ok(MetricSession::join(feed, first, self.config().tail_max_duration, account, admission))
+        })
     }
 
     /// Refuses tails whose first windows exceed the tenants' `max_query_bytes_read`.

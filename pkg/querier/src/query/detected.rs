@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
 use tailwater_golang::number;
 use tailwater_logql::fields::{Field, FieldCollector, ValueCollector};
 use tailwater_wire::log::{Partial, SeriesRequest};
@@ -29,64 +30,78 @@ impl Querier {
     ///
     /// # Errors
     /// As [`Querier::labels`].
-    pub async fn detected_labels(&self, request: &MetaRequest) -> Result<Partial<Vec<DetectedLabel>>, Error> {
-        let mut warnings = Vec::new();
-        let mut labels: BTreeMap<String, BTreeSet<Box<str>>> = BTreeMap::new();
-        for (tenant, matchers) in self.selectors_by_tenant(request)? {
-            let log_request = SeriesRequest {
-                view: request.views.of(&tenant),
-                scope: tailwater_wire::log::ReadScope::All,
-                matchers,
-                start: request.start,
-                end: request.end,
-            };
-            for (name, value) in
-                self.streams(&log_request, &mut warnings).await?.iter().flat_map(|stream| stream.iter())
-            {
-                match labels.get_mut(name) {
-                    Some(values) => drop(values.insert(value.into())),
-                    None => drop(labels.insert(name.to_owned(), BTreeSet::from([value.into()]))),
+    pub fn detected_labels<'a>(
+        &'a self,
+        request: &'a MetaRequest,
+    ) -> BoxFuture<'a, Result<Partial<Vec<DetectedLabel>>, Error>> {
+        Box::pin(async move {
+            let mut warnings = Vec::new();
+            let mut labels: BTreeMap<String, BTreeSet<Box<str>>> = BTreeMap::new();
+            for (tenant, matchers) in self.selectors_by_tenant(request)? {
+                let log_request = SeriesRequest {
+                    view: request.views.of(&tenant),
+                    scope: tailwater_wire::log::ReadScope::All,
+                    matchers,
+                    start: request.start,
+                    end: request.end,
+                };
+                for (name, value) in
+                    self.streams(&log_request, &mut warnings).await?.iter().flat_map(|stream| stream.iter())
+                {
+                    match labels.get_mut(name) {
+                        Some(values) => drop(values.insert(value.into())),
+                        None => drop(labels.insert(name.to_owned(), BTreeSet::from([value.into()]))),
+                    }
                 }
             }
-        }
-        labels.retain(|name, values| is_useful_filter(name, values));
-        let label = |(name, values): (String, BTreeSet<_>)| DetectedLabel { name, cardinality: values.len() as u64 };
-        Ok(Partial { value: labels.into_iter().map(label).collect(), warnings })
+            labels.retain(|name, values| is_useful_filter(name, values));
+            let label =
+                |(name, values): (String, BTreeSet<_>)| DetectedLabel { name, cardinality: values.len() as u64 };
+            Ok(Partial { value: labels.into_iter().map(label).collect(), warnings })
+        })
     }
 
     /// Returns at most `limit` fields of the lines of a query, sorted by name.
     ///
     /// # Errors
     /// As [`Querier::select_logs`].
-    pub async fn detected_fields(&self, request: LogsRequest, limit: usize) -> Result<Partial<Vec<Field>>, Error> {
-        let found = self.select_logs(request).await?;
-        let mut fields = FieldCollector::new(limit);
-        for slice in found.lines.chunks(LINES_PER_YIELD) {
-            run_blocking(|| slice.iter().for_each(|(line, text)| fields.add(&line.labels, text)));
-            tokio::task::yield_now().await;
-        }
-        Ok(Partial { value: fields.finish(), warnings: found.warnings })
+    pub fn detected_fields(
+        &self,
+        request: LogsRequest,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Partial<Vec<Field>>, Error>> {
+        Box::pin(async move {
+            let found = self.select_logs(request).await?;
+            let mut fields = FieldCollector::new(limit);
+            for slice in found.lines.chunks(LINES_PER_YIELD) {
+                run_blocking(|| slice.iter().for_each(|(line, text)| fields.add(&line.labels, text)));
+                tokio::task::yield_now().await;
+            }
+            Ok(Partial { value: fields.finish(), warnings: found.warnings })
+        })
     }
 
     /// Returns at most `limit` values of a field in the lines of a query, sorted.
     ///
     /// # Errors
     /// As [`Querier::select_logs`].
-    pub async fn field_values(
-        &self,
+    pub fn field_values<'a>(
+        &'a self,
         request: LogsRequest,
-        name: &str,
+        name: &'a str,
         limit: usize,
-    ) -> Result<Partial<Vec<String>>, Error> {
-        let found = self.select_logs(request).await?;
-        let mut values = ValueCollector::new(name, limit);
-        for slice in found.lines.chunks(LINES_PER_YIELD) {
-            if !run_blocking(|| slice.iter().all(|(line, text)| values.add(&line.labels, text))) {
-                break;
+    ) -> BoxFuture<'a, Result<Partial<Vec<String>>, Error>> {
+        Box::pin(async move {
+            let found = self.select_logs(request).await?;
+            let mut values = ValueCollector::new(name, limit);
+            for slice in found.lines.chunks(LINES_PER_YIELD) {
+                if !run_blocking(|| slice.iter().all(|(line, text)| values.add(&line.labels, text))) {
+                    break;
+                }
+                tokio::task::yield_now().await;
             }
-            tokio::task::yield_now().await;
-        }
-        Ok(Partial { value: values.finish(), warnings: found.warnings })
+            Ok(Partial { value: values.finish(), warnings: found.warnings })
+        })
     }
 }
 

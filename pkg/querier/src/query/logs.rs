@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher, Stage};
 use tailwater_logql::matchers::Matchers;
@@ -89,13 +90,15 @@ impl Querier {
     /// # Errors
     /// The query exceeds the tenants' limits, the memory limit or `query_timeout`, a stage does not
     /// compile, or an ingester is unavailable.
-    pub async fn select_logs(&self, request: LogsRequest) -> Result<LogsAnswer, Error> {
-        let timeout = self.strictest_timeout(request.views.tenants());
-        match tokio::time::timeout(timeout, self.select_all_tenants(request)).await {
-            Ok(Err(Error::Log(LogError::TooLarge { .. }))) => Err(self.refuse_large_lines()),
-            Ok(answer) => answer,
-            Err(_elapsed) => Err(Error::Timeout),
-        }
+    pub fn select_logs(&self, request: LogsRequest) -> BoxFuture<'_, Result<LogsAnswer, Error>> {
+        Box::pin(async move {
+            let timeout = self.strictest_timeout(request.views.tenants());
+            match tokio::time::timeout(timeout, self.select_all_tenants(request)).await {
+                Ok(Err(Error::Log(LogError::TooLarge { .. }))) => Err(self.refuse_large_lines()),
+                Ok(answer) => answer,
+                Err(_elapsed) => Err(Error::Timeout),
+            }
+        })
     }
 
     /// Returns the maximum size of the response to a log query, in bytes.
@@ -123,8 +126,8 @@ impl Querier {
     ///
     /// # Errors
     /// Those of [`Querier::select_logs`].
-    pub async fn select_logs_after(&self, request: LogsRequest, skip: usize) -> Result<LogsAnswer, Error> {
-        Ok(self.select_and_skip(request, skip).await?.1)
+    pub fn select_logs_after(&self, request: LogsRequest, skip: usize) -> BoxFuture<'_, Result<LogsAnswer, Error>> {
+        Box::pin(async move { Ok(self.select_and_skip(request, skip).await?.1) })
     }
 
     /// Like [`Querier::select_logs_after`], and returns the skipped lines first.

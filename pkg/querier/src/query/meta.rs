@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailwater_logql::ast::Matcher;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, TenantId, Timestamp};
@@ -33,99 +34,111 @@ impl Querier {
     ///
     /// # Errors
     /// A selector does not compile, or an ingester is unavailable.
-    pub async fn labels(&self, request: &MetaRequest, name: Option<&str>) -> Result<Partial<Vec<String>>, Error> {
-        let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
-        let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
-        for (tenant, selectors) in self.selectors_by_tenant(request)? {
-            if is_multi_tenant && name.is_none() {
-                found.insert(TENANT_LABEL.to_owned());
-            }
-            if is_multi_tenant && name == Some(TENANT_LABEL) {
-                found.insert(tenant.as_str().to_owned());
-                continue;
-            }
-            let name = match name {
-                Some(n) if is_multi_tenant && n == "original___tenant_id__" => Some(TENANT_LABEL),
-                other => other,
-            };
-            let selectors = if selectors.is_empty() { vec![None] } else { selectors.into_iter().map(Some).collect() };
-            for matchers in selectors {
-                let reader_request = LabelsRequest {
-                    view: request.views.of(&tenant),
-                    scope: ReadScope::All,
-                    matchers,
-                    start: request.start,
-                    end: request.end,
-                    name: name.map(ToOwned::to_owned),
+    pub fn labels<'a>(
+        &'a self,
+        request: &'a MetaRequest,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Partial<Vec<String>>, Error>> {
+        Box::pin(async move {
+            let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
+            let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
+            for (tenant, selectors) in self.selectors_by_tenant(request)? {
+                if is_multi_tenant && name.is_none() {
+                    found.insert(TENANT_LABEL.to_owned());
+                }
+                if is_multi_tenant && name == Some(TENANT_LABEL) {
+                    found.insert(tenant.as_str().to_owned());
+                    continue;
+                }
+                let name = match name {
+                    Some(n) if is_multi_tenant && n == "original___tenant_id__" => Some(TENANT_LABEL),
+                    other => other,
                 };
-                let responses = self
-                    .query_all(&tenant, |reader, scope| {
-                        reader.labels(LabelsRequest { scope, ..reader_request.clone() })
-                    })
-                    .await?;
-                add_warnings(&mut warnings, responses.warnings);
-                for part in responses.values {
-                    found.extend(part.into_value(&mut warnings));
+                let selectors =
+                    if selectors.is_empty() { vec![None] } else { selectors.into_iter().map(Some).collect() };
+                for matchers in selectors {
+                    let reader_request = LabelsRequest {
+                        view: request.views.of(&tenant),
+                        scope: ReadScope::All,
+                        matchers,
+                        start: request.start,
+                        end: request.end,
+                        name: name.map(ToOwned::to_owned),
+                    };
+                    let responses = self
+                        .query_all(&tenant, |reader, scope| {
+                            reader.labels(LabelsRequest { scope, ..reader_request.clone() })
+                        })
+                        .await?;
+                    add_warnings(&mut warnings, responses.warnings);
+                    for part in responses.values {
+                        found.extend(part.into_value(&mut warnings));
+                    }
                 }
             }
-        }
-        Ok(Partial { value: found.into_iter().collect(), warnings })
+            Ok(Partial { value: found.into_iter().collect(), warnings })
+        })
     }
 
     /// Returns the labels of the matching streams, sorted and unique.
     ///
     /// # Errors
     /// As [`Querier::labels`].
-    pub async fn series(&self, request: &MetaRequest) -> Result<Partial<Vec<Labels>>, Error> {
-        let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
-        let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
-        for (tenant, matchers) in self.selectors_by_tenant(request)? {
-            let reader_request = SeriesRequest {
-                view: request.views.of(&tenant),
-                scope: ReadScope::All,
-                matchers,
-                start: request.start,
-                end: request.end,
-            };
-            let streams = self.streams(&reader_request, &mut warnings).await?;
-            found
-                .extend(streams.into_iter().map(|s| if is_multi_tenant { stream_with_tenant(&s, &tenant) } else { s }));
-        }
-        Ok(Partial { value: found.into_iter().collect(), warnings })
+    pub fn series<'a>(&'a self, request: &'a MetaRequest) -> BoxFuture<'a, Result<Partial<Vec<Labels>>, Error>> {
+        Box::pin(async move {
+            let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
+            let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
+            for (tenant, matchers) in self.selectors_by_tenant(request)? {
+                let reader_request = SeriesRequest {
+                    view: request.views.of(&tenant),
+                    scope: ReadScope::All,
+                    matchers,
+                    start: request.start,
+                    end: request.end,
+                };
+                let streams = self.streams(&reader_request, &mut warnings).await?;
+                found.extend(
+                    streams.into_iter().map(|s| if is_multi_tenant { stream_with_tenant(&s, &tenant) } else { s }),
+                );
+            }
+            Ok(Partial { value: found.into_iter().collect(), warnings })
+        })
     }
 
     /// Returns the size of the matching streams.
     ///
     /// # Errors
     /// As [`Querier::labels`].
-    pub async fn stats(&self, request: &MetaRequest) -> Result<Partial<Stats>, Error> {
-        let (mut sum, mut warnings) = (Stats::default(), Vec::new());
-        for (tenant, matchers) in self.selectors_by_tenant(request)? {
-            let reader_request = SeriesRequest {
-                view: request.views.of(&tenant),
-                scope: ReadScope::All,
-                matchers,
-                start: request.start,
-                end: request.end,
-            };
-            let responses = self
-                .query_all(&tenant, |reader, scope| reader.stats(SeriesRequest { scope, ..reader_request.clone() }))
-                .await?;
-            add_warnings(&mut warnings, responses.warnings);
-            let has_several_parts = responses.values.len() > 1;
-            for part in responses.values {
-                let stats = part.into_value(&mut warnings);
-                sum.streams += if has_several_parts { 0 } else { stats.streams };
-                sum.chunks += stats.chunks;
-                sum.bytes += stats.bytes;
-                sum.entries += stats.entries;
+    pub fn stats<'a>(&'a self, request: &'a MetaRequest) -> BoxFuture<'a, Result<Partial<Stats>, Error>> {
+        Box::pin(async move {
+            let (mut sum, mut warnings) = (Stats::default(), Vec::new());
+            for (tenant, matchers) in self.selectors_by_tenant(request)? {
+                let reader_request = SeriesRequest {
+                    view: request.views.of(&tenant),
+                    scope: ReadScope::All,
+                    matchers,
+                    start: request.start,
+                    end: request.end,
+                };
+                let responses = self
+                    .query_all(&tenant, |reader, scope| reader.stats(SeriesRequest { scope, ..reader_request.clone() }))
+                    .await?;
+                add_warnings(&mut warnings, responses.warnings);
+                let has_several_parts = responses.values.len() > 1;
+                for part in responses.values {
+                    let stats = part.into_value(&mut warnings);
+                    sum.streams += if has_several_parts { 0 } else { stats.streams };
+                    sum.chunks += stats.chunks;
+                    sum.bytes += stats.bytes;
+                    sum.entries += stats.entries;
+                }
+                if has_several_parts {
+                    // A stream may be in several logs and in blocks.
+                    sum.streams += self.streams(&reader_request, &mut warnings).await?.len() as u64;
+                }
             }
-            if has_several_parts {
-                // A stream may be in several logs and in blocks.
-                sum.streams += self.streams(&reader_request, &mut warnings).await?.len() as u64;
-            }
-        }
-        Ok(Partial { value: sum, warnings })
+            Ok(Partial { value: sum, warnings })
+        })
     }
 
     /// Returns the unique streams of a tenant.

@@ -9,6 +9,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailwater_golang::duration;
 use tailwater_logql::ast::{MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
@@ -215,8 +216,8 @@ impl Querier {
     /// The query exceeds the tenants' limits, the memory limit or `query_timeout`, a pipeline does
     /// not compile, lines have a pipeline error, series do not match, or an ingester is
     /// unavailable.
-    pub async fn evaluate(&self, request: &MetricRequest) -> Result<MetricAnswer, Error> {
-        self.evaluate_with(request, OnTooManySeries::Refuse).await
+    pub fn evaluate<'a>(&'a self, request: &'a MetricRequest) -> BoxFuture<'a, Result<MetricAnswer, Error>> {
+        Box::pin(async move { self.evaluate_with(request, OnTooManySeries::Refuse).await })
     }
 
     /// Like [`Querier::evaluate`], but a result with too many series is reduced to the largest
@@ -224,21 +225,23 @@ impl Querier {
     ///
     /// # Errors
     /// The others of [`Querier::evaluate`].
-    pub async fn evaluate_largest(&self, request: &MetricRequest) -> Result<MetricAnswer, Error> {
-        let limit = request.max_series;
-        if limit == 0 {
-            return self.evaluate(request).await;
-        }
+    pub fn evaluate_largest<'a>(&'a self, request: &'a MetricRequest) -> BoxFuture<'a, Result<MetricAnswer, Error>> {
+        Box::pin(async move {
+            let limit = request.max_series;
+            if limit == 0 {
+                return self.evaluate(request).await;
+            }
 
-        let mut answer = self.evaluate_with(request, OnTooManySeries::KeepLargest).await?;
-        if let Evaluated::Series(series) = &mut answer.value
-            && run_blocking(|| retain_largest(series, request.steps, limit))
-        {
-            answer.warnings.push(format!(
-                "maximum number of series ({limit}) reached for a single query; only the {limit} largest are returned"
-            ));
-        }
-        Ok(answer)
+            let mut answer = self.evaluate_with(request, OnTooManySeries::KeepLargest).await?;
+            if let Evaluated::Series(series) = &mut answer.value
+                && run_blocking(|| retain_largest(series, request.steps, limit))
+            {
+                answer.warnings.push(format!(
+                    "maximum number of series ({limit}) reached for a single query; only the {limit} largest are returned"
+                ));
+            }
+            Ok(answer)
+        })
     }
 
     async fn evaluate_with(&self, request: &MetricRequest, on_many: OnTooManySeries) -> Result<MetricAnswer, Error> {

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::log::{Partial, ReadScope, SeriesRequest, VolumeRequest as LogVolumeRequest, add_warnings};
 
@@ -94,44 +95,46 @@ impl Querier {
     ///
     /// # Errors
     /// [`Error::TooManyVolumes`], a selector does not compile, or an ingester is unavailable.
-    pub async fn volume(&self, request: &VolumeRequest) -> Result<Partial<Vec<Volume>>, Error> {
-        let mut warnings = Vec::new();
-        let grouping = Grouping::new(request);
-        // Like Loki, adds up the tenants unless the tenant label is requested.
-        let separate_tenants = request.meta.views.tenants().as_slice().len() > 1 && grouping.names(TENANT_LABEL);
-        let mut groups: BTreeMap<Labels, BTreeMap<Timestamp, u64>> = BTreeMap::new();
-        for (tenant, matchers) in self.selectors_by_tenant(&request.meta)? {
-            let (start, end) = (request.meta.start, request.meta.end);
-            let series =
-                SeriesRequest { view: request.meta.views.of(&tenant), scope: ReadScope::All, matchers, start, end };
-            let log_request =
-                |scope| LogVolumeRequest { series: SeriesRequest { scope, ..series.clone() }, step: request.step };
-            let responses = self.query_all(&tenant, |reader, scope| reader.volume(log_request(scope))).await?;
-            add_warnings(&mut warnings, responses.warnings);
-            for part in responses.values {
-                for stream in part.into_value(&mut warnings) {
-                    let labels =
-                        if separate_tenants { stream_with_tenant(&stream.labels, &tenant) } else { stream.labels };
-                    for group in grouping.groups(&labels) {
-                        let steps = groups.entry(group).or_default();
-                        for (step, bytes) in &stream.bytes {
-                            *steps.entry(*step).or_default() += bytes;
+    pub fn volume<'a>(&'a self, request: &'a VolumeRequest) -> BoxFuture<'a, Result<Partial<Vec<Volume>>, Error>> {
+        Box::pin(async move {
+            let mut warnings = Vec::new();
+            let grouping = Grouping::new(request);
+            // Like Loki, adds up the tenants unless the tenant label is requested.
+            let separate_tenants = request.meta.views.tenants().as_slice().len() > 1 && grouping.names(TENANT_LABEL);
+            let mut groups: BTreeMap<Labels, BTreeMap<Timestamp, u64>> = BTreeMap::new();
+            for (tenant, matchers) in self.selectors_by_tenant(&request.meta)? {
+                let (start, end) = (request.meta.start, request.meta.end);
+                let series =
+                    SeriesRequest { view: request.meta.views.of(&tenant), scope: ReadScope::All, matchers, start, end };
+                let log_request =
+                    |scope| LogVolumeRequest { series: SeriesRequest { scope, ..series.clone() }, step: request.step };
+                let responses = self.query_all(&tenant, |reader, scope| reader.volume(log_request(scope))).await?;
+                add_warnings(&mut warnings, responses.warnings);
+                for part in responses.values {
+                    for stream in part.into_value(&mut warnings) {
+                        let labels =
+                            if separate_tenants { stream_with_tenant(&stream.labels, &tenant) } else { stream.labels };
+                        for group in grouping.groups(&labels) {
+                            let steps = groups.entry(group).or_default();
+                            for (step, bytes) in &stream.bytes {
+                                *steps.entry(*step).or_default() += bytes;
+                            }
                         }
-                    }
-                    if groups.len() > request.max_series {
-                        return Err(Error::TooManyVolumes { limit: request.max_series });
+                        if groups.len() > request.max_series {
+                            return Err(Error::TooManyVolumes { limit: request.max_series });
+                        }
                     }
                 }
             }
-        }
-        let volume = |(labels, steps): (Labels, BTreeMap<_, u64>)| {
-            let total = steps.values().sum();
-            Volume { labels, total, steps: steps.into_iter().collect() }
-        };
-        let mut volumes: Vec<_> = groups.into_iter().map(volume).collect();
-        volumes.sort_by_cached_key(|volume| (Reverse(volume.total), volume.labels.to_string()));
-        volumes.truncate(request.limit);
-        Ok(Partial { value: volumes, warnings })
+            let volume = |(labels, steps): (Labels, BTreeMap<_, u64>)| {
+                let total = steps.values().sum();
+                Volume { labels, total, steps: steps.into_iter().collect() }
+            };
+            let mut volumes: Vec<_> = groups.into_iter().map(volume).collect();
+            volumes.sort_by_cached_key(|volume| (Reverse(volume.total), volume.labels.to_string()));
+            volumes.truncate(request.limit);
+            Ok(Partial { value: volumes, warnings })
+        })
     }
 }
 

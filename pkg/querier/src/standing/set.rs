@@ -287,7 +287,7 @@ impl Set {
             let patience = querier.strictest_timeout(request.views.tenants());
             let permit = timeout(patience, querier.standing().permits.acquire()).await;
             let started_at = Instant::now();
-            let answer = if permit.is_ok() { Box::pin(querier.evaluate(&request)).await } else { Err(Error::Timeout) };
+            let answer = if permit.is_ok() { querier.evaluate(&request).await } else { Err(Error::Timeout) };
             drop(permit);
 
             let (value, warnings) = match answer {

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailwater_capture::{Error, ErrorKind};
 use tailwater_net::http::{Limits, Server};
 use tokio::net::TcpListener;
@@ -55,19 +56,21 @@ impl Listener {
     }
 
     /// Serves until `stop`, and then completes the requests in progress.
-    pub async fn serve(self, receiver: Arc<Receiver>, stop: CancellationToken) {
-        let reporter = receiver.reporter;
-        let server = Server { tls: self.tls, stop: stop.clone(), ..Server::plain(self.socket, LIMITS) };
-        let serving = server.serve(move |peer, request| {
-            let receiver = Arc::clone(&receiver);
-            async move { routes::respond(&receiver, peer, request).await }
-        });
+    pub fn serve(self, receiver: Arc<Receiver>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let reporter = receiver.reporter;
+            let server = Server { tls: self.tls, stop: stop.clone(), ..Server::plain(self.socket, LIMITS) };
+            let serving = server.serve(move |peer, request| {
+                let receiver = Arc::clone(&receiver);
+                async move { routes::respond(&receiver, peer, request).await }
+            });
 
-        let announcing = async {
-            stop.cancelled().await;
-            reporter.status("shutting down...");
-        };
-        tokio::join!(biased; serving, announcing);
+            let announcing = async {
+                stop.cancelled().await;
+                reporter.status("shutting down...");
+            };
+            tokio::join!(biased; serving, announcing);
+        })
     }
 }
 

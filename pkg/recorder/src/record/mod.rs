@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::LocalBoxFuture;
 use tailwater_capture::{Recorder, RecorderOptions, Stats};
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::{Pages, Warnings};
@@ -114,74 +115,84 @@ impl Recording {
     ///
     /// # Errors
     /// The capture cannot be begun or finished. A failure in between is in [`Recorded::error`].
-    pub async fn record(&self, plan: Plan, folder: &Path, max_disk: u64) -> Result<Recorded, Error> {
-        let opened = Timestamp::now();
-        let began = Instant::now();
-        let feed =
-            if plan.live.is_zero() { None } else { Some(Feed::open(&self.endpoint, &self.query, opened).await?) };
+    pub fn record<'a>(
+        &'a self,
+        plan: Plan,
+        folder: &'a Path,
+        max_disk: u64,
+    ) -> LocalBoxFuture<'a, Result<Recorded, Error>> {
+        Box::pin(async move {
+            let opened = Timestamp::now();
+            let began = Instant::now();
+            let feed =
+                if plan.live.is_zero() { None } else { Some(Feed::open(&self.endpoint, &self.query, opened).await?) };
 
-        // The past ends with the line that is the newest now, or its query would never end.
-        let newest = self.newest(plan.from, plan.to.min(opened.saturating_add(MAX_CLOCK_LEAD))).await?;
+            // The past ends with the line that is the newest now, or its query would never end.
+            let newest = self.newest(plan.from, plan.to.min(opened.saturating_add(MAX_CLOCK_LEAD))).await?;
 
-        let query = Some(self.query.clone());
-        let options =
-            RecorderOptions { max_file: MAX_FILE_BYTES, max_disk, compress: true, redaction: Vec::new(), query };
-        let mut sink = Sink::new(Recorder::open(folder, options)?, self.reporter, self.tail_reporter);
-        let length = match plan.live {
-            Duration::ZERO => String::new(),
-            Duration::MAX => " until Ctrl-C".to_owned(),
-            live => format!(" for {}", format_duration(live)),
-        };
-        self.reporter.status(format_args!("recording {} into {}{length}", self.query, folder.display()));
+            let query = Some(self.query.clone());
+            let options =
+                RecorderOptions { max_file: MAX_FILE_BYTES, max_disk, compress: true, redaction: Vec::new(), query };
+            let mut sink = Sink::new(Recorder::open(folder, options)?, self.reporter, self.tail_reporter);
+            let length = match plan.live {
+                Duration::ZERO => String::new(),
+                Duration::MAX => " until Ctrl-C".to_owned(),
+                live => format!(" for {}", format_duration(live)),
+            };
+            self.reporter.status(format_args!("recording {} into {}{length}", self.query, folder.display()));
 
-        let copying = async {
-            if let Some(newest) = newest {
-                self.copy(plan.from, newest.saturating_add(NANOSECOND), Source::Past, &mut sink).await?;
-            }
-            let Some(feed) = feed else { return Ok(()) };
+            let copying = async {
+                if let Some(newest) = newest {
+                    self.copy(plan.from, newest.saturating_add(NANOSECOND), Source::Past, &mut sink).await?;
+                }
+                let Some(feed) = feed else { return Ok(()) };
 
-            let tail_end = self.follow(feed, plan.live.saturating_sub(began.elapsed()), &mut sink).await?;
+                let tail_end = self.follow(feed, plan.live.saturating_sub(began.elapsed()), &mut sink).await?;
 
-            let start = sink.overlap_start().unwrap_or(opened).max(plan.from);
-            let end = tail_end.min(opened.saturating_add(plan.live));
-            if start < end { self.copy(start, end, Source::Rest, &mut sink).await } else { Ok(()) }
-        };
-        let error = copying.await.err();
+                let start = sink.overlap_start().unwrap_or(opened).max(plan.from);
+                let end = tail_end.min(opened.saturating_add(plan.live));
+                if start < end { self.copy(start, end, Source::Rest, &mut sink).await } else { Ok(()) }
+            };
+            let error = copying.await.err();
 
-        let stats = sink.finish(error.as_ref())?;
-        Ok(Recorded { stats, is_complete: sink.is_complete(), error })
+            let stats = sink.finish(error.as_ref())?;
+            Ok(Recorded { stats, is_complete: sink.is_complete(), error })
+        })
     }
 
     /// Waits for the next line of the trigger, and returns the times around it.
     ///
     /// # Errors
     /// The server refuses a query, or no line comes before the timeout or the stop.
-    pub async fn wait_for(&self, trigger: Trigger<'_>) -> Result<Plan, Error> {
-        let now = Timestamp::now();
-        // A refusal of the query must not wait for the trigger.
-        self.newest(now, now.saturating_add(Duration::from_secs(1))).await?;
+    pub fn wait_for<'a>(&'a self, trigger: Trigger<'a>) -> LocalBoxFuture<'a, Result<Plan, Error>> {
+        Box::pin(async move {
+            let now = Timestamp::now();
+            // A refusal of the query must not wait for the trigger.
+            self.newest(now, now.saturating_add(Duration::from_secs(1))).await?;
 
-        let mut feed = Feed::open(&self.endpoint, trigger.query, now).await?;
-        self.reporter.status(format_args!("waiting for a line of {}", trigger.query));
+            let mut feed = Feed::open(&self.endpoint, trigger.query, now).await?;
+            self.reporter.status(format_args!("waiting for a line of {}", trigger.query));
 
-        let no_line = || failed("no new line matched --when, so nothing is recorded; --since and --from save the past");
-        let mut timeout = std::pin::pin!(tokio::time::sleep(trigger.timeout));
-        let entry = loop {
-            tokio::select! {
-                () = self.stop.cancelled() => return Err(no_line()),
-                () = &mut timeout => return Err(no_line()),
-                item = feed.next() => match item? {
-                    Item::Line(entry) => break entry,
-                    Item::Event(event) => (self.tail_reporter.on_event)(&event),
-                },
-            }
-        };
-        self.reporter.status(format_args!("triggered by: {}", &entry.line[..entry.line.floor_char_boundary(200)]));
+            let no_line =
+                || failed("no new line matched --when, so nothing is recorded; --since and --from save the past");
+            let mut timeout = std::pin::pin!(tokio::time::sleep(trigger.timeout));
+            let entry = loop {
+                tokio::select! {
+                    () = self.stop.cancelled() => return Err(no_line()),
+                    () = &mut timeout => return Err(no_line()),
+                    item = feed.next() => match item? {
+                        Item::Line(entry) => break entry,
+                        Item::Event(event) => (self.tail_reporter.on_event)(&event),
+                    },
+                }
+            };
+            self.reporter.status(format_args!("triggered by: {}", &entry.line[..entry.line.floor_char_boundary(200)]));
 
-        Ok(Plan {
-            from: entry.timestamp.saturating_sub(trigger.before),
-            to: entry.timestamp.saturating_add(trigger.after.saturating_add(NANOSECOND)),
-            live: trigger.after,
+            Ok(Plan {
+                from: entry.timestamp.saturating_sub(trigger.before),
+                to: entry.timestamp.saturating_add(trigger.after.saturating_add(NANOSECOND)),
+                live: trigger.after,
+            })
         })
     }
 

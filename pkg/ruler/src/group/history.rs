@@ -73,7 +73,7 @@ pub(super) async fn evaluate(context: &Context, expr: &MetricExpr, turns: Steps)
     let request = MetricRequest { views, expr: expr.clone(), steps, max_series: 0 };
 
     let _permit = context.ruler.replays.acquire().await;
-    let answer = Box::pin(context.ruler.environment.querier.evaluate(&request)).await?;
+    let answer = context.ruler.environment.querier.evaluate(&request).await?;
     if answer.warnings.is_empty() { Ok(answer.value) } else { Err(Failure::Incomplete(answer.warnings.join("; "))) }
 }
 

@@ -98,7 +98,7 @@ impl Tail {
         if let Ok(request) = &request {
             state.position.take_if(|token| querier.verify_token(request, token).is_err());
             if state.position.is_none() {
-                state.position = Box::pin(querier.position(request)).await.ok().flatten();
+                state.position = querier.position(request).await.ok().flatten();
             }
         }
         let position = state.position.clone();
@@ -130,7 +130,7 @@ impl Tail {
         }
 
         self.away.clear();
-        Box::pin(querier.tail(request)).await.map_err(|error| error.to_string())
+        querier.tail(request).await.map_err(|error| error.to_string())
     }
 
     /// Returns the reason why the session has ended.

@@ -118,7 +118,7 @@ async fn newest_lines(context: &Context, rule: &CompiledRule, series: &Pairs, tu
     };
 
     let _permit = context.ruler.lookups.acquire().await;
-    let answer = Box::pin(context.ruler.environment.querier.select_logs(request)).await.ok()?;
+    let answer = context.ruler.environment.querier.select_logs(request).await.ok()?;
     Some(answer.lines.iter().rev().map(|(_, text)| shorten(&String::from_utf8_lossy(text))).collect())
 }
 
@@ -212,7 +212,7 @@ async fn run_query(context: &Context, query: &str, time: Timestamp) -> Result<Ve
     let steps = Steps::instant(time.saturating_sub(context.offset));
     let request = MetricRequest { views: context.views.clone()?, expr, steps, max_series: context.max_series() };
     let _permit = context.ruler.lookups.acquire().await;
-    let answer = Box::pin(context.ruler.environment.querier.evaluate(&request)).await;
+    let answer = context.ruler.environment.querier.evaluate(&request).await;
 
     let answer = answer.map_err(|error| error.to_string())?;
     if answer.warnings.is_empty() { Ok(vector_at(&answer.value, 0)) } else { Err(answer.warnings.join("; ")) }

@@ -141,7 +141,7 @@ async fn held_days(app: &App) -> Vec<HeldDay> {
     }
 
     let Some(catalog) = app.storage.catalog() else { return Vec::new() };
-    let read = tokio::time::timeout(HELD_TIMEOUT, Box::pin(catalog.held_now())).await;
+    let read = tokio::time::timeout(HELD_TIMEOUT, catalog.held_now()).await;
     read.ok().and_then(Result::ok).or_else(|| catalog.known_held()).map(|held| held.days()).unwrap_or_default()
 }
 
@@ -158,7 +158,7 @@ struct StoreStatus {
 /// Asks the store. Returns `None` if lines are in memory only.
 async fn store_status(app: &App) -> Option<StoreStatus> {
     let objects = app.storage.objects()?;
-    let error = match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(objects.probe())).await {
+    let error = match tokio::time::timeout(PROBE_TIMEOUT, objects.probe()).await {
         Ok(probed) => probed.err().map(|error| error.to_string()),
         Err(_elapsed) => {
             let silence = || format!("it has not answered within {} seconds", PROBE_TIMEOUT.as_secs());

@@ -75,7 +75,7 @@ async fn status(app: &App, caller: &Caller, headers: &HeaderMap) -> Result<Optio
 
     let scope = scope(app, caller, headers)?;
     let mut status = match &app.rules.ruler {
-        Ok(ruler) => Box::pin(ruler.status(&scope)).await,
+        Ok(ruler) => ruler.status(&scope).await,
         Err(_) if scope.is_restricted => Status { problems: vec!["no rule runs".to_owned()], ..Status::default() },
         Err(reason) => Status { problems: vec![format!("no rule runs: {reason}")], ..Status::default() },
     };

@@ -106,7 +106,7 @@ impl NodePods {
         let mut watch = PodWatch::new(format!("spec.nodeName={node}"));
 
         loop {
-            let Err(failure) = match Box::pin(Api::connect(&options)).await {
+            let Err(failure) = match Api::connect(&options).await {
                 Ok(api) => Box::pin(self.watch(context, &api, &mut watch)).await,
                 Err(failure) => Err(failure),
             };

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tailwater_model::Labels;
 use tokio::sync::watch;
@@ -254,30 +255,38 @@ fn job_key(name: &str) -> String {
 
 /// Reads an input of the job in `options` until it ends or the sink is stopped. Files below
 /// `own_paths` are never read. The job may open one of `shares` parts of the allowed files.
-pub async fn run(input: Input, options: Options, sink: Arc<Sink>, own_paths: Vec<PathBuf>, shares: usize) {
-    let name = options.job.as_ref().map(|job| job.name.clone()).unwrap_or_default();
-    let host = options.docker.host.as_ref().map(|host| format!(" {host}")).unwrap_or_default();
-    let key = format!("{}{host}", job_key(&name));
-    let context = Context::new(Arc::clone(&sink), Arc::new(options), name.clone(), key);
+pub fn run(
+    input: Input,
+    options: Options,
+    sink: Arc<Sink>,
+    own_paths: Vec<PathBuf>,
+    shares: usize,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let name = options.job.as_ref().map(|job| job.name.clone()).unwrap_or_default();
+        let host = options.docker.host.as_ref().map(|host| format!(" {host}")).unwrap_or_default();
+        let key = format!("{}{host}", job_key(&name));
+        let context = Context::new(Arc::clone(&sink), Arc::new(options), name.clone(), key);
 
-    match input {
-        Input::Files(updates, decompression) => {
-            let targets = file::Targets::new(context, updates);
-            let files_sink = Arc::clone(&sink);
-            let max_open = (crate::sources::raise_file_limit() / 2 / shares.max(1)).max(1);
-            let reading = tokio::task::spawn_blocking(move || match decompression {
-                Some(settings) => file::compressed::run(targets, settings),
-                None => file::Files::new(files_sink, Vec::new(), Some(targets), own_paths, max_open).run(),
-            });
+        match input {
+            Input::Files(updates, decompression) => {
+                let targets = file::Targets::new(context, updates);
+                let files_sink = Arc::clone(&sink);
+                let max_open = (crate::sources::raise_file_limit() / 2 / shares.max(1)).max(1);
+                let reading = tokio::task::spawn_blocking(move || match decompression {
+                    Some(settings) => file::compressed::run(targets, settings),
+                    None => file::Files::new(files_sink, Vec::new(), Some(targets), own_paths, max_open).run(),
+                });
 
-            if let Err(error) = reading.await {
-                sink.notify(NoticeKind::Error, &name, format!("reading has ended early: {error}"));
+                if let Err(error) = reading.await {
+                    sink.notify(NoticeKind::Error, &name, format!("reading has ended early: {error}"));
+                }
             }
+            Input::Journal(settings) => journal::run(context, journal::Filter::of_job(settings)).await,
+            Input::Syslog(settings) => syslog::run_job(context, settings).await,
+            Input::Docker(filters) => docker::run(context, docker::Selection::Job(filters)).await,
+            Input::Broker(consumer) => broker::run(context, consumer).await,
+            Input::Stdin(labels) => pipe::run(context.of_target(name, labels), None).await,
         }
-        Input::Journal(settings) => journal::run(context, journal::Filter::of_job(settings)).await,
-        Input::Syslog(settings) => syslog::run_job(context, settings).await,
-        Input::Docker(filters) => docker::run(context, docker::Selection::Job(filters)).await,
-        Input::Broker(consumer) => broker::run(context, consumer).await,
-        Input::Stdin(labels) => pipe::run(context.of_target(name, labels), None).await,
-    }
+    })
 }

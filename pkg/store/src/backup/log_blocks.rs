@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{StreamExt as _, iter};
 use tailwater_model::{LogId, Seq, TenantId};
 
@@ -39,26 +40,28 @@ impl StoredPositions {
     ///
     /// # Errors
     /// The store fails. Damaged objects are skipped: backups and checks report them themselves.
-    pub async fn read(store: &Objects, log: LogId) -> Result<Self, Error> {
-        let store = &Catalog::new(store.clone(), Refresh::Exclusive);
-        let mut positions = BTreeMap::new();
+    pub fn read(store: &Objects, log: LogId) -> BoxFuture<'_, Result<Self, Error>> {
+        Box::pin(async move {
+            let store = &Catalog::new(store.clone(), Refresh::Exclusive);
+            let mut positions = BTreeMap::new();
 
-        let held = intact(store.held_now().await)?;
-        for range in held.ranges().filter(|range| range.log == log) {
-            positions.insert((range.tenant.clone(), range.day), range.last);
-        }
-
-        for tenant in &store.tenants().await? {
-            let days = iter(store.stored_days(tenant).await?);
-            let reads = days.map(|day| async move { (day, store.covered(tenant, day, log).await) });
-            let mut reads = reads.buffer_unordered(MAX_CONCURRENT_COPIES);
-            while let Some((day, covered)) = reads.next().await {
-                let position = positions.entry((tenant.clone(), day)).or_default();
-                *position = intact(covered)?.max(*position);
+            let held = intact(store.held_now().await)?;
+            for range in held.ranges().filter(|range| range.log == log) {
+                positions.insert((range.tenant.clone(), range.day), range.last);
             }
-        }
 
-        Ok(Self { log, positions, losses: intact(store.losses(None).await)? })
+            for tenant in &store.tenants().await? {
+                let days = iter(store.stored_days(tenant).await?);
+                let reads = days.map(|day| async move { (day, store.covered(tenant, day, log).await) });
+                let mut reads = reads.buffer_unordered(MAX_CONCURRENT_COPIES);
+                while let Some((day, covered)) = reads.next().await {
+                    let position = positions.entry((tenant.clone(), day)).or_default();
+                    *position = intact(covered)?.max(*position);
+                }
+            }
+
+            Ok(Self { log, positions, losses: intact(store.losses(None).await)? })
+        })
     }
 
     /// Returns true if the store has lines of the log.
@@ -73,18 +76,21 @@ impl LogBlocks {
     ///
     /// # Errors
     /// The scratch store fails.
-    pub async fn prepare(stored: StoredPositions, scratch: Objects, flushed: Seq) -> Result<Self, Error> {
-        let StoredPositions { log, positions, losses } = stored;
-        let catalog = Arc::new(Catalog::new(scratch, Refresh::Exclusive));
+    pub fn prepare(stored: StoredPositions, scratch: Objects, flushed: Seq) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let StoredPositions { log, positions, losses } = stored;
+            let catalog = Arc::new(Catalog::new(scratch, Refresh::Exclusive));
 
-        // Without them, positions that have passed a loss would look like a proof of its lines.
-        catalog.record_losses(log, flushed, losses.all()).await?;
-        for ((tenant, day), to) in positions.into_iter().filter(|(_, position)| *position > flushed) {
-            let change = Change { covered: Some(Advance { log, expected: Seq::BEGINNING, to }), ..Change::default() };
-            // Nothing else writes to the scratch store, so the change cannot be refused.
-            let _done = Box::pin(catalog.commit(&tenant, day, &change)).await?;
-        }
-        Ok(Self { catalog, log, flushed })
+            // Without them, positions that have passed a loss would look like a proof of its lines.
+            catalog.record_losses(log, flushed, losses.all()).await?;
+            for ((tenant, day), to) in positions.into_iter().filter(|(_, position)| *position > flushed) {
+                let change =
+                    Change { covered: Some(Advance { log, expected: Seq::BEGINNING, to }), ..Change::default() };
+                // Nothing else writes to the scratch store, so the change cannot be refused.
+                let _done = catalog.commit(&tenant, day, &change).await?;
+            }
+            Ok(Self { catalog, log, flushed })
+        })
     }
 
     /// Returns the losses of the real store together with those that the flush has found.

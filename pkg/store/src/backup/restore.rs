@@ -7,6 +7,7 @@
 //!   the store, and only those of its own backup.
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
 use tailwater_model::Timestamp;
 
@@ -32,21 +33,25 @@ const TRACES: [&str; 8] =
 ///
 /// # Errors
 /// The backup or its index cannot be read.
-pub async fn total_bytes(backup: &Objects) -> Result<u64, Error> {
-    let index = read_index(backup).await?;
-    Ok(index.objects.values().fold(0, |sum, entry| entry.bytes.saturating_add(sum)))
+pub fn total_bytes(backup: &Objects) -> LocalBoxFuture<'_, Result<u64, Error>> {
+    Box::pin(async move {
+        let index = read_index(backup).await?;
+        Ok(index.objects.values().fold(0, |sum, entry| entry.bytes.saturating_add(sum)))
+    })
 }
 
 /// Reads a backup and verifies every checksum.
 ///
 /// # Errors
 /// The backup or its index cannot be read. Other damage is in [`Summary::problems`].
-pub async fn verify(backup: &Objects, progress: Progress<'_>) -> Result<Summary, Error> {
-    let index = read_index(backup).await?;
-    let checks = iter(&index.objects)
-        .map(|(path, entry)| async move { Ok::<_, Error>(fetch(backup, path, entry, progress).await?.err()) });
-    let problems: Vec<_> = checks.buffered(MAX_CONCURRENT_COPIES).try_collect().await?;
-    Ok(Summary { problems: problems.into_iter().flatten().collect(), ..index.summary() })
+pub fn verify<'a>(backup: &'a Objects, progress: Progress<'a>) -> LocalBoxFuture<'a, Result<Summary, Error>> {
+    Box::pin(async move {
+        let index = read_index(backup).await?;
+        let checks = iter(&index.objects)
+            .map(|(path, entry)| async move { Ok::<_, Error>(fetch(backup, path, entry, progress).await?.err()) });
+        let problems: Vec<_> = checks.buffered(MAX_CONCURRENT_COPIES).try_collect().await?;
+        Ok(Summary { problems: problems.into_iter().flatten().collect(), ..index.summary() })
+    })
 }
 
 /// Copies a backup into an empty store. With [`Summary::problems`] the store stays incomplete,
@@ -54,51 +59,53 @@ pub async fn verify(backup: &Objects, progress: Progress<'_>) -> Result<Summary,
 ///
 /// # Errors
 /// Either side fails, or the store is not empty. The restore can be repeated.
-pub async fn restore(
-    backup: &Objects,
-    store: &Objects,
+pub fn restore<'a>(
+    backup: &'a Objects,
+    store: &'a Objects,
     skip_damaged: bool,
-    progress: Progress<'_>,
-) -> Result<Summary, Error> {
-    let index = read_index(backup).await?;
-    let mark = Bytes::from(format!("{MARK_TITLE}\n{}\n", index.checksum));
-    check_empty(store, &index, &mark).await?;
-    store.put(RESTORE_MARK, vec![mark]).await?;
-    // A server may have marked the empty store as new. The blocks of an earlier release's backup,
-    // which has no marker, would then be converted without anybody having asked for it.
-    store.delete(MARKER_PATH).await?;
-    store.delete(LIMITS_PATH).await?;
-    let (mut summary, mut documents) = (index.summary(), Vec::new());
-    // All who could read the backup of an earlier release know its key. A server creates a new one.
-    let objects: Vec<_> = index.objects.iter().filter(|(path, _)| *path != RESUME_SECRET_PATH).collect();
-    let copies = iter(objects).map(|(path, entry)| async move {
-        Ok::<_, Error>(match fetch(backup, path, entry, progress).await? {
-            Ok(content) if entry.lines.is_some() => store.put(path, vec![content]).await.map(|()| Ok(None))?,
-            other => other.map(|content| Some((path, content))),
-        })
-    });
-    let mut copies = copies.buffer_unordered(MAX_CONCURRENT_COPIES);
-    while let Some(copied) = copies.try_next().await? {
-        match copied {
-            Ok(document) => documents.extend(document),
-            Err(problem) => summary.problems.push(problem),
+    progress: Progress<'a>,
+) -> LocalBoxFuture<'a, Result<Summary, Error>> {
+    Box::pin(async move {
+        let index = read_index(backup).await?;
+        let mark = Bytes::from(format!("{MARK_TITLE}\n{}\n", index.checksum));
+        check_empty(store, &index, &mark).await?;
+        store.put(RESTORE_MARK, vec![mark]).await?;
+        // A server may have marked the empty store as new. The blocks of an earlier release's backup,
+        // which has no marker, would then be converted without anybody having asked for it.
+        store.delete(MARKER_PATH).await?;
+        store.delete(LIMITS_PATH).await?;
+        let (mut summary, mut documents) = (index.summary(), Vec::new());
+        // All who could read the backup of an earlier release know its key. A server creates a new one.
+        let objects: Vec<_> = index.objects.iter().filter(|(path, _)| *path != RESUME_SECRET_PATH).collect();
+        let copies = iter(objects).map(|(path, entry)| async move {
+            Ok::<_, Error>(match fetch(backup, path, entry, progress).await? {
+                Ok(content) if entry.lines.is_some() => store.put(path, vec![content]).await.map(|()| Ok(None))?,
+                other => other.map(|content| Some((path, content))),
+            })
+        });
+        let mut copies = copies.buffer_unordered(MAX_CONCURRENT_COPIES);
+        while let Some(copied) = copies.try_next().await? {
+            match copied {
+                Ok(document) => documents.extend(document),
+                Err(problem) => summary.problems.push(problem),
+            }
         }
-    }
-    if !summary.problems.is_empty() && !skip_damaged {
-        return Ok(summary);
-    }
-    // Lines must not become readable before the requests that delete them.
-    let (deletes, lists): (Vec<_>, Vec<_>) =
-        documents.into_iter().partition(|(path, _)| path.ends_with("/deletes.json"));
-    for documents in [deletes, lists] {
-        let writes = iter(documents).map(|(path, content)| store.put(path, vec![content]));
-        writes.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
-    }
-    // All lines that arrived after the backup are missing.
-    let now = Timestamp::now();
-    removals::record(store, now, now).await?;
-    store.delete(RESTORE_MARK).await?;
-    Ok(summary)
+        if !summary.problems.is_empty() && !skip_damaged {
+            return Ok(summary);
+        }
+        // Lines must not become readable before the requests that delete them.
+        let (deletes, lists): (Vec<_>, Vec<_>) =
+            documents.into_iter().partition(|(path, _)| path.ends_with("/deletes.json"));
+        for documents in [deletes, lists] {
+            let writes = iter(documents).map(|(path, content)| store.put(path, vec![content]));
+            writes.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
+        }
+        // All lines that arrived after the backup are missing.
+        let now = Timestamp::now();
+        removals::record(store, now, now).await?;
+        store.delete(RESTORE_MARK).await?;
+        Ok(summary)
+    })
 }
 
 async fn read_index(backup: &Objects) -> Result<Index, Error> {

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
 use parking_lot::Mutex;
 use tailwater_model::{TenantId, Timestamp};
@@ -87,48 +88,53 @@ struct State {
 /// # Errors
 /// Either side fails, or the target holds something else. The previous backup is unchanged then.
 /// Damage in the store is reported in [`Summary::gaps`].
-pub async fn write(
-    source: Source<'_>,
-    target: &Objects,
+pub fn write<'f>(
+    source: Source<'f>,
+    target: &'f Objects,
     replace: bool,
     now: Timestamp,
-    progress: Progress<'_>,
-) -> Result<Summary, Error> {
-    let Source { store, log, mut gaps, no_flush } = source;
-    let (previous, version) = read_previous(target, replace).await?;
-    if store.get(RESTORE_MARK).await?.is_some() {
-        return Err(Error::Config { reason: format!("the restore into {} is incomplete; repeat it", store.url()) });
-    }
-    let (catalog, state) = (Catalog::new(store.clone(), Refresh::Exclusive), Mutex::new(list(target).await?));
-    let flushed_at = (!no_flush && gaps.is_empty() && log.is_none()).then_some(now);
-    let writer = Writer { catalog, log, target, previous: &previous, flushed_at, progress, state };
-    writer.copy_store().await?;
-    let State { stored, objects, logs, written_bytes, problems, .. } = writer.state.into_inner();
-    if !replace && !previous.logs.is_empty() && previous.logs.is_disjoint(&logs) {
-        let (store, target) = (store.url(), target.url());
-        let reason = format!(
-            "{store} is empty or is not the store of the backup in {target}; name another target, or add --replace \
-             to discard that backup"
-        );
-        return Err(Error::Config { reason });
-    }
-    gaps.extend(problems);
-    let mut index =
-        Index { version: VERSION, created: now.nanos(), logs, objects, checksum: String::new(), gaps, no_flush };
-    index.checksum = index.checksum_of_objects();
-    let content = serde_json::to_vec(&index).expect("plain data with text keys is always JSON");
-    if target.put_if(INDEX_PATH, content.into(), version.as_ref()).await? == PutOutcome::Conflict {
-        return Err(Error::unavailable(target.url(), "another backup has finished meanwhile; run only one at a time"));
-    }
-    let mut summary = Summary { written_bytes, ..index.summary() };
-    let used: HashSet<_> = index.objects.values().map(|entry| &entry.name).collect();
-    let unused = stored.into_iter().filter(|(name, _)| !used.contains(name));
-    let paths = unused.map(|(name, bytes)| Entry { name, bytes, lines: None }.path());
-    let deletions = iter(paths).map(|path| async move { target.delete(&path).await });
-    if let Err(error) = deletions.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await {
-        summary.problems.push(format!("the backup is complete, but objects of earlier ones stay: {error}"));
-    }
-    Ok(summary)
+    progress: Progress<'f>,
+) -> LocalBoxFuture<'f, Result<Summary, Error>> {
+    Box::pin(async move {
+        let Source { store, log, mut gaps, no_flush } = source;
+        let (previous, version) = read_previous(target, replace).await?;
+        if store.get(RESTORE_MARK).await?.is_some() {
+            return Err(Error::Config { reason: format!("the restore into {} is incomplete; repeat it", store.url()) });
+        }
+        let (catalog, state) = (Catalog::new(store.clone(), Refresh::Exclusive), Mutex::new(list(target).await?));
+        let flushed_at = (!no_flush && gaps.is_empty() && log.is_none()).then_some(now);
+        let writer = Writer { catalog, log, target, previous: &previous, flushed_at, progress, state };
+        writer.copy_store().await?;
+        let State { stored, objects, logs, written_bytes, problems, .. } = writer.state.into_inner();
+        if !replace && !previous.logs.is_empty() && previous.logs.is_disjoint(&logs) {
+            let (store, target) = (store.url(), target.url());
+            let reason = format!(
+                "{store} is empty or is not the store of the backup in {target}; name another target, or add --replace \
+                 to discard that backup"
+            );
+            return Err(Error::Config { reason });
+        }
+        gaps.extend(problems);
+        let mut index =
+            Index { version: VERSION, created: now.nanos(), logs, objects, checksum: String::new(), gaps, no_flush };
+        index.checksum = index.checksum_of_objects();
+        let content = serde_json::to_vec(&index).expect("plain data with text keys is always JSON");
+        if target.put_if(INDEX_PATH, content.into(), version.as_ref()).await? == PutOutcome::Conflict {
+            return Err(Error::unavailable(
+                target.url(),
+                "another backup has finished meanwhile; run only one at a time",
+            ));
+        }
+        let mut summary = Summary { written_bytes, ..index.summary() };
+        let used: HashSet<_> = index.objects.values().map(|entry| &entry.name).collect();
+        let unused = stored.into_iter().filter(|(name, _)| !used.contains(name));
+        let paths = unused.map(|(name, bytes)| Entry { name, bytes, lines: None }.path());
+        let deletions = iter(paths).map(|path| async move { target.delete(&path).await });
+        if let Err(error) = deletions.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await {
+            summary.problems.push(format!("the backup is complete, but objects of earlier ones stay: {error}"));
+        }
+        Ok(summary)
+    })
 }
 
 async fn read_previous(target: &Objects, replace: bool) -> Result<(Index, Option<Version>), Error> {

@@ -102,18 +102,20 @@ impl Catalog {
     ///
     /// # Errors
     /// As [`Self::commit`], or the request is invalid.
-    pub async fn answer(&self, request: &[u8]) -> Result<Bytes, Error> {
-        let invalid = |error: serde_json::Error| Error::corrupt("a forwarded change", error.to_string());
-        let Request { store, tenant, day, change, tried } = serde_json::from_slice(request).map_err(invalid)?;
-        if store != self.objects.url() {
-            let reason = format!("a forwarded change is for the store {store}");
-            return Err(Error::Unavailable { what: self.objects.url(), reason });
-        }
-        self.check_days_of_blocks(&tenant, day, &change)?;
+    pub fn answer<'a>(&'a self, request: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let invalid = |error: serde_json::Error| Error::corrupt("a forwarded change", error.to_string());
+            let Request { store, tenant, day, change, tried } = serde_json::from_slice(request).map_err(invalid)?;
+            if store != self.objects.url() {
+                let reason = format!("a forwarded change is for the store {store}");
+                return Err(Error::Unavailable { what: self.objects.url(), reason });
+            }
+            self.check_days_of_blocks(&tenant, day, &change)?;
 
-        self.note_crowded(&tenant);
-        let committed = self.commit_here(&tenant, day, &change, tried).await?;
-        Ok(to_json(&committed))
+            self.note_crowded(&tenant);
+            let committed = self.commit_here(&tenant, day, &change, tried).await?;
+            Ok(to_json(&committed))
+        })
     }
 
     pub(super) fn may_partition(&self) -> bool {

@@ -15,6 +15,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tailwater_model::format::format_count;
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
@@ -263,16 +264,16 @@ impl Catalog {
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
-    pub async fn held_now(&self) -> Result<Arc<Held>, Error> {
-        self.read_held(Freshness::Now).await
+    pub fn held_now(&self) -> BoxFuture<'_, Result<Arc<Held>, Error>> {
+        Box::pin(async move { self.read_held(Freshness::Now).await })
     }
 
     /// Returns true if lines of a tenant are in no manifest yet, but in held blocks.
     ///
     /// # Errors
     /// As [`Self::held_now`].
-    pub async fn holds(&self, tenant: &TenantId) -> Result<bool, Error> {
-        Ok(self.held_now().await?.size_of(tenant).ranges > 0)
+    pub fn holds<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(self.held_now().await?.size_of(tenant).ranges > 0) })
     }
 
     pub(super) async fn read_held(&self, freshness: Freshness) -> Result<Arc<Held>, Error> {
@@ -292,23 +293,25 @@ impl Catalog {
     /// # Errors
     /// As [`Self::commit`]. [`Error::Conflict`] also if another process has held some of the lines
     /// meanwhile; nothing was changed then.
-    pub async fn hold(&self, ranges: Vec<HeldRange>) -> Result<(), Error> {
-        let ranges: Vec<_> = ranges.into_iter().map(Arc::new).collect();
-        self.change_held(|held| {
-            let mut new = Vec::new();
-            for range in &ranges {
-                // An attempt whose response was lost may have added it.
-                if held.of_tenant(&range.tenant).iter().any(|listed| listed.id == range.id) {
-                    continue;
+    pub fn hold(&self, ranges: Vec<HeldRange>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let ranges: Vec<_> = ranges.into_iter().map(Arc::new).collect();
+            self.change_held(|held| {
+                let mut new = Vec::new();
+                for range in &ranges {
+                    // An attempt whose response was lost may have added it.
+                    if held.of_tenant(&range.tenant).iter().any(|listed| listed.id == range.id) {
+                        continue;
+                    }
+                    if held.last_of(&range.tenant, range.day, range.log).is_some_and(|last| last.last >= range.first) {
+                        return Err(Error::Conflict);
+                    }
+                    new.push(Arc::clone(range));
                 }
-                if held.last_of(&range.tenant, range.day, range.log).is_some_and(|last| last.last >= range.first) {
-                    return Err(Error::Conflict);
-                }
-                new.push(Arc::clone(range));
-            }
-            Ok(held.ranges().cloned().chain(new).collect())
+                Ok(held.ranges().cloned().chain(new).collect())
+            })
+            .await
         })
-        .await
     }
 
     /// Replaces the ranges of the index by the result of `edit`.

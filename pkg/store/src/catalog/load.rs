@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{StreamExt, iter};
 use tailwater_model::TenantId;
 
@@ -34,35 +35,37 @@ impl Catalog {
     ///
     /// # Errors
     /// [`Error::Unavailable`].
-    pub async fn load(&self) -> Result<LoadSummary, Error> {
-        let mut loaded = LoadSummary::default();
-        let mut tenants = iter(self.tenants().await?)
-            .map(|tenant| async move {
-                let days = self.load_tenant(&tenant).await;
-                (tenant, days)
-            })
-            .buffer_unordered(MAX_CONCURRENT_TENANTS);
-        let mut failed = 0;
-        while let Some((tenant, days)) = tenants.next().await {
-            match days {
-                Ok((days, repaired)) => {
-                    failed = 0;
-                    loaded.tenants += 1;
-                    loaded.days += days;
-                    loaded.repaired += repaired;
-                    if repaired > 0 {
-                        tracing::warn!(%tenant, days = repaired, "the list of days lacked some that are in storage");
+    pub fn load(&self) -> BoxFuture<'_, Result<LoadSummary, Error>> {
+        Box::pin(async move {
+            let mut loaded = LoadSummary::default();
+            let mut tenants = iter(self.tenants().await?)
+                .map(|tenant| async move {
+                    let days = self.load_tenant(&tenant).await;
+                    (tenant, days)
+                })
+                .buffer_unordered(MAX_CONCURRENT_TENANTS);
+            let mut failed = 0;
+            while let Some((tenant, days)) = tenants.next().await {
+                match days {
+                    Ok((days, repaired)) => {
+                        failed = 0;
+                        loaded.tenants += 1;
+                        loaded.days += days;
+                        loaded.repaired += repaired;
+                        if repaired > 0 {
+                            tracing::warn!(%tenant, days = repaired, "the list of days lacked some that are in storage");
+                        }
+                    }
+                    Err(error) if error.kind() == ErrorKind::Corrupt => loaded.corrupt.push(error),
+                    Err(error) if failed >= MAX_FAILED_TENANTS => return Err(error),
+                    Err(error) => {
+                        failed += 1;
+                        tracing::warn!(%tenant, %error, "the days of a tenant cannot be read");
                     }
                 }
-                Err(error) if error.kind() == ErrorKind::Corrupt => loaded.corrupt.push(error),
-                Err(error) if failed >= MAX_FAILED_TENANTS => return Err(error),
-                Err(error) => {
-                    failed += 1;
-                    tracing::warn!(%tenant, %error, "the days of a tenant cannot be read");
-                }
             }
-        }
-        Ok(loaded)
+            Ok(loaded)
+        })
     }
 
     /// Returns the number of days of a tenant, and how many of them were added to its list.

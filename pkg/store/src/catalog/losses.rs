@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tailwater_model::format::format_time;
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
@@ -201,12 +202,14 @@ impl Catalog {
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
-    pub async fn losses(&self, since: Option<Instant>) -> Result<Arc<Losses>, Error> {
-        let freshness = since.map_or(Freshness::Cached, Freshness::Since);
-        if let Some(cached) = self.fresh(&self.losses, freshness) {
-            return Ok(cached.value);
-        }
-        Ok(Box::pin(self.read(&self.losses, LOSSES_PATH, INDEX_KEY, freshness)).await?.value)
+    pub fn losses(&self, since: Option<Instant>) -> BoxFuture<'_, Result<Arc<Losses>, Error>> {
+        Box::pin(async move {
+            let freshness = since.map_or(Freshness::Cached, Freshness::Since);
+            if let Some(cached) = self.fresh(&self.losses, freshness) {
+                return Ok(cached.value);
+            }
+            Ok(Box::pin(self.read(&self.losses, LOSSES_PATH, INDEX_KEY, freshness)).await?.value)
+        })
     }
 
     /// The list of losses as it was last read or written.
@@ -221,25 +224,27 @@ impl Catalog {
     ///
     /// # Errors
     /// [`Error::Unavailable`].
-    pub async fn has_lines_of(&self, loss: &Loss) -> Result<bool, Error> {
-        let LineBounds { min, max, tenants } = loss.lines;
-        if tenants.count_ones() > MAX_TELLING_BITS {
-            return Ok(false);
-        }
-
-        let mut covered_tenants = 0;
-        for tenant in self.tenants().await?.iter().filter(|tenant| loss.lines.may_have(tenant, (min, max))) {
-            let mut time = Some(min);
-            while let Some(day) = time.filter(|time| *time <= max).map(Day::from_nanos) {
-                match self.covered(tenant, day, loss.log).await {
-                    Ok(covered) if covered >= loss.last => time = day.range().end().checked_add(1),
-                    Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-                    Ok(_) | Err(_) => return Ok(false),
-                }
+    pub fn has_lines_of<'a>(&'a self, loss: &'a Loss) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let LineBounds { min, max, tenants } = loss.lines;
+            if tenants.count_ones() > MAX_TELLING_BITS {
+                return Ok(false);
             }
-            covered_tenants |= LineBounds::new(tenant, min, max).tenants;
-        }
-        Ok(covered_tenants == tenants)
+
+            let mut covered_tenants = 0;
+            for tenant in self.tenants().await?.iter().filter(|tenant| loss.lines.may_have(tenant, (min, max))) {
+                let mut time = Some(min);
+                while let Some(day) = time.filter(|time| *time <= max).map(Day::from_nanos) {
+                    match self.covered(tenant, day, loss.log).await {
+                        Ok(covered) if covered >= loss.last => time = day.range().end().checked_add(1),
+                        Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                        Ok(_) | Err(_) => return Ok(false),
+                    }
+                }
+                covered_tenants |= LineBounds::new(tenant, min, max).tenants;
+            }
+            Ok(covered_tenants == tenants)
+        })
     }
 
     /// Lists the losses of a log after its flush checkpoint, and withdraws its others there. If
@@ -247,29 +252,38 @@ impl Catalog {
     ///
     /// # Errors
     /// As [`Self::commit`].
-    pub async fn record_losses(&self, log: LogId, flushed: Seq, found: &[Loss]) -> Result<(), Error> {
-        let forgotten =
-            Loss { log, first: Seq::BEGINNING, last: Seq::BEGINNING, lines: LineBounds::UNKNOWN, accepted: false };
-        let record = |listed: Result<&Losses, Error>| match listed {
-            Err(Error::Corrupt { .. }) if found.iter().any(|loss| loss.last > flushed) => {
-                Ok(Losses(vec![forgotten]).with_unflushed(log, flushed, found))
-            }
-            listed => Ok(listed?.with_unflushed(log, flushed, found)),
-        };
-        Box::pin(self.change_losses(record)).await.map(drop)
+    pub fn record_losses<'a>(
+        &'a self,
+        log: LogId,
+        flushed: Seq,
+        found: &'a [Loss],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let forgotten =
+                Loss { log, first: Seq::BEGINNING, last: Seq::BEGINNING, lines: LineBounds::UNKNOWN, accepted: false };
+            let record = |listed: Result<&Losses, Error>| match listed {
+                Err(Error::Corrupt { .. }) if found.iter().any(|loss| loss.last > flushed) => {
+                    Ok(Losses(vec![forgotten]).with_unflushed(log, flushed, found))
+                }
+                listed => Ok(listed?.with_unflushed(log, flushed, found)),
+            };
+            Box::pin(self.change_losses(record)).await.map(drop)
+        })
     }
 
     /// Accepts all listed losses, and returns those that were open. Replaces a damaged list.
     ///
     /// # Errors
     /// As [`Self::commit`].
-    pub async fn accept_losses(&self) -> Result<Vec<Loss>, Error> {
-        let accept = |listed: Result<&Losses, Error>| match listed {
-            Ok(listed) => Ok(Losses(listed.0.iter().map(|loss| Loss { accepted: true, ..*loss }).collect())),
-            Err(Error::Corrupt { .. }) => Ok(Losses::default()),
-            Err(error) => Err(error),
-        };
-        Ok(Box::pin(self.change_losses(accept)).await?.open().copied().collect())
+    pub fn accept_losses(&self) -> BoxFuture<'_, Result<Vec<Loss>, Error>> {
+        Box::pin(async move {
+            let accept = |listed: Result<&Losses, Error>| match listed {
+                Ok(listed) => Ok(Losses(listed.0.iter().map(|loss| Loss { accepted: true, ..*loss }).collect())),
+                Err(Error::Corrupt { .. }) => Ok(Losses::default()),
+                Err(error) => Err(error),
+            };
+            Ok(Box::pin(self.change_losses(accept)).await?.open().copied().collect())
+        })
     }
 
     /// Replaces the list by the result of `edit`, and returns the previous one.

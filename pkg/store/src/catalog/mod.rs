@@ -42,6 +42,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{StreamExt, iter};
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
@@ -221,41 +222,43 @@ impl Catalog {
     ///
     /// # Errors
     /// [`Error::Unavailable`].
-    pub async fn tenants(&self) -> Result<Vec<TenantId>, Error> {
-        let folders = self.objects.list_folders("").await?;
-        Ok(folders.iter().filter_map(|folder| names::tenant_from_folder(folder)).collect())
+    pub fn tenants(&self) -> BoxFuture<'_, Result<Vec<TenantId>, Error>> {
+        Box::pin(async move {
+            let folders = self.objects.list_folders("").await?;
+            Ok(folders.iter().filter_map(|folder| names::tenant_from_folder(folder)).collect())
+        })
     }
 
     /// Returns the days in which a tenant has or had blocks.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
-    pub async fn days(&self, tenant: &TenantId) -> Result<Arc<Days>, Error> {
-        self.read_days(tenant, Freshness::Cached).await
+    pub fn days<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Arc<Days>, Error>> {
+        Box::pin(async move { self.read_days(tenant, Freshness::Cached).await })
     }
 
     /// As [`Self::days`], but never from the cache.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
-    pub async fn days_now(&self, tenant: &TenantId) -> Result<Arc<Days>, Error> {
-        self.read_days(tenant, Freshness::Now).await
+    pub fn days_now<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Arc<Days>, Error>> {
+        Box::pin(async move { self.read_days(tenant, Freshness::Now).await })
     }
 
     /// Returns the manifest of a day, with the blocks of all its partitions.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
-    pub async fn manifest(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
-        Ok(self.read_parts(tenant, day, Freshness::Cached, &|_| true).await?.joined())
+    pub fn manifest<'a>(&'a self, tenant: &'a TenantId, day: Day) -> BoxFuture<'a, Result<Arc<Manifest>, Error>> {
+        Box::pin(async move { Ok(self.read_parts(tenant, day, Freshness::Cached, &|_| true).await?.joined()) })
     }
 
     /// As [`Self::manifest`], but never from the cache.
     ///
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Corrupt`], [`Error::Foreign`].
-    pub async fn manifest_now(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
-        Ok(self.read_parts(tenant, day, Freshness::Now, &|_| true).await?.joined())
+    pub fn manifest_now<'a>(&'a self, tenant: &'a TenantId, day: Day) -> BoxFuture<'a, Result<Arc<Manifest>, Error>> {
+        Box::pin(async move { Ok(self.read_parts(tenant, day, Freshness::Now, &|_| true).await?.joined()) })
     }
 
     /// Returns the manifest of a day as it is stored.
@@ -293,14 +296,14 @@ impl Catalog {
     ///
     /// # Errors
     /// As [`Self::blocks`].
-    pub async fn blocks_since(
-        &self,
-        tenant: &TenantId,
+    pub fn blocks_since<'a>(
+        &'a self,
+        tenant: &'a TenantId,
         start: i64,
         end: i64,
         since: Option<Instant>,
-    ) -> Result<FoundBlocks, Error> {
-        self.find_blocks(tenant, Wanted { times: (start, end), after: None }, since).await
+    ) -> BoxFuture<'a, Result<FoundBlocks, Error>> {
+        Box::pin(async move { self.find_blocks(tenant, Wanted { times: (start, end), after: None }, since).await })
     }
 
     /// As [`Self::blocks_since`], for any search.
@@ -346,19 +349,26 @@ impl Catalog {
     /// [`Error::Unavailable`] and [`Error::Full`]: the change may have been made, see [the
     /// module](self). [`Error::Corrupt`]: the manifest cannot be read, or an added block does not
     /// lie within the day; nothing was changed. [`Error::Conflict`]: every attempt lost a race.
-    pub async fn commit(&self, tenant: &TenantId, day: Day, change: &Change) -> Result<Committed, Error> {
-        self.check_days_of_blocks(tenant, day, change)?;
-        let committed = Box::pin(self.commit_anywhere(tenant, day, change)).await;
-        if let Ok(committed) = &committed {
-            self.metrics.committed(committed);
-        }
-        let adds = matches!(committed, Ok(Committed::Done)) && !change.add.is_empty();
-        let may_be_dropped = adds && SystemClock.now() > Timestamp(*day.range().end()).saturating_add(RECENT_DAY);
-        if may_be_dropped && self.is_shared() && !self.days_now(tenant).await?.0.contains(&day) {
-            // Another process has dropped the day, which had no blocks when it checked.
-            self.change_days(tenant, |listed| listed.insert(day)).await?;
-        }
-        committed
+    pub fn commit<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        day: Day,
+        change: &'a Change,
+    ) -> BoxFuture<'a, Result<Committed, Error>> {
+        Box::pin(async move {
+            self.check_days_of_blocks(tenant, day, change)?;
+            let committed = Box::pin(self.commit_anywhere(tenant, day, change)).await;
+            if let Ok(committed) = &committed {
+                self.metrics.committed(committed);
+            }
+            let adds = matches!(committed, Ok(Committed::Done)) && !change.add.is_empty();
+            let may_be_dropped = adds && SystemClock.now() > Timestamp(*day.range().end()).saturating_add(RECENT_DAY);
+            if may_be_dropped && self.is_shared() && !self.days_now(tenant).await?.0.contains(&day) {
+                // Another process has dropped the day, which had no blocks when it checked.
+                self.change_days(tenant, |listed| listed.insert(day)).await?;
+            }
+            committed
+        })
     }
 
     fn check_days_of_blocks(&self, tenant: &TenantId, day: Day, change: &Change) -> Result<(), Error> {

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -176,86 +177,97 @@ impl Deletes {
     ///
     /// # Errors
     /// See [`DeleteError`].
-    pub async fn add(&self, tenant: &TenantId, new: NewRequest) -> Result<String, DeleteError> {
-        if new.query.len() > MAX_QUERY_BYTES {
-            return Err(DeleteError::TooLong);
-        }
-        LogQuery::parse(&new.query)?;
-        if new.end < new.start {
-            return Err(DeleteError::Range);
-        }
-        let now = self.clock.now();
-        let request = DeleteRequest {
-            request_id: Ulid::generate().to_string(),
-            start: new.start.nanos(),
-            end: new.end.nanos(),
-            query: new.query,
-            status: RequestStatus::Received,
-            created_at: now.nanos(),
-            processed_at: None,
-        };
-        let change = |file: &mut RequestsFile| {
-            file.requests.retain(|r| r.is_listed(now));
-            // An earlier attempt may have succeeded although its response was lost, and other
-            // changes may have followed.
-            if file.requests.iter().any(|r| r.request_id == request.request_id) {
-                return Edit::Write(());
+    pub fn add<'a>(&'a self, tenant: &'a TenantId, new: NewRequest) -> BoxFuture<'a, Result<String, DeleteError>> {
+        Box::pin(async move {
+            if new.query.len() > MAX_QUERY_BYTES {
+                return Err(DeleteError::TooLong);
             }
-            if file.requests.len() >= MAX_REQUESTS {
-                return Edit::Abort;
+            LogQuery::parse(&new.query)?;
+            if new.end < new.start {
+                return Err(DeleteError::Range);
             }
-            file.requests.push(request.clone());
-            Edit::Write(())
-        };
-        match self.change(tenant, change).await? {
-            Some(()) => Ok(request.request_id),
-            None => Err(DeleteError::TooMany),
-        }
+            let now = self.clock.now();
+            let request = DeleteRequest {
+                request_id: Ulid::generate().to_string(),
+                start: new.start.nanos(),
+                end: new.end.nanos(),
+                query: new.query,
+                status: RequestStatus::Received,
+                created_at: now.nanos(),
+                processed_at: None,
+            };
+            let change = |file: &mut RequestsFile| {
+                file.requests.retain(|r| r.is_listed(now));
+                // An earlier attempt may have succeeded although its response was lost, and other
+                // changes may have followed.
+                if file.requests.iter().any(|r| r.request_id == request.request_id) {
+                    return Edit::Write(());
+                }
+                if file.requests.len() >= MAX_REQUESTS {
+                    return Edit::Abort;
+                }
+                file.requests.push(request.clone());
+                Edit::Write(())
+            };
+            match self.change(tenant, change).await? {
+                Some(()) => Ok(request.request_id),
+                None => Err(DeleteError::TooMany),
+            }
+        })
     }
 
     /// Returns the requests of a tenant, oldest first. Never from the cache.
     ///
     /// # Errors
     /// The requests cannot be read.
-    pub async fn list(&self, tenant: &TenantId) -> Result<Arc<[DeleteRequest]>, Error> {
-        let loaded = self.load(tenant).await?;
-        Ok(self.cache_file(tenant, loaded).requests)
+    pub fn list<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<Arc<[DeleteRequest]>, Error>> {
+        Box::pin(async move {
+            let loaded = self.load(tenant).await?;
+            Ok(self.cache_file(tenant, loaded).requests)
+        })
     }
 
     /// Cancels a request. `force` allows that after the cancellation period.
     ///
     /// # Errors
     /// The requests cannot be read or written.
-    pub async fn cancel(&self, tenant: &TenantId, id: &str, force: bool) -> Result<CancelOutcome, Error> {
-        let now = self.clock.now();
-        let is_erasing = |request: &DeleteRequest| request.request_id == id && self.is_due(request, now);
-        if force && self.list(tenant).await?.iter().any(is_erasing) {
-            removals::record(&self.objects, now, now).await?;
-        }
-
-        let mut outcome = CancelOutcome::Unknown;
-        let change = |file: &mut RequestsFile| {
-            let Some(at) = file.requests.iter().position(|r| r.request_id == id) else {
-                // An earlier attempt of this change may have removed it.
-                if outcome != CancelOutcome::Done {
-                    outcome = CancelOutcome::Unknown;
-                }
-                return Edit::Abort;
-            };
-            let request = &file.requests[at];
-            outcome = match request.status {
-                RequestStatus::Processed => CancelOutcome::Processed,
-                RequestStatus::Received if !force && self.is_due(request, now) => CancelOutcome::PastDeadline,
-                RequestStatus::Received => CancelOutcome::Done,
-            };
-            if outcome != CancelOutcome::Done {
-                return Edit::Abort;
+    pub fn cancel<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        id: &'a str,
+        force: bool,
+    ) -> BoxFuture<'a, Result<CancelOutcome, Error>> {
+        Box::pin(async move {
+            let now = self.clock.now();
+            let is_erasing = |request: &DeleteRequest| request.request_id == id && self.is_due(request, now);
+            if force && self.list(tenant).await?.iter().any(is_erasing) {
+                removals::record(&self.objects, now, now).await?;
             }
-            file.requests.remove(at);
-            Edit::Write(())
-        };
-        self.change(tenant, change).await?;
-        Ok(outcome)
+
+            let mut outcome = CancelOutcome::Unknown;
+            let change = |file: &mut RequestsFile| {
+                let Some(at) = file.requests.iter().position(|r| r.request_id == id) else {
+                    // An earlier attempt of this change may have removed it.
+                    if outcome != CancelOutcome::Done {
+                        outcome = CancelOutcome::Unknown;
+                    }
+                    return Edit::Abort;
+                };
+                let request = &file.requests[at];
+                outcome = match request.status {
+                    RequestStatus::Processed => CancelOutcome::Processed,
+                    RequestStatus::Received if !force && self.is_due(request, now) => CancelOutcome::PastDeadline,
+                    RequestStatus::Received => CancelOutcome::Done,
+                };
+                if outcome != CancelOutcome::Done {
+                    return Edit::Abort;
+                }
+                file.requests.remove(at);
+                Edit::Write(())
+            };
+            self.change(tenant, change).await?;
+            Ok(outcome)
+        })
     }
 
     /// Returns the deletions that queries of a tenant must apply. Call this before reading the list
@@ -263,37 +275,39 @@ impl Deletes {
     ///
     /// # Errors
     /// The requests cannot be read, and none are cached. A newer version wrote them.
-    pub async fn filter(self: &Arc<Self>, tenant: &TenantId) -> Result<Arc<[Deletion]>, Error> {
-        let cached = self.cache.lock().get(tenant).cloned();
-        let now = self.clock.now();
-        if let Some(cached) = &cached
-            && now.since(cached.at) < CACHE_TTL
-        {
-            return Ok(Arc::clone(&cached.active));
-        }
-        let Some(cached) = cached else {
-            let loaded = self.load(tenant).await?;
-            return Ok(self.cache_file(tenant, loaded).active);
-        };
-        let (deletes, of) = (Arc::clone(self), tenant.clone());
-        // The task completes even if this query stops waiting, and updates the cache for the next
-        // one.
-        let refresh =
-            tokio::spawn(async move { deletes.load(&of).await.map(|loaded| deletes.cache_file(&of, loaded)) });
-        let error = match tokio::time::timeout(REFRESH_TIMEOUT, refresh).await {
-            Ok(Ok(Ok(found))) => return Ok(found.active),
-            Ok(Ok(Err(error))) if error.is_unknown_format() => return Err(error),
-            Ok(Ok(Err(error))) => error.to_string(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_elapsed) => format!("no answer within {} s", REFRESH_TIMEOUT.as_secs()),
-        };
-        tracing::warn!(%tenant, error, "cannot look at the delete requests, going on with those that are known");
-        // Renews the cached requests. Otherwise every query would wait for the storage.
-        let mut all = self.cache.lock();
-        if let Some(same) = all.get_mut(tenant).filter(|k| Arc::ptr_eq(&k.requests, &cached.requests)) {
-            same.at = now;
-        }
-        Ok(cached.active)
+    pub fn filter<'a>(self: &'a Arc<Self>, tenant: &'a TenantId) -> BoxFuture<'a, Result<Arc<[Deletion]>, Error>> {
+        Box::pin(async move {
+            let cached = self.cache.lock().get(tenant).cloned();
+            let now = self.clock.now();
+            if let Some(cached) = &cached
+                && now.since(cached.at) < CACHE_TTL
+            {
+                return Ok(Arc::clone(&cached.active));
+            }
+            let Some(cached) = cached else {
+                let loaded = self.load(tenant).await?;
+                return Ok(self.cache_file(tenant, loaded).active);
+            };
+            let (deletes, of) = (Arc::clone(self), tenant.clone());
+            // The task completes even if this query stops waiting, and updates the cache for the next
+            // one.
+            let refresh =
+                tokio::spawn(async move { deletes.load(&of).await.map(|loaded| deletes.cache_file(&of, loaded)) });
+            let error = match tokio::time::timeout(REFRESH_TIMEOUT, refresh).await {
+                Ok(Ok(Ok(found))) => return Ok(found.active),
+                Ok(Ok(Err(error))) if error.is_unknown_format() => return Err(error),
+                Ok(Ok(Err(error))) => error.to_string(),
+                Ok(Err(error)) => error.to_string(),
+                Err(_elapsed) => format!("no answer within {} s", REFRESH_TIMEOUT.as_secs()),
+            };
+            tracing::warn!(%tenant, error, "cannot look at the delete requests, going on with those that are known");
+            // Renews the cached requests. Otherwise every query would wait for the storage.
+            let mut all = self.cache.lock();
+            if let Some(same) = all.get_mut(tenant).filter(|k| Arc::ptr_eq(&k.requests, &cached.requests)) {
+                same.at = now;
+            }
+            Ok(cached.active)
+        })
     }
 
     /// Adds to `active` the requests that were processed after `since`, as of the last

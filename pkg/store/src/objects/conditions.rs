@@ -100,23 +100,29 @@ impl Objects {
     ///
     /// # Errors
     /// [`Error::Refused`]: the storage failed the check.
-    pub async fn check_conditions(&self) -> Result<(), Error> {
-        if self.is_local() || self.read_only() {
-            return Ok(());
-        }
-        let silence = async { while timeout(START_TIMEOUT, self.0.gate.answered.notified()).await.is_ok() {} };
-        let reason = tokio::select! {
-            checked = self.current_check() => match checked {
-                Ok(_) => return Ok(()),
-                Err(unfit @ Closed::Unfit(..)) => return Err(self.closed_error(unfit)),
-                Err(Closed::Undecided(_, reason)) => reason,
-            },
-            () = silence => {
-                self.last_error(CHECK_PATH, START_TIMEOUT).unwrap_or_else(|| "it does not answer".to_owned())
+    pub fn check_conditions(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            if self.is_local() || self.read_only() {
+                return Ok(());
             }
-        };
-        tracing::warn!(store = self.url(), reason, "the store is not checked yet; it will be before the first write");
-        Ok(())
+            let silence = async { while timeout(START_TIMEOUT, self.0.gate.answered.notified()).await.is_ok() {} };
+            let reason = tokio::select! {
+                checked = self.current_check() => match checked {
+                    Ok(_) => return Ok(()),
+                    Err(unfit @ Closed::Unfit(..)) => return Err(self.closed_error(unfit)),
+                    Err(Closed::Undecided(_, reason)) => reason,
+                },
+                () = silence => {
+                    self.last_error(CHECK_PATH, START_TIMEOUT).unwrap_or_else(|| "it does not answer".to_owned())
+                }
+            };
+            tracing::warn!(
+                store = self.url(),
+                reason,
+                "the store is not checked yet; it will be before the first write"
+            );
+            Ok(())
+        })
     }
 
     /// Waits until writes are allowed.

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
@@ -233,12 +234,14 @@ impl Objects {
     ///
     /// # Errors
     /// [`Error::Unavailable`], with a hint.
-    pub async fn probe(&self) -> Result<(), Error> {
-        use futures_util::StreamExt;
-        match self.list("").next().await {
-            None | Some(Ok(_)) => self.0.check_folder("list", ""),
-            Some(Err(error)) => Err(error),
-        }
+    pub fn probe(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            use futures_util::StreamExt;
+            match self.list("").next().await {
+                None | Some(Ok(_)) => self.0.check_folder("list", ""),
+                Some(Err(error)) => Err(error),
+            }
+        })
     }
 
     /// Writes an object, replacing an existing one. It is durable when this returns. Objects above
@@ -248,28 +251,30 @@ impl Objects {
     /// # Errors
     /// [`Error::Unavailable`], [`Error::Full`]. [`Error::Config`]: the storage is read-only, or the
     /// path is invalid.
-    pub async fn put(&self, path: &str, content: Vec<Bytes>) -> Result<(), Error> {
-        let inner = &*self.0;
-        let location = inner.writable_path(path)?;
-        self.pass_gate().await?;
-        let size = content.iter().map(Bytes::len).sum::<usize>();
-        let mut retry = Retry::new(inner, Operation::Put, path);
-        let written = match &inner.parts {
-            Some(parts) if size > upload::PART_BYTES => {
-                Box::pin(upload::put_in_parts(inner, &**parts, path, &location, &content)).await
-            }
-            _ => {
-                let payload: PutPayload = content.into_iter().collect();
-                match &inner.folder {
-                    Some(folder) => retry.run(|| folder.put(&location, payload.clone())).await,
-                    None => retry.run(|| inner.store.put(&location, payload.clone())).await.map(|_| ()),
+    pub fn put<'a>(&'a self, path: &'a str, content: Vec<Bytes>) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let inner = &*self.0;
+            let location = inner.writable_path(path)?;
+            self.pass_gate().await?;
+            let size = content.iter().map(Bytes::len).sum::<usize>();
+            let mut retry = Retry::new(inner, Operation::Put, path);
+            let written = match &inner.parts {
+                Some(parts) if size > upload::PART_BYTES => {
+                    Box::pin(upload::put_in_parts(inner, &**parts, path, &location, &content)).await
                 }
+                _ => {
+                    let payload: PutPayload = content.into_iter().collect();
+                    match &inner.folder {
+                        Some(folder) => retry.run(|| folder.put(&location, payload.clone())).await,
+                        None => retry.run(|| inner.store.put(&location, payload.clone())).await.map(|_| ()),
+                    }
+                }
+            };
+            if written.is_ok() {
+                inner.metrics.written.inc_by(size as u64);
             }
-        };
-        if written.is_ok() {
-            inner.metrics.written.inc_by(size as u64);
-        }
-        retry.finish_plain(written)
+            retry.finish_plain(written)
+        })
     }
 
     /// Writes an object if it still has the version `expected`, or does not exist if that is
@@ -278,28 +283,35 @@ impl Objects {
     /// # Errors
     /// As [`Objects::put`]. After [`Error::Unavailable`] the write may have happened, or happen
     /// later.
-    pub async fn put_if(&self, path: &str, content: Bytes, expected: Option<&Version>) -> Result<PutOutcome, Error> {
-        let inner = &*self.0;
-        let location = inner.writable_path(path)?;
-        let conditions = self.pass_gate().await?;
-        let mut retry = Retry::new(inner, Operation::PutIf, path);
-        let put = match conditions {
-            Conditions::Supported => Box::pin(self.put_if_with(&mut retry, path, &location, &content, expected)).await,
-            Conditions::Emulated => {
-                Box::pin(self.put_if_emulated(&mut retry, path, &location, &content, expected)).await
+    pub fn put_if<'a>(
+        &'a self,
+        path: &'a str,
+        content: Bytes,
+        expected: Option<&'a Version>,
+    ) -> BoxFuture<'a, Result<PutOutcome, Error>> {
+        Box::pin(async move {
+            let inner = &*self.0;
+            let location = inner.writable_path(path)?;
+            let conditions = self.pass_gate().await?;
+            let mut retry = Retry::new(inner, Operation::PutIf, path);
+            let put = match conditions {
+                Conditions::Supported => {
+                    Box::pin(self.put_if_with(&mut retry, path, &location, &content, expected)).await
+                }
+                Conditions::Emulated => {
+                    Box::pin(self.put_if_emulated(&mut retry, path, &location, &content, expected)).await
+                }
+            };
+            match retry.finish(put) {
+                Ok(version) => {
+                    inner.metrics.written.inc_by(content.len() as u64);
+                    Ok(PutOutcome::Done(version))
+                }
+                Err(ObjectError::PreconditionFailed) => Ok(PutOutcome::Conflict),
+                Err(failure) => Err(failure
+                    .into_error(&format!("{} {}", Operation::PutIf.word(), self.url_of(path)), &self.url_of(path))),
             }
-        };
-        match retry.finish(put) {
-            Ok(version) => {
-                inner.metrics.written.inc_by(content.len() as u64);
-                Ok(PutOutcome::Done(version))
-            }
-            Err(ObjectError::PreconditionFailed) => Ok(PutOutcome::Conflict),
-            Err(failure) => {
-                Err(failure
-                    .into_error(&format!("{} {}", Operation::PutIf.word(), self.url_of(path)), &self.url_of(path)))
-            }
-        }
+        })
     }
 
     async fn put_if_with(
@@ -336,19 +348,27 @@ impl Objects {
     ///
     /// # Errors
     /// [`Error::Unavailable`]; [`Error::Corrupt`] if it exceeds [`MAX_READ_BYTES`].
-    pub async fn get(&self, path: &str) -> Result<Option<(Bytes, Version)>, Error> {
-        match self.get_with(path, GetOptions::default()).await? {
-            ReadOutcome::Changed(bytes, version) => Ok(Some((bytes, version))),
-            ReadOutcome::Missing | ReadOutcome::Unchanged => Ok(None),
-        }
+    pub fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, Version)>, Error>> {
+        Box::pin(async move {
+            match self.get_with(path, GetOptions::default()).await? {
+                ReadOutcome::Changed(bytes, version) => Ok(Some((bytes, version))),
+                ReadOutcome::Missing | ReadOutcome::Unchanged => Ok(None),
+            }
+        })
     }
 
     /// Reads an object unless it still has the version `version`.
     ///
     /// # Errors
     /// As [`Objects::get`].
-    pub async fn get_if_changed(&self, path: &str, version: &Version) -> Result<ReadOutcome, Error> {
-        self.get_with(path, GetOptions::default().with_if_none_match(version.e_tag.clone())).await
+    pub fn get_if_changed<'a>(
+        &'a self,
+        path: &'a str,
+        version: &'a Version,
+    ) -> BoxFuture<'a, Result<ReadOutcome, Error>> {
+        Box::pin(
+            async move { self.get_with(path, GetOptions::default().with_if_none_match(version.e_tag.clone())).await },
+        )
     }
 
     async fn get_with(&self, path: &str, options: GetOptions) -> Result<ReadOutcome, Error> {
@@ -384,16 +404,18 @@ impl Objects {
     ///
     /// # Errors
     /// [`Error::Unavailable`]; [`Error::Config`] if the storage is read-only.
-    pub async fn delete(&self, path: &str) -> Result<(), Error> {
-        let inner = &*self.0;
-        let location = inner.writable_path(path)?;
-        self.pass_gate().await?;
-        let mut retry = Retry::new(inner, Operation::Delete, path);
-        let deleted = match retry.run(|| inner.store.delete(&location)).await {
-            Err(ObjectError::NotFound) => Ok(()),
-            result => result,
-        };
-        retry.finish_plain(deleted)
+    pub fn delete<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let inner = &*self.0;
+            let location = inner.writable_path(path)?;
+            self.pass_gate().await?;
+            let mut retry = Retry::new(inner, Operation::Delete, path);
+            let deleted = match retry.run(|| inner.store.delete(&location)).await {
+                Err(ObjectError::NotFound) => Ok(()),
+                result => result,
+            };
+            retry.finish_plain(deleted)
+        })
     }
 
     /// Returns the current time of the clock that sets [`ListedObject::modified`]. Writes a small
@@ -401,14 +423,16 @@ impl Objects {
     ///
     /// # Errors
     /// As [`Objects::put`].
-    pub async fn now(&self) -> Result<Timestamp, Error> {
-        self.put(
-            CLOCK_PATH,
-            vec![Bytes::from_static(b"the time of the last look for orphans is when this was written\n")],
-        )
-        .await?;
-        let modified = self.modified(CLOCK_PATH).await?;
-        modified.ok_or_else(|| Error::NotFound { path: self.url_of(CLOCK_PATH) })
+    pub fn now(&self) -> BoxFuture<'_, Result<Timestamp, Error>> {
+        Box::pin(async move {
+            self.put(
+                CLOCK_PATH,
+                vec![Bytes::from_static(b"the time of the last look for orphans is when this was written\n")],
+            )
+            .await?;
+            let modified = self.modified(CLOCK_PATH).await?;
+            modified.ok_or_else(|| Error::NotFound { path: self.url_of(CLOCK_PATH) })
+        })
     }
 
     /// Returns the time of an object's last write by the storage's clock, or `None` if it does not
@@ -416,19 +440,22 @@ impl Objects {
     ///
     /// # Errors
     /// [`Error::Unavailable`].
-    pub async fn modified(&self, path: &str) -> Result<Option<Timestamp>, Error> {
-        let inner = &*self.0;
-        let location = inner.url.path(path)?;
-        let head = GetOptions::default().with_head(true);
+    pub fn modified<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Timestamp>, Error>> {
+        Box::pin(async move {
+            let inner = &*self.0;
+            let location = inner.url.path(path)?;
+            let head = GetOptions::default().with_head(true);
 
-        let mut retry = Retry::new(inner, Operation::Get, path);
-        let read = retry.run(|| async { Ok(inner.store.get_opts(&location, head.clone()).await?.meta.last_modified) });
-        let modified = match read.await {
-            Ok(modified) => Ok(Some(Timestamp(modified.timestamp_nanos_opt().unwrap_or_default()))),
-            Err(ObjectError::NotFound) => Ok(None),
-            Err(failure) => Err(failure),
-        };
-        retry.finish_plain(modified)
+            let mut retry = Retry::new(inner, Operation::Get, path);
+            let read =
+                retry.run(|| async { Ok(inner.store.get_opts(&location, head.clone()).await?.meta.last_modified) });
+            let modified = match read.await {
+                Ok(modified) => Ok(Some(Timestamp(modified.timestamp_nanos_opt().unwrap_or_default()))),
+                Err(ObjectError::NotFound) => Ok(None),
+                Err(failure) => Err(failure),
+            };
+            retry.finish_plain(modified)
+        })
     }
 
     /// Lists all objects below a folder at any depth, in no particular order; an empty name lists
@@ -444,8 +471,8 @@ impl Objects {
     ///
     /// # Errors
     /// [`Error::Unavailable`].
-    pub async fn list_folders(&self, folder: &str) -> Result<Vec<String>, Error> {
-        listing::folders(&self.0, folder).await
+    pub fn list_folders<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move { listing::folders(&self.0, folder).await })
     }
 }
 

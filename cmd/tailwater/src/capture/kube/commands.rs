@@ -21,13 +21,13 @@ pub(in crate::capture) async fn run(command: KubeCommand, output: Output) -> Res
         KubeCommand::Untap(args) => Box::pin(untap(*args, output)).await,
         KubeCommand::Status(args) => {
             let cluster = connect(&args.cluster, None, output).await?;
-            report(&Box::pin(tailwater_kube::status(&cluster)).await?, output)
+            report(&tailwater_kube::status(&cluster).await?, output)
         }
         KubeCommand::Check(args) => {
             let memory = Settings::of_tap()?.get("memory").unwrap_or("16Mi".to_owned());
             let memory = parsed("tap.memory", &memory)?;
             let cluster = connect(&args.cluster, None, output).await?;
-            report(&Box::pin(tailwater_kube::check(&cluster, memory)).await, output)
+            report(&tailwater_kube::check(&cluster, memory).await, output)
         }
         KubeCommand::Deploy(args) => Box::pin(super::deploy::run(*args, output)).await,
     }
@@ -110,7 +110,7 @@ async fn tap(args: TapArgs, output: Output) -> Result<(), CommandError> {
     };
 
     let cluster = cluster.with_wait_limit(args.waiting.wait).with_interrupt(stop_on_signal()?);
-    let session = Box::pin(tailwater_kube::tap(&cluster, &options)).await?;
+    let session = tailwater_kube::tap(&cluster, &options).await?;
 
     if !args.dry_run {
         let program = output.kube_program();
@@ -184,5 +184,5 @@ async fn untap(args: UntapArgs, output: Output) -> Result<(), CommandError> {
 
     let cluster = connect(&args.cluster, Settings::of_tap()?.get("namespace"), output).await?;
     let cluster = cluster.with_wait_limit(args.waiting.wait).with_interrupt(stop_on_signal()?);
-    Ok(Box::pin(tailwater_kube::untap(&cluster, &options)).await?)
+    Ok(tailwater_kube::untap(&cluster, &options).await?)
 }

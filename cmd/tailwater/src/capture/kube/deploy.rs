@@ -28,7 +28,7 @@ pub(super) async fn run(args: DeployArgs, output: Output) -> Result<(), CommandE
     let capture = output.capture_program();
     let place = args.cluster.flags(&cluster);
     let cleanup_command = format!("{kube} deploy --cleanup{place}");
-    let deployed = Box::pin(tailwater_kube::deploy(&cluster, &wanted, &cleanup_command)).await?;
+    let deployed = tailwater_kube::deploy(&cluster, &wanted, &cleanup_command).await?;
 
     let verb = if deployed.is_new { "Deployed" } else { "Already running:" };
     let address = deployed.receiver.address();
@@ -53,5 +53,5 @@ async fn cleanup(args: DeployArgs, output: Output) -> Result<(), CommandError> {
         reporter: REPORTER,
     };
 
-    Ok(Box::pin(tailwater_kube::cleanup(&cluster, &options)).await?)
+    Ok(tailwater_kube::cleanup(&cluster, &options).await?)
 }

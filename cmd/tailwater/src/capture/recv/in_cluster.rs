@@ -35,7 +35,7 @@ pub(super) async fn run(args: RecvArgs, local: Local, output: Output) -> Result<
     };
 
     let opened = local.open()?;
-    let mut fetcher = match Box::pin(Fetcher::attach(&cluster, attachment, &opened.dir, signal.cancelled())).await {
+    let mut fetcher = match Fetcher::attach(&cluster, attachment, &opened.dir, Box::pin(signal.cancelled())).await {
         Ok(fetcher) => fetcher,
         Err(error) => return opened.abandon().and(Err(error.into())),
     };
@@ -52,7 +52,7 @@ pub(super) async fn run(args: RecvArgs, local: Local, output: Output) -> Result<
     ));
 
     let receiver = Arc::clone(&opened.receiver);
-    let work = async |stop: CancellationToken| fetcher.copy_until(&receiver, stop.cancelled()).await;
+    let work = async |stop: CancellationToken| fetcher.copy_until(&receiver, Box::pin(stop.cancelled())).await;
     Box::pin(opened.run(&address, output.program, &signal, work)).await??;
 
     Ok(fetcher.detach().await?)

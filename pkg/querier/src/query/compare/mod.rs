@@ -24,6 +24,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailwater_logql::ast::{LogExpr, Stage};
 use tailwater_logql::tally::{Tally, TallyOptions};
 use tailwater_visibility::Views;
@@ -139,61 +140,63 @@ impl Querier {
     ///
     /// # Errors
     /// As [`Querier::evaluate`].
-    pub async fn compare(&self, request: &CompareRequest) -> Result<Partial<Comparison>, Error> {
-        let mut counting = Counting::new(self, request).await?;
-        let tallies = counting.tallies(&[], request.options).await?;
-        let totals = Counts { range: tallies.range.lines, baseline: tallies.baseline.lines };
-        let coverage = counting.coverage(&tallies);
-        let has_requests = tallies.range.has_requests || tallies.baseline.has_requests;
+    pub fn compare<'a>(&'a self, request: &'a CompareRequest) -> BoxFuture<'a, Result<Partial<Comparison>, Error>> {
+        Box::pin(async move {
+            let mut counting = Counting::new(self, request).await?;
+            let tallies = counting.tallies(&[], request.options).await?;
+            let totals = Counts { range: tallies.range.lines, baseline: tallies.baseline.lines };
+            let coverage = counting.coverage(&tallies);
+            let has_requests = tallies.range.has_requests || tallies.baseline.has_requests;
 
-        let mut ranking = run_blocking(|| FieldRanking::new(&tallies, coverage.seconds()));
-        for condition in std::mem::take(&mut ranking.guesses) {
-            let stages = condition::stages(std::slice::from_ref(&condition), has_requests);
-            let exact = counting.tallies(&stages, TallyOptions::default()).await?;
-            ranking.add_verified(condition, Counts { range: exact.range.lines, baseline: exact.baseline.lines });
-        }
-
-        for symptom in cause::symptoms(&ranking.differences, has_requests) {
-            let stages = condition::stages(&symptom.conditions, has_requests);
-            let of_symptom =
-                counting.tallies(&stages, TallyOptions { fields: true, ..TallyOptions::default() }).await?;
-            let mut effects = run_blocking(|| cause::find(&symptom, &tallies, &of_symptom));
-            for cause in &effects {
-                ranking.add(cause.clone());
+            let mut ranking = run_blocking(|| FieldRanking::new(&tallies, coverage.seconds()));
+            for condition in std::mem::take(&mut ranking.guesses) {
+                let stages = condition::stages(std::slice::from_ref(&condition), has_requests);
+                let exact = counting.tallies(&stages, TallyOptions::default()).await?;
+                ranking.add_verified(condition, Counts { range: exact.range.lines, baseline: exact.baseline.lines });
             }
 
-            effects.push(symptom);
-            ranking.lift_releases(&effects, &of_symptom, coverage.seconds());
-        }
+            for symptom in cause::symptoms(&ranking.differences, has_requests) {
+                let stages = condition::stages(&symptom.conditions, has_requests);
+                let of_symptom =
+                    counting.tallies(&stages, TallyOptions { fields: true, ..TallyOptions::default() }).await?;
+                let mut effects = run_blocking(|| cause::find(&symptom, &tallies, &of_symptom));
+                for cause in &effects {
+                    ranking.add(cause.clone());
+                }
 
-        let mut others = ranking.differences.clone();
-        others.retain(|difference| difference.kind != Kind::Release);
-        ranking.lift_releases(&others, &tallies, coverage.seconds());
+                effects.push(symptom);
+                ranking.lift_releases(&effects, &of_symptom, coverage.seconds());
+            }
 
-        let messages = run_blocking(|| messages::rank(&tallies, &coverage, request.options.curve, request.limit));
-        ranking.differences.truncate(request.limit);
-        let finding = |difference: &Difference| FieldFinding {
-            conditions: difference.conditions.clone(),
-            lines: difference.counts.range,
-            baseline_lines: difference.counts.baseline,
-            stages: condition::stages(&difference.conditions, has_requests),
-        };
+            let mut others = ranking.differences.clone();
+            others.retain(|difference| difference.kind != Kind::Release);
+            ranking.lift_releases(&others, &tallies, coverage.seconds());
 
-        let comparison = Comparison {
-            range: coverage.range,
-            baseline: coverage.baseline,
-            best: best(ranking.differences.first(), &messages, totals),
-            fields: ranking.differences.iter().map(finding).collect(),
-            same_fields: by_frequency(ranking.same, &tallies.range),
-            skipped_fields: ranking.skipped.into_iter().collect(),
-            messages: messages.findings,
-            messages_total: messages.total,
-            sample: describe_sample(counting.describe_sample(), &tallies),
-        };
-        if comparison.sample.is_some() {
-            self.metrics().sampled_comparisons.inc();
-        }
-        Ok(Partial { value: comparison, warnings: counting.into_warnings() })
+            let messages = run_blocking(|| messages::rank(&tallies, &coverage, request.options.curve, request.limit));
+            ranking.differences.truncate(request.limit);
+            let finding = |difference: &Difference| FieldFinding {
+                conditions: difference.conditions.clone(),
+                lines: difference.counts.range,
+                baseline_lines: difference.counts.baseline,
+                stages: condition::stages(&difference.conditions, has_requests),
+            };
+
+            let comparison = Comparison {
+                range: coverage.range,
+                baseline: coverage.baseline,
+                best: best(ranking.differences.first(), &messages, totals),
+                fields: ranking.differences.iter().map(finding).collect(),
+                same_fields: by_frequency(ranking.same, &tallies.range),
+                skipped_fields: ranking.skipped.into_iter().collect(),
+                messages: messages.findings,
+                messages_total: messages.total,
+                sample: describe_sample(counting.describe_sample(), &tallies),
+            };
+            if comparison.sample.is_some() {
+                self.metrics().sampled_comparisons.inc();
+            }
+            Ok(Partial { value: comparison, warnings: counting.into_warnings() })
+        })
     }
 }
 

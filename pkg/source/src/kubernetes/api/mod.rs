@@ -5,6 +5,7 @@ mod client;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -156,22 +157,25 @@ impl Api {
     }
 
     /// Finds the cluster as kubectl does, and logs in.
-    pub async fn connect(options: &KubernetesOptions) -> Result<Self, SourceError> {
-        let config = load(options).await?;
-        let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
-        let url = config.cluster_url.to_string();
-        let mut api = Self::new(log_in(config).await?, options, url, namespace);
+    pub fn connect(options: &KubernetesOptions) -> BoxFuture<'_, Result<Self, SourceError>> {
+        Box::pin(async move {
+            let config = load(options).await?;
+            let namespace = options.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
+            let url = config.cluster_url.to_string();
+            let mut api = Self::new(log_in(config).await?, options, url, namespace);
 
-        match api.get("/version", "", "").await {
-            Ok(body) => {
-                let version: serde_json::Value = body.json().await.unwrap_or_default();
-                let minor = version["minor"].as_str().and_then(|minor| minor.trim_end_matches('+').parse::<u32>().ok());
-                api.misses_rotations = minor.is_some_and(|minor| minor < 29);
+            match api.get("/version", "", "").await {
+                Ok(body) => {
+                    let version: serde_json::Value = body.json().await.unwrap_or_default();
+                    let minor =
+                        version["minor"].as_str().and_then(|minor| minor.trim_end_matches('+').parse::<u32>().ok());
+                    api.misses_rotations = minor.is_some_and(|minor| minor < 29);
+                }
+                Err(failure) if failure.status.is_none() => return Err(failure),
+                Err(_) => {}
             }
-            Err(failure) if failure.status.is_none() => return Err(failure),
-            Err(_) => {}
-        }
-        Ok(api)
+            Ok(api)
+        })
     }
 
     /// The client, with new credentials if the old ones were refused or have expired.
@@ -199,39 +203,43 @@ impl Api {
     }
 
     /// Sends JSON, if there is any, and returns the JSON of the response. A refusal names `right`.
-    pub async fn call(
-        &self,
-        method: &str,
-        target: &str,
-        body: Option<&Value>,
-        right: &str,
-    ) -> Result<Value, SourceError> {
-        let mut request = Request::builder().method(method).uri(target);
-        if body.is_some() {
-            request = request.header(CONTENT_TYPE, "application/json");
-        }
-        let body = body.map(Value::to_string).unwrap_or_default().into_bytes();
-        Body::new(self.send(request, body, right, &self.namespace).await?.into_body()).json().await
+    pub fn call<'a>(
+        &'a self,
+        method: &'a str,
+        target: &'a str,
+        body: Option<&'a Value>,
+        right: &'a str,
+    ) -> BoxFuture<'a, Result<Value, SourceError>> {
+        Box::pin(async move {
+            let mut request = Request::builder().method(method).uri(target);
+            if body.is_some() {
+                request = request.header(CONTENT_TYPE, "application/json");
+            }
+            let body = body.map(Value::to_string).unwrap_or_default().into_bytes();
+            Body::new(self.send(request, body, right, &self.namespace).await?.into_body()).json().await
+        })
     }
 
     /// Switches a connection to the protocol that the headers ask for.
-    pub async fn upgrade(
-        &self,
-        method: &str,
-        target: &str,
-        headers: &[(&str, &str)],
-        right: &str,
-    ) -> Result<Connection, SourceError> {
-        let mut request = Request::builder().method(method).uri(target).header("connection", "Upgrade");
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
+    pub fn upgrade<'a>(
+        &'a self,
+        method: &'a str,
+        target: &'a str,
+        headers: &'a [(&'a str, &'a str)],
+        right: &'a str,
+    ) -> BoxFuture<'a, Result<Connection, SourceError>> {
+        Box::pin(async move {
+            let mut request = Request::builder().method(method).uri(target).header("connection", "Upgrade");
+            for (name, value) in headers {
+                request = request.header(*name, *value);
+            }
 
-        let response = self.send(request, Vec::new(), right, &self.namespace).await?;
-        let upgraded = hyper::upgrade::on(response).await;
-        upgraded
-            .map(TokioIo::new)
-            .map_err(|error| SourceError::temporary(format!("the cluster does not upgrade the connection: {error}")))
+            let response = self.send(request, Vec::new(), right, &self.namespace).await?;
+            let upgraded = hyper::upgrade::on(response).await;
+            upgraded.map(TokioIo::new).map_err(|error| {
+                SourceError::temporary(format!("the cluster does not upgrade the connection: {error}"))
+            })
+        })
     }
 
     async fn send(

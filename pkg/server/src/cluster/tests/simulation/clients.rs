@@ -100,7 +100,7 @@ impl Client {
             request.resume = ResumeMode::From(querier.verify_token(&request, &token).unwrap());
         }
 
-        let Ok(mut session) = Box::pin(querier.tail(request)).await else { return };
+        let Ok(mut session) = querier.tail(request).await else { return };
         while let SessionEvent::Frame(frame) = session.next().await {
             self.checker.lock().on_frame(self.tenant, &frame);
         }
