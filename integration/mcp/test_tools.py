@@ -17,6 +17,10 @@ from support import SECOND, Entry, find, push, serve
 TOOLS = ["overview", "search", "measure", "fields", "request", "compare", "mark", "since", "wait"]
 
 
+def format_time(nanos: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(nanos // SECOND))
+
+
 async def investigate(client: Client) -> list[str]:
     """Looks for the cause of a rise of errors. It knows nothing but what the answers say."""
     overview = await ask(client, "overview")
@@ -145,6 +149,23 @@ class Totals(WithServer):
         async with over_http(self.url) as client:
             self.assertNotIn("Errors rise", await ask(client, "overview", query="service_name=new"))
             self.assertIn("Nothing differs", await ask(client, "compare", query="service_name=new", at="-10m"))
+
+    async def test_rise_is_dated_by_its_first_error_as_in_the_page(self) -> None:
+        # The earlier burst is steeper, but it is over, and the later rise lasts.
+        start = (time.time_ns() // SECOND - 4 * 3600) * SECOND
+        labels = {"service_name": "twice"}
+        lines = [(second, "level=info msg=served") for second in range(0, 3600, 10)]
+        lines += [(second, "level=error msg=refused") for second in range(900, 1020)]
+        lines += [(second, "level=error msg=timeout") for second in range(2417, 3600, 6)]
+        push(self.url, [Entry(labels, start + second * SECOND, line) for second, line in sorted(lines)])
+        first_timeout = format_time(start + 2417 * SECOND)
+
+        async with over_http(self.url) as client:
+            # The second range begins within the rise.
+            for second in (0, 2460):
+                span = {"from": format_time(start + second * SECOND), "to": format_time(start + 3600 * SECOND)}
+                overview = await ask(client, "overview", query="service_name=twice", **span)
+                self.assertEqual(find(r"Errors rise from about (\S+)\.", overview), first_timeout)
 
     async def test_totals_include_attributes_that_no_sample_has(self) -> None:
         labels = {"service_name": "cards"}

@@ -112,4 +112,17 @@ mod tests {
         assert_eq!(step(60 * MINUTE), 30 * SECOND);
         assert_eq!(step(365 * DAY), 4 * DAY);
     }
+
+    #[test]
+    fn steps_of_the_page_divide_a_range_into_at_most_60() {
+        for (length, step) in [
+            (Duration::ZERO, SECOND),
+            (10 * MINUTE, 15 * SECOND),
+            (60 * MINUTE, MINUTE),
+            (61 * MINUTE, 2 * MINUTE),
+            (61 * DAY, 2 * DAY),
+        ] {
+            assert_eq!(TimeRange::new(Timestamp(0), Timestamp(0).saturating_add(length)).step_of_page(), step);
+        }
+    }
 }

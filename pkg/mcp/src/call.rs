@@ -54,21 +54,6 @@ impl<'a> Call<'a> {
         Self { connection, arguments, budget, warnings: Arc::default() }
     }
 
-    pub(crate) fn http(&self) -> HttpClient {
-        HttpClient::new(Arc::clone(&self.connection.endpoint)).with_response_limit(MAX_READ_BYTES)
-    }
-
-    /// Returns a receiver of warnings, which all go into the answer.
-    pub(crate) fn warnings(&self) -> Warnings {
-        let all = Arc::clone(&self.warnings);
-        Warnings::new(move |text| {
-            let mut all = all.lock();
-            if all.len() < MAX_WARNINGS && all.iter().all(|known| known != text) {
-                all.push(text.to_owned());
-            }
-        })
-    }
-
     pub(crate) fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut self.warnings.lock())
     }
@@ -210,11 +195,18 @@ impl<'a> Call<'a> {
 
 impl Server for Call<'_> {
     fn http(&self) -> HttpClient {
-        Self::http(self)
+        HttpClient::new(Arc::clone(&self.connection.endpoint)).with_response_limit(MAX_READ_BYTES)
     }
 
+    /// Returns a receiver of warnings, which all go into the answer.
     fn warnings(&self) -> Warnings {
-        Self::warnings(self)
+        let all = Arc::clone(&self.warnings);
+        Warnings::new(move |text| {
+            let mut all = all.lock();
+            if all.len() < MAX_WARNINGS && all.iter().all(|known| known != text) {
+                all.push(text.to_owned());
+            }
+        })
     }
 }
 

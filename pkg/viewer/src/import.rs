@@ -65,15 +65,3 @@ impl PendingImport {
         }
     }
 }
-
-impl Backend {
-    /// Prints the warnings of answers, except those that are on the screen anyway.
-    pub(crate) fn warnings(&self) -> Warnings {
-        let import = self.import.clone();
-        Warnings::new(move |text| {
-            if !import.as_ref().is_some_and(|state| state().known_warnings.iter().any(|known| known == text)) {
-                print_warning(Screen::detect(true), text);
-            }
-        })
-    }
-}

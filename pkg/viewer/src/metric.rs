@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tailwater_client::Error;
 use tailwater_client::query::pages::Warnings;
+use tailwater_explore::Server as _;
 use tailwater_explore::grid::{Grid, into_series};
 use tailwater_model::LabelSet;
 use tailwater_terminal::metric::Curve;

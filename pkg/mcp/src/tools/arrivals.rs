@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tailwater_client::marks::{self, ArrivalsRequest, Mark};
 use tailwater_client::response::LogEntry;
+use tailwater_explore::Server as _;
 use tailwater_explore::hints::{Audience, find_misnomers};
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::selection::Selection;

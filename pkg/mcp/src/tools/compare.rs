@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tailwater_explore::Server as _;
 use tailwater_explore::comparison::{CompareRequest, Comparison, FieldRow, MessageRow};
 use tailwater_explore::lookup::Reach;
 use tailwater_meaning::Level;

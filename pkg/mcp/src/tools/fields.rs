@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use tailwater_explore::Server as _;
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::sample::{FieldSample, SampleSize, most_frequent};
 use tailwater_filter::Filter;

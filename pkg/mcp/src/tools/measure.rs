@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tailwater_client::response::MetricSeries;
+use tailwater_explore::Server as _;
 use tailwater_explore::grid::{Grid, into_series, value_of};
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::sample::{FieldSample, SampleSize, most_frequent};

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use tailwater_explore::Server as _;
 use tailwater_explore::comparison::{CompareRequest, Comparison, MessageRow};
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::rise::{Rise, RiseSearch};

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use tailwater_client::response::LogEntry;
+use tailwater_explore::Server as _;
 use tailwater_explore::level;
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::request::{Request, RequestSearch};

@@ -6,6 +6,7 @@ use tailwater_client::context::{self, is_context};
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
 use tailwater_client::response::LogEntry;
+use tailwater_explore::Server as _;
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::without_context;

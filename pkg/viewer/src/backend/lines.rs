@@ -8,6 +8,7 @@ use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::Pages;
 use tailwater_client::tail::TailUnavailable;
 use tailwater_client::tail::feed::{Feed, Item};
+use tailwater_explore::Server as _;
 use tailwater_explore::lookup::Lookup;
 use tailwater_explore::steps::{NANOSECOND, TimeRange};
 use tailwater_filter::language::{Kind, Schema, Term, id_in_metadata, to_filter, to_logql};

@@ -13,6 +13,8 @@ use tailwater_client::{ClientError, Endpoint, Error, HttpClient};
 use tailwater_explore::Server;
 use tailwater_explore::counts::{Counts, Steps};
 use tailwater_filter::language::Schema;
+use tailwater_terminal::Screen;
+use tailwater_terminal::report::print_warning;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, Id};
 
@@ -145,18 +147,20 @@ impl Backend {
             let _viewer_closed = self.events.send(TaskEvent { task, event }).await;
         }
     }
-
-    pub(crate) fn http(&self) -> HttpClient {
-        HttpClient::new(Arc::clone(&self.endpoint))
-    }
 }
 
 impl Server for Backend {
     fn http(&self) -> HttpClient {
-        Self::http(self)
+        HttpClient::new(Arc::clone(&self.endpoint))
     }
 
+    /// Prints the warnings of answers, except those that are on the screen anyway.
     fn warnings(&self) -> Warnings {
-        Self::warnings(self)
+        let import = self.import.clone();
+        Warnings::new(move |text| {
+            if !import.as_ref().is_some_and(|state| state().known_warnings.iter().any(|known| known == text)) {
+                print_warning(Screen::detect(true), text);
+            }
+        })
     }
 }
