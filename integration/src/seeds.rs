@@ -7,6 +7,8 @@
 //! A seed determines the choices of a test, but not the scheduling of threads. A failure may need
 //! several runs to repeat.
 
+use std::time::Duration;
+
 use crate::binary;
 use crate::lines::TestRng;
 
@@ -50,6 +52,15 @@ pub fn is_long_run() -> bool {
 #[must_use]
 pub fn short_or_long<T>(short: T, long: T) -> T {
     if is_long_run() { long } else { short }
+}
+
+/// Checks a bound on real time, but only in extended runs. Those have an optimized binary, whereas
+/// an ordinary run must pass on a busy machine.
+///
+/// # Panics
+/// If an extended run exceeds the bound.
+pub fn assert_quick(what: &str, took: Duration, bound: Duration) {
+    assert!(!is_long_run() || took < bound, "{what} took {took:?}, and may take {bound:?}");
 }
 
 /// Parses lines of the form `NAME SEED # reason`.

@@ -52,7 +52,7 @@ async fn every_node_accepts_pushes_and_answers_for_all() {
             .await;
         let took = begun.elapsed();
         note(&format!("a tail had the first line of a new ingester after {took:?}"));
-        assert!(took < FOLLOW_TIMEOUT, "{took:?}");
+        seeds::assert_quick("following a new ingester", took, FOLLOW_TIMEOUT);
         cluster.converge().await;
         wait_until_complete("with a new one", &cluster, "q1", &ledger).await;
 

@@ -65,7 +65,7 @@ async fn leaving_nodes_redirect_tails_and_flush() {
             wait_until_complete("after they left", &cluster, node, &ledger).await;
         }
         note(&format!("the longest push took {:?}", outcome.longest));
-        assert!(outcome.longest < PUSH_TIMEOUT, "{outcome:?}");
+        seeds::assert_quick("the longest push", outcome.longest, PUSH_TIMEOUT);
         finish(&mut cluster, &ledger, &outcome).await;
     }
 }

@@ -97,7 +97,7 @@ async fn rolling_restart_loses_nothing() {
             wait_until_complete("restarted one by one", &cluster, node, &ledger).await;
         }
         note(&format!("{:?}", probe.stop().await));
-        assert!(outcome.longest < PUSH_TIMEOUT, "{outcome:?}");
+        seeds::assert_quick("the longest push", outcome.longest, PUSH_TIMEOUT);
         finish(&mut cluster, &ledger, &outcome).await;
     }
 }

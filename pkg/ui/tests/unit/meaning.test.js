@@ -67,12 +67,13 @@ test('every row has the error', () => {
 test('long runs of one sign take linear time', () => {
   for (const piece of ['[', 'a', '.', '{', '" ', '] "', ' HTTP/1.1"', 'id ', '0-', 'GET  ', ' ', '1/', 'Error(']) {
     const text = piece.repeat(60_000 / piece.length);
-    const begin = performance.now();
+    const begin = process.cpuUsage();
     for (const line of [text, `GET /${text}`, JSON.stringify({ '@mt': text.slice(30_000), err: text.slice(45_000) })]) {
       runsOf(lineOf({ line }));
       fieldsOf(lineOf({ line }));
     }
-    assert(performance.now() - begin < 2000, piece);
+    // Microseconds of the processor, which a busy machine does not stretch.
+    assert(process.cpuUsage(begin).user < 2e6, piece);
   }
 });
 
