@@ -90,4 +90,18 @@ mod tests {
         }
         assert!((70..130).contains(&of_leaver), "{of_leaver}");
     }
+
+    /// Members of different releases must agree.
+    #[test]
+    fn owners_are_those_of_all_releases() {
+        let all = ["a", "b", "c"].map(str::to_owned);
+        let tenant = TenantId::parse("shop").unwrap();
+
+        let mut owners = String::new();
+        for number in 0..12 {
+            let group = GroupId { tenant: tenant.clone(), namespace: "n".to_owned(), name: number.to_string() };
+            owners += owner_of(&all, &group).unwrap();
+        }
+        assert_eq!(owners, "cbacbacbbaab");
+    }
 }

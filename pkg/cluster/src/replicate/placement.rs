@@ -169,4 +169,10 @@ mod tests {
         assert_eq!(best[0].name, all.iter().max_by_key(|m| score(log, &m.name)).unwrap().name);
         assert!(choose(log, None, &[], &[], 2).is_empty());
     }
+
+    /// Members of different releases must agree.
+    #[test]
+    fn scores_are_those_of_all_releases() {
+        assert_eq!(score(LogId::from_u128(7), "ingester-0"), 0x8e5e_78d9_f8e0_bd7c);
+    }
 }

@@ -107,3 +107,17 @@ impl Subset {
         rotated.chain(&self.spares).map(String::as_str)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members of different releases must agree.
+    #[test]
+    fn streams_prefer_the_ingesters_of_all_releases() {
+        let subset = Subset::new(&["a", "b", "c"], &[]);
+        let streams = (0..12).map(|pod| format!(r#"{{pod="{pod}"}}"#));
+        let preferred: Vec<_> = streams.map(|labels| subset.preferred(labels.as_bytes())).collect();
+        assert_eq!(preferred, [2, 2, 2, 0, 0, 0, 1, 0, 2, 2, 1, 0]);
+    }
+}

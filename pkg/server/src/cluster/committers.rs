@@ -38,12 +38,17 @@ impl fmt::Debug for ClusterCommitters {
     }
 }
 
+/// Returns the rendezvous hash of a member for a manifest. Higher scores are preferred.
+fn score(path: &str, name: &str) -> u64 {
+    xxh3_64_with_seed(path.as_bytes(), xxh3_64(name.as_bytes()))
+}
+
 impl Committers for ClusterCommitters {
     fn send(&self, path: &str, rank: usize, request: Bytes) -> Option<BoxFuture<'static, Result<Bytes, String>>> {
         let members = Arc::clone(&self.members.borrow());
         let mut able: Vec<_> =
             members.members.iter().filter(|member| maintains(member) && member.knows_version_2()).collect();
-        able.sort_by_cached_key(|member| Reverse(xxh3_64_with_seed(path.as_bytes(), xxh3_64(member.name.as_bytes()))));
+        able.sort_by_cached_key(|member| Reverse(score(path, &member.name)));
 
         let committer = able.get(rank).filter(|member| member.name != self.me)?;
         Some((self.send)(committer.grpc, request))
@@ -52,5 +57,16 @@ impl Committers for ClusterCommitters {
     fn know_partitions(&self) -> bool {
         // The block version waits for the members that are away.
         self.members.borrow().members.iter().filter(|member| member.alive).all(Member::knows_version_2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members of different releases must agree.
+    #[test]
+    fn scores_are_those_of_all_releases() {
+        assert_eq!(score("shop/2024-02-29", "ingester-0"), 0x22fc_3483_c86f_4953);
     }
 }

@@ -155,4 +155,12 @@ mod tests {
             assert_eq!((0..100).filter(|round| member.has_turn(&tenant, *round)).count(), 1);
         }
     }
+
+    /// Members of different releases must agree.
+    #[test]
+    fn owners_are_those_of_all_releases() {
+        let cluster = cluster(5);
+        let owners: Vec<_> = (1..10).map(|day| owner_of(&cluster, &format!("shop/2024-02-0{day}"))).collect();
+        assert_eq!(owners, [2, 0, 3, 2, 1, 1, 2, 4, 4]);
+    }
 }

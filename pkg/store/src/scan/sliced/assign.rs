@@ -45,3 +45,17 @@ pub(super) fn assign(slices: &[TimeSlice<'_>], members: &[SliceMember], tenant: 
     }
     chosen
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members of different releases must agree.
+    #[test]
+    fn slices_prefer_the_members_of_all_releases() {
+        let members = ["a", "b", "c"].map(|name| SliceMember { name: name.to_owned(), scanner: None });
+        let slices: Vec<_> = (0..12).map(|time| TimeSlice { times: (time, time), units: Vec::new() }).collect();
+
+        assert_eq!(assign(&slices, &members, &TenantId::parse("shop").unwrap()), [2, 2, 1, 1, 0, 0, 0, 0, 1, 2, 0, 1]);
+    }
+}
