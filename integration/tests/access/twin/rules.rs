@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tailwater_integration::rules::{items, post_group, states, wait_for};
-use tailwater_integration::{Client, eventually, seeds};
+use tailwater_integration::{Client, eventually_ok, seeds};
 
 use super::entries::Role;
 use super::{Run, push_to_both, setup};
@@ -28,6 +28,19 @@ async fn alerts(client: &Client) -> Vec<Value> {
     alerts.map(|alert| json!([alert["labels"], alert["annotations"], alert["value"], alert["linesQuery"]])).collect()
 }
 
+/// The error shows the alerts that only one of the two has.
+async fn compare(role: &Client, twin: &Client) -> Result<(), String> {
+    let of_role = alerts(role).await;
+    let of_twin = alerts(twin).await;
+    if of_role.len() > 2 && of_role == of_twin {
+        return Ok(());
+    }
+
+    let only_role: Vec<_> = of_role.iter().filter(|alert| !of_twin.contains(alert)).collect();
+    let only_twin: Vec<_> = of_twin.iter().filter(|alert| !of_role.contains(alert)).collect();
+    Err(format!("{:#}", json!({"alerts": of_role.len(), "only the role": only_role, "only its twin": only_twin})))
+}
+
 #[tokio::test]
 async fn alerts_of_roles_equal_those_of_their_twins() {
     for seed in seeds::for_test("access-twin-rules") {
@@ -49,11 +62,7 @@ async fn alerts_of_roles_equal_those_of_their_twins() {
 
         for (name, [one, other]) in &pairs {
             wait_for(other, "Line", "state", "firing").await;
-            eventually(&format!("equal alerts of the role {name}"), async || {
-                let found = alerts(one).await;
-                found.len() > 2 && found == alerts(other).await
-            })
-            .await;
+            eventually_ok(&format!("equal alerts of the role {name}"), async || compare(one, other).await).await;
         }
     }
 }
