@@ -31,6 +31,7 @@ pub mod probe;
 pub mod prometheus;
 pub mod push;
 pub mod read;
+pub mod released;
 pub mod resuming_tail;
 pub mod rules;
 pub mod s3;
@@ -61,9 +62,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// # Panics
 /// After [`DEADLINE`], with `what` in the message.
 pub async fn eventually<F: AsyncFnMut() -> bool>(what: &str, mut condition: F) {
+    eventually_ok(what, async || if condition().await { Ok(()) } else { Err(String::new()) }).await;
+}
+
+/// Polls `check` until it passes.
+///
+/// # Panics
+/// After [`DEADLINE`], with `what` and the last error in the message.
+pub async fn eventually_ok<F: AsyncFnMut() -> Result<(), String>>(what: &str, mut check: F) {
     let deadline = tokio::time::Instant::now() + DEADLINE;
-    while !within(what, condition()).await {
-        assert!(tokio::time::Instant::now() < deadline, "waited {DEADLINE:?} in vain for: {what}");
+    while let Err(error) = within(what, check()).await {
+        assert!(tokio::time::Instant::now() < deadline, "waited {DEADLINE:?} in vain for: {what}\n{error}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -36,6 +36,8 @@ mod sessions;
 mod storage;
 mod stream;
 mod tail;
+#[cfg(test)]
+mod tests;
 mod token;
 mod view;
 
@@ -211,15 +213,5 @@ fn print_error(error: &Error) {
     if let Some(message) = error.message() {
         let screen = Screen::detect(false);
         print_status(&format!("{} {}", screen.err.failure("error:"), tailwater_terminal::escape::message(&message)));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn command_line_is_consistent() {
-        Cli::command().debug_assert();
     }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tailwater_integration::collector::{Process, Project};
 use tailwater_integration::push::otlp_protobuf;
 use tailwater_integration::read::metric;
+use tailwater_integration::released::{assert_kept, metrics_in};
 use tailwater_integration::{Batch, binary, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -35,6 +36,7 @@ async fn every_format_of_loki_is_stored_by_the_rules_of_the_format() {
     assert_eq!(client.get("/readyz").await.text(), r#"{"status":"ok"}"#);
     assert_eq!(client.get("/api/version").await.json()["api"], 1);
     assert_eq!(metric(&client, "logtap_logs_received_total").await, Some(4.0));
+    assert_kept("receiver-metrics", &metrics_in(&client.get("/metrics").await.text()));
     assert!(read(&project, "capture/metadata.json").contains(r#""stopped": "0001-01-01T00:00:00Z""#));
     assert_eq!(process.stop("INT").await, 0);
 

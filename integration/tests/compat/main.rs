@@ -9,6 +9,7 @@ mod cluster;
 mod killed;
 mod moved;
 mod newer;
+mod released;
 mod stopped;
 
 use std::path::{Path, PathBuf};

@@ -6,6 +6,7 @@ use serde_json::Value;
 use tailwater_integration::collector::{Process, Project};
 use tailwater_integration::eventually;
 use tailwater_integration::kube::{ApiServer, End};
+use tailwater_integration::released::{assert_kept, metrics_in};
 
 use crate::setup;
 use crate::taps::{kube, workload};
@@ -67,6 +68,8 @@ async fn each_of_100_000_lines_arrives_once_through_breaks_restarts_and_rotation
             forwarder = api.run_forwarder(&project, &sidecar, ("shop", "till-1"));
         }
     }
+    assert_kept("forwarder-metrics", &metrics_in(&forwarder.metrics().await.get("/metrics").await.text()));
+
     api.update("till-1", |pod| pod.terminate().log(&"x".repeat(300 << 10)));
     let looks = api.requests("get pods till-1").len();
     forwarder.signal("TERM").await;

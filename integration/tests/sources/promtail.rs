@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 
 use tailwater_integration::collector::{Process, entries, texts, wait_for_entries};
+use tailwater_integration::released::{assert_kept, metrics_in};
 use tailwater_integration::{Batch, Client, ReservedPort, binary, eventually, now_ns};
 
 use crate::files::change;
@@ -246,6 +247,7 @@ async fn a_reload_takes_a_valid_file_and_keeps_the_old_one_otherwise() {
 
     let metrics = agent.client_after("listening on http://").await.get("/metrics").await.text();
     assert_contains(&metrics, &["promtail_config_reload_fail_total 1", "promtail_files_active_total 1"]);
+    assert_kept("promtail-metrics", &metrics_in(&metrics));
     setup.finish(agent, 0..3).await;
     assert_eq!(texts(&entries(&setup.server.client(), r#"{stage="new"}"#).await), ["line 2"]);
 }

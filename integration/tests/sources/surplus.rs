@@ -3,6 +3,7 @@
 use tailwater_integration::collector::{ALL, Process, entries, texts};
 use tailwater_integration::eventually;
 use tailwater_integration::read::metric;
+use tailwater_integration::released::{assert_kept, metrics_in};
 
 use crate::promtail::{configure, promtail};
 use crate::support::{Setup, assert_contains};
@@ -42,6 +43,7 @@ async fn agent_counts_the_surplus_and_repeats_nothing() {
     let metrics = agent.metrics().await;
     eventually("the count", async || metric(&metrics, "tailwater_agent_refused_lines_total").await == Some(11.0)).await;
     assert_eq!(metric(&metrics, "tailwater_agent_retries_total").await, Some(0.0));
+    assert_kept("agent-metrics", &metrics_in(&metrics.get("/metrics").await.text()));
     assert_eq!(agent.stop("TERM").await, 1);
     assert_contains(&agent.stderr(), &["max_global_streams_per_user"]);
 

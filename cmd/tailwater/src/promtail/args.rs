@@ -188,6 +188,18 @@ mod tests {
         Args::parse(&Vec::from_iter(line.split(' ').map(str::to_owned)))
     }
 
+    fn is_unknown(flag: &str) -> bool {
+        parse(&format!("{flag}=1")).is_err_and(|error| error.contains("unknown flag"))
+    }
+
+    #[test]
+    fn released_flags_are_kept() {
+        assert!(is_unknown("-no-such-flag"));
+        for flag in tailwater_integration::released::read("promtail-flags") {
+            assert!(!is_unknown(&flag), "{flag} is released, and must keep working");
+        }
+    }
+
     #[test]
     fn flags_take_all_forms_of_go() {
         let args =

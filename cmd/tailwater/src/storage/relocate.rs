@@ -11,8 +11,8 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tailwater_private::files::{Durability, Replacement};
 use bytes::Bytes;
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_server::open_storage;
 use tailwater_store::objects::{Objects, PutOutcome};
 use tailwater_terminal::print_status;

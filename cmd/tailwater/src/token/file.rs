@@ -7,8 +7,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use tailwater_private::files::{Durability, Replacement};
 use tailwater_access::{MAX_TOKENS_FILE_BYTES, TokenList};
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_terminal::print_status;
 
 use crate::error::Error;
