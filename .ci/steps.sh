@@ -3,6 +3,9 @@
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
+# These scripts compile each crate once. That is quicker without the data for incremental builds.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
+
 fail() {
     printf 'FAILED: %s\n' "$1" >&2
     exit 1

@@ -6,7 +6,7 @@ WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --profile dist --locked --bin tailwater --features kafka,nats && \
+    cargo build --profile dist --locked -p tailwater --features kafka,nats && \
     packaging/image-root target/dist/tailwater /image
 
 FROM scratch

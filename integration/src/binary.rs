@@ -3,7 +3,7 @@
 //! Invariant: the binary is never older than the sources. `cargo test` builds `tailwater` only for
 //! tests of its own package. So the first test that needs it runs `cargo build` with the profile of
 //! the test. That takes a moment if nothing has changed. `TAILWATER_BIN` names another binary, for
-//! example a release build.
+//! example a release build. A relative path begins at the root of the source tree.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 pub fn path() -> &'static Path {
     // Errors are kept as well, so that a failing build runs only once.
     static PATH: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let path = PATH.get_or_init(|| match std::env::var_os("TAILWATER_BIN").map(PathBuf::from) {
+    let path = PATH.get_or_init(|| match std::env::var_os("TAILWATER_BIN").map(|path| workspace().join(path)) {
         Some(path) if path.is_file() => Ok(path),
         Some(path) => Err(format!("TAILWATER_BIN names no file: {}", path.display())),
         None => build(),
@@ -54,10 +54,9 @@ fn build() -> Result<PathBuf, String> {
         Some(name) => name,
     };
     let target_dir = profile_dir.parent().expect("cargo puts profiles into a target folder");
-    // A selected test target makes cargo unify features as `cargo test` does, so nothing is
-    // compiled twice.
+    // With the whole workspace, the libraries have the features with which the tests were built.
     let output = cargo()
-        .args(["build", "--workspace", "--bin", "tailwater", "--test", "tidy", "--quiet"])
+        .args(["build", "--workspace", "--bin", "tailwater", "--quiet"])
         .args(["--message-format", "json-render-diagnostics", "--profile", profile])
         .arg("--target-dir")
         .arg(target_dir)

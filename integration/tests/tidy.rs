@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+#[path = "tidy/features.rs"]
+mod features;
 #[path = "tidy/manual.rs"]
 mod manual;
 
@@ -16,7 +18,7 @@ use tailwater_integration::binary;
 const MAX_FILE_LINES: usize = 600;
 
 /// Each crate of the workspace with those that it may depend on, without the prefix `tailwater-`.
-/// docs/architecture.md has the diagram.
+/// docs/architecture.md describes them.
 ///
 /// * wire depends on logql because the trait between queriers and ingesters uses compiled queries
 ///   (docs/adr/0002-log-reader-trait.md).
@@ -106,11 +108,13 @@ fn lists(names: &str, name: &str) -> bool {
     names.split_whitespace().any(|listed| listed == name)
 }
 
+/// The crates of the workspace, except the one that only sets the features of libraries.
 fn packages() -> Vec<Value> {
     let output = binary::cargo().args(["metadata", "--no-deps", "--format-version", "1"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
-    metadata["packages"].as_array().unwrap().clone()
+    let all = metadata["packages"].as_array().unwrap();
+    all.iter().filter(|package| package["name"] != features::CRATE).cloned().collect()
 }
 
 /// Names of a package's dependencies, except those of its tests.

@@ -74,7 +74,7 @@ async fn brokers_are_valid_or_name_their_feature() {
         if check.exit_code().await == 0 {
             assert_contains(&check.stdout(), &[&format!("source  {feature}://127.0.0.1:1/logs")]);
         } else {
-            assert_contains(&check.stderr(), &[&format!("cargo build --release --features {feature}")]);
+            assert_contains(&check.stderr(), &[&format!("cargo build --release -p tailwater --features {feature}")]);
         }
     }
 }

@@ -31,7 +31,7 @@ pub enum Error {
     /// The build lacks this feature.
     #[error(
         "this build lacks the feature `{0}`. The packages and the image have it, and so does a build with \
-         `cargo build --release --features {0}`"
+         `cargo build --release -p tailwater --features {0}`"
     )]
     NotBuilt(&'static str),
 }
