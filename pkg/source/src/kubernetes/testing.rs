@@ -63,6 +63,10 @@ impl Script {
         Arc::new(Api::new(client, &KubernetesOptions::default(), String::new(), "shop".to_owned()))
     }
 
+    pub(super) fn request_count(&self) -> usize {
+        self.0.lock().targets.len()
+    }
+
     /// The paths and parameters of all requests. Panics if an expected one has not been made.
     #[track_caller]
     pub(super) fn finish(&self) -> Vec<String> {

@@ -39,6 +39,17 @@ struct Outcome {
     requests: Vec<String>,
 }
 
+impl Outcome {
+    fn of(context: &Context, script: &Script) -> Self {
+        Self {
+            requests: script.finish(),
+            lines: testing::deliver(&context.sink).into_iter().map(|(_, line)| line).collect(),
+            notices: testing::notices(&context.sink),
+            gaps: context.sink.ledger().sum(|counts| counts.gaps),
+        }
+    }
+}
+
 /// Runs a reader until the script has ended.
 async fn follow(updates: watch::Receiver<Arc<Pod>>, origin: Origin, steps: Vec<Step>) -> Outcome {
     let context = testing::context(|_| {});
@@ -46,12 +57,7 @@ async fn follow(updates: watch::Receiver<Arc<Pod>>, origin: Origin, steps: Vec<S
     let reader = ContainerReader::new(&context, &script.api(), updates, "app", origin);
     let _still_reading = timeout(SCRIPT_TIME, Box::pin(reader.run(Handover::default()))).await;
 
-    Outcome {
-        requests: script.finish(),
-        lines: testing::deliver(&context.sink).into_iter().map(|(_, line)| line).collect(),
-        notices: testing::notices(&context.sink),
-        gaps: context.sink.ledger().sum(|counts| counts.gaps),
-    }
+    Outcome::of(&context, &script)
 }
 
 /// Like [`follow`], for a pod that existed at the start and does not change.
@@ -155,6 +161,73 @@ async fn other_pod_with_the_same_name_is_not_read() {
 
     assert_eq!(outcome.requests.len(), 1);
     assert_eq!(outcome.notices, ["lines may be missing: the pod was deleted before it was read to its end"]);
+}
+
+/// Like [`follow_existing`], for a running pod whose deletion the watch reports after `steps`.
+async fn follow_until_deleted(mut steps: Vec<Step>) -> Outcome {
+    let sender = watch::Sender::new(running());
+    let updates = sender.subscribe();
+    let context = testing::context(|_| {});
+    let count = steps.len();
+    steps.push(pod_not_found());
+
+    let script = Script::new(steps);
+    let reader = ContainerReader::new(&context, &script.api(), updates, "app", Origin::Existing);
+    let deletion = async {
+        while script.request_count() < count {
+            sleep(Duration::from_millis(1)).await;
+        }
+        drop(sender);
+    };
+    let both = futures_util::future::join(Box::pin(reader.run(Handover::default())), deletion);
+    timeout(SCRIPT_TIME, both).await.expect("the reader ends with its pod");
+
+    Outcome::of(&context, &script)
+}
+
+fn pod_not_found() -> Step {
+    (GetPod, 404, json!({"message": "pods \"web\" not found"}).to_string())
+}
+
+/// The API server's response if it has found the pod, and the kubelet has not.
+fn unknown_to_kubelet() -> Step {
+    let message = "the server could not find the requested resource ( pods/log web)";
+    (FollowLog, 404, json!({"message": message}).to_string())
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_during_a_repeated_request_is_no_gap() {
+    let steps = vec![(FollowLog, 200, log("1 a\n")), identity("1"), unknown_to_kubelet(), pod_not_found()];
+    let outcome = follow_until_deleted(steps).await;
+
+    assert_eq!(outcome.lines, ["a"]);
+    assert_eq!(outcome.notices, ["pod deleted"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_during_the_first_request_is_a_gap() {
+    let outcome = follow_until_deleted(vec![unknown_to_kubelet(), pod_not_found()]).await;
+
+    assert_eq!(outcome.gaps, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_log_of_an_existing_pod_is_a_gap() {
+    let steps = vec![(FollowLog, 200, log("1 a\n")), identity("1"), unknown_to_kubelet(), identity("1")];
+    let outcome = follow_until_deleted(steps).await;
+
+    assert!(outcome.notices[0].contains("pods/log web"), "{:?}", outcome.notices);
+    assert_eq!(outcome.gaps, 1);
+}
+
+/// After this error, the kubelet omits its last read of the file.
+#[tokio::test(start_paused = true)]
+async fn container_removed_during_its_response_is_a_gap() {
+    let body = log("1 a\n") + "rpc error: code = NotFound desc = no such container";
+    let outcome = follow_until_deleted(vec![(FollowLog, 200, body)]).await;
+
+    assert_eq!(outcome.lines, ["a"]);
+    assert_eq!(outcome.gaps, 1);
 }
 
 #[tokio::test(start_paused = true)]
