@@ -208,6 +208,8 @@ impl ContainerReader {
                     Err(SourceError { status: Some(400), text, .. }) if text.contains(" in pod ") => {}
                     Err(SourceError { status: Some(404), text, .. })
                         if text.contains(&format!("{:?}", pod.metadata.name)) => {}
+                    // The kubelet refuses in its own words if the deletion overtakes the request.
+                    Err(SourceError { status: Some(400 | 404), .. }) if self.is_caught_up && self.is_gone().await => {}
                     Err(failure) => {
                         let name = if failure.status.is_some() { &self.input.position.name } else { &context.name };
                         context.sink.notify(failure.kind(), name, &failure.text);
@@ -403,6 +405,11 @@ impl ContainerReader {
             return Err(SourceError::temporary(format!("{:?} is another pod", metadata.name)).with_status(404));
         }
         Ok(())
+    }
+
+    /// Asks the API server, which knows of a deletion before the watch reports it.
+    async fn is_gone(&self) -> bool {
+        self.check_identity().await.is_err_and(|failure| failure.status == Some(404))
     }
 
     /// Explains once per change why a container does not run.
