@@ -202,6 +202,21 @@ async fn rotated_run_that_is_found_late_is_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn line_cut_by_a_rotation_keeps_its_place() {
+    let node = Node::new();
+    node.log(LOG, &["a"]);
+    let rotated = node.rotate(LOG);
+    node.log(LOG, &["half", "c"]);
+    node.write_records(&rotated, &["stdout P first "]);
+
+    let mut agent = node.start();
+    agent.settle().await;
+
+    agent.sent.sort_by_key(|sent| sent.time);
+    agent.assert_complete(&["a", "first half", "c"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn late_write_to_a_rotated_file_is_sent() {
     let node = Node::new();
     node.log(LOG, &["a"]);
