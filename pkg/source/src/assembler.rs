@@ -356,7 +356,7 @@ impl<M> Output<M> {
 /// The pieces of a line that a container runtime has split, in bounded memory.
 #[derive(Default)]
 pub(crate) struct Pieces {
-    /// The time of the first piece. `None` if there is none.
+    /// The time of the line. `None` if it has no piece yet.
     pub(crate) time: Option<Timestamp>,
     pub(crate) text: Vec<u8>,
     pub(crate) size: u64,

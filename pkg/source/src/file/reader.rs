@@ -299,6 +299,8 @@ impl FileReader {
             *start = line.source.start;
         }
         pieces.add(time, &text, self.context.options.max_line_bytes);
+        // At a rotation, containerd may stamp the first piece later than the lines that follow.
+        pieces.time = pieces.time.min(Some(time));
         if is_last_piece {
             self.complete_record(output);
         }
