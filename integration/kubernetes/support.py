@@ -1,11 +1,13 @@
 """Shared parts of the tests. They run in the node's namespaces, where services have names."""
 
+import difflib
 import json
 import os
 import secrets
 import subprocess
 import time
 import unittest
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
@@ -21,6 +23,7 @@ NODE = Path(os.environ["TAILWATER_TEST_NODE"])
 # Pods reach programs on the node at this address.
 NODE_ADDRESS = "10.244.0.1"
 PATIENCE_SECONDS = 180
+SHOWN_DIFFERENCES = 20
 
 Object = dict[str, Any]
 T = TypeVar("T")
@@ -44,6 +47,27 @@ def wait_for(what: str, find: Callable[[], T | None]) -> T:
             raise AssertionError(f"waited in vain for {what}")
         time.sleep(0.5)
     return found
+
+
+def assert_same_lines(found: list[str], expected: list[str], description: str) -> None:
+    """Names each kind of difference, because a loss weighs more than another order."""
+    if found == expected:
+        return
+
+    surplus = Counter(found) - Counter(expected)
+    misplaced = []
+    for change, _, _, start, end in difflib.SequenceMatcher(None, expected, found, autojunk=False).get_opcodes():
+        if change != "equal":
+            misplaced += [f"at {index}: {found[index]}" for index in range(start, end) if found[index] not in surplus]
+
+    differences = {
+        "missing": list((Counter(expected) - Counter(found)).elements()),
+        "repeated": [line for line in surplus.elements() if line in expected],
+        "unexpected": [line for line in surplus.elements() if line not in expected],
+        "misplaced": misplaced,
+    }
+    report = [f"{len(lines)} {kind}: {lines[:SHOWN_DIFFERENCES]}" for kind, lines in differences.items()]
+    raise AssertionError("\n".join(["the lines differ", *report, description]))
 
 
 class Namespace:

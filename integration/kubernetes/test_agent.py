@@ -11,9 +11,11 @@ import unittest
 import urllib.parse
 import urllib.request
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
+from typing import TextIO
 
-from support import BINARY, BUSYBOX, IMAGE, NODE_ADDRESS, Namespace, Object, run, wait_for
+from support import BINARY, BUSYBOX, IMAGE, NODE_ADDRESS, Namespace, Object, assert_same_lines, run, wait_for
 
 POD_LOGS = Path("/var/log/pods")
 TRACE = "java.lang.Error: a\n\tat A.b(A.java:1)\n\tat C.d(C.java:2)"
@@ -146,6 +148,34 @@ def logs_of(namespace: Namespace, name: str, pattern: str = "*") -> list[Path]:
     return sorted(POD_LOGS.glob(f"{namespace.name}_{name}_*/app/{pattern}"))
 
 
+def parse_time(stamp: str) -> int:
+    """Parses RFC 3339 with its nanoseconds, which `datetime` drops."""
+    seconds = int(datetime.fromisoformat(stamp).replace(microsecond=0).timestamp())
+    fraction = re.search(r"\.(\d+)", stamp)
+    return seconds * 10**9 + (int(fraction[1].ljust(9, "0")) if fraction else 0)
+
+
+def recorded_entries(logs: list[TextIO]) -> list[Entry]:
+    """The complete lines in the files of a run, each with the earliest time of its pieces."""
+    entries = []
+    times = []
+    line = ""
+    for log in logs:
+        for record in log:
+            stamp, _, tag, piece = record.removesuffix("\n").split(" ", 3)
+            times.append(parse_time(stamp))
+            line += piece
+            if tag == "F":
+                entries.append(Entry(min(times), line, {}))
+                times = []
+                line = ""
+    return entries
+
+
+def without_padding(entries: list[Entry]) -> list[str]:
+    return [entry.line.replace(PADDING, "…") for entry in entries]
+
+
 class AgentOnNode(unittest.TestCase):
     def setUp(self) -> None:
         self.namespace = Namespace(self)
@@ -213,6 +243,8 @@ class AgentOnNode(unittest.TestCase):
         agent = Agent(self, namespace, server)
         namespace.kubectl("wait", "--for", "condition=Ready", "pod/writer", "--timeout", "180s")
         written: list[str] = []
+        # Open files stay readable when the kubelet compresses or deletes them.
+        logs: list[TextIO] = []
 
         def write_until_rotation() -> None:
             """Leaves a line unfinished, which the rotation divides."""
@@ -221,7 +253,8 @@ class AgentOnNode(unittest.TestCase):
             written.extend(f"line {number} …" for number in numbers)
             script = f"printf '%s {PADDING}\\nline ' $(seq {numbers[0]} {numbers[-1]}) >/proc/1/fd/1"
             namespace.kubectl("exec", "writer", "--", "sh", "-c", script)
-            wait_for("a rotation", lambda: set(logs_of(namespace, "writer", "0.log.*[0-9]")) - set(rotated))
+            [log] = wait_for("a rotation", lambda: set(logs_of(namespace, "writer", "0.log.*[0-9]")) - set(rotated))
+            logs.append(self.enterContext(log.open()))
 
         def wait_for_last_line() -> None:
             server.wait_for(f'{{pod="writer"}} |= "{len(written) - 1} x"', 1)
@@ -240,8 +273,15 @@ class AgentOnNode(unittest.TestCase):
         agent.select_node(None)
 
         wait_for_last_line()
+        for log in logs_of(namespace, "writer", "0.log"):
+            logs.append(self.enterContext(log.open()))
+        recorded = recorded_entries(logs)
+        assert_same_lines(without_padding(recorded), written, "in the files of the runtime")
+
+        # containerd writes to both files of a rotation for a moment, so its times may have another order.
+        recorded.sort(key=lambda entry: entry.time)
         entries = server.entries('{pod="writer"}')
-        self.assertEqual([entry.line.replace(PADDING, "…") for entry in entries], written)
+        assert_same_lines(without_padding(entries), without_padding(recorded), "on the server")
         self.assertEqual(len({json.dumps(entry.labels, sort_keys=True) for entry in entries}), 1)
         self.assertNotIn("missing", agent.output())
 
