@@ -21,7 +21,18 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-from support import BINARY, BUSYBOX, NODE, NODE_ADDRESS, PATIENCE_SECONDS, Namespace, Object, run, wait_for
+from support import (
+    BINARY,
+    BUSYBOX,
+    NODE,
+    NODE_ADDRESS,
+    PATIENCE_SECONDS,
+    Namespace,
+    Object,
+    assert_same_lines,
+    run,
+    wait_for,
+)
 
 API_SERVER = f"https://{NODE_ADDRESS}:6443"
 PKI = NODE / "pki"
@@ -266,20 +277,39 @@ class Lines(Case):
         self.namespace.kubectl("rollout", "restart", "deployment/web")
         agent.wait_until("four pods", lambda: len(pods(server.lines())) == len(pods(stream.lines())) == 4)
         self.namespace.kubectl("scale", "deployment/web", "--replicas=0")
-        agent.wait_until("four ends", lambda: ends(server.lines()) == ends(stream.lines()) == 4)
+        # The comparison names the pod whose end is missing.
+        with contextlib.suppress(AssertionError):
+            wait_for("four ends", lambda: ends(server.lines()) >= 4 and ends(stream.lines()) >= 4)
 
-        self.assertEqual(agent.stop(signal.SIGTERM), 0)
-        self.assertEqual(agent.notices(GAP), [])
-        for lines in [self.finish(stream), server.lines()]:
-            for name in pods(lines):
-                *numbers, end = beginning_with(f"{name} ", lines)
-                last = int(end.removeprefix("end "))
-                self.assertEqual(numbers, [str(number) for number in range(1, last + 1)], name)
+        self.assertEqual(agent.stop(signal.SIGTERM), 0, agent.stderr())
+        self.assertEqual(stream.stop(), 0, stream.stderr())
+        self.assert_whole_counts(stream, stream.lines())
+        self.assert_whole_counts(agent, server.lines())
 
         stored = server.streams()[0]["stream"]
         expected = {"namespace": self.namespace.name, "container": "app", "service_name": "web", "node_name": "node"}
         self.assertEqual({name: stored[name] for name in expected}, expected)
         self.assertIn(stored["pod"], pods(stream.lines()))
+
+    def assert_whole_counts(self, reader: Process, lines: list[str]) -> None:
+        """Each pod counts from 1, and repeats its last number in its last line."""
+        names = {line.split()[0] for line in lines}
+        self.assertEqual(len(names), 4, names)
+        for name in names:
+            found = beginning_with(f"{name} ", lines)
+            last = max(int(line.removeprefix("end ")) for line in found)
+            expected = [*map(str, range(1, last + 1)), f"end {last}"]
+            assert_same_lines(found, expected, f"of {name}, with these notices:\n{reader.stderr()}")
+
+        # A busy kubelet may remove a container before it ends the response, and then omits its last read.
+        # Only in that case can the reader not know that it has all lines.
+        removals = "\n".join(reader.notices("the node reports: rpc error: code = NotFound"))
+        uncertain = [name for name in names if name in removals]
+        for notice in reader.notices(GAP):
+            is_justified = "the pod was deleted" in notice and any(name in notice for name in uncertain)
+            self.assertTrue(is_justified, f"a gap is reported, but no line is missing:\n{reader.stderr()}")
+        if not uncertain:
+            self.assertEqual(reader.notices("possible gap"), [])
 
     def wait_for_later_lines(self, server: Server, agent: Process, pods: int) -> None:
         now = time.time_ns()
