@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from history_bench.corpus import NANOS
+from benchmarks.common.pushes import NANOS
 
 from .ledger import STREAMS_PER_PUSH, Ledger, Selection
 

@@ -21,8 +21,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from history_bench.servers import LOOPBACK
-from history_bench.spread import minio
+from benchmarks.common.processes import find_program
+from benchmarks.common.s3 import run_minio
+from benchmarks.common.servers import LOOPBACK
 
 from .faults import KINDS, Faults
 from .ledger import Ledger, Selection
@@ -241,7 +242,7 @@ def main() -> int:
     began = time.monotonic()
     with ExitStack() as stack:
         report = Report(stack.enter_context((folder / "journal").open("w", buffering=1)))
-        variables = stack.enter_context(minio(options.minio, folder / "minio"))
+        variables = stack.enter_context(run_minio(find_program(options.minio), folder / "minio"))
         cluster = Cluster(options.binary.resolve(), folder, variables, report, options.patience)
         rules = Rules(stack, cluster, options.prometheus, folder)
         stack.callback(cluster.close)

@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from history_bench.servers import LOOPBACK
+from benchmarks.common.processes import read_status
+from benchmarks.common.servers import LOOPBACK
 
 from .report import Report
 
@@ -127,10 +128,10 @@ class Member:
 
     def resources(self) -> str:
         """Returns a row of a table: seconds since the start, memory, threads and open files."""
-        folder = Path(f"/proc/{self.process.pid}")
-        status = dict(re.findall(r"^(\w+):\s+(\d+)", (folder / "status").read_text(), re.MULTILINE))
+        status = read_status(self.process.pid)
+        open_files = len(os.listdir(f"/proc/{self.process.pid}/fd"))
         age = round(time.monotonic() - self.started_at)
-        cells = [self.name, age, int(status["VmRSS"]) // 1024, status["Threads"], len(os.listdir(folder / "fd"))]
+        cells = [self.name, age, status["VmRSS"] // 1024, status["Threads"], open_files]
         return f"| {' | '.join(map(str, cells))} |"
 
 

@@ -6,7 +6,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 
-from history_bench.corpus import Stream
+from benchmarks.common.pushes import Stream
 
 from .ledger import APP, STREAMS_PER_PUSH, Ledger, Push
 from .members import Cluster, request

@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from history_bench.corpus import NANOS
+from benchmarks.common.pushes import NANOS
 
 from .checker import Entry, Point, Question, judge_counts, judge_lines, window_end
 from .ledger import LINE_SPACING, Ledger, Selection

@@ -11,8 +11,8 @@ from datetime import datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from history_bench.corpus import NANOS
-from history_bench.servers import LOOPBACK
+from benchmarks.common.pushes import NANOS
+from benchmarks.common.servers import LOOPBACK
 
 from .checker import ALERT_WINDOW, TURN, Notification, Point, judge_alerts, judge_samples
 from .ledger import Ledger, Selection

@@ -5,8 +5,8 @@ import contextlib
 import random
 import time
 
-from history_bench.corpus import NANOS
-from history_bench.servers import LOOPBACK
+from benchmarks.common.pushes import NANOS
+from benchmarks.common.servers import LOOPBACK
 from tailwater import AsyncClient, TailwaterError, Unavailable
 
 from .checker import Entry, TailCheck

@@ -3,7 +3,7 @@
 import unittest
 from collections.abc import Iterable
 
-from history_bench.corpus import NANOS
+from benchmarks.common.pushes import NANOS
 
 from .checker import (
     Entry,

@@ -1,5 +1,5 @@
 //! The least that a server must do for a push: read the request, append its body to a file, and
-//! answer. `integration/cost-bench` measures it as the floor of the cost of small pushes.
+//! answer. `integration/bench cost` measures it as the floor of the cost of small pushes.
 //!
 //! Usage: `bare-server ADDRESS FILE`. It uses only the standard library, so `rustc -O` builds it.
 

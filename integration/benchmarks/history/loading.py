@@ -6,21 +6,15 @@ import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from ..common.processes import LOG_FILE
+from ..common.products import COMPACTOR_WAITS, EAGER_COMPACTOR, Contender, Product, run_contender, store_folder
 from .corpus import Corpus
-from .servers import Contender, Product, running, store_folder
 
 FIGURES_FILE = "load.json"
 
 # The wait for background work is bounded by the size of the corpus.
 MIN_SETTLE_SECONDS = 120
 SETTLE_SECONDS_PER_LINE = 30e-6
-
-EAGER_COMPACTOR = {
-    "TAILWATER_COMPACTOR_COMPACTION_INTERVAL": "1s",
-    "TAILWATER_COMPACTOR_RETENTION_DELETE_DELAY": "1s",
-}
-# A merge and the deletion of its inputs take several rounds, with idle time between them.
-COMPACTOR_WAITS = 3
 
 
 @dataclass(frozen=True)
@@ -37,23 +31,22 @@ def settle_seconds(corpus: Corpus) -> float:
 
 
 def load(contender: Contender, corpus: Corpus, folder: Path) -> Load:
-    is_victorialogs = contender.product is Product.VICTORIALOGS
-    with running(contender, folder) as server:
+    with run_contender(contender, folder) as server:
         for body in corpus.bodies():
-            server.request("/insert/loki/api/v1/push" if is_victorialogs else "/loki/api/v1/push", body=body)
-        server.request("/internal/force_flush" if is_victorialogs else "/flush", body=b"")
+            server.request(contender.product.push_path, body=body)
+        server.request(contender.product.flush_path, body=b"")
         server.settle(settle_seconds(corpus))
         cpu_seconds = server.cpu_seconds()
-        peaks = [server.peak_mb()]
+        peaks = [server.peak_mib()]
     # VictoriaLogs merges at once. Tailwater's compactor would begin only after minutes.
     if contender.product is Product.TAILWATER:
-        with running(contender, folder, EAGER_COMPACTOR) as server:
+        with run_contender(contender, folder, EAGER_COMPACTOR) as server:
             for _ in range(COMPACTOR_WAITS):
                 server.settle(settle_seconds(corpus))
             cpu_seconds += server.cpu_seconds()
-            peaks.append(server.peak_mb())
+            peaks.append(server.peak_mib())
     if None in peaks:
-        raise SystemExit(f"{contender.name} has died during the load; its log is {folder / 'log'}")
+        raise SystemExit(f"{contender.name} has died during the load; its log is {folder / LOG_FILE}")
     stored_bytes = sum(file.stat().st_size for file in store_folder(folder).rglob("*") if file.is_file())
     finished = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
     return Load(cpu_seconds, max(filter(None, peaks)), stored_bytes, str(contender.binary), finished)

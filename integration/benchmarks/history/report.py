@@ -4,11 +4,11 @@ import statistics
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ..common.products import Product
 from .asking import Answer
 from .corpus import Description
 from .measuring import Outcome, Results
 from .questions import Question
-from .servers import Product
 
 NO_FIGURE = "–"
 

@@ -10,11 +10,10 @@ import time
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import TypedDict
 
-NANOS = 10**9
+from ..common.pushes import DAY_SECONDS, Stream
+
 STEP_SECONDS = 300
-DAY_SECONDS = 86_400
 DESCRIPTION_FILE = "corpus.json"
 
 # Time after its end from which Tailwater's compactor treats a day as finished.
@@ -22,13 +21,6 @@ LATE_LINE_SECONDS = 2 * 3600
 
 ABSENT_WORD = "zanzibar"
 ABSENT_NUMBER = "4194399"
-
-Labels = dict[str, str]
-
-
-class Stream(TypedDict):
-    stream: Labels
-    values: list[tuple[str, str]]
 
 
 @dataclass(frozen=True)

@@ -16,10 +16,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from xml.sax.saxutils import escape
 
+from ..common.s3 import BUCKET_NAME
+from ..common.servers import LOOPBACK
 from .asking import Traffic
-from .servers import LOOPBACK
-
-BUCKET_NAME = "logs"
 
 # Time without a request after which a client counts as quiet, and the longest wait for that.
 QUIET_SECONDS = 0.2
@@ -49,18 +48,6 @@ class Bucket(ThreadingHTTPServer):
             file.relative_to(folder).as_posix(): StoredObject(file, file.stat().st_size, file.stat().st_mtime_ns)
             for file in folder.rglob("*")
             if file.is_file()
-        }
-
-    def settings(self) -> dict[str, str]:
-        """Returns the variables with which Tailwater uses this bucket."""
-        return {
-            "TAILWATER_STORAGE_URL": f"s3://{BUCKET_NAME}",
-            "TAILWATER_STORAGE_S3_ENDPOINT": f"http://{LOOPBACK}:{self.server_port}",
-            "TAILWATER_STORAGE_S3_ALLOW_HTTP": "true",
-            "TAILWATER_STORAGE_S3_FORCE_PATH_STYLE": "true",
-            "TAILWATER_STORAGE_S3_REGION": "us-east-1",
-            "TAILWATER_STORAGE_S3_ACCESS_KEY_ID": "bench",
-            "TAILWATER_STORAGE_S3_SECRET_ACCESS_KEY": "bench",
         }
 
     def count(self, requests: int, fetched_bytes: int) -> None:
@@ -200,7 +187,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serving(folder: Path, delay_seconds: float) -> Iterator[Bucket]:
+def serve_folder(folder: Path, delay_seconds: float) -> Iterator[Bucket]:
     with Bucket(folder, delay_seconds) as bucket:
         threading.Thread(target=bucket.serve_forever, kwargs={"poll_interval": 0.1}, daemon=True).start()
         try:

@@ -13,26 +13,23 @@ import json
 import os
 import re
 import statistics
-import subprocess
 import tempfile
 import time
-import urllib.parse
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
-from http.client import HTTPConnection
 from pathlib import Path
 
-from .corpus import NANOS
-from .loading import COMPACTOR_WAITS, EAGER_COMPACTOR
-from .servers import LOOPBACK, REQUEST_TIMEOUT_SECONDS, Contender, Product, Server, free_port, running
+from .common.processes import find_program
+from .common.products import COMPACTOR_WAITS, EAGER_COMPACTOR, Contender, Product, run_contender
+from .common.pushes import DAY_SECONDS, NANOS
+from .common.s3 import run_minio
+from .common.servers import LOOPBACK, Parameters, Server, pick_port
 
-DAY_SECONDS = 86_400
 STEP_SECONDS = 120
 CGROUP_PERIOD_MICROS = 20_000
-MINIO_KEY = "spread-bench"
 WAIT_SECONDS = 120
 LINE_LIMIT = 100
 
@@ -74,45 +71,7 @@ class Figures:
     answer: str
 
 
-@contextmanager
-def minio(program: str, folder: Path) -> Iterator[dict[str, str]]:
-    """Runs MinIO, and yields the variables with which Tailwater uses it."""
-    (folder / "logs").mkdir(parents=True)
-    port = free_port()
-    settings = {"MINIO_ROOT_USER": MINIO_KEY, "MINIO_ROOT_PASSWORD": MINIO_KEY, "MINIO_BROWSER": "off"}
-    environment = settings | {"MINIO_UPDATE": "off", "HOME": str(folder.parent), "PATH": os.environ["PATH"]}
-    command = [program, "server", "--quiet", "--address", f"{LOOPBACK}:{port}", str(folder)]
-    with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL) as process:
-        try:
-            wait_for_minio(port)
-            yield {
-                "TAILWATER_STORAGE_URL": "s3://logs",
-                "TAILWATER_STORAGE_S3_ENDPOINT": f"http://{LOOPBACK}:{port}",
-                "TAILWATER_STORAGE_S3_ALLOW_HTTP": "true",
-                "TAILWATER_STORAGE_S3_FORCE_PATH_STYLE": "true",
-                "TAILWATER_STORAGE_S3_REGION": "us-east-1",
-                "TAILWATER_STORAGE_S3_ACCESS_KEY_ID": MINIO_KEY,
-                "TAILWATER_STORAGE_S3_SECRET_ACCESS_KEY": MINIO_KEY,
-            }
-        finally:
-            process.terminate()
-
-
-def wait_for_minio(port: int) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while time.monotonic() < deadline:
-        with closing(HTTPConnection(LOOPBACK, port)) as connection:
-            try:
-                connection.request("GET", "/minio/health/cluster")
-                if connection.getresponse().status == 200:
-                    return
-            except ConnectionError:
-                pass
-        time.sleep(0.1)
-    raise SystemExit("MinIO did not become ready")
-
-
-def default_cgroup() -> Path:
+def find_cgroup() -> Path:
     """Returns the own group of version 1's cpu controller, or else the root of version 2."""
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
@@ -122,7 +81,7 @@ def default_cgroup() -> Path:
 
 
 @contextmanager
-def cgroup(parent: Path, name: str) -> Iterator[Path]:
+def create_cgroup(parent: Path, name: str) -> Iterator[Path]:
     folder = parent / f"tailwater-{os.getpid()}-{name}"
     folder.mkdir()
     try:
@@ -132,7 +91,7 @@ def cgroup(parent: Path, name: str) -> Iterator[Path]:
 
 
 @contextmanager
-def limited(groups: list[Path], share: float) -> Iterator[None]:
+def limit_cores(groups: list[Path], share: float) -> Iterator[None]:
     """Holds the processes of each group to a share of a core together."""
 
     def set_quota(quota: int | None) -> None:
@@ -151,14 +110,14 @@ def limited(groups: list[Path], share: float) -> Iterator[None]:
 
 
 def enter(group: Path, server: Server) -> None:
-    (group / "cgroup.procs").write_text(str(server.process.pid))
+    (group / "cgroup.procs").write_text(str(server.pid))
 
 
 @contextmanager
-def process(bench: Bench, name: str, arguments: list[str]) -> Iterator[Server]:
+def run_member(bench: Bench, name: str, arguments: list[str]) -> Iterator[Server]:
     folder = bench.folder / name
     folder.mkdir(exist_ok=True)
-    with running(bench.contender, folder, bench.variables, more_arguments=arguments) as server:
+    with run_contender(bench.contender, folder, bench.variables, more_arguments=arguments) as server:
         yield server
 
 
@@ -190,15 +149,11 @@ def load(server: Server, path: str, options: argparse.Namespace, end: int) -> in
 
 def ask(server: Server, query: str, end: int, *, cached: bool) -> str:
     """Asks for the 24 hours before `end`, and returns the result as text that can be compared."""
-    parameters = {"query": query, "start": end - DAY_SECONDS, "end": end, "step": STEP_SECONDS}
-    target = f"/loki/api/v1/query_range?{urllib.parse.urlencode(parameters)}"
-    with closing(HTTPConnection(LOOPBACK, server.port, timeout=REQUEST_TIMEOUT_SECONDS)) as connection:
-        connection.request("GET", target, headers={} if cached else {"Cache-Control": "no-cache"})
-        response = connection.getresponse()
-        body = response.read()
-    if response.status != 200 or json.loads(body).get("warnings"):
-        raise SystemExit(f"{query}: {response.status} {body[-300:].decode(errors='replace')}")
-    return json.dumps(json.loads(body)["data"]["result"], sort_keys=True)
+    parameters: Parameters = {"query": query, "start": end - DAY_SECONDS, "end": end, "step": STEP_SECONDS}
+    response = json.loads(server.request("/loki/api/v1/query_range", parameters, cached=cached))
+    if response.get("warnings"):
+        raise SystemExit(f"{query}: {response['warnings']}")
+    return json.dumps(response["data"]["result"], sort_keys=True)
 
 
 def warm_up(server: Server, end: int) -> None:
@@ -284,35 +239,35 @@ def measure_queriers(bench: Bench, seed: str, options: argparse.Namespace) -> No
         for count in sorted(options.queriers):
             while len(queriers) < count:
                 name = f"querier-{len(queriers)}"
-                groups.append(stack.enter_context(cgroup(options.cgroup, name)))
+                groups.append(stack.enter_context(create_cgroup(options.cgroup, name)))
                 arguments = [*member_arguments("querier", f"{LOOPBACK}:0"), "--join", seed]
-                queriers.append(stack.enter_context(process(bench, name, arguments)))
+                queriers.append(stack.enter_context(run_member(bench, name, arguments)))
                 enter(groups[-1], queriers[-1])
             wait_for_members(queriers[0], count + 1)
             warm_up(queriers[0], bench.end)
 
             row = {}
-            with limited(groups, options.share):
+            with limit_cores(groups, options.share):
                 for name, query in QUESTIONS.items():
                     row[name] = measure(queriers, partial(ask, query=query, end=bench.end, cached=False), options.runs)
             table.add(count, row)
 
 
 def measure_tailwater(bench: Bench, options: argparse.Namespace) -> None:
-    with minio(options.minio, bench.folder / "minio") as variables:
-        bench = replace(bench, variables=variables | {"TAILWATER_CLUSTER_SECRET": "secret-of-spread-bench"})
-        with process(bench, "ingester", []) as single:
-            print(f"{load(single, '/loki/api/v1/push', options, bench.end)} lines\n", flush=True)
-            single.request("/flush", body=b"")
+    with run_minio(find_program(options.minio), bench.folder / "minio") as variables:
+        bench = replace(bench, variables=variables | {"TAILWATER_CLUSTER_SECRET": "secret-of-the-benchmark"})
+        with run_member(bench, "ingester", []) as single:
+            print(f"{load(single, Product.TAILWATER.push_path, options, bench.end)} lines\n", flush=True)
+            single.request(Product.TAILWATER.flush_path, body=b"")
 
         # History consists of merged blocks, and no merge may run beside a measurement.
-        with process(replace(bench, variables=bench.variables | EAGER_COMPACTOR), "ingester", []) as single:
+        with run_member(replace(bench, variables=bench.variables | EAGER_COMPACTOR), "ingester", []) as single:
             for _ in range(COMPACTOR_WAITS):
                 single.settle(WAIT_SECONDS)
             measure_dashboard(single, bench.end)
 
-        seed = f"{LOOPBACK}:{free_port()}"
-        with process(bench, "ingester", member_arguments("ingester", seed)):
+        seed = f"{LOOPBACK}:{pick_port()}"
+        with run_member(bench, "ingester", member_arguments("ingester", seed)):
             measure_queriers(bench, seed, options)
 
 
@@ -323,44 +278,43 @@ def measure_victorialogs(bench: Bench, options: argparse.Namespace) -> None:
         with ExitStack() as stack:
             of_size = replace(bench, folder=Path(stack.enter_context(tempfile.TemporaryDirectory(dir=bench.folder))))
             names = [f"storage-{number}" for number in range(count)]
-            groups = [stack.enter_context(cgroup(options.cgroup, name)) for name in names]
-            nodes = [stack.enter_context(process(of_size, name, [])) for name in names]
+            groups = [stack.enter_context(create_cgroup(options.cgroup, name)) for name in names]
+            nodes = [stack.enter_context(run_member(of_size, name, [])) for name in names]
             addresses = ",".join(f"{LOOPBACK}:{node.port}" for node in nodes)
             # The questions search whole lines, which VictoriaLogs would divide into fields.
             arguments = [f"-storageNode={addresses}", "-loki.disableMessageParsing"]
-            asked = stack.enter_context(process(of_size, "asked", arguments))
+            asked = stack.enter_context(run_member(of_size, "asked", arguments))
 
-            load(asked, "/insert/loki/api/v1/push", options, bench.end)
+            load(asked, Product.VICTORIALOGS.push_path, options, bench.end)
             asked.settle(WAIT_SECONDS)
             enter(groups[0], asked)
             for node, group in zip(nodes, groups):
-                node.request("/internal/force_flush", body=b"")
+                node.request(Product.VICTORIALOGS.flush_path, body=b"")
                 node.settle(WAIT_SECONDS)
                 enter(group, node)
 
             row = {}
-            with limited(groups, options.share):
+            with limit_cores(groups, options.share):
                 for name, query in LOGSQL_QUESTIONS.items():
                     question = partial(ask_victorialogs, query=query, end=bench.end)
                     row[name] = measure([asked, *nodes], question, options.runs)
             table.add(count, row)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="spread-bench", description=__doc__)
-    parser.add_argument("binary", type=Path)
+def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
+    parser.add_argument("binary", type=find_program)
     parser.add_argument("corpus", type=Path)
     parser.add_argument("--product", choices=["tailwater", "victorialogs"], default="tailwater")
     parser.add_argument("--minio", default=os.environ.get("TAILWATER_TEST_MINIO", "minio"), help="MinIO's program")
     parser.add_argument("--queriers", type=int, nargs="+", default=[1, 2, 4, 8])
     parser.add_argument("--share", type=float, default=0.1, help="cores of each querier")
-    parser.add_argument("--cgroup", type=Path, default=default_cgroup(), help="parent of the queriers' groups")
+    parser.add_argument("--cgroup", type=Path, default=find_cgroup(), help="parent of the queriers' groups")
     parser.add_argument("--pushes", type=int, help="reads only the first pushes of the corpus")
     parser.add_argument("--copies", type=int, default=1, help="number of times that the corpus is loaded")
     parser.add_argument("--runs", type=int, default=5, help="most repetitions of a quick question")
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
 
-    contender = Contender(options.product, Product(options.product), options.binary.resolve())
+    contender = Contender(options.product, Product(options.product), options.binary)
     end = int(time.time()) // STEP_SECONDS * STEP_SECONDS
     with tempfile.TemporaryDirectory() as folder:
         bench = Bench(contender, Path(folder), {}, end)

@@ -10,7 +10,8 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from .corpus import NANOS, Description, Period, Stream, create_folder, write_description, write_part
+from ..common.pushes import NANOS, Stream
+from .corpus import Description, Period, create_folder, write_description, write_part
 
 LINES_PER_PUSH = 500
 CANDIDATE_WORDS = 30

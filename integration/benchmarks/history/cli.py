@@ -1,9 +1,9 @@
 """Loads a corpus into log servers, asks each the same questions, and prints a Markdown table.
 
-  history-bench generate CORPUS         writes the logs of an invented shop into the folder CORPUS
-  history-bench import CORPUS LOGS      writes a corpus from the folder LOGS, one service per file
-  history-bench run CORPUS SERVER…      asks with warm caches and local data
-  history-bench bucket CORPUS SERVER…   asks Tailwater with cold caches and its blocks in S3
+  bench history generate CORPUS         writes the logs of an invented shop into the folder CORPUS
+  bench history import CORPUS LOGS      writes a corpus from the folder LOGS, one service per file
+  bench history run CORPUS SERVER…      asks with warm caches and local data
+  bench history bucket CORPUS SERVER…   asks Tailwater with cold caches and its blocks in S3
 
 A SERVER is tailwater=BINARY, victorialogs=BINARY or loki=BINARY. A suffix tells builds apart, as in
 tailwater-old=BINARY. Each command has --help. The exit code is 1 if a question fails or answers
@@ -12,34 +12,20 @@ disagree.
 
 import argparse
 import json
-import os
-import re
-import signal
 import sys
 import tempfile
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 
+from ..common.products import Contender, Product, parse_contender
 from .corpus import Corpus, Period
 from .file_corpus import write_file_corpus
 from .loading import load_once
 from .measuring import Results, measure_cold, measure_warm
 from .questions import questions_for
 from .report import Report, describe
-from .servers import Contender, Product, RequestError
 from .shop_corpus import Shop, write_shop_corpus
-
-
-def contender(argument: str) -> Contender:
-    products = "|".join(product.value for product in Product)
-    found = re.fullmatch(rf"(?P<name>(?P<product>{products})(-[\w.-]+)?)=(?P<binary>.+)", argument)
-    if not found:
-        raise argparse.ArgumentTypeError(f"{argument} is not ({products})[-SUFFIX]=BINARY")
-    binary = Path(found["binary"]).absolute()
-    if not binary.is_file() or not os.access(binary, os.X_OK):
-        raise argparse.ArgumentTypeError(f"{binary} is no executable file")
-    return Contender(found["name"], Product(found["product"]), binary)
 
 
 def at_least(minimum: int) -> Callable[[str], int]:
@@ -51,8 +37,7 @@ def at_least(minimum: int) -> Callable[[str], int]:
     return integer
 
 
-def argument_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def add_commands(parser: argparse.ArgumentParser) -> None:
     commands = parser.add_subparsers(dest="command")
     generate = commands.add_parser("generate")
     import_logs = commands.add_parser("import")
@@ -68,62 +53,55 @@ def argument_parser() -> argparse.ArgumentParser:
     generate.add_argument("--seed", type=int, default=1)
     import_logs.add_argument("logs", type=Path, help="folder of plain log files")
     for command, runs in ((run, 5), (bucket, 3)):
-        command.add_argument("servers", type=contender, nargs="+", metavar="SERVER")
+        command.add_argument("servers", type=parse_contender, nargs="+", metavar="SERVER")
         command.add_argument("--data", type=Path, metavar="DIR", help="keep loaded data in DIR/NAME, and reuse it")
         command.add_argument("--runs", type=at_least(1), default=runs, help=f"measured runs per question ({runs})")
         command.add_argument("--only", nargs="+", default=[""], metavar="TEXT", help="questions with TEXT in the name")
         command.add_argument("--json", type=Path, metavar="FILE", help="also write every run to FILE")
     bucket.add_argument("--delay-ms", type=at_least(0), default=20, help="delay of each request to S3 (20)")
-    return parser
 
 
-def compare(arguments: argparse.Namespace, data: Path) -> int:
-    contenders: list[Contender] = arguments.servers
+def compare(options: argparse.Namespace, data: Path) -> int:
+    contenders: list[Contender] = options.servers
     if len({one.name for one in contenders}) < len(contenders):
         raise SystemExit("each server needs its own name, such as tailwater-old and tailwater-new")
-    if arguments.command == "bucket" and any(one.product is not Product.TAILWATER for one in contenders):
+    if options.command == "bucket" and any(one.product is not Product.TAILWATER for one in contenders):
         raise SystemExit("bucket measures only Tailwater")
-    corpus = Corpus.open(arguments.corpus)
-    questions = [one for one in questions_for(corpus.description) if any(text in one.name for text in arguments.only)]
+    corpus = Corpus.open(options.corpus)
+    questions = [one for one in questions_for(corpus.description) if any(text in one.name for text in options.only)]
     if not questions:
         raise SystemExit("--only matches no question")
 
     servers = [Results(one, data / one.name, load_once(one, corpus, data / one.name)) for one in contenders]
-    if arguments.command == "bucket":
-        measure_cold(servers, corpus, questions, arguments.runs, arguments.delay_ms / 1000)
+    if options.command == "bucket":
+        measure_cold(servers, corpus, questions, options.runs, options.delay_ms / 1000)
     else:
-        measure_warm(servers, corpus, questions, arguments.runs)
+        measure_warm(servers, corpus, questions, options.runs)
 
     report = Report(corpus.description, questions, servers)
     print(report.markdown())
-    if arguments.json:
+    if options.json:
         figures = {results.contender.name: asdict(results) for results in servers}
-        arguments.json.write_text(json.dumps(figures, default=str) + "\n")
+        options.json.write_text(json.dumps(figures, default=str) + "\n")
     return 1 if report.problems() else 0
 
 
-def main() -> int:
-    parser = argument_parser()
-    arguments = parser.parse_args()
-    match arguments.command:
+def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
+    add_commands(parser)
+    options = parser.parse_args(arguments)
+    match options.command:
         case "generate":
-            period = Period.of_finished_day(arguments.hours)
-            shop = Shop(arguments.lines, arguments.pods, arguments.layout, period, arguments.seed)
-            print(describe(write_shop_corpus(arguments.corpus, shop)))
+            period = Period.of_finished_day(options.hours)
+            shop = Shop(options.lines, options.pods, options.layout, period, options.seed)
+            print(describe(write_shop_corpus(options.corpus, shop)))
             return 0
         case "import":
-            print(
-                describe(write_file_corpus(arguments.corpus, arguments.logs, Period.of_finished_day(arguments.hours)))
-            )
+            period = Period.of_finished_day(options.hours)
+            print(describe(write_file_corpus(options.corpus, options.logs, period)))
             return 0
         case "run" | "bucket":
-            # An exception stops the servers, which the default action of the signal would not.
-            signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit("terminated"))
-            with tempfile.TemporaryDirectory(prefix="history-bench-") as scratch:
-                try:
-                    return compare(arguments, (arguments.data or Path(scratch)).absolute())
-                except RequestError as error:
-                    raise SystemExit(f"the load has failed: {error}") from error
+            with tempfile.TemporaryDirectory(prefix="bench-history-") as scratch:
+                return compare(options, (options.data or Path(scratch)).absolute())
         case _:
             parser.print_help(sys.stderr)
             return 2

@@ -11,12 +11,14 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from ..common.products import Contender, run_contender, store_folder
+from ..common.s3 import make_s3_variables
+from ..common.servers import RequestError, Server, UnknownRouteError
 from .asking import Run, ask, can_answer
-from .bucket import serving
+from .bucket import serve_folder
 from .corpus import Corpus
 from .loading import Load, settle_seconds
 from .questions import Question
-from .servers import Contender, RequestError, Server, UnknownRouteError, running, store_folder
 
 # A server is not asked a question again once its runs have taken this long.
 MAX_SECONDS_PER_QUESTION = 30
@@ -83,14 +85,17 @@ def ask_in_turn(question: Question, entrants: list[tuple[Results, Asker]], runs:
 def measure_warm(all_results: list[Results], corpus: Corpus, questions: list[Question], runs: int) -> None:
     """Runs one process per server, on its local data."""
     with ExitStack() as stack:
-        servers = [stack.enter_context(running(results.contender, results.folder)) for results in all_results]
+        servers = [stack.enter_context(run_contender(results.contender, results.folder)) for results in all_results]
         for server in servers:
             server.settle(settle_seconds(corpus))
-        askers: list[Asker] = [functools.partial(ask, server, period=corpus.description.period) for server in servers]
+        askers: list[Asker] = [
+            functools.partial(ask, server, results.contender.product, period=corpus.description.period)
+            for results, server in zip(all_results, servers, strict=True)
+        ]
         for question in questions:
             ask_in_turn(question, list(zip(all_results, askers, strict=True)), runs, warm_ups=1)
             for results, server in zip(all_results, servers, strict=True):
-                results.final_peak_mb = server.peak_mb()
+                results.final_peak_mb = server.peak_mib()
                 if question.in_mean:
                     results.peak_mb = results.final_peak_mb
 
@@ -99,21 +104,21 @@ def wait_for_compactor(server: Server, max_seconds: float) -> None:
     deadline = time.monotonic() + max_seconds
     while not ROUND_FINISHED.search(server.request("/metrics")):
         if time.monotonic() > deadline:
-            raise RequestError(f"{server.contender.name}: the compactor's first round does not end")
+            raise RequestError(f"{server.name}: the compactor's first round does not end")
         time.sleep(0.1)
 
 
 def ask_cold(results: Results, corpus: Corpus, delay_seconds: float, question: Question) -> Run:
     with (
-        tempfile.TemporaryDirectory(prefix="history-bench-") as empty_folder,
-        serving(store_folder(results.folder), delay_seconds) as bucket,
-        running(results.contender, Path(empty_folder), bucket.settings() | IDLE_COMPACTOR) as server,
+        tempfile.TemporaryDirectory(prefix="bench-history-") as empty,
+        serve_folder(store_folder(results.folder), delay_seconds) as bucket,
+        run_contender(results.contender, Path(empty), make_s3_variables(bucket.server_port) | IDLE_COMPACTOR) as server,
     ):
         wait_for_compactor(server, settle_seconds(corpus))
         # The requests of the start do not belong to the question.
         bucket.take_traffic()
-        run = ask(server, question, corpus.description.period)
-        results.final_peak_mb = max(results.final_peak_mb or 0, server.peak_mb() or 0)
+        run = ask(server, results.contender.product, question, corpus.description.period)
+        results.final_peak_mb = max(results.final_peak_mb or 0, server.peak_mib() or 0)
         if question.in_mean:
             results.peak_mb = results.final_peak_mb
         return replace(run, traffic=bucket.take_traffic())

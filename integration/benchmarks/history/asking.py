@@ -8,9 +8,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from .corpus import NANOS, STEP_SECONDS, Period
+from ..common.products import Product
+from ..common.pushes import NANOS
+from ..common.servers import RequestError, Server
+from .corpus import STEP_SECONDS, Period
 from .questions import Question, Shape
-from .servers import Product, RequestError, Server
 
 LINE_LIMIT = 100
 
@@ -114,9 +116,9 @@ def column_share(stats: dict[str, Any]) -> float | None:
     return None if on_columns is None or not scanned else float(on_columns / scanned)
 
 
-def ask(server: Server, question: Question, period: Period) -> Run:
+def ask(server: Server, product: Product, question: Question, period: Period) -> Run:
     """The time runs from connecting to the last byte of the response."""
-    speaks_logsql = server.contender.product is Product.VICTORIALOGS
+    speaks_logsql = product is Product.VICTORIALOGS
     request = logsql_request(question, period) if speaks_logsql else logql_request(question, period)
     cpu_before = server.cpu_seconds()
     began = time.perf_counter()
@@ -127,6 +129,6 @@ def ask(server: Server, question: Question, period: Period) -> Run:
         return Run(wall_seconds, cpu_seconds, logsql_answer(body, question.shape, period), None)
     response = json.loads(body)
     if response.get("warnings"):
-        raise RequestError(f"{server.contender.name} warns: {response['warnings']}")
+        raise RequestError(f"{server.name} warns: {response['warnings']}")
     answer = logql_answer(response["data"], question.shape, period)
     return Run(wall_seconds, cpu_seconds, answer, column_share(response["data"].get("stats", {})))

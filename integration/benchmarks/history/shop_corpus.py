@@ -7,12 +7,14 @@ written on all cores, each from its own seed, so the lines do not depend on the 
 import functools
 import json
 import random
+import signal
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from .corpus import NANOS, Description, Period, Stream, create_folder, write_description, write_part
+from ..common.pushes import NANOS, Stream
+from .corpus import Description, Period, create_folder, write_description, write_part
 from .layouts import uniform_layout, varied_layout
 from .shop_lines import WORDS, LineWriter, Pod, user_number
 
@@ -132,7 +134,8 @@ def write_rounds(shop: Shop, folder: Path, first_round: int) -> Tally:
 def write_shop_corpus(folder: Path, shop: Shop) -> Description:
     create_folder(folder)
     total = Tally()
-    with ProcessPoolExecutor() as pool:
+    # A broken pool ends its workers with SIGTERM, so they must not inherit the command's handler.
+    with ProcessPoolExecutor(initializer=signal.signal, initargs=(signal.SIGTERM, signal.SIG_DFL)) as pool:
         for tally in pool.map(functools.partial(write_rounds, shop, folder), range(0, shop.rounds, ROUNDS_PER_PART)):
             total.add(tally)
     terms = {"trace": total.trace_id, "user": f"u{user_number(SEARCHED_USER_RANK)}"}

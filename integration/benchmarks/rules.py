@@ -1,6 +1,6 @@
 """Measures what 1,000 rules add to a server under load, and prints a Markdown table.
 
-  rules-bench tailwater=BINARY loki=BINARY
+  bench rules tailwater=BINARY loki=BINARY
 
 Each server runs twice on an empty folder, without rules and with the same files of rules. Both runs get
 a day of history and then a steady load, for the same time. The exit code is 1 if a rule of Tailwater is
@@ -8,11 +8,10 @@ not healthy.
 """
 
 import argparse
-import base64
 import json
-import os
 import random
 import re
+import signal
 import socket
 import statistics
 import sys
@@ -23,13 +22,14 @@ import urllib.parse
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from .servers import LOOPBACK, Contender, Product, RequestError, Server, running
+from .common.products import Contender, Product, parse_contender, run_contender
+from .common.pushes import DAY_SECONDS, NANOS, PUSH_PATH
+from .common.servers import LOOPBACK, RequestError, Server
+from .common.websocket import encode_upgrade
 
 SERVICES = 100
 PODS = 3
 PUSHES_PER_SECOND = 40
-NANOS = 10**9
-PUSH_PATH = "/loki/api/v1/push"
 TURN_SECONDS = 60
 PROBE = re.compile(rb"probe (\d+)")
 
@@ -86,7 +86,7 @@ class Pusher:
         self.lines = make_lines()
         self.count = 0
 
-    def body(self, pod: int, nanos: int, lines_per_stream: int, probe: bool) -> bytes:
+    def make_body(self, pod: int, nanos: int, lines_per_stream: int, probe: bool) -> bytes:
         streams = []
         for service in range(SERVICES):
             values = ",".join(
@@ -101,10 +101,10 @@ class Pusher:
 
     def push_history(self) -> None:
         """Gives every pod lines in every minute of the last day, so that all windows are full."""
-        start = time.time_ns() - 86_400 * NANOS
+        start = time.time_ns() - DAY_SECONDS * NANOS
         for minute in range(1440):
             for pod in range(PODS):
-                self.server.request(PUSH_PATH, body=self.body(pod, start + minute * 60 * NANOS, 2, probe=False))
+                self.server.request(PUSH_PATH, body=self.make_body(pod, start + minute * 60 * NANOS, 2, probe=False))
 
     def push_steadily(self, rate: int, seconds: float, phase: Phase) -> None:
         lines_per_stream = max(1, rate // PUSHES_PER_SECOND // SERVICES)
@@ -112,12 +112,12 @@ class Pusher:
         number = 0
         while time.monotonic() < start + seconds:
             time.sleep(max(0, start + number / PUSHES_PER_SECOND - time.monotonic()))
-            body = self.body(number % PODS, time.time_ns(), lines_per_stream, probe=True)
+            body = self.make_body(number % PODS, time.time_ns(), lines_per_stream, probe=True)
             sent = time.monotonic()
             self.server.request(PUSH_PATH, body=body)
             phase.pushes.append(time.monotonic() - sent)
             if number % PUSHES_PER_SECOND == 0:
-                phase.resident_mb.append(resident_mb(self.server))
+                phase.resident_mb.append(self.server.resident_bytes() / 1e6)
             number += 1
         phase.lines_per_second = number * lines_per_stream * SERVICES / (time.monotonic() - start)
 
@@ -132,18 +132,9 @@ def follow_probes(connection: socket.socket, latencies: list[float]) -> None:
 
 def open_tail(server: Server) -> socket.socket:
     query = urllib.parse.urlencode({"query": '{app="probe"}', "start": time.time_ns()})
-    key = base64.b64encode(os.urandom(16)).decode()
     connection = socket.create_connection((LOOPBACK, server.port))
-    connection.sendall(
-        f"GET /loki/api/v1/tail?{query} HTTP/1.1\r\nHost: {LOOPBACK}\r\nConnection: Upgrade\r\n"
-        f"Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\n\r\n".encode()
-    )
+    connection.sendall(encode_upgrade(f"/loki/api/v1/tail?{query}"))
     return connection
-
-
-def resident_mb(server: Server) -> float:
-    pages = int(Path(f"/proc/{server.process.pid}/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE") / 1e6
 
 
 def measure(pusher: Pusher, rate: int, turns: int) -> Phase:
@@ -169,7 +160,8 @@ def measure(pusher: Pusher, rate: int, turns: int) -> Phase:
 def write_rules(folder: Path) -> None:
     for service in range(SERVICES):
         selector = f'{{app="s{service}"}}'
-        rules = [{"alert": f"Rule{index}", "expr": query.replace("$S", selector)} for index, query in enumerate(QUERIES)]
+        queries = [query.replace("$S", selector) for query in QUERIES]
+        rules = [{"alert": f"Rule{index}", "expr": query} for index, query in enumerate(queries)]
         staged = folder / ".staged"
         staged.write_text(json.dumps({"groups": [{"name": f"s{service}", "rules": rules}]}))
         staged.rename(folder / f"s{service}.yaml")
@@ -183,7 +175,7 @@ def count_healthy(server: Server) -> int:
     return sum(rule["health"] == "ok" and rule["lastEvaluation"] >= oldest for rule in rules)
 
 
-def milliseconds(latencies: list[float]) -> str:
+def format_ms(latencies: list[float]) -> str:
     if len(latencies) < 2:
         return "none arrived"
     return f"{statistics.median(latencies) * 1e3:.2f}, {statistics.quantiles(latencies, n=100)[98] * 1e3:.1f}"
@@ -192,7 +184,7 @@ def milliseconds(latencies: list[float]) -> str:
 def print_row(name: str, rules: str, phase: Phase) -> None:
     memory = f"{statistics.mean(phase.resident_mb):.0f}, {max(phase.resident_mb):.0f}"
     figures = f"{phase.lines_per_second:.0f} | {phase.cores:.3f} | {memory}"
-    print(f"| {name} | {rules} | {figures} | {milliseconds(phase.pushes)} | {milliseconds(phase.tails)} |", flush=True)
+    print(f"| {name} | {rules} | {figures} | {format_ms(phase.pushes)} | {format_ms(phase.tails)} |", flush=True)
 
 
 def run(contender: Contender, rate: int, turns: int, has_rules: bool) -> bool:
@@ -203,10 +195,11 @@ def run(contender: Contender, rate: int, turns: int, has_rules: bool) -> bool:
         storage = {"type": "local", "local": {"directory": str(folder / "rules")}}
         ruler = {"storage": storage, "rule_path": str(folder / "scratch"), "poll_interval": "10s"}
 
-        with running(contender, folder, sections=f"ruler: {json.dumps(ruler)}\n") as server:
+        # After SIGTERM, Loki would flush for minutes.
+        with run_contender(contender, folder, sections=f"ruler: {json.dumps(ruler)}\n", stop=signal.SIGKILL) as server:
             pusher = Pusher(server)
             pusher.push_history()
-            server.request("/flush", body=b"")
+            server.request(contender.product.flush_path, body=b"")
             server.settle(TURN_SECONDS)
             if has_rules:
                 write_rules(folder / "rules/fake")
@@ -217,35 +210,26 @@ def run(contender: Contender, rate: int, turns: int, has_rules: bool) -> bool:
             except RequestError as error:
                 print(f"| {contender.name} | failed: {error} | | | | | |")
                 return False
-            finally:
-                # Loki would flush for minutes.
-                server.process.kill()
 
     total = SERVICES * len(QUERIES) if has_rules else 0
     print_row(contender.name, f"{healthy} of {total} healthy" if has_rules else "none", phase)
     return healthy == total
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("servers", nargs="+", metavar="SERVER", help="tailwater=BINARY or loki=BINARY")
+def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
+    parser.add_argument("servers", type=parse_contender, nargs="+", metavar="SERVER", help="(tailwater|loki)=BINARY")
     parser.add_argument("--rate", type=int, default=20_000, help="lines per second (20,000)")
     parser.add_argument("--turns", type=int, default=2, help="measured minutes of each run (2)")
-    args = parser.parse_args()
-
-    contenders = []
-    for text in args.servers:
-        name, _, binary = text.partition("=")
-        if name not in (Product.TAILWATER.value, Product.LOKI.value) or not Path(binary).is_file():
-            parser.error(f"{text} is not tailwater=BINARY or loki=BINARY")
-        contenders.append(Contender(name, Product(name), Path(binary).resolve()))
+    options = parser.parse_args(arguments)
+    if any(contender.product is Product.VICTORIALOGS for contender in options.servers):
+        parser.error("VictoriaLogs evaluates no rules")
 
     print("| server | rules | lines/s | cores | MB: mean, highest | push: median, p99 ms | tail: median, p99 ms |")
     print("|---|---|---|---|---|---|---|")
     failures = []
-    for contender in contenders:
+    for contender in options.servers:
         for has_rules in (False, True):
-            if not run(contender, args.rate, args.turns, has_rules):
+            if not run(contender, options.rate, options.turns, has_rules):
                 failures.append(contender)
 
     for contender in failures:

@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
-from .corpus import ABSENT_NUMBER, NANOS, Labels
+from ..common.pushes import NANOS, Labels
+from .corpus import ABSENT_NUMBER
 from .layouts import Facts, Layout
 
 T = TypeVar("T")

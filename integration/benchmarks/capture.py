@@ -1,13 +1,13 @@
-#!/usr/bin/env python3
 """Measures the table "Captures" of BENCHMARKS.md.
 
-  capture-bench BINARY FOLDER [LINES]
+  bench capture BINARY FOLDER [LINES]
 
 It records LINES (1,200,000) generated lines into one file of FOLDER/capture, and prints processor
 time and peak memory of each command: the median of five runs. If `zstd` is installed, it also
 measures decompressing the file and searching its bytes, which no reader can beat.
 """
 
+import argparse
 import http.client
 import json
 import os
@@ -15,8 +15,12 @@ import random
 import shutil
 import statistics
 import subprocess
-import sys
+from dataclasses import dataclass
 from pathlib import Path
+
+from .common.processes import find_program
+from .common.pushes import PUSH_PATH
+from .common.servers import LOOPBACK
 
 START = 1_772_359_200_000_000_000
 PUSH_LINES = 1000
@@ -33,7 +37,13 @@ COMMANDS = [
 ]
 
 
-def text(rng: random.Random) -> str:
+@dataclass(frozen=True)
+class Usage:
+    cpu_seconds: float
+    peak_mib: float
+
+
+def make_line(rng: random.Random) -> str:
     number = rng.randrange(100_000)
     if number < 2000:
         return f"fatal: shelf 10.9.{number % 250}.{number % 97} refused write {number}"
@@ -44,29 +54,28 @@ def text(rng: random.Random) -> str:
     return f"receipt {number} printed, 2 copies"
 
 
-def finish(process: "subprocess.Popen[bytes]") -> tuple[float, float]:
-    """Waits for a process. Returns its processor seconds and its peak memory in MB."""
+def finish(process: subprocess.Popen[bytes]) -> Usage:
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = status
     assert status == 0, process.args
-    return usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024
+    return Usage(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
 
 
-def record(capture: list[str], lines: int) -> tuple[float, float]:
-    command = [*capture, "recv", "--listen", "127.0.0.1:0", "--max-file", "1TB"]
-    receiver, rng = subprocess.Popen(command, stderr=subprocess.PIPE), random.Random(7)
+def record(capture: list[str], lines: int) -> Usage:
+    command = [*capture, "recv", "--listen", f"{LOOPBACK}:0", "--max-file", "1TB"]
+    rng = random.Random(7)
+    receiver = subprocess.Popen(command, stderr=subprocess.PIPE)
     try:
         assert receiver.stderr
         connection = http.client.HTTPConnection(receiver.stderr.readline().decode().split()[5].rstrip(","))
         for first in range(0, lines, PUSH_LINES):
-            values = [[str(START + n * 3_000_000), text(rng)] for n in range(first, first + PUSH_LINES)]
+            values = [[str(START + n * 3_000_000), make_line(rng)] for n in range(first, first + PUSH_LINES)]
             streams = [
                 {"stream": {"app": app}, "values": values[n::4]}
                 for n, app in enumerate(["till", "oven", "larder", "web"])
             ]
-            connection.request(
-                "POST", "/loki/api/v1/push", json.dumps({"streams": streams}), {"Content-Type": "application/json"}
-            )
+            body = json.dumps({"streams": streams})
+            connection.request("POST", PUSH_PATH, body, {"Content-Type": "application/json"})
             with connection.getresponse() as response:
                 assert response.status == 204, response.read()
     finally:
@@ -74,25 +83,29 @@ def record(capture: list[str], lines: int) -> tuple[float, float]:
     return finish(receiver)
 
 
-def measure(command: list[str]) -> tuple[float, float]:
+def measure(command: list[str]) -> Usage:
     runs = [finish(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)) for _ in range(5)]
-    return statistics.median(seconds for seconds, _ in runs), statistics.median(memory for _, memory in runs)
+    return Usage(statistics.median(run.cpu_seconds for run in runs), statistics.median(run.peak_mib for run in runs))
 
 
-def main(binary: str, folder: str, lines: str = "1200000") -> None:
-    capture = [str(Path(binary).resolve()), "capture"]
-    Path(folder).mkdir()
-    os.chdir(folder)
-    row = "{:52} {:6.2f} s {:5.0f} MB".format
-    print(row("recv", *record(capture, int(lines))))
+def print_row(title: str, usage: Usage) -> None:
+    print(f"{title:52} {usage.cpu_seconds:6.2f} s {usage.peak_mib:5.0f} MB", flush=True)
+
+
+def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
+    parser.add_argument("binary", type=find_program)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("lines", type=int, nargs="?", default=1_200_000)
+    options = parser.parse_args(arguments)
+
+    capture = [str(options.binary), "capture"]
+    options.folder.mkdir()
+    os.chdir(options.folder)
+
+    print_row("recv", record(capture, options.lines))
     print(f"{json.loads(Path('capture/index.jsonl').read_text())['bytes'] / 2**20:.0f} MB of lines")
     for command in COMMANDS:
-        print(row(command, *measure([*capture, *command.split()])), flush=True)
+        print_row(command, measure([*capture, *command.split()]))
     if shutil.which("zstd"):
-        print(row("zstd -dc | grep -c", *measure(["sh", "-c", "zstd -dc capture/*.zst | grep -c refused | cat"])))
-
-
-if __name__ == "__main__":
-    if len(sys.argv) not in (3, 4):
-        sys.exit(__doc__)
-    main(*sys.argv[1:])
+        print_row("zstd -dc | grep -c", measure(["sh", "-c", "zstd -dc capture/*.zst | grep -c refused | cat"]))
+    return 0

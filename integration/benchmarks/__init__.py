@@ -1,0 +1,1 @@
+"""The benchmarks of `integration/bench`. Each imports from `common`, and none from another."""

@@ -1,0 +1,1 @@
+"""The parts that the benchmarks share with each other, and with `cluster_soak`."""
