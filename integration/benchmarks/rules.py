@@ -19,6 +19,7 @@ import tempfile
 import threading
 import time
 import urllib.parse
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -125,9 +126,11 @@ class Pusher:
 def follow_probes(connection: socket.socket, latencies: list[float]) -> None:
     """Reads a tail until it is shut down. A server's frames are not masked, so their text can be searched."""
     opened = time.monotonic_ns()
-    while data := connection.recv(1 << 16):
-        now = time.monotonic_ns()
-        latencies.extend((now - int(sent)) / NANOS for sent in PROBE.findall(data) if int(sent) > opened)
+    # Linux resets the connection if the last probe arrives after the shutdown.
+    with suppress(ConnectionResetError):
+        while data := connection.recv(1 << 16):
+            now = time.monotonic_ns()
+            latencies.extend((now - int(sent)) / NANOS for sent in PROBE.findall(data) if int(sent) > opened)
 
 
 def open_tail(server: Server) -> socket.socket:
