@@ -1,7 +1,7 @@
 //! A file in which a local server leaves its address. The server holds a lock on it, so a stale
 //! address never leads to whoever has the port now.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;

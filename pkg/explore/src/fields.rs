@@ -58,14 +58,17 @@ fn json_fields(text: &str, prefix: &str) -> Option<Vec<Field>> {
     Some(fields)
 }
 
+/// The fields in the text of a line.
 #[derive(Default)]
-pub(crate) struct Parsed {
-    pub(crate) fields: Vec<Field>,
+pub struct Parsed {
+    /// In the order of the line.
+    pub fields: Vec<Field>,
     /// True if the text consists of the fields alone.
-    pub(crate) is_whole: bool,
+    pub is_whole: bool,
 }
 
-pub(crate) fn parse(text: &str) -> Parsed {
+/// Reads a line as JSON or logfmt. A very long one has no fields.
+pub fn parse(text: &str) -> Parsed {
     static PAIR: LazyLock<Regex> =
         LazyLock::new(|| fixed(r#"(?:^|\s)([A-Za-z_@][[:word:].@-]*)=("[^"\\]*(?:\\.[^"\\]*)*"|\S*)"#));
 

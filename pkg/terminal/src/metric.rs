@@ -1,6 +1,7 @@
 //! Series of a metric query for people: rounded values, and curves in one row.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use tailwater_client::response::{MetricSample, MetricSeries};

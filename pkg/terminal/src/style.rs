@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::fmt;
 
 use anstyle::{AnsiColor, Color, Style};
+use tailwater_explore::level::Level;
 use xxhash_rust::xxh3::xxh3_64;
-
-use super::level::Level;
 
 /// Colours of sources. They differ from the colours that levels have in the same column.
 const SOURCE_COLOURS: [AnsiColor; 10] = [

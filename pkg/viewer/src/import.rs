@@ -4,12 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailwater_client::query::pages::Warnings;
 use tailwater_model::Timestamp;
-use tailwater_terminal::Screen;
-use tailwater_terminal::report::print_warning;
 
-use crate::backend::Backend;
 use crate::route::Route;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

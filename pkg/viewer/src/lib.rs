@@ -33,7 +33,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::BoxFuture;
 use rustix::process::{Signal, getpid, kill_process};
 use tailwater_client::Endpoint;
 use tailwater_terminal::signals::{self, EndSignals};
@@ -111,7 +111,7 @@ impl Options {
 /// Shows the viewer until the user quits or a signal arrives. Messages of
 /// [`tailwater_terminal::print_status`] appear in its status line, and on standard error at its
 /// end.
-pub fn show(endpoint: Arc<Endpoint>, options: Options) -> LocalBoxFuture<'static, Result<(), Error>> {
+pub fn show(endpoint: Arc<Endpoint>, options: Options) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(async move {
         let mut ends = EndSignals::listen()?;
         let mut resizes = listen(Signal::WINCH)?;

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use tailwater_client::HttpClient;
 use tailwater_explore::comparison::CompareRequest;
 use tailwater_explore::lookup::Lookup;
-use tailwater_explore::selection::Selection;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_private::url::{hide_secrets, without_user};

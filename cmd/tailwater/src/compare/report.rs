@@ -56,7 +56,7 @@ impl Report<'_> {
                 name.to_owned(),
                 times,
                 format_number(span.lines),
-                format_per_minute(span.lines, &span),
+                format_per_minute(span.lines, span),
             ]);
         }
         self.write_table(out, table, &[])?;
@@ -102,8 +102,8 @@ impl Report<'_> {
             "fewer" | "gone" => fall(&format!("the {message}"), row.lines),
             other => format!("{other} {message}"),
         };
-        let after = format_per_minute(row.lines, &range);
-        let before = format_per_minute(row.baseline_lines, &baseline);
+        let after = format_per_minute(row.lines, range);
+        let before = format_per_minute(row.baseline_lines, baseline);
         Some(Explanation {
             subject,
             figures: format!(
@@ -155,8 +155,8 @@ impl Report<'_> {
         let mut commands = Vec::new();
         for row in changed {
             let level = row.level.clone().filter(|level| level != "unknown").unwrap_or_default();
-            let before = format_per_minute(row.baseline_lines, &baseline);
-            let after = format_per_minute(row.lines, &range);
+            let before = format_per_minute(row.baseline_lines, baseline);
+            let after = format_per_minute(row.lines, range);
             table.push_row(vec![before, after, format_number(row.lines), row.change.clone(), level, row.shape.clone()]);
             commands.push(self.spans.command_for(&row.query, row.lines));
         }

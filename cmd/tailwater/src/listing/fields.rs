@@ -3,7 +3,6 @@
 use clap::Args;
 use serde_json::json;
 use tailwater_explore::sample::{FieldCounts, FieldSample, SampleSize, most_frequent};
-use tailwater_explore::selection::Selection;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_terminal::advice;
 use tailwater_terminal::metric::format_share;

@@ -181,7 +181,7 @@ async fn print_pages(
     let mut pages = Pages::new(http, &selection.logql, batches, args.partial.warnings(screen));
     let shows_common = !args.quiet && !args.output.no_labels && !args.output.include_common_labels;
 
-    advice::print_searched(&selection, screen, args.quiet);
+    advice::print_searched(selection, screen, args.quiet);
     let line = ProgressLine::start("querying", args.quiet);
     let mut printed = 0_u64;
     while let Some(entries) = pages.next().await? {

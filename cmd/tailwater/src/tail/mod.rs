@@ -12,7 +12,6 @@ use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
 use tailwater_explore::level::{self, Level};
 use tailwater_explore::lookup::{Lookup, Reach};
-use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::QueryKind;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;

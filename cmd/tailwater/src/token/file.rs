@@ -2,10 +2,10 @@
 //!
 //! Invariants: a server always finds a whole file, and concurrent commands lose no change.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use tailwater_access::{MAX_TOKENS_FILE_BYTES, TokenList};
 use tailwater_private::files::{Durability, Replacement};

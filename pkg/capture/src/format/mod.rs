@@ -8,7 +8,7 @@ pub(crate) mod parse;
 pub(crate) mod time;
 
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 

@@ -6,7 +6,7 @@
 //!   or the new one.
 //! * Writes are at least [`WRITE_INTERVAL`] apart, except for the last one.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

@@ -72,7 +72,7 @@ async fn add_differences(call: &Call<'_>, comparison: &Comparison, answer: &mut 
     };
     let message_row = |row: &MessageRow| {
         let rates =
-            format!("{} → {}", format_per_minute(row.baseline_lines, &baseline), format_per_minute(row.lines, &range));
+            format!("{} → {}", format_per_minute(row.baseline_lines, baseline), format_per_minute(row.lines, range));
         format!("{} {rates} a minute ({} → {}): {}", row.change, row.baseline_lines, row.lines, shapes::subject(row))
     };
 

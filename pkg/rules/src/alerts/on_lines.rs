@@ -92,8 +92,8 @@ impl ActiveStreams {
 
     /// Adds later lines, and returns the series that counts them.
     pub fn add(&mut self, mut hits: Hits, max_streams: usize) -> &Hits {
-        let named = self.iter().filter(|known| !known.stream.contains_key(OVERFLOW_LABEL));
-        if self.get(&hits.stream).is_none() && named.count() >= max_streams {
+        let named = self.iter().filter(|known| !known.stream.contains_key(OVERFLOW_LABEL)).count();
+        if self.get(&hits.stream).is_none() && named >= max_streams {
             hits.stream = Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]);
         }
 

@@ -239,7 +239,8 @@ mod tests {
     use super::*;
 
     fn series(labels: &str, values: &[Option<f64>]) -> Series {
-        let pairs = super::cases::labels(labels).into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let pairs =
+            crate::spec::cases::labels(labels).into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         let mut series = Series::empty(Labels::from_pairs_keeping_empty(pairs), values.len() as u32);
         values.iter().zip(0..).for_each(|(value, step)| value.iter().for_each(|value| series.set(step, *value)));
         series

@@ -2,7 +2,7 @@
 
 #![expect(clippy::single_range_in_vec_init, reason = "one range is asked for")]
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::TryStreamExt;
