@@ -55,10 +55,16 @@ async fn alerts_of_roles_equal_those_of_their_twins() {
         for (name, clients) in &pairs {
             for client in clients {
                 post_group(client, &group(name)).await;
-                wait_for(client, "Line", "health", "ok").await;
             }
         }
-        push_to_both(&mut roles, &[&real], &[&twin], &run.generator.distinct_pushes()).await;
+        for client in pairs.iter().flat_map(|(_, clients)| clients) {
+            wait_for(client, "Line", "health", "ok").await;
+        }
+
+        // `__line__` is the last line of the rule's tail, which sorts by timestamp only the lines
+        // that it reads together. Timing would decide whether it reads two pushes together.
+        let one_push = run.generator.distinct_pushes().concat();
+        push_to_both(&mut roles, &[&real], &[&twin], &[one_push]).await;
 
         for (name, [one, other]) in &pairs {
             wait_for(other, "Line", "state", "firing").await;
