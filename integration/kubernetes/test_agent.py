@@ -278,7 +278,8 @@ class AgentOnNode(unittest.TestCase):
         recorded = recorded_entries(logs)
         assert_same_lines(without_padding(recorded), written, "in the files of the runtime")
 
-        # containerd writes to both files of a rotation for a moment, so its times may have another order.
+        # containerd writes to both files of a rotation for a moment, so its times may have another
+        # order.
         recorded.sort(key=lambda entry: entry.time)
         entries = server.entries('{pod="writer"}')
         assert_same_lines(without_padding(entries), without_padding(recorded), "on the server")

@@ -301,8 +301,8 @@ class Lines(Case):
             expected = [*map(str, range(1, last + 1)), f"end {last}"]
             assert_same_lines(found, expected, f"of {name}, with these notices:\n{reader.stderr()}")
 
-        # A busy kubelet may remove a container before it ends the response, and then omits its last read.
-        # Only in that case can the reader not know that it has all lines.
+        # A busy kubelet may remove a container before it ends the response, and then omits its last
+        # read. Only in that case can the reader not know that it has all lines.
         removals = "\n".join(reader.notices("the node reports: rpc error: code = NotFound"))
         uncertain = [name for name in names if name in removals]
         for notice in reader.notices(GAP):

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use crate::cluster_permit::ClusterPermit;
 use crate::s3::S3Server;
 use crate::server::{self, WIDE_LIMITS};
 use crate::{Client, Server, ServerConfig, eventually};
@@ -152,6 +153,7 @@ pub struct Cluster {
     nodes: Vec<Member>,
     made: usize,
     directory: NodeDirectory,
+    permit: Arc<ClusterPermit>,
 }
 
 impl Cluster {
@@ -161,7 +163,17 @@ impl Cluster {
         // Unique on this machine.
         let label = format!("test-{}-{}", std::process::id(), crate::now_ns());
         let directory = NodeDirectory::default();
-        Self { store, label, settings, network: None, admin_token: None, nodes: Vec::new(), made: 0, directory }
+        Self {
+            store,
+            label,
+            settings,
+            network: None,
+            admin_token: None,
+            nodes: Vec::new(),
+            made: 0,
+            directory,
+            permit: ClusterPermit::of_this_test(),
+        }
     }
 
     /// Gives each node its own address in `network`.
@@ -260,6 +272,8 @@ impl Cluster {
     /// # Panics
     /// If the cluster does not converge.
     pub async fn start_all(&mut self) {
+        self.permit.acquire().await;
+
         let mut seeds = self.seeds();
         let mut starting = Vec::new();
         for number in 0..self.nodes.len() {
@@ -290,6 +304,8 @@ impl Cluster {
     /// # Panics
     /// If it runs already or does not start.
     pub async fn run(&mut self, name: &str) {
+        self.permit.acquire().await;
+
         let number = self.index_of(name);
         assert!(self.nodes[number].server.is_none(), "{name} runs");
         let home = self.nodes[number].home.clone();

@@ -14,7 +14,7 @@ use std::process::{Child, Stdio};
 use std::time::Instant;
 
 use crate::collector::{Process, Project};
-use crate::{DEADLINE, POLL_INTERVAL, eventually, skip, within};
+use crate::{DEADLINE, MIN_POLL_INTERVAL, eventually, skip, within};
 
 /// Standard output is a listening TCP socket, which `--host fd://` takes over.
 const DOCKER: &str = r#"
@@ -152,7 +152,7 @@ impl Engine {
         drop(namespace.stdin.take());
         let deadline = Instant::now() + DEADLINE;
         while matches!(namespace.try_wait(), Ok(None)) && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
+            std::thread::sleep(MIN_POLL_INTERVAL);
         }
         // Both fail only if the process has ended.
         let _ = (namespace.kill(), namespace.wait());

@@ -18,6 +18,7 @@ pub mod client;
 pub mod cluster;
 pub mod cluster_checks;
 pub mod cluster_load;
+mod cluster_permit;
 pub mod collector;
 pub mod docker;
 pub mod fixtures;
@@ -55,7 +56,10 @@ pub use tail::Tail;
 /// Timeout for everything that must happen. It is long, because only a failing test reaches it.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause between two polls is a quarter of the time waited so far, within these bounds. Quicker
+/// polls would take the processor from the servers that they wait for.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Polls `condition` until it holds.
 ///
@@ -70,10 +74,11 @@ pub async fn eventually<F: AsyncFnMut() -> bool>(what: &str, mut condition: F) {
 /// # Panics
 /// After [`DEADLINE`], with `what` and the last error in the message.
 pub async fn eventually_ok<F: AsyncFnMut() -> Result<(), String>>(what: &str, mut check: F) {
-    let deadline = tokio::time::Instant::now() + DEADLINE;
+    let began = tokio::time::Instant::now();
     while let Err(error) = within(what, check()).await {
-        assert!(tokio::time::Instant::now() < deadline, "waited {DEADLINE:?} in vain for: {what}\n{error}");
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let waited = began.elapsed();
+        assert!(waited < DEADLINE, "waited {DEADLINE:?} in vain for: {what}\n{error}");
+        tokio::time::sleep((waited / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use tokio::task::JoinHandle;
@@ -15,8 +15,10 @@ use crate::cluster_checks::verdict;
 use crate::load::SharedLedger;
 use crate::{Client, DEADLINE};
 
-/// Pause between queries.
-const QUERY_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a query is twice its duration, within these bounds. Each query reads all lines
+/// so far, and would otherwise soon take a core from the cluster.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Number of results of each kind.
 #[derive(Debug, Default)]
@@ -46,13 +48,16 @@ impl Probe {
         let stopped = stop.clone();
         let task = tokio::spawn(async move {
             let mut answers = ProbeReport::default();
+            let mut pause = MIN_PAUSE;
             while !stopped.load(Ordering::Relaxed) {
-                tokio::time::sleep(QUERY_INTERVAL).await;
+                tokio::time::sleep(pause).await;
                 let Some(entry) = directory.find(&node).pop() else { continue };
                 let client = Client::new(entry.addr).header("X-Scope-OrgID", &tenant);
                 if !is_ready(&client).await {
                     continue;
                 }
+
+                let began = Instant::now();
                 let result = match AssertUnwindSafe(verdict(&client, &tenant, &ledger)).catch_unwind().await {
                     Ok(result) => result,
                     // The client panics if a request fails. The test may have stopped the node.
@@ -64,6 +69,8 @@ impl Probe {
                         resume_unwind(panic)
                     }
                 };
+                pause = (2 * began.elapsed()).clamp(MIN_PAUSE, MAX_PAUSE);
+
                 match result {
                     Ok((mut verdict, warnings)) => {
                         match warnings.first() {

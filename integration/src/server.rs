@@ -415,8 +415,9 @@ pub fn command<I: IntoIterator<Item = S>, S: AsRef<std::ffi::OsStr>>(args: I) ->
 fn clean_environment(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        let foreign =
-            ["TAILWATER_", "LOKI_", "AWS_", "AZURE_", "GOOGLE_"].iter().any(|prefix| text.starts_with(prefix));
+        let foreign = ["TAILWATER_", "LOKI_", "AWS_", "AZURE_", "GOOGLE_", "SSL_CERT_"]
+            .iter()
+            .any(|prefix| text.starts_with(prefix));
         if foreign || text == "RUST_LOG" || text == "NO_COLOR" {
             command.env_remove(&name);
         }

@@ -7,6 +7,7 @@ use tailwater_integration::collector::{Process, Project};
 use tailwater_integration::eventually;
 use tailwater_integration::kube::{ApiServer, End};
 use tailwater_integration::released::{assert_kept, metrics_in};
+use tailwater_integration::seeds::short_or_long;
 
 use crate::setup;
 use crate::taps::{kube, workload};
@@ -40,7 +41,8 @@ async fn wait_for(project: &Project, text: &str) {
 }
 
 #[tokio::test]
-async fn each_of_100_000_lines_arrives_once_through_breaks_restarts_and_rotations() {
+async fn each_line_arrives_once_through_breaks_restarts_and_rotations() {
+    let per_round = short_or_long(1000, 10_000);
     let (api, project, _receiver) = tap("").await;
     let sidecar = api.objects("deployments")[0]["spec"]["template"]["spec"]["containers"][1].clone();
     let own = sidecar["name"].as_str().unwrap();
@@ -49,17 +51,17 @@ async fn each_of_100_000_lines_arrives_once_through_breaks_restarts_and_rotation
     let mut forwarder = api.run_forwarder(&project, &sidecar, ("shop", "till-1"));
     for round in 0..10 {
         let lines = |range: std::ops::Range<usize>| {
-            range.map(|n| (round * 10_000 + n).to_string()).collect::<Vec<_>>().join("\n")
+            range.map(|n| (round * per_round + n).to_string()).collect::<Vec<_>>().join("\n")
         };
-        api.update("till-1", |pod| pod.log(&lines(0..5000)));
+        api.update("till-1", |pod| pod.log(&lines(0..per_round / 2)));
         api.update("till-1", |pod| match round % 4 {
             0 => pod.disconnect(End::Cut),
             1 => pod.exit(1).start(),
             2 => pod.disconnect(End::Normal),
             _ => pod,
         });
-        api.update("till-1", |pod| pod.log(&lines(5000..10_000)));
-        wait_for(&project, &(round * 10_000 + 9999).to_string()).await;
+        api.update("till-1", |pod| pod.log(&lines(per_round / 2..per_round)));
+        wait_for(&project, &((round + 1) * per_round - 1).to_string()).await;
         if round % 4 == 3 {
             api.update("till-1", |pod| pod.rotate());
         } else if round == 4 {
@@ -81,8 +83,9 @@ async fn each_of_100_000_lines_arrives_once_through_breaks_restarts_and_rotation
     let mut entries = captured(&project, "capture");
     entries.retain(|entry| entry["labels"]["container"] != "logtap-forwarder");
     let texts: Vec<_> = entries.iter().map(|entry| entry["msg"].as_str().unwrap()).collect();
-    assert!(texts[..100_000].iter().zip(0..).all(|(text, number)| text.parse() == Ok(number)));
-    assert!(texts[100_000].ends_with("MB]") && texts[100_001..] == ["last words"], "{:.80?}", &texts[100_001..]);
+    let (numbers, last) = texts.split_at(10 * per_round);
+    assert!(numbers.iter().zip(0..).all(|(text, number)| text.parse() == Ok(number)));
+    assert!(last[0].ends_with("MB]") && last[1..] == ["last words"], "{:.80?}", &last[1..]);
     let session = own.trim_start_matches("logtap-forwarder-");
     let labels = BTreeMap::from([("container", "app"), ("namespace", "shop"), ("pod", "till-1"), ("session", session)]);
     assert_eq!(entries[0]["labels"], serde_json::json!(labels));

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use tailwater_integration::{binary, skip};
+use tailwater_integration::{binary, seeds, skip};
 
-use super::packages;
+use super::{packages, short_name};
 
 pub(super) const CRATE: &str = "tailwater-features";
+
+/// Each crate takes a run of cargo, so an ordinary run checks only one of each layer.
+const SAMPLED_CRATES: [&str; 6] = ["model", "store", "cluster", "server", "agent", "tailwater"];
 
 /// Returns a line with name, version and features for each package that some arguments select.
 fn compiled_packages(arguments: &[&str]) -> BTreeSet<String> {
@@ -41,7 +44,12 @@ fn debug_builds_have_equal_features() {
 
     for package in packages() {
         let name = package["name"].as_str().unwrap();
-        assert_part_of(&compiled_packages(&["--package", name]), &of_tests, &format!("cargo test -p {name}"));
+        let mut dependencies = package["dependencies"].as_array().unwrap().iter();
+        assert!(dependencies.any(|used| used["name"] == CRATE), "{name} lacks the dev-dependency {CRATE}");
+
+        if SAMPLED_CRATES.contains(&short_name(name)) || seeds::is_long_run() {
+            assert_part_of(&compiled_packages(&["--package", name]), &of_tests, &format!("cargo test -p {name}"));
+        }
     }
 }
 

@@ -52,7 +52,8 @@ impl DemoSource {
                     () = stop.cancelled() => return,
                     () = sleep_until(due) => {}
                 }
-                // The wall clock is read each time, because it jumps when the machine was suspended.
+                // The wall clock is read each time, because it jumps when the machine was
+                // suspended.
                 self.push_due(HISTORY + start.elapsed(), Timestamp::now()).await;
             }
         })

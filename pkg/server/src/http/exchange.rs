@@ -1,6 +1,7 @@
 //! The progress of the current request and response of an HTTP/1 connection. The HTTP library does
-//! not reveal it, so it is observed at the bodies. [`Connection`](crate::http::connection::Connection)
-//! derives its timeouts and its way of closing from it.
+//! not reveal it, so it is observed at the bodies.
+//! [`Connection`](crate::http::connection::Connection) derives its timeouts and its way of closing
+//! from it.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -61,7 +61,7 @@ async fn pusher(ingester: Arc<Ingester>, stream: usize, seconds: u64) {
         let body = encode_request([(labels.as_str(), entries)]).unwrap();
         let push = decode_snappy(&body, &BodyLimits::default()).unwrap();
         ingester.push(&tenant(), push, Some(&body)).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(7)).await;
+        tokio::time::sleep(Duration::from_millis(37)).await;
     }
 }
 

@@ -70,12 +70,13 @@ pub fn restore<'a>(
         let mark = Bytes::from(format!("{MARK_TITLE}\n{}\n", index.checksum));
         check_empty(store, &index, &mark).await?;
         store.put(RESTORE_MARK, vec![mark]).await?;
-        // A server may have marked the empty store as new. The blocks of an earlier release's backup,
-        // which has no marker, would then be converted without anybody having asked for it.
+        // A server may have marked the empty store as new. The blocks of an earlier release's
+        // backup, which has no marker, would then be converted without anybody having asked for it.
         store.delete(MARKER_PATH).await?;
         store.delete(LIMITS_PATH).await?;
         let (mut summary, mut documents) = (index.summary(), Vec::new());
-        // All who could read the backup of an earlier release know its key. A server creates a new one.
+        // All who could read the backup of an earlier release know its key. A server creates a new
+        // one.
         let objects: Vec<_> = index.objects.iter().filter(|(path, _)| *path != RESUME_SECRET_PATH).collect();
         let copies = iter(objects).map(|(path, entry)| async move {
             Ok::<_, Error>(match fetch(backup, path, entry, progress).await? {

@@ -289,8 +289,8 @@ impl Deletes {
                 return Ok(self.cache_file(tenant, loaded).active);
             };
             let (deletes, of) = (Arc::clone(self), tenant.clone());
-            // The task completes even if this query stops waiting, and updates the cache for the next
-            // one.
+            // The task completes even if this query stops waiting, and updates the cache for the
+            // next one.
             let refresh =
                 tokio::spawn(async move { deletes.load(&of).await.map(|loaded| deletes.cache_file(&of, loaded)) });
             let error = match tokio::time::timeout(REFRESH_TIMEOUT, refresh).await {

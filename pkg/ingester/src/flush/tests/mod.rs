@@ -126,7 +126,17 @@ impl FlushFixture {
     /// Pushes lines of two tenants over several days: out of order, with equal timestamps, and with
     /// structured metadata.
     async fn push_varied_lines(&mut self) {
-        for round in 0..12_i64 {
+        self.push_rounds(12).await;
+    }
+
+    /// Pushes fewer such lines, for tests that flush them anew for each step that can fail. Five
+    /// rounds reach all days.
+    async fn push_few_varied_lines(&mut self) {
+        self.push_rounds(if std::env::var_os("TAILWATER_TEST_LONG").is_some() { 12 } else { 5 }).await;
+    }
+
+    async fn push_rounds(&mut self, rounds: i64) {
+        for round in 0..rounds {
             for tenant in ["a", "b"] {
                 let text = |n: i64| format!("{tenant} {round} {n} {}", "x".repeat(usize::try_from(n * 40).unwrap()));
                 let (one, two, three) = (text(1), text(2), text(3));
@@ -288,7 +298,7 @@ async fn entries_of_equal_time_stay_in_log_order() {
 async fn flush_repeated_after_a_crash_is_complete() {
     for step in 0.. {
         let mut fixture = FlushFixture::new();
-        fixture.push_varied_lines().await;
+        fixture.push_few_varied_lines().await;
         let result = fixture.flush_all(&fixture.worker(Some(fail_at(step))), 2000).await;
         assert_eq!(fixture.visible_lines().await, fixture.expected_lines(), "before the crash after step {step}");
         let mut fixture = fixture.crash();

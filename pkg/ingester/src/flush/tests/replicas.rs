@@ -88,7 +88,7 @@ async fn flush_all(worker: &FlushWorker, log: &ArrivalLog, max_bytes: u64) -> Re
 async fn flushes_by_crashing_nodes_write_every_line_once() {
     for step in (0..).step_by(3) {
         let mut fixture = FlushFixture::new();
-        fixture.push_varied_lines().await;
+        fixture.push_few_varied_lines().await;
         let head = fixture.ingester.log.head();
         let ((first, first_sink), (second, second_sink)) =
             (ReplicaHolder::new(&fixture).await, ReplicaHolder::new(&fixture).await);
