@@ -7,6 +7,8 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+// Tests start in the order of their names, and this module has by far the longest one.
+mod alerts;
 mod any_node;
 mod backfill;
 mod block_versions;
@@ -21,7 +23,6 @@ mod power;
 mod replicas;
 mod resume;
 mod roster;
-mod rules;
 mod sizes;
 mod slices;
 mod stores;
