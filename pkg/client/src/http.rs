@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode};
@@ -247,15 +246,13 @@ impl HttpClient {
         }
     }
 
-    fn exchange(&mut self, request: Request<Bytes>) -> BoxFuture<'_, Result<HttpResponse, ClientError>> {
-        Box::pin(async move {
-            let (head, body) = self.transport.send(&self.endpoint, request).await?.into_parts();
+    async fn exchange(&mut self, request: Request<Bytes>) -> Result<HttpResponse, ClientError> {
+        let (head, body) = self.transport.send(&self.endpoint, request).await?.into_parts();
 
-            match Limited::new(body, self.max_response_bytes).collect().await {
-                Ok(body) => Ok(HttpResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),
-                Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge),
-                Err(error) => Err(self.endpoint.transport_error(TransportError::of_body(&*error))),
-            }
-        })
+        match Limited::new(body, self.max_response_bytes).collect().await {
+            Ok(body) => Ok(HttpResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),
+            Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge),
+            Err(error) => Err(self.endpoint.transport_error(TransportError::of_body(&*error))),
+        }
     }
 }

@@ -192,6 +192,10 @@ impl ContainerReader {
                 }
 
                 let result = self.read_runs(status).await;
+                // The end of an earlier run says nothing about a run that could not be opened.
+                if result.is_err() && self.input.position.run < Some(status.restart_count) {
+                    self.is_caught_up = false;
+                }
                 if self.input.position.latest > latest {
                     backoff.reset();
                 }

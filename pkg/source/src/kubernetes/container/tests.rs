@@ -163,16 +163,16 @@ async fn other_pod_with_the_same_name_is_not_read() {
     assert_eq!(outcome.notices, ["lines may be missing: the pod was deleted before it was read to its end"]);
 }
 
-/// Like [`follow_existing`], for a running pod whose deletion the watch reports after `steps`.
-async fn follow_until_deleted(mut steps: Vec<Step>) -> Outcome {
-    let sender = watch::Sender::new(running());
+/// Like [`follow`], for a pod whose deletion the watch reports after `steps`.
+async fn follow_until_deleted(pod: Arc<Pod>, origin: Origin, mut steps: Vec<Step>) -> Outcome {
+    let sender = watch::Sender::new(pod);
     let updates = sender.subscribe();
     let context = testing::context(|_| {});
     let count = steps.len();
     steps.push(pod_not_found());
 
     let script = Script::new(steps);
-    let reader = ContainerReader::new(&context, &script.api(), updates, "app", Origin::Existing);
+    let reader = ContainerReader::new(&context, &script.api(), updates, "app", origin);
     let deletion = async {
         while script.request_count() < count {
             sleep(Duration::from_millis(1)).await;
@@ -198,7 +198,7 @@ fn unknown_to_kubelet() -> Step {
 #[tokio::test(start_paused = true)]
 async fn deletion_during_a_repeated_request_is_no_gap() {
     let steps = vec![(FollowLog, 200, log("1 a\n")), identity("1"), unknown_to_kubelet(), pod_not_found()];
-    let outcome = follow_until_deleted(steps).await;
+    let outcome = follow_until_deleted(running(), Origin::Existing, steps).await;
 
     assert_eq!(outcome.lines, ["a"]);
     assert_eq!(outcome.notices, ["pod deleted"]);
@@ -206,7 +206,7 @@ async fn deletion_during_a_repeated_request_is_no_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn deletion_during_the_first_request_is_a_gap() {
-    let outcome = follow_until_deleted(vec![unknown_to_kubelet(), pod_not_found()]).await;
+    let outcome = follow_until_deleted(running(), Origin::Existing, vec![unknown_to_kubelet(), pod_not_found()]).await;
 
     assert_eq!(outcome.gaps, 1);
 }
@@ -214,17 +214,29 @@ async fn deletion_during_the_first_request_is_a_gap() {
 #[tokio::test(start_paused = true)]
 async fn refused_log_of_an_existing_pod_is_a_gap() {
     let steps = vec![(FollowLog, 200, log("1 a\n")), identity("1"), unknown_to_kubelet(), identity("1")];
-    let outcome = follow_until_deleted(steps).await;
+    let outcome = follow_until_deleted(running(), Origin::Existing, steps).await;
 
     assert!(outcome.notices[0].contains("pods/log web"), "{:?}", outcome.notices);
     assert_eq!(outcome.gaps, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_before_a_later_run_is_read_is_a_gap() {
+    let unknown_to_api = (FollowLog, 404, pod_not_found().2);
+    for refusal in [unknown_to_api, unknown_to_kubelet()] {
+        let steps = vec![(PreviousLog, 200, log("1 a\n")), refusal];
+        let outcome = follow_until_deleted(restarted(1), Origin::New, steps).await;
+
+        assert_eq!(outcome.lines, ["a"]);
+        assert_eq!(outcome.gaps, 1, "{:?}", outcome.notices);
+    }
 }
 
 /// After this error, the kubelet omits its last read of the file.
 #[tokio::test(start_paused = true)]
 async fn container_removed_during_its_response_is_a_gap() {
     let body = log("1 a\n") + "rpc error: code = NotFound desc = no such container";
-    let outcome = follow_until_deleted(vec![(FollowLog, 200, body)]).await;
+    let outcome = follow_until_deleted(running(), Origin::Existing, vec![(FollowLog, 200, body)]).await;
 
     assert_eq!(outcome.lines, ["a"]);
     assert_eq!(outcome.gaps, 1);

@@ -2,7 +2,7 @@
 
 #![expect(clippy::single_range_in_vec_init, reason = "one range is asked for")]
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::stream::TryStreamExt;
@@ -342,6 +342,7 @@ async fn persistent_outage_fails_within_budget() {
     ];
     for (objects, fault, said) in cases {
         server.always(fault);
+        let began = Instant::now();
         let (get, put, put_if, list) = tokio::join!(
             objects.get("t/x.blk"),
             objects.put("t/x.blk", vec![bytes("x")]),
@@ -349,6 +350,7 @@ async fn persistent_outage_fails_within_budget() {
             objects.list_folders("t"),
         );
         let errors = [get.unwrap_err(), put.unwrap_err(), put_if.unwrap_err(), list.unwrap_err()];
+        assert!(began.elapsed() < Duration::from_secs(10), "{fault:?}: {:?}", began.elapsed());
         for (error, operation) in errors.into_iter().zip(["get", "put", "put_if", "list"]) {
             let text = error.to_string();
             assert!(matches!(error, Error::Unavailable { .. }), "{text}");
