@@ -35,6 +35,8 @@ const SERVICES_BYTES: usize = 100;
 const BYTES_PER_EXAMPLE: usize = 1000;
 /// A cause precedes its errors, so the suggested comparison begins this much before them.
 const LEAD: Duration = Duration::from_mins(2);
+/// The rest of the answer waits this long for the date of a rise.
+const RISE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A shape with fewer lines has not grown notably.
 const MIN_NOTABLE_LINES: u64 = 9;
 
@@ -108,7 +110,10 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     let mut rise = None;
     if errors.lines > 0 {
         overview.add_errors(&of_errors, &error_shapes, &mut answer).await?;
-        rise = overview.find_rise(&selection.logql, &of_errors).await?;
+        match overview.find_rise(&selection.logql, &of_errors).await {
+            Ok(found) => rise = found,
+            Err(error) => call.warnings().add(format!("cannot tell whether the errors rise: {error}")),
+        }
     }
     answer.add(overview.other_messages(&other_shapes));
 
@@ -118,7 +123,7 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     ));
     if let Some(Rise { time: onset, .. }) = rise {
         let at = Timestamp(onset.saturating_sub(LEAD).nanos() / 1_000_000_000 * 1_000_000_000);
-        // The rise was seen in whole steps, and may not show in a shorter time.
+        // A rise in a long range may be slow, and not show within the default spans.
         let step = format_length(overview.step);
         let spans = if overview.step > DEFAULT_SPAN { format!(" before={step} after={step}") } else { String::new() };
         answer.say(format!(
@@ -260,8 +265,11 @@ impl Overview<'_> {
         let search =
             RiseSearch { all_query, error_query, service_label: &self.service, range, step: range.step_of_page() };
 
-        let steps = search.count(self.call, range).await?;
-        Ok(search.run(self.call, steps).await?)
+        let finding = async { search.run(self.call, search.count(self.call, range).await?).await };
+        match tokio::time::timeout(RISE_TIMEOUT, finding).await {
+            Ok(found) => Ok(found?),
+            Err(_elapsed) => Err(Error::Failed("the range has many lines; shorten it".to_owned())),
+        }
     }
 }
 
