@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode};
@@ -139,10 +140,16 @@ impl HttpClient {
     }
 
     /// Like [`Self::get`], but a refusal is a response.
-    pub async fn get_response(&mut self, path: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse, ClientError> {
-        let target = self.endpoint.target(path, parameters);
-        let request = self.endpoint.request(Method::GET, &target, [categorize_labels()], Bytes::new())?;
-        self.send(request).await
+    pub fn get_response<'a>(
+        &'a mut self,
+        path: &'a str,
+        parameters: &'a [(&'a str, &'a str)],
+    ) -> BoxFuture<'a, Result<HttpResponse, ClientError>> {
+        Box::pin(async move {
+            let target = self.endpoint.target(path, parameters);
+            let request = self.endpoint.request(Method::GET, &target, [categorize_labels()], Bytes::new())?;
+            self.send(request).await
+        })
     }
 
     /// Like [`Self::get`], but the server takes no result from its cache.
@@ -154,15 +161,17 @@ impl HttpClient {
     }
 
     /// Like [`Self::get_uncached`], but a refusal is a response.
-    pub async fn get_uncached_response(
-        &mut self,
-        path: &str,
-        parameters: &[(&str, &str)],
-    ) -> Result<HttpResponse, ClientError> {
-        let target = self.endpoint.target(path, parameters);
-        let no_cache = (HeaderName::from_static("cache-control"), HeaderValue::from_static("no-cache"));
-        let request = self.endpoint.request(Method::GET, &target, [categorize_labels(), no_cache], Bytes::new())?;
-        self.send(request).await
+    pub fn get_uncached_response<'a>(
+        &'a mut self,
+        path: &'a str,
+        parameters: &'a [(&'a str, &'a str)],
+    ) -> BoxFuture<'a, Result<HttpResponse, ClientError>> {
+        Box::pin(async move {
+            let target = self.endpoint.target(path, parameters);
+            let no_cache = (HeaderName::from_static("cache-control"), HeaderValue::from_static("no-cache"));
+            let request = self.endpoint.request(Method::GET, &target, [categorize_labels(), no_cache], Bytes::new())?;
+            self.send(request).await
+        })
     }
 
     /// The value of one of the tenant's limits, or `None` if the server does not publish it.
