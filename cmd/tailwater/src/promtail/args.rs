@@ -188,15 +188,15 @@ mod tests {
         Args::parse(&Vec::from_iter(line.split(' ').map(str::to_owned)))
     }
 
-    fn is_unknown(flag: &str) -> bool {
-        parse(&format!("{flag}=1")).is_err_and(|error| error.contains("unknown flag"))
-    }
-
     #[test]
     fn released_flags_are_kept() {
-        assert!(is_unknown("-no-such-flag"));
-        for flag in tailwater_integration::released::read("promtail-flags") {
-            assert!(!is_unknown(&flag), "{flag} is released, and must keep working");
+        for line in tailwater_integration::released::read("promtail-flags") {
+            let (flag, key) = line.split_once(' ').unwrap_or((&line, ""));
+            let args = parse(flag).unwrap_or_else(|error| panic!("{flag} is released, and must keep working: {error}"));
+
+            let mut set: Vec<_> = args.overrides.values.into_iter().map(|(path, _)| path).collect();
+            set.extend(args.overrides.client.iter().map(|(path, _)| format!("client.{path}")));
+            assert!(key.is_empty() || set == [key], "{flag} sets {set:?} instead of {key}");
         }
     }
 
