@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use crate::cluster::NodeDirectory;
 use crate::cluster_checks::verdict;
 use crate::load::SharedLedger;
-use crate::{Client, DEADLINE};
+use crate::{Client, DEADLINE, eventually};
 
 /// The pause after a query is twice its duration, within these bounds. Each query reads all lines
 /// so far, and would otherwise soon take a core from the cluster.
@@ -34,6 +34,7 @@ pub struct ProbeReport {
 /// A running probe.
 pub struct Probe {
     stop: Arc<AtomicBool>,
+    complete: Arc<AtomicUsize>,
     task: JoinHandle<ProbeReport>,
 }
 
@@ -46,6 +47,8 @@ impl Probe {
         let (directory, node, tenant, ledger) =
             (directory.clone(), [node.to_owned()], tenant.to_owned(), ledger.clone());
         let stopped = stop.clone();
+        let complete = Arc::new(AtomicUsize::new(0));
+        let counted = complete.clone();
         let task = tokio::spawn(async move {
             let mut answers = ProbeReport::default();
             let mut pause = MIN_PAUSE;
@@ -77,6 +80,7 @@ impl Probe {
                             None => answers.complete += 1,
                             Some(first) => *answers.partial.entry(first.clone()).or_default() += 1,
                         }
+                        counted.store(answers.complete, Ordering::Relaxed);
                         if !warnings.is_empty() {
                             verdict.lost.clear();
                         }
@@ -87,7 +91,15 @@ impl Probe {
             }
             answers
         });
-        Self { stop, task }
+        Self { stop, complete, task }
+    }
+
+    /// Waits until it has checked this many complete results, or has found a wrong one.
+    pub async fn wait_for_complete(&self, results: usize) {
+        eventually("complete results", async || {
+            self.complete.load(Ordering::Relaxed) >= results || self.task.is_finished()
+        })
+        .await;
     }
 
     /// Stops after the current query.

@@ -52,9 +52,9 @@ async fn replicas_survive_a_dead_or_paused_ingester() {
         for node in ["q0", "i0", "i1", "i2"] {
             wait_until_complete("at last", &cluster, node, &ledger).await;
         }
+        probe.wait_for_complete(6).await;
         let answers = probe.stop().await;
         note(&format!("{answers:?}"));
-        assert!(answers.complete > 5, "{answers:?}");
         finish(&mut cluster, &ledger, &outcome).await;
     }
 }

@@ -50,6 +50,9 @@ async fn blocks_of_all_nodes_are_one_history() {
             seed,
         );
         pause(seeds::short_or_long(4_000, 60_000)).await;
+        for probe in &probes {
+            probe.wait_for_complete(6).await;
+        }
         stop.store(true, Ordering::Relaxed);
         let flushes = flushing.await.unwrap();
         for probe in probes {

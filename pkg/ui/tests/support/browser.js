@@ -36,11 +36,15 @@ export function launch() {
  * @param {() => T | Promise<T>} check
  */
 export async function eventually(check, timeout = TIMEOUT) {
-  for (const deadline = Date.now() + timeout; ; await sleep(25)) {
+  const began = Date.now();
+  for (;;) {
     try {
       return await check();
     } catch (error) {
-      if (Date.now() > deadline) throw error;
+      const waited = Date.now() - began;
+      if (waited > timeout) throw error;
+      // Quick polls in a long wait would take the processor from the page and the server.
+      await sleep(Math.min(25 + waited / 8, 200));
     }
   }
 }
