@@ -1,20 +1,30 @@
 // Takes the manual's pictures of the demo: node tests/pictures.js ../../docs
-// Afterwards, `pngquant --force --ext .png` makes them smaller.
+// It needs tmux and pngquant.
 
+import { execFileSync } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { launch, Tab } from './support/browser.js';
-import { Server } from './support/server.js';
+import { BINARY, Server } from './support/server.js';
+import { captureScreen, screenAsHtml } from './support/terminal.js';
+
+/** The demo's payments begin to fail this long before its start. */
+const INCIDENT_AGE_SECONDS = 120;
 
 const folder = process.argv[2];
 if (!folder) throw new Error('Name the folder of the manual.');
 const [server, browser] = await Promise.all([new Server({ demo: true }).start(), launch()]);
+const incident = Math.floor(Date.now() / 1000) - INCIDENT_AGE_SECONDS;
 try {
   const tab = await Tab.create(browser, null, { colorScheme: 'dark' });
   const { page } = tab;
-  /** @param {string} name */
-  const take = async (name) => {
+  /**
+   * @param {string} name
+   * @param {{ screenshot(): Promise<Buffer> }} area
+   */
+  const take = async (name, area = page) => {
     await tab.painted();
-    await page.screenshot({ path: join(folder, name) });
+    writeFileSync(join(folder, name), execFileSync('pngquant', ['-'], { input: await area.screenshot() }));
   };
 
   await page.setViewportSize({ width: 1400, height: 980 });
@@ -23,7 +33,7 @@ try {
   await tab.sees('.alarms', /CheckoutOutOfMemory/);
   await take('web-page.png');
 
-  await page.setViewportSize({ width: 1200, height: 680 });
+  await page.setViewportSize({ width: 1320, height: 684 });
   await page.getByRole('link', { name: 'payment refused: card service timeout' }).first().click();
   await tab.sees('.status', /^Live.* of /);
   await tab.sees('.log .line', /payment refused/);
@@ -51,6 +61,11 @@ try {
   await tab.sees('.tip', /Show th/);
   await take('images/chart.png');
 
+  await page.setViewportSize({ width: 1300, height: 890 });
+  await page.goto(`${page.url()}&compare.from=${incident}`);
+  await tab.sees('main', /Most of all.*The first lines.*rid=/s);
+  await take('images/compare.png');
+
   const slow = 'quantile_over_time(0.95, {service_name="api"} | json | logfmt | unwrap ms | __error__="" [1m]) by ()';
   const rules = [
     { alert: 'ApiSlow', expr: `${slow} > 1000`, for: '10m' },
@@ -65,6 +80,12 @@ try {
   await tab.sees('.rule.pending', /ApiSlow/);
   await page.mouse.move(0, 0);
   await take('images/alerts.png');
+
+  const screen = await captureScreen([BINARY, 'view', '--addr', server.url], [/rise/, /payment refused/, /inventory/]);
+  // The web page's content security policy would refuse the styles.
+  await page.goto('about:blank');
+  await page.setContent(screenAsHtml(screen));
+  await take('images/terminal-viewer.png', page.locator('pre'));
 } finally {
   await Promise.all([browser.close(), server.close()]);
 }
