@@ -33,7 +33,7 @@ try {
   await tab.sees('.alarms', /CheckoutOutOfMemory/);
   await take('web-page.png');
 
-  await page.setViewportSize({ width: 1320, height: 684 });
+  await page.setViewportSize({ width: 1400, height: 684 });
   await page.getByRole('link', { name: 'payment refused: card service timeout' }).first().click();
   await tab.sees('.status', /^Live.* of /);
   await tab.sees('.log .line', /payment refused/);
@@ -42,7 +42,7 @@ try {
 
   await page.locator('.log .line time').nth(-3).click();
   await tab.sees('.entry', /only this/);
-  await page.locator('.entry').getByText('user', { exact: true }).hover();
+  await page.locator('.entry').getByText('rid', { exact: true }).hover();
   await take('images/opened-line.png');
 
   await tab.press('r');
