@@ -1,4 +1,4 @@
-"""Measures the table "Captures" of BENCHMARKS.md.
+"""Measures the commands of captures.
 
   bench capture BINARY FOLDER [LINES]
 

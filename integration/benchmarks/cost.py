@@ -1,4 +1,4 @@
-"""Measures the tables of BENCHMARKS.md with `tailwater bench`, on fresh servers.
+"""Measures the cost of pushes and tails with `tailwater bench`, on fresh servers.
 
   bench cost BINARY cost       processor time, latency and memory under the usual loads
   bench cost BINARY growth     the same costs at ten times the streams, tenants, tails and data

@@ -1,4 +1,4 @@
-"""Measures the table "Sessions and agents" of BENCHMARKS.md, on fresh servers on loopback.
+"""Measures the cost of sessions and agents, on fresh servers on loopback.
 
   bench fleet BINARY idle [AGENTS]   memory and processor time of a server per idle agent
   bench fleet BINARY link LOG        bytes on the link of a real agent, and the delay of the first line

@@ -299,7 +299,7 @@ class Values(unittest.TestCase):
         self.assertEqual((chart["version"], chart["appVersion"]), (version, version))
 
     def test_values_of_the_manual_render(self) -> None:
-        pages = [(TOP / "docs" / page).read_text() for page in ["kubernetes.md", "loki-chart.md"]]
+        pages = [(TOP / "docs" / page).read_text() for page in ["kubernetes.md", "from-loki.md"]]
         blocks = [rest.partition("```")[0] for page in pages for rest in page.split("```yaml\n")[1:]]
         examples = [block for block in blocks if block.startswith("# values.yaml\n")]
 

@@ -426,7 +426,11 @@ fn commands(document: &str) -> Vec<String> {
 #[tokio::test]
 async fn commands_of_documents_exist() {
     let mut documents = vec![binary::workspace().join("README.md"), binary::workspace().join("CONTRIBUTING.md")];
-    documents.extend(files().into_iter().filter(|p| p.parent().is_some_and(|d| d.ends_with("docs"))));
+    documents.extend(
+        files()
+            .into_iter()
+            .filter(|p| p.parent().is_some_and(|d| d.ends_with("docs") || d.ends_with("docs/reference"))),
+    );
     let readme = commands(&std::fs::read_to_string(&documents[0]).unwrap());
     for needed in ["cargo run -- demo", "cargo test"] {
         assert!(readme.iter().any(|command| command == needed), "the README does not say `{needed}`: {readme:#?}");

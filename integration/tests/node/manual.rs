@@ -10,30 +10,46 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use futures_util::{StreamExt as _, stream};
 use tailwater_integration::s3::S3Server;
 use tailwater_integration::server::command;
 use tailwater_integration::{ReservedPort, binary, eventually, skip};
 
 /// Pages, each with the commands that come before its own.
-const PAGES: [(&str, &str); 17] = [
+const PAGES: &[(&str, &str)] = &[
     ("README.md", ""),
-    ("docs/tutorial.md", SERVER),
-    ("docs/install.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
-    ("docs/send-logs.md", SERVER),
-    ("docs/operations.md", SERVER),
-    ("docs/cluster.md", ""),
-    ("docs/commands.md", SERVER),
-    ("docs/expect.md", SERVER),
-    ("docs/loki-configuration.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
     ("docs/access.md", "mkdir -p /var/lib/tailwater"),
     ("docs/api.md", SERVER),
     ("docs/captures.md", SERVER),
-    ("docs/sessions.md", SERVER),
-    ("docs/rules-commands.md", SERVER),
-    ("docs/terminal.md", SERVER),
+    ("docs/cluster.md", ""),
+    ("docs/concepts.md", SERVER),
+    ("docs/expect.md", SERVER),
+    ("docs/filters.md", SERVER),
+    ("docs/from-loki.md", TWO_SERVERS),
+    ("docs/operations.md", SERVER),
+    ("docs/other-agents.md", SERVER),
     ("docs/promtail.md", PROMTAIL),
-    ("docs/import.md", TWO_SERVERS),
+    ("docs/reading.md", SERVER),
+    ("docs/reference/running.md", ""),
+    ("docs/rule-files.md", SERVER),
+    ("docs/rules.md", ""),
+    ("docs/send-logs.md", SERVER),
+    ("docs/sessions.md", SERVER),
+    ("docs/storage.md", ""),
+    ("docs/terminal.md", SERVER),
+    ("docs/troubleshooting.md", SERVER),
+    ("docs/upgrades.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
 ];
+
+/// Each page starts servers, and all of them at once would starve each other.
+const PAGES_AT_ONCE: usize = 4;
+
+/// Starts the demo, and waits until it has pushed its history.
+const DEMO: &str = "
+mkdir -p /var/log; echo line > /var/log/a.log
+tailwater demo --http-listen 127.0.0.1:3100 >/dev/null 2>demo.err &
+until grep -qs Ctrl-C demo.err; do sleep 0.1; done
+";
 
 const PROMTAIL: &str = "
 mkdir promtail; echo line > app.log
@@ -52,6 +68,7 @@ tailwater push --label app=shop app.log
 
 /// Starts a destination, and a source with a line of each tenant that the examples name.
 const TWO_SERVERS: &str = "
+echo 'common: {path_prefix: loki}' > loki.yaml
 tailwater serve --data-dir /var/lib/tailwater &
 tailwater serve --data-dir /var/lib/source --http-listen SOURCE_ADDRESS &
 for tenant in fake shop billing; do
@@ -60,8 +77,12 @@ done
 echo line | tailwater push --org-id other --label app=shop
 ";
 
-/// A block with one of these texts needs another program, another machine or root.
-const CANNOT_RUN: [&str; 10] = [
+/// A block with one of these texts needs another program, another machine, root, or a secret of
+/// the reader.
+const CANNOT_RUN: &[&str] = &[
+    "=…",
+    "store.old",
+    "helm ",
     "cargo ",
     "sudo ",
     "docker",
@@ -111,8 +132,9 @@ impl Drop for Script {
     }
 }
 
-/// Runs the blocks of a page, and returns their output.
-async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
+/// Runs the blocks of a page between two further scripts, and returns their output.
+async fn run_page(page: &str, setup: &str, ending: &str) -> String {
+    let store = S3Server::start(env!("CARGO_BIN_EXE_s3-server")).await;
     let folder = tempfile::tempdir().unwrap();
     let home = folder.path();
     let port = ReservedPort::any();
@@ -127,6 +149,7 @@ async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
             .replace("127.0.0.1:3100", &http.to_string())
             .replace("--source http://loki:3100", "--source http://SOURCE_ADDRESS")
             .replace("SOURCE_ADDRESS", &source.addr.to_string())
+            .replace("https://hooks.slack.com", &format!("http://{}", source.addr))
             .replace("logs:3100", &http.to_string())
             .replace("127.0.0.1:3101", "127.0.0.1:0")
             .replace("127.0.0.1:7946", &gossip.to_string())
@@ -139,7 +162,7 @@ async fn run_page(page: &str, setup: &str, store: &S3Server) -> String {
     let mut runnable = blocks(page, "sh");
     runnable.retain(|block| !CANNOT_RUN.iter().any(|text| block.contains(text)));
     assert!(!runnable.is_empty(), "{page} has no block that can run");
-    let script = format!("{PRELUDE}{}", localize(&format!("{setup}\n{}", runnable.concat())));
+    let script = format!("{PRELUDE}{}", localize(&format!("{setup}\n{}{ending}", runnable.concat())));
 
     fs::create_dir(home.join("bin")).unwrap();
     symlink(fs::canonicalize(binary::path()).unwrap(), home.join("bin/tailwater")).unwrap();
@@ -176,16 +199,57 @@ async fn manual_commands_run() {
         return skip("manual_commands_run", "it needs curl and openssl");
     }
 
-    let store = S3Server::start(env!("CARGO_BIN_EXE_s3-server")).await;
-    let outputs = futures_util::future::join_all(PAGES.map(|(page, setup)| run_page(page, setup, &store))).await;
-    assert!(outputs.concat().contains("paid with [REDACTED:cc]"), "{outputs:#?}");
+    let runs = stream::iter(PAGES).map(|(page, setup)| run_page(page, setup, ""));
+    let output = runs.buffer_unordered(PAGES_AT_ONCE).collect::<Vec<_>>().await.concat();
+    assert_printed(&output, &["paid with [REDACTED:cc]", "shop has logged 20 errors in 5 minutes"]);
+}
+
+/// Checks what the commands have printed, without the shell's echo of the commands themselves.
+fn assert_printed(output: &str, texts: &[&str]) {
+    let printed: Vec<_> = output.lines().filter(|line| !line.starts_with('+')).collect();
+    for text in texts {
+        assert!(printed.iter().any(|line| line.contains(text)), "no {text:?} in:\n{output}");
+    }
+}
+
+#[tokio::test]
+async fn tutorial_shows_what_it_says() {
+    let wait_for_alert = "until tailwater rules list --alerts | grep BillingErrors; do sleep 0.5; done";
+    let output = run_page("docs/tutorial.md", DEMO, wait_for_alert).await;
+
+    let trace = "    OSError: printer is out of paper";
+    assert_printed(
+        &output,
+        &[trace, "card service timeout", r#"{method="POST"}"#, "Best explanation", "errors in the last minute"],
+    );
+}
+
+#[tokio::test]
+async fn recipes_answer_their_questions() {
+    let output = run_page("docs/recipes.md", DEMO, "").await;
+
+    let answers = [
+        r#"{service_name="checkout"}"#,
+        r#"{detected_shape="POST /api/v1/checkout 502"}"#,
+        "3 matching lines",
+        "slowest step",
+        r#"{detected_route="/api/v1/checkout", status="502"}"#,
+        r#"{path="/api/v1/checkout"}"#,
+        r#"{task="send-mail"}"#,
+        "{}",
+        r#"{user=""#,
+        r#"{detected_shape="payment refused: card service timeout"}"#,
+        r#"Best explanation: new message "payment refused"#,
+        r#"{service_name="cache"}"#,
+    ];
+    assert_printed(&output, &answers);
 }
 
 #[tokio::test]
 async fn manual_configurations_load() {
     let folder = tempfile::tempdir().unwrap();
     let mut count = 0;
-    for (page, _) in PAGES {
+    for page in PAGES.iter().map(|(page, _)| *page).chain(["docs/install.md"]) {
         // The commands of the page load the named files.
         for block in blocks(page, "yaml").iter().filter(|block| file_name(block).is_none()) {
             fs::write(folder.path().join("config.yaml"), block).unwrap();

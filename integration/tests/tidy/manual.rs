@@ -1,6 +1,8 @@
-//! The anchors of links, and the `cargo run` of the README.
+//! Links into the manual, its table of contents, and the `cargo run` of the README.
 
 use std::path::Path;
+
+use tailwater_integration::binary;
 
 use crate::{files, packages};
 
@@ -14,6 +16,13 @@ fn anchor(heading: &str) -> String {
     text.chars().filter(|c| c.is_alphanumeric() || ['-', '_'].contains(c)).collect()
 }
 
+fn has_anchor(page: &Path, wanted: &str) -> bool {
+    // A comment in a block of code is no heading.
+    let text = read(page);
+    let mut prose = text.split("\n```").step_by(2).flat_map(str::lines);
+    prose.any(|line| line.starts_with('#') && anchor(line) == wanted)
+}
+
 #[test]
 fn anchors_of_links_exist() {
     let mut dead = Vec::new();
@@ -21,12 +30,55 @@ fn anchors_of_links_exist() {
         for link in read(&path).split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let Some((file, wanted)) = link.split_once('#').filter(|_| !link.contains("://")) else { continue };
             let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
-            if !read(&target).lines().any(|line| line.starts_with('#') && anchor(line) == wanted) {
+            if !has_anchor(&target, wanted) {
                 dead.push(format!("{}: {link}", path.display()));
             }
         }
     }
     assert!(dead.is_empty(), "{dead:#?}");
+}
+
+/// Messages, comments, alerts, the chart's notes and the web page name pages by their paths.
+#[test]
+fn mentioned_pages_and_anchors_exist() {
+    let mut mentions = 0;
+    let mut dead = Vec::new();
+    for path in files() {
+        let Ok(text) = std::fs::read_to_string(&path) else { continue };
+
+        for rest in text.split("docs/").skip(1) {
+            let link = rest.split(|c: char| !c.is_ascii_alphanumeric() && !"/-_.#".contains(c)).next().unwrap();
+            let link = link.trim_end_matches('.');
+            let (page, wanted) = link.split_once('#').unwrap_or((link, ""));
+            if !page.ends_with(".md") {
+                continue;
+            }
+
+            mentions += 1;
+            let target = binary::workspace().join("docs").join(page);
+            if !target.exists() || !(wanted.is_empty() || has_anchor(&target, wanted)) {
+                dead.push(format!("{}: {link}", path.display()));
+            }
+        }
+    }
+    assert!(mentions > 100 && dead.is_empty(), "of {mentions} mentions: {dead:#?}");
+}
+
+/// Returns the pages of the manual by their paths below its folder, without formats and decisions.
+fn pages() -> Vec<String> {
+    let folder = binary::workspace().join("docs");
+    let mut pages: Vec<_> =
+        files().iter().filter_map(|path| Some(path.strip_prefix(&folder).ok()?.display().to_string())).collect();
+    pages.retain(|page| page.ends_with(".md") && !page.starts_with("adr/") && !page.starts_with("formats/"));
+    pages
+}
+
+#[test]
+fn table_of_contents_lists_every_page() {
+    let contents = read(&binary::workspace().join("docs/README.md"));
+    for page in pages() {
+        assert!(page == "README.md" || contents.contains(&format!("]({page})")), "docs/README.md lacks {page}");
+    }
 }
 
 /// The workspace has many programs, so `cargo run` of the README needs exactly one default.

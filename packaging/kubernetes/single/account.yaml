@@ -1,5 +1,5 @@
 # The identity of the pods. Annotate it to give them a role in the bucket instead of keys:
-# docs/storage.md has the annotations. It needs no rights in Kubernetes.
+# docs/kubernetes.md has the annotations. It needs no rights in Kubernetes.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

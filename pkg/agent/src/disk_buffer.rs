@@ -7,9 +7,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use tailwater_private::files::{Durability, Replacement};
 use bytes::Bytes;
 use tailwater_client::push::Body;
+use tailwater_private::files::{Durability, Replacement};
 
 use crate::Error;
 

@@ -1,7 +1,7 @@
 //! Clients of S3, Google Cloud Storage and Azure, for stores, backups and captures alike.
 //!
 //! Settings come from the variables and files of the providers' own tools, and [`BucketOptions`]
-//! take precedence. docs/storage.md lists them.
+//! take precedence. docs/reference/running.md lists them.
 //!
 //! Invariants:
 //! * Opening a bucket sends no request.

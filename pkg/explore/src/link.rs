@@ -1,4 +1,4 @@
-//! Links to the web page (docs/web-page.md#links).
+//! Links to the web page (docs/reference/reading.md#links).
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

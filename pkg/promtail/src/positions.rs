@@ -9,8 +9,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tailwater_private::files::{Durability, Replacement};
 use parking_lot::Mutex;
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_source::scrape::ForeignPositions;
 use tailwater_source::{Checkpoints, NoticeKind, Sink};
 use tailwater_yaml::{Dialect, Yaml};

@@ -1,4 +1,4 @@
-//! Filter, range and position of a view, as in links (docs/web-page.md#links).
+//! Filter, range and position of a view, as in links (docs/reference/reading.md#links).
 
 use std::time::Duration;
 

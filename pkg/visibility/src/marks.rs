@@ -2,7 +2,7 @@
 //!
 //! Invariant: a condition holds for a value with a mark only if it holds for every original, or if
 //! it names the mark. Redaction at ingestion or in an agent therefore does not widen a role.
-//! docs/access.md lists the exceptions.
+//! docs/reference/running.md lists the exceptions.
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 use tailwater_golang::regex;

@@ -33,7 +33,7 @@ Examples:
 
 It lists the values of labels and fields whose share of the lines has changed most, and the messages
 that are new, more or less frequent, or gone. The best explanation comes first, with the command
-that prints its lines. The server must be Tailwater 0.3.0 or later.";
+that prints its lines. The server must be Tailwater.";
 
 const SECOND_NANOS: i64 = 1_000_000_000;
 

@@ -1,4 +1,4 @@
-//! The filter language of the web page (docs/web-page.md): its terms, and how typed text adds them.
+//! The filter language of the web page (docs/filters.md): its terms, and how typed text adds them.
 //!
 //! Invariant: this module and the page translate the cases of pkg/ui/tests/filter-cases.json alike.
 

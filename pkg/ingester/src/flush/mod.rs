@@ -44,6 +44,9 @@
 //! them before step 5. Later lines of that tenant and day are held too, until [`held`] has moved
 //! all of them to the manifest. docs/adr/0017-held-blocks.md gives the reasons.
 //!
+//! A manifest's write that gets 429 is repeated after one to two seconds. Its lines are held only
+//! if that lasts for 30 seconds, or if the write-ahead log is about to be full.
+//!
 //! # Failures
 //! If the whole object store fails, nothing is lost and nothing is kept in memory. The lines stay
 //! in the write-ahead log, the checkpoint stays, and the flush is retried with [`RETRY_BACKOFF`].

@@ -11,9 +11,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use tailwater_private::files::{Durability, Replacement};
 use parking_lot::Mutex;
 use tailwater_model::{AtomicSeq, LogId, Seq};
+use tailwater_private::files::{Durability, Replacement};
 use tailwater_store::{Error, wal};
 
 const FILE_NAME: &str = "covered";

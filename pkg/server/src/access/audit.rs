@@ -1,4 +1,5 @@
-//! The audit file: one JSON document per line, written before the answer (docs/access.md).
+//! The audit file: one JSON document per line, written before the answer
+//! (docs/reference/running.md).
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};

@@ -31,6 +31,9 @@
 //!   lines. The next round follows soon and continues.
 //! * After a crash at any point, uploaded blocks that were not listed are orphans. All other
 //!   operations are either complete or have no effect.
+//!
+//! The first round reads every manifest. Later rounds list each tenant and read only changed
+//! manifests, unless listings have no ETags, or the tenant has few days or many blocks.
 
 mod apply_retention;
 mod compaction;

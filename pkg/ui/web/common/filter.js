@@ -1,4 +1,4 @@
-// The filter language: text to terms and back. docs/web-page.md describes it.
+// The filter language: text to terms and back. docs/filters.md describes it.
 
 import { labelName, unquote } from './fields.js';
 import { INFO, LEVELS, rankOf, UNKNOWN } from './levels.js';

@@ -3,6 +3,9 @@
 // Each step is judged by the calm steps before it, never by later ones or by the peak. So the start
 // and the end of a rise stay where they are as time passes. pkg/explore has the same rule,
 // and both are held to tests/rise-cases.json.
+//
+// The start of a slow rise is known only to a few steps, and moves if a later, steeper part
+// outweighs the earlier one.
 
 import { sum } from './steps.js';
 

@@ -228,7 +228,7 @@ function readTime(text, reference, latest) {
 }
 
 /**
- * Reads the times that docs/web-page.md lists, and `tests/time-cases.json` pins down.
+ * Reads the times that docs/filters.md lists, and `tests/time-cases.json` pins down.
  * @param {string} text
  * @param {number} reference gives its day to a time without one
  * @param {number} latest

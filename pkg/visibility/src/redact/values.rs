@@ -5,6 +5,13 @@
 //!   logfmt valid.
 //! * A quote or bracket that is not closed takes all of the text up to there.
 //! * Every look ahead is bounded, so the time is in proportion to the value.
+//!
+//! A value in quotes ends at its closing quote. Any other ends at a blank, or at a comma, `}` or
+//! quote that a blank or the next field follows. It includes blanks in `;Password=two words;`.
+//! After a `name: ` that begins a line or a string, it reaches to the next field or the end of the
+//! line, and includes the indented lines after it.
+//! Quotes and separators may be escaped to any depth, or be written as `\u0022`, `\x22`, `&quot;`
+//! or `%22`. Colour codes may stand between the parts.
 
 use std::ops::Range;
 

@@ -9,6 +9,8 @@
 //! * `hash` and `parsed` are validated and dropped. Clients determine neither the identity of a
 //!   stream nor what queries extract from a line.
 //! * Errors have the texts of Go's generated decoders.
+//!
+//! The decoder is our own because it takes about half of prost's time per line.
 
 use bytes::Bytes;
 
