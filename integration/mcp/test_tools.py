@@ -6,7 +6,7 @@ import re
 import time
 import unittest
 import urllib.request
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from mcp import Client
 
@@ -159,11 +159,12 @@ class Totals(WithServer):
         lines += [(second, "level=error msg=timeout") for second in range(2417, 3600, 6)]
         push(self.url, [Entry(labels, start + second * SECOND, line) for second, line in sorted(lines)])
         first_timeout = format_time(start + 2417 * SECOND)
+        end = format_time(start + 3600 * SECOND)
 
         async with over_http(self.url) as client:
             # The second range begins within the rise.
             for second in (0, 2460):
-                span = {"from": format_time(start + second * SECOND), "to": format_time(start + 3600 * SECOND)}
+                span: dict[str, Any] = {"from": format_time(start + second * SECOND), "to": end}
                 overview = await ask(client, "overview", query="service_name=twice", **span)
                 self.assertEqual(find(r"Errors rise from about (\S+)\.", overview), first_timeout)
 
