@@ -98,7 +98,7 @@ services:
   # The catalog of blocks is updated by compare-and-swap, so the store must support `If-Match` on a
   # put. MinIO does. Garage does not, because its nodes work without consensus. This is the last
   # published image of MinIO, which is sufficient for trials. In production use the object store of
-  # your cloud, or Ceph. docs/storage.md lists the requirements.
+  # your cloud, or Ceph. docs/storage.md#object-stores lists the requirements.
   objects:
     image: quay.io/minio/minio:RELEASE.2025-09-07T16-13-09Z
     # MinIO treats a folder as a bucket.

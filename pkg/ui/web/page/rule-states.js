@@ -1,4 +1,4 @@
-// The rules of a tenant, as the server's status API has them (docs/rules.md).
+// The rules of a tenant, as the server's status API has them (docs/api.md#rules).
 //
 // Invariant: a rule is calm only if a recent, complete evaluation has found nothing.
 

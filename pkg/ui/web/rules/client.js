@@ -1,4 +1,4 @@
-// The requests that change rules and mutes (docs/rules.md).
+// The requests that change rules and mutes (docs/api.md#rules).
 //
 // Invariant: a group is written only over the text that its author has seen, or where none is.
 
