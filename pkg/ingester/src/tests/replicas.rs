@@ -361,10 +361,10 @@ async fn replicas_are_bounded_in_size_and_number() {
         }
     };
     assert!(refused.contains("ingester.copies_max_mb"), "{refused}");
-    // Flushed records free space.
+    // Flushed records free space. This call returns after the trimming, whereas that of the writer
+    // trims in the background, after the new checkpoint has become visible.
     let head = replica.head();
-    replica.mark_flushed(head);
-    wait_until(|| replica_node.replicas().state()[0].flushed_through == head).await;
+    replica_node.replicas().mark_flushed(bench.ingester.log.id(), head);
     let chunk = bench.ingester.records(head).next().await.unwrap().unwrap();
     assert!(replica.append(chunk).await.unwrap() > head);
     for other in 1..MAX_REPLICAS {
