@@ -26,6 +26,17 @@ pub fn skip(test: &str, reason: &str) {
     file.and_then(|mut file| file.write_all(line.as_bytes())).expect("the folder of the tests is writable");
 }
 
+/// Skips the current test and returns true if a program is not installed.
+#[must_use]
+pub fn lacks(program: &str) -> bool {
+    let is_missing = std::process::Command::new(program).arg("--help").output().is_err();
+    if is_missing {
+        // The test harness names each thread after its test.
+        skip(std::thread::current().name().unwrap_or("a test"), &format!("{program} is not installed"));
+    }
+    is_missing
+}
+
 /// Describes the tests that this run of cargo has skipped, and forgets them.
 #[must_use]
 pub fn take_summary() -> String {

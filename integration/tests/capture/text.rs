@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tailwater_integration::binary;
 use tailwater_integration::collector::{Process, Project};
+use tailwater_integration::skips::lacks;
 
 use crate::{capture_of, entry, read, run};
 
@@ -76,6 +77,9 @@ async fn output_has_no_control_characters_and_keeps_its_values() {
 
 #[tokio::test]
 async fn exports_are_exact_in_pipes_and_escaped_on_terminals() {
+    if lacks("script") {
+        return;
+    }
     let project = Project::new();
     capture_of(&project, "", [entry(0, "a", TEXT)]).await;
 

@@ -6,6 +6,7 @@ use std::os::unix::net::UnixListener;
 
 use tailwater_integration::collector::{ALL, Process, Project, entries, texts, wait_for_entries};
 use tailwater_integration::docker::{Engine, is_podman, requires, sh};
+use tailwater_integration::skips::lacks;
 use tailwater_integration::{Server, binary};
 
 const GAP: &str = "may be missing";
@@ -383,6 +384,9 @@ async fn engine_is_found_by_flag_environment_and_context() {
 
 #[tokio::test]
 async fn terminal_prints_ten_lines_of_history_and_stores_more() {
+    if lacks("script") {
+        return;
+    }
     let Some(engine) = Engine::start_docker("times with nanoseconds").await else { return };
     engine.run("--name old", "seq 1001 1050").await;
     engine.sh("docker wait old").await;

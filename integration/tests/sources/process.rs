@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use tailwater_integration::collector::{Process, texts, wait_for_entries};
 use tailwater_integration::eventually;
+use tailwater_integration::skips::lacks;
 
 use crate::support::{Fault, Setup, assert_contains, assert_numbered, bulky, ends};
 
@@ -78,6 +79,9 @@ async fn signals_reach_the_program() {
 
 #[tokio::test]
 async fn ctrl_c_waits_for_the_last_lines() {
+    if lacks("script") {
+        return;
+    }
     let setup = Setup::new().await;
     setup.project.write("run", format!("trap 'echo sure?; read answer; echo $answer; exit 5' INT; echo ready; {IDLE}"));
     let mut terminal = setup.stream_on_terminal("-- sh run");
@@ -92,6 +96,9 @@ async fn ctrl_c_waits_for_the_last_lines() {
 
 #[tokio::test]
 async fn second_ctrl_c_terminates_and_then_kills() {
+    if lacks("script") {
+        return;
+    }
     let setup = Setup::new().await;
     setup.project.write("run", format!("trap 'echo got-int' INT; trap 'echo got-term' TERM; echo ready; {IDLE}"));
     let mut terminal = setup.stream_on_terminal("-- sh run");

@@ -1,5 +1,7 @@
 //! The line of progress, on a terminal and in a pipe.
 
+use tailwater_integration::skips::lacks;
+
 use crate::support::{Setup, assert_contains, bulky, ends};
 
 const SLOW: &str = "limits_config: {ingestion_rate_mb: 99, ingestion_burst_size_mb: 99, per_stream_rate_limit: 1MB, per_stream_rate_limit_burst: 600KB}";
@@ -7,6 +9,9 @@ const SLOWED: &str = "slowed to 1.0 MiB/s by the server's limit";
 
 #[tokio::test]
 async fn slowed_push_says_so_and_prints_no_refusals() {
+    if lacks("script") {
+        return;
+    }
     let setup = Setup::with_config(SLOW).await;
     setup.project.write("big.log", bulky(0..2000));
 
@@ -28,6 +33,9 @@ async fn slowed_push_says_so_and_prints_no_refusals() {
 
 #[tokio::test]
 async fn recording_shows_progress_and_erases_it() {
+    if lacks("script") {
+        return;
+    }
     let setup = Setup::new().await;
     let args = format!(r#"capture record --addr {} --for 2s -o saved '{{app="a"}}'"#, setup.server.url());
 

@@ -1,6 +1,7 @@
 //! `tailwater stream`: filters, presets, formats, the project's server, and the terminal.
 
 use tailwater_integration::collector::{ALL, Process, Project, entries, texts, wait_for_entries};
+use tailwater_integration::skips::lacks;
 use tailwater_integration::{Server, eventually};
 
 use crate::support::{Setup, assert_contains, assert_numbered, ends, numbered};
@@ -234,6 +235,9 @@ async fn press(terminal: &mut Process, key: &str, text: &str) {
 
 #[tokio::test]
 async fn pause_keeps_collecting_and_resumes_in_order() {
+    if lacks("script") {
+        return;
+    }
     let setup = Setup::new().await;
     setup.project.write("app.log", numbered(0..1));
     let mut terminal = setup.stream_on_terminal("app.log --no-color");
@@ -252,6 +256,9 @@ async fn pause_keeps_collecting_and_resumes_in_order() {
 
 #[tokio::test]
 async fn terminal_has_status_line_and_keys() {
+    if lacks("script") {
+        return;
+    }
     let setup = Setup::new().await;
     setup.project.write("app.log", "ERROR first\n");
     let mut terminal = setup.stream_on_terminal("app.log -l warn");
