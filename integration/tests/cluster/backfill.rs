@@ -2,7 +2,7 @@
 
 use tailwater_integration::cluster::Cluster;
 use tailwater_integration::read::RangeQuery;
-use tailwater_integration::{Batch, eventually, now_ns, tail};
+use tailwater_integration::{Batch, client, eventually, now_ns, tail};
 
 use crate::{S3_SERVER, with_two_replicas};
 
@@ -35,4 +35,19 @@ async fn backfill_stays_out_of_tails_after_a_failover() {
     eventually("all lines", async || query.read(&querier).await.is_ok_and(|found| found.lines.len() == 5)).await;
     let mut resumed = querier.tail(&[("query", STREAM), ("resume", frame["resume"].as_str().unwrap())]).await;
     assert_eq!(resumed.lines_until("last").await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forwarded_backfill_warns_of_a_waiting_delete_request() {
+    let settings = with_two_replicas().set("compactor", "retention_enabled: true");
+    let cluster = Cluster::start(S3_SERVER, settings, 2, 1).await;
+    let querier = cluster.tenant("q0", "deleting").header("X-Tailwater-Backfill", "auto");
+    let delete = client::target("/loki/api/v1/delete", &[("query", STREAM), ("start", "1000000000")]);
+    assert_eq!(querier.send("POST", &delete, &[], "").await.status, 204);
+
+    eventually("the warning", async || {
+        let reply = querier.push(&Batch::new().line(STREAM, now_ns() - DAY, "old")).await;
+        reply.header("x-tailwater-warning") == "lines that a waiting delete request deletes: 1"
+    })
+    .await;
 }

@@ -10,6 +10,7 @@ mod client_library;
 mod columns;
 mod config_import;
 mod context;
+mod deletes;
 mod drilldown;
 mod equal_entries;
 mod expect;

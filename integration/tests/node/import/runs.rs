@@ -95,3 +95,15 @@ async fn state_that_the_servers_contradict_is_corrected() {
     user.import(&source.url(), &empty.url(), &["--since", "3d"]).await.assert(0, &["copied 4 lines"]);
     assert_has(&empty, &batch.line(APP, midnight(), "late")).await;
 }
+
+#[tokio::test]
+async fn import_warns_of_a_waiting_delete_request() {
+    let source = server_with("", &numbered(APP, now_ns() - 2 * HOUR, SECOND, 3)).await;
+    let destination = Server::with_config("compactor: {retention_enabled: true}").await;
+    let delete =
+        tailwater_integration::client::target("/loki/api/v1/delete", &[("query", APP), ("start", "1000000000")]);
+    assert_eq!(destination.client().send("POST", &delete, &[], "").await.status, 204);
+
+    let outcome = User::new().import(&source.url(), &destination.url(), &["--since", "3h"]).await;
+    outcome.assert(1, &["waiting delete request"]);
+}

@@ -275,3 +275,30 @@ async fn deleted_lines_stay_deleted_everywhere() {
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(cluster.found(all, Direction::Forward, 1000).await, left);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lines_after_a_processed_request_show_at_once() {
+    let cluster = cluster();
+    let all = r#"{app="a"}"#;
+    cluster.push(0, 1, &[(NOW, 1), (NOW + 1, 2)]).await;
+    cluster.ingesters[0].flush().await.unwrap();
+
+    cluster.clock.advance(Duration::from_secs(1));
+    let request = NewRequest { start: Timestamp(NOW), end: Timestamp(NOW + 1000), query: all.to_owned() };
+    cluster.deletes.add(&tenant(), request).await.unwrap();
+    // From now on, all members have the waiting request in their caches.
+    assert_eq!(cluster.counted().await, (0, 0));
+
+    cluster.clock.advance(Duration::from_secs(1));
+    cluster.compactor.round().await.unwrap();
+    assert!(cluster.deletes.list(&tenant()).await.unwrap()[0].processed_at.is_some());
+
+    // The first line equals a deleted one, and must not be taken for a retry.
+    cluster.clock.advance(Duration::from_secs(1));
+    cluster.push(0, 1, &[(NOW, 1), (NOW + 1, 3)]).await;
+    assert_eq!(cluster.found(all, Direction::Forward, 1000).await, [1, 3]);
+
+    cluster.ingesters[0].flush().await.unwrap();
+    assert_eq!(cluster.found(all, Direction::Forward, 1000).await, [1, 3]);
+    assert_eq!(cluster.counted().await, (2, 2));
+}

@@ -4,6 +4,7 @@
 mod boundaries;
 mod columns;
 mod damage;
+mod deleted;
 mod fixture;
 mod listed;
 mod memory;
