@@ -86,7 +86,7 @@ pub(super) async fn decode_slice(slice: Option<proto::Slice>, queries: &Compiled
     let mut deletes = Vec::new();
     for proto::SliceDelete { id, first, last, query } in slice.deletes {
         let query = queries.log(query).await?;
-        deletes.push(ActiveDelete { id, first: Timestamp(first), last: Timestamp(last), query });
+        deletes.push(ActiveDelete { id, first: Timestamp(first), last: Timestamp(last), query, accepted_before: None });
     }
 
     Ok(Slice {

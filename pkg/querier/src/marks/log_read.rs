@@ -203,7 +203,7 @@ impl LogRead<'_> {
     }
 
     /// Withholds the lines that a delete request may cover, which a log still returns. The query
-    /// may have changed their text and labels, so only their timestamps can tell.
+    /// may have changed their text and labels, so only their times can tell.
     async fn without_deleted(&self, tenant: &FeedTenant, mut read: TenantChunk) -> Result<TenantChunk, String> {
         let lines = &mut read.chunk.batch.lines;
         let blocks = self.search.querier.log_set().catch_up_blocks();
@@ -211,7 +211,11 @@ impl LogRead<'_> {
 
         let requests = blocks.delete_requests(tenant.view.tenant()).await?;
         let count = lines.len();
-        lines.retain(|line| !requests.iter().any(|request| (request.first..=request.last).contains(&line.timestamp)));
+        lines.retain(|line| {
+            !requests.iter().any(|request| {
+                request.concerns(line.accepted_at) && (request.first..=request.last).contains(&line.timestamp)
+            })
+        });
         read.has_losses |= lines.len() < count;
         Ok(read)
     }
@@ -245,7 +249,8 @@ impl LogRead<'_> {
         let Some(blocks) = self.search.querier.log_set().catch_up_blocks() else { return Ok(false) };
 
         // In this order, because the end of a delete request is recorded as a removal.
-        let is_deleting = !blocks.delete_requests(tenant.view.tenant()).await?.is_empty();
+        let requests = blocks.delete_requests(tenant.view.tenant()).await?;
+        let is_deleting = requests.iter().any(|request| request.concerns(self.earliest()));
         Ok(is_deleting || blocks.removed_until().await? >= self.earliest())
     }
 

@@ -2,9 +2,11 @@
 //!
 //! Invariants:
 //! * The requests are checked before every turn, in the cache that queries use.
-//! * A request that appears or ends reloads the windows that it may concern. They are reloaded once
-//!   more after [`SETTLE_TIME`], because another member may have answered with older requests.
-//! * A new line that a request may hide is doubtful.
+//! * A request that appears, is processed or ends reloads the windows that it may concern. They are
+//!   reloaded once more after [`SETTLE_TIME`], because another member may have answered with older
+//!   requests.
+//! * A new line that a request names is doubtful. That holds after the processing too, because a
+//!   line that equals a deleted one is no repeat.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -76,7 +78,6 @@ impl DeleteWatch {
         self.error = requests.as_ref().err().cloned();
         let Ok(requests) = requests else { return };
 
-        let lacks = |list: &[ActiveDelete], request: &ActiveDelete| list.iter().all(|other| other.id != request.id);
         let added = requests.iter().filter(|request| lacks(&self.requests, request));
         let ended = self.requests.iter().filter(|request| lacks(&requests, request));
         for request in added.chain(ended) {
@@ -123,6 +124,11 @@ impl DeleteWatch {
             }
         }
     }
+}
+
+/// Returns true if a list does not have the request in this state.
+fn lacks(list: &[ActiveDelete], request: &ActiveDelete) -> bool {
+    list.iter().all(|other| other.id != request.id || other.accepted_before != request.accepted_before)
 }
 
 /// Returns false if no stream matches the selectors of both.

@@ -67,6 +67,7 @@ impl From<&Deletion> for ActiveDelete {
             first: Timestamp(deletion.start),
             last: Timestamp(deletion.end),
             query: Arc::clone(&deletion.query),
+            accepted_before: deletion.accepted_before,
         }
     }
 }

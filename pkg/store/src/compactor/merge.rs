@@ -239,7 +239,9 @@ impl PageMerge {
         }
         while let Some(span) = page.entries.entries(run).get(page.at as usize) {
             check_cancel(&mut self.unchecked_entries, &self.cancel)?;
-            let deleted = eraser.as_mut().is_some_and(|eraser| eraser.deletes(run, &page.entries, span));
+            let deleted = eraser.as_mut().is_some_and(|eraser| {
+                eraser.deletes(run, &page.entries, span, page.entries.position(page.at).accepted_at)
+            });
             let repeated = *last == Some(key);
             if deleted || repeated {
                 self.dropped.lines += 1;

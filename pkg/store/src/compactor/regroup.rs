@@ -186,7 +186,8 @@ impl Regroup {
         writer.stream(&run.stream.labels, log);
         let mut eraser = if deleted == DeletedLines::Some { self.filter.eraser.as_mut() } else { None };
         for (span, position) in entries.entries(run).iter().zip(entries.positions(run)) {
-            let is_deleted = eraser.as_mut().is_some_and(|eraser| eraser.deletes(run, entries, span));
+            let is_deleted =
+                eraser.as_mut().is_some_and(|eraser| eraser.deletes(run, entries, span, position.accepted_at));
             let is_repeated = !is_deleted && self.written.as_mut().is_some_and(|known| !known.insert(log, position));
             if is_deleted || is_repeated {
                 self.dropped.lines += 1;

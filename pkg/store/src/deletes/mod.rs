@@ -12,9 +12,10 @@
 //!   deleted line either.
 //! * The range is `[start, end]` in nanoseconds, both inclusive, and refers to the timestamps of
 //!   lines, not to their acceptance time. Lines that are accepted after a request was processed are
-//!   not deleted.
-//! * A log that an operator gave up may return with lines that a processed request names. Reads of
-//!   that log and its flushes omit those that were accepted before the request was processed.
+//!   neither deleted nor hidden.
+//! * A log may have lines that a processed request names: it has accepted them after the
+//!   cancellation period, or an operator had given it up. Reads of that log and its flushes omit
+//!   those that were accepted before the request was processed.
 //! * The requests of a tenant are one object, which changes only by compare-and-swap. It contains
 //!   at most [`MAX_REQUESTS`].
 
@@ -105,7 +106,7 @@ pub struct Deletion {
     pub end: i64,
     /// Query that matches the deleted lines.
     pub query: Arc<LogQuery>,
-    /// If set, only batches of a log that were accepted before this time are affected.
+    /// If set, only entries that were accepted before this time are affected.
     pub accepted_before: Option<Timestamp>,
 }
 
@@ -121,14 +122,8 @@ impl Deletion {
             start: request.start,
             end: request.end,
             query,
-            accepted_before: None,
+            accepted_before: request.processed_at.map(Timestamp),
         })
-    }
-
-    /// Compiles a request for the lines that a log had when the request was processed. `None` if
-    /// the query is invalid, which is logged when the requests are read.
-    fn for_backlog(request: &DeleteRequest) -> Option<Self> {
-        Some(Self { accepted_before: request.processed_at.map(Timestamp), ..Self::new(request).ok()? })
     }
 
     /// Returns true if the range overlaps `[start, end]`.
@@ -189,15 +184,14 @@ impl DeleteFilter {
 
     /// Returns true if a line of the current run is deleted. Meaningful only if [`Self::start_run`]
     /// returned [`DeletedLines::Some`].
-    pub fn deletes(&mut self, run: &Run, entries: &Entries, entry: &EntrySpan) -> bool {
+    pub fn deletes(&mut self, run: &Run, entries: &Entries, entry: &EntrySpan, accepted_at: Timestamp) -> bool {
         self.matching.iter().any(|number| {
             let (Some(deletion), Some(evaluator)) = (self.deletions.get(*number), self.evaluators.get_mut(*number))
             else {
                 return false;
             };
-            let is_earlier = |time| entries.is_one_batch() && entries.position(0).accepted_at < time;
             (deletion.start..=deletion.end).contains(&entry.timestamp)
-                && deletion.accepted_before.is_none_or(is_earlier)
+                && deletion.accepted_before.is_none_or(|time| accepted_at < time)
                 && evaluator.run(run, entries, entry).is_some()
         })
     }
@@ -209,7 +203,11 @@ impl DeleteFilter {
             match self.start_run(run) {
                 DeletedLines::None => keep.resize(keep.len() + run.len as usize, true),
                 DeletedLines::All => keep.resize(keep.len() + run.len as usize, false),
-                DeletedLines::Some => keep.extend(entries.entries(run).iter().map(|e| !self.deletes(run, entries, e))),
+                DeletedLines::Some => {
+                    for (entry, position) in entries.entries(run).iter().zip(entries.positions(run)) {
+                        keep.push(!self.deletes(run, entries, entry, position.accepted_at));
+                    }
+                }
             }
         }
         keep.contains(&false).then_some(keep)
@@ -268,7 +266,7 @@ mod tests {
         let verdict = filter.start_run(run);
         let insert_cached = batch.entries(run).iter().filter(|e| match verdict {
             DeletedLines::None => true,
-            DeletedLines::Some => !filter.deletes(run, batch, e),
+            DeletedLines::Some => !filter.deletes(run, batch, e, Timestamp::MIN),
             DeletedLines::All => false,
         });
         (verdict, insert_cached.map(|e| String::from_utf8_lossy(batch.line(e)).into_owned()).collect())
@@ -300,7 +298,7 @@ mod tests {
     #[test]
     fn processed_request_deletes_only_earlier_batches() {
         let processed = DeleteRequest { processed_at: Some(100), ..request(0, 30, r#"{app="a"}"#) };
-        let mut filter = DeleteFilter::new(Arc::new([Deletion::for_backlog(&processed).unwrap()]), true);
+        let mut filter = DeleteFilter::new(Arc::new([Deletion::new(&processed).unwrap()]), true);
         let mut batch = batch(&[(10, "a"), (40, "b")]);
         for (accepted_at, kept) in [(99, Some(vec![false, true])), (100, None)] {
             batch.set_position(tailwater_model::Seq::new(1), Timestamp(accepted_at));

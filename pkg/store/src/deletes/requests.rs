@@ -319,7 +319,8 @@ impl Deletes {
             request.processed_at.is_some_and(|at| at > since.nanos())
                 && active.iter().all(|d| d.id != request.request_id)
         };
-        let more: Vec<_> = requests.iter().filter(is_missing).filter_map(Deletion::for_backlog).collect();
+        let more: Vec<_> =
+            requests.iter().filter(is_missing).filter_map(|request| Deletion::new(request).ok()).collect();
         if more.is_empty() { active } else { active.iter().cloned().chain(more).collect() }
     }
 
@@ -340,7 +341,7 @@ impl Deletes {
         let (requests, now) = (self.list(tenant).await?, self.clock.now());
         let applies =
             |request: &&DeleteRequest| request.processed_at.is_some() || (erases && self.is_due(request, now));
-        Ok(requests.iter().filter(applies).filter_map(Deletion::for_backlog).collect())
+        Ok(requests.iter().filter(applies).filter_map(|request| Deletion::new(request).ok()).collect())
     }
 
     /// Returns true if the tenant has any requests, including processed ones, as of the last

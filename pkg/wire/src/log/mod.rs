@@ -250,6 +250,16 @@ pub struct ActiveDelete {
     pub last: Timestamp,
     /// Query that matches the deleted lines.
     pub query: Arc<LogQuery>,
+    /// Time of its processing, if it has ended. It does not travel between members.
+    pub accepted_before: Option<Timestamp>,
+}
+
+impl ActiveDelete {
+    /// Returns true if the request concerns lines that were accepted at this time.
+    #[must_use]
+    pub fn concerns(&self, accepted_at: Timestamp) -> bool {
+        self.accepted_before.is_none_or(|time| accepted_at < time)
+    }
 }
 
 /// Request of [`LogReader::follow`].

@@ -129,7 +129,8 @@ enum Pass {
     New,
     /// The new entries in overlap spans.
     NewInSpans,
-    /// The known entries in overlap spans, including deleted ones.
+    /// The known entries in overlap spans. Deleted ones are left out, because an equal entry that
+    /// is accepted after the processing of their request counts.
     KnownInSpans,
 }
 
@@ -354,7 +355,6 @@ impl<'a> Sampler<'a> {
         let Units { times, new, known } = &input.units;
         let is_known = pass == Pass::KnownInSpans;
         let units = if is_known { known } else { new };
-        let deletions = if is_known { Arc::default() } else { Arc::clone(&self.deletions) };
 
         let predicate = SamplePredicate {
             query: Arc::clone(&self.request.query),
@@ -363,13 +363,13 @@ impl<'a> Sampler<'a> {
             detect_level: self.request.detect_level,
             spans: Arc::clone(&input.spans),
             only_spans: pass != Pass::New,
-            deletions: Arc::clone(&deletions),
+            deletions: Arc::clone(&self.deletions),
             columns_insufficient,
         };
         let plan = ScanPlan {
             order: ScanOrder::Any,
             predicate: Arc::new(predicate),
-            deletions,
+            deletions: Arc::clone(&self.deletions),
             detect_level: self.request.detect_level,
             view: ScanView::of_lines(self.request.view.restriction()),
             log: self.source.log(),

@@ -138,7 +138,7 @@ impl Dispatcher {
         for (number, step) in steps.into_iter().enumerate() {
             let mut is_pinned = false;
             if let Step::Scan(job) = &step {
-                is_pinned = !job.is_portable();
+                is_pinned = !query.is_portable(job);
                 let preferred = worker_of_member.get(job.member).copied().unwrap_or(LOCAL);
                 let queue = if is_pinned { &mut pinned } else { &mut workers[preferred].queue };
                 queue.insert(number);

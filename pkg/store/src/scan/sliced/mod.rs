@@ -202,7 +202,7 @@ impl Slicer {
             start: delete.first.nanos(),
             end: delete.last.nanos(),
             query: Arc::clone(&delete.query),
-            accepted_before: None,
+            accepted_before: delete.accepted_before,
         });
         let source = Snapshot { log: slice.own_log, units, deletions: deletions.collect() };
         let slicer = Arc::clone(self);

@@ -77,13 +77,6 @@ pub(super) struct Job {
     key: Option<SliceKey>,
 }
 
-impl Job {
-    /// Returns true if any member can read its units.
-    pub(super) fn is_portable(&self) -> bool {
-        self.units.iter().all(|unit| matches!(unit, Unit::Block(_)))
-    }
-}
-
 /// A time range of a plan.
 pub(super) enum Step {
     Cached(Times, Arc<Part>),
@@ -273,6 +266,17 @@ impl Query {
             return read.scan(&Recollected { source: &**source, deletions: &self.deletions }, times, *seed, cancel);
         }
         read.scan(&Snapshot { log: source.log(), units, deletions: Arc::clone(&self.deletions) }, times, *seed, cancel)
+    }
+
+    /// Returns true if any member can scan a job. Members of 0.3.0 would apply a processed delete
+    /// request also to the lines that were accepted later.
+    pub(super) fn is_portable(&self, job: &Job) -> bool {
+        let (first, last) = job.times;
+        job.units.iter().all(|unit| matches!(unit, Unit::Block(_)))
+            && !self
+                .deletions
+                .iter()
+                .any(|deletion| deletion.accepted_before.is_some() && deletion.overlaps(first, last))
     }
 
     /// Describes a portable job for another member.
