@@ -185,12 +185,8 @@ impl Storage {
             max_held_bytes: mebibytes(config.ingester.max_held_mb),
             write_version: block_versions.write_version(),
             ingest_load: ingest_load.clone(),
-            deletes: match &deletes {
-                Some(requests) if config.is_clustered() => {
-                    Some(FlushDeletes { requests: Arc::clone(requests), limits: Arc::clone(limits) })
-                }
-                _ => None,
-            },
+            // The compactor does not wait for lines that arrive after the cancellation period.
+            deletes: deletes.clone().map(|requests| FlushDeletes { requests, limits: Arc::clone(limits) }),
             ..FlusherConfig::default()
         };
 
