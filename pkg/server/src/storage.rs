@@ -142,7 +142,8 @@ impl Storage {
             if config.is_clustered() { Refresh::Shared { max_age: MAX_CATALOG_AGE } } else { Refresh::Exclusive };
         let catalog = Arc::new(Catalog::new(objects.clone(), refresh));
         let cancel_period = config.compactor.delete_request_cancel_period;
-        let requests = Arc::new(Deletes::new(objects, Arc::clone(clock), cancel_period));
+        let requests =
+            Arc::new(Deletes::new(objects, Arc::clone(clock), cancel_period).with_limits(Arc::clone(limits)));
         let deletes = config.compactor.retention_enabled.then(|| Arc::clone(&requests));
         let cache_bytes = usize::try_from(mebibytes(config.storage.cache_mb)).unwrap_or(usize::MAX);
         let slices = SliceSettings {

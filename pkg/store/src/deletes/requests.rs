@@ -5,8 +5,11 @@
 //! [`Deletes`] is visible at once. If the storage is unavailable, or slower than
 //! [`REFRESH_TIMEOUT`], the cached requests are used at any age, so deleted lines stay hidden. An
 //! object of a newer version is never replaced, and queries of its tenant fail.
+//!
+//! While a request is due, each query reads the object. Another process may complete the request at
+//! any moment, and lines that are accepted from then on must show.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +21,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tailwater_logql::LogQuery;
-use tailwater_model::{Clock, TenantId, Timestamp};
+use tailwater_model::{Clock, DeletionMode, Limits, TenantId, TenantLimits, Timestamp};
 use ulid::Ulid;
 
 use super::{DeleteRequest, Deletion, MAX_REQUESTS, RequestStatus};
@@ -141,8 +144,12 @@ fn dropped_field<'a>(stored: &'a Value, known: &Value) -> Option<&'a str> {
 struct CachedRequests {
     at: Timestamp,
     requests: Arc<[DeleteRequest]>,
+    /// All requests whose query is valid.
+    compiled: Arc<[Deletion]>,
     /// Requests that were active at that time. Some may have expired since.
     active: Arc<[Deletion]>,
+    /// True if `at` is the time of a refresh that failed.
+    is_fallback: bool,
 }
 
 /// The delete requests of all tenants.
@@ -151,6 +158,7 @@ pub struct Deletes {
     clock: Arc<dyn Clock>,
     /// Time for which a request can be cancelled.
     cancel_period: Duration,
+    limits: Arc<dyn TenantLimits>,
     cache: Mutex<HashMap<TenantId, CachedRequests>>,
     /// Number of changes made here. Results of reads that started before the last change are not
     /// cached.
@@ -170,7 +178,21 @@ impl Deletes {
     /// the minimum time until its lines are removed from blocks.
     #[must_use]
     pub fn new(objects: Objects, clock: Arc<dyn Clock>, cancel_period: Duration) -> Self {
-        Self { objects, clock, cancel_period, cache: Mutex::default(), changes: AtomicU64::new(0) }
+        let limits = Arc::new(Limits::default());
+        Self {
+            objects,
+            clock,
+            cancel_period,
+            limits: Arc::new(limits),
+            cache: Mutex::default(),
+            changes: AtomicU64::new(0),
+        }
+    }
+
+    /// Uses the limits of tenants in place of the default ones.
+    #[must_use]
+    pub fn with_limits(self, limits: Arc<dyn TenantLimits>) -> Self {
+        Self { limits, ..self }
     }
 
     /// Creates a request and returns its ID. Queries omit the matching lines from now on.
@@ -281,6 +303,7 @@ impl Deletes {
             let now = self.clock.now();
             if let Some(cached) = &cached
                 && now.since(cached.at) < CACHE_TTL
+                && (cached.is_fallback || !self.awaits_processing(tenant, cached, now))
             {
                 return Ok(Arc::clone(&cached.active));
             }
@@ -305,6 +328,7 @@ impl Deletes {
             let mut all = self.cache.lock();
             if let Some(same) = all.get_mut(tenant).filter(|k| Arc::ptr_eq(&k.requests, &cached.requests)) {
                 same.at = now;
+                same.is_fallback = true;
             }
             Ok(cached.active)
         })
@@ -357,6 +381,12 @@ impl Deletes {
         request.status == RequestStatus::Received && now >= self.deadline(request)
     }
 
+    /// Returns true if a compactor may have processed one of the cached requests by now.
+    fn awaits_processing(&self, tenant: &TenantId, cached: &CachedRequests, now: Timestamp) -> bool {
+        cached.requests.iter().any(|request| self.is_due(request, now))
+            && self.limits.limits(tenant).deletion_mode == DeletionMode::FilterAndDelete
+    }
+
     /// End of the cancellation period.
     pub(crate) fn deadline(&self, request: &DeleteRequest) -> Timestamp {
         Timestamp(request.created_at).saturating_add(self.cancel_period)
@@ -401,11 +431,7 @@ impl Deletes {
                     // Other changes may already have followed. The cached requests therefore count
                     // as expired, and are used only if the storage fails.
                     self.changes.fetch_add(1, Ordering::SeqCst);
-                    self.insert_cached(
-                        tenant,
-                        CachedRequests::new(tenant, loaded.file, self.clock.now()).stale(),
-                        None,
-                    );
+                    self.insert_cached(tenant, self.compile(tenant, loaded.file).stale(), None);
                     return Ok(Some(answer));
                 }
                 PutOutcome::Conflict => {}
@@ -431,9 +457,24 @@ impl Deletes {
 
     /// Caches a file that was read, unless the requests have changed since.
     fn cache_file(&self, tenant: &TenantId, loaded: LoadedFile) -> CachedRequests {
-        let cached = CachedRequests::new(tenant, loaded.file, self.clock.now());
+        let cached = self.compile(tenant, loaded.file);
         self.insert_cached(tenant, cached.clone(), Some(loaded.changes));
         cached
+    }
+
+    /// Prepares a file for the cache. Most reads find no change, and then compile no query.
+    fn compile(&self, tenant: &TenantId, file: RequestsFile) -> CachedRequests {
+        let known = self.cache.lock().get(tenant).cloned();
+        let compiled: Arc<[Deletion]> = match known {
+            Some(known) if *known.requests == *file.requests => known.compiled,
+            _ => file.requests.iter().filter_map(|request| compile_or_log(tenant, request)).collect(),
+        };
+
+        let now = self.clock.now();
+        let active_ids: HashSet<&str> =
+            file.requests.iter().filter(|r| r.is_active(now)).map(|r| r.request_id.as_str()).collect();
+        let active = compiled.iter().filter(|deletion| active_ids.contains(deletion.id.as_str())).cloned().collect();
+        CachedRequests { at: now, requests: file.requests.into(), compiled, active, is_fallback: false }
     }
 
     /// Adds requests to the cache. `read_at` is the value of [`Self::changes`] when the read
@@ -450,20 +491,17 @@ impl Deletes {
     }
 }
 
-impl CachedRequests {
-    fn new(tenant: &TenantId, file: RequestsFile, now: Timestamp) -> Self {
-        let active = file.requests.iter().filter(|r| r.is_active(now)).filter_map(|request| {
-            let deletion = Deletion::new(request).ok();
-            if deletion.is_none() {
-                // The error may quote the text that is to be deleted.
-                let id = &request.request_id;
-                tracing::error!(%tenant, id, "a delete request cannot be understood and is not applied");
-            }
-            deletion
-        });
-        Self { at: now, active: active.collect(), requests: file.requests.into() }
+fn compile_or_log(tenant: &TenantId, request: &DeleteRequest) -> Option<Deletion> {
+    let deletion = Deletion::new(request).ok();
+    if deletion.is_none() {
+        // The error may quote the text that is to be deleted.
+        let id = &request.request_id;
+        tracing::error!(%tenant, id, "a delete request cannot be understood and is not applied");
     }
+    deletion
+}
 
+impl CachedRequests {
     fn stale(self) -> Self {
         Self { at: Timestamp::MIN, ..self }
     }
