@@ -96,6 +96,11 @@ impl EntrySource for TenantSource {
         Ok(units)
     }
 
+    fn detects_levels(&self) -> bool {
+        let deletes = self.history.as_ref().and_then(BlockReader::deletes);
+        deletes.is_some_and(|deletes| deletes.detects_levels(&self.account.tenant))
+    }
+
     fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
         let Some(history) = &self.history else { return Ok(Arc::default()) };
         let active = history.deletions(&self.account.tenant, self.log.id())?;

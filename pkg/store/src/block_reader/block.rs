@@ -16,6 +16,7 @@ use super::parts::ScanCounters;
 use super::{BlockReader, BlockRef, BlockScope};
 use crate::block::PageInfo;
 use crate::catalog::BatchRange;
+use crate::deletes::Deletion;
 use crate::group::{ColumnQuery, GroupInfo, Part, StreamCache, StreamTable};
 use crate::{Error, Stream};
 
@@ -51,6 +52,13 @@ pub(crate) trait BlockPredicate: Send + Sync {
     /// Returns true if the sizes of its streams suffice for a stripe with this time range.
     fn takes_totals(&self, _times: (i64, i64)) -> bool {
         false
+    }
+
+    /// Returns the deletions that overrule [`BlockPredicate::projection`] and
+    /// [`BlockPredicate::takes_totals`]. Blocks test them, because they refer to the stored labels,
+    /// which a view may change.
+    fn deletions(&self) -> &[Deletion] {
+        &[]
     }
 
     /// Returns the query that workers run on columns, to learn which parts they will read.

@@ -142,6 +142,10 @@ impl EntrySource for TenantBlocks {
         self.blocks.reader.units_in_scope(&self.tenant, times, &scope, Some(self.blocks.fresh_since))
     }
 
+    fn detects_levels(&self) -> bool {
+        self.blocks.reader.deletes().is_some_and(|deletes| deletes.detects_levels(&self.tenant))
+    }
+
     fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
         self.blocks.reader.deletions(&self.tenant, self.blocks.own_log)
     }

@@ -15,6 +15,7 @@ use super::group_parts::GroupParts;
 use super::parts::{FetchHints, ScanCounters};
 use crate::Error;
 use crate::block::{StripedFooter, decode_header, decode_streams};
+use crate::deletes::Deletion;
 use crate::group::{
     ColumnQuery, GroupHeader, GroupInfo, GroupReader, Part, RowNumber, RunBounds, StreamCache, StreamTable,
 };
@@ -130,6 +131,7 @@ impl OpenGroups {
             };
 
             if predicate.takes_totals(stripe.times)
+                && !predicate.deletions().iter().any(|deletion| stripe.is_named_by(deletion))
                 && footer.groups_of(info).all(|(_, group)| coverage(group) == Some(true))
             {
                 selected.push(selection(None, true));
@@ -425,6 +427,15 @@ impl OpenGroups {
 }
 
 impl OpenStripe {
+    /// Returns true if a request may delete lines of a selected stream.
+    fn is_named_by(&self, deletion: &Deletion) -> bool {
+        if !deletion.overlaps(self.times.0, self.times.1) {
+            return false;
+        }
+        let named = self.table.select(deletion.query.matchers());
+        named.iter().zip(&self.is_selected).any(|(is_named, is_selected)| *is_named && *is_selected)
+    }
+
     /// Returns for each stream that a group may have whether it is selected.
     fn selection_of(&self, group: &GroupInfo) -> &[bool] {
         self.is_selected.get(group.streams.start as usize..group.streams.end as usize).unwrap_or_default()

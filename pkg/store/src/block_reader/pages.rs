@@ -74,7 +74,7 @@ impl Block {
                 if !*is_selected.get_or_insert_with(|| predicate.selects(&entry.stream)) {
                     break;
                 }
-                if let Some(projection) = predicate.projection(&entry.stream, info, is_whole) {
+                if let Some(projection) = page_projection(predicate, &entry.stream, info, is_whole) {
                     selection.push(PageSelection { page, projection, is_whole });
                 }
             }
@@ -103,6 +103,26 @@ impl Block {
             Err(error) => Err(self.damage(error)),
         }
     }
+}
+
+/// Returns what a scan needs of a page. Only its lines tell which of them a request deletes.
+fn page_projection(
+    predicate: &dyn BlockPredicate,
+    stream: &Stream,
+    page: &PageInfo,
+    is_whole: bool,
+) -> Option<Projection> {
+    let mut projection = predicate.projection(stream, page, is_whole)?;
+    for deletion in predicate.deletions() {
+        if !deletion.names(&stream.labels, page.min, page.max) {
+            continue;
+        }
+        if deletion.empties(page.min, page.max) {
+            return None;
+        }
+        projection = Projection::Lines;
+    }
+    Some(projection)
 }
 
 impl OpenPages {

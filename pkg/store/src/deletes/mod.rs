@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tailwater_logql::LogQuery;
-use tailwater_model::Timestamp;
+use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::push::EntrySpan;
 
 pub use self::requests::{CancelOutcome, DeleteError, Deletes, NewRequest};
@@ -131,6 +131,16 @@ impl Deletion {
     pub fn overlaps(&self, start: i64, end: i64) -> bool {
         self.start <= end && self.end >= start
     }
+
+    /// Returns true if lines of a stream in `[start, end]` may be deleted.
+    pub(crate) fn names(&self, stream: &Labels, start: i64, end: i64) -> bool {
+        self.overlaps(start, end) && self.query.matchers().matches(stream)
+    }
+
+    /// Returns true if the selected streams lose all their lines in `[start, end]`.
+    pub(crate) fn empties(&self, start: i64, end: i64) -> bool {
+        self.accepted_before.is_none() && !self.query.has_pipeline() && self.start <= start && end <= self.end
+    }
 }
 
 /// Deleted lines of a run.
@@ -170,10 +180,7 @@ impl DeleteFilter {
             if !run.overlaps(deletion.start, deletion.end) || !evaluator.selects(run) {
                 continue;
             }
-            if deletion.accepted_before.is_none()
-                && !deletion.query.has_pipeline()
-                && run.within(deletion.start, deletion.end)
-            {
+            if deletion.empties(run.min, run.max) {
                 self.matching.clear();
                 return DeletedLines::All;
             }
@@ -217,7 +224,6 @@ impl DeleteFilter {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tailwater_model::Labels;
     use tailwater_wire::push;
 
     use super::*;

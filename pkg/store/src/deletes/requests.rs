@@ -376,6 +376,12 @@ impl Deletes {
         self.cache.lock().get(tenant).is_some_and(|cached| !cached.requests.is_empty())
     }
 
+    /// Returns true if queries of the tenant see `detected_level`, which a request may test.
+    #[must_use]
+    pub fn detects_levels(&self, tenant: &TenantId) -> bool {
+        self.limits.limits(tenant).detects_levels()
+    }
+
     /// Returns true if a request can no longer be cancelled and is waiting to be processed.
     pub(crate) fn is_due(&self, request: &DeleteRequest, now: Timestamp) -> bool {
         request.status == RequestStatus::Received && now >= self.deadline(request)

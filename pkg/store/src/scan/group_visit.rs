@@ -46,6 +46,15 @@ impl GroupVisit<'_, '_> {
         Ok(rows.extract_if(.., |row| is_named[usize::from(run_of_row[*row as usize])]).collect())
     }
 
+    /// Returns true if a request deletes all rows of one of the group's streams.
+    pub(super) fn is_emptied(&self, number: u32) -> bool {
+        let info = self.reader.info;
+        let stream = self.selected.stripe.streams.get(self.reader.streams, number);
+        self.filters
+            .deletions(info.min, info.max)
+            .any(|deletion| deletion.empties(info.min, info.max) && deletion.query.matchers().matches(&stream.labels))
+    }
+
     /// Returns the rows of the selected streams that are in scope and in `[first, last]`.
     pub(super) fn rows(&self, first: i64, last: i64) -> Result<Vec<RowNumber>, Error> {
         self.opened.rows(self.selected, self.reader, first, last)

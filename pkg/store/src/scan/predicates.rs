@@ -167,11 +167,13 @@ pub(super) enum StreamDetail {
 }
 
 /// Entries of selected streams.
+#[derive(Clone)]
 pub(super) struct StreamPredicate {
     /// Selectors, of which a stream must match at least one. An empty list selects all streams.
     pub(super) matchers: Vec<Arc<Matchers>>,
     pub(super) times: (i64, i64),
     pub(super) detail: StreamDetail,
+    pub(super) deletions: Arc<[Deletion]>,
 }
 
 impl BlockPredicate for StreamPredicate {
@@ -224,6 +226,10 @@ impl BlockPredicate for StreamPredicate {
             StreamDetail::Presence | StreamDetail::Size | StreamDetail::Volume(_) => GroupUse::Parts,
             StreamDetail::Lines => GroupUse::Entries,
         }
+    }
+
+    fn deletions(&self) -> &[Deletion] {
+        &self.deletions
     }
 
     fn takes_totals(&self, (min, max): (i64, i64)) -> bool {

@@ -3,8 +3,11 @@
 //!
 //! A view that changes entries is counted by reading, and always without duplicates. Otherwise a
 //! guess about hidden text could be checked by pushing it.
+//!
+//! Deleted lines do not count. Lines are read for that only where a request names their stream and
+//! time, and may leave some of them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -120,14 +123,14 @@ impl<'a> RunSizes<'a> {
     }
 }
 
-/// Calls `f` with the sizes of a group's rows in the time range, by stream and step.
+/// Calls `f` with the sizes of some rows in the time range, by stream and step.
 fn visit_sizes(
     group: &mut GroupVisit<'_, '_>,
+    rows: &[RowNumber],
     predicate: &StreamPredicate,
     f: &mut impl FnMut(MatchedRun<'_>),
 ) -> Result<(), Error> {
     let reader = group.reader;
-    let rows = group.rows(predicate.times.0, predicate.times.1)?;
     let lengths = if predicate.detail == StreamDetail::Presence { None } else { Some(reader.lengths()?) };
     let times = if predicate.has_steps_within(reader.info.min, reader.info.max) { reader.times()? } else { &[] };
     let time_of = |row: RowNumber| times.get(row as usize).copied().unwrap_or(reader.info.min).max(predicate.times.0);
@@ -154,6 +157,27 @@ fn visit_sizes(
         }
     }
     Ok(())
+}
+
+/// Returns those of the deletable rows whose lines must be read. Those of `present` streams cannot
+/// change the answer.
+fn rows_to_rebuild(
+    group: &mut GroupVisit<'_, '_>,
+    deletable: &[RowNumber],
+    present: &HashSet<Labels>,
+) -> Result<Vec<RowNumber>, Error> {
+    let reader = group.reader;
+    let runs = reader.runs()?;
+    let run_of_row = reader.run_of_row()?;
+
+    let mut needed = Vec::new();
+    for rows in deletable.chunk_by(|a, b| run_of_row[*a as usize] == run_of_row[*b as usize]) {
+        let number = runs[usize::from(run_of_row[rows[0] as usize])].stream;
+        if !group.is_emptied(number) && group.stream(number).is_some_and(|stream| !present.contains(&stream.labels)) {
+            needed.extend_from_slice(rows);
+        }
+    }
+    Ok(needed)
 }
 
 /// Calls `f` for every run of a [`RunScan`]. Returns warnings about missing parts.
@@ -191,27 +215,35 @@ impl RunScan {
     ) -> Result<Self, LogError> {
         let times = (start.nanos(), end.nanos());
         let units = source.collect(SeqRange::new(Seq::BEGINNING, Seq::MAX), times)?;
-        let predicate = |detail| StreamPredicate { matchers: matchers.to_vec(), times, detail };
+        let deletions: Arc<[Deletion]> =
+            deletions.iter().filter(|deletion| deletion.overlaps(times.0, times.1)).cloned().collect();
+        let selection = StreamPredicate { matchers: matchers.to_vec(), times, detail, deletions };
         let scan_view = scan_view(view, detail);
         let log = source.log();
 
         let mut duplicates = None;
         if detail != StreamDetail::Presence && scan_view.as_ref().is_some_and(|view| view.reads_lines) {
-            let (spans, ..) = find_spans(units.iter().cloned(), predicate(StreamDetail::Bounds), view, log, cancel)?;
+            let bounds = StreamPredicate {
+                matchers: matchers.to_vec(),
+                times,
+                detail: StreamDetail::Bounds,
+                deletions: Arc::default(),
+            };
+            let (spans, ..) = find_spans(units.iter().cloned(), bounds, view, log, cancel)?;
             let filter = DuplicateFilter { spans, seen: SeenEntries::default(), seed: fastrand::u64(..), memory: 0 };
             duplicates = Some(Mutex::new(filter));
         }
 
         let plan = ScanPlan {
             order: ScanOrder::Any,
-            predicate: Arc::new(predicate(detail)),
-            deletions,
+            predicate: Arc::new(selection.clone()),
+            deletions: Arc::clone(&selection.deletions),
             detect_level,
             view: scan_view,
             log,
         };
         let lines = units.iter().map(Unit::lines).sum();
-        Ok(Self { scheduler: PageScheduler::new(units, plan, cancel), selection: predicate(detail), duplicates, lines })
+        Ok(Self { scheduler: PageScheduler::new(units, plan, cancel), selection, duplicates, lines })
     }
 
     /// Calls `f` with runs until none is left. Several threads may do so at once.
@@ -230,6 +262,8 @@ impl RunScan {
             if self.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
 
+        // One line that a request has left proves the presence of its stream.
+        let mut present: HashSet<Labels> = HashSet::new();
         self.scheduler.run(&|_| false, &mut |visit| {
             match visit {
                 Visit::Entries(entries) => visit_entries(entries, &mut f)?,
@@ -241,7 +275,19 @@ impl RunScan {
                     })?;
                 }
                 Visit::Group(group) => {
-                    group.attempt(|group| visit_sizes(group, &self.selection, &mut f).map(ControlFlow::Continue))?;
+                    group.attempt(|group| {
+                        let mut rows = group.rows(start, end)?;
+                        let deletable = group.take_deletable(&mut rows)?;
+                        visit_sizes(group, &rows, &self.selection, &mut f)?;
+
+                        let rebuilt = rows_to_rebuild(group, &deletable, &present)?;
+                        group.visit_entries(&rebuilt, &mut |entries| {
+                            if detail == StreamDetail::Presence {
+                                present.extend(entries.runs.iter().map(|run| run.stream.labels.clone()));
+                            }
+                            visit_entries(entries, &mut f)
+                        })
+                    })?;
                 }
                 Visit::GroupExtent(..) => {}
             }
@@ -311,7 +357,7 @@ fn find_streams(
     cancel: &Cancel,
 ) -> Result<Partial<BTreeSet<Labels>>, LogError> {
     let mut found: HashMap<u64, Labels> = HashMap::new();
-    let options = (StreamDetail::Presence, Arc::default(), false);
+    let options = (StreamDetail::Presence, source.deletions()?, source.detects_levels());
     let warnings = for_each_run(source, streams, range, options, cancel, |matched| {
         let stream = matched.stream();
         if !found.contains_key(&stream.id) && matched.has_entry(range.0.nanos(), range.1.nanos()) {
@@ -364,7 +410,7 @@ pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel)
     let mut streams: HashMap<u64, Labels> = HashMap::new();
     let mut last = None;
     let range = (request.start, request.end);
-    let options = (StreamDetail::Size, Arc::default(), false);
+    let options = (StreamDetail::Size, source.deletions()?, source.detects_levels());
     let warnings = for_each_run(source, (&request.view, &request.matchers), range, options, cancel, |matched| {
         let (entries, bytes) = matched.size_within(range.0.nanos(), range.1.nanos());
         if entries > 0 {
@@ -396,7 +442,7 @@ fn subtract_duplicates(
 ) -> Result<(), LogError> {
     let (seen, seed) = (SeenEntries::default(), fastrand::u64(..));
     let times = request.start.nanos()..=request.end.nanos();
-    let options = (StreamDetail::Lines, Arc::default(), false);
+    let options = (StreamDetail::Lines, source.deletions()?, source.detects_levels());
     for_each_run(
         source,
         (&request.view, &request.matchers),

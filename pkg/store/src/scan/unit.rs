@@ -34,6 +34,11 @@ pub trait EntrySource: Sync {
     fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
         Ok(Arc::default())
     }
+
+    /// Returns true if deletions see `detected_level`, for scans whose request does not tell.
+    fn detects_levels(&self) -> bool {
+        true
+    }
 }
 
 /// Group of entries from one place. Units may contain entries outside the time range.

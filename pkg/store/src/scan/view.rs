@@ -17,6 +17,7 @@ use tailwater_wire::push::{EntrySpan, PairSpan, Push};
 
 use crate::block::PageInfo;
 use crate::block_reader::{BlockPredicate, GroupUse, Projection};
+use crate::deletes::Deletion;
 use crate::entries::{Entries, Pairs};
 use crate::group::{ColumnQuery, GroupInfo, Part, StreamCache, StreamTable};
 use crate::{ByStream, Stream};
@@ -226,6 +227,10 @@ impl BlockPredicate for ViewPredicate {
 
     fn takes_totals(&self, times: (i64, i64)) -> bool {
         !self.view.reads_lines && self.visible.takes_totals(times)
+    }
+
+    fn deletions(&self) -> &[Deletion] {
+        self.visible.deletions()
     }
 
     fn column_query(&self) -> Option<ColumnQuery<'_>> {

@@ -2,7 +2,6 @@
 //! entries are read.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
 use tailwater_logql::metric::Steps;
 use tailwater_model::{Labels, Timestamp};
@@ -35,7 +34,7 @@ pub fn volume(
     let series = &request.series;
     let (start, end) = (series.start.nanos(), series.end.nanos());
     let mut streams: HashMap<u64, (Labels, BTreeMap<i64, u64>)> = HashMap::new();
-    let options = (StreamDetail::Volume(request.step), Arc::default(), false);
+    let options = (StreamDetail::Volume(request.step), source.deletions()?, source.detects_levels());
     let warnings = for_each_run(
         source,
         (&series.view, &series.matchers),
