@@ -21,7 +21,7 @@ use crate::tenant::StreamLookup;
 use crate::validate::{oldest_by_age, oldest_in_order};
 
 /// Younger lines are backfill only if their stream would refuse them, however short its window is.
-const MIN_STALE_AGE: Duration = Duration::from_secs(3600);
+pub(crate) const MIN_STALE_AGE: Duration = Duration::from_secs(3600);
 
 /// The rules for one batch that depend on its [`PushMode`].
 #[derive(Clone, Copy, Debug, Default)]

@@ -113,7 +113,7 @@ pub struct Ingester {
     reads: Arc<scan::Permits>,
     /// Time of the last removal of idle streams and tenants, in nanoseconds.
     swept_at: AtomicI64,
-    history: OnceLock<BlockReader>,
+    pub(crate) history: OnceLock<BlockReader>,
 }
 
 impl Ingester {

@@ -9,6 +9,7 @@
 mod backfill;
 mod batch;
 mod bucket;
+mod deletes;
 mod error;
 mod flush;
 mod group;

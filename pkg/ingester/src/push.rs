@@ -222,6 +222,7 @@ fn accept(
     let lines = entries.len() as u64;
     let batch =
         Batch::new(Arc::clone(&tenant.account), runs, retain_entries(push, entries, rewrite), rules.is_backfill);
+    let deleted_lines = ingester.count_deleted(id, &batch.entries);
     groups.iter_mut().for_each(|groups| groups.narrow(batch.body()));
     let mut rollback =
         PushRollback::new(Arc::clone(&tenant), groups, (lines, bytes), charged, changes).of_backfill(rules.is_backfill);
@@ -261,7 +262,7 @@ fn accept(
         }
         Appended::Pending(seq, durable) => PushAck::pending(Some(durable), ingester.quorum.wait(seq), result(seq)),
     };
-    Ok(ack.with_backfill_lines(if rules.is_backfill { lines } else { 0 }))
+    Ok(ack.with_backfill_lines(if rules.is_backfill { lines } else { 0 }).with_deleted_lines(deleted_lines))
 }
 
 /// Encodes a push for the write-ahead log.
@@ -342,7 +343,10 @@ impl<'a> PushValidator<'a> {
             let indexes = parts.iter().flat_map(|(_, range, _)| range.clone());
             let entries = indexes.clone().filter_map(|i| self.fingerprints[i]);
             let duplicates = parts[0].0.state.lock().recent.find_duplicates(entries);
-            if let Some(redactor) = self.ingester.redaction.of_readers.as_ref().filter(|_| !duplicates.is_empty()) {
+            if duplicates.is_empty() {
+                continue;
+            }
+            if let Some(redactor) = &self.ingester.redaction.of_readers {
                 let mut hidden = PushRedactor::new(redactor, &[]);
                 if parts.iter().any(|(_, range, i)| {
                     hidden.changes(self.push, &self.push.streams[*i], &self.entries[range.clone()])
@@ -350,8 +354,13 @@ impl<'a> PushValidator<'a> {
                     continue;
                 }
             }
+            // An entry whose first copy may be deleted is no retry.
+            let deletions = self.ingester.deletions_of(&self.tenant.id, &parts[0].0.labels);
             for i in indexes {
-                self.fingerprints[i].take_if(|(_, hash)| duplicates.binary_search(hash).is_ok());
+                self.fingerprints[i].take_if(|(time, hash)| {
+                    duplicates.binary_search(hash).is_ok()
+                        && !deletions.iter().any(|deletion| deletion.overlaps(*time, *time))
+                });
             }
         }
     }

@@ -33,6 +33,7 @@ use crate::tenant::Tenant;
 pub struct PushAck {
     state: AckState,
     backfill_lines: u64,
+    deleted_lines: u64,
 }
 
 #[derive(Debug)]
@@ -57,7 +58,7 @@ struct PendingAck {
 
 impl PushAck {
     pub(crate) fn ready(result: Result<Accepted, PushError>) -> Self {
-        Self { state: AckState::Ready(result), backfill_lines: 0 }
+        Self { state: AckState::Ready(result), backfill_lines: 0, deleted_lines: 0 }
     }
 
     /// The number of lines that were appended as backfill. A refusal of others leaves them stored.
@@ -69,10 +70,20 @@ impl PushAck {
         Self { backfill_lines, ..self }
     }
 
+    /// The number of appended lines that a waiting delete request deletes.
+    pub fn deleted_lines(&self) -> u64 {
+        self.deleted_lines
+    }
+
+    pub(crate) fn with_deleted_lines(self, deleted_lines: u64) -> Self {
+        Self { deleted_lines, ..self }
+    }
+
     /// Resolves once both parts of a push have their result.
     pub(crate) fn join(self, other: Self) -> Self {
         let backfill_lines = self.backfill_lines + other.backfill_lines;
-        Self { state: AckState::Joined(Box::new(join(self, other))), backfill_lines }
+        let deleted_lines = self.deleted_lines + other.deleted_lines;
+        Self { state: AckState::Joined(Box::new(join(self, other))), backfill_lines, deleted_lines }
     }
 
     /// Resolves to `result` once the conditions are met. A condition that is `None` is met already.
@@ -84,7 +95,11 @@ impl PushAck {
         if durable.is_none() && replicated.is_none() {
             return Self::ready(result);
         }
-        Self { state: AckState::Pending(Box::new(PendingAck { durable, replicated, result })), backfill_lines: 0 }
+        Self {
+            state: AckState::Pending(Box::new(PendingAck { durable, replicated, result })),
+            backfill_lines: 0,
+            deleted_lines: 0,
+        }
     }
 }
 

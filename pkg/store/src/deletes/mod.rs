@@ -19,6 +19,7 @@
 //! * The requests of a tenant are one object, which changes only by compare-and-swap. It contains
 //!   at most [`MAX_REQUESTS`].
 
+mod pushes;
 mod requests;
 
 use std::fmt;

@@ -24,6 +24,7 @@ use tailwater_logql::LogQuery;
 use tailwater_model::{Clock, DeletionMode, Limits, TenantId, TenantLimits, Timestamp};
 use ulid::Ulid;
 
+use super::pushes::PushState;
 use super::{DeleteRequest, Deletion, MAX_REQUESTS, RequestStatus};
 use crate::catalog::names;
 use crate::objects::{Objects, PutOutcome, Version};
@@ -33,10 +34,10 @@ use crate::{Error, removals};
 const VERSION: u64 = 1;
 
 /// Time after which cached requests are read again, since other processes may have changed them.
-const CACHE_TTL: Duration = tailwater_wire::log::DELETE_REQUESTS_TTL;
+pub(super) const CACHE_TTL: Duration = tailwater_wire::log::DELETE_REQUESTS_TTL;
 
 /// Maximum time for which a query waits for a refresh if it can use cached requests.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of tenants whose requests are cached.
 const MAX_CACHED_TENANTS: usize = 32_768;
@@ -163,6 +164,7 @@ pub struct Deletes {
     /// Number of changes made here. Results of reads that started before the last change are not
     /// cached.
     changes: AtomicU64,
+    pub(super) pushes: PushState,
 }
 
 /// Content and version of `deletes.json`.
@@ -186,6 +188,7 @@ impl Deletes {
             limits: Arc::new(limits),
             cache: Mutex::default(),
             changes: AtomicU64::new(0),
+            pushes: PushState::default(),
         }
     }
 
@@ -387,6 +390,25 @@ impl Deletes {
         request.status == RequestStatus::Received && now >= self.deadline(request)
     }
 
+    /// Returns all listed requests as they were last read, however long ago.
+    pub(super) fn known(&self, tenant: &TenantId) -> Arc<[Deletion]> {
+        self.cache.lock().get(tenant).map(|cached| Arc::clone(&cached.compiled)).unwrap_or_default()
+    }
+
+    /// Returns true if the requests were read within [`CACHE_TTL`].
+    pub(super) fn is_recent(&self, tenant: &TenantId) -> bool {
+        let now = self.clock.now();
+        self.cache.lock().get(tenant).is_some_and(|cached| now.since(cached.at) < CACHE_TTL)
+    }
+
+    /// Returns true if the requests are recent, and none can have been processed since their read.
+    pub(super) fn is_current(&self, tenant: &TenantId) -> bool {
+        let now = self.clock.now();
+        let max_age = CACHE_TTL.min(self.cancel_period);
+        let cached = self.cache.lock().get(tenant).cloned();
+        cached.is_some_and(|cached| now.since(cached.at) < max_age && !self.awaits_processing(tenant, &cached, now))
+    }
+
     /// Returns true if a compactor may have processed one of the cached requests by now.
     fn awaits_processing(&self, tenant: &TenantId, cached: &CachedRequests, now: Timestamp) -> bool {
         cached.requests.iter().any(|request| self.is_due(request, now))
@@ -493,6 +515,7 @@ impl Deletes {
         if all.len() >= MAX_CACHED_TENANTS && !all.contains_key(tenant) {
             all.clear();
         }
+        self.pushes.note(&cached.active);
         all.insert(tenant.clone(), cached);
     }
 }
