@@ -130,6 +130,8 @@ pub struct PushResponse {
     pub refused_lines: u64,
     /// Number of entries that are stored as backfill.
     pub backfill_lines: u64,
+    /// Number of stored entries that a waiting delete request deletes.
+    pub deleted_lines: u64,
 }
 
 /// Result of a flush that another node has asked for.

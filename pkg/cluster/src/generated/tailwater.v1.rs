@@ -1849,6 +1849,8 @@ pub struct PushAnswer {
     pub refused_lines: u64,
     #[prost(uint64, tag = "4")]
     pub backfill_lines: u64,
+    #[prost(uint64, tag = "5")]
+    pub deleted_lines: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InfoRequest {}

@@ -213,11 +213,23 @@ impl Peer {
                          and nothing of it is stored; send smaller pushes ({})",
                         status.message()
                     );
-                    return Ok(PushResponse { status: 413, message, refused_lines: 0, backfill_lines: 0 });
+                    return Ok(PushResponse {
+                        status: 413,
+                        message,
+                        refused_lines: 0,
+                        backfill_lines: 0,
+                        deleted_lines: 0,
+                    });
                 }
                 Err(status) if allows_backfill && super::errors::lacks_tenant(&status) => {
                     let message = TOO_OLD_FOR_BACKFILL.to_owned();
-                    return Ok(PushResponse { status: 421, message, refused_lines: 0, backfill_lines: 0 });
+                    return Ok(PushResponse {
+                        status: 421,
+                        message,
+                        refused_lines: 0,
+                        backfill_lines: 0,
+                        deleted_lines: 0,
+                    });
                 }
                 Err(status) => return Err(peer.call_error(&status, NO_LOG, &description)),
             };
@@ -227,6 +239,7 @@ impl Peer {
                 message: response.message,
                 refused_lines: response.refused_lines,
                 backfill_lines: response.backfill_lines,
+                deleted_lines: response.deleted_lines,
             })
         })
     }

@@ -315,6 +315,7 @@ impl proto::host_server::Host for Services {
             message: response.message,
             refused_lines: response.refused_lines,
             backfill_lines: response.backfill_lines,
+            deleted_lines: response.deleted_lines,
         }))
     }
 

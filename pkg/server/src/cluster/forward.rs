@@ -77,6 +77,7 @@ pub(crate) struct PartOutcome {
     /// The mode that was applied.
     pub(crate) mode: PushMode,
     pub(crate) backfill_lines: u64,
+    pub(crate) deleted_lines: u64,
 }
 
 /// The reason why no member has answered a push.
@@ -121,12 +122,13 @@ impl PushForwarder {
         }
 
         let backfill_lines = answer.as_ref().map_or(0, |response| response.backfill_lines);
+        let deleted_lines = answer.as_ref().map_or(0, |response| response.deleted_lines);
         let stored = match answer {
             Ok(response) => self.answered(response),
             Err(Unanswered::TooOld(why)) => Err(unreachable(&why)),
             Err(Unanswered::Failed(error)) => Err(error),
         };
-        PartOutcome { stored, mode: push.mode, backfill_lines }
+        PartOutcome { stored, mode: push.mode, backfill_lines, deleted_lines }
     }
 
     async fn ask_members(&self, push: &ForwardedPush, route: Option<&SubsetRoute>) -> Result<PushResponse, Unanswered> {
@@ -215,7 +217,7 @@ mod tests {
     type Script = Vec<(&'static str, Result<PushResponse, ForwardError>)>;
 
     fn answer(status: u16, message: &str) -> Result<PushResponse, ForwardError> {
-        Ok(PushResponse { status, message: message.to_owned(), refused_lines: 0, backfill_lines: 0 })
+        Ok(PushResponse { status, message: message.to_owned(), refused_lines: 0, backfill_lines: 0, deleted_lines: 0 })
     }
 
     /// Forwards a push with scripted responses. Returns the result for the client, and the members

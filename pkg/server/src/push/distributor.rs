@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tailwater_cluster::subsets::{Admitted, Subset};
 use tailwater_config::Config;
 use tailwater_ingester::{Ingester, PushAck, PushErrorKind};
@@ -26,6 +26,7 @@ use tailwater_model::{Clock, TenantId, TenantLimits};
 use tailwater_wire::compress::BodyLimits;
 use tailwater_wire::peer::{Draw, ForwardedPush, PushResponse, Routing};
 use tailwater_wire::push::{self, DecodedPush, Push, PushMode};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -83,6 +84,14 @@ enum Fallback {
     /// The member that has sent it tries the next ingester.
     Refuse,
     Send(RemotePart),
+}
+
+/// A push between its decoding and its delivery.
+struct DecodedBody {
+    decoder: PushDecoder,
+    decoded: DecodedPush,
+    /// See [`Delivery::original_body`].
+    original_body: Option<RequestBody>,
 }
 
 /// A decoded push.
@@ -207,6 +216,7 @@ impl Distributor {
         Ok(PushOutcome {
             mode: parts.first().map_or(mode, |part| part.mode),
             backfill_lines: parts.iter().map(|part| part.backfill_lines).sum(),
+            deleted_lines: parts.iter().map(|part| part.deleted_lines).sum(),
             stored: split::unite(parts.into_iter().map(|part| part.stored).collect()),
             ..outcome
         })
@@ -219,24 +229,32 @@ impl Distributor {
             Destination::Remote(remote) => return self.forward(tenant, mode, remote).await,
         };
 
-        let appended = receipt.backfill_lines();
+        let backfill_lines = receipt.backfill_lines();
+        let deleted_lines = receipt.deleted_lines();
         let stored = match (receipt.await, fallback) {
             (Err(error), Fallback::Send(elsewhere)) if error.kind == PushErrorKind::StorageFailed => {
                 return self.forward(tenant, mode, elsewhere).await;
             }
             (Err(error), Fallback::Refuse) if error.kind == PushErrorKind::StorageFailed => {
-                return PartOutcome { stored: Err(ApiError::new(NOT_ACCEPTING, error.text)), mode, backfill_lines: 0 };
+                return PartOutcome {
+                    stored: Err(ApiError::new(NOT_ACCEPTING, error.text)),
+                    mode,
+                    backfill_lines: 0,
+                    deleted_lines: 0,
+                };
             }
             (result, _) => result.map(drop).map_err(ApiError::from),
         };
-        let has_failed = stored.as_ref().is_err_and(|error| error.status.is_server_error());
-        PartOutcome { stored, mode, backfill_lines: if has_failed { 0 } else { appended } }
+        if stored.as_ref().is_err_and(|error| error.status.is_server_error()) {
+            return PartOutcome { stored, mode, backfill_lines: 0, deleted_lines: 0 };
+        }
+        PartOutcome { stored, mode, backfill_lines, deleted_lines }
     }
 
     async fn forward(&self, tenant: &TenantId, mode: PushMode, remote: RemotePart) -> PartOutcome {
         let RemotePart { body, routing, route } = remote;
         let Some(forwarder) = self.forwarder.get() else {
-            return PartOutcome { stored: Err(not_accepting()), mode, backfill_lines: 0 };
+            return PartOutcome { stored: Err(not_accepting()), mode, backfill_lines: 0, deleted_lines: 0 };
         };
         forwarder.send(ForwardedPush { tenant: tenant.clone(), body, mode, routing }, route.as_ref()).await
     }
@@ -253,16 +271,17 @@ impl Distributor {
             self.push(&tenant, PushDecoder::forwarded(mode, routing), request_body).await
         };
 
-        let PushOutcome { stored, backfill_lines, .. } = result.await.unwrap_or_else(PushOutcome::from);
+        let PushOutcome { stored, backfill_lines, deleted_lines, .. } = result.await.unwrap_or_else(PushOutcome::from);
         match stored {
             Ok(()) => PushResponse {
                 status: StatusCode::NO_CONTENT.as_u16(),
                 message: String::new(),
                 refused_lines: 0,
                 backfill_lines,
+                deleted_lines,
             },
             Err(ApiError { status, text, refused_lines, .. }) => {
-                PushResponse { status: status.as_u16(), message: text, refused_lines, backfill_lines }
+                PushResponse { status: status.as_u16(), message: text, refused_lines, backfill_lines, deleted_lines }
             }
         }
     }
@@ -271,50 +290,75 @@ impl Distributor {
     async fn decode(
         self: &Arc<Self>,
         tenant: &TenantId,
-        mut decoder: PushDecoder,
+        decoder: PushDecoder,
         body: RequestBody,
     ) -> Result<(Vec<Destination>, PushOutcome), ApiError> {
         let max_size = decoder.max_expanded_size(&body, &self.decode_options.caps);
-        let distributor = Arc::clone(self);
-        let tenant = tenant.clone();
-
-        let work = move || {
-            let DecodedPush { push, report } = decoder.decode(&body, &distributor.decode_options)?;
-            let is_whole = report.error().is_none();
-            let outcome = PushOutcome {
-                entries: push.entries.len() as u64,
-                report,
-                stored: Ok(()),
-                mode: decoder.mode,
-                backfill_lines: 0,
-            };
-            let mut original_body = decoder.original_body(body);
-            if !is_whole {
-                original_body = None;
-            }
-
-            if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) {
-                return Ok((Vec::new(), outcome));
-            }
-            let delivery = Delivery { tenant: &tenant, decoder: &decoder, push, original_body };
-            Ok((distributor.deliver(delivery)?, outcome))
-        };
 
         // While the disk delays appends, they must not block the threads that serve tails and
         // queries.
         if max_size <= MAX_INLINE_DECODE_BYTES && !self.ingester.as_ref().is_some_and(|ingester| ingester.is_busy()) {
-            return work();
+            let body = self.decode_body(decoder, body)?;
+            if let Some(refresh) = self.refresh_deletes(tenant, &body) {
+                refresh.await;
+            }
+            return self.deliver_body(tenant, body);
         }
 
         let permit = self.decode_budget.acquire(max_size, self.decode_timeout).await?;
         // The work completes and keeps its permit until then, even if the client disconnects.
         let span = tracing::Span::current();
+        let distributor = Arc::clone(self);
+        let tenant = tenant.clone();
         let task = tokio::task::spawn_blocking(move || {
-            let result = span.in_scope(work);
+            let result = span.in_scope(|| distributor.decode_blocking(&tenant, decoder, body));
             drop(permit);
             result
         });
         task.await.unwrap_or_else(|error| Err(ApiError::internal(error)))
+    }
+
+    /// Same as [`Distributor::decode`], on a thread that may block.
+    fn decode_blocking(
+        &self,
+        tenant: &TenantId,
+        decoder: PushDecoder,
+        body: RequestBody,
+    ) -> Result<(Vec<Destination>, PushOutcome), ApiError> {
+        let body = self.decode_body(decoder, body)?;
+        if let Some(refresh) = self.refresh_deletes(tenant, &body) {
+            Handle::current().block_on(refresh);
+        }
+        self.deliver_body(tenant, body)
+    }
+
+    fn decode_body(&self, mut decoder: PushDecoder, body: RequestBody) -> Result<DecodedBody, ApiError> {
+        let decoded = decoder.decode(&body, &self.decode_options)?;
+        let original_body = if decoded.report.error().is_none() { decoder.original_body(body) } else { None };
+        Ok(DecodedBody { decoder, decoded, original_body })
+    }
+
+    fn refresh_deletes(&self, tenant: &TenantId, body: &DecodedBody) -> Option<BoxFuture<'static, ()>> {
+        self.accepting_ingester()?.refresh_deletes(body.decoder.mode, tenant, &body.decoded.push)
+    }
+
+    fn deliver_body(&self, tenant: &TenantId, body: DecodedBody) -> Result<(Vec<Destination>, PushOutcome), ApiError> {
+        let DecodedBody { decoder, decoded: DecodedPush { push, report }, original_body } = body;
+        let is_whole = report.error().is_none();
+        let outcome = PushOutcome {
+            entries: push.entries.len() as u64,
+            report,
+            stored: Ok(()),
+            mode: decoder.mode,
+            backfill_lines: 0,
+            deleted_lines: 0,
+        };
+
+        if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) {
+            return Ok((Vec::new(), outcome));
+        }
+        let delivery = Delivery { tenant, decoder: &decoder, push, original_body };
+        Ok((self.deliver(delivery)?, outcome))
     }
 
     /// Appends to the local log what belongs there, and encodes the rest for other members.

@@ -67,7 +67,7 @@ async fn call(receiver: &PushReceiver, request: Request, path: &str, format: Pus
     id.attach_to(&span);
     let outcome = receiver.receive(request, format, &id).instrument(span).await;
 
-    let backfill = outcome.backfill_headers();
+    let common_headers = outcome.common_headers();
     let result = match format {
         PushFormat::OtlpGrpc => {
             outcome.into_otlp(OtlpEncoding::Protobuf).map(|message| success(HeaderMap::new(), &message))
@@ -77,7 +77,7 @@ async fn call(receiver: &PushReceiver, request: Request, path: &str, format: Pus
 
     let status = result.as_ref().map_or_else(|error| error.status, |_| StatusCode::OK);
     receiver.metrics.request("POST", path, status.as_u16(), started_at.elapsed());
-    let mut response = (backfill, result.unwrap_or_else(|error| failure(&error))).into_response();
+    let mut response = (common_headers, result.unwrap_or_else(|error| failure(&error))).into_response();
     response.headers_mut().insert(REQUEST_ID.clone(), id.into_header());
     response
 }

@@ -34,12 +34,12 @@ pub(crate) async fn respond(receiver: &PushReceiver, request: Request, format: P
         content_type.and_then(OtlpEncoding::from_content_type).unwrap_or(OtlpEncoding::Json)
     });
     let outcome = receiver.receive(request, format, id).await;
-    let backfill = outcome.backfill_headers();
+    let common_headers = outcome.common_headers();
     let response = match otlp_encoding {
         Some(encoding) => otlp_response(outcome, encoding),
         None => loki_response(outcome),
     };
-    (backfill, response).into_response()
+    (common_headers, response).into_response()
 }
 
 fn loki_response(outcome: PushOutcome) -> Response {

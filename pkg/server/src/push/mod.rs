@@ -43,9 +43,6 @@ static CHANGED_PUSHES: LogLimiter = LogLimiter::new(Duration::from_secs(60));
 /// Longest part of an error text that is logged, in bytes. The text may quote the push.
 const MAX_LOGGED_ERROR_BYTES: usize = 500;
 
-/// Response header about values that were changed in a push that succeeded.
-const WARNING_HEADER: &str = "x-tailwater-warning";
-
 /// The sender of a push, as its credential and its headers describe it.
 struct Sender {
     /// Labels of all its streams. An empty value removes one.
@@ -152,7 +149,14 @@ impl PushReceiver {
 
         let agent = agent.map(|agent| (agent, xxhash_rust::xxh3::xxh3_64(&body)));
         if agent.as_ref().is_some_and(|(agent, hash)| self.sessions.is_last_push(agent, *hash)) {
-            return Ok(PushOutcome { entries: 0, report: Default::default(), stored: Ok(()), mode, backfill_lines: 0 });
+            return Ok(PushOutcome {
+                entries: 0,
+                report: Default::default(),
+                stored: Ok(()),
+                mode,
+                backfill_lines: 0,
+                deleted_lines: 0,
+            });
         }
 
         let decoder = PushDecoder::new(format, head.headers).with_labels(labels).with_mode(mode);

@@ -2,9 +2,10 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use tailwater_wire::otlp::OtlpEncoding;
-use tailwater_wire::push::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, Flaw, PushMode, PushReport};
+use tailwater_wire::push::{
+    BACKFILL_HEADER, BACKFILL_LINES_HEADER, Flaw, PushMode, PushReport, WARNING_HEADER, deleted_lines_warning,
+};
 
-use super::WARNING_HEADER;
 use crate::api_error::ApiError;
 
 pub(crate) struct PushOutcome {
@@ -18,17 +19,27 @@ pub(crate) struct PushOutcome {
     pub(super) mode: PushMode,
     /// Number of entries that are stored as backfill.
     pub(super) backfill_lines: u64,
+    /// Number of stored entries that a waiting delete request deletes.
+    pub(super) deleted_lines: u64,
 }
 
 impl From<ApiError> for PushOutcome {
     fn from(error: ApiError) -> Self {
-        Self { entries: 0, report: PushReport::default(), stored: Err(error), mode: PushMode::Live, backfill_lines: 0 }
+        Self {
+            entries: 0,
+            report: PushReport::default(),
+            stored: Err(error),
+            mode: PushMode::Live,
+            backfill_lines: 0,
+            deleted_lines: 0,
+        }
     }
 }
 
 impl PushOutcome {
-    /// The headers that tell a sender that this server knows backfill, and what it has applied.
-    pub(super) fn backfill_headers(&self) -> HeaderMap {
+    /// The headers of all protocols, also beside a refusal. They tell that this server knows
+    /// backfill, and what has become of the stored lines.
+    pub(super) fn common_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         if self.mode != PushMode::Live {
             headers.insert(BACKFILL_HEADER, HeaderValue::from_static(self.mode.header_value()));
@@ -36,7 +47,25 @@ impl PushOutcome {
         if self.backfill_lines > 0 {
             headers.insert(BACKFILL_LINES_HEADER, self.backfill_lines.into());
         }
+        if self.deleted_lines > 0
+            && let Ok(warning) = HeaderValue::try_from(self.warning())
+        {
+            headers.insert(WARNING_HEADER, warning);
+        }
         headers
+    }
+
+    /// The repairs and the deleted lines. Empty if there are none.
+    fn warning(&self) -> String {
+        self.with_deleted_lines(self.report.summary())
+    }
+
+    fn with_deleted_lines(&self, text: String) -> String {
+        match self.deleted_lines {
+            0 => text,
+            lines if text.is_empty() => deleted_lines_warning(lines),
+            lines => format!("{text}; {}", deleted_lines_warning(lines)),
+        }
     }
 
     /// The errors of decoder and ingester as one. `None` if everything is stored.
@@ -59,7 +88,7 @@ impl PushOutcome {
         }
 
         let mut headers = HeaderMap::new();
-        if let Some(warning) = HeaderValue::try_from(self.report.summary()).ok().filter(|text| !text.is_empty()) {
+        if let Some(warning) = HeaderValue::try_from(self.warning()).ok().filter(|text| !text.is_empty()) {
             headers.insert(WARNING_HEADER, warning);
         }
         Ok(headers)
@@ -68,10 +97,11 @@ impl PushOutcome {
     /// The response message of OTLP. A partial success forbids a retry, so it is used only if the
     /// missing records can never be stored.
     pub(super) fn into_otlp(self, encoding: OtlpEncoding) -> Result<Vec<u8>, ApiError> {
-        let Some(mut error) = self.error() else { return Ok(encoding.response(0, &self.report.summary())) };
+        let Some(mut error) = self.error() else { return Ok(encoding.response(0, &self.warning())) };
         let is_counted = self.stored.is_ok() || error.refused_lines > 0;
         if error.status == StatusCode::BAD_REQUEST && is_counted && error.refused_lines < self.entries {
-            return Ok(encoding.response(error.refused_lines + self.report.count(Flaw::MalformedEntry), &error.text));
+            let rejected = error.refused_lines + self.report.count(Flaw::MalformedEntry);
+            return Ok(encoding.response(rejected, &self.with_deleted_lines(error.text)));
         }
 
         // Exporters drop the data on 500 and retry on 503.

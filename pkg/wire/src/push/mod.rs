@@ -14,6 +14,7 @@ mod mode;
 mod report;
 mod request;
 mod request_builder;
+mod warning;
 
 use bytes::Bytes;
 
@@ -23,6 +24,7 @@ pub use self::mode::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, FIRST_BACKFILL_INDE
 pub use self::report::{DecodedPush, Flaw, PushReport};
 pub use self::request::{PushEndpoint, decode_message, decode_request, decode_snappy, is_snappy_protobuf};
 pub use self::request_builder::RequestBuilder;
+pub use self::warning::{WARNING_HEADER, deleted_lines_in, deleted_lines_warning};
 
 /// Most streams, entries and pairs of metadata of a push, each. Within the size limits only a push
 /// of empty records exceeds this.

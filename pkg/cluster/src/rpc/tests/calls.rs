@@ -274,7 +274,13 @@ async fn pushes_are_forwarded() {
     let answer = with_timeout(test_server.peer.push(push(5 << 20))).await.unwrap();
     assert_eq!(
         answer,
-        PushResponse { status: 429, refused_lines: 0, backfill_lines: 0, message: format!("one {}", 5 << 20) }
+        PushResponse {
+            status: 429,
+            refused_lines: 0,
+            backfill_lines: 0,
+            deleted_lines: 0,
+            message: format!("one {}", 5 << 20)
+        }
     );
     let limit = peer_service().max_push_bytes();
     assert_eq!(with_timeout(test_server.peer.push(push(limit))).await.unwrap().status, 429);

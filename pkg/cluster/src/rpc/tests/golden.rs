@@ -425,7 +425,13 @@ impl PeerService for FixedPeer {
     fn push(&self, push: ForwardedPush) -> LogFuture<PushResponse> {
         *self.0.last_push.lock() = Some(push);
         Box::pin(async {
-            Ok(PushResponse { status: 429, refused_lines: 0, backfill_lines: 0, message: "slower".to_owned() })
+            Ok(PushResponse {
+                status: 429,
+                refused_lines: 0,
+                backfill_lines: 0,
+                deleted_lines: 0,
+                message: "slower".to_owned(),
+            })
         })
     }
 
@@ -572,7 +578,13 @@ async fn calls_match_the_release() {
     let response = with_timeout(peer.push(push.clone())).await.unwrap();
     assert_eq!(
         response,
-        PushResponse { status: 429, refused_lines: 0, backfill_lines: 0, message: "slower".to_owned() }
+        PushResponse {
+            status: 429,
+            refused_lines: 0,
+            backfill_lines: 0,
+            deleted_lines: 0,
+            message: "slower".to_owned()
+        }
     );
     assert_eq!(debug_text(&*fixed.last_push.lock()), debug_text(&Some(push)));
     let info = with_timeout(peer.info()).await.unwrap();

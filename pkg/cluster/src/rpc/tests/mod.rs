@@ -252,6 +252,7 @@ impl PeerService for TestPeerService {
             status: 429,
             refused_lines: 0,
             backfill_lines: 0,
+            deleted_lines: 0,
             message: format!("{} {}", push.tenant, push.body.len()),
         })
     }
