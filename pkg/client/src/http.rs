@@ -70,6 +70,8 @@ pub struct HttpClient {
     pub(crate) push_mode: PushMode,
     /// The lines that its pushes have stored as backfill, until they are asked for.
     pub(crate) backfill_lines: u64,
+    /// The same for the lines that a waiting delete request deletes.
+    pub(crate) deleted_lines: u64,
 }
 
 impl HttpClient {
@@ -81,6 +83,7 @@ impl HttpClient {
             max_response_bytes: MAX_RESPONSE_BYTES,
             push_mode: PushMode::Live,
             backfill_lines: 0,
+            deleted_lines: 0,
         }
     }
 
@@ -93,6 +96,7 @@ impl HttpClient {
             max_response_bytes: MAX_RESPONSE_BYTES,
             push_mode: PushMode::Live,
             backfill_lines: 0,
+            deleted_lines: 0,
         }
     }
 

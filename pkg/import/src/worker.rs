@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_client::HttpClient;
+use tailwater_client::push::sender::DELETED_LINES_ADVICE;
 use tailwater_client::push::{Action, Body, BodyBuilder, Outcome, PushError, PushErrorKind, Retrier, RetryPolicy};
 use tailwater_client::response::LogEntry;
 use tailwater_model::format::format_count;
@@ -231,6 +232,9 @@ impl Worker {
             }
         };
         self.pushes.send(body, std::future::pending(), report).await;
+        if self.pushes.destination().take_deleted_lines() > 0 {
+            progress.warn(DELETED_LINES_ADVICE);
+        }
 
         if let Some(error) = failure {
             return Err(Error::Failed(format!("a push to the destination has failed: {error}")));

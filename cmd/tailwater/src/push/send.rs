@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tailwater_client::HttpClient;
 use tailwater_client::push::PushError;
 use tailwater_client::push::batch::{BatchLimits, LineBatch};
-use tailwater_client::push::sender::{PushOutcome, PushSender, RetryNotice};
+use tailwater_client::push::sender::{DELETED_LINES_ADVICE, PushOutcome, PushSender, RetryNotice};
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_source::lines::{EncodingChoice, Line};
@@ -34,6 +34,7 @@ struct PushTotals {
     bytes: u64,
     batches: u64,
     backfill_lines: u64,
+    deleted_lines: u64,
     refused_batches: u64,
     refused_lines: u64,
     /// True if `refused_lines` has whole batches that may be stored in part.
@@ -190,6 +191,7 @@ impl Pusher {
 
         self.totals.batches += 1;
         self.totals.backfill_lines += self.sender.take_backfill_lines();
+        self.record_deleted_lines();
         let stored = match outcome {
             PushOutcome::Accepted => lines,
             PushOutcome::Refused(error) => self.record_refusal(lines, &error, ""),
@@ -200,6 +202,15 @@ impl Pusher {
         self.totals.bytes += bytes * stored / lines;
         self.show_progress();
         Ok(())
+    }
+
+    /// Warns with the first such batch, because the summary may be far away.
+    fn record_deleted_lines(&mut self) {
+        let lines = self.sender.take_deleted_lines();
+        if lines > 0 && self.totals.deleted_lines == 0 {
+            print_status(&self.screen.err.warning(DELETED_LINES_ADVICE).to_string());
+        }
+        self.totals.deleted_lines += lines;
     }
 
     /// Returns the number of lines that are known to be stored. `prefix` precedes the sentence
@@ -267,6 +278,10 @@ impl Pusher {
 
         if totals.backfill_lines > 0 {
             text.push_str(&format!("; {} as backfill, which no live tail shows", format_number(totals.backfill_lines)));
+        }
+        if totals.deleted_lines > 0 {
+            let deleted = format!("; a delete request deletes {}", format_count(totals.deleted_lines, "line"));
+            text.push_str(&palette.warning(deleted).to_string());
         }
         if totals.has_uncounted {
             let refused = format!(

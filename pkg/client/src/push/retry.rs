@@ -12,7 +12,7 @@ use futures_util::future::maybe_done;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use tailwater_model::Backoff;
-use tailwater_wire::push::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, PushMode};
+use tailwater_wire::push::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, PushMode, WARNING_HEADER, deleted_lines_in};
 use tokio::time::{sleep, timeout};
 
 use super::sender::PUSH_PATH;
@@ -41,11 +41,25 @@ pub trait Destination: Send {
     }
 }
 
+impl HttpClient {
+    /// The number of lines pushed since the last call that a waiting delete request deletes.
+    pub fn take_deleted_lines(&mut self) -> u64 {
+        std::mem::take(&mut self.deleted_lines)
+    }
+
+    fn count_deleted_lines(&mut self, body: &Body, headers: &HeaderMap) {
+        let warning = headers.get(WARNING_HEADER).and_then(|value| value.to_str().ok());
+        self.deleted_lines += body.lines.min(warning.map_or(0, deleted_lines_in));
+    }
+}
+
 impl Destination for HttpClient {
     async fn push(&mut self, body: &Body) -> Result<(), PushError> {
         let content_type = body.format.content_type();
         if self.push_mode == PushMode::Live {
-            return PushError::check(&self.post(PUSH_PATH, content_type, body.bytes.clone()).await?);
+            let response = self.post(PUSH_PATH, content_type, body.bytes.clone()).await?;
+            self.count_deleted_lines(body, &response.headers);
+            return PushError::check(&response);
         }
 
         let headers = HeaderMap::from_iter([
@@ -57,6 +71,7 @@ impl Destination for HttpClient {
 
         let lines = response.headers.get(BACKFILL_LINES_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         self.backfill_lines += body.lines.min(lines.unwrap_or(0));
+        self.count_deleted_lines(body, &response.headers);
         PushError::check(&response).map_err(|error| error.with_backfill_advice(&response))
     }
 

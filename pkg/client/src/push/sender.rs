@@ -11,6 +11,9 @@ use crate::HttpClient;
 pub const PUSH_PATH: &str = "/loki/api/v1/push";
 /// The content type of pushes in protobuf with Snappy.
 pub const PROTOBUF_CONTENT_TYPE: &str = "application/x-protobuf";
+/// The message for a user whose pushed lines a waiting delete request deletes.
+pub const DELETED_LINES_ADVICE: &str = "a waiting delete request deletes lines that were just pushed\n  send them \
+    again once GET /loki/api/v1/delete lists it as processed, or cancel it";
 
 /// Result of sending one batch. The texts are the server's, and must be escaped for a terminal.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,6 +63,11 @@ impl PushSender {
     /// The number of lines that the server has stored as backfill since the last call.
     pub fn take_backfill_lines(&mut self) -> u64 {
         self.retrier.destination().take_backfill_lines()
+    }
+
+    /// Same as [`HttpClient::take_deleted_lines`].
+    pub fn take_deleted_lines(&mut self) -> u64 {
+        self.retrier.destination().take_deleted_lines()
     }
 
     /// The longest line that the server accepts, or `default` if it does not tell. `None` if it
