@@ -14,6 +14,7 @@ mod block_version;
 mod cluster;
 mod data_folder;
 mod delete;
+mod delete_survey;
 mod first_start;
 mod flush;
 mod http;

@@ -27,6 +27,7 @@ use tailwater_store::wal::{self, SyncPolicy};
 use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::Error;
@@ -67,6 +68,8 @@ struct OpenStores {
     compactor: Option<Arc<Compactor>>,
     /// True once the mark of an unfinished restore has been found.
     is_half_restored: Arc<AtomicBool>,
+    /// Dropping it ends the task.
+    _delete_survey: JoinSet<()>,
 }
 
 /// The log set of a process outside a cluster: its own log and the blocks.
@@ -178,6 +181,8 @@ impl Storage {
         let block_versions = BlockVersions::open(catalog.objects().clone(), version_options, Arc::clone(clock)).await;
         catalog.allow_partitions(block_versions.write_version());
 
+        let delete_survey = crate::delete_survey::start(config, &catalog, &requests, limits).await;
+
         let ingest_load = IngestLoad::default();
         let flusher_config = FlusherConfig {
             target_block_bytes: mebibytes(config.ingester.target_block_mb),
@@ -233,8 +238,14 @@ impl Storage {
             ))
         });
 
-        let stores =
-            OpenStores { catalog, block_versions, flusher_config, compactor, is_half_restored: Arc::default() };
+        let stores = OpenStores {
+            catalog,
+            block_versions,
+            flusher_config,
+            compactor,
+            is_half_restored: Arc::default(),
+            _delete_survey: delete_survey,
+        };
         Ok(Self { ingester, history: Some(history), deletes, replicas, stores: Some(stores) })
     }
 
