@@ -1,10 +1,12 @@
 //! Members that are away stay named until their lines are in blocks or an operator gives them up,
 //! and deleted lines do not return with them.
 
+use serde_json::Value;
 use tailwater_integration::cluster::{Cluster, Role, Settings, active_members};
 use tailwater_integration::collector::Project;
 use tailwater_integration::read::{self, RangeQuery};
-use tailwater_integration::{Batch, Client, client, eventually, now_ns, server};
+use tailwater_integration::tail::{self, TailEvent};
+use tailwater_integration::{Batch, Client, Tail, client, eventually, now_ns, server, within};
 
 use crate::{S3_SERVER, flush, pause};
 
@@ -199,6 +201,61 @@ async fn open_tails_say_that_a_member_is_given_up() {
     // A loss is printed in spite of `--quiet`.
     for tail in [&tail, &quiet] {
         tail.wait_for_stderr("does not return: it has ended or was given up").await;
+    }
+}
+
+/// Returns the frames of a tail up to the one with this line.
+async fn frames_until(socket: &mut Tail, last: &str) -> Vec<Value> {
+    let read = async {
+        let mut frames: Vec<Value> = Vec::new();
+        while !frames.iter().flat_map(tail::lines).any(|line| line.line == last) {
+            match socket.event().await {
+                TailEvent::Frame(frame) => frames.push(frame),
+                TailEvent::Ping(_) => {}
+                end => panic!("the tail has ended: {end:?}"),
+            }
+        }
+        frames
+    };
+    within(last, read).await
+}
+
+fn reasons_of_losses(frames: &[Value]) -> Vec<String> {
+    let entries = frames.iter().filter_map(|frame| frame["dropped_entries"].as_array()).flatten();
+    entries.map(|entry| client::text(&entry["labels"]["reason"])).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tails_report_a_forgotten_member_once() {
+    let mut cluster = start(Settings::new()).await;
+    let mut open = cluster.tenant("q0", "a").tail(&[("query", STREAM)]).await;
+    let mut stopped = cluster.tenant("q0", "a").tail(&[("query", STREAM), ("resume", "true")]).await;
+    let token = client::text(&stopped.frame().await["resume"]);
+    drop(stopped);
+
+    cluster.tenant("i1", "a").push_ok(&Batch::one(STREAM, "lost")).await;
+    cluster.kill("i1").await;
+    eventually("it to be given up", async || command(&cluster, "q0", &["forget", "i1"]).await.0 == 0).await;
+    cluster.tenant("i0", "a").push_ok(&Batch::one(STREAM, "later")).await;
+    assert_eq!(reasons_of_losses(&frames_until(&mut open, "later").await), ["log_gone"]);
+
+    // This querier cannot tell when the member was given up.
+    cluster.kill("strict").await;
+    cluster.run("strict").await;
+    cluster.server("strict").ready().await;
+    eventually("it to know", async || query(&cluster, "strict").await == complete(&["later", "on i0"])).await;
+
+    for (node, next_node) in [("q0", "strict"), ("strict", "q0")] {
+        let mut resumed = cluster.tenant(node, "a").tail(&[("query", STREAM), ("resume", &token)]).await;
+        let frames = frames_until(&mut resumed, "later").await;
+        assert_eq!(frames[0]["resumed"], false, "{frames:?}");
+        assert_eq!(reasons_of_losses(&frames), ["log_gone"]);
+
+        let reported = client::text(&frames[0]["resume"]);
+        let mut again = cluster.tenant(next_node, "a").tail(&[("query", STREAM), ("resume", &reported)]).await;
+        let frames = frames_until(&mut again, "later").await;
+        assert_eq!(frames[0]["resumed"], true, "{frames:?}");
+        assert!(reasons_of_losses(&frames).is_empty(), "{frames:?}");
     }
 }
 

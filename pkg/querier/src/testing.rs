@@ -52,6 +52,12 @@ impl TestLogSet {
         self.logs.send_replace(logs.iter().map(|log| Arc::clone(log) as Arc<dyn LogReader>).collect());
     }
 
+    /// Records the end of a log, which may stay listed.
+    pub(crate) fn end(&self, ended: crate::EndedLog) {
+        self.ended.lock().push(ended);
+        self.in_catalog.lock().push(ended.log);
+    }
+
     pub(crate) fn clear(&self) {
         self.logs.send_replace(Arc::new([]));
     }
