@@ -10,6 +10,8 @@ use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{BlockStore, LogError, LogReader, LogState, Partial, StateRequest};
 use tokio::sync::watch;
 
+use crate::LostLogs;
+
 /// Current logs, see [`LogSet::logs`].
 pub(crate) type LogSetWatch = watch::Receiver<Arc<[Arc<dyn LogReader>]>>;
 
@@ -47,6 +49,15 @@ pub struct EndedLog {
     pub head: Option<Seq>,
     /// False if its owner has taken no pushes of the tenant.
     pub may_have_tenant: bool,
+}
+
+/// The way in which a log has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogEnding {
+    /// Blocks have all its batches, up to this one.
+    Flushed(Seq),
+    /// Its batches outside blocks are lost, and nobody knows their number.
+    GivenUp,
 }
 
 /// The range of each log's batches in some blocks, or the reason why the catalog cannot be read.
@@ -102,6 +113,22 @@ pub trait LogSet: Send + Sync + 'static {
     /// the time for [`EndedLog::may_have_tenant`].
     fn ended_within(&self, _age: Duration, _tenant: &TenantId, _since: Timestamp) -> Vec<EndedLog> {
         Vec::new()
+    }
+
+    /// Returns how a log has ended, or `None` if it is open or unknown. An end is known before the
+    /// log leaves the lists and before its follow streams end.
+    fn ending(&self, _log: LogId) -> Option<LogEnding> {
+        None
+    }
+
+    /// Returns the logs that were given up, and notifies of changes.
+    fn lost_logs(&self) -> watch::Receiver<LostLogs> {
+        watch::channel(None).1
+    }
+
+    /// Returns false if the owner of an ended log has taken no pushes of a tenant since a time.
+    fn had_tenant(&self, _log: LogId, _tenant: &TenantId, _since: Timestamp) -> bool {
+        true
     }
 
     /// Returns the batches in the blocks of a tenant that were created since a time.

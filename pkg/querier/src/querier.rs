@@ -32,6 +32,7 @@ use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
 use crate::standing::StandingFeeds;
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedQuery, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
+use crate::tail::losses::settle;
 use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
 use crate::{Config, Error, LogSet, ResumeMode, TailRequest, VerifiedToken};
 
@@ -233,7 +234,9 @@ impl Querier {
                 pending_lines: snapshot.pending_lines,
                 last_sent: None,
             });
-            Ok(feed.token_codec.as_ref().and_then(|codec| codec.encode(feed.opened(), &history)))
+            let settled = self.log_set.lost_logs().borrow().as_deref().map(settle);
+            let codec = feed.token_codec.as_ref();
+            Ok(codec.and_then(|codec| codec.encode_with(feed.opened(), &history, None, settled.as_ref())))
         })
     }
 
@@ -461,7 +464,7 @@ impl Querier {
         let options = FeedOptions {
             follows: self.follows.reserve(counted_follows).inspect_err(|_| _ = self.metrics.refused_tails.inc())?,
             log_set: self.wait_for_logs(&tenants).await?,
-            doubts: self.log_set.doubts(),
+            all_logs: Arc::clone(&self.log_set),
             closing: self.closing.subscribe(),
             query,
             clock: Arc::clone(&self.clock),

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::query::logs::by_time_and_stream;
+use crate::{LogEnding, LostLog, LostLogs};
 
 /// A log set that tests change, with optional blocks.
 pub(crate) struct TestLogSet {
@@ -33,6 +34,7 @@ pub(crate) struct TestLogSet {
     /// Logs that the catalog lists, with up to 1,000 batches. Without any, there is no catalog.
     pub(crate) in_catalog: Mutex<Vec<LogId>>,
     pub(crate) doubts: watch::Sender<Option<String>>,
+    pub(crate) lost_logs: watch::Sender<LostLogs>,
 }
 
 impl TestLogSet {
@@ -45,6 +47,7 @@ impl TestLogSet {
             former: Mutex::default(),
             in_catalog: Mutex::default(),
             doubts: watch::Sender::default(),
+            lost_logs: watch::Sender::new(Some(Arc::default())),
         })
     }
 
@@ -52,10 +55,15 @@ impl TestLogSet {
         self.logs.send_replace(logs.iter().map(|log| Arc::clone(log) as Arc<dyn LogReader>).collect());
     }
 
-    /// Records the end of a log, which may stay listed.
+    /// Records the end of a log, which may stay listed. One log at a time can be lost.
     pub(crate) fn end(&self, ended: crate::EndedLog) {
         self.ended.lock().push(ended);
         self.in_catalog.lock().push(ended.log);
+
+        if ended.head.is_none() {
+            let revision = self.in_catalog.lock().len() as u64;
+            self.lost_logs.send_replace(Some(vec![LostLog::new(ended.log, 1, revision)].into()));
+        }
     }
 
     pub(crate) fn clear(&self) {
@@ -80,6 +88,19 @@ impl crate::LogSet for TestLogSet {
 
     fn ended_within(&self, _: std::time::Duration, _: &TenantId, _: Timestamp) -> Vec<crate::EndedLog> {
         self.ended.lock().clone()
+    }
+
+    fn ending(&self, log: LogId) -> Option<LogEnding> {
+        let head = self.ended.lock().iter().find(|ended| ended.log == log)?.head;
+        Some(head.map_or(LogEnding::GivenUp, LogEnding::Flushed))
+    }
+
+    fn lost_logs(&self) -> watch::Receiver<LostLogs> {
+        self.lost_logs.subscribe()
+    }
+
+    fn had_tenant(&self, log: LogId, _: &TenantId, _: Timestamp) -> bool {
+        self.ended.lock().iter().any(|ended| ended.log == log && ended.may_have_tenant)
     }
 
     fn batches_since<'a>(

@@ -1,4 +1,4 @@
-// Generated from proto/ ac8b45e1b65a030e by proto/generate.
+// Generated from proto/ f02ea4d32c9835b0 by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]

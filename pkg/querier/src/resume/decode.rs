@@ -12,6 +12,7 @@ use super::{
 use crate::context::live::{ContextProgress, Unfinished};
 use crate::tail::checkpoint::{Checkpoint, Frontier, SortKey};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
+use crate::tail::losses::{LossId, SettledLosses};
 use crate::tail::sources::{Positions, SourceId};
 
 /// Reads the fields of a token in order.
@@ -30,10 +31,11 @@ impl<'a> TokenReader<'a> {
     pub(super) fn token(mut self, tenants: &[TenantId]) -> Option<ResumeToken> {
         let origin = Timestamp(self.signed()?);
         let delay = Duration::from_nanos(self.number()?);
-        self.sources(tenants)?;
+        let spare = self.sources(tenants)?;
+        let settled_losses = if spare.is_empty() { None } else { Some(losses_in(&spare)?) };
         let resume_point = self.resume_point()?;
         let context = if self.bytes.is_empty() { None } else { Some(self.context()?) };
-        self.bytes.is_empty().then_some(ResumeToken { origin, delay, resume_point, context })
+        self.bytes.is_empty().then_some(ResumeToken { origin, delay, resume_point, context, settled_losses })
     }
 
     fn context(&mut self) -> Option<ContextProgress> {
@@ -48,19 +50,24 @@ impl<'a> TokenReader<'a> {
         })
     }
 
-    fn sources(&mut self, tenants: &[TenantId]) -> Option<()> {
+    /// Returns the entries of the list of logs that follow the last one with a source.
+    fn sources(&mut self, tenants: &[TenantId]) -> Option<Vec<LogId>> {
         let mut logs = Vec::new();
         for _ in 0..self.count(MAX_SOURCES)? {
             let (id, rest) = self.bytes.split_first_chunk()?;
             self.bytes = rest;
             logs.push(LogId::from_u128(u128::from_be_bytes(*id)));
         }
+
+        let mut used: usize = 0;
         for _ in 0..self.count(MAX_SOURCES)? {
-            let log = *logs.get(self.index()?)?;
+            let index = self.index()?;
+            let log = *logs.get(index)?;
+            used = used.max(index + 1);
             let tenant = tenants.get(self.index()?)?.clone();
             self.source_keys.push(SourceKey { log, tenant });
         }
-        Some(())
+        Some(logs.split_off(used))
     }
 
     fn resume_point(&mut self) -> Option<ResumePoint> {
@@ -168,4 +175,11 @@ impl<'a> TokenReader<'a> {
     fn count(&mut self, max: usize) -> Option<usize> {
         self.index().filter(|count| *count <= max)
     }
+}
+
+fn losses_in(entries: &[LogId]) -> Option<SettledLosses> {
+    let bytes: Vec<u8> = entries.iter().flat_map(|entry| entry.as_u128().to_be_bytes()).collect();
+    let (count, words) = bytes.as_chunks::<4>().0.split_first()?;
+    let ids = words.get(..u32::from_be_bytes(*count) as usize)?;
+    Some(ids.iter().map(|id| LossId(u32::from_be_bytes(*id))).collect())
 }

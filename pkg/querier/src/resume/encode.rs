@@ -3,11 +3,13 @@
 use tailwater_model::{LogId, Seq, TenantId, varint};
 
 use super::{
-    HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead, ResumePoint,
+    HistoryProgress, LOG_BYTES, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead,
+    ResumePoint,
 };
 use crate::context::live::{ContextProgress, Unfinished};
 use crate::tail::checkpoint::SortKey;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
+use crate::tail::losses::SettledLosses;
 use crate::tail::sources::SourceId;
 
 /// Appends a resume point to the header of a token.
@@ -44,7 +46,12 @@ impl TokenWriter {
 
     /// Returns `None` if the resume point has too many checkpoints or sources, or a tenant that the
     /// query does not have.
-    pub(super) fn resume_point(&mut self, resume_point: &ResumePoint, tenants: &[TenantId]) -> Option<()> {
+    pub(super) fn resume_point(
+        &mut self,
+        resume_point: &ResumePoint,
+        tenants: &[TenantId],
+        settled: Option<&SettledLosses>,
+    ) -> Option<()> {
         let checkpoints: Vec<&PortableCheckpoint> = match resume_point {
             ResumePoint::Checkpoints(checkpoints) => checkpoints.iter().collect(),
             ResumePoint::CatchUp { checkpoints, target, .. } => checkpoints.iter().chain([target]).collect(),
@@ -53,7 +60,7 @@ impl TokenWriter {
         if checkpoints.len() > MAX_CHECKPOINTS {
             return None;
         }
-        self.sources(&checkpoints, tenants)?;
+        self.sources(&checkpoints, tenants, &settled.map(loss_entries).unwrap_or_default())?;
         match resume_point {
             ResumePoint::Checkpoints(checkpoints) => {
                 self.number(0);
@@ -96,7 +103,7 @@ impl TokenWriter {
     }
 
     /// Writes the logs and sources of all checkpoints.
-    fn sources(&mut self, checkpoints: &[&PortableCheckpoint], tenants: &[TenantId]) -> Option<()> {
+    fn sources(&mut self, checkpoints: &[&PortableCheckpoint], tenants: &[TenantId], losses: &[u8]) -> Option<()> {
         for checkpoint in checkpoints {
             // Checkpoints usually have the same sources in the same order.
             if self.source_keys.starts_with(checkpoint.source_keys()) {
@@ -114,8 +121,9 @@ impl TokenWriter {
         let mut logs: Vec<LogId> = self.source_keys.iter().map(|source_key| source_key.log).collect();
         logs.sort_unstable();
         logs.dedup();
-        self.number(logs.len() as u64);
+        self.number((logs.len() + losses.len() / LOG_BYTES) as u64);
         logs.iter().for_each(|log| self.bytes.extend_from_slice(&log.as_u128().to_be_bytes()));
+        self.bytes.extend_from_slice(losses);
         self.number(self.source_keys.len() as u64);
         for source_key in &self.source_keys {
             let log = logs.binary_search(&source_key.log).ok()?;
@@ -186,4 +194,13 @@ impl TokenWriter {
     fn signed(&mut self, value: i64) {
         self.number(varint::zigzag(value));
     }
+}
+
+/// Returns settled losses as entries of the list of logs. Earlier releases ignore entries without a
+/// source, whereas they would refuse a token with a further field.
+fn loss_entries(settled: &SettledLosses) -> Vec<u8> {
+    let mut bytes = (settled.len() as u32).to_be_bytes().to_vec();
+    bytes.extend(settled.iter().flat_map(|id| id.0.to_be_bytes()));
+    bytes.resize(bytes.len().next_multiple_of(LOG_BYTES), 0);
+    bytes
 }

@@ -32,6 +32,7 @@ use crate::context::live::ContextProgress;
 use crate::tail::checkpoint::{Checkpoint, SortKey};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::feed::FeedKey;
+use crate::tail::losses::SettledLosses;
 
 /// Maximum length of a token as text. Tokens travel in a header or the request target, and common
 /// proxies limit both to about this size. A log takes about 40 bytes, during a catch-up 65.
@@ -48,6 +49,9 @@ const MAX_UNFINISHED_STREAMS: usize = 32;
 
 /// Version of the token format, which includes the fields of checkpoints and the order of lines.
 const VERSION: u8 = 1;
+
+/// Length of an entry in the list of logs.
+const LOG_BYTES: usize = 16;
 
 const QUERY_HASH_BYTES: usize = 16;
 
@@ -67,6 +71,8 @@ pub(crate) struct ResumeToken {
     pub(crate) resume_point: ResumePoint,
     /// Only for queries with context.
     pub(crate) context: Option<ContextProgress>,
+    /// `None`: its querier knew no roster, or was of 0.3.0 or earlier.
+    pub(crate) settled_losses: Option<SettledLosses>,
 }
 
 /// Set of lines that a client has received.
@@ -227,25 +233,26 @@ fn query_hash(key: &FeedKey) -> [u8; QUERY_HASH_BYTES] {
 }
 
 impl TokenCodec {
-    /// Reason why [`TokenCodec::encode`] returned no token.
+    /// Reason why [`TokenCodec::encode_with`] returned no token.
     pub(crate) fn missing_reason(&self) -> &'static str {
         self.secret.absence().unwrap_or(TOO_LONG)
     }
 
-    /// Encodes a token. Returns `None` if it would be too long or cannot be signed.
+    #[cfg(test)]
     pub(crate) fn encode(&self, origin: Timestamp, resume_point: &ResumePoint) -> Option<String> {
-        self.encode_with_context(origin, resume_point, None)
+        self.encode_with(origin, resume_point, None, None)
     }
 
-    /// Like [`TokenCodec::encode`], for a query that may have context.
-    pub(crate) fn encode_with_context(
+    /// Encodes a token. Returns `None` if it would be too long or cannot be signed.
+    pub(crate) fn encode_with(
         &self,
         origin: Timestamp,
         resume_point: &ResumePoint,
         context: Option<&ContextProgress>,
+        settled: Option<&SettledLosses>,
     ) -> Option<String> {
         let mut writer = TokenWriter::new(self.header(origin));
-        writer.resume_point(resume_point, &self.tenants)?;
+        writer.resume_point(resume_point, &self.tenants, settled)?;
         if let Some(context) = context {
             writer.context(context);
         }
@@ -258,9 +265,10 @@ impl TokenCodec {
         origin: Timestamp,
         source_keys: &Arc<[SourceKey]>,
         checkpoint: &Checkpoint,
+        settled: Option<&SettledLosses>,
     ) -> Option<String> {
         let checkpoint = PortableCheckpoint::new(Arc::clone(source_keys), checkpoint.clone());
-        self.encode(origin, &ResumePoint::Checkpoints(vec![checkpoint]))
+        self.encode_with(origin, &ResumePoint::Checkpoints(vec![checkpoint]), None, settled)
     }
 
     fn header(&self, origin: Timestamp) -> Vec<u8> {

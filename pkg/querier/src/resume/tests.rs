@@ -5,6 +5,7 @@ use tailwater_visibility::View;
 use super::*;
 use crate::tail::checkpoint::Frontier;
 use crate::tail::feed::FeedTenant;
+use crate::tail::losses::{LossId, LostLog};
 use crate::tail::sources::{Positions, SourceId};
 
 fn feed_key(tenants: &[&str], query: &str) -> FeedKey {
@@ -95,6 +96,18 @@ proptest! {
     }
 
     #[test]
+    fn settled_losses_round_trip(
+        resume_point in any_resume_point(),
+        ids in prop::option::of(prop::collection::vec(any::<u32>(), 0..9)),
+    ) {
+        let settled: Option<SettledLosses> = ids.map(|ids| ids.into_iter().map(LossId).collect());
+        let text = codec().encode_with(Timestamp(1), &resume_point, None, settled.as_ref()).unwrap();
+        let token = codec().decode(&text).unwrap();
+        prop_assert_eq!(format!("{:?}", token.resume_point), format!("{resume_point:?}"));
+        prop_assert_eq!(token.settled_losses, settled);
+    }
+
+    #[test]
     fn foreign_input_is_refused(bytes in prop::collection::vec(any::<u8>(), 0..300), text in "\\PC{0,80}") {
         prop_assert_eq!(codec().decode(&BASE64_URL_SAFE_NO_PAD.encode(&bytes)).err(), Some(TokenError::Invalid));
         prop_assert_eq!(codec().decode(&text).err(), Some(TokenError::Invalid));
@@ -154,6 +167,11 @@ fn token_format_is_stable() {
 }
 
 #[test]
+fn ids_of_losses_are_stable() {
+    assert_eq!(LostLog::new(LogId::from_u128(7), 2, 3).id, LossId(0x35cf_3bed));
+}
+
+#[test]
 fn tokens_are_bound_to_query_tenants_and_secret() {
     let secret = TokenSecret::new(Some(b"secret"));
     let token = codec().encode(Timestamp(1), &ResumePoint::Checkpoints(Vec::new())).unwrap();
@@ -207,7 +225,7 @@ fn oversized_resume_points_have_no_token() {
     let token = |sources: u64| {
         let source_keys: Arc<[SourceKey]> = (0..sources).map(|log| source_key(log.into(), "a")).collect();
         let heads = (0..sources).map(|seq| Seq::new(1_000_000 + seq)).collect();
-        codec().encode_checkpoint(Timestamp(1), &source_keys, &Checkpoint::initial(heads))
+        codec().encode_checkpoint(Timestamp(1), &source_keys, &Checkpoint::initial(heads), None)
     };
     assert!(token(200).is_some_and(|token| token.len() <= MAX_TOKEN_BYTES));
     assert_eq!(token(1000), None);

@@ -53,6 +53,11 @@ impl PortableCheckpoint {
         self.checkpoint.emitted_through.seq(source).max(self.checkpoint.start.seq(source))
     }
 
+    /// Like [`PortableCheckpoint::emitted_through`], for all sources of a log. `None`: it has none.
+    pub(crate) fn position_in(&self, log: LogId) -> Option<Seq> {
+        self.sources().filter(|(_, source_key)| source_key.log == log).map(|(id, _)| self.emitted_through(id)).min()
+    }
+
     pub(crate) fn source_id(&self, source_key: &SourceKey) -> Option<SourceId> {
         self.source_keys().iter().position(|other| other == source_key).map(SourceId::new)
     }

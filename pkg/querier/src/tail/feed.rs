@@ -19,7 +19,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
 use tailwater_logql::context::ContextQuery;
-use tailwater_model::{Clock, LabelSet, Labels, Timestamp};
+use tailwater_model::{Clock, LabelSet, Labels, LogId, Seq, Timestamp};
 use tailwater_visibility::{Restriction, View};
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, TailEncoding};
 use tailwater_wire::log::{FollowEvent, Gap, LogReader, MatchedLine};
@@ -27,22 +27,24 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::Error;
-use crate::log_set::{Doubts, LogSetWatch};
+use crate::log_set::LogSetWatch;
 use crate::metrics::Metrics;
 use crate::resume::TokenCodec;
-use crate::tail::catch_up::LostRange;
+use crate::tail::catch_up::{LOG_GONE, LostRange};
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
+use crate::tail::flushed_logs::FlushedLogs;
 use crate::tail::follow_budget::FollowReservation;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
 use crate::tail::frame_buffer::{Frame, FrameBuffer, StoredLines};
+use crate::tail::losses::{LostLog, LostLogs, settle};
 use crate::tail::merge::{MergeCounts, MergedBatch, Merger, PendingLine};
 use crate::tail::pacer::Pacer;
 use crate::tail::session::EndReason;
 use crate::tail::sources::{MAX_SOURCES, SourceId, Sources};
 use crate::tail::tenant_labels::TenantLabels;
 use crate::tail::unavailable::UnavailableLogs;
+use crate::{Error, LogSet};
 
 /// Maximum number of lines in a frame.
 pub(crate) const MAX_FRAME_LINES: usize = 100;
@@ -115,7 +117,7 @@ pub(crate) struct Feed {
     opened: Timestamp,
     /// `None`: frames have no resume tokens.
     pub(crate) token_codec: Option<TokenCodec>,
-    /// Changes when frames are published or the feed ends.
+    /// Changes when frames are published, a log is lost or the feed ends.
     pub(crate) published: watch::Receiver<u64>,
     task: AbortHandle,
     feeds: Weak<Feeds>,
@@ -128,7 +130,8 @@ pub(crate) struct Feed {
 pub(crate) struct FeedOptions {
     pub(crate) follows: FollowReservation,
     pub(crate) log_set: LogSetWatch,
-    pub(crate) doubts: Doubts,
+    /// The set from which `log_set` is chosen.
+    pub(crate) all_logs: Arc<dyn LogSet>,
     /// True once feeds should end.
     pub(crate) closing: watch::Receiver<bool>,
     pub(crate) query: FeedQuery,
@@ -148,11 +151,12 @@ impl Feed {
     /// The tenants and logs exceed [`MAX_SOURCES`].
     pub(crate) async fn open(key: FeedKey, options: FeedOptions, feeds: Weak<Feeds>) -> Result<Arc<Self>, Error> {
         let opened_at = options.clock.now();
-        let tenants = key.tenants.clone();
+        let lost_logs = options.all_logs.lost_logs();
+        let tenants = key.tenants.as_slice().into();
         let query = Arc::clone(&options.query.followed);
-        let metrics = options.metrics.clone();
+        let flushed = FlushedLogs { log_set: options.all_logs, query, tenants, opened_at };
         let opened =
-            LogFollowers::open(options.log_set.clone(), options.doubts, options.closing, tenants, query, metrics).await;
+            LogFollowers::open(options.log_set.clone(), flushed, options.closing, options.metrics.clone()).await;
         let (followers, start) = opened.ok_or(Error::TooManySources { limit: MAX_SOURCES })?;
         let sources = followers.sources().clone();
         let merger = Merger::new(start, key.delay, options.merge_bytes);
@@ -175,6 +179,7 @@ impl Feed {
             announced: key.notices.then(|| followers.unavailable().clone()),
             unavailable: followers.unavailable().clone(),
             followers,
+            lost_logs,
             trimmed: 0,
             hides_trimmed: key.hides_trimmed(),
             opened_at,
@@ -249,6 +254,7 @@ impl Drop for Feed {
 /// State of a feed's task.
 struct FeedTask {
     followers: LogFollowers,
+    lost_logs: watch::Receiver<LostLogs>,
     merger: Merger,
     counts: MergeCounts,
     tenant_labels: Option<TenantLabels>,
@@ -328,6 +334,11 @@ impl FeedTask {
                     None => Received::Ended,
                 },
                 event => self.apply(event),
+            },
+            // Each session reports for itself. Waking them here spares each a wait per frame.
+            Ok(()) = self.lost_logs.changed() => {
+                self.published.send_modify(|_| {});
+                Received::Bytes(0)
             },
             () = async { match due { Some(due) => tokio::time::sleep_until(due).await, None => std::future::pending().await } } => Received::Bytes(0),
         }
@@ -449,7 +460,8 @@ impl FeedTask {
             Some(before) => self.unavailable.changes_since(&std::mem::replace(before, self.unavailable.clone())),
             None => Vec::new(),
         };
-        let token = self.token(&checkpoint);
+        let lost_logs = self.lost_logs.borrow().clone();
+        let token = self.token(&checkpoint, lost_logs.as_deref());
         let extras = Extras { notices: &notices, resume: token.as_deref(), resumed: None };
         let bytes = self.encoder.finish(&dropped, &extras);
         let entries = if keep_entries {
@@ -471,6 +483,7 @@ impl FeedTask {
             trimmed,
             unavailable: self.unavailable.clone(),
             token,
+            lost_logs,
             stored: None,
         }
     }
@@ -516,17 +529,19 @@ impl FeedTask {
             trimmed: if self.hides_trimmed { 0 } else { all_trimmed },
             unavailable: self.unavailable.clone(),
             token: None,
+            lost_logs: None,
             stored: Some(Arc::new(StoredLines { lines, follows_gap: all_trimmed > 0 })),
         }
     }
 
     /// Returns the resume token of a frame, which is the same for all sessions.
-    fn token(&mut self, checkpoint: &Checkpoint) -> Option<Arc<str>> {
+    fn token(&mut self, checkpoint: &Checkpoint, lost_logs: Option<&[LostLog]>) -> Option<Arc<str>> {
         let token_codec = self.token_codec.as_ref()?;
         if self.source_keys.len() != self.sources.len() {
             self.source_keys = source_keys_of(&self.sources);
         }
-        token_codec.encode_checkpoint(self.opened_at, &self.source_keys, checkpoint).map(Arc::from)
+        let settled = lost_logs.map(settle);
+        token_codec.encode_checkpoint(self.opened_at, &self.source_keys, checkpoint, settled.as_ref()).map(Arc::from)
     }
 }
 
@@ -549,6 +564,16 @@ pub(crate) fn lost_notice(lost: &LostRange, now: Timestamp) -> Dropped {
     ];
     pairs.extend(lost.through.map(|through| ("through".into(), through.to_string().into())));
     pairs.extend((lost.lines > 0).then(|| ("dropped_lines".into(), lost.lines.to_string().into())));
+    Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
+}
+
+/// Returns the notice that any lines of a log after a batch may be lost.
+pub(crate) fn gone_notice(log: LogId, after: Seq, now: Timestamp) -> Dropped {
+    let pairs: Vec<(Box<str>, Box<str>)> = vec![
+        ("after".into(), after.to_string().into()),
+        ("log".into(), log.to_string().into()),
+        ("reason".into(), LOG_GONE.into()),
+    ];
     Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
 }
 

@@ -14,6 +14,8 @@
 //!   streams are ignored.
 //! * No log delays others. Logs that do not respond are in [`LogFollowers::unavailable`] until
 //!   their next event.
+//! * A flushed log is read up to its head, from blocks if need be. Neither the end of its streams
+//!   nor its removal is an outage, in whichever order they come.
 //! * Events end once the log set is final and all streams have ended, or when the querier closes.
 
 use std::collections::HashMap;
@@ -24,14 +26,15 @@ use std::time::Duration;
 use futures_util::stream::{self, AbortHandle, FuturesUnordered, SelectAll, StreamExt, abortable};
 use tailwater_logql::LogQuery;
 use tailwater_model::{Backoff, LogId, Seq, SeqRange};
-use tailwater_wire::log::{FollowEvent, Gap, LogError, LogReader};
+use tailwater_wire::log::{FollowEvent, FollowStream, Gap, LogError, LogReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::log_position::{heads, position_at};
+use crate::log_position::heads;
 use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
 use crate::tail::feed::FeedTenant;
+use crate::tail::flushed_logs::FlushedLogs;
 use crate::tail::sources::{Positions, Source, SourceId, Sources};
 use crate::tail::unavailable::{UnavailableLogs, notice_reason};
 
@@ -108,6 +111,7 @@ pub(crate) struct LogFollowers {
     opened: Instant,
     tenants: Vec<FeedTenant>,
     query: Arc<LogQuery>,
+    flushed: FlushedLogs,
     sources: Sources,
     logs: HashMap<LogId, FollowedLog>,
     /// Indexed by source ID.
@@ -126,10 +130,8 @@ impl LogFollowers {
     /// of the first sources. Returns `None` if there would be too many sources.
     pub(crate) async fn open(
         mut log_set: LogSetWatch,
-        doubts: Doubts,
+        flushed: FlushedLogs,
         closing: watch::Receiver<bool>,
-        tenants: Vec<FeedTenant>,
-        query: Arc<LogQuery>,
         metrics: Metrics,
     ) -> Option<(Self, Positions)> {
         let opened = Instant::now();
@@ -138,12 +140,13 @@ impl LogFollowers {
         let mut followers = Self {
             is_final: log_set.has_changed().is_err(),
             log_set,
-            doubts: Some(doubts),
+            doubts: Some(flushed.log_set.doubts()),
             closing,
             closes_at: None,
             opened,
-            tenants,
-            query,
+            tenants: flushed.tenants.to_vec(),
+            query: Arc::clone(&flushed.query),
+            flushed,
             sources: Sources::default(),
             logs: HashMap::new(),
             follows: Vec::new(),
@@ -296,7 +299,8 @@ impl LogFollowers {
         match wakeup {
             Wakeup::Position(log, answer) => {
                 let entry = self.logs.get(&log).filter(|entry| entry.sources.is_none())?;
-                if entry.removed_at.is_some() {
+                let is_removed = entry.removed_at.is_some();
+                if is_removed && self.flushed.head(log).is_none() {
                     self.logs.remove(&log);
                     self.unavailable.mark_ended(log);
                     return Some(FollowerEvent::AvailabilityChanged);
@@ -312,6 +316,9 @@ impl LogFollowers {
                             tenants.iter().map(|tenant| Some((self.start_source(log, tenant, position)?, position)));
                         let started: Option<Vec<_>> = started.collect();
                         self.unavailable.mark_available(log);
+                        if is_removed {
+                            self.stop_log(log);
+                        }
                         Some(started.map_or(FollowerEvent::TooManySources, FollowerEvent::Started))
                     }
                 }
@@ -338,7 +345,7 @@ impl LogFollowers {
             }
             Some(FollowEvent::Unavailable { reason }) => {
                 follow.unavailable = true;
-                if is_removed() {
+                if is_removed() && self.flushed.head(log).is_none() {
                     // A removed log has no other reader.
                     self.stop_log(log);
                 } else {
@@ -348,7 +355,12 @@ impl LogFollowers {
             }
             None => {
                 follow.abort = None;
-                if self.is_final || self.closes_at.is_some() || is_removed() {
+                let is_closing = self.is_final || self.closes_at.is_some();
+                if !is_closing && let Some(head) = self.flushed.head(log) {
+                    self.finish_source(source, head);
+                    return Some(FollowerEvent::AvailabilityChanged);
+                }
+                if is_closing || is_removed() {
                     return Some(FollowerEvent::AvailabilityChanged);
                 }
                 follow.unavailable = true;
@@ -391,6 +403,7 @@ impl LogFollowers {
     fn request_position(&mut self, log: LogId, delay: Duration) {
         let Some(entry) = self.logs.get(&log) else { return };
         let (reader, opened, mut log_set) = (Arc::clone(&entry.reader), self.opened, self.log_set.clone());
+        let flushed = self.flushed.clone();
         self.wakeups.push(Box::pin(async move {
             let list_changed = async {
                 if log_set.changed().await.is_err() {
@@ -401,7 +414,7 @@ impl LogFollowers {
                 () = sleep(delay) => {}
                 () = list_changed => {}
             }
-            Wakeup::Position(log, position_at(reader.as_ref(), opened.elapsed()).await)
+            Wakeup::Position(log, flushed.start_of(reader.as_ref(), opened.elapsed()).await)
         }));
     }
 
@@ -431,18 +444,24 @@ impl LogFollowers {
 
     /// Replaces the follow stream of a source, from its last position on.
     fn follow(&mut self, source: SourceId, delay: Duration) {
-        let (Some(target), Some(follow)) = (self.sources.get(source), self.follows.get_mut(source.index())) else {
-            return;
-        };
-        follow.number += 1;
-        let (number, after, query) = (follow.number, self.positions.seq(source), Arc::clone(&self.query));
+        let Some(target) = self.sources.get(source) else { return };
+        let after = self.positions.seq(source);
+        let query = Arc::clone(&self.query);
         let events = async move {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
             target.follow(&query, after)
         };
-        let (events, abort) = abortable(stream::once(events).flatten());
+        self.replace_stream(source, Box::pin(stream::once(events).flatten()));
+    }
+
+    fn replace_stream(&mut self, source: SourceId, events: FollowStream) {
+        let Some(follow) = self.follows.get_mut(source.index()) else { return };
+        follow.number += 1;
+        let number = follow.number;
+
+        let (events, abort) = abortable(events);
         if let Some(earlier) = follow.abort.replace(abort) {
             earlier.abort();
         }
@@ -450,17 +469,42 @@ impl LogFollowers {
         self.events.push(Box::pin(events.chain(stream::once(std::future::ready((source, number, None))))));
     }
 
+    /// Reads the rest of a flushed log from blocks, or stops a source that has reached its head.
+    fn finish_source(&mut self, source: SourceId, head: Seq) {
+        let Some(target) = self.sources.get(source) else { return };
+        let after = self.positions.seq(source);
+        if after < head
+            && let Some(events) = self.flushed.follow(&target, SeqRange::new(after, head))
+        {
+            self.replace_stream(source, events);
+        } else {
+            self.stop_source(source);
+            self.update_availability(target.reader.log_id());
+        }
+    }
+
     /// Stops following a removed log. If it returns, it is followed from its last position.
     fn stop_log(&mut self, log: LogId) {
-        self.unavailable.mark_ended(log);
-        let Some(entry) = self.logs.get(&log) else { return };
-        for source in entry.sources.iter().flatten() {
-            let Some(follow) = self.follows.get_mut(source.index()) else { continue };
-            follow.number += 1;
-            follow.unavailable = false;
-            if let Some(abort) = follow.abort.take() {
-                abort.abort();
+        let head = self.flushed.head(log);
+        if head.is_none() {
+            self.unavailable.mark_ended(log);
+        }
+
+        let sources = self.logs.get(&log).and_then(|entry| entry.sources.clone()).unwrap_or_default();
+        for source in sources {
+            match head {
+                Some(head) => self.finish_source(source, head),
+                None => self.stop_source(source),
             }
+        }
+    }
+
+    fn stop_source(&mut self, source: SourceId) {
+        let Some(follow) = self.follows.get_mut(source.index()) else { return };
+        follow.number += 1;
+        follow.unavailable = false;
+        if let Some(abort) = follow.abort.take() {
+            abort.abort();
         }
     }
 

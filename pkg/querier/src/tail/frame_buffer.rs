@@ -18,6 +18,7 @@ use tailwater_model::{LabelSet, Timestamp};
 use tailwater_wire::log::{MatchedLine, memory_of_lines};
 
 use crate::tail::checkpoint::Checkpoint;
+use crate::tail::losses::LostLogs;
 use crate::tail::session::EndReason;
 use crate::tail::unavailable::UnavailableLogs;
 
@@ -46,6 +47,8 @@ pub(crate) struct Frame {
     pub(crate) unavailable: UnavailableLogs,
     /// Resume token in `bytes`, if the feed has tokens.
     pub(crate) token: Option<Arc<str>>,
+    /// The losses that `token` names as settled.
+    pub(crate) lost_logs: LostLogs,
     /// Takes the place of `bytes` if the query has context.
     pub(crate) stored: Option<Arc<StoredLines>>,
 }
@@ -115,6 +118,7 @@ pub(crate) struct FeedSnapshot {
 }
 
 /// Result of a request for a frame.
+#[expect(clippy::large_enum_variant, reason = "a box would cost each session an allocation per frame")]
 pub(crate) enum NextFrame {
     Frame(Frame),
     /// The frame does not exist yet.
@@ -272,6 +276,7 @@ mod tests {
             trimmed: 0,
             unavailable: UnavailableLogs::default(),
             token: None,
+            lost_logs: None,
             stored: None,
         }
     }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tailwater_model::{Clock, LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::log::LogReader;
@@ -12,7 +11,7 @@ use crate::tail::feed::{Feed, FeedTenant};
 use crate::tail::sources::Source;
 use crate::tail::tenant_labels::TenantLabels;
 use crate::tail::unnamed_logs::StartSearch;
-use crate::{LogCoverage, LogSet};
+use crate::{LogCoverage, LogEnding, LogSet};
 
 /// Returns a reader of a log's batches in blocks, up to a position. `None`: there are no blocks.
 pub(crate) fn blocks_of(log_set: &dyn LogSet, log: LogId, through: Seq) -> Option<Arc<dyn LogReader>> {
@@ -36,8 +35,12 @@ impl LogAccess {
 
     /// Returns true if a log has ended with all its batches up to a position in blocks.
     pub(crate) fn is_in_blocks(&self, source_key: &SourceKey, through: Seq) -> bool {
-        let ended = self.log_set.ended_within(Duration::MAX, &source_key.tenant, self.clock.now());
-        ended.iter().any(|ended| ended.log == source_key.log && ended.head >= Some(through))
+        matches!(self.log_set.ending(source_key.log), Some(LogEnding::Flushed(head)) if head >= through)
+    }
+
+    /// Returns true if no further log can appear, as on a single server.
+    pub(crate) fn is_final(&self) -> bool {
+        self.log_set.logs().has_changed().is_err()
     }
 
     /// Returns the logs that may have lines of the tail which were accepted since a time.

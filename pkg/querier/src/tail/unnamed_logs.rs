@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::log_position::position_at;
 use crate::resume::{ResumePoint, ResumeToken};
-use crate::tail::catch_up::LostRange;
+use crate::tail::catch_up::{LOG_GONE, LostRange};
 use crate::tail::delivered::SourceKey;
 use crate::tail::feed::FeedTenant;
 use crate::tail::log_access::{LogAccess, blocks_of};
@@ -31,9 +31,10 @@ pub(crate) const LISTED_TIME: Duration = Duration::from_secs(120);
 pub(crate) const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 
 /// Time for which a search of blocks may delay the tail.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay before unreadable blocks are read again.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 const OTHER_TENANT: &str = "the tail does not include the tenant";
 
@@ -87,13 +88,8 @@ pub(crate) async fn complete_token(
             tracing::warn!(%tenant, "a resumed tail goes on without the logs that have ended meanwhile");
             let source_key = ended.first().map(|ended| SourceKey { log: ended.log, tenant });
             let after = Seq::BEGINNING;
-            lost = source_key.map(|source_key| LostRange {
-                source_key,
-                after,
-                through: None,
-                lines: 0,
-                reason: "log_gone",
-            });
+            lost =
+                source_key.map(|source_key| LostRange { source_key, after, through: None, lines: 0, reason: LOG_GONE });
             continue;
         };
         for (source_key, start) in starts {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tailwater_cluster::{LogStatus, Roster};
 use tailwater_model::{LogId, Seq};
+use tailwater_querier::LogEnding;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -29,6 +30,19 @@ impl EndedLogs {
         let ended = Arc::new(Self { roster: roster.clone(), known_since: Mutex::default() });
         tokio::spawn(follow(Arc::downgrade(&ended), roster));
         ended
+    }
+
+    pub(super) fn ending(&self, log: LogId) -> Option<LogEnding> {
+        let status = self.roster.borrow().get(log)?.status;
+        match status {
+            LogStatus::Open => None,
+            LogStatus::Flushed(head) => Some(LogEnding::Flushed(head)),
+            LogStatus::Abandoned => Some(LogEnding::GivenUp),
+        }
+    }
+
+    pub(super) fn owner(&self, log: LogId) -> Option<String> {
+        self.roster.borrow().get(log).map(|entry| entry.owner.clone())
     }
 
     /// Returns the logs whose end has been known for at most `age`.

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
 use tailwater_cluster::{Directory, Logs};
 use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
-use tailwater_querier::{Doubts, EndedLog, LogCoverage, LogSet, StoredBatches, TenantLogs};
+use tailwater_querier::{Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLogs, StoredBatches, TenantLogs};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_wire::log::{BlockStore, LogError, LogReader, LogState, Partial};
 use tokio::sync::watch;
@@ -76,6 +76,19 @@ impl LogSet for ClusterLogSet {
         let had_tenant = |owner: &str| self.subsets.as_ref().is_none_or(|it| it.had_tenant(owner, tenant, since));
         let recent = self.ended.iter().flat_map(|ended| ended.within(age));
         recent.map(|it| EndedLog { log: it.log, head: it.head, may_have_tenant: had_tenant(&it.owner) }).collect()
+    }
+
+    fn ending(&self, log: LogId) -> Option<LogEnding> {
+        self.ended.as_ref()?.ending(log)
+    }
+
+    fn lost_logs(&self) -> watch::Receiver<LostLogs> {
+        self.roster.as_ref().map_or_else(|| watch::channel(None).1, |roster| roster.lost_logs())
+    }
+
+    fn had_tenant(&self, log: LogId, tenant: &TenantId, since: Timestamp) -> bool {
+        let Some(owner) = self.ended.as_ref().and_then(|ended| ended.owner(log)) else { return true };
+        self.subsets.as_ref().is_none_or(|subsets| subsets.had_tenant(&owner, tenant, since))
     }
 
     fn batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, StoredBatches> {

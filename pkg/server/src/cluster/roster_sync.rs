@@ -22,7 +22,7 @@ use tailwater_cluster::{
 };
 use tailwater_ingester::Ingester;
 use tailwater_model::{LogId, LogLimiter, with_jitter};
-use tailwater_querier::LogCoverage;
+use tailwater_querier::{LogCoverage, LostLog, LostLogs};
 use tailwater_store::objects::Objects;
 use tailwater_wire::log::{LogReader as _, StateRequest};
 use tokio::sync::watch;
@@ -100,6 +100,7 @@ pub(crate) struct RosterSync {
     has_entered: AtomicBool,
     /// Reason why the stored roster is unknown.
     unknown: Mutex<Option<String>>,
+    lost_logs: watch::Sender<LostLogs>,
     /// Result of [`RosterSync::note_orphaned_copy`].
     orphaned_copy: Mutex<Option<String>>,
 }
@@ -123,6 +124,7 @@ impl RosterSync {
             own,
             has_entered: AtomicBool::new(false),
             unknown: Mutex::new(Some("the store has not answered yet".to_owned())),
+            lost_logs: watch::Sender::default(),
             orphaned_copy: Mutex::default(),
         });
         tokio::spawn(run(Arc::downgrade(&sync)));
@@ -197,6 +199,24 @@ impl RosterSync {
         is_known.then(|| self.roster.borrow().clone())
     }
 
+    pub(super) fn lost_logs(&self) -> watch::Receiver<LostLogs> {
+        self.lost_logs.subscribe()
+    }
+
+    /// Tells tails of the logs that are given up. The stored roster must have been read, or they
+    /// would later take its old losses for new ones.
+    fn publish_lost_logs(&self) {
+        let roster = self.roster.borrow();
+        let abandoned = roster.iter().filter(|(_, entry)| entry.status == LogStatus::Abandoned);
+        let lost = abandoned.map(|(log, entry)| LostLog::new(log, entry.generation, entry.revision));
+        let current: LostLogs = Some(lost.collect());
+
+        let has_changed = *self.lost_logs.borrow() != current;
+        if has_changed {
+            self.lost_logs.send_replace(current);
+        }
+    }
+
     pub(crate) fn away_logs(&self) -> Vec<AwayLog> {
         self.directory.away_logs()
     }
@@ -217,7 +237,13 @@ impl RosterSync {
                 return Err(if is_alive { ForgetError::Running(name) } else { ForgetError::Unknown(name) });
             }
 
-            self.sync().await.map_err(not_stored)?;
+            let synced = self.sync().await;
+            if self.lost_logs.borrow().is_some() {
+                // The member is given up on this node, even if the store is away.
+                self.publish_lost_logs();
+            }
+            synced.map_err(not_stored)?;
+
             let outcome = |log: &LogId| {
                 let entry = self.roster.borrow().get(*log).cloned()?;
                 let is_settled = entry.forgotten.contains(name) || entry.status != LogStatus::Open;
@@ -256,6 +282,7 @@ impl RosterSync {
         }
 
         self.roster.send_if_modified(|roster| roster.merge(file.roster()));
+        self.publish_lost_logs();
         // The directory must list the logs of the roster before it counts as complete.
         self.directory.on_roster_read();
         *self.unknown.lock() = None;

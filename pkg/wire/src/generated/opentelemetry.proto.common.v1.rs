@@ -1,4 +1,4 @@
-// Generated from proto/ ac8b45e1b65a030e by proto/generate.
+// Generated from proto/ f02ea4d32c9835b0 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AnyValue {
     #[prost(oneof = "any_value::Value", tags = "1, 2, 3, 4, 5, 6, 7")]

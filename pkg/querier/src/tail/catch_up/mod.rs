@@ -13,6 +13,7 @@
 //!   the client.
 //! * Sources that are missing from the feed are read up to the current head of their log. If one is
 //!   unreadable, its position is kept for the next attempt, unless this is the last.
+//! * Of a log without a reader, only blocks are read. The session reports if it may have had more.
 
 mod interleave;
 mod request;
@@ -50,6 +51,12 @@ const READ_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration:
 /// Reason of losses that a trim caused.
 const LOG_TRIMMED: &str = "log_trimmed";
 
+/// Reason of losses in a log that does not answer.
+pub(crate) const LOG_AWAY: &str = "log_away";
+
+/// Reason of losses in a log that was given up or has vanished.
+pub(crate) const LOG_GONE: &str = "log_gone";
+
 /// A range of lines that cannot be delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LostRange {
@@ -84,7 +91,7 @@ pub(crate) struct CatchUp {
     tenant_labels: Option<TenantLabels>,
     /// Range that was read last.
     last_part: Option<ReplayedPart>,
-    /// Sources without a reader are reported as lost.
+    /// Unreadable sources that the feed does not follow are reported as lost.
     pub(crate) is_last_attempt: bool,
     /// Number of lines read so far.
     pub(crate) lines_found: u64,
@@ -92,8 +99,6 @@ pub(crate) struct CatchUp {
     pub(crate) has_losses: bool,
     /// Some lines were lost for another reason than a trim.
     pub(crate) has_unread_logs: bool,
-    /// Losses known before the first read.
-    lost: Vec<LostRange>,
 }
 
 /// A range whose lines are being sent.
@@ -213,7 +218,7 @@ impl SourceProgress {
 
 impl CatchUp {
     /// Creates a catch-up to the current state of the feed. `with_missing` includes sources that
-    /// the feed does not follow. `is_last_attempt` reports those without a reader as lost.
+    /// the feed does not follow. `is_last_attempt` reports the unreadable ones as lost.
     pub(crate) fn to_feed(
         logs: &LogAccess,
         delivered: Delivered,
@@ -235,7 +240,6 @@ impl CatchUp {
             }
             sources.push(progress);
         }
-        let mut lost = Vec::new();
         for source_key in missing {
             let mut progress = SourceProgress::new(
                 &delivered,
@@ -244,12 +248,8 @@ impl CatchUp {
                 sources.len(),
             );
             progress.missing_from_feed = true;
-            let after = progress.after.unwrap_or_default();
             if logs.source(&source_key).is_none() {
                 if logs.log_set.catch_up_blocks().is_none() {
-                    if is_last_attempt {
-                        lost.push(LostRange { source_key, after, through: None, lines: 0, reason: "log_gone" });
-                    }
                     continue;
                 }
                 progress.from_blocks = true;
@@ -259,7 +259,7 @@ impl CatchUp {
             progress.id = target.add(source_key, Seq::MAX);
             sources.push(progress);
         }
-        Self { is_last_attempt, lost, ..Self::new(logs, delivered, target, Some(snapshot), sources) }
+        Self { is_last_attempt, ..Self::new(logs, delivered, target, Some(snapshot), sources) }
     }
 
     /// Continues the catch-up of an earlier session.
@@ -307,7 +307,6 @@ impl CatchUp {
             lines_found: 0,
             has_losses: false,
             has_unread_logs: false,
-            lost: Vec::new(),
         }
     }
 
@@ -344,10 +343,6 @@ impl CatchUp {
 
     /// Reads the next lines. Returns `None` when everything has been read. Cancel-safe.
     pub(crate) async fn read(&mut self, logs: &LogAccess) -> Option<CatchUpChunk> {
-        if !self.lost.is_empty() {
-            (self.has_losses, self.has_unread_logs) = (true, true);
-            return Some(CatchUpChunk { lost: std::mem::take(&mut self.lost), ..CatchUpChunk::default() });
-        }
         loop {
             if self.request.is_none() && !self.request_next(logs).await {
                 return None;
@@ -458,7 +453,7 @@ impl CatchUp {
         let may_lack_end = progress.from_blocks && !progress.missing_from_feed && progress.last < through;
         if may_lack_end && progress.is_complete() && !logs.is_in_blocks(&progress.source_key, through) {
             let (source_key, after) = (progress.source_key.clone(), progress.last);
-            progress.lost.push(LostRange { source_key, after, through: Some(through), lines: 0, reason: "log_away" });
+            progress.lost.push(LostRange { source_key, after, through: Some(through), lines: 0, reason: LOG_AWAY });
         }
         let has_whole_part =
             progress.resume_after.is_none_or(|(end, _)| progress.after >= Some(end) || progress.is_complete());
@@ -515,7 +510,7 @@ impl CatchUp {
             let through = (!progress.missing_from_feed).then(|| self.target.inner().start.seq(progress.id));
             progress.start_after(through.unwrap_or_default());
             progress.through.get_or_insert_default();
-            let lost = LostRange { source_key, after: Seq::BEGINNING, through, lines: 0, reason: "log_away" };
+            let lost = LostRange { source_key, after: Seq::BEGINNING, through, lines: 0, reason: LOG_AWAY };
             return Some(CatchUpChunk { lost: vec![lost], ..CatchUpChunk::default() });
         };
         if progress.trimmed > after && !progress.from_blocks {
@@ -541,13 +536,8 @@ impl CatchUp {
             return Some(self.take_chunk(index, Vec::new())).filter(|chunk| !chunk.lines.is_empty());
         }
         tracing::warn!(log = %source_key.log, reason, after = after.get(), "a tail goes on without a part of a log");
-        let lost = LostRange {
-            source_key,
-            after,
-            through: end,
-            lines: 0,
-            reason: if listed { "log_away" } else { "log_gone" },
-        };
+        let lost =
+            LostRange { source_key, after, through: end, lines: 0, reason: if listed { LOG_AWAY } else { LOG_GONE } };
         Some(self.take_chunk(index, vec![lost]))
     }
 }

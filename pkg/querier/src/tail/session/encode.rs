@@ -16,6 +16,17 @@ impl Session {
         self.encode(token.as_deref())
     }
 
+    /// Encodes the losses that a resumed session has yet to report between two catch-ups. The next
+    /// one may take long, or have no frame.
+    pub(super) fn losses_frame(&mut self) -> Option<Bytes> {
+        if self.dropped.is_empty() || !matches!(self.state, SessionState::Joining | SessionState::Lagging) {
+            return None;
+        }
+        let resume_point = ResumePoint::Checkpoints(self.resumed_checkpoints().to_vec());
+        let token = self.token(&resume_point);
+        Some(self.encode(token.as_deref()))
+    }
+
     /// Encodes the lines of the encoder with pending notices and dropped lines.
     fn encode(&mut self, token: Option<&str>) -> Bytes {
         let (notices, dropped) = (std::mem::take(&mut self.notices), std::mem::take(&mut self.dropped));

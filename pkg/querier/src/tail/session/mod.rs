@@ -11,7 +11,7 @@
 //!   all later lines. There is neither a gap nor an overlap.
 //! * If the next frame has been evicted, the session reads the difference between its checkpoint
 //!   and the feed's from the logs, then continues live. Lines are lost only if a log was trimmed or
-//!   if the client chose to drop lines. `dropped_entries` reports them.
+//!   given up, or if the client chose to drop lines. `dropped_entries` reports them.
 //! * The ledger always balances: `matched = delivered + dropped`. The number of lines in a catch-up
 //!   is compared with the feed's; a difference is counted as a defect.
 //! * A resumed session starts with the lines of its token. It reads the difference to its feed's
@@ -30,6 +30,7 @@
 mod account;
 mod context;
 mod encode;
+mod losses;
 mod progress;
 mod resume;
 mod switch;
@@ -50,6 +51,7 @@ use tokio::time::{Instant, Sleep};
 
 pub(crate) use self::account::TailAccount;
 pub use self::account::{Ledger, TailInfo};
+use self::losses::Losses;
 pub use self::progress::Progress;
 use self::resume::ResumeState;
 pub use self::switch::QuerySwitch;
@@ -152,6 +154,7 @@ pub struct Session {
     /// Reported with the next frame: whether the tail was resumed without losses.
     resumed: Option<bool>,
     log_access: LogAccess,
+    losses: Box<Losses>,
     /// Progress of the history while it is read.
     history: Option<Box<HistoryProgress>>,
     /// See [`Session::history_cut_at`].
@@ -227,6 +230,7 @@ impl Session {
             switch: None,
             resumed: None,
             log_access,
+            losses: Box::new(Losses::new(options.log_set.lost_logs())),
             history: None,
             history_cut_at: None,
             dropped: Vec::new(),
@@ -300,7 +304,8 @@ impl Session {
             if Instant::now() >= self.deadline.deadline() {
                 self.end(EndReason::MaxDuration);
             }
-            if let Some(frame) = self.advance_switch() {
+            self.check_lost_logs();
+            if let Some(frame) = self.losses_frame().or_else(|| self.advance_switch()) {
                 return SessionEvent::Frame(frame);
             }
             match &mut self.state {
@@ -417,11 +422,12 @@ impl Session {
         self.unavailable = frame.unavailable;
         self.count_matched(u64::from(frame.lines));
         self.count_delivered(u64::from(frame.lines), frame.bytes.len());
-        let token =
-            if self.resume_state.is_some() { self.signed_token(&self.resume_point()) } else { frame.token.clone() };
+        let has_other_losses = frame.token.is_some() && frame.lost_logs != self.losses.seen;
+        let has_own_token = self.resume_state.is_some() || has_other_losses;
+        let token = if has_own_token { self.signed_token(&self.resume_point()) } else { frame.token.clone() };
         // The frame may have notices of its own.
         let notices = self.update_token_notice(token.is_some()).then(|| self.notices_frame());
-        let bytes = if self.resume_state.is_none() && self.resumed.is_none() {
+        let bytes = if !has_own_token && self.resumed.is_none() {
             frame.bytes
         } else {
             let extras = Extras { resumed: self.resumed.take(), resume: token.as_deref(), ..Extras::default() };
@@ -488,8 +494,11 @@ impl Session {
 
     /// Handles a chunk of a catch-up, or its end (`None`).
     fn on_catch_up_read(&mut self, read: Option<CatchUpChunk>) {
+        self.check_lost_logs();
         let SessionState::CatchUp(catch_up) = std::mem::replace(&mut self.state, SessionState::Live) else { return };
         if let Some(CatchUpChunk { lines, mut lost }) = read {
+            let follows_gap = !lost.is_empty();
+            lost.retain(|range| !self.is_reported(range));
             if self.feed.key().hides_trimmed() {
                 lost.iter_mut().for_each(|lost| lost.lines = 0);
             }
@@ -500,7 +509,7 @@ impl Session {
                 self.metrics.resume_gaps.inc_by(lost.len() as u64);
                 self.resumed = if lost.is_empty() { self.resumed } else { Some(false) };
             }
-            self.replay(lines, !lost.is_empty(), AfterReplay::CatchUp(catch_up));
+            self.replay(lines, follows_gap, AfterReplay::CatchUp(catch_up));
             return;
         }
         if self.resume_state.is_some() {

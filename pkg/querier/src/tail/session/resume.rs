@@ -21,7 +21,7 @@ use super::{AfterReplay, Session, SessionState};
 use crate::resume::{ResumePoint, ResumeToken};
 use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
-use crate::tail::delivered::Delivered;
+use crate::tail::delivered::{Delivered, PortableCheckpoint};
 use crate::tail::feed::lost_notice;
 use crate::tail::replay::ReplayedLines;
 use crate::tail::unnamed_logs::{CompletedToken, complete_token, unnamed_ended_logs};
@@ -61,7 +61,7 @@ impl Session {
         self.dropped.extend(lost.map(|lost| lost_notice(&lost, self.clock.now())));
         self.state = SessionState::Joining;
 
-        let ResumeToken { origin, resume_point, .. } = token;
+        let ResumeToken { origin, resume_point, settled_losses, .. } = token;
         self.origin = origin;
         let delivered = match resume_point {
             ResumePoint::Checkpoints(checkpoints) => Delivered { origin, checkpoints },
@@ -79,6 +79,20 @@ impl Session {
             }
         };
         self.resume_state = Some(ResumeState::new(delivered));
+
+        self.losses.settled = settled_losses;
+        self.report_lost_logs();
+        if self.log_access.is_final() {
+            self.report_unknown_logs();
+        }
+    }
+
+    /// Returns the checkpoints of the lines that the client has received from other feeds.
+    pub(super) fn resumed_checkpoints(&self) -> &[PortableCheckpoint] {
+        match &self.resume_state {
+            Some(resume_state) => &resume_state.delivered.checkpoints,
+            None => &[],
+        }
     }
 
     /// Returns whether the feed has started sources of which the client may need earlier lines.
@@ -108,6 +122,9 @@ impl Session {
         let catch_up =
             CatchUp::to_feed(&self.log_access, resume_state.delivered.clone(), snapshot, true, is_last_attempt);
         self.state = SessionState::CatchUp(Box::new(catch_up));
+        if is_last_attempt {
+            self.report_unknown_logs();
+        }
     }
 
     /// Handles the end of a catch-up of a resumed session.
@@ -130,6 +147,7 @@ impl Session {
         let is_caught_up = delivered.checkpoints.is_empty() && delivered.origin == self.feed.opened();
         if is_caught_up || is_last_attempt {
             self.resume_state = None;
+            self.losses.end_resume();
             self.origin = self.feed.opened();
         }
         // Pending notices precede the feed's frames.

@@ -16,13 +16,16 @@ impl Session {
     /// Returns the token of a new tail before its first frame.
     #[must_use]
     pub fn initial_token(&self) -> Option<Arc<str>> {
+        if !self.dropped.is_empty() {
+            // The token would settle losses of which the client has not heard.
+            return None;
+        }
         self.signed_token(&ResumePoint::History(self.history.as_deref()?.clone()))
     }
 
     /// Returns the set of lines that the client has received.
     pub(super) fn resume_point(&self) -> ResumePoint {
-        let mut checkpoints =
-            self.resume_state.as_ref().map_or_else(Vec::new, |resume_state| resume_state.delivered.checkpoints.clone());
+        let mut checkpoints = self.resumed_checkpoints().to_vec();
         checkpoints.push(self.feed.portable(self.checkpoint.clone()));
         ResumePoint::Checkpoints(checkpoints)
     }
@@ -37,7 +40,8 @@ impl Session {
 
     pub(super) fn signed_token(&self, at: &ResumePoint) -> Option<Arc<str>> {
         let context = self.context.as_ref().map(|context| context.progress());
-        self.feed.token_codec.as_ref()?.encode_with_context(self.origin, at, context).map(Arc::from)
+        let settled = self.losses.settled.as_ref();
+        self.feed.token_codec.as_ref()?.encode_with(self.origin, at, context, settled).map(Arc::from)
     }
 
     /// Records whether a frame has its token. Returns true if the client must be notified that

@@ -115,6 +115,19 @@ async fn log_lost_before_the_tail_is_not_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn token_of_earlier_release_ignores_old_losses() {
+    for (listed, expected) in [(&[0, 1][..], 1), (&[0][..], 0)] {
+        let fixture = ResumeFixture::new(2, 1 << 20);
+        let (querier, log_set) = fixture.querier_and_log_set(listed, true);
+        log_set.lost_logs.send_replace(None);
+        let token = first_token(&fixture, &querier).await;
+
+        let received = receive_after(&querier_after(&fixture, given_up(&fixture)), &token).await;
+        assert_eq!(received.losses.len(), expected, "{received:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn lost_log_of_other_tenants_is_not_reported() {
     let fixture = ResumeFixture::new(2, 1 << 20);
     let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
@@ -216,7 +229,7 @@ async fn single_server_reports_its_replaced_log_first() {
 async fn flushed_log_ends_without_a_notice() {
     let fixture = ResumeFixture::new(2, 1 << 20);
     let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
-    let mut session = querier.tail(TailRequest { notices: true, ..tail("t", 0) }).await.unwrap();
+    let mut session = querier.tail(TailRequest { notices: true, limit: 0, ..tail("t", 0) }).await.unwrap();
     push(&fixture, 1, 0..2);
     assert_eq!(receive(&mut session).await.lines, numbers(0..2));
 

@@ -1,0 +1,131 @@
+//! Reports of lost logs, alike for sessions that are live, slow or resumed.
+//!
+//! Invariants:
+//! * A loss is reported once, if the tail has followed the log or its tenants have lived there. The
+//!   report comes with the next frame, so lines of the log that are in blocks may follow it.
+//! * No token names a loss before the frame that reports it, and all later tokens do.
+//! * A log of a token that is neither listed nor ended is lost, once it cannot appear any more.
+
+use tailwater_model::{LogId, Seq};
+use tokio::sync::watch;
+
+use super::{AfterReplay, Session, SessionState};
+use crate::LogEnding;
+use crate::tail::catch_up::{LOG_AWAY, LostRange};
+use crate::tail::delivered::{PortableCheckpoint, SourceKey};
+use crate::tail::feed::gone_notice;
+use crate::tail::losses::{LossId, LostLog, LostLogs, SettledLosses, settle};
+use crate::tail::replay::ReplayedLines;
+use crate::tail::unnamed_logs::CLOCK_MARGIN;
+
+/// A session's knowledge of lost logs.
+pub(super) struct Losses {
+    changes: watch::Receiver<LostLogs>,
+    /// The list that the session has last dealt with.
+    pub(super) seen: LostLogs,
+    /// `None`: it is unknown which logs were lost before the tail began.
+    pub(super) settled: Option<SettledLosses>,
+}
+
+impl Losses {
+    /// Returns the state of a new tail, which the losses so far do not concern.
+    pub(super) fn new(mut changes: watch::Receiver<LostLogs>) -> Self {
+        let seen = changes.borrow_and_update().clone();
+        Self { settled: seen.as_deref().map(settle), seen, changes }
+    }
+
+    /// Drops the losses that only a token has brought, so that they do not pile up in later ones.
+    pub(super) fn end_resume(&mut self) {
+        self.settled = self.seen.as_deref().map(settle);
+    }
+}
+
+impl Session {
+    /// Reports the logs that were given up since the last call.
+    pub(super) fn check_lost_logs(&mut self) {
+        let has_position = !matches!(self.state, SessionState::CompletingToken(_));
+        if has_position && self.losses.changes.has_changed().unwrap_or(false) {
+            self.report_lost_logs();
+        }
+    }
+
+    /// Reports the logs that were given up and are not settled.
+    pub(super) fn report_lost_logs(&mut self) {
+        let Some(lost_logs) = self.losses.changes.borrow_and_update().clone() else { return };
+        for lost in lost_logs.iter() {
+            if self.must_report(lost) {
+                self.report_gone(lost.log);
+            }
+        }
+        self.losses.settled.get_or_insert_default().extend(settle(&lost_logs));
+        self.losses.seen = Some(lost_logs);
+
+        // The frames of the feed are shared, so the report needs one of its own.
+        if matches!(self.state, SessionState::Live) && !self.dropped.is_empty() {
+            self.state = SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live);
+        }
+    }
+
+    /// Reports the logs of the resume token of which this querier knows nothing. Blocks cannot tell
+    /// whether they have all lines of such a log.
+    pub(super) fn report_unknown_logs(&mut self) {
+        let named = self.resumed_checkpoints().iter().flat_map(PortableCheckpoint::source_keys);
+        let unknown: Vec<LogId> = named.filter(|key| self.is_unknown(key)).map(|key| key.log).collect();
+        for log in unknown {
+            if self.losses.settled.get_or_insert_default().insert(LossId::of_unknown(log)) {
+                self.report_gone(log);
+            }
+        }
+    }
+
+    /// Returns true if the report of its whole log stands for a range that could not be read.
+    pub(super) fn is_reported(&self, range: &LostRange) -> bool {
+        let log = range.source_key.log;
+        let seen = self.losses.seen.as_deref().unwrap_or_default();
+        range.reason == LOG_AWAY && seen.iter().any(|lost| lost.log == log) && self.is_given_up(log)
+    }
+
+    fn is_given_up(&self, log: LogId) -> bool {
+        self.log_access.log_set.ending(log) == Some(LogEnding::GivenUp)
+    }
+
+    fn is_unknown(&self, source_key: &SourceKey) -> bool {
+        self.log_access.source(source_key).is_none() && self.log_access.log_set.ending(source_key.log).is_none()
+    }
+
+    fn must_report(&self, lost: &LostLog) -> bool {
+        let settled = self.losses.settled.as_ref();
+        // Gossip may have told of the owner's return before the list does.
+        if settled.is_some_and(|settled| settled.contains(&lost.id)) || !self.is_given_up(lost.log) {
+            return false;
+        }
+        let is_followed = self.feed.sources.iter().any(|(_, source)| source.reader.log_id() == lost.log);
+        if is_followed || self.position_in(lost.log).is_some() {
+            return true;
+        }
+
+        // Tokens of 0.3.0 name no losses. An upgrade must not report all earlier ones to each tail.
+        let is_new = settled.is_some() || lost.started_at >= self.origin.saturating_sub(CLOCK_MARGIN);
+        let mut tenants = self.feed.key().tenants.iter().map(|tenant| tenant.view.tenant());
+        is_new && tenants.any(|tenant| self.log_access.log_set.had_tenant(lost.log, tenant, self.origin))
+    }
+
+    fn report_gone(&mut self, log: LogId) {
+        let after = self.position_in(log).unwrap_or_default();
+        self.dropped.push(gone_notice(log, after, self.clock.now()));
+        if self.resume_state.is_some() {
+            self.metrics.resume_gaps.inc();
+            self.resumed = Some(false);
+        }
+    }
+
+    /// Returns a batch of a log up to which the client lacks no line.
+    fn position_in(&self, log: LogId) -> Option<Seq> {
+        let resumed = self.resumed_checkpoints().iter().filter_map(|checkpoint| checkpoint.position_in(log)).max();
+        if self.resume_state.is_some() && !matches!(self.state, SessionState::Live) {
+            // The client may not have reached the session's checkpoint yet.
+            return resumed;
+        }
+        resumed.max(self.feed.portable(self.checkpoint.clone()).position_in(log))
+    }
+}
