@@ -125,6 +125,19 @@ describe('sockets', CONCURRENT, () => {
     assert.deepEqual(seen, ['0 undefined', '1 a', missing, '2 b']);
   });
 
+  it('dates a lost log from the start of the tail, and not from the last line', async (test) => {
+    const later = Date.now() + 3_600_000;
+    const streams = [{ stream: { a: 'b' }, values: [[`${later}000000`, '0']] }];
+    const dropped = [{ labels: { reason: 'log_gone' }, timestamp: `${later + 1000}000000` }];
+    const frames = [{ streams }, linesOf(['1'], { dropped_entries: dropped })];
+    const tail = tailAt(
+      await startMock(test, { socket: (socket) => socket.write(Buffer.concat(frames.map(textFrame))) }),
+    );
+    const seen = record(tail, 'missing');
+    await collect(tail, 2);
+    assert.ok(Date.parse(seen[0].from) < later);
+  });
+
   it('stops reading for a slow loop, and reads on for the answer to a change', async (test) => {
     const sent = { lines: 0 };
     const url = await startMock(test, {

@@ -155,7 +155,10 @@ export class Tail {
    * @param {number} [count]
    */
   #addMissing(reason, to, count) {
-    const from = this.#reached ?? this.#firstOpenedAt ?? to;
+    const last = this.#reached ?? this.#firstOpenedAt ?? to;
+    const opened = this.#firstOpenedAt ?? last;
+    // A log is given up long after its last line, while those of other logs kept coming.
+    const from = reason === 'log_gone' && opened < last ? opened : last;
     this.#feed.addEvent('missing', {
       ...(count ? { count } : {}),
       from: toIso(from < to ? from : to),
