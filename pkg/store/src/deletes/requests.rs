@@ -6,7 +6,7 @@
 //! [`REFRESH_TIMEOUT`], the cached requests are used at any age, so deleted lines stay hidden. An
 //! object of a newer version is never replaced, and queries of its tenant fail.
 //!
-//! While a request is due, each query reads the object. Another process may complete the request at
+//! While a request is due, [`DUE_TTL`] applies instead. Another process may complete the request at
 //! any moment, and lines that are accepted from then on must show.
 
 use std::collections::{HashMap, HashSet};
@@ -35,6 +35,9 @@ const VERSION: u64 = 1;
 
 /// Time after which cached requests are read again, since other processes may have changed them.
 pub(super) const CACHE_TTL: Duration = tailwater_wire::log::DELETE_REQUESTS_TTL;
+
+/// The same while a request is due. It lets the many scans of one query share a read.
+const DUE_TTL: Duration = Duration::from_millis(250);
 
 /// Maximum time for which a query waits for a refresh if it can use cached requests.
 pub(super) const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -306,7 +309,9 @@ impl Deletes {
             let now = self.clock.now();
             if let Some(cached) = &cached
                 && now.since(cached.at) < CACHE_TTL
-                && (cached.is_fallback || !self.awaits_processing(tenant, cached, now))
+                && (cached.is_fallback
+                    || now.since(cached.at) < DUE_TTL
+                    || !self.awaits_processing(tenant, cached, now))
             {
                 return Ok(Arc::clone(&cached.active));
             }
