@@ -71,6 +71,7 @@ groups:
         expr: |
           tailwater_wal_lost_records_total > 0
           or tailwater_housekeeping_damaged_blocks_total > 0
+          or tailwater_housekeeping_failed_audits_total > 0
           or sum without (reason) (increase(tailwater_history_damaged_parts_total[1h])) > 0
         labels: {severity: critical}
         annotations:

@@ -16,32 +16,32 @@ use crate::{LOAD, S3_SERVER, flush};
 const BUSY: &str = "compactor: {retention_enabled: true, compaction_interval: 100ms, retention_delete_delay: 0s}\n";
 
 /// Runs `tailwater storage`. Returns the exit code and all output.
-async fn storage(args: &[&str], environment: &[(&str, &str)]) -> (i32, String) {
+pub(crate) async fn storage(args: &[&str], environment: &[(&str, &str)]) -> (i32, String) {
     let output = command(["storage"]).args(args).envs(environment.iter().copied()).output().await.unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-async fn expect(code: i32, said: &str, args: &[&str]) {
+pub(crate) async fn expect(code: i32, said: &str, args: &[&str]) {
     let (found, text) = storage(args, &[]).await;
     assert!(found == code && text.contains(said), "{args:?}: {found} {text}");
 }
 
-fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-async fn back_up(server: &Server, target: &Path, code: i32, said: &str) {
+pub(crate) async fn back_up(server: &Server, target: &Path, code: i32, said: &str) {
     expect(code, said, &["backup", text(target), "--data-dir", text(server.home().data()), "--addr", &server.url()])
         .await;
 }
 
-async fn lines(client: &Client) -> Vec<String> {
+pub(crate) async fn lines(client: &Client) -> Vec<String> {
     let answer = RangeQuery::all(LOAD).read(client).await.unwrap_or_else(|reply| panic!("{}", reply.text()));
     assert!(answer.warnings.is_empty(), "{:?}", answer.warnings);
     answer.lines.into_iter().map(|line| line.line).collect()
 }
 
-async fn restored(backup: &Path, yaml: &str) -> Server {
+pub(crate) async fn restored(backup: &Path, yaml: &str) -> Server {
     let home = ServerConfig::new(yaml);
     expect(0, "all verified", &["restore", text(backup), "--data-dir", text(home.data())]).await;
     expect(0, "verified", &["check", "--data-dir", text(home.data())]).await;
@@ -64,7 +64,7 @@ async fn restore_has_unflushed_and_held_lines_and_deletes() {
     assert_eq!(a.send("POST", delete, &[], "").await.status, 204);
     let manifest = files(&server.home().data().join("store/b"), "manifest.json").remove(0);
     std::fs::remove_file(&manifest).unwrap();
-    back_up(&server, &backup, 1, "it is missing; the backup keeps its earlier copy").await;
+    back_up(&server, &backup, 1, "has lost 1 line, which the backup keeps; restore it if a repair").await;
     std::fs::write(manifest, "{").unwrap();
     b.push_ok(&Batch::one(LOAD, "held")).await;
     back_up(&server, &backup, 1, "keeps its earlier copy of b/").await;
@@ -140,11 +140,11 @@ async fn lost_manifest_does_not_empty_the_backup() {
 
     std::fs::remove_file(files(&home.data().join("store"), "manifest.json").remove(0)).unwrap();
     let server = home.start().await;
-    back_up(&server, &home.folder().join("first"), 1, "it is missing; the backup has no intact copy").await;
+    back_up(&server, &home.folder().join("first"), 1, "the catalog lacks 1 line in 1 block").await;
 
     server.client().push_ok(&Batch::one(LOAD, "later")).await;
-    back_up(&server, &backup, 1, "set this backup aside now; the backup keeps its earlier copy").await;
-    assert_eq!(lines(&restored(&backup, "").await.client()).await, ["earlier"]);
+    back_up(&server, &backup, 1, "the store has lost 1 line, which the backup keeps").await;
+    assert_eq!(lines(&restored(&backup, "").await.client()).await, ["earlier", "later"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,8 @@ use std::process::Stdio;
 
 use tailwater_integration::ledger::Selection;
 use tailwater_integration::load::{LoadOptions, ServerLoad};
-use tailwater_integration::{ServerConfig, eventually};
+use tailwater_integration::read::RangeQuery;
+use tailwater_integration::{Batch, ServerConfig, eventually};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
@@ -137,4 +138,46 @@ async fn full_disk_refuses_only_pushes() {
     }
     let server = server_config.start().await;
     assert_complete("started again", &server, &ledger).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retention_and_the_size_limit_free_a_full_disk() {
+    const DAY: i64 = 86_400_000_000_000;
+    const RETENTION: &str = "compactor: {retention_enabled: true}\nlimits_config: {retention_period: 2d}\n";
+
+    for (yaml, left) in [(RETENTION, 0..1), ("storage: {max_bytes: 100KB}\n", 1200..1700)] {
+        let home = ServerConfig::new("");
+        let disk = match Disk::mount(home.folder().join("disk")).await {
+            Ok(disk) => disk,
+            Err(reason) => {
+                return tailwater_integration::skip("retention_and_the_size_limit_free_a_full_disk", &reason);
+            }
+        };
+        let data = disk.inside.join("data");
+        let server = home.clone().data_dir(&data).runner_command(disk.enter.clone()).start().await;
+
+        let start = tailwater_integration::now_ns() / DAY * DAY - 5 * DAY;
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut batch = Batch::new();
+        for number in 0..4000 {
+            batch = batch.line(crate::LOAD, start + number, &(0..120).map(|_| rng.digit(16)).collect::<String>());
+        }
+        server.client().push_ok(&batch).await;
+        crate::flush(&server.client()).await;
+        disk.fill(0);
+        assert!(std::fs::write(disk.file("rest"), [7; 65_536]).is_err());
+        server.terminate().await;
+
+        let server = ServerConfig::new(yaml).data_dir(&data).runner_command(disk.enter.clone()).start().await;
+        eventually("the old lines to be removed", async || {
+            let answer = RangeQuery { start, ..RangeQuery::all(crate::LOAD) }.read(&server.client()).await;
+            answer.is_ok_and(|answer| answer.warnings.is_empty() && left.contains(&answer.lines.len()))
+        })
+        .await;
+        let line: String = (0..50_000).map(|_| rng.alphanumeric()).collect();
+        eventually("room for a push", async || {
+            server.client().push(&Batch::one(crate::LOAD, &line)).await.status == 204
+        })
+        .await;
+    }
 }

@@ -6,6 +6,7 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+mod accidents;
 mod backup;
 mod damaged_blocks;
 mod damaged_wal;

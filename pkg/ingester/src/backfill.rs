@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tailwater_model::{Limits, TenantId, Timestamp};
-use tailwater_store::compactor::Retention;
+use tailwater_store::removals::Retention;
 use tailwater_wire::peer::Draw;
 use tailwater_wire::push::{self, EntrySpan, Push, PushMode};
 

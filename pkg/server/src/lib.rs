@@ -10,6 +10,7 @@ mod access;
 mod admin;
 mod api_error;
 mod app;
+mod audit_context;
 mod block_version;
 mod cluster;
 mod data_folder;
@@ -41,6 +42,7 @@ mod tls;
 mod ui;
 
 pub use access::AccessFiles;
+pub use audit_context::AuditContext;
 pub use cluster::open_logs;
 pub use flush::{MEMBER_HEADER, STORE_HEADER};
 pub use http::open_files::raise_open_file_limit;

@@ -1,4 +1,4 @@
-//! The lines that write-ahead logs could not read. `DELETE /losses` accepts their loss.
+//! The lines that write-ahead logs or the store have lost. `DELETE /losses` accepts their loss.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,6 +11,7 @@ use tailwater_model::{LogId, Seq, SeqRange};
 use tailwater_store::ErrorKind;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::{LineBounds, Loss};
+use tailwater_store::removals;
 
 use crate::api_error::ApiError;
 use crate::app::App;
@@ -42,6 +43,7 @@ async fn accept_all(app: &App) -> Result<Vec<Loss>, ApiError> {
         ingester.record_losses(catalog).await.map_err(failure)?;
     }
 
+    removals::record_acceptance(catalog.objects(), app.clock.now()).await.map_err(failure)?;
     let accepted = catalog.accept_losses().await.map_err(failure)?;
     for loss in &accepted {
         tracing::warn!(%loss, "an operator has accepted a loss");

@@ -110,6 +110,8 @@ impl Storage {
     ) -> Result<Self, Error> {
         let mebibytes = |n: u32| u64::from(n) << 20;
         crate::data_folder::protect(config);
+        let last_use = wal::LastUse::load(&config.wal_dir()).ok().flatten();
+        let follows_earlier_release = last_use.is_some_and(|last_use| !last_use.has_recorded_removals);
 
         let ingester = if config.target.ingests() { Some(open_log(config, limits, clock).await?) } else { None };
         if !config.ingester.wal.enabled {
@@ -205,6 +207,7 @@ impl Storage {
             write_version: block_versions.write_version(),
             ingest_load,
             owners: maintenance.owners.clone(),
+            follows_earlier_release,
             ..Settings::default()
         };
 

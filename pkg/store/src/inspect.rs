@@ -10,6 +10,7 @@ use tailwater_model::{LabelSet, Timestamp};
 
 use crate::block::{BlockFooter, Footer, GroupInfo, Index, PageInfo, SequentialReader, decode_grams};
 use crate::catalog::BlockMeta;
+use crate::catalog::names::BlockName;
 use crate::entries::Entries;
 use crate::objects::Objects;
 use crate::scan::Evaluator;
@@ -90,6 +91,37 @@ pub fn check<'a>(objects: &'a Objects, path: String, meta: &'a BlockMeta) -> Box
             }
         }
         Ok(checked)
+    })
+}
+
+/// Returns the entry of a manifest for a block. Its level is not stored, and is given as 0.
+///
+/// # Errors
+/// The footer cannot be read, or contradicts the name.
+pub(crate) async fn describe(objects: &Objects, path: &str, name: &BlockName) -> Result<BlockMeta, Error> {
+    let reader = SequentialReader::open(objects, path).await?;
+    let Layout { units, streams, .. } = Layout::of(&reader.footer);
+    let BlockName { id, day, min, max, .. } = *name;
+    let is_in_day = min <= max && day.range().contains(&min) && day.range().contains(&max);
+    if !is_in_day || units.iter().any(|unit| unit.min < min || unit.max > max) {
+        return Err(Error::corrupt(path, "it has lines outside the time that its name says"));
+    }
+
+    let lines = units.iter().map(|unit| unit.lines).sum();
+    let raw_bytes = units.iter().map(|unit| unit.bytes).sum();
+    let created = name.created().nanos();
+    Ok(BlockMeta {
+        id,
+        day,
+        min,
+        max,
+        lines,
+        raw_bytes,
+        bytes: reader.len,
+        streams,
+        level: 0,
+        created,
+        logs: reader.logs(),
     })
 }
 

@@ -1,6 +1,7 @@
 //! Persistent storage of log lines, and queries over them: write-ahead log, blocks, catalog,
 //! compaction, and the scan over entries in memory, log and blocks.
 
+pub mod audit;
 pub mod backup;
 pub mod block;
 pub mod block_reader;
@@ -13,8 +14,10 @@ mod error;
 mod group;
 pub mod inspect;
 pub mod limits_record;
+pub mod log_record;
 pub mod objects;
-mod removals;
+mod record;
+pub mod removals;
 pub mod scan;
 mod stream;
 pub mod wal;

@@ -1,4 +1,4 @@
-//! `tailwater storage accept-loss`: ends the warnings about lines that write-ahead logs have lost.
+//! `tailwater storage accept-loss`: ends the warnings about lost lines.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,9 +16,10 @@ use crate::error::Error;
 use crate::flags::ServerArgs;
 
 const HELP: &str = "\
-If a part of a write-ahead log is missing or damaged, queries over its time warn, and `storage
+If a part of a write-ahead log or of the store is lost, queries over its time warn, and `storage
 check` and `storage backup` fail. This command ends that for all losses that are known now, which
-`storage check` lists. It deletes nothing.
+those two commands list. It deletes nothing from the store, but the next backup drops the lost
+lines that it has kept. To get them back, restore that backup instead.
 
 The server must run. In a cluster, any member will do. With access control, the command needs an
 admin's token of --tenant '*'.";
@@ -53,7 +54,7 @@ pub(super) async fn run(args: &AcceptLossArgs) -> Result<(), Error> {
     })?;
 
     if response.accepted.is_empty() {
-        print_status("there is no loss to accept");
+        print_status("the server knows of no loss; if a backup has reported lost lines, its next run drops them");
     }
     for loss in response.accepted {
         print_status(&escape::message(&format!("accepted: {loss}")));

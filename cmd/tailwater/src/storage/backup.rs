@@ -13,7 +13,7 @@ use tailwater_model::{Clock as _, SystemClock, Timestamp};
 use tailwater_private::files::is_exposed;
 use tailwater_private::url::hide_secrets;
 use tailwater_server::LogTrace;
-use tailwater_server::{open_backup, open_storage, open_storage_read_only};
+use tailwater_server::{AuditContext, open_backup, open_storage, open_storage_read_only};
 use tailwater_store::backup::{self, Progress, Source, Summary};
 use tailwater_store::objects::folder_of;
 use tailwater_terminal::progress::{self, ProgressLine, Share};
@@ -40,6 +40,9 @@ Only new blocks are copied. The previous backup stays usable until the new one r
 retention and delete requests have removed leaves the backup too; for generations use several
 targets. The configuration, the tokens file, the audit file and sessions are not in the backup.
 
+Lines that the store has lost stay in the backup, and each run fails and names their days. That
+ends when they expire, with `storage accept-loss`, or with --replace.
+
 Exit code 1 if the backup lacks acknowledged lines, or the store has damage. The rest is backed up,
 and `storage restore --dry-run` reports the same gaps later.";
 
@@ -62,7 +65,8 @@ pub(super) struct BackupArgs {
     /// Do not ask a server to flush; the lack of its unflushed lines is then no failure
     #[arg(long)]
     no_flush: bool,
-    /// Replace the backup in TARGET even if it is of another store
+    /// Replace the backup in TARGET even if it is of another store, or has lines that the store
+    /// has lost
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -157,9 +161,13 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
         None => {}
     }
 
-    let source = Source { store: &store, log: local.blocks(), gaps, no_flush: args.no_flush };
+    let AuditContext { policy, flushed } = Box::pin(AuditContext::read(&config, &store)).await;
+    let source = Source { store: &store, log: local.blocks(), gaps, no_flush: args.no_flush, policy, flushed };
     let write = async |progress: Progress<'_>| backup::write(source, &target, args.replace, now, progress).await;
     let summary = common.with_progress("backing up", None, write).await?;
+    for warning in &summary.warnings {
+        warn(warning);
+    }
     common.say(&format!(
         "{} has {}; {} copied in {:.1} s",
         target.url(),

@@ -1,20 +1,19 @@
-//! `tailwater storage check`: verifies all blocks, and names the lines that logs have lost.
+//! `tailwater storage check`: verifies all blocks and manifests, and names lost lines.
 
-use std::collections::HashSet;
 use std::io::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use futures_util::TryStreamExt as _;
 use tailwater_model::TenantId;
 use tailwater_model::format::{format_bytes, format_count};
-use tailwater_server::open_storage_read_only;
+use tailwater_server::{AuditContext, open_storage_read_only};
+use tailwater_store::audit::{Auditor, Depth};
 use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::block_version::MarkerFile;
-use tailwater_store::catalog::names::{BlockName, held_block_path, tenant_folder};
-use tailwater_store::catalog::{BlockMeta, Catalog, Loss, Refresh};
-use tailwater_store::inspect;
+use tailwater_store::catalog::names::held_block_path;
+use tailwater_store::catalog::{BlockMeta, Catalog, Day, Loss, Refresh};
+use tailwater_store::{ErrorKind, inspect};
 use tailwater_terminal::progress::{self, ProgressLine};
 use tailwater_terminal::{Screen, escape, print_status};
 
@@ -58,8 +57,15 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Error> {
 
     let mut totals = CheckTotals::default();
     let started = Instant::now();
+    let context = Box::pin(AuditContext::read(&config, catalog.objects())).await;
+    let auditor = context.auditor(&catalog);
     for tenant in &tenants {
-        check_tenant(&catalog, tenant, &mut totals).await?;
+        if let Err(error) = catalog.days(tenant).await {
+            totals.report_problem(&error.to_string())?;
+        }
+        for day in auditor.days(tenant).await? {
+            check_day(&auditor, tenant, day, &mut totals).await?;
+        }
     }
     drop(line);
 
@@ -133,35 +139,31 @@ async fn check_held(catalog: &Catalog, args: &CheckArgs, totals: &mut CheckTotal
     Ok(())
 }
 
-async fn check_tenant(catalog: &Catalog, tenant: &TenantId, totals: &mut CheckTotals) -> Result<(), Error> {
-    let mut known_blocks = HashSet::new();
-    for day in &catalog.days(tenant).await?.0 {
-        let manifest = match catalog.manifest(tenant, *day).await {
-            Ok(manifest) => manifest,
-            Err(error) => {
-                totals.report_problem(&error.to_string())?;
-                continue;
-            }
-        };
-
-        for block in &manifest.blocks {
-            known_blocks.insert(block.id);
-            totals.check_block(catalog, block.path(tenant), block).await?;
-
-            let blocks = format_count(totals.blocks, "block");
-            progress::update(None, &format!("verifying {tenant} {day}: {blocks}, {}", format_bytes(totals.bytes)));
-        }
+async fn check_day(auditor: &Auditor<'_>, tenant: &TenantId, day: Day, totals: &mut CheckTotals) -> Result<(), Error> {
+    let manifest = match auditor.catalog.manifest(tenant, day).await {
+        Ok(manifest) => manifest,
+        Err(error) => return totals.report_problem(&error.to_string()),
+    };
+    for block in &manifest.blocks {
+        totals.check_block(auditor.catalog, block.path(tenant), block).await?;
+        let blocks = format_count(totals.blocks, "block");
+        progress::update(None, &format!("verifying {tenant} {day}: {blocks}, {}", format_bytes(totals.bytes)));
     }
 
-    let mut objects = catalog.objects().list(&tenant_folder(tenant));
-    while let Some(object) = objects.try_next().await? {
-        let is_orphan = BlockName::parse(&object.path).is_some_and(|name| !known_blocks.contains(&name.id));
-        if is_orphan {
-            totals.orphans += 1;
-            totals.orphan_bytes += object.size;
+    let findings = match auditor.audit(tenant, day, Depth::Lines).await {
+        Err(error) if error.kind() == ErrorKind::Corrupt => {
+            return totals.report_problem(&format!("tenant {tenant}, {day}: {error}"));
         }
+        findings => findings?,
+    };
+    for path in findings.unreadable_paths() {
+        totals.report_problem(&format!("{path} is damaged, and in no manifest; put a copy back, or delete it"))?;
     }
-    Ok(())
+    for object in findings.leftovers() {
+        totals.orphans += 1;
+        totals.orphan_bytes += object.size;
+    }
+    findings.problem().map_or(Ok(()), |problem| totals.report_problem(&problem))
 }
 
 impl CheckTotals {

@@ -1,4 +1,4 @@
-//! `tailwater storage`: lists, verifies, prints, backs up, restores and moves a store.
+//! `tailwater storage`: lists, verifies, repairs, prints, backs up, restores and moves a store.
 
 mod accept_loss;
 mod backup;
@@ -8,6 +8,7 @@ mod flush;
 mod local_log;
 mod ls;
 mod relocate;
+mod repair;
 
 use std::path::{Path, PathBuf};
 
@@ -28,19 +29,20 @@ Examples:
   tailwater storage ls --blocks fake                         and the blocks of each
   tailwater storage check                                    read and verify everything
   tailwater storage check --storage-url s3://logs/prod fake
+  tailwater storage repair --dry-run                         find manifests that lack blocks
   tailwater storage cat fake '{app=\"web\"} |= \"error\"' | head
   tailwater storage cat --day 2026-11-20 -o jsonl fake '{app=\"web\"}'
   tailwater storage backup /mnt/backup/logs                  copy what is new since the last backup
   tailwater storage restore /mnt/backup/logs                 into an empty store
   tailwater storage restore --dry-run /mnt/backup/logs       verify that a backup is whole
-  tailwater storage accept-loss                              end the warnings about a damaged log
+  tailwater storage accept-loss                              end the warnings about lost lines
   tailwater storage move --config loki.yaml                  from ./data to where the file says
 
-Only restore and move need the server to be stopped. ls and cat do not show lines that the server
+Only repair, restore and move need the server to be stopped. ls and cat do not show lines that the server
 has not written to blocks yet. Settings are those of serve: the file, TAILWATER_* and AWS_*
 environment, flags.";
 
-/// Inspect, back up, restore or move a store
+/// Inspect, repair, back up, restore or move a store
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct StorageArgs {
@@ -54,7 +56,9 @@ enum StorageCommand {
     Ls(ls::LsArgs),
     /// Verify every block, and name lost lines; exit code 1 if something is wrong
     Check(check::CheckArgs),
-    /// Accept that a write-ahead log has lost lines, which ends the warnings of queries
+    /// List the blocks again whose manifest is missing, damaged or an older copy
+    Repair(repair::RepairArgs),
+    /// Accept that lines are lost, which ends the warnings of queries and backups
     AcceptLoss(Box<accept_loss::AcceptLossArgs>),
     /// Print the lines of a tenant that match a query
     Cat(cat::CatArgs),
@@ -89,6 +93,7 @@ pub(crate) async fn run(args: StorageArgs) -> Result<(), Error> {
     match args.command {
         StorageCommand::Ls(args) => ls::run(args).await,
         StorageCommand::Check(args) => Box::pin(check::run(args)).await,
+        StorageCommand::Repair(args) => Box::pin(repair::run(args)).await,
         StorageCommand::AcceptLoss(args) => accept_loss::run(&args).await,
         StorageCommand::Cat(args) => cat::run(args).await,
         StorageCommand::Backup(args) => Box::pin(backup::backup(*args)).await,

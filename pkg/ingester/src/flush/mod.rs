@@ -30,7 +30,7 @@
 //!    up to `P`, provided that it still covers it up to `K`. Otherwise another writer was first:
 //!    this process before a crash, an attempt whose response was lost, or a node with a replica.
 //!    The flusher then deletes the blocks, unless the manifest lists them, and repeats from step 2.
-//! 5. When all groups are done, the flush checkpoint becomes `P`.
+//! 5. When all groups are done, the store records `P`, and the flush checkpoint becomes `P`.
 //!
 //! A crash is possible after each step. Before step 3 nothing has changed. After step 3 some
 //! objects are in no manifest; the compactor deletes them. After step 4 a repeated flush finds
@@ -76,10 +76,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_model::{AtomicSeq, Backoff, Clock, Seq, TenantId, Timestamp};
-use tailwater_store::Error;
 use tailwater_store::block::{BlockOptions, BlockVersion};
 use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::Catalog;
+use tailwater_store::{Error, log_record};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
@@ -271,6 +271,7 @@ impl Flusher {
             let mut helpers = JoinSet::new();
             let of_releases = Arc::clone(&state);
             helpers.spawn(async move { Box::pin(of_releases.releaser.run(!of_releases.log.is_replica())).await });
+            helpers.spawn(Box::pin(record_checkpoint(Arc::clone(&state.log), Arc::clone(&catalog))));
             let of_losses = Arc::clone(&state);
             helpers.spawn(async move {
                 Box::pin(of_losses.log.keep_losses_recorded(&catalog, || of_losses.request_flush())).await;
@@ -342,6 +343,18 @@ impl Drop for Flusher {
 impl fmt::Debug for Flusher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Flusher").field("config", &self.shared.config).finish_non_exhaustive()
+    }
+}
+
+/// Tells the store how far the log was flushed before this start, perhaps by an earlier release.
+async fn record_checkpoint(log: Arc<ArrivalLog>, catalog: Arc<Catalog>) {
+    let mut backoff = RETRY_BACKOFF;
+    let flushed = log.flushed_through();
+    while flushed > Seq::BEGINNING
+        && let Err(error) = log_record::advance(catalog.objects(), log.id(), flushed).await
+    {
+        tracing::debug!(%error, "the store cannot record the flush checkpoint yet");
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

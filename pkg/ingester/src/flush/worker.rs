@@ -11,7 +11,7 @@ use tailwater_store::block::{BlockOptions, BuiltBlock};
 use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::{Advance, BlockMeta, Catalog, Change, Committed, HeldRange, names};
 use tailwater_store::deletes::DeleteFilter;
-use tailwater_store::{Error, ErrorKind};
+use tailwater_store::{Error, ErrorKind, log_record};
 use tokio::sync::Semaphore;
 
 use super::build::BlockBuilder;
@@ -180,6 +180,7 @@ impl FlushWorker {
             self.catalog.hold(held).await?;
         }
         self.after_step(FlushStep::AllCommitted).await?;
+        Box::pin(log_record::advance(self.catalog.objects(), self.log.id(), through)).await?;
         let log = Arc::clone(&self.log);
         blocking("remembering what is in blocks", move || {
             log.set_flushed(through);
@@ -235,6 +236,11 @@ impl FlushWorker {
             (self.probe.patience(&self.catalog, tenant), || names::manifest_path(tenant, day));
         let reads = try_join(self.catalog.covered(tenant, day, log), self.delete_filter(tenant));
         let (mut covered, filter) = patience.wait(manifest, reads).await?;
+        if covered > self.log.head() && !self.log.is_replica() {
+            // The release of held lines trusts only the blocks of a manifest.
+            let reason = format!("it covers the log {log} beyond its end");
+            return Err(Trouble::Group(Error::Corrupt { what: self.catalog.objects().url_of(&manifest()), reason }));
+        }
         if let Some(filter) = filter {
             let all = lines.clone();
             *lines =

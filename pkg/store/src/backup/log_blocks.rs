@@ -23,7 +23,7 @@ pub struct LogBlocks {
     pub catalog: Arc<Catalog>,
     pub(super) log: LogId,
     /// Flush checkpoint of the original log.
-    flushed: Seq,
+    pub(super) flushed: Seq,
 }
 
 /// The positions up to which the real store has the lines of one log.

@@ -4,10 +4,12 @@
 //! Invariants:
 //! * The index is replaced in one step, after all objects that it lists are durable. Objects are
 //!   deleted only afterwards, so an interrupted backup leaves the previous one complete.
+//! * A line leaves the backup only for a reason (see [`keep`]).
 //! * An object never gets other content.
 //! * The index names what its run knew to be missing, so a failed backup never verifies as whole.
 //! * A backup has no key. That of an earlier release is not restored.
 
+mod keep;
 mod log_blocks;
 mod restore;
 mod write;
@@ -15,7 +17,9 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tailwater_model::Seq;
 
+use self::keep::Kept;
 pub use self::log_blocks::{LogBlocks, StoredPositions};
 pub use self::restore::{RESTORE_MARK, restore, total_bytes, verify};
 pub use self::write::{Source, write};
@@ -46,6 +50,11 @@ struct Index {
     /// True if the run was told not to ask for a flush.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     no_flush: bool,
+    #[serde(default, skip_serializing_if = "Kept::is_empty")]
+    kept: Kept,
+    /// The checkpoint of a stopped server's log, whose later lines the store did not have yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    unflushed: BTreeMap<String, Seq>,
 }
 
 /// An object of the store.
@@ -74,6 +83,8 @@ pub struct Summary {
     pub written_bytes: u64,
     /// Damaged and missing objects.
     pub problems: Vec<String>,
+    /// Notes on lines that this run has dropped from the backup, which are no failure.
+    pub warnings: Vec<String>,
     /// The lines and objects that were missing when the backup was made.
     pub gaps: Vec<String>,
     /// True if no server was asked to flush for the backup.

@@ -16,6 +16,7 @@ use crate::Error;
 use crate::block_version::MARKER_PATH;
 use crate::catalog::names::{self, RESUME_SECRET_PATH};
 use crate::limits_record::LIMITS_PATH;
+use crate::log_record;
 use crate::objects::Objects;
 use crate::removals::{self, REMOVALS_PATH};
 
@@ -156,7 +157,7 @@ async fn check_empty(store: &Objects, index: &Index, mark: &Bytes) -> Result<(),
         if is_own {
             continue;
         }
-        if !TRACES.contains(&path.as_str()) {
+        if !TRACES.contains(&path.as_str()) && !path.starts_with(log_record::PREFIX) {
             let reason = format!("{url} is not empty: it has {path}; nothing is overwritten, so name an empty store");
             return Err(Error::Config { reason });
         }

@@ -21,16 +21,19 @@ use parking_lot::Mutex;
 use tailwater_model::{TenantId, Timestamp};
 use ulid::Ulid;
 
+use super::keep::{EarlierDays, Kept, earlier_days};
 use super::{
     Entry, INDEX_PATH, Index, LogBlocks, MAX_CONCURRENT_COPIES, OBJECTS_FOLDER, Progress, RESTORE_MARK, Summary,
     VERSION,
 };
+use crate::audit::{Auditor, Depth, Flushed};
 use crate::block_version::{MARKER_PATH, MarkerFile};
-use crate::catalog::names::BlockName;
-use crate::catalog::{BlockMeta, Catalog, Day, Days, Held, HeldRange, Manifest, Refresh, names};
+use crate::removals::Policy;
+
+use crate::catalog::{BlockMeta, Catalog, Day, Days, Held, HeldRange, Manifest, Refresh, Seal, names};
 use crate::limits_record::LIMITS_PATH;
-use crate::objects::{ListedObject, Objects, Options, PutOutcome, Version};
-use crate::{Error, ErrorKind, inspect};
+use crate::objects::{Objects, Options, PutOutcome, Version};
+use crate::{Error, ErrorKind, inspect, log_record};
 
 /// Number of times that a manifest is read because its blocks were replaced during the copy.
 const MAX_ATTEMPTS: usize = 32;
@@ -49,41 +52,52 @@ pub struct Source<'a> {
     pub gaps: Vec<String>,
     /// True if no server was asked to flush.
     pub no_flush: bool,
+    /// The settings by which the store loses lines on purpose.
+    pub policy: Policy,
+    /// How far its logs are known to have flushed.
+    pub flushed: Flushed,
 }
 
+#[cfg(test)]
 impl<'a> Source<'a> {
-    /// Describes a store that has all lines.
-    #[must_use]
-    pub fn new(store: &'a Objects) -> Self {
-        Self { store, log: None, gaps: Vec::new(), no_flush: false }
+    /// Describes a store that has all lines, without the settings of its servers.
+    pub(crate) fn new(store: &'a Objects) -> Self {
+        let policy = Policy::unconfigured(store);
+        Self { store, log: None, gaps: Vec::new(), no_flush: false, policy, flushed: Flushed::all() }
     }
 }
 
-struct Writer<'a> {
-    catalog: Catalog,
+pub(super) struct Writer<'a> {
+    pub(super) catalog: &'a Catalog,
+    pub(super) auditor: Auditor<'a>,
     log: Option<&'a LogBlocks>,
-    target: &'a Objects,
-    previous: &'a Index,
-    /// A time after which all logs have flushed to the store, if there is one.
-    flushed_at: Option<Timestamp>,
+    pub(super) no_flush: bool,
+    pub(super) target: &'a Objects,
+    pub(super) previous: &'a Index,
+    /// The blocks of `previous` that may be kept.
+    pub(super) earlier_days: EarlierDays,
     progress: Progress<'a>,
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
 }
 
 #[derive(Default)]
-struct State {
+pub(super) struct State {
     /// Sizes of the objects in the target by their names.
     stored: HashMap<String, u64>,
     /// Names of the intact blocks among them.
     blocks: HashMap<Ulid, String>,
-    objects: BTreeMap<String, Entry>,
+    pub(super) objects: BTreeMap<String, Entry>,
+    /// The index of held blocks that was copied.
+    pub(super) held: Arc<Held>,
+    pub(super) kept: Kept,
     logs: BTreeSet<String>,
     written_bytes: u64,
-    problems: Vec<String>,
+    pub(super) problems: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// Replaces the backup in `target` by the present state of `source`. With `replace`, the previous
-/// backup may be damaged or of another store.
+/// backup may be damaged or of another store, and lines that the store has lost are given up.
 ///
 /// # Errors
 /// Either side fails, or the target holds something else. The previous backup is unchanged then.
@@ -96,17 +110,27 @@ pub fn write<'f>(
     progress: Progress<'f>,
 ) -> LocalBoxFuture<'f, Result<Summary, Error>> {
     Box::pin(async move {
-        let Source { store, log, mut gaps, no_flush } = source;
+        let Source { store, log, mut gaps, no_flush, policy, flushed } = source;
         let (previous, version) = read_previous(target, replace).await?;
         if store.get(RESTORE_MARK).await?.is_some() {
             return Err(Error::Config { reason: format!("the restore into {} is incomplete; repeat it", store.url()) });
         }
-        let (catalog, state) = (Catalog::new(store.clone(), Refresh::Exclusive), Mutex::new(list(target).await?));
-        let flushed_at = (!no_flush && gaps.is_empty() && log.is_none()).then_some(now);
-        let writer = Writer { catalog, log, target, previous: &previous, flushed_at, progress, state };
+        let catalog = &Catalog::new(store.clone(), Refresh::Exclusive);
+        let writer = Writer {
+            catalog,
+            auditor: Auditor { catalog, policy: &policy, flushed, includes_uncertain: false, now },
+            log,
+            no_flush,
+            target,
+            previous: &previous,
+            earlier_days: if replace { EarlierDays::new() } else { earlier_days(&previous, target).await? },
+            progress,
+            state: Mutex::new(list(target).await?),
+        };
         writer.copy_store().await?;
-        let State { stored, objects, logs, written_bytes, problems, .. } = writer.state.into_inner();
-        if !replace && !previous.logs.is_empty() && previous.logs.is_disjoint(&logs) {
+        let State { stored, objects, kept, mut logs, written_bytes, mut problems, warnings, .. } =
+            writer.state.into_inner();
+        if !replace && !is_backup_of(&previous, store, &logs).await? {
             let (store, target) = (store.url(), target.url());
             let reason = format!(
                 "{store} is empty or is not the store of the backup in {target}; name another target, or add --replace \
@@ -114,9 +138,23 @@ pub fn write<'f>(
             );
             return Err(Error::Config { reason });
         }
+        if !kept.is_empty() {
+            logs.extend(previous.logs);
+        }
+        problems.sort();
         gaps.extend(problems);
-        let mut index =
-            Index { version: VERSION, created: now.nanos(), logs, objects, checksum: String::new(), gaps, no_flush };
+        let unflushed = log.iter().map(|log| (log.log.to_string(), log.flushed)).collect();
+        let mut index = Index {
+            version: VERSION,
+            created: now.nanos(),
+            logs,
+            objects,
+            checksum: String::new(),
+            gaps,
+            no_flush,
+            kept,
+            unflushed,
+        };
         index.checksum = index.checksum_of_objects();
         let content = serde_json::to_vec(&index).expect("plain data with text keys is always JSON");
         if target.put_if(INDEX_PATH, content.into(), version.as_ref()).await? == PutOutcome::Conflict {
@@ -125,7 +163,7 @@ pub fn write<'f>(
                 "another backup has finished meanwhile; run only one at a time",
             ));
         }
-        let mut summary = Summary { written_bytes, ..index.summary() };
+        let mut summary = Summary { written_bytes, warnings, ..index.summary() };
         let used: HashSet<_> = index.objects.values().map(|entry| &entry.name).collect();
         let unused = stored.into_iter().filter(|(name, _)| !used.contains(name));
         let paths = unused.map(|(name, bytes)| Entry { name, bytes, lines: None }.path());
@@ -135,6 +173,19 @@ pub fn write<'f>(
         }
         Ok(summary)
     })
+}
+
+/// Returns true if a backup shares a log with the store, whose manifests name `logs`.
+async fn is_backup_of(backup: &Index, store: &Objects, logs: &BTreeSet<String>) -> Result<bool, Error> {
+    if backup.logs.is_empty() || !backup.logs.is_disjoint(logs) {
+        return Ok(true);
+    }
+    for log in backup.logs.iter().filter_map(|log| log.parse().ok()) {
+        if log_record::flushed(store, log).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn read_previous(target: &Objects, replace: bool) -> Result<(Index, Option<Version>), Error> {
@@ -184,13 +235,14 @@ impl Writer<'_> {
         if let Some(log) = self.log {
             tenants.extend(log.catalog.tenants().await?);
         }
-        let days = iter(tenants).map(|tenant| self.copy_days(tenant));
-        let days: Vec<_> = days.buffer_unordered(MAX_CONCURRENT_COPIES).try_concat().await?;
-        let copies = iter(days).map(|(tenant, day)| self.copy_day(tenant, day));
-        copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
+        self.copy_days(&tenants).await?;
+
+        let histories = iter(&tenants).map(|tenant| self.copy_document(names::removals_path(tenant)));
+        histories.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
         self.copy_losses().await?;
         self.copy_rules().await?;
-        self.copy_limits_record().await?;
+        self.keep_lost_documents().await?;
+        self.copy_document(LIMITS_PATH.to_owned()).await?;
         self.copy_marker().await
     }
 
@@ -198,11 +250,7 @@ impl Writer<'_> {
     async fn copy_rules(&self) -> Result<(), Error> {
         let objects = self.catalog.objects();
         let listed = objects.list(names::RULE_GROUPS_FOLDER).chain(objects.list(names::RULE_MUTES_FOLDER));
-        let copy = |object: ListedObject| async move {
-            let Some((content, _)) = objects.get(&object.path).await? else { return Ok(()) };
-            self.add_document(object.path, content).await
-        };
-        listed.try_for_each_concurrent(MAX_CONCURRENT_COPIES, copy).await
+        listed.try_for_each_concurrent(MAX_CONCURRENT_COPIES, |object| self.copy_document(object.path)).await
     }
 
     /// Adds the list of losses, so that a restored store warns of them too.
@@ -222,9 +270,10 @@ impl Writer<'_> {
         }
     }
 
-    async fn copy_limits_record(&self) -> Result<(), Error> {
-        let Some((content, _)) = self.catalog.objects().get(LIMITS_PATH).await? else { return Ok(()) };
-        self.add_document(LIMITS_PATH.to_owned(), content).await
+    /// Adds an object as it is, if it exists.
+    async fn copy_document(&self, path: String) -> Result<(), Error> {
+        let Some((content, _)) = self.catalog.objects().get(&path).await? else { return Ok(()) };
+        self.add_document(path, content).await
     }
 
     async fn copy_marker(&self) -> Result<(), Error> {
@@ -262,6 +311,7 @@ impl Writer<'_> {
             if self.add_blocks(blocks, &mut missing).await? {
                 ranges.iter_mut().for_each(|range| range.blocks.retain(|block| !missing.contains(&block.id)));
                 self.state.lock().logs.extend(ranges.iter().map(|range| range.log.to_string()));
+                self.state.lock().held = held;
                 if ranges.is_empty() {
                     return Ok(());
                 }
@@ -271,42 +321,93 @@ impl Writer<'_> {
         Err(self.too_busy(names::HELD_INDEX_PATH))
     }
 
-    /// Adds a tenant's list of days, and returns them.
-    async fn copy_days(&self, tenant: TenantId) -> Result<Vec<(TenantId, Day)>, Error> {
-        let mut days = Days(self.catalog.stored_days(&tenant).await?);
-        if let Some(log) = self.log {
-            days.0.extend(log.catalog.stored_days(&tenant).await?);
-        }
-        if !days.0.is_empty() {
-            self.add_document(names::tenant_path(&tenant), days.export(&tenant)).await?;
-        }
-        Ok(days.0.into_iter().map(|day| (tenant.clone(), day)).collect())
-    }
+    /// Adds the days of the store and of the previous backup, and then each tenant's list of them.
+    async fn copy_days(&self, tenants: &BTreeSet<TenantId>) -> Result<(), Error> {
+        let listings = iter(tenants).map(|tenant| self.list_days(tenant));
+        let mut days: BTreeSet<_> = listings.buffer_unordered(MAX_CONCURRENT_COPIES).try_concat().await?;
+        days.extend(self.earlier_days.keys().cloned());
+        let copies = iter(&days).map(|(tenant, day)| self.copy_day(tenant, *day));
+        copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
 
-    async fn copy_day(&self, tenant: TenantId, day: Day) -> Result<(), Error> {
-        let (path, mut missing) = (names::manifest_path(&tenant, day), HashSet::new());
-        for _ in 0..MAX_ATTEMPTS {
-            let manifest = match self.read_manifest(&tenant, day).await {
-                Ok(manifest) => manifest,
-                Err(error) => return self.keep_previous(&format!("{}/", names::day_folder(&tenant, day)), error),
-            };
-            let blocks = manifest.blocks.iter().map(|block| (block.path(&tenant), &**block)).collect();
-            if self.add_blocks(blocks, &mut missing).await? {
-                let blocks = manifest.blocks.iter().filter(|block| !missing.contains(&block.id)).cloned().collect();
-                let mut copy = Manifest { covered: manifest.covered.clone(), blocks, removed: Vec::new() };
-                self.add_log_blocks(&tenant, day, &mut copy).await?;
-                self.state.lock().logs.extend(copy.covered.keys().map(ToString::to_string));
-
-                // A day without partitions gets none, so that earlier releases can still read it.
-                let has_partitions = !self.catalog.root(&tenant, day).await?.partitions.is_empty();
-                let max_weight = has_partitions.then_some(self.catalog.max_partition_weight);
-                for (path, content) in copy.export(&tenant, day, max_weight) {
-                    self.add_document(path, content).await?;
-                }
-                return Ok(());
+        let mut lists: BTreeMap<TenantId, Days> = BTreeMap::new();
+        for (tenant, day) in days {
+            if self.state.lock().objects.contains_key(&names::manifest_path(&tenant, day)) {
+                lists.entry(tenant).or_default().0.insert(day);
             }
         }
-        Err(self.too_busy(&path))
+        let copies =
+            iter(lists).map(|(tenant, days)| self.add_document(names::tenant_path(&tenant), days.export(&tenant)));
+        copies.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect().await
+    }
+
+    async fn list_days(&self, tenant: &TenantId) -> Result<BTreeSet<(TenantId, Day)>, Error> {
+        let mut days = self.auditor.days(tenant).await?;
+        if let Some(log) = self.log {
+            days.extend(log.catalog.stored_days(tenant).await?);
+        }
+        Ok(days.into_iter().map(|day| (tenant.clone(), day)).collect())
+    }
+
+    async fn copy_day(&self, tenant: &TenantId, day: Day) -> Result<(), Error> {
+        let Some(mut copy) = self.copy_listed_blocks(tenant, day).await? else { return Ok(()) };
+        // A day without partitions gets none, so that earlier releases can still read it.
+        let has_partitions = !self.catalog.root(tenant, day).await?.partitions.is_empty();
+        self.add_log_blocks(tenant, day, &mut copy).await?;
+        self.state.lock().logs.extend(copy.covered.keys().map(ToString::to_string));
+
+        let is_sound = self.audit(tenant, day).await?;
+        self.keep_lost_lines(tenant, day, &mut copy, is_sound).await?;
+        if copy == Manifest::default() {
+            return Ok(());
+        }
+        for (path, content) in copy.export(tenant, day, has_partitions.then_some(self.catalog.max_partition_weight)) {
+            self.add_document(path, content).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the blocks of a manifest, and returns its copy. If it is damaged, the day stays as the
+    /// previous backup has it, and the result is `None`.
+    async fn copy_listed_blocks(&self, tenant: &TenantId, day: Day) -> Result<Option<Manifest>, Error> {
+        let mut missing = HashSet::new();
+        for _ in 0..MAX_ATTEMPTS {
+            let manifest = match self.catalog.manifest_now(tenant, day).await {
+                Ok(manifest) => manifest,
+                Err(error) => {
+                    let folder = names::day_folder(tenant, day);
+                    self.keep_previous(&format!("{folder}/"), error)?;
+                    let reported_at = self.previous.kept.days.get(&folder);
+                    self.state.lock().kept.days.extend(reported_at.map(|time| (folder, *time)));
+                    return Ok(None);
+                }
+            };
+
+            let blocks = manifest.blocks.iter().map(|block| (block.path(tenant), &**block)).collect();
+            if self.add_blocks(blocks, &mut missing).await? {
+                let blocks = manifest.blocks.iter().filter(|block| !missing.contains(&block.id)).cloned().collect();
+                return Ok(Some(Manifest { covered: manifest.covered.clone(), blocks, removed: Vec::new() }));
+            }
+        }
+        Err(self.too_busy(&names::manifest_path(tenant, day)))
+    }
+
+    /// Reports a manifest that does not match the blocks of its day, and returns false then.
+    async fn audit(&self, tenant: &TenantId, day: Day) -> Result<bool, Error> {
+        let is_sealed = self.catalog.root(tenant, day).await?.seal != Seal::Absent;
+        let depth = if is_sealed { Depth::Listing } else { Depth::Footers };
+        let problem = match self.auditor.audit(tenant, day, depth).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt => Some(format!("tenant {tenant}, {day}: {error}")),
+            findings => findings?.problem(),
+        };
+        let Some(problem) = problem else { return Ok(true) };
+
+        let mut state = self.state.lock();
+        state.problems.push(problem);
+        // The lost part may be all that tied the store to its backup.
+        if self.earlier_days.contains_key(&(tenant.clone(), day)) {
+            state.logs.extend(self.previous.logs.iter().cloned());
+        }
+        Ok(false)
     }
 
     /// Adds the blocks of the stopped log to the copy of a manifest, as its flush would have.
@@ -335,47 +436,11 @@ impl Writer<'_> {
         }
 
         // Readers skip held blocks before `covered`.
-        let held = self.catalog.known_held().unwrap_or_default();
+        let held = Arc::clone(&self.state.lock().held);
         if !held.last_of(tenant, day, *log).is_some_and(|range| range.is_waiting()) {
             copy.covered.insert(*log, last);
         }
         Ok(())
-    }
-
-    /// Reads a manifest. It counts as damaged if the store has blocks that it should know.
-    async fn read_manifest(&self, tenant: &TenantId, day: Day) -> Result<Arc<Manifest>, Error> {
-        let manifest = self.catalog.manifest_now(tenant, day).await?;
-        let is_missing = *manifest == Manifest::default();
-        let folder = names::day_folder(tenant, day);
-        let known: HashSet<_> = manifest.known_ids().collect();
-        let is_unknown = |path: &str| BlockName::parse(path).is_some_and(|name| !known.contains(&name.id));
-
-        let mut earlier =
-            self.previous.objects.range(folder.clone()..).take_while(|(path, _)| path.starts_with(&folder));
-        if !is_missing && !earlier.any(|(path, _)| is_unknown(path)) {
-            return Ok(manifest);
-        }
-
-        // A flush lists all earlier blocks, unless it must hold their lines.
-        let is_holding = self.catalog.known_held().is_some_and(|held| !held.of_tenant(tenant).is_empty());
-        let listed_before = if is_missing && !is_holding { self.flushed_at } else { None };
-
-        // The compactor deletes a block before its manifest forgets it, and this listing is later.
-        let store = self.catalog.objects();
-        let is_forgotten = |object: &ListedObject| {
-            let is_old = listed_before.is_some_and(|time| object.modified < time);
-            is_unknown(&object.path) && (is_old || self.previous.objects.contains_key(&object.path))
-        };
-        if !store.list(&folder).try_any(|object| std::future::ready(is_forgotten(&object))).await? {
-            return Ok(manifest);
-        }
-
-        let reason = if is_missing {
-            "it is missing"
-        } else {
-            "it was lost and begun anew, so the server soon deletes the day's earlier blocks; set this backup aside now"
-        };
-        Err(Error::corrupt(store.url_of(&names::manifest_path(tenant, day)), reason))
     }
 
     /// Adds the blocks of a list. Returns false, and adds none, if the list must be read again
@@ -427,14 +492,14 @@ impl Writer<'_> {
         Ok(Some(entry))
     }
 
-    async fn add_document(&self, path: String, content: Bytes) -> Result<(), Error> {
+    pub(super) async fn add_document(&self, path: String, content: Bytes) -> Result<(), Error> {
         let entry = Entry::new(&content, if path.ends_with(".json") { ".json" } else { "" }, None);
         self.upload(&entry, content).await?;
         self.state.lock().objects.insert(path, entry);
         Ok(())
     }
 
-    async fn upload(&self, entry: &Entry, content: Bytes) -> Result<(), Error> {
+    pub(super) async fn upload(&self, entry: &Entry, content: Bytes) -> Result<(), Error> {
         if self.state.lock().stored.get(&entry.name) != Some(&entry.bytes) {
             self.target.put(&entry.path(), vec![content]).await?;
             let mut state = self.state.lock();

@@ -286,8 +286,9 @@ impl BlockReader {
         let mut lost = Vec::new();
         match losses {
             Ok(losses) => {
-                if losses.open().any(|loss| loss.lines.may_have(tenant, (first, last))) {
-                    lost.push(Unit::Lost(Arc::new(Loss::warning())));
+                if let Some(loss) = losses.open().find(|loss| loss.lines.may_have(tenant, (first, last))) {
+                    let warning = if loss.is_of_blocks() { Loss::warning_of_blocks() } else { Loss::warning() };
+                    lost.push(Unit::Lost(Arc::new(warning)));
                 }
             }
             // A policy that was written for an earlier release may not permit this object.

@@ -23,6 +23,7 @@ use super::draft::{Draft, NextVersion};
 use super::manifest::DocumentKey;
 use super::manifest_cache::{CachedDocument, ManifestSlot};
 use super::{Catalog, Change, Committed, Day, MAX_ATTEMPTS, MAX_CONCURRENT_READS, RACE_BACKOFF, Root, names};
+use crate::objects::Version;
 use crate::{Error, ErrorKind};
 
 /// Maximum age of a cached manifest that a change tries first if other processes write too. A
@@ -203,7 +204,10 @@ impl Catalog {
             for (pending, outcome) in batch.iter().zip(&outcomes) {
                 pending.tried.fetch_or(is_done(outcome), Ordering::SeqCst);
             }
-            if !self.write_version(slot, tenant, day, current, draft.finish(self.may_partition())).await? {
+            if !self
+                .write_version(slot, tenant, day, current.version.as_ref(), draft.finish(self.may_partition()))
+                .await?
+            {
                 return Ok(Attempt::Lost);
             }
         } else if is_cached && !outcomes.iter().all(is_done) {
@@ -234,12 +238,12 @@ impl Catalog {
     }
 
     /// Writes the next version. Returns false if the manifest is no longer `current`.
-    async fn write_version(
+    pub(super) async fn write_version(
         &self,
         slot: &ManifestSlot<Root>,
         tenant: &TenantId,
         day: Day,
-        current: &CachedDocument<Root>,
+        current: Option<&Version>,
         next: NextVersion,
     ) -> Result<bool, Error> {
         let NextVersion { root, new, replaced } = next;
@@ -249,7 +253,7 @@ impl Catalog {
         // After a lost race the new partitions stay. A repeated request may have put them in use.
         let path = names::manifest_path(tenant, day);
         let key = DocumentKey { tenant: tenant.as_str(), day: Some(day) };
-        if slot.replace(&self.objects, &path, key, root, current.version.as_ref()).await?.is_none() {
+        if slot.replace(&self.objects, &path, key, root, current).await?.is_none() {
             return Ok(false);
         }
 

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use tailwater_model::{LogId, Seq};
 use ulid::Ulid;
 
-use super::{Change, Committed, Manifest, Partition, Root};
+use super::{Change, Committed, Manifest, Partition, Root, Seal};
 
 /// A day with the parts that changes have needed.
 pub(super) struct Draft {
     covered: BTreeMap<LogId, Seq>,
     parts: Vec<Part>,
+    /// Only an audit or a repair changes that of an existing manifest.
+    seal: Seal,
     /// Largest weight of a partition.
     max_weight: usize,
     /// True once a change was applied.
@@ -57,7 +59,8 @@ impl Draft {
         if parts.is_empty() {
             parts.push(Part { stored: None, content: Some(Arc::clone(&root.manifest)), is_changed: false });
         }
-        Self { covered: root.manifest.covered.clone(), parts, max_weight, is_changed: false }
+        let seal = if root.seal == Seal::Absent && root.manifest.covered.is_empty() { Seal::Whole } else { root.seal };
+        Self { covered: root.manifest.covered.clone(), parts, seal, max_weight, is_changed: false }
     }
 
     /// Returns the numbers of the parts that have or get the blocks of a change, in order.
@@ -138,7 +141,7 @@ impl Draft {
     /// Joins light parts and splits heavy ones. A day gets its first partitions only with
     /// `may_partition`.
     pub(super) fn finish(mut self, may_partition: bool) -> NextVersion {
-        let mut next = NextVersion::default();
+        let mut next = NextVersion { root: Root { seal: self.seal, ..Root::default() }, ..NextVersion::default() };
         let revisions = self.parts.iter().filter_map(|part| Some(part.stored.as_ref()?.revision));
         let revision = revisions.max().unwrap_or_default().saturating_add(1);
         let parts = self.join_light_parts(&mut next.replaced);

@@ -1,4 +1,5 @@
-//! The catalog's objects for backups. Their `change` is nil, so equal content gives equal bytes.
+//! The catalog's objects for backups. Their `change` has no random part, so equal content gives
+//! equal bytes.
 
 use bytes::Bytes;
 use tailwater_model::TenantId;
@@ -7,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::held::INDEX_KEY;
 use super::manifest::{Document, DocumentKey};
-use super::{Day, Days, Held, HeldRange, Manifest, Partition, Root, names};
+use super::{Day, Days, Held, HeldRange, Manifest, Partition, Root, Seal, names};
 
 impl Manifest {
     /// Returns the paths and contents of the objects of a day, with or without partitions.
@@ -24,7 +25,7 @@ impl Manifest {
         }
 
         let manifest = if partitions.is_empty() { self } else { Self { covered: self.covered, ..Self::default() } };
-        let root = Root { manifest: manifest.into(), partitions };
+        let root = Root { manifest: manifest.into(), partitions, seal: Seal::Whole };
         objects.push((names::manifest_path(tenant, day), root.to_bytes(key, Ulid::nil())));
         objects
     }
@@ -37,6 +38,11 @@ impl Days {
 }
 
 impl Held {
+    /// Returns `None` if the content is damaged.
+    pub(crate) fn import(content: &[u8]) -> Option<Self> {
+        Self::parse(content, INDEX_KEY).ok()
+    }
+
     pub(crate) fn export(ranges: Vec<HeldRange>) -> Bytes {
         Self::new(ranges.into_iter().map(Into::into)).to_bytes(INDEX_KEY, Ulid::nil())
     }

@@ -177,6 +177,12 @@ impl Held {
         self.of_tenant(tenant).iter().rfind(|range| range.day == day && range.log == log)
     }
 
+    /// The blocks that wait for the manifest of a day.
+    pub(crate) fn waiting_blocks(&self, tenant: &TenantId, day: Day) -> impl Iterator<Item = &BlockMeta> {
+        let ranges = self.of_tenant(tenant).iter().filter(move |range| range.is_waiting() && range.day == day);
+        ranges.flat_map(|range| &range.blocks)
+    }
+
     /// Waiting range with the earliest batch of a log.
     #[must_use]
     pub fn first_of_log(&self, log: LogId) -> Option<&Arc<HeldRange>> {

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{StreamExt, iter};
 use tailwater_model::TenantId;
 
-use super::{Catalog, Freshness};
+use super::{Catalog, Day, Freshness, names};
 use crate::{Error, ErrorKind};
 
 /// Number of tenants that are read concurrently. Further requests are left to flushes and queries.
@@ -68,6 +68,10 @@ impl Catalog {
         })
     }
 
+    pub(crate) async fn has_objects(&self, tenant: &TenantId, day: Day) -> Result<bool, Error> {
+        Ok(self.objects.list(&names::day_folder(tenant, day)).next().await.transpose()?.is_some())
+    }
+
     /// Returns the number of days of a tenant, and how many of them were added to its list.
     async fn load_tenant(&self, tenant: &TenantId) -> Result<(usize, usize), Error> {
         let stored = self.stored_days(tenant).await?;
@@ -77,7 +81,13 @@ impl Catalog {
             Err(Error::Corrupt { .. }) if !self.objects.read_only() => (BTreeSet::new(), false),
             Err(error) => return Err(error),
         };
-        let missing: BTreeSet<_> = stored.difference(&listed).copied().collect();
+        let mut missing = BTreeSet::new();
+        for day in stored.difference(&listed) {
+            // A failed upload leaves an empty folder, which an audit would take for a lost day.
+            if self.has_objects(tenant, *day).await? {
+                missing.insert(*day);
+            }
+        }
         let all = listed.len() + missing.len();
         if (missing.is_empty() && is_valid) || self.objects.read_only() {
             return Ok((all, 0));

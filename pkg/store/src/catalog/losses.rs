@@ -1,4 +1,4 @@
-//! Losses: acknowledged lines that a write-ahead log could not read, and that are in no block.
+//! Losses: acknowledged lines that a write-ahead log could not read, or whose blocks are gone.
 //! `.losses.json` lists them, so that queries warn after the log is trimmed or its owner is gone.
 //!
 //! Invariants:
@@ -74,7 +74,7 @@ impl LineBounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Loss {
-    /// ID of the log.
+    /// ID of the log. It is 0 if the lines were in blocks, and the batches then have no meaning.
     #[serde(with = "text")]
     pub log: LogId,
     /// First lost batch. [`Seq::BEGINNING`] in the entry that stands for a damaged list.
@@ -88,6 +88,12 @@ pub struct Loss {
 }
 
 impl Loss {
+    /// Returns true if the store has lost the lines, and not a log.
+    #[must_use]
+    pub fn is_of_blocks(&self) -> bool {
+        self.log.as_u128() == 0
+    }
+
     /// Returns true if all batches of `other` belong to this loss.
     #[must_use]
     pub fn includes(&self, other: &Self) -> bool {
@@ -107,6 +113,12 @@ impl Loss {
         let what = "some lines of a write-ahead log are lost, and may be missing from this answer";
         Error::Foreign { what: what.to_owned(), reason: ADVICE.to_owned() }
     }
+
+    /// The same for a loss of blocks.
+    pub(crate) fn warning_of_blocks() -> Error {
+        let what = "some stored lines are lost, and may be missing from this answer";
+        Error::Foreign { what: what.to_owned(), reason: ADVICE.to_owned() }
+    }
 }
 
 impl fmt::Display for Loss {
@@ -121,6 +133,9 @@ impl fmt::Display for Loss {
         } else {
             format!("between {} and {}", format_time(Timestamp(lines.min)), format_time(Timestamp(lines.max)))
         };
+        if self.is_of_blocks() {
+            return write!(f, "lines {time} are lost: the store no longer has their blocks");
+        }
         let batches = if first == last { format!("batch {first}") } else { format!("batches {first} to {last}") };
         write!(f, "lines {time} are lost: the write-ahead log {log} cannot read {batches}")
     }
@@ -159,8 +174,10 @@ impl Losses {
         let is_unflushed = |loss: &&Loss| loss.log == log && loss.last > flushed;
         let kept = self.0.iter().filter(|loss| !is_unflushed(loss)).copied();
         let new = found.iter().filter(is_unflushed).map(|loss| Loss { accepted: self.has_accepted(loss), ..*loss });
-        let mut losses: Vec<_> = kept.chain(new).collect();
+        Self::bounded(kept.chain(new).collect())
+    }
 
+    fn bounded(mut losses: Vec<Loss>) -> Self {
         while losses.len() > MAX_LOSSES {
             let removed = losses.remove(losses.iter().position(|loss| loss.accepted).unwrap_or(0));
             if !removed.accepted {
@@ -269,6 +286,19 @@ impl Catalog {
             };
             Box::pin(self.change_losses(record)).await.map(drop)
         })
+    }
+
+    /// Lists lines whose blocks are gone.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub(crate) async fn record_lost_blocks(&self, lines: LineBounds) -> Result<(), Error> {
+        let loss = Loss { log: LogId::from_u128(0), first: Seq::new(1), last: Seq::new(1), lines, accepted: false };
+        let recorded = self.change_losses(|listed| {
+            let others = listed?.0.iter().copied().filter(|other| *other != loss);
+            Ok(Losses::bounded(others.chain([loss]).collect()))
+        });
+        Box::pin(recorded).await.map(drop)
     }
 
     /// Accepts all listed losses, and returns those that were open. Replaces a damaged list.

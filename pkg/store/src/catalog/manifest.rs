@@ -17,7 +17,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use ulid::Ulid;
 
-use super::{Day, names};
+use super::names::{self, BlockName};
+use super::{Day, Seal};
 use crate::Error;
 use crate::block::BlockSummary;
 
@@ -42,6 +43,13 @@ pub struct BatchRange {
     pub first: Seq,
     /// Sequence number of the last batch.
     pub last: Seq,
+}
+
+impl BatchRange {
+    /// Returns true if the two ranges have a batch in common.
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        self.log == other.log && self.first.max(other.first) <= self.last.min(other.last)
+    }
 }
 
 /// Metadata of a block, as listed in a manifest.
@@ -105,6 +113,16 @@ impl BlockMeta {
         self.min <= end && self.max >= start
     }
 
+    pub(crate) fn name(&self, tenant: &TenantId) -> BlockName {
+        BlockName { tenant: tenant.clone(), day: self.day, min: self.min, max: self.max, id: self.id }
+    }
+
+    /// Returns true if the times and batches of the two blocks overlap.
+    pub(crate) fn may_share_lines(&self, other: &Self) -> bool {
+        let shares_batch = self.logs.iter().any(|own| other.logs.iter().any(|range| range.overlaps(*own)));
+        self.overlaps(other.min, other.max) && (shares_batch || self.logs.is_empty() || other.logs.is_empty())
+    }
+
     /// Describes why the block does not belong to the day; `None` if it does.
     pub(super) fn fault(&self, day: Day) -> Option<String> {
         let range = day.range();
@@ -157,6 +175,15 @@ impl Manifest {
             + further_logs * size_of::<BatchRange>()
             + size_of_val(self.removed.as_slice())
             + self.covered.len() * COVERED_MEMORY
+    }
+
+    /// Lists a block that was lost, and keeps flushes from adding its batches again.
+    pub(crate) fn add_covered(&mut self, block: Arc<BlockMeta>) {
+        for range in &block.logs {
+            let covered = self.covered.entry(range.log).or_default();
+            *covered = range.last.max(*covered);
+        }
+        self.blocks.push(block);
     }
 
     /// IDs of the listed and removed blocks.
@@ -301,6 +328,16 @@ pub(super) fn parse_covered(json: BTreeMap<String, Seq>) -> Result<BTreeMap<LogI
 
 impl Document for Manifest {
     fn parse(bytes: &[u8], key: DocumentKey<'_>) -> Result<Self, DocumentError> {
+        Ok(Self::parse_sealed(bytes, key)?.0)
+    }
+
+    fn to_bytes(&self, key: DocumentKey<'_>, change: Ulid) -> Bytes {
+        self.to_sealed(key, change, Seal::Whole)
+    }
+}
+
+impl Manifest {
+    pub(super) fn parse_sealed(bytes: &[u8], key: DocumentKey<'_>) -> Result<(Self, Seal), DocumentError> {
         let json = read(bytes, |json: &ManifestJson<'static>| json.version)?;
         check_identity(&json.tenant, json.day, key)?;
         if let Some(fault) = json.blocks.iter().find_map(|block| block.fault(json.day)) {
@@ -310,14 +347,13 @@ impl Document for Manifest {
         if let Some(twice) = json.blocks.iter().find(|block| !seen.insert(block.id)) {
             return Err(DocumentError::Damaged(format!("block {} is listed twice", twice.id)));
         }
-        Ok(Self {
-            covered: parse_covered(json.covered)?,
-            blocks: json.blocks.into_owned(),
-            removed: json.removed.into_owned(),
-        })
+        let covered = parse_covered(json.covered)?;
+        let manifest = Self { covered, blocks: json.blocks.into_owned(), removed: json.removed.into_owned() };
+        let seal = Seal::verify(bytes, json.change, || manifest.to_bytes(key, json.change))?;
+        Ok((manifest, seal))
     }
 
-    fn to_bytes(&self, key: DocumentKey<'_>, change: Ulid) -> Bytes {
+    pub(super) fn to_sealed(&self, key: DocumentKey<'_>, change: Ulid, seal: Seal) -> Bytes {
         let json = ManifestJson {
             version: VERSION,
             tenant: key.tenant.to_string(),
@@ -327,7 +363,7 @@ impl Document for Manifest {
             blocks: Cow::Borrowed(&self.blocks),
             removed: Cow::Borrowed(&self.removed),
         };
-        Bytes::from(serde_json::to_vec(&json).expect("plain data with text keys is always JSON"))
+        seal.apply(serde_json::to_vec(&json).expect("plain data with text keys is always JSON"), change)
     }
 }
 
@@ -453,10 +489,13 @@ mod tests {
         let text = std::str::from_utf8(&bytes).unwrap();
         assert_eq!(
             text,
-            r#"{"version":1,"tenant":"t","day":"1969-12-31","change":"00000000000000000000000002","covered":{"00000000000000000000000005":9},"blocks":[{"id":"00000000000000000000000001","day":"1969-12-31","min":-86400000000000,"max":-1,"lines":3,"raw_bytes":300,"bytes":100,"streams":2,"level":0,"created":7,"logs":[{"log":"00000000000000000000000005","first":1,"last":9}]}]}"#
+            r#"{"version":1,"tenant":"t","day":"1969-12-31","change":"000000000000158NVFDCK5MSQ3","covered":{"00000000000000000000000005":9},"blocks":[{"id":"00000000000000000000000001","day":"1969-12-31","min":-86400000000000,"max":-1,"lines":3,"raw_bytes":300,"bytes":100,"streams":2,"level":0,"created":7,"logs":[{"log":"00000000000000000000000005","first":1,"last":9}]}]}"#
         );
         assert_eq!(Manifest::parse(&bytes, key).unwrap(), manifest);
 
+        // Without a seal, as earlier releases write it, only the content can show a fault.
+        let text = text.replace("000000000000158NVFDCK5MSQ3", "00000000000000000000000002");
+        assert_eq!(Manifest::parse_sealed(text.as_bytes(), key).unwrap().1, Seal::Absent);
         let fault = |from: &str, to: &str| {
             assert!(text.contains(from), "{from}");
             Manifest::parse(text.replace(from, to).as_bytes(), key).unwrap_err()

@@ -10,7 +10,7 @@
 //!
 //! Invariants:
 //! * A block is in the catalog if and only if a manifest lists it, or the index of [`held`] blocks.
-//!   Other objects are garbage, or about to be listed.
+//!   An [audit](crate::audit) tells whether another one is garbage, or was lost from its manifest.
 //! * A day is in `tenant.json` before its manifest lists a block. Queries therefore find all days
 //!   without listing the storage. Only [`Catalog::load`] and the compactor list it.
 //! * A change is atomic: it adds blocks, removes blocks and advances `covered` in one replacement.
@@ -69,6 +69,8 @@ mod partition_tests;
 mod partitions;
 mod release;
 mod root;
+mod salvage;
+mod seal;
 #[cfg(test)]
 mod tests;
 
@@ -82,6 +84,8 @@ pub use manifest::{BatchRange, BlockMeta, Days, Manifest, RemovedBlock, VERSION}
 pub(crate) use partitions::{DayParts, Wanted};
 pub use release::Released;
 pub(crate) use root::{Partition, Root};
+pub(crate) use salvage::Salvaged;
+pub(crate) use seal::Seal;
 
 use manifest::{Document, DocumentError, DocumentKey};
 use manifest_cache::{CachedDocument, Fetched, ManifestCache, ManifestSlot};
@@ -337,6 +341,10 @@ impl Catalog {
             if let Some(parts) = found.note(parts?) {
                 found.blocks.extend(parts.blocks().filter(|block| block.overlaps(start, end)).cloned());
                 manifests.insert(day, Arc::clone(&parts.root.manifest));
+                if parts.root.seal == Seal::Incomplete {
+                    let reason = "it does not match the blocks of its day; run `tailwater storage repair`";
+                    found.corrupt.push(Error::corrupt(self.objects.url_of(&names::manifest_path(tenant, day)), reason));
+                }
             }
         }
         held.find(tenant, (start, end), &manifests, &mut found);

@@ -7,7 +7,9 @@
 //! Only a leading dot is escaped as `=2E`, so that no tenant's folder is hidden, the storage lock,
 //! or a parent folder. Tenant IDs never contain `=`.
 
-use tailwater_model::TenantId;
+use std::time::Duration;
+
+use tailwater_model::{TenantId, Timestamp};
 use ulid::Ulid;
 
 use super::Day;
@@ -17,6 +19,9 @@ const ESCAPED_DOT: &str = "=2E";
 
 /// End of the name of a partition.
 const PARTITION_SUFFIX: &str = ".partition.json";
+
+/// Longest time between the reading of the clock for a new block and the making of its ID.
+const MAX_ID_DELAY: Duration = Duration::from_millis(50);
 
 /// Folder of held blocks. No tenant's folder begins with a dot.
 pub const HELD_FOLDER: &str = ".held";
@@ -78,6 +83,12 @@ pub fn tenant_path(tenant: &TenantId) -> String {
 #[must_use]
 pub fn deletes_path(tenant: &TenantId) -> String {
     format!("{}/deletes.json", tenant_folder(tenant))
+}
+
+/// Path of the record of a tenant's removals.
+#[must_use]
+pub fn removals_path(tenant: &TenantId) -> String {
+    format!("{}/removals.json", tenant_folder(tenant))
 }
 
 /// Folder of a day.
@@ -143,6 +154,16 @@ impl BlockName {
             id: Ulid::from_string(id).ok()?,
         };
         (name.path() == path).then_some(name)
+    }
+
+    /// Creation time of the block, which its ID has in milliseconds. It is rounded up.
+    pub(crate) fn created(&self) -> Timestamp {
+        Timestamp(0).saturating_add(Duration::from_millis(self.id.timestamp_ms() + 1))
+    }
+
+    /// Returns true if the creation time in its manifest may have been at most `time`.
+    pub(crate) fn may_predate(&self, time: Timestamp) -> bool {
+        self.created().saturating_sub(MAX_ID_DELAY) <= time
     }
 
     /// Path of the block.

@@ -18,7 +18,7 @@ use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use ulid::Ulid;
 
 use super::{Advance, BatchRange, BlockMeta, Catalog, Change, Committed, Day, HeldRange, Manifest, names};
-use crate::block::{BlockOptions, BlockVersion, BlockWriter, BuiltBlock, Entry, LogEntries, visit_object};
+use crate::block::{LogEntries, OnDamage, copy_lines, visit_object};
 use crate::entries::Entries;
 use crate::{Error, ErrorKind};
 
@@ -111,7 +111,7 @@ impl Catalog {
         range: BatchRange,
     ) -> Result<HashSet<Seq>, Error> {
         let mut listed = HashSet::new();
-        for block in manifest.blocks.iter().filter(|block| block.logs.iter().any(|of| overlap(*of, range))) {
+        for block in manifest.blocks.iter().filter(|block| block.logs.iter().any(|of| of.overlaps(range))) {
             let Some((object, _)) = self.objects.get(&block.path(tenant)).await? else { continue };
             let batches = blocking(move || {
                 let mut batches = HashSet::new();
@@ -137,12 +137,15 @@ impl Catalog {
         listed: Arc<HashSet<Seq>>,
         now: Timestamp,
     ) -> Result<Option<BlockMeta>, Error> {
-        let object = self.objects.get(&names::held_block_path(held.id)).await?;
+        let path = names::held_block_path(held.id);
+        let object = self.objects.get(&path).await?;
         let mut block = BlockMeta { id: Ulid::generate(), created: now.nanos(), ..held };
         let Some((object, _)) = object else { return Ok(Some(block)) };
-        let mut parts = vec![object.clone()];
-        if let Some(&range) = block.logs.first().filter(|_| !listed.is_empty()) {
-            match blocking(move || without_batches(&object, range, &listed)).await {
+        let mut parts = vec![object];
+        if !listed.is_empty() {
+            match copy_lines(&self.objects, &path, OnDamage::Fail, move |line| !listed.contains(&line.position.seq))
+                .await
+            {
                 Ok(rest) if rest.summary.lines == 0 => return Ok(None),
                 Ok(rest) => (block, parts) = (BlockMeta::new(block.day, &rest.summary, 0, now), rest.parts),
                 Err(error) if error.kind() == ErrorKind::Corrupt => {}
@@ -215,11 +218,6 @@ impl Catalog {
     }
 }
 
-/// Returns true if two ranges have a batch in common.
-fn overlap(a: BatchRange, b: BatchRange) -> bool {
-    a.log == b.log && a.first.max(b.first) <= a.last.min(b.last)
-}
-
 /// Decodes the entries of a block that are of the log of a range.
 fn visit_pages(object: &Bytes, range: BatchRange, mut visit: impl FnMut(&Entries)) -> Result<(), Error> {
     let of_log = |LogEntries { log, entries }| {
@@ -228,25 +226,6 @@ fn visit_pages(object: &Bytes, range: BatchRange, mut visit: impl FnMut(&Entries
         }
     };
     visit_object(object, of_log).map(drop)
-}
-
-/// Encodes a block of one log again, without the lines of some batches.
-fn without_batches(object: &Bytes, range: BatchRange, omitted: &HashSet<Seq>) -> Result<BuiltBlock, Error> {
-    let version = BlockVersion::from_trailer(object).unwrap_or(BlockVersion::V1);
-    let mut writer = BlockWriter::new(BlockOptions { version, ..BlockOptions::default() });
-    visit_pages(object, range, |page| {
-        for run in &page.runs {
-            writer.stream(&run.stream.labels, range.log);
-            for (number, span) in (run.first..).zip(page.entries(run)) {
-                let position = page.position(number);
-                if !omitted.contains(&position.seq) {
-                    let (line, metadata) = (page.line(span), page.metadata(span));
-                    writer.entry(&Entry { timestamp: span.timestamp, line, metadata: &metadata, position });
-                }
-            }
-        }
-    })?;
-    writer.finish()
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {

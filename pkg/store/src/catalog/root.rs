@@ -15,7 +15,7 @@ use tailwater_model::Seq;
 use ulid::Ulid;
 
 use super::manifest::{Document, DocumentError, DocumentKey, check_identity, parse_covered, text, version_of};
-use super::{BlockMeta, Day, Manifest, RemovedBlock};
+use super::{BlockMeta, Day, Manifest, RemovedBlock, Seal};
 
 /// Version of a manifest that has partitions.
 const PARTITIONED_VERSION: u32 = 2;
@@ -86,11 +86,12 @@ impl Partition {
 }
 
 /// Content of `manifest.json`.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Root {
     /// `covered` of the day, and its blocks unless it has partitions.
     pub(crate) manifest: Arc<Manifest>,
     pub(crate) partitions: Vec<Partition>,
+    pub(crate) seal: Seal,
 }
 
 impl Root {
@@ -131,8 +132,8 @@ struct PartitionedJson {
 
 impl Document for Root {
     fn parse(bytes: &[u8], key: DocumentKey<'_>) -> Result<Self, DocumentError> {
-        let other = match Manifest::parse(bytes, key) {
-            Ok(manifest) => return Ok(Self { manifest: Arc::new(manifest), partitions: Vec::new() }),
+        let other = match Manifest::parse_sealed(bytes, key) {
+            Ok((manifest, seal)) => return Ok(Self { manifest: Arc::new(manifest), partitions: Vec::new(), seal }),
             Err(error) => error,
         };
         if version_of(bytes) != Some(PARTITIONED_VERSION) {
@@ -152,12 +153,14 @@ impl Document for Root {
         }
 
         let manifest = Manifest { covered: parse_covered(json.covered)?, ..Manifest::default() };
-        Ok(Self { manifest: Arc::new(manifest), partitions: json.partitions })
+        let root = Self { manifest: Arc::new(manifest), partitions: json.partitions, seal: Seal::Absent };
+        let seal = Seal::verify(bytes, json.change, || root.to_bytes(key, json.change))?;
+        Ok(Self { seal, ..root })
     }
 
     fn to_bytes(&self, key: DocumentKey<'_>, change: Ulid) -> Bytes {
         if self.partitions.is_empty() {
-            return self.manifest.to_bytes(key, change);
+            return self.manifest.to_sealed(key, change, self.seal);
         }
 
         let json = PartitionedJson {
@@ -168,7 +171,7 @@ impl Document for Root {
             covered: self.manifest.covered.iter().map(|(log, seq)| (log.to_string(), *seq)).collect(),
             partitions: self.partitions.clone(),
         };
-        Bytes::from(serde_json::to_vec(&json).expect("plain data with text keys is always JSON"))
+        self.seal.apply(serde_json::to_vec(&json).expect("plain data with text keys is always JSON"), change)
     }
 }
 
@@ -244,7 +247,10 @@ mod tests {
         let key = DocumentKey { tenant: "fake", day: Some("2024-02-29".parse().unwrap()) };
 
         let root = Root::parse(text.as_bytes(), key).unwrap();
-        assert_eq!(root.to_bytes(key, Ulid::from_string("01HQT3V8QZ6XWJ5N1M0Y2K4B7C").unwrap()), text);
+        let root = Root { seal: Seal::Whole, ..root };
+        let sealed = text.replace("01HQT3V8QZ6XWJ5N1M0Y2K4B7C", "12TGT0F19J5KP58NVFDDGBKD9B");
+        assert_eq!(root.to_bytes(key, Ulid::from_string("01HQT3V8QZ6XWJ5N1M0Y2K4B7C").unwrap()), sealed);
+        assert!(matches!(Root::parse(sealed.replace("4711", "9711").as_bytes(), key), Err(DocumentError::Damaged(_))));
 
         // Earlier releases read it in this way.
         assert!(matches!(Manifest::parse(text.as_bytes(), key), Err(DocumentError::Foreign(_))));

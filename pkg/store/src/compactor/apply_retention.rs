@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use tailwater_model::{TenantId, Timestamp};
 
+use super::jobs::Job;
 use super::metrics::DropReason;
-use super::retention::{DayRetention, Retention};
+use super::remove::Outgoing;
 use super::rewrite::RewriteFilter;
 use super::{BlockCheck, CompactionWorker, RoundBudget};
 use crate::Error;
-use crate::catalog::{Day, Manifest, Partition, Root};
+use crate::catalog::{BlockMeta, Day, Manifest, Partition, Root};
 use crate::entries::Run;
+use crate::removals::{DayRetention, Removal, Retention};
 
 /// Minimum percentage of expired line bytes for a rewrite of a block.
 const MIN_EXPIRED_PERCENT: u64 = 10;
@@ -28,7 +30,7 @@ const EMPTY_DAY_RETENTION: Duration = Duration::from_secs(14 * 24 * 3600);
 const PARTITIONS_PER_REMOVAL: usize = 32;
 
 /// Returns true if the manifest of a day may be deleted once it is empty.
-pub(super) fn is_long_past(day: Day, now: Timestamp) -> bool {
+pub(crate) fn is_long_past(day: Day, now: Timestamp) -> bool {
     now > Timestamp(*day.range().end()).saturating_add(EMPTY_DAY_RETENTION)
 }
 
@@ -89,7 +91,7 @@ impl CompactionWorker {
 
             let all = kept.saturating_add(expired);
             if kept == 0 && expired > 0 {
-                self.remove(tenant, day, std::slice::from_ref(block), DropReason::Retention).await?;
+                self.remove_expired(tenant, day, std::slice::from_ref(block), retention).await?;
                 continue;
             }
             if expired == 0 || expired.saturating_mul(100) < all.saturating_mul(MIN_EXPIRED_PERCENT) {
@@ -99,7 +101,12 @@ impl CompactionWorker {
             budget.charge(block);
             let rules = retention.clone();
             let filter = RewriteFilter { keeps: Box::new(move |labels| rules.keeps(labels, day, now)), eraser: None };
-            let done = self.replace(tenant, day, std::slice::from_ref(block), filter, true).await?;
+            let reasons = [self.expiry_of(day, retention)];
+            let done = match self.replace(tenant, day, std::slice::from_ref(block), filter, &reasons).await {
+                // The removal of a later block may make room for the next round.
+                Err(error @ Error::Full { .. }) => self.report(tenant, Job::Rewrite(day), Err(error)),
+                done => done?,
+            };
             if let Some(dropped) = done {
                 self.metrics.dropped(DropReason::Retention, dropped.lines, dropped.bytes);
             }
@@ -107,19 +114,36 @@ impl CompactionWorker {
         Ok(())
     }
 
+    /// Describes what has expired by now. If arrivals count, a day says nothing about earlier ones.
+    fn expiry_of(&self, day: Day, retention: &Retention) -> Removal {
+        let removal = Removal::by_retention(retention, self.clock.now());
+        if self.settings.retention_from_arrival { removal.within(day) } else { removal.through(day) }
+    }
+
+    async fn remove_expired(
+        &self,
+        tenant: &TenantId,
+        day: Day,
+        blocks: &[Arc<BlockMeta>],
+        retention: &Retention,
+    ) -> Result<bool, Error> {
+        let removal = self.expiry_of(day, retention);
+        self.remove(tenant, day, Outgoing { blocks, rest: None, removal, reason: DropReason::Retention }).await
+    }
+
     /// Removes all blocks of an expired day, and later its manifest.
-    pub(super) async fn expire(&self, tenant: &TenantId, day: Day) -> Result<(), Error> {
+    pub(super) async fn expire(&self, tenant: &TenantId, day: Day, retention: &Retention) -> Result<(), Error> {
         let root = self.read_root(tenant, day, None).await?;
 
         let keys: Vec<_> = root.partitions.iter().filter(|of| of.blocks > 0).map(|of| of.key).collect();
         for keys in keys.chunks(PARTITIONS_PER_REMOVAL) {
             let is_next = |partition: &Partition| keys.contains(&partition.key);
             let next = self.read_parts(tenant, day, Arc::clone(&root), &is_next).await?.joined();
-            self.remove(tenant, day, &next.blocks, DropReason::Retention).await?;
+            self.remove_expired(tenant, day, &next.blocks, retention).await?;
         }
 
         if !root.manifest.blocks.is_empty() {
-            self.remove(tenant, day, &root.manifest.blocks, DropReason::Retention).await?;
+            self.remove_expired(tenant, day, &root.manifest.blocks, retention).await?;
         } else if root.is_empty() && is_long_past(day, self.clock.now()) {
             self.requests.run(|| self.catalog.drop_day(tenant, day)).await?;
         }

@@ -212,7 +212,7 @@ impl CompactionWorker {
 
         budget.charge(block);
         let started = Instant::now();
-        let replaced = self.replace(tenant, day, std::slice::from_ref(block), RewriteFilter::nothing(), false).await?;
+        let replaced = self.replace(tenant, day, std::slice::from_ref(block), RewriteFilter::nothing(), &[]).await?;
         let took = started.elapsed();
 
         if let Some(dropped) = replaced {

@@ -18,8 +18,17 @@ use super::metrics::DropReason;
 use super::rewrite::RewriteFilter;
 use super::{BlockCheck, CompactionWorker, RoundBudget};
 use crate::Error;
-use crate::catalog::{BlockMeta, Day, Manifest};
+use crate::catalog::{BlockMeta, Day, Manifest, Seal};
 use crate::deletes::{DeleteFilter, DeleteRequest, DeletedLines, Deletion};
+use crate::removals::{self, Removal};
+
+/// The requests of a tenant that a round executes.
+struct DueRequests {
+    deletions: Arc<[Deletion]>,
+    reasons: Vec<Removal>,
+    /// Hash of their IDs.
+    fingerprint: u64,
+}
 
 impl CompactionWorker {
     /// Executes the requests of a tenant that are due.
@@ -35,27 +44,31 @@ impl CompactionWorker {
             self.deletes.is_due(request, now) && flushed_until >= self.deletes.deadline(request)
         };
         // Invalid requests were logged when they were read.
-        let due: Arc<[Deletion]> = requests.iter().filter(is_due).filter_map(|r| Deletion::new(r).ok()).collect();
-        if due.is_empty() {
+        let deletions: Arc<[Deletion]> = requests.iter().filter(is_due).filter_map(|r| Deletion::new(r).ok()).collect();
+        if deletions.is_empty() {
             return Ok(());
         }
-        let ids: Vec<String> = due.iter().map(|deletion| deletion.id.clone()).collect();
+        let ids: Vec<String> = deletions.iter().map(|deletion| deletion.id.clone()).collect();
         let fingerprint = xxh3_64(ids.join(",").as_bytes());
+        let reasons = requests.iter().filter(is_due).map(Removal::by_request).collect();
+        let due = DueRequests { deletions, reasons, fingerprint };
         // Held blocks are not rewritten. The requests wait until manifests have their lines.
         let mut complete = !self.catalog.holds(tenant).await?;
         // Days are read again, because another node may have added one.
         for day in &self.catalog.days_now(tenant).await?.0 {
             let range = day.range();
-            if !due.iter().any(|deletion| deletion.overlaps(*range.start(), *range.end())) {
+            if !due.deletions.iter().any(|deletion| deletion.overlaps(*range.start(), *range.end())) {
                 continue;
             }
             let root = self.catalog.root_now(tenant, *day).await?;
-            complete &= self.apply_deletes_to_list(tenant, &root.manifest, &due, fingerprint, budget).await?;
+            // Blocks that the manifest has lost may have such lines too.
+            complete &= root.seal != Seal::Incomplete;
+            complete &= self.apply_deletes_to_list(tenant, &root.manifest, &due, budget).await?;
 
             for partition in &root.partitions {
                 let is_clean =
                     self.cache.lock().checked.get(&(partition.id, BlockCheck::Deletes)) == Some(&fingerprint);
-                if is_clean || !due.iter().any(|deletion| deletion.overlaps(partition.first, partition.max)) {
+                if is_clean || !due.deletions.iter().any(|deletion| deletion.overlaps(partition.first, partition.max)) {
                     continue;
                 }
                 if budget.is_done() || self.should_stop() {
@@ -66,8 +79,8 @@ impl CompactionWorker {
                     continue;
                 };
 
-                complete &= self.apply_deletes_to_list(tenant, &content, &due, fingerprint, budget).await?;
-                if !content.blocks.iter().any(|block| self.needs_check(block, &due, fingerprint)) {
+                complete &= self.apply_deletes_to_list(tenant, &content, &due, budget).await?;
+                if !content.blocks.iter().any(|block| self.needs_check(block, &due)) {
                     // One entry stands for all, since the cache cannot hold a million.
                     let mut cache = self.cache.lock();
                     for block in &content.blocks {
@@ -78,15 +91,18 @@ impl CompactionWorker {
             }
         }
         if complete {
+            // Flushes may have left lines out, and backups may keep some that no block has.
+            let now = self.clock.now();
+            removals::record_reasons(self.catalog.objects(), tenant, &due.reasons, now, now).await?;
             self.deletes.processed(tenant, &ids).await?;
             tracing::info!(%tenant, requests = ids.join(","), "delete requests are carried out");
         }
         Ok(())
     }
 
-    fn needs_check(&self, block: &BlockMeta, due: &[Deletion], fingerprint: u64) -> bool {
-        due.iter().any(|deletion| deletion.overlaps(block.min, block.max))
-            && !self.is_checked(block, BlockCheck::Deletes, fingerprint)
+    fn needs_check(&self, block: &BlockMeta, due: &DueRequests) -> bool {
+        due.deletions.iter().any(|deletion| deletion.overlaps(block.min, block.max))
+            && !self.is_checked(block, BlockCheck::Deletes, due.fingerprint)
     }
 
     /// Removes deleted lines from the blocks of a manifest or partition. Returns true if they are
@@ -95,22 +111,20 @@ impl CompactionWorker {
         &self,
         tenant: &TenantId,
         list: &Manifest,
-        due: &Arc<[Deletion]>,
-        fingerprint: u64,
+        due: &DueRequests,
         budget: &mut RoundBudget,
     ) -> Result<bool, Error> {
         let detect_level = self.limits.limits(tenant).discover_log_levels;
         let mut complete = true;
         for block in &list.blocks {
-            if !self.needs_check(block, due, fingerprint) {
+            if !self.needs_check(block, due) {
                 continue;
             }
             if budget.is_done() || self.should_stop() {
                 return Ok(false);
             }
-            let eraser = DeleteFilter::new(Arc::clone(due), detect_level);
-            complete &=
-                Box::pin(self.apply_deletes_to_block(tenant, block.day, block, eraser, fingerprint, budget)).await?;
+            let eraser = DeleteFilter::new(Arc::clone(&due.deletions), detect_level);
+            complete &= Box::pin(self.apply_deletes_to_block(tenant, block.day, block, eraser, due, budget)).await?;
         }
         Ok(complete)
     }
@@ -122,7 +136,7 @@ impl CompactionWorker {
         day: Day,
         block: &Arc<BlockMeta>,
         mut eraser: DeleteFilter,
-        fingerprint: u64,
+        due: &DueRequests,
         budget: &mut RoundBudget,
     ) -> Result<bool, Error> {
         let mut is_affected = false;
@@ -131,16 +145,19 @@ impl CompactionWorker {
         }
         budget.opened = budget.opened.saturating_sub(1);
         if !is_affected {
-            self.mark_checked(block, BlockCheck::Deletes, fingerprint);
+            self.mark_checked(block, BlockCheck::Deletes, due.fingerprint);
             return Ok(true);
         }
         budget.charge(block);
+        // A request may be cancelled by force before it reaches its other days.
+        let reasons: Vec<_> =
+            due.reasons.iter().filter(|reason| reason.concerns(day)).map(|reason| reason.clone().within(day)).collect();
         let filter = RewriteFilter { keeps: Box::new(|_| true), eraser: Some(eraser) };
-        let Some(dropped) = self.replace(tenant, day, std::slice::from_ref(block), filter, true).await? else {
+        let Some(dropped) = self.replace(tenant, day, std::slice::from_ref(block), filter, &reasons).await? else {
             return Ok(false);
         };
         if dropped.lines == 0 {
-            self.mark_checked(block, BlockCheck::Deletes, fingerprint);
+            self.mark_checked(block, BlockCheck::Deletes, due.fingerprint);
         }
         self.metrics.dropped(DropReason::DeletedLines, dropped.lines, dropped.bytes);
         Ok(true)

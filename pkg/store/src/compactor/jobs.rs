@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tailwater_model::TenantId;
 use tokio::time::Instant;
+use ulid::Ulid;
 
 use super::CompactionWorker;
 use crate::Error;
@@ -36,8 +37,9 @@ pub(super) enum Job {
     /// Names the failures of a conversion, which claims [`Job::Rewrite`].
     Convert(Day),
     Shrink(Day),
+    Measure(Ulid),
     Deletes,
-    Orphans,
+    Audit,
 }
 
 impl Job {
@@ -50,8 +52,9 @@ impl Job {
             Self::Rewrite(day) => format!("rewriting blocks of {day}"),
             Self::Convert(day) => format!("converting blocks of {day}"),
             Self::Shrink(day) => format!("applying storage.max_bytes to {day}"),
+            Self::Measure(id) => format!("reading block {id} for storage.max_bytes"),
             Self::Deletes => "executing delete requests".to_owned(),
-            Self::Orphans => "deleting orphans".to_owned(),
+            Self::Audit => "auditing days and deleting orphans".to_owned(),
         }
     }
 }

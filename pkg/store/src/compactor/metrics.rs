@@ -50,6 +50,8 @@ pub(super) struct CompactorMetrics {
     pub(super) damaged_blocks: Counter,
     /// Deleted objects that no manifest listed.
     pub(super) orphans: Counter,
+    /// Audits that found a manifest wrong.
+    pub(super) failed_audits: Counter,
     /// Size of all listed blocks in bytes.
     pub(super) stored_bytes: Gauge,
     /// Blocks converted to a newer version, apart from merges.
@@ -114,6 +116,11 @@ impl CompactorMetrics {
             "tailwater_housekeeping_damaged_blocks",
             "Blocks that the compactor could not read",
             &self.damaged_blocks,
+        );
+        counter(
+            "tailwater_housekeeping_failed_audits",
+            "Times that the manifest of a day did not match its blocks",
+            &self.failed_audits,
         );
         counter("tailwater_housekeeping_orphans", "Objects deleted that no manifest lists", &self.orphans);
         counter(

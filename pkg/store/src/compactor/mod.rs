@@ -10,8 +10,8 @@
 //! * **Delete requests** that can no longer be cancelled are executed (see [`delete`]).
 //!
 //! Afterwards, the oldest blocks of all tenants are removed while their size exceeds
-//! [`Settings::max_bytes`] (see [`size_limit`]). At [`Settings::orphan_interval`], objects that no
-//! manifest lists are deleted (see [`orphans`]). Blocks of an earlier version than
+//! [`Settings::max_bytes`] (see [`size_limit`]). At [`Settings::audit_interval`], manifests are
+//! compared with their folders (see [`audits`]). Blocks of an earlier version than
 //! [`Settings::write_version`] are converted in the background (see [`convert`]).
 //!
 //! In a cluster every ingester has a compactor. Each works on the manifests that it owns (see
@@ -23,7 +23,8 @@
 //! * A manifest changes atomically from the old to the new blocks, so queries see each line exactly
 //!   once. If another node removed one of the old blocks first, nothing changes, and the new blocks
 //!   are deleted.
-//! * Objects are deleted only if no manifest lists them or has listed them within the delay.
+//! * Objects are deleted only if no manifest lists them or has listed them within the delay. Only
+//!   a full disk ends the delay early (see [`remove`]).
 //! * Damaged blocks stay unchanged, are logged once, and do not block other work.
 //! * A job that fails or is slow delays no other job (see [`jobs`] and [`pool`]).
 //! * Memory: see [`rewrite`] and [`summary`]; the number of concurrent rewrites is bounded. A job
@@ -36,19 +37,20 @@
 //! manifests, unless listings have no ETags, or the tenant has few days or many blocks.
 
 mod apply_retention;
+mod audits;
 mod compaction;
 mod convert;
+mod cut;
 mod delete;
 mod jobs;
 mod merge;
 mod metrics;
-mod orphans;
 mod owners;
 mod pool;
 mod purge;
 mod regroup;
+mod remove;
 mod replace;
-mod retention;
 mod rewrite;
 mod round;
 mod size_limit;
@@ -81,11 +83,11 @@ use self::summary::TenantSummary;
 use crate::Error;
 use crate::block::{BlockOptions, BlockVersion};
 use crate::block_version::{IngestLoad, WriteVersion};
-use crate::catalog::{BlockMeta, Catalog, Change, Committed, Day, DayParts, Manifest};
+use crate::catalog::{BlockMeta, Catalog, Day, DayParts, Manifest};
 use crate::deletes::Deletes;
 
+pub(crate) use self::apply_retention::is_long_past;
 pub use self::owners::Owners;
-pub use self::retention::{Retention, StreamRule};
 
 /// Maximum number of blocks opened per job.
 const MAX_OPENED_BLOCKS: u64 = 2000;
@@ -120,6 +122,9 @@ const REQUEST_SLOTS: (usize, usize) = (32, 64);
 /// Regular and overdue slots for the delete requests of tenants.
 const DELETION_SLOTS: (usize, usize) = (16, 32);
 
+/// Regular and overdue slots for the audits of days.
+const AUDIT_SLOTS: (usize, usize) = (4, 8);
+
 /// Regular and overdue slots for rewrites of up to [`SMALL_REWRITE_BYTES`].
 const SMALL_REWRITE_SLOTS: (usize, usize) = (4, 8);
 
@@ -139,8 +144,8 @@ pub struct Settings {
     pub delete_delay: Duration,
     /// Minimum age of deleted orphans. It must exceed the duration of the longest upload.
     pub orphan_grace: Duration,
-    /// Time between searches for orphans.
-    pub orphan_interval: Duration,
+    /// Time between the audits of a tenant.
+    pub audit_interval: Duration,
     /// Maximum size of all blocks in bytes; 0 for no limit.
     pub max_bytes: u64,
     /// Applies retention periods and delete requests.
@@ -159,6 +164,8 @@ pub struct Settings {
     pub ingest_load: IngestLoad,
     /// The members that share the work on manifests.
     pub owners: Owners,
+    /// True if this process replaces one of a release that recorded no reasons for its removals.
+    pub follows_earlier_release: bool,
 }
 
 impl Default for Settings {
@@ -167,7 +174,7 @@ impl Default for Settings {
             interval: Duration::from_secs(60),
             delete_delay: Duration::from_secs(15 * 60),
             orphan_grace: Duration::from_secs(24 * 3600),
-            orphan_interval: Duration::from_secs(6 * 3600),
+            audit_interval: Duration::from_secs(6 * 3600),
             max_bytes: 0,
             retention: false,
             retention_from_arrival: false,
@@ -177,6 +184,7 @@ impl Default for Settings {
             write_version: WriteVersion::default(),
             ingest_load: IngestLoad::default(),
             owners: Owners::default(),
+            follows_earlier_release: false,
         }
     }
 }
@@ -209,17 +217,20 @@ pub(super) struct CompactionWorker {
     metrics: CompactorMetrics,
     wake: Notify,
     stop: Arc<AtomicBool>,
+    /// True if this round has found the disk of the store full, or nearly so.
+    is_disk_full: AtomicBool,
     cache: Mutex<WorkerCache>,
     summaries: Mutex<HashMap<TenantId, TenantSummary>>,
     last_round: Mutex<round::LastRound>,
     jobs: Jobs,
     /// Locked while a pass of conversions runs.
     conversion: tokio::sync::Mutex<()>,
-    /// Locked while a day with partitions is searched for orphans, which holds all its names.
-    large_search: tokio::sync::Mutex<()>,
+    /// Locked while a day with partitions is audited, which holds all its names.
+    large_audit: tokio::sync::Mutex<()>,
     // Work in one of these pools may wait for a later one, but not for an earlier one or its own.
     tenants: Pool,
     deletions: Pool,
+    audits: Pool,
     small_rewrites: Pool,
     large_rewrites: Pool,
     requests: Pool,
@@ -231,6 +242,8 @@ struct WorkerCache {
     /// Blocks without work to do, with a fingerprint of the periods or delete requests they were
     /// checked for.
     checked: HashMap<(Ulid, BlockCheck), u64>,
+    /// Layers of the large blocks at which the size limit has arrived.
+    layers: HashMap<Ulid, Arc<[cut::Layer]>>,
     /// Damaged blocks.
     damaged: HashMap<Ulid, ()>,
     /// Formats of blocks; `None` if the trailer names no known version.
@@ -325,14 +338,16 @@ impl Compactor {
             metrics: CompactorMetrics::default(),
             wake: Notify::new(),
             stop: Arc::new(AtomicBool::new(false)),
+            is_disk_full: AtomicBool::new(false),
             cache: Mutex::default(),
             summaries: Mutex::default(),
-            large_search: tokio::sync::Mutex::default(),
+            large_audit: tokio::sync::Mutex::default(),
             last_round: Mutex::default(),
             jobs: Jobs::default(),
             conversion: tokio::sync::Mutex::default(),
             tenants: Pool::new(TENANT_SLOTS, USUAL_TIME),
             deletions: Pool::new(DELETION_SLOTS, USUAL_TIME),
+            audits: Pool::new(AUDIT_SLOTS, USUAL_TIME),
             small_rewrites: Pool::new(SMALL_REWRITE_SLOTS, USUAL_TIME),
             large_rewrites: Pool::new(LARGE_REWRITE_SLOTS, USUAL_REWRITE_TIME),
             requests: Pool::new(REQUEST_SLOTS, USUAL_TIME),
@@ -412,7 +427,7 @@ impl CompactionWorker {
     async fn run(self: Arc<Self>) {
         tokio::select! {
             () = self.wake.notified() => {}
-            () = self.run_rounds() => {}
+            _ = futures_util::future::join(self.record_start(), self.run_rounds()) => {}
         }
     }
 
@@ -468,7 +483,7 @@ impl CompactionWorker {
             let mergeable = manifest.blocks.iter().enumerate().filter(|(_, b)| cache.is_mergeable(b, allowed));
             mergeable.map(|(number, b)| MergeCandidate { number, bytes: b.raw_bytes, min: b.min }).collect()
         };
-        let chosen = compaction::choose(candidates, self.settings.block_bytes, is_over(day, self.clock.now()))?;
+        let chosen = compaction::choose(candidates, self.merge_target(manifest), is_over(day, self.clock.now()))?;
         Some(chosen.iter().filter_map(|number| manifest.blocks.get(*number).cloned()).collect())
     }
 
@@ -484,41 +499,13 @@ impl CompactionWorker {
             for block in &blocks {
                 budget.charge(block);
             }
-            let Some(dropped) = self.replace(tenant, day, &blocks, RewriteFilter::nothing(), false).await? else {
+            let Some(dropped) = self.replace(tenant, day, &blocks, RewriteFilter::nothing(), &[]).await? else {
                 break;
             };
             self.metrics.merged_blocks.inc_by(blocks.len() as u64);
             self.metrics.dropped(DropReason::Repeated, dropped.lines, dropped.bytes);
         }
         Ok(())
-    }
-
-    /// Removes blocks from the catalog. Returns false if another node removed one of them first.
-    async fn remove(
-        &self,
-        tenant: &TenantId,
-        day: Day,
-        blocks: &[Arc<BlockMeta>],
-        reason: DropReason,
-    ) -> Result<bool, Error> {
-        if blocks.is_empty() {
-            return Ok(true);
-        }
-
-        self.record_removal(blocks).await?;
-        let change = Change::removing(blocks, self.clock.now().nanos());
-        if self.commit(tenant, day, &change).await? != Committed::Done {
-            return Ok(false);
-        }
-        let sum = |of: fn(&BlockMeta) -> u64| blocks.iter().map(|block| of(block)).sum();
-        self.metrics.dropped(reason, sum(|b| b.lines), sum(|b| b.raw_bytes));
-        Ok(true)
-    }
-
-    /// Records that lines of these blocks are about to be removed.
-    async fn record_removal(&self, blocks: &[Arc<BlockMeta>]) -> Result<(), Error> {
-        let created = blocks.iter().map(|block| Timestamp(block.created)).fold(Timestamp::MIN, Timestamp::max);
-        self.requests.run(|| crate::removals::record(self.catalog.objects(), created, self.clock.now())).await
     }
 
     /// Returns true if the block was already checked with the same fingerprint.

@@ -1,5 +1,7 @@
 //! Deletion of the objects of removed blocks.
 
+use std::sync::atomic::Ordering;
+
 use tailwater_model::{TenantId, Timestamp};
 use ulid::Ulid;
 
@@ -11,8 +13,13 @@ use crate::{Error, ErrorKind};
 const MAX_REFUSALS: usize = 16;
 
 impl CompactionWorker {
-    /// Returns the blocks that were removed long enough ago.
+    /// Returns the blocks that were removed long enough ago. On a full disk that is all of them:
+    /// pushes need the room, and a query that misses a block warns.
     pub(super) fn purgeable<'m>(&self, manifest: &'m Manifest) -> Vec<&'m RemovedBlock> {
+        if self.is_disk_full.load(Ordering::Relaxed) {
+            return manifest.removed.iter().collect();
+        }
+
         let now = self.clock.now();
         let is_old = |at: Timestamp| now.since(at) >= self.settings.delete_delay;
         let is_due = |block: &&RemovedBlock| is_old(self.seen(block.id, now)) && is_old(Timestamp(block.at));

@@ -16,15 +16,14 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hashbrown::HashMap;
-use tailwater_model::{LogId, Seq};
+use tailwater_model::LogId;
 use tokio::runtime::Handle;
 
 use super::rewrite::{Dropped, RewriteFilter, RewriteOptions};
 use crate::Error;
-use crate::block::{BlockOptions, BuiltBlock, Entry, LoadedStripe, SequentialReader, StripedWriter};
+use crate::block::{BlockOptions, BuiltBlock, Entry, LoadedStripe, Positions, SequentialReader, StripedWriter};
 use crate::deletes::DeletedLines;
-use crate::entries::{Entries, EntryPosition, Run};
+use crate::entries::{Entries, Run};
 use crate::group::LogEntries;
 
 /// Divisor of [`BlockOptions::stripe_bytes`] that gives the size from which a stripe is copied.
@@ -43,21 +42,6 @@ struct NextUnit {
     unit: u32,
 }
 
-/// Positions of the entries that were written, in words of 64 consecutive indexes.
-#[derive(Default)]
-struct WrittenPositions(HashMap<(LogId, Seq, u32), u64>);
-
-impl WrittenPositions {
-    /// Returns false if the position was added before.
-    fn insert(&mut self, log: LogId, position: EntryPosition) -> bool {
-        let word = self.0.entry((log, position.seq, position.index / u64::BITS)).or_default();
-        let bit = 1 << (position.index % u64::BITS);
-        let is_new = *word & bit == 0;
-        *word |= bit;
-        is_new
-    }
-}
-
 /// Rewrite in progress.
 pub(super) struct Regroup {
     inputs: Vec<SequentialReader>,
@@ -68,7 +52,7 @@ pub(super) struct Regroup {
     /// `None` before the first block.
     next: Option<BinaryHeap<Reverse<NextUnit>>>,
     /// `None` if the inputs have no batch in common, which is the rule.
-    written: Option<WrittenPositions>,
+    written: Option<Positions>,
     pub(super) dropped: Dropped,
     /// Index of the input that is damaged.
     pub(super) unreadable: Option<usize>,
@@ -86,7 +70,7 @@ impl Regroup {
         ranges.sort_by_key(|range| (range.log, range.first));
         let shares_batches = ranges.array_windows().any(|[a, b]| a.log == b.log && b.first <= a.last);
 
-        let written = shares_batches.then(WrittenPositions::default);
+        let written = shares_batches.then(Positions::default);
         Self {
             inputs,
             filter,

@@ -9,12 +9,13 @@ use super::{CompactionWorker, SMALL_REWRITE_BYTES};
 use crate::block::{BlockOptions, BuiltBlock, SequentialReader};
 use crate::catalog::{BlockMeta, Change, Committed, Day};
 use crate::entries::Run;
+use crate::removals::Removal;
 use crate::{Error, ErrorKind};
 
 impl CompactionWorker {
-    /// Rewrites blocks and replaces them in the catalog. With `only_if_dropped`, they stay if no
-    /// line is dropped. Returns the dropped lines, or `None` if a block is damaged or was removed
-    /// meanwhile, or if the round must end.
+    /// Rewrites blocks and replaces them in the catalog. With the `reasons` for a filter, they stay
+    /// if no line is dropped. Returns the dropped lines, or `None` if a block is damaged or was
+    /// removed meanwhile, or if the round must end.
     ///
     /// # Errors
     /// The object store is unavailable.
@@ -24,11 +25,11 @@ impl CompactionWorker {
         day: Day,
         blocks: &[Arc<BlockMeta>],
         filter: RewriteFilter,
-        only_if_dropped: bool,
+        reasons: &[Removal],
     ) -> Result<Option<Dropped>, Error> {
         let bytes = blocks.iter().fold(0_u64, |bytes, block| bytes.saturating_add(block.raw_bytes));
         let pool = if bytes <= SMALL_REWRITE_BYTES { &self.small_rewrites } else { &self.large_rewrites };
-        pool.run(|| self.replace_now(tenant, day, blocks, filter, only_if_dropped)).await
+        pool.run(|| self.replace_now(tenant, day, blocks, filter, reasons)).await
     }
 
     async fn replace_now(
@@ -37,7 +38,7 @@ impl CompactionWorker {
         day: Day,
         blocks: &[Arc<BlockMeta>],
         filter: RewriteFilter,
-        only_if_dropped: bool,
+        reasons: &[Removal],
     ) -> Result<Option<Dropped>, Error> {
         // The wait for a slot may have been long.
         if self.should_stop() {
@@ -53,6 +54,7 @@ impl CompactionWorker {
         let block = BlockOptions { version: self.rewrite_version(blocks.len()), ..self.settings.block };
         let options = RewriteOptions { block, block_bytes: self.settings.block_bytes };
         let rewrite = Rewrite::new(inputs, filter, options, Arc::clone(&self.stop));
+        let only_if_dropped = !reasons.is_empty();
         let mut written = Vec::new();
         let dropped = match self.write(tenant, day, blocks, rewrite, only_if_dropped, &mut written).await {
             Ok(dropped) => dropped,
@@ -70,7 +72,7 @@ impl CompactionWorker {
             return Ok(Some(dropped));
         }
         if dropped.lines > dropped.repeated
-            && let Err(error) = Box::pin(self.record_removal(blocks)).await
+            && let Err(error) = Box::pin(self.record_removal(tenant, blocks, reasons)).await
         {
             self.delete_written(tenant, day, &written).await;
             return Err(error);

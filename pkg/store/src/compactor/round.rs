@@ -8,6 +8,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -19,10 +20,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::convert::Backlog;
 use super::jobs::{Claim, Job};
-use super::retention::DayRetention;
 use super::summary::Listing;
-use super::{CompactionWorker, Retention, RoundBudget};
+use super::{CompactionWorker, RoundBudget};
 use crate::catalog::Day;
+use crate::removals::{DayRetention, Retention};
 use crate::{Error, ErrorKind};
 
 /// Time for which a round waits for the next tenant to finish. It allows for one hedged request.
@@ -108,6 +109,7 @@ impl CompactionWorker {
         }
         let started = Instant::now();
         let tenants = self.catalog.tenants().await?;
+        self.is_disk_full.store(self.catalog.objects().is_nearly_full(), Ordering::Relaxed);
         let listed: HashSet<_> = tenants.iter().collect();
         self.summaries.lock().retain(|tenant, _| listed.contains(tenant));
         let round = Arc::new(Round { tenants: tenants.len(), store_now: OnceCell::new() });
@@ -122,10 +124,12 @@ impl CompactionWorker {
         }
         // The sizes of a round that began without the lead may be outdated.
         let has_led = self.last_round.lock().was_leader;
-        let shrinking = if has_led && self.leads() { self.enforce_size_limit() } else { Work::new() };
-        if !shrinking.is_empty() {
-            work.extend(shrinking);
-            more |= self.settle(&mut work).await;
+        for step in [Self::measure_large_blocks, Self::enforce_size_limit] {
+            let jobs = if has_led && self.leads() { step(self) } else { Work::new() };
+            if !jobs.is_empty() {
+                work.extend(jobs);
+                more |= self.settle(&mut work).await;
+            }
         }
         self.metrics.finish_round(started.elapsed(), self.jobs.busy_tenants());
         work.extend(self.start_conversion());
@@ -179,8 +183,7 @@ impl CompactionWorker {
         let of_tenant =
             TenantRound { worker: self, tenant, retention: self.tenant_retention(tenant), slots: self.slots(tenant) };
         let days_left = of_tenant.days(days, listing.as_ref()).await;
-        let (deletes_left, ()) =
-            tokio::join!(self.delete_requests(tenant), self.search_orphans(tenant, round, listing));
+        let (deletes_left, ()) = tokio::join!(self.delete_requests(tenant), self.audit_tenant(tenant, round, listing));
         days_left || deletes_left
     }
 
@@ -323,7 +326,7 @@ impl<'a> TenantRound<'a> {
                 worker.report(tenant, Job::Purge(day), worker.purge(tenant, day).await)
             }),
             self.job(expire, &self.slots.removals, || async {
-                worker.report(tenant, Job::Expire(day), worker.expire(tenant, day).await)
+                worker.report(tenant, Job::Expire(day), worker.expire(tenant, day, self.retention.as_ref()?).await)
             }),
             self.job(rewrite, &self.slots.rewrites, || self.rewrite(day)),
         );

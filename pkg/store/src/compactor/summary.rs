@@ -6,10 +6,10 @@
 //! * After the compactor has changed a manifest, or may have, the summary is new or absent. The
 //!   size limit never counts blocks that the compactor has removed.
 //!
-//! Memory: about 120 bytes per day of the catalog. With a size limit, also 32 bytes per block,
+//! Memory: about 350 bytes per day of the catalog. With a size limit, also 32 bytes per block,
 //! or per partition if the day has some.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
@@ -21,7 +21,7 @@ use super::CompactionWorker;
 use super::convert::Backlog;
 use super::round::TenantSlots;
 use crate::catalog::names::{self, BlockName};
-use crate::catalog::{Change, Committed, Day, DayParts, MAX_CACHED_MANIFEST_BYTES, Partition, Root};
+use crate::catalog::{BlockMeta, Change, Committed, Day, DayParts, MAX_CACHED_MANIFEST_BYTES, Partition, Root, Seal};
 use crate::{Error, ErrorKind};
 
 /// Number of manifests that the catalog's cache is expected to keep, at about 100 blocks each.
@@ -37,8 +37,12 @@ const READS_PER_LISTING: usize = 12;
 #[derive(Default)]
 pub(super) struct TenantSummary {
     pub(super) days: BTreeMap<Day, DaySummary>,
-    /// Time of the last search for orphans.
-    pub(super) searched: Option<Timestamp>,
+    /// Time of the last audit. `None` makes the next one due.
+    pub(super) audited: Option<Timestamp>,
+    /// The days whose next audit must read the footers, because no seal vouches for the manifest.
+    pub(super) doubted: BTreeSet<Day>,
+    /// A block of each day whose manifest has ceased to know it, until the next audit.
+    pub(super) vanished: BTreeMap<Day, Arc<BlockMeta>>,
     /// True if the last visit found work for this process.
     pub(super) had_work: bool,
     pub(super) slots: Arc<TenantSlots>,
@@ -60,6 +64,40 @@ pub(super) struct DaySummary {
     pub(super) blocks: Box<[BlockSize]>,
     /// The listed blocks that wait for their conversion; `None` until they have been surveyed.
     pub(super) backlog: Option<Backlog>,
+    progress: Progress,
+}
+
+/// What a later version of a manifest still has, unless it was lost or put back.
+struct Progress {
+    /// The block that was listed last. It stays known for a while after its removal.
+    last_block: Option<Arc<BlockMeta>>,
+    /// Sum of the positions that the manifest covers.
+    covered: u64,
+    has_partitions: bool,
+    /// A member of an earlier release erases the mark with its next change.
+    is_marked: bool,
+}
+
+impl Progress {
+    fn of(root: &Root) -> Self {
+        let last_block = root.manifest.blocks.last().cloned();
+        let covered = root.manifest.covered.values().fold(0_u64, |sum, seq| sum.saturating_add(seq.get()));
+        Self {
+            last_block,
+            covered,
+            has_partitions: !root.partitions.is_empty(),
+            is_marked: root.seal == Seal::Incomplete,
+        }
+    }
+
+    /// Returns false if `root` may not be a later version. That only costs an audit.
+    fn continues_in(&self, root: &Root) -> bool {
+        let next = Self::of(root);
+        next.covered >= self.covered
+            && next.has_partitions == self.has_partitions
+            && (next.is_marked || !self.is_marked)
+            && self.last_block.as_ref().is_none_or(|block| root.manifest.knows(block.id))
+    }
 }
 
 impl DaySummary {
@@ -72,7 +110,7 @@ impl DaySummary {
 /// A block or partition, ordered by its latest timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BlockSize {
-    max: i64,
+    pub(super) max: i64,
     pub(super) id: Ulid,
     pub(super) bytes: u64,
 }
@@ -102,8 +140,6 @@ pub(super) struct ListedDay {
     /// Hash of the manifest's tag.
     pub(super) tag: Option<u64>,
     pub(super) ids: IdSet,
-    /// Modification time of the oldest block or partition.
-    pub(super) oldest: Option<Timestamp>,
 }
 
 pub(super) type Listing = BTreeMap<Day, ListedDay>;
@@ -130,7 +166,6 @@ impl CompactionWorker {
                 let block = BlockName::parse(&object.path).map(|name| name.id);
                 if let Some(id) = block.or_else(|| names::partition_id(tenant, day, &object.path)) {
                     listed.ids = listed.ids.with(id);
-                    listed.oldest = Some(listed.oldest.map_or(object.modified, |oldest| oldest.min(object.modified)));
                 } else if object.path == names::manifest_path(tenant, day) {
                     let (size, modified) = (object.size, object.modified.nanos());
                     let tag = object.tag.filter(|tag| !tag.trim_matches('"').is_empty());
@@ -185,7 +220,9 @@ impl CompactionWorker {
     /// Reads a manifest and summarises it. `tag` is from a listing that has ended.
     pub(super) async fn read_root(&self, tenant: &TenantId, day: Day, tag: Option<u64>) -> Result<Arc<Root>, Error> {
         let read = || async {
-            if tag.is_some() && self.catalog.is_shared() {
+            // An operator may have repaired the manifest behind the cache of a single server.
+            let is_marked = self.catalog.cached_root(tenant, day).is_some_and(|root| root.seal == Seal::Incomplete);
+            if is_marked || (tag.is_some() && self.catalog.is_shared()) {
                 self.catalog.root_now(tenant, day).await
             } else {
                 self.catalog.root(tenant, day).await
@@ -229,11 +266,22 @@ impl CompactionWorker {
         let bytes = listed.clone().fold(0_u64, |bytes, block| bytes.saturating_add(block.bytes));
         let blocks = if self.settings.max_bytes == 0 { Box::default() } else { listed.collect() };
         let mut summaries = self.summaries.lock();
-        let days = &mut summaries.entry(tenant.clone()).or_default().days;
+        let TenantSummary { days, audited, doubted, vanished, .. } = summaries.entry(tenant.clone()).or_default();
+        if let Some(known) = days.get(&day).filter(|known| !known.progress.continues_in(root)) {
+            *audited = None;
+            vanished.extend(known.progress.last_block.clone().map(|block| (day, block)));
+        }
+        if root.seal == Seal::Incomplete || (root.seal == Seal::Absent && !root.is_empty()) {
+            doubted.insert(day);
+        }
+
         let same = days.get(&day).filter(|known| known.ids == ids && manifest.removed.is_empty());
         let idle = same.and_then(|known| known.idle);
         let backlog = days.get(&day).filter(|known| known.ids == ids).and_then(|known| known.backlog);
-        days.insert(day, DaySummary { tag, idle, bytes, ids, in_partitions, blocks, backlog });
+        days.insert(
+            day,
+            DaySummary { tag, idle, bytes, ids, in_partitions, blocks, backlog, progress: Progress::of(root) },
+        );
     }
 
     fn forget(&self, tenant: &TenantId, day: Day) {

@@ -34,6 +34,9 @@ const WRITE_LOCKS: usize = 1024;
 /// Maximum number of objects that are [kept open](super::file). Others are read more slowly.
 pub(super) const MAX_OPEN_FILES: usize = 64;
 
+/// Free space that suffices on a disk of any size.
+const ENOUGH_FREE_BYTES: u64 = 256 << 20;
+
 /// An opened storage folder.
 #[derive(Debug)]
 pub(super) struct Folder {
@@ -107,6 +110,13 @@ impl Folder {
     /// rather than missing.
     pub(super) fn exists(&self) -> bool {
         if self.lock.is_some() { self.root.join(LOCK_FILE).exists() } else { self.root.is_dir() }
+    }
+
+    /// Returns true if its file system has so little room that pushes or flushes may fail.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        rustix::fs::statvfs(&self.root).is_ok_and(|disk| {
+            disk.f_bavail < disk.f_blocks / 10 && disk.f_bavail.saturating_mul(disk.f_frsize) < ENOUGH_FREE_BYTES
+        })
     }
 
     /// Returns true if a listed path is an internal file of the folder.

@@ -207,6 +207,11 @@ impl Objects {
         matches!(self.0.url.scheme, Scheme::Folder | Scheme::Memory)
     }
 
+    /// Returns true if the storage is a folder whose disk is full, or about to be.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.0.folder.as_ref().is_some_and(Folder::is_nearly_full)
+    }
+
     /// Time since the storage last responded to a read; 0 if no read is under way.
     #[must_use]
     pub fn read_outage(&self) -> Duration {

@@ -17,6 +17,9 @@ const FILE_NAME: &str = "meta";
 /// First line, with the format version.
 const FIRST_LINE: &str = "tailwater wal 1";
 
+/// A line that releases up to 0.3.0 drop when they replace the file.
+const REMOVALS_LINE: &str = "removals recorded\n";
+
 /// Maximum size in bytes. Longer files are corrupt.
 const MAX_BYTES: usize = 4096;
 
@@ -45,6 +48,8 @@ pub struct LastUse {
     pub closed_at: Option<Seq>,
     /// True if this machine has run since, so that no power failure has taken unsynced records.
     pub is_same_boot: bool,
+    /// True if its release recorded why lines left the store.
+    pub has_recorded_removals: bool,
 }
 
 impl LastUse {
@@ -62,6 +67,7 @@ impl LastUse {
             log: meta.log,
             closed_at: meta.clean.then(|| meta.next.previous()),
             is_same_boot: meta.boot.is_some() && meta.boot == LocalDisk.boot_id(),
+            has_recorded_removals: memchr::memmem::find(&bytes, REMOVALS_LINE.as_bytes()).is_some(),
         }))
     }
 }
@@ -153,8 +159,9 @@ impl Meta {
         let Self { log, boot, clean, next, synced, trimmed } = self;
         let boot = boot.as_deref().unwrap_or_default();
         let trimmed = trimmed.map(|trimmed| format!("trimmed {trimmed}\n")).unwrap_or_default();
-        let text =
-            format!("{FIRST_LINE}\nlog {log}\nboot {boot}\nclean {clean}\nnext {next}\nsynced {synced}\n{trimmed}");
+        let text = format!(
+            "{FIRST_LINE}\nlog {log}\nboot {boot}\nclean {clean}\nnext {next}\nsynced {synced}\n{trimmed}{REMOVALS_LINE}"
+        );
         let crc = crc32c::crc32c(text.as_bytes());
         format!("{text}crc {crc:08x}\n")
     }

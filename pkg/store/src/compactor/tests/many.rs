@@ -182,7 +182,7 @@ async fn delete_delay_applies_to_local_clock() {
 
 #[tokio::test]
 async fn orphan_age_uses_clock_of_store() {
-    let settings = Settings { orphan_interval: Duration::ZERO, ..settings() };
+    let settings = Settings { audit_interval: Duration::ZERO, ..settings() };
     let stores = stores(2, &settings, &Limits::default(), Timestamp::now().nanos());
     let lines = some_lines("a", Seq::new(1), &[Timestamp::now().nanos()]);
     stores[1].add("t", &lines).await;

@@ -1,5 +1,7 @@
 //! Tests of the compactor, and their helpers.
 
+mod accidents;
+mod backups;
 mod convert;
 mod deletes;
 mod isolation;
@@ -8,6 +10,7 @@ mod owners;
 mod partitions;
 mod rewrite;
 mod rounds;
+mod size_limit;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -173,7 +176,11 @@ impl TestStore {
 
     /// Adds a block to the catalog, as a flush does.
     pub(super) async fn add(&self, of: &str, lines: &[Line]) -> BlockMeta {
-        let (tenant, built) = (tenant(of), build(lines));
+        self.add_block(of, build(lines)).await
+    }
+
+    async fn add_block(&self, of: &str, built: BuiltBlock) -> BlockMeta {
+        let tenant = tenant(of);
         let day = Day::from_nanos(built.summary.min);
         let block = BlockMeta::new(day, &built.summary, 0, self.clock.now());
         self.objects.put(&block.path(&tenant), built.parts).await.unwrap();

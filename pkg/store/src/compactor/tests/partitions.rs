@@ -177,3 +177,22 @@ async fn restored_day_has_its_lines_and_partitions() {
     restored.add("t", &some_lines("app", Seq::new(BLOCKS as u64 + 1), &[BLOCKS])).await;
     assert_eq!(times(&restored).await, Vec::from_iter(0..=BLOCKS));
 }
+
+#[tokio::test]
+async fn lost_partition_or_manifest_is_rebuilt_with_partitions() {
+    for loses_manifest in [true, false] {
+        let store = filled(without_merges(), Limits::default()).await;
+        let day = Day::from_nanos(0);
+        let root = store.catalog.root(&tenant("t"), day).await.unwrap();
+        let partition = names::partition_path(&tenant("t"), day, root.partitions[1].id);
+        store.objects.delete(if loses_manifest { accidents::MANIFEST } else { &partition }).await.unwrap();
+
+        let store = member(&store.objects, without_merges(), Limits::default());
+        store.round().await;
+        assert!(store.warns().await);
+
+        store.repair(false).await;
+        assert!(!store.warns().await && partitions(&store).await > 4);
+        assert_eq!(times(&store).await, Vec::from_iter(0..BLOCKS));
+    }
+}

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, Limits, StreamRetention, Timestamp};
 use xxhash_rust::xxh3::xxh3_64;
@@ -35,11 +36,48 @@ pub struct Retention {
     pub streams: Arc<[StreamRule]>,
     /// Hash of all periods and rules.
     fingerprint: u64,
+    /// The settings from which it was compiled.
+    periods: Arc<Periods>,
+}
+
+/// The settings of a retention, as the record of a removal has them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub(super) struct Periods {
+    period: Duration,
+    streams: Vec<StreamPeriod>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+struct StreamPeriod {
+    selector: String,
+    priority: i32,
+    period: Duration,
+}
+
+impl Periods {
+    pub(super) fn compile(self) -> Result<Retention, tailwater_logql::Error> {
+        let mut streams = Vec::new();
+        for rule in &self.streams {
+            let matchers = Matchers::new(&tailwater_logql::parse_selector(&rule.selector)?)?;
+            streams.push(StreamRule { matchers, priority: rule.priority.into(), period: rule.period });
+        }
+        let fingerprint = xxh3_64(format!("{self:?}").as_bytes());
+        Ok(Retention { period: self.period, streams: streams.into(), fingerprint, periods: Arc::new(self) })
+    }
+
+    fn all(&self) -> impl Iterator<Item = Duration> {
+        std::iter::once(self.period).chain(self.streams.iter().map(|rule| rule.period))
+    }
+
+    /// Returns true if the lines of all streams have expired up to a timestamp.
+    pub(super) fn have_all_passed(&self, timestamp: i64, now: Timestamp) -> bool {
+        self.all().all(|period| has_passed(Day::from_nanos(timestamp), period, now))
+    }
 }
 
 /// Effect of retention on a day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DayRetention {
+pub(crate) enum DayRetention {
     /// No stream is expired.
     Everything,
     /// Depends on the stream. The field is the number of periods that have passed.
@@ -54,17 +92,29 @@ impl Retention {
     /// # Errors
     /// A selector is invalid.
     pub fn new(limits: &Limits) -> Result<Self, tailwater_logql::Error> {
-        let rule = |rule: &StreamRetention| {
-            let matchers = Matchers::new(&tailwater_logql::parse_selector(&rule.selector)?)?;
-            Ok(StreamRule { matchers, priority: rule.priority.into(), period: rule.period })
-        };
-        let streams = limits.retention_stream.iter().map(rule).collect::<Result<_, tailwater_logql::Error>>()?;
-        let text = format!("{:?} {:?}", limits.retention_period, limits.retention_stream);
-        Ok(Self { period: limits.retention_period, streams, fingerprint: xxh3_64(text.as_bytes()) })
+        let mut streams = Vec::new();
+        for StreamRetention { selector, priority, period } in limits.retention_stream.iter().cloned() {
+            streams.push(StreamPeriod { selector, priority, period });
+        }
+        Periods { period: limits.retention_period, streams }.compile()
+    }
+
+    pub(super) fn periods(&self) -> Periods {
+        Periods::clone(&self.periods)
+    }
+
+    /// Returns the last time at which a day has expired for some stream. Nothing has expired since.
+    pub(super) fn last_expiry(&self, now: Timestamp) -> Timestamp {
+        let mut last = Timestamp::MIN;
+        for period in self.periods.all() {
+            let oldest_kept = Day::from_nanos(now.saturating_sub(period).nanos());
+            last = last.max(Timestamp(*oldest_kept.range().start()).saturating_add(period));
+        }
+        last.min(now)
     }
 
     /// Returns a hash of all periods and rules.
-    pub(super) fn fingerprint(&self) -> u64 {
+    pub(crate) fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
@@ -77,10 +127,11 @@ impl Retention {
     }
 
     /// Returns the effect on a day at time `now`, without reading its streams.
-    pub(super) fn day_retention(&self, day: Day, now: Timestamp) -> DayRetention {
-        let periods = std::iter::once(self.period).chain(self.streams.iter().map(|rule| rule.period));
-        let (all, passed) = periods
-            .fold((0, 0), |(all, passed), period| (all + 1, passed + usize::from(should_stop(day, period, now))));
+    pub(crate) fn day_retention(&self, day: Day, now: Timestamp) -> DayRetention {
+        let (all, passed) = self
+            .periods
+            .all()
+            .fold((0, 0), |(all, passed), period| (all + 1, passed + usize::from(has_passed(day, period, now))));
         match passed {
             0 => DayRetention::Everything,
             passed if passed == all => DayRetention::Nothing,
@@ -89,12 +140,12 @@ impl Retention {
     }
 
     /// Returns true if the lines of a stream from this day are not expired.
-    pub(super) fn keeps(&self, labels: &Labels, day: Day, now: Timestamp) -> bool {
-        !should_stop(day, self.period_of(labels), now)
+    pub(crate) fn keeps(&self, labels: &Labels, day: Day, now: Timestamp) -> bool {
+        !has_passed(day, self.period_of(labels), now)
     }
 }
 
-fn should_stop(day: Day, period: Duration, now: Timestamp) -> bool {
+fn has_passed(day: Day, period: Duration, now: Timestamp) -> bool {
     !period.is_zero() && now > Timestamp(*day.range().end()).saturating_add(period)
 }
 

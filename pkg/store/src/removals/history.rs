@@ -1,0 +1,159 @@
+//! `<tenant>/removals.json`: the rules by which lines have left a tenant's blocks.
+//!
+//! It has rules and not IDs of blocks, because a backup or a leftover may have the same lines in
+//! blocks from before a merge.
+
+use serde::{Deserialize, Serialize};
+use tailwater_model::{TenantId, Timestamp};
+
+use super::retention::{Periods, Retention};
+use crate::Error;
+use crate::catalog::{Day, names};
+use crate::deletes::DeleteRequest;
+use crate::objects::Objects;
+use crate::record::{self, Stored};
+
+/// Maximum number of removals of a tenant. Beyond it the oldest are forgotten.
+const MAX_REMOVALS: usize = 4096;
+
+/// Lines that are removed on purpose.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Removal {
+    /// Earliest timestamp in nanoseconds.
+    pub(super) start: i64,
+    /// Latest timestamp in nanoseconds.
+    pub(super) end: i64,
+    pub(super) cause: Cause,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Cause {
+    /// The size limit takes all lines of the range.
+    SizeLimit,
+    /// Retention takes the streams whose period had passed at a time in nanoseconds.
+    Retention { periods: Periods, at: i64 },
+    /// A request takes the lines that pass its query.
+    DeleteRequest { query: String },
+}
+
+/// A removal that has taken effect.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct PastRemoval {
+    /// Lines that were accepted after this time in nanoseconds are not affected.
+    pub(super) accepted_until: i64,
+    #[serde(flatten)]
+    pub(super) removal: Removal,
+}
+
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(super) struct History {
+    /// The list may lack removals up to this time in nanoseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) forgotten_until: Option<i64>,
+    /// The oldest comes first.
+    pub(super) removals: Vec<PastRemoval>,
+}
+
+impl Removal {
+    /// All lines up to a timestamp.
+    pub(crate) fn by_size_limit(end: i64) -> Self {
+        Self { start: i64::MIN, end, cause: Cause::SizeLimit }
+    }
+
+    /// All lines that have expired by now.
+    pub(crate) fn by_retention(retention: &Retention, now: Timestamp) -> Self {
+        let cause = Cause::Retention { periods: retention.periods(), at: retention.last_expiry(now).nanos() };
+        Self { start: i64::MIN, end: i64::MAX, cause }
+    }
+
+    pub(crate) fn by_request(request: &DeleteRequest) -> Self {
+        Self { start: request.start, end: request.end, cause: Cause::DeleteRequest { query: request.query.clone() } }
+    }
+
+    pub(crate) fn concerns(&self, day: Day) -> bool {
+        self.start <= *day.range().end() && self.end >= *day.range().start()
+    }
+
+    /// Restricts the removal to one day.
+    pub(crate) fn within(self, day: Day) -> Self {
+        let (start, end) = day.range().into_inner();
+        Self { start: self.start.max(start), end: self.end.min(end), ..self }
+    }
+
+    /// Restricts the removal to a day and all earlier ones.
+    pub(crate) fn through(self, day: Day) -> Self {
+        Self { end: self.end.min(*day.range().end()), ..self }
+    }
+
+    pub(super) fn until(self, accepted_until: Timestamp) -> PastRemoval {
+        PastRemoval { accepted_until: accepted_until.nanos(), removal: self }
+    }
+}
+
+impl PastRemoval {
+    /// Returns true if this removal has taken all lines of the other.
+    fn includes(&self, other: &Self) -> bool {
+        let has_its_lines = match (&self.removal.cause, &other.removal.cause) {
+            (Cause::SizeLimit, _) => true,
+            (Cause::Retention { periods, at }, Cause::Retention { periods: its_periods, at: its_time }) => {
+                periods == its_periods && at >= its_time
+            }
+            (Cause::Retention { periods, at }, _) => periods.have_all_passed(other.removal.end, Timestamp(*at)),
+            (Cause::DeleteRequest { query }, Cause::DeleteRequest { query: its_query }) => query == its_query,
+            (Cause::DeleteRequest { .. }, _) => false,
+        };
+        let has_its_range = self.removal.start <= other.removal.start && self.removal.end >= other.removal.end;
+        has_its_lines && has_its_range && self.accepted_until >= other.accepted_until
+    }
+}
+
+impl History {
+    pub(super) async fn read(objects: &Objects, tenant: &TenantId) -> Result<Self, Error> {
+        Ok(record::read(objects, &names::removals_path(tenant)).await?.unwrap_or_default())
+    }
+
+    fn has(&self, removal: &PastRemoval) -> bool {
+        self.removals.iter().any(|known| known.includes(removal))
+    }
+
+    fn add(&mut self, removal: PastRemoval) {
+        self.removals.retain(|known| !removal.includes(known));
+        self.removals.push(removal);
+        if self.removals.len() > MAX_REMOVALS {
+            let oldest = self.removals.remove(0);
+            self.forgotten_until = self.forgotten_until.max(Some(oldest.accepted_until));
+        }
+    }
+}
+
+/// Records why lines of a tenant are about to be removed, all of which were accepted until a time.
+///
+/// # Errors
+/// The store fails. The lines must then stay.
+pub(crate) async fn record_reasons(
+    objects: &Objects,
+    tenant: &TenantId,
+    removals: &[Removal],
+    accepted_until: Timestamp,
+    now: Timestamp,
+) -> Result<(), Error> {
+    record::update(objects, &names::removals_path(tenant), |stored| {
+        let mut history = match stored {
+            Stored::Valid(history) => history,
+            Stored::Absent => History::default(),
+            Stored::Damaged => History { forgotten_until: Some(now.nanos()), removals: Vec::new() },
+        };
+
+        let mut is_changed = false;
+        for removal in removals {
+            if !history.has(&removal.clone().until(accepted_until)) {
+                // With the present time, the other blocks of this round need no write.
+                history.add(removal.clone().until(accepted_until.max(now)));
+                is_changed = true;
+            }
+        }
+        is_changed.then_some(history)
+    })
+    .await
+}
