@@ -253,6 +253,7 @@ test('fields of JSON, logfmt and metadata filter, count and become columns', asy
   await tab.shows(1);
   await tab.press('r');
   await tab.sees('.lanes', /2 lines of 2 services/);
+  await tab.sees('.seam', /New ones appear/);
   await tab.press('Escape');
   await tab.shows(1);
 });

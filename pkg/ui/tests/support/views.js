@@ -47,7 +47,10 @@ export const VIEWS = {
     await tab.press('Escape');
     await tab.enter('/', 'payment refused');
     await tab.press('r');
-    await tab.sees('.seam', /New ones appear/);
+    // A small screen shows the first lines of the request, and does not draw the seam at its end.
+    await tab.sees('.lanes p', /errors? in \d+ lines/);
+    await tab.sees('.log .line', /\w/);
+    await tab.painted();
   },
   async empty(tab, server) {
     await tab.follow(server, 'service_name=cache level>=error');
