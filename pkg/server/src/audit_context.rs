@@ -1,4 +1,4 @@
-//! What an audit of the store must know about its servers, for commands that run beside them.
+//! The settings and checkpoints of servers, for commands that audit the store beside them.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::cluster::open_logs;
 pub struct AuditContext {
     /// The settings by which the store loses lines on purpose.
     pub policy: Policy,
-    /// How far the logs have flushed at least. The store's own records may say more.
+    /// Lower bounds of the checkpoints of the logs. The store may have recorded later ones.
     pub flushed: Flushed,
 }
 

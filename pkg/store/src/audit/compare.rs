@@ -48,7 +48,7 @@ impl StoredBlock {
     }
 }
 
-/// How far logs have flushed. They still have their later lines, and will flush them.
+/// The checkpoints of logs. A log still has its later lines, and will flush them.
 #[derive(Clone, Debug)]
 pub struct Flushed {
     /// Flush checkpoints.

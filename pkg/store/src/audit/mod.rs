@@ -40,7 +40,7 @@ const CONCURRENT_FOOTERS: usize = 4;
 /// An object of at most this size has no room for a line beside its footer.
 const EMPTY_BLOCK_BYTES: u64 = 64;
 
-/// How much an audit reads.
+/// The extent of the reads of an audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Depth {
     /// Blocks are opened only if the folder has some that the manifest does not know.
@@ -67,7 +67,7 @@ pub struct Auditor<'a> {
     pub catalog: &'a Catalog,
     /// The settings of its servers.
     pub policy: &'a Policy,
-    /// What the caller knows of the logs, beside the store's own records.
+    /// The checkpoints that the caller knows, beside the store's own records.
     pub flushed: Flushed,
     /// True to take a block for lost even if an earlier release may have left it out on purpose.
     pub includes_uncertain: bool,

@@ -54,7 +54,7 @@ pub struct Source<'a> {
     pub no_flush: bool,
     /// The settings by which the store loses lines on purpose.
     pub policy: Policy,
-    /// How far its logs are known to have flushed.
+    /// The known checkpoints of its logs.
     pub flushed: Flushed,
 }
 

@@ -15,7 +15,7 @@ const INCOMPLETE_TAG: u32 = u32::from_be_bytes(*b"TWin");
 /// The text before the ID. No earlier value of the object can contain quotes.
 const BEFORE_ID: &[u8] = b"\"change\":\"";
 
-/// What the writer of an object vouches for.
+/// The state of an object for which its writer vouches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Seal {
     /// The object does not exist, or no audit has verified it since an earlier release wrote it.

@@ -67,7 +67,7 @@ pub(super) struct DaySummary {
     progress: Progress,
 }
 
-/// What a later version of a manifest still has, unless it was lost or put back.
+/// The state that later versions of a manifest keep, unless it was lost or put back.
 struct Progress {
     /// The block that was listed last. It stays known for a while after its removal.
     last_block: Option<Arc<BlockMeta>>,

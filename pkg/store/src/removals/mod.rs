@@ -48,7 +48,7 @@ pub(crate) struct Unrecorded {
 /// The times that audits and backups need.
 pub(crate) struct RemovalTimes {
     pub(crate) unrecorded: Unrecorded,
-    /// What takes its place while an earlier release still runs.
+    /// All removals so far. It replaces `unrecorded` while an earlier release still runs.
     pub(crate) all: Unrecorded,
     /// The last time at which an operator accepted all known losses, in nanoseconds.
     pub(crate) losses_accepted_at: Option<i64>,
