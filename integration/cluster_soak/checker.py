@@ -76,6 +76,10 @@ class TailCheck:
             self._repeats[number] += 1
         self._seen[number] = True
 
+    def excuse_before(self, time: int) -> None:
+        """Takes a justified report of a loss, which does not name its lines."""
+        self.first_owed = max(self.first_owed, self.ledger.between(0, time).stop)
+
     def missing(self, end: int) -> list[int]:
         """Returns the lines below the number `end` that have not come, acknowledged or not."""
         owed = self.selection.among(range(self.first_owed, end))

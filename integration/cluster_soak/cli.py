@@ -1,5 +1,6 @@
 """Kills, pauses, adds and removes the members of a cluster under load, and checks its tails, queries
-and rules against the acknowledged lines. It fails if a line is lost or repeated.
+and rules against the acknowledged lines. It also causes the accidents of operators, with folders,
+names, stores and manifests. It fails if a line is lost without a warning, or repeated.
 
 It needs Linux, Python 3.11 with `websockets`, MinIO and Prometheus. All processes are on loopback.
 A run that fails keeps its folder, with the logs of the members and a journal of all requests.
@@ -25,15 +26,17 @@ from benchmarks.common.processes import find_program
 from benchmarks.common.s3 import run_minio
 from benchmarks.common.servers import LOOPBACK
 
-from .faults import KINDS, Faults
+from .accidents import ACCIDENTS, Accidents
+from .faults import FAULTS, Faults
 from .ledger import Ledger, Selection
-from .members import INGESTER, QUERIER, Cluster, StuckError, request
+from .members import INGESTER, QUERIER, Cluster, StuckError
 from .pushes import Sender
 from .queries import Asker
 from .report import Report
 from .rules import Rules
 from .tails import Tail, open_short_tails
 
+KINDS = FAULTS | ACCIDENTS
 SIZES = {INGESTER: 5, QUERIER: 3}
 LARGE_TENANT = "large"
 TENANTS = (LARGE_TENANT, "small-1", "small-2", "small-3")
@@ -157,8 +160,14 @@ class Soak:
 
     async def _cause_faults(self, role: str) -> None:
         deadline = self._began + self._options.minutes * 60
+        chosen = self._options.faults
         try:
-            await Faults(self._cluster, role, self._choices(role)).run(self._options.faults, deadline)
+            if role == INGESTER:
+                accidents = Accidents(self._cluster, self._choices(role), self._ledgers)
+                await accidents.run({kind: KINDS[kind] for kind in chosen}, deadline)
+            else:
+                faults = Faults(self._cluster, role, self._choices(role))
+                await faults.run({kind: FAULTS[kind] for kind in chosen if kind in FAULTS}, deadline)
         except StuckError as error:
             self._report.fail(f"{error}; no further {role} fails")
 
@@ -168,9 +177,7 @@ class Soak:
         await asyncio.gather(*(tail.finish() for tail in tails))
 
         for member in self._cluster.of_role(INGESTER):
-            response = await request(member.port, "/flush", body={}, timeout=self._cluster.patience)
-            if response.status != 204:
-                self._report.fail(f"{member.name} does not flush: {response}")
+            await self._cluster.flush(member)
         asker = Asker(self._cluster, self._choices("final queries"))
         await asyncio.gather(*map(asker.read_everything, self._ledgers))
 

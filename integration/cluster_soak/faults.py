@@ -10,7 +10,8 @@ import random
 import shutil
 import signal
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Self
 
 from .members import INGESTER, Cluster, Member, StuckError, request
 from .report import wait_until
@@ -28,15 +29,15 @@ class Faults:
         self._role = role
         self._choices = choices
 
-    async def run(self, kinds: Sequence[str], deadline: float) -> None:
+    async def run(self, kinds: Mapping[str, Callable[[Self, Member], Awaitable[None]]], deadline: float) -> None:
         """Goes through all kinds in a new order each time. A fault that has begun is completed."""
-        while True:
-            for kind in self._choices.sample(kinds, len(kinds)):
+        while kinds:
+            for kind in self._choices.sample(list(kinds), len(kinds)):
                 await self._rest()
-                if time.monotonic() > deadline:
-                    return
-
-                await KINDS[kind](self, self._choices.choice(self._cluster.of_role(self._role)))
+                async with self._cluster.turns[self._role]:
+                    if time.monotonic() > deadline:
+                        return
+                    await kinds[kind](self, self._choices.choice(self._cluster.of_role(self._role)))
                 self._report.counts[f"faults of {self._role}s: {kind}"] += 1
 
     async def kill(self, member: Member) -> None:
@@ -119,7 +120,7 @@ class Faults:
             shutil.rmtree(member.data)
 
 
-KINDS: dict[str, Callable[[Faults, Member], Awaitable[None]]] = {
+FAULTS: dict[str, Callable[[Faults, Member], Awaitable[None]]] = {
     "kill": Faults.kill,
     "lose": Faults.lose,
     "pause": Faults.pause,

@@ -20,12 +20,14 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.common.processes import read_status
+from benchmarks.common.s3 import BUCKET_NAME
 from benchmarks.common.servers import LOOPBACK
 
 from .report import Report
 
 INGESTER = "ingester"
 QUERIER = "querier"
+REAL_STORE = "real"
 
 # The load balancer sends requests to a failed member for this long.
 DETECTION_SECONDS = 2
@@ -98,11 +100,11 @@ class Member:
     process: subprocess.Popen[bytes]
     started_at: float
 
-    def __init__(self, name: str, role: str, folder: Path, ports: Iterator[int]) -> None:
+    def __init__(self, name: str, role: str, data: Path, ports: Iterator[int]) -> None:
         self.name = name
         self.role = role
-        self.data = folder / name
-        self.log = folder / f"{name}.log"
+        self.data = data
+        self.log = data.with_suffix(".log")
         self.port = next(ports)
         self.grpc = f"{LOOPBACK}:{next(ports)}"
         self.gossip = f"{LOOPBACK}:{next(ports)}"
@@ -143,9 +145,17 @@ class Cluster:
         self.report = report
         self.patience = patience
         """Seconds after which something that must happen counts as missing."""
+        self.variables = variables
+        self.store = REAL_STORE
+        """The prefix in the bucket with which members start."""
+        self.store_since = 0
+        """Unix nanoseconds at which the store was last swapped."""
+        self.is_store_in_doubt = False
+        """True from an accident of the whole store until its remedy has worked."""
+        self.turns = {INGESTER: asyncio.Lock(), QUERIER: asyncio.Lock()}
+        """Held by the fault that may stop members of the role."""
         self._binary = binary
         self._folder = folder
-        self._variables = variables
         self._numbers = {INGESTER: itertools.count(), QUERIER: itertools.count()}
 
     def of_role(self, role: str) -> list[Member]:
@@ -157,28 +167,60 @@ class Cluster:
         listed = [member for member in members if time.monotonic() < member.up_until + DETECTION_SECONDS]
         return choices.choice([member for member in listed if member is not avoid] or members)
 
-    async def add(self, role: str, name: str | None = None) -> Member:
-        member = Member(name or f"{role}-{next(self._numbers[role])}", role, self._folder, self.ports)
+    def define(self, role: str, name: str | None = None, folder: str | None = None) -> Member:
+        name = name or f"{role}-{next(self._numbers[role])}"
+        member = Member(name, role, self._folder / (folder or name), self.ports)
         self.members.append(member)
+        return member
+
+    async def add(self, role: str, name: str | None = None) -> Member:
+        member = self.define(role, name)
         await self.start(member)
         return member
 
-    async def start(self, member: Member) -> None:
+    def launch(self, member: Member, store: str) -> None:
         command = [str(self._binary), "serve", "--config", str(self.config), "--target", member.role]
         command += ["--data-dir", str(member.data), "--http-listen", f"{LOOPBACK}:{member.port}"]
         command += ["--grpc-listen", member.grpc, "--gossip-listen", member.gossip]
         for other in self.members:
             command += ["--join", other.gossip]
+        member.spawn(command, self._environment(store) | {"TAILWATER_MEMBERLIST_NODE_NAME": member.name})
 
+    def _environment(self, store: str) -> dict[str, str]:
         # The user's variables must not change settings, or lead requests away from loopback.
-        environment = self._variables | {"TAILWATER_MEMBERLIST_NODE_NAME": member.name}
-        member.spawn(command, environment)
+        return self.variables | {"TAILWATER_STORAGE_URL": f"s3://{BUCKET_NAME}/{store}"}
 
+    async def start(self, member: Member) -> None:
+        self.launch(member, self.store)
         while (response := await request(member.port, "/ready")).status != 200:
             if member.process.poll() is not None or time.monotonic() > member.started_at + self.patience:
                 raise StuckError(f"{member.name} is not ready: {response}\n{member.log.read_text()[-1000:]}")
             await asyncio.sleep(0.2)
         member.up_until = math.inf
+
+    async def operate(self, *arguments: str) -> None:
+        """Runs a command of an operator, which must succeed."""
+        name = f"tailwater {' '.join(arguments)}"
+        self.report.say(name)
+        try:
+            result = await asyncio.to_thread(
+                subprocess.run,
+                [str(self._binary), *arguments],
+                capture_output=True,
+                text=True,
+                env=self._environment(self.store),
+                cwd=self._folder,
+                timeout=self.patience,
+            )
+        except subprocess.TimeoutExpired:
+            raise StuckError(f"{name} does not end") from None
+        tell = self.report.fail if result.returncode else self.report.note
+        tell(f"{name} has ended with {result.returncode}: {result.stdout}{result.stderr}".strip())
+
+    async def flush(self, member: Member) -> None:
+        response = await request(member.port, "/flush", body={}, timeout=self.patience)
+        if response.status != 204:
+            self.report.fail(f"{member.name} does not flush: {response}")
 
     async def metrics(self, member: Member) -> dict[str, float]:
         page = (await request(member.port, "/metrics")).text

@@ -11,7 +11,7 @@ from benchmarks.common.pushes import NANOS
 
 from .checker import Entry, Point, Question, judge_counts, judge_lines, window_end
 from .ledger import LINE_SPACING, Ledger, Selection
-from .members import QUERIER, Cluster, request
+from .members import QUERIER, Cluster, Member, request
 
 PAUSE_SECONDS = 1
 QUERY_TIMEOUT_SECONDS = 70
@@ -24,6 +24,9 @@ WEIGHTS_OF_SEVENS = (8, 6, 3, 1)
 # Steps repeat, so that answers come from the cache of results too.
 STEP_SECONDS = (1, 5, 30, 300)
 MAX_STEPS = 60
+
+FINAL = "final queries"
+PROBES = "queries that probe an accident"
 
 
 class Asker:
@@ -52,9 +55,22 @@ class Asker:
 
         step = STEP_SECONDS[-1] * NANOS
         deadline = time.monotonic() + self._cluster.patience
-        while not await self._ask_counts(ledger, Selection(), ledger.timestamp(0), time.time_ns(), step, is_final=True):
+        while not await self._ask_counts(FINAL, ledger, Selection(), ledger.timestamp(0), time.time_ns(), step):
             if not await self._may_retry(deadline):
                 return
+
+    async def count_everything(self, ledger: Ledger, member: Member | None = None) -> bool:
+        """Returns true if the answer claims to be complete."""
+        step = STEP_SECONDS[-1] * NANOS
+        return await self._ask_counts(PROBES, ledger, Selection(), ledger.timestamp(0), time.time_ns(), step, member)
+
+    async def is_warned(self, ledger: Ledger, member: Member, about: str) -> bool:
+        """Looks only at the warnings of an answer, and does not judge its lines."""
+        seconds = (time.time_ns() - ledger.timestamp(0)) // NANOS + 1
+        query = f"sum(count_over_time({Selection().query} [{seconds}s]))"
+        parameters = {"query": query, "since": "1s", "step": 1}
+        answer = await self._ask(PROBES, ledger, parameters, member) or {}
+        return any(about in warning for warning in answer.get("warnings", []))
 
     async def _may_retry(self, deadline: float) -> bool:
         if time.monotonic() > deadline:
@@ -75,7 +91,8 @@ class Asker:
             await self._ask_lines(ledger, selection, start, end, limit, is_forward=self._choices.random() < 0.5)
         else:
             fitting = (step for step in STEP_SECONDS if end - start < step * NANOS * MAX_STEPS)
-            await self._ask_counts(ledger, selection, start, end, next(fitting, STEP_SECONDS[-1]) * NANOS)
+            step = next(fitting, STEP_SECONDS[-1]) * NANOS
+            await self._ask_counts("metric queries", ledger, selection, start, end, step)
 
     async def _ask_lines(
         self,
@@ -89,7 +106,7 @@ class Asker:
         is_final: bool = False,
     ) -> bool:
         """Returns true if the answer claims to be complete."""
-        kind = "final queries" if is_final else "log queries"
+        kind = FINAL if is_final else "log queries"
         question = Question(selection, start, end, time.time_ns())
         direction = "forward" if is_forward else "backward"
         parameters = {"query": selection.query, "start": start, "end": end, "limit": limit, "direction": direction}
@@ -109,25 +126,36 @@ class Asker:
         return is_complete
 
     async def _ask_counts(
-        self, ledger: Ledger, selection: Selection, start: int, end: int, step: int, *, is_final: bool = False
+        self,
+        kind: str,
+        ledger: Ledger,
+        selection: Selection,
+        start: int,
+        end: int,
+        step: int,
+        member: Member | None = None,
     ) -> bool:
         """Returns true if the answer claims to be complete."""
-        kind = "final queries" if is_final else "metric queries"
         question = Question(selection, start // step * step, window_end(end, step), time.time_ns())
         query = f"sum by (pod) (count_over_time({selection.query} [{step // NANOS}s]))"
         parameters = {"query": query, "start": question.start + step, "end": question.end, "step": step // NANOS}
-        answer = await self._ask(kind, ledger, parameters)
+        answer = await self._ask(kind, ledger, parameters, member)
         if answer is None:
             return False
 
         counts = counts_of(answer)
         is_complete = not answer.get("warnings")
-        verdict = judge_counts(ledger, question, counts, step=step, is_complete=is_complete, is_flushed=is_final)
+        verdict = judge_counts(ledger, question, counts, step=step, is_complete=is_complete, is_flushed=kind == FINAL)
         self._report.add("metric queries", f"the query {parameters} of {ledger.tenant}", verdict)
         return is_complete
 
-    async def _ask(self, kind: str, ledger: Ledger, parameters: Mapping[str, object]) -> dict[str, Any] | None:
-        member = self._cluster.pick(self._choices, QUERIER)
+    async def _ask(
+        self, kind: str, ledger: Ledger, parameters: Mapping[str, object], member: Member | None = None
+    ) -> dict[str, Any] | None:
+        # These have to warn, so they do not count against the share of complete answers.
+        if self._cluster.is_store_in_doubt and kind != PROBES:
+            kind += " during an accident of the store"
+        member = member or self._cluster.pick(self._choices, QUERIER)
         began = time.monotonic()
         response = await request(
             member.port, "/loki/api/v1/query_range", parameters, tenant=ledger.tenant, timeout=QUERY_TIMEOUT_SECONDS

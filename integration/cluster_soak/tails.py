@@ -7,11 +7,11 @@ import time
 
 from benchmarks.common.pushes import NANOS
 from benchmarks.common.servers import LOOPBACK
-from tailwater import AsyncClient, TailwaterError, Unavailable
+from tailwater import AsyncClient, Missing, TailwaterError, Unavailable
 
 from .checker import Entry, TailCheck
 from .ledger import Ledger, Selection
-from .members import QUERIER, Cluster, Member
+from .members import QUERIER, REAL_STORE, Cluster, Member
 from .report import wait_until
 
 STAY_SECONDS = (3, 20)
@@ -68,7 +68,7 @@ class Tail:
         url = f"http://{LOOPBACK}:{member.port}"
         async with AsyncClient("", url, tenant=self._ledger.tenant, timeout=CONNECT_SECONDS) as client:
             tail = await client.tail(self._check.selection.query, resume=self._token)
-            tail.on_missing = lambda missing: self._report.fail(f"{self._name} is told of a loss: {missing}")
+            tail.on_missing = self._hear_of_loss
             if self.is_open.is_set():
                 self._report.counts["tails: resumed at another querier"] += 1
             else:
@@ -85,6 +85,16 @@ class Tail:
                             self._receive(Entry(line.timestamp, line.labels.get("pod", ""), line.line))
             finally:
                 self._token = tail.resume_token
+
+    def _hear_of_loss(self, missing: Missing) -> None:
+        text = f"{self._name} is told of a loss: {missing}"
+        # A wrong store lacks the lines of former members, which only a tail that was away still needs.
+        if self._absence and self._cluster.store != REAL_STORE:
+            self._check.excuse_before(self._cluster.store_since)
+            self._report.counts["tails: losses that a wrong store explains"] += 1
+            self._report.say(text)
+        else:
+            self._report.fail(text)
 
     def _receive(self, entry: Entry) -> None:
         self._check.receive(entry)

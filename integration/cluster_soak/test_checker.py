@@ -68,6 +68,11 @@ class Tails(Case):
         self.assertEqual(self.judge(self.entries(ALL[5:]), first_owed=8), Verdict())
         self.assert_fault(self.judge(self.entries([5, *ALL[5:]]), first_owed=8), "1 repeated lines")
 
+    def test_reported_loss_excuses_no_later_line(self) -> None:
+        check = TailCheck(self.ledger, EVERYTHING)
+        check.excuse_before(110 * NANOS)
+        self.assert_fault(check.judge(len(ALL)), "8 lost lines, from 16 to 23")
+
     def test_changed_and_foreign_lines_are_found(self) -> None:
         entry = self.entries([0])[0]
         for wrong in [
