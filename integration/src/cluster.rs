@@ -222,9 +222,10 @@ impl Cluster {
                 settings = settings.set(section, line);
             }
         }
-        settings = settings.set("memberlist", &format!("node_name: {name}"));
-        if !own.0.get("memberlist").is_some_and(|lines| lines.iter().any(|line| line.starts_with("cluster_label:"))) {
-            settings = settings.set("memberlist", &format!("cluster_label: {}", self.label));
+        for (key, value) in [("node_name", name), ("cluster_label", &self.label)] {
+            if !own.0.get("memberlist").is_some_and(|lines| lines.iter().any(|line| line.starts_with(key))) {
+                settings = settings.set("memberlist", &format!("{key}: {value}"));
+            }
         }
         let mut home = self.store.server_config(&settings.yaml()).arg("--target").arg(role.target());
         let (mut grpc, mut gossip) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
@@ -255,6 +256,16 @@ impl Cluster {
         let number = self.index_of(name);
         let node = &mut self.nodes[number];
         node.home = node.home.clone().binary(binary);
+    }
+
+    /// Gives a node another store with the same URL, from its next start on. `None` ends that.
+    ///
+    /// # Panics
+    /// If there is no such node.
+    pub fn set_store(&mut self, name: &str, store: Option<&S3Server>) {
+        let number = self.index_of(name);
+        let node = &mut self.nodes[number];
+        node.home = node.home.clone().env("AWS_ENDPOINT_URL", store.unwrap_or(&self.store).endpoint());
     }
 
     /// Defines and starts a node, and waits for [`Self::converge`].

@@ -69,3 +69,17 @@ pub fn edit_record(segment: &mut [u8], range: Range<usize>, edit: impl FnOnce(&m
 fn header_len(record: &[u8]) -> usize {
     RECORD_HEADER_BYTES + usize::from(u16::from_le_bytes([record[24], record[25]]))
 }
+
+/// Replaces a folder by a copy of another one, as the restore of a snapshot does.
+///
+/// # Panics
+/// If a file cannot be copied.
+pub fn copy_folder(from: &Path, to: &Path) {
+    drop(std::fs::remove_dir_all(to));
+    for file in crate::s3::files(from, "") {
+        let copy = to.join(file.strip_prefix(from).expect("the file is in the folder"));
+        std::fs::create_dir_all(copy.with_file_name("")).expect("the folder can be created");
+        // A running server renames its temporary files.
+        assert!(std::fs::copy(&file, copy).is_ok() || !file.exists(), "{} cannot be copied", file.display());
+    }
+}

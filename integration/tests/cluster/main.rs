@@ -18,6 +18,7 @@ mod leaving;
 mod limits;
 mod marks;
 mod members;
+mod mistakes;
 mod network;
 mod power;
 mod replicas;

@@ -29,6 +29,7 @@ async fn members_need_label_and_secret() {
     }
     let stream = r#"{app="stranger"}"#;
     for name in ["wrong", "none", "elsewhere"] {
+        cluster.server(name).ready().await;
         assert_eq!(active_members(&cluster.server(name).client()).await, [name.to_owned()].into(), "at {name}");
         cluster.tenant(name, "a").push_ok(&Batch::one(stream, "not for everybody")).await;
     }

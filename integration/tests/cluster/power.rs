@@ -1,5 +1,5 @@
 //! A machine loses power and restarts with a log that lacks its last records. Acknowledged lines
-//! are read from replicas, and the rest of the log becomes one.
+//! are read from replicas, and the rest of the log is retired.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -71,9 +71,13 @@ async fn power_failure_of_one_machine_loses_no_line() {
         cluster.converge().await;
         let new = log_id(&wal);
         assert_ne!(new, old);
-        let copied = data.join("copies").join(&old);
+        let copied = wal.join("retired").join(&old);
         assert!(!s3::files(&copied, ".wal").is_empty(), "{} has no log", copied.display());
-        assert!(cluster.server("i0").log().contains("a new log begins"), "{}", cluster.server("i0").log());
+        assert!(
+            cluster.server("i0").log().contains("the log may lack its last records"),
+            "{}",
+            cluster.server("i0").log()
+        );
 
         // The restarted node accepts pushes and reports its logs.
         let (batch, receipt) = ledger.lock().push("a", &[("after", now_ns())], 3, &mut TestRng::new(seed));
@@ -100,7 +104,8 @@ async fn power_failure_of_one_machine_loses_no_line() {
                 lengths.extend(copy(&cluster.server(node).client(), &old).await);
             }
             // The flushed position is known on every node, also where the replica is shorter.
-            lengths.len() >= 2 && lengths.iter().all(|(_, covered)| *covered >= lengths[0].0.max(lengths[1].0))
+            let longest = lengths.iter().map(|(head, _)| *head).fold(1.0, f64::max);
+            !lengths.is_empty() && lengths.iter().all(|(_, covered)| *covered >= longest)
         })
         .await;
         note(&format!("copies of the old log end at {lengths:?}"));

@@ -10,7 +10,7 @@ use tailwater_integration::{Batch, Client, Tail, client, eventually, now_ns, ser
 
 use crate::{S3_SERVER, flush, pause};
 
-const STREAM: &str = r#"{app="t"}"#;
+pub(crate) const STREAM: &str = r#"{app="t"}"#;
 
 /// Time after which gossip alone would have dropped a member that left, in milliseconds.
 const LEFT_MS: u64 = 2_500;
@@ -31,14 +31,14 @@ async fn start(settings: Settings) -> Cluster {
 }
 
 /// Returns the sorted lines and the warnings, or the status and text of a refusal.
-async fn query(cluster: &Cluster, node: &str) -> Result<(Vec<String>, String), (u16, String)> {
+pub(crate) async fn query(cluster: &Cluster, node: &str) -> Result<(Vec<String>, String), (u16, String)> {
     let answer = RangeQuery::all(STREAM).read(&cluster.tenant(node, "a")).await.map_err(|e| (e.status, e.text()))?;
     let mut lines: Vec<_> = answer.lines.into_iter().map(|line| line.line).collect();
     lines.sort();
     Ok((lines, answer.warnings.concat()))
 }
 
-fn complete(lines: &[&str]) -> Result<(Vec<String>, String), (u16, String)> {
+pub(crate) fn complete(lines: &[&str]) -> Result<(Vec<String>, String), (u16, String)> {
     Ok((lines.iter().map(|line| (*line).to_owned()).collect(), String::new()))
 }
 
@@ -62,7 +62,7 @@ async fn wait_until_gone(cluster: &Cluster, name: &str) {
 }
 
 /// Runs `tailwater cluster` at a node. Returns the exit code and all output.
-async fn command(cluster: &Cluster, node: &str, args: &[&str]) -> (i32, String) {
+pub(crate) async fn command(cluster: &Cluster, node: &str, args: &[&str]) -> (i32, String) {
     let url = cluster.server(node).url();
     let output = server::command([&["cluster"], args, &["--addr", &url]].concat()).output().await.unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())

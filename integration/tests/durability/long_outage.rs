@@ -129,9 +129,10 @@ async fn backlog_exceeds_the_limit_of_open_files() {
         .await;
     }
     eventually("a flush", async || client.send("POST", "/flush", &[], "").await.status == 204).await;
-    eventually("a short log", async || std::fs::read_dir(server_config.data().join("wal")).unwrap().count() <= 5).await;
+    // Each start without the store has begun a log, and each log keeps its newest segment.
+    eventually("short logs", async || segments(&server_config).len() == 3).await;
     report("flush of the backlog", &server, begin);
-    assert_eq!(segments(&server_config).len(), 1);
+
     assert_eq!(assert_query("blocks", &client, small).await, [""; 0]);
     let count = format!("sum(count_over_time({LARGE}[1h]))");
     let answer = server.tenant("large").get_with("/loki/api/v1/query", &[("query", &count)]).await.json();

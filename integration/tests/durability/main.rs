@@ -19,6 +19,7 @@ mod late_tail;
 mod long_outage;
 mod losses;
 mod open_files;
+mod rollbacks;
 mod store_checks;
 mod store_faults;
 mod store_kills;

@@ -1,10 +1,11 @@
 //! Members of the cluster as seen by one node.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::net::SocketAddr;
 
 use serde::Serialize;
-use tailwater_model::{LogId, Seq};
+use tailwater_model::{LogId, Seq, StoreId};
 
 /// Role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
@@ -80,6 +81,9 @@ pub struct Member {
     /// Last batch of the node's own log, once that is closed and all of it is in blocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flushed: Option<Seq>,
+    /// ID of its store. `None` until it has read that, and in releases up to 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreId>,
     /// True if the node has no store, or settings with which it cannot write to it.
     #[serde(skip)]
     pub lacks_store: bool,
@@ -116,6 +120,12 @@ impl Member {
         self.protocol >= 2
     }
 
+    /// Returns true if the node is proven to have another store than this one.
+    #[must_use]
+    pub fn has_other_store(&self, store: Option<StoreId>) -> bool {
+        self.store.zip(store).is_some_and(|(its, ours)| its != ours)
+    }
+
     /// Returns true if pushes may be sent to the node.
     #[must_use]
     pub fn accepts_pushes(&self) -> bool {
@@ -128,9 +138,48 @@ impl Member {
 pub struct Members {
     /// Sorted by name; names are unique.
     pub members: Vec<Member>,
+    /// Running nodes that have the name of a member, at another address.
+    pub namesakes: Vec<Member>,
+    /// Nodes that have another store than this one. They are mistaken, or of another cluster.
+    pub strangers: Vec<Member>,
+}
+
+impl From<Vec<Member>> for Members {
+    /// The members must be sorted by name.
+    fn from(members: Vec<Member>) -> Self {
+        Self { members, ..Self::default() }
+    }
 }
 
 impl Members {
+    /// Sorts the other nodes that gossip knows. Of several with one name, a living one is the
+    /// member, and of those the one that started last. The name of this node stays with `me`.
+    #[must_use]
+    pub fn gather(me: &Member, others: impl IntoIterator<Item = Member>) -> Self {
+        let mut all = Self::default();
+        let mut nodes: Vec<_> = others.into_iter().collect();
+        nodes.sort_by_key(|node| Reverse((node.alive, node.generation)));
+        nodes.insert(0, Member { alive: true, ..me.clone() });
+        // The sort is stable, so the first node of each name is the member.
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+
+        for node in nodes {
+            if node.has_other_store(me.store) {
+                all.strangers.push(node);
+            } else if let Some(member) = all.members.last().filter(|member| member.name == node.name) {
+                all.namesakes.extend((node.alive && node.gossip != member.gossip).then_some(node));
+            } else {
+                all.members.push(node);
+            }
+        }
+        all
+    }
+
+    /// Returns the strangers that gossip has heard of lately.
+    pub fn running_strangers(&self) -> impl Iterator<Item = &Member> {
+        self.strangers.iter().filter(|stranger| stranger.alive)
+    }
+
     /// Returns the member with this name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Member> {
@@ -196,7 +245,7 @@ mod tests {
             (vec![ingester(0, 1), old], false),
             (vec![ingester(0, 1), querier], true),
         ] {
-            let members = Members { members };
+            let members = Members::from(members);
             assert_eq!(members.are_replicated(), expected, "{members:?}");
         }
     }

@@ -23,6 +23,7 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
         gossip: ([127, 0, 0, 3], port).into(),
         logs: logs.iter().copied().map(LogId::from_u128).collect(),
         flushed: None,
+        store: None,
         lacks_store: false,
         tokens: None,
         replicas: None,
@@ -36,5 +37,5 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
 pub(crate) fn members(members: &[Member]) -> Arc<Members> {
     let mut members = members.to_vec();
     members.sort_by(|a, b| a.name.cmp(&b.name));
-    Arc::new(Members { members })
+    Arc::new(Members::from(members))
 }

@@ -437,7 +437,7 @@ pub(super) fn find_warning(config: &Config) -> Option<(&'static str, &'static st
     }
     (config.is_storage_local() && config.ingester.wal.enabled).then_some((
         "storage.url",
-        "blocks are in a folder, and only one process may write to it: members that have another one do not find what is in it; \
+        "blocks are in a folder, and only one process may write to it: a node that has another one cannot join; \
          use s3://, gs:// or az://",
     ))
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
-use std::path::PathBuf;
+
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tailwater_model::{Clock, Labels, LogId, Seq, TenantId, TenantLimits, Timesta
 use tailwater_store::Error;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::scan::{self, Cancel};
-use tailwater_store::wal::{self, LocalDisk, OpenSummary, Origin, Wal};
+use tailwater_store::wal::{self, FoundLog, LocalDisk, OpenSummary, Origin};
 use tailwater_visibility::redact::{Patterns, Redactor};
 use tailwater_wire::log::{
     FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture, LogReader, LogState, Partial, PatternsRequest,
@@ -29,7 +29,7 @@ use crate::backfill;
 use crate::error::{PushError, PushErrorKind};
 use crate::flush::{FlushMetrics, Flusher};
 use crate::group::{Follower, TailGroup};
-use crate::log::{Account, ArrivalLog};
+use crate::log::{Account, ArrivalLog, FORKED, LogRole};
 use crate::metrics::{LogCollector, Metrics};
 use crate::push_ack::PushAck;
 use crate::push_volume::PushVolume;
@@ -37,7 +37,7 @@ use crate::quorum::{Quorum, Replication};
 use crate::read::{self, TenantSource};
 use crate::recent_pushes::Fingerprinter;
 use crate::recover::{self, Readiness, RecoveryProgress};
-use crate::replicas::demote;
+
 use crate::replication_source::REPLICATION_NEEDS_WAL;
 use crate::tenant::Tenants;
 use crate::validate::Reason;
@@ -58,10 +58,7 @@ pub struct Config {
     pub wal: Option<wal::Config>,
     /// Replicas required before a push is acknowledged. Requires a write-ahead log.
     pub replication: Replication,
-    /// Folder of the replicas ([`ReplicaStore::folder`](crate::ReplicaStore::folder)). If set, a
-    /// write-ahead log that may lack its last records is moved there as a replica, and a new log is
-    /// created. Otherwise the log is continued.
-    pub replicas: Option<PathBuf>,
+
     /// False to count all tenants in one series of each metric.
     pub tenant_metrics: bool,
     /// What is redacted, on ingest or for readers.
@@ -84,7 +81,7 @@ impl Default for Config {
             log_memory_bytes: 256 << 20,
             wal: None,
             replication: Replication::default(),
-            replicas: None,
+
             tenant_metrics: true,
             redaction: Redaction::default(),
         }
@@ -149,22 +146,26 @@ impl Ingester {
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
-        let Config { log_memory_bytes: memory, wal: Some(wal), replication, replicas, tenant_metrics, redaction } =
-            config
-        else {
+        let Some(wal) = config.wal.clone() else {
             if config.replication.quorum > 0 {
                 return Err(Error::Config { reason: REPLICATION_NEEDS_WAL.to_owned() });
             }
             return Ok(Self::new(config, limits, clock));
         };
-        let metrics = wal::Metrics::default();
-        crate::log::check_checkpoint_version(&wal.dir)?;
-        let wal_settings = (wal.dir.clone(), wal.sync);
-        let opened = match &replicas {
-            Some(replicas) => demote::open(wal, replicas, &disk, &metrics)?,
-            None => Wal::open(wal, disk, metrics.clone())?,
-        };
-        let (log, found) = ArrivalLog::open(memory, wal_settings, opened, Arc::clone(&clock))?;
+        Self::open_found(crate::log::scan(wal, disk)?, config, limits, clock)
+    }
+
+    /// Like [`Ingester::open`], for a log that is scanned already.
+    pub(crate) fn open_found(
+        found: FoundLog,
+        config: Config,
+        limits: Arc<dyn TenantLimits>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Self>, Error> {
+        let Config { log_memory_bytes: memory, replication, tenant_metrics, redaction, .. } = config;
+        let metrics = found.metrics();
+        let wal_settings = (found.dir().to_owned(), found.config().sync);
+        let (log, found) = ArrivalLog::open(memory, wal_settings, found.open()?, Arc::clone(&clock))?;
         log_opening("the write-ahead log", log.id(), found);
         Ok(Self::with_log(log, metrics, replication, Metrics::new(tenant_metrics), redaction, limits, clock))
     }
@@ -176,10 +177,11 @@ impl Ingester {
         memory: usize,
         wal: wal::Config,
         origin: Origin,
+        role: LogRole,
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
-        let (log, found) = ArrivalLog::open_replica(memory, wal, disk, origin, Arc::clone(&clock))?;
+        let (log, found) = ArrivalLog::open_replica(memory, wal, disk, origin, role, Arc::clone(&clock))?;
         log_opening("a copy of a log", log.id(), found);
         Ok(Self::with_log(
             log,
@@ -267,7 +269,7 @@ impl Ingester {
     /// the recovery.
     #[must_use]
     pub fn unflushed_tenants(&self) -> Vec<TenantId> {
-        self.tenants.unflushed(&self.log)
+        self.tenants.with_batches_after(&self.log, self.log.listed_through())
     }
 
     /// Returns a receiver that sees a change after every 4 MiB of pushed lines.
@@ -334,6 +336,9 @@ impl Ingester {
         }
         if self.log.is_replica() {
             return unavailable("a copy of a log takes no pushes");
+        }
+        if self.log.is_forked() {
+            return unavailable(FORKED);
         }
         if self.quorum.is_full() {
             return unavailable("too many pushes wait for replicas to confirm them");

@@ -10,9 +10,6 @@ use tailwater_store::wal::{self, LastUse, Written};
 
 use crate::log::stored_checkpoint;
 
-/// Files beside the segments that tell the condition of a log.
-const STATE_FILES: [&str; 3] = ["meta", "covered", "written"];
-
 /// The folder of a write-ahead log. It need not exist.
 #[derive(Clone, Debug)]
 pub struct LogFolder(pub PathBuf);
@@ -56,6 +53,15 @@ impl LogFolder {
         stored_checkpoint(&self.0, log).max(noted.unwrap_or_default())
     }
 
+    /// Returns the folders of the retired logs that have lines outside blocks.
+    #[must_use]
+    pub fn unflushed_retired(&self) -> Vec<PathBuf> {
+        let logs = wal::retired_logs(&self.0).unwrap_or_default();
+        let folders = logs.into_iter().map(|log| Self(wal::retired_dir(&self.0, log)));
+        let unflushed = folders.filter(|folder| folder.acknowledged().is_none_or(|last| last > folder.flushed()));
+        unflushed.map(|folder| folder.0).collect()
+    }
+
     /// Copies the log without the segments that are in blocks. Returns false if there is no log.
     /// The copy must take no pushes, because it would assign the positions of the original. Blocks.
     ///
@@ -73,7 +79,7 @@ impl LogFolder {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if let Some(first) = wal::parse_file_name(&name) {
                 segments.push((first, name));
-            } else if STATE_FILES.contains(&name.as_str()) {
+            } else if wal::STATE_FILES.contains(&name.as_str()) {
                 names.push(name);
             }
         }

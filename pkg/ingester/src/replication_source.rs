@@ -21,6 +21,13 @@ impl ReplicationSource for Ingester {
         self.log.flushed_through()
     }
 
+    fn accepts_replica(&self, head: Seq) -> bool {
+        if head > self.log.last_written() {
+            self.log.set_forked();
+        }
+        !self.log.is_forked()
+    }
+
     fn records(&self, after: Seq) -> RecordStream {
         if self.readiness.is_ready() {
             return self.log.records(after);

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tailwater_model::{Labels, Limits, TenantId, Timestamp};
+use tailwater_model::{Labels, Limits, Seq, TenantId, Timestamp};
 use tailwater_wire::peer::Draw;
 
 use crate::bucket::TokenBucket;
@@ -388,12 +388,13 @@ impl Tenants {
         self.all.read().values().for_each(f);
     }
 
-    /// Returns the tenants with lines that readers do not find in blocks.
-    pub(crate) fn unflushed(&self, log: &ArrivalLog) -> Vec<TenantId> {
-        let flushed_through = log.listed_through();
+    /// Returns the tenants with batches after a position.
+    pub(crate) fn with_batches_after(&self, log: &ArrivalLog, after: Seq) -> Vec<TenantId> {
         let all: Vec<_> = self.all.read().values().cloned().collect();
-        let unflushed = all.iter().filter(|tenant| log.has_batches_after(&tenant.account, flushed_through));
-        unflushed.map(|tenant| tenant.id.clone()).collect()
+        all.iter()
+            .filter(|tenant| log.has_batches_after(&tenant.account, after))
+            .map(|tenant| tenant.id.clone())
+            .collect()
     }
 
     /// Removes idle streams and empty tenants.

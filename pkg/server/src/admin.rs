@@ -78,7 +78,14 @@ async fn not_ready_reason(app: &App, needs_replicas: bool) -> Option<String> {
         return Some("Store not ready: its restore is incomplete; stop the server and repeat it".to_owned());
     }
 
-    if app.storage.flushing_ingester().is_some_and(|ingester| ingester.awaits_flusher()) {
+    if let Some(reason) = app.distributor.refusal() {
+        return Some(format!("Cluster not ready: {reason}"));
+    }
+    if let Some(reason) = app.distributor.ingester().and_then(|ingester| ingester.fork()) {
+        return Some(format!("Ingester not ready: {reason}"));
+    }
+    let is_comparing = app.cluster.is_none() && !app.distributor.has_started();
+    if app.storage.flushing_ingester().is_some_and(|ingester| ingester.awaits_flusher() || is_comparing) {
         return Some("Ingester not ready: ingester not ready: Starting".to_owned());
     }
     if app.cluster.is_some() && !app.distributor.has_started() {

@@ -15,7 +15,7 @@ use tailwater_store::deletes::Deletes;
 use tokio::sync::{mpsc, watch};
 
 use crate::access::{Access, Audit};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, standing};
 use crate::metering::Metering;
 use crate::metrics::Metrics;
 use crate::pass::Passes;
@@ -114,21 +114,28 @@ impl App {
         self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Accepts pushes, and announces that to the other members, unless this process is stopping
-    /// already. Must be called once the log is recovered.
-    pub(crate) async fn activate(&self) {
-        let Some(cluster) = &self.cluster else { return self.distributor.start() };
+    /// Accepts pushes. In a cluster it does so only while it may, and returns at the shutdown. Must
+    /// be called once the log is recovered.
+    pub(crate) async fn activate(self: Arc<Self>) {
+        let Some(cluster) = &self.cluster else {
+            self.storage.prepare_for_pushes().await;
+            return self.open_for_pushes();
+        };
         let entering = Box::pin(cluster.enter(!self.config.memberlist.join_members.is_empty()));
         match self.storage.block_versions() {
             Some(versions) => versions.enter(entering).await,
             None => entering.await,
         }
 
-        cluster.set_state(MemberState::Active);
+        Box::pin(standing::keep(self)).await;
+    }
+
+    /// Stores further pushes here. The first call also starts the rules.
+    pub(crate) fn open_for_pushes(&self) {
+        let is_first = !self.distributor.has_started();
         self.distributor.start();
-        if self.is_stopping() {
-            cluster.set_state(MemberState::Leaving);
-            self.distributor.leave();
+        if is_first {
+            self.rules.start();
         }
     }
 

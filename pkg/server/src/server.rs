@@ -295,11 +295,7 @@ impl Server {
         let Self { app, listeners, certificates, addrs } = self;
         tracing::info!(%addrs, "listening");
 
-        let recovered = Arc::clone(&app);
-        app.storage.recover(async move {
-            recovered.activate().await;
-            recovered.rules.start();
-        });
+        app.storage.recover(Arc::clone(&app).activate());
         let watching = tokio::spawn(async move { certificates.watch().await });
         let following = app.access.clone().map(|access| {
             let app = Arc::clone(&app);

@@ -12,6 +12,7 @@ pub mod deletes;
 pub mod entries;
 mod error;
 mod group;
+pub mod identity;
 pub mod inspect;
 pub mod limits_record;
 pub mod log_record;
@@ -19,7 +20,9 @@ pub mod objects;
 mod record;
 pub mod removals;
 pub mod scan;
+mod state_file;
 mod stream;
+pub mod ties;
 pub mod wal;
 
 pub use error::{Error, ErrorKind};

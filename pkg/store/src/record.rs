@@ -56,7 +56,7 @@ pub(crate) async fn read<T: DeserializeOwned>(objects: &Objects, path: &str) -> 
 pub(crate) async fn update<T: Serialize + DeserializeOwned>(
     objects: &Objects,
     path: &str,
-    edit: impl Fn(Stored<T>) -> Option<T>,
+    mut edit: impl FnMut(Stored<T>) -> Option<T>,
 ) -> Result<(), Error> {
     let mut backoff = RACE_BACKOFF;
     for _ in 0..MAX_ATTEMPTS {
@@ -69,8 +69,7 @@ pub(crate) async fn update<T: Serialize + DeserializeOwned>(
         };
         let Some(content) = edit(stored) else { return Ok(()) };
 
-        let json = serde_json::to_vec(&Versioned { version: VERSION, content }).expect("plain data is always JSON");
-        if objects.put_if(path, json.into(), version.as_ref()).await? != PutOutcome::Conflict {
+        if objects.put_if(path, print(content).into(), version.as_ref()).await? != PutOutcome::Conflict {
             return Ok(());
         }
         tokio::time::sleep(backoff.next_delay()).await;
@@ -78,7 +77,14 @@ pub(crate) async fn update<T: Serialize + DeserializeOwned>(
     Err(Error::Conflict)
 }
 
-fn parse<T: DeserializeOwned>(url: &str, content: &[u8]) -> Result<T, Error> {
+/// Returns the JSON of a record. Files of the data folder have the same form.
+pub(crate) fn print(content: impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(&Versioned { version: VERSION, content }).expect("plain data is always JSON")
+}
+
+/// # Errors
+/// The record is damaged or has a newer version.
+pub(crate) fn parse<T: DeserializeOwned>(url: &str, content: &[u8]) -> Result<T, Error> {
     let Header { version } = serde_json::from_slice(content).map_err(|error| Error::corrupt(url, error.to_string()))?;
     if version > VERSION {
         return Err(Error::newer(url, format!("version {version}")));

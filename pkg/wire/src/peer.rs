@@ -220,6 +220,12 @@ pub trait ReplicationSource: Send + Sync + 'static {
     /// Flush checkpoint: see [`ReplicationStart::flushed_through`].
     fn flushed_through(&self) -> Seq;
 
+    /// Returns false if a replica that ends at `head` has batches which this log has never had. The
+    /// log is then an older copy of itself, and takes no further pushes.
+    fn accepts_replica(&self, _head: Seq) -> bool {
+        true
+    }
+
     /// The records after a position, in chunks, waiting for new ones. The stream ends with an error
     /// if the position was trimmed.
     fn records(&self, after: Seq) -> RecordStream;

@@ -114,6 +114,13 @@ struct RingResponse {
     cluster: Option<ClusterInfo>,
     #[serde(default)]
     members: Vec<RingMember>,
+    /// Running nodes that are no members, by the reason.
+    #[serde(default)]
+    other_store: Vec<RingMember>,
+    #[serde(default)]
+    same_name: Vec<RingMember>,
+    /// The reason why the asked member takes no pushes.
+    refusal: Option<String>,
     #[serde(default)]
     away_logs: Vec<AwayLog>,
     #[serde(default)]
@@ -180,6 +187,28 @@ impl BlockVersionStatus {
 }
 
 impl RingResponse {
+    /// Returns a warning for each running node that is no member.
+    fn outsider_warnings(&self) -> Vec<String> {
+        if let Some(reason) = &self.refusal {
+            return vec![format!("warning: pushes are refused here: {reason}")];
+        }
+
+        let mut warnings = Vec::new();
+        for RingMember { name, gossip, .. } in &self.other_store {
+            warnings.push(format!(
+                "warning: {name} at {gossip} has another store, and is no member; correct its storage.url, or give \
+                 each cluster its own cluster.secret"
+            ));
+        }
+        for RingMember { name, gossip, .. } in &self.same_name {
+            warnings.push(format!(
+                "warning: a second node named {name} runs at {gossip}; the one that started first takes no pushes, so \
+                 stop one of them, or set memberlist.node_name"
+            ));
+        }
+        warnings
+    }
+
     /// Adds the members that gossip has forgotten, but logs or the block version still wait for.
     fn add_missing_members(&mut self) {
         let known = self.members.len();
@@ -282,6 +311,9 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
     out.flush()?;
     drop(out);
 
+    for warning in response.outsider_warnings() {
+        print_status(&escape::message(&warning));
+    }
     for advice in response.away_logs.iter().filter_map(|log| log.advice(&response.members)) {
         print_status(&escape::message(&advice));
     }

@@ -13,7 +13,7 @@ use tailwater_model::{Clock as _, SystemClock, Timestamp};
 use tailwater_private::files::is_exposed;
 use tailwater_private::url::hide_secrets;
 use tailwater_server::LogTrace;
-use tailwater_server::{AuditContext, open_backup, open_storage, open_storage_read_only};
+use tailwater_server::{AuditContext, LogFolder, open_backup, open_storage, open_storage_read_only};
 use tailwater_store::backup::{self, Progress, Source, Summary};
 use tailwater_store::objects::folder_of;
 use tailwater_terminal::progress::{self, ProgressLine, Share};
@@ -145,6 +145,12 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), Error> {
     match &local {
         LocalLog::Stopped { .. } => {
             common.say(&format!("no server runs on {}, so its lines are read there", folder.display()));
+            for retired in LogFolder(folder).unflushed_retired() {
+                gaps.push(format!(
+                    "the backup lacks the lines of {}; start the server, which flushes them",
+                    retired.display()
+                ));
+            }
         }
         _ if args.no_flush => common.say(&format!("no flush: the backup lacks {}", flush::unflushed_lines(&config))),
         LocalLog::Unreadable(reason) if !has_flushed => gaps.push(reason.clone()),

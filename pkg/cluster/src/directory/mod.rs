@@ -186,10 +186,13 @@ impl Directory {
     pub async fn end_flushed_orphans(&self) -> bool {
         let Some(roster) = &self.roster else { return false };
         let watches_all = self.watches_all_orphans();
+        // An owner that has only lost its name ends its log itself.
+        let members = Arc::clone(&self.access.members.borrow());
         let is_watched = |log_routes: &&Arc<LogRoutes>| {
             let routes = log_routes.routes();
             routes.is_orphaned()
                 && routes.owner().is_none_or(|owner| owner.away)
+                && !members.namesakes.iter().any(|namesake| namesake.own_log() == Some(log_routes.log))
                 && routes.list.iter().any(|route| route.usable && (watches_all || route.name == self.access.me))
         };
         let orphans: Vec<_> = self.routes.borrow().iter().filter(is_watched).cloned().collect();

@@ -25,6 +25,7 @@ pub(super) const MAX_LOGS: usize = 1024;
 pub(super) const STATE: &str = "state";
 pub(super) const LOGS: &str = "logs";
 pub(super) const FLUSHED: &str = "flushed";
+pub(super) const STORE: &str = "store";
 pub(super) const LACKS_STORE: &str = "lacks_store";
 pub(super) const TOKENS: &str = "tokens";
 pub(super) const REPLICAS: &str = "replicas";
@@ -35,7 +36,9 @@ const MAX_BLOCK_VERSION: &str = "max_block_version";
 
 /// Returns the keys and values of a member in the order in which they must be written.
 pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
-    [
+    // A node must not be listed without a store that it knows.
+    let store = member.store.map(|store| (STORE, store.to_string()));
+    let others = [
         ("role", member.role.to_string()),
         ("zone", member.zone.clone().unwrap_or_default()),
         ("version", member.version.clone()),
@@ -46,9 +49,8 @@ pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
         ("grpc", member.grpc.to_string()),
         (LOGS, logs(&member.logs)),
         (STATE, member.state.to_string()),
-    ]
-    .map(|(key, value)| (key.to_owned(), value))
-    .into()
+    ];
+    store.into_iter().chain(others).map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// Returns all values of a member as `key=value`, for an answer to a call.
@@ -123,6 +125,7 @@ pub(super) fn parse<'a>(
         gossip,
         logs: logs.split(',').filter(|log| !log.is_empty()).map(|log| log.parse().ok()).collect::<Option<_>>()?,
         flushed: value(FLUSHED).and_then(|head| head.parse().ok()).map(Seq::new),
+        store: value(STORE).and_then(|store| store.parse().ok()),
         lacks_store: value(LACKS_STORE) == Some("true"),
         tokens: value(TOKENS).map(str::to_owned),
         replicas: value(REPLICAS).and_then(parse_replicas),

@@ -5,6 +5,7 @@
 //!   listed, and no value causes a panic. With a [`Confirmer`], it must also have answered a call.
 //! * This node is always listed as alive, in the state that it last announced. Of several other
 //!   nodes with one name, a living one is listed, and of those the one that started last.
+//! * A node with another store is no member, so two clusters that hear each other stay apart.
 //! * A node that starts with a clock behind its last start takes a generation above the earlier
 //!   one as soon as it hears of that.
 //! * Liveness is a hint. A node without processor time may briefly appear dead, and a dead node
@@ -37,7 +38,7 @@ use chitchat::{
 };
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
-use tailwater_model::{Backoff, LogId, Seq};
+use tailwater_model::{Backoff, LogId, Seq, StoreId};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -104,6 +105,8 @@ pub struct MembershipConfig {
     pub max_block_version: u32,
     /// True if the node can evaluate rules.
     pub has_ruler: bool,
+    /// ID of the store, if it is known already.
+    pub store: Option<StoreId>,
     /// URL of the HTTP API as other nodes reach it: `http://10.0.0.7:3100`.
     pub http: String,
     /// Address of the gRPC services as other nodes reach it.
@@ -194,6 +197,7 @@ impl Membership {
                 gossip: advertised,
                 logs: Vec::new(),
                 flushed: None,
+                store: config.store,
                 lacks_store: false,
                 tokens: None,
                 replicas: None,
@@ -201,7 +205,7 @@ impl Membership {
                 has_ruler: config.has_ruler,
                 alive: true,
             };
-            let (published, members) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));
+            let (published, members) = watch::channel(Arc::new(Members::from(vec![me.clone()])));
             let me = watch::Sender::new(me);
             let stop = Arc::new(Notify::new());
             let interval = config.gossip_interval;
@@ -261,9 +265,14 @@ impl Membership {
         });
     }
 
-    /// Announces that the log of this node is closed, and that all of it is in blocks.
-    pub fn set_flushed(&self, head: Seq) {
-        self.me.send_modify(|me| me.flushed = Some(head));
+    /// Announces the last batch of this node's log while that takes no pushes and is all in blocks.
+    pub fn set_flushed(&self, head: Option<Seq>) {
+        self.me.send_if_modified(|me| std::mem::replace(&mut me.flushed, head) != head);
+    }
+
+    /// Announces the ID of this node's store.
+    pub fn set_store(&self, store: StoreId) {
+        self.me.send_if_modified(|me| me.store.replace(store) != Some(store));
     }
 
     /// Announces whether this node is unable to write to the store.
@@ -495,6 +504,11 @@ impl GossipTask {
             gossip.self_node_state().set(keys::STATE, me.state);
             if let Some(head) = me.flushed {
                 gossip.self_node_state().set(keys::FLUSHED, head.get());
+            } else if gossip.self_node_state().get(keys::FLUSHED).is_some() {
+                gossip.self_node_state().set(keys::FLUSHED, "");
+            }
+            if let Some(store) = me.store {
+                gossip.self_node_state().set(keys::STORE, store);
             }
             if me.lacks_store || gossip.self_node_state().get(keys::LACKS_STORE).is_some() {
                 gossip.self_node_state().set(keys::LACKS_STORE, me.lacks_store);

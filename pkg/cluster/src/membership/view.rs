@@ -1,6 +1,6 @@
 //! Conversion of gossip state into members with unique names.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use chitchat::{ChitchatId, NodeState};
 
@@ -31,20 +31,18 @@ pub(super) struct NameConflict {
     pub(super) ignored: String,
 }
 
-/// Converts gossip state into members. Of several nodes with one name, a living one is listed, and
-/// of those the one that started last. For the name of this node, this node is listed. With
-/// `confirmations`, only confirmed nodes count, so no stranger can take the name of a member.
+/// Converts gossip state into members. With `confirmations`, only confirmed nodes count, so no
+/// intruder can take the name of a member.
 pub(super) fn view<'a>(
     states: impl Iterator<Item = (&'a ChitchatId, &'a NodeState)>,
     live: &HashSet<&ChitchatId>,
     me: &Member,
     mut confirmations: Option<&mut Confirmations>,
 ) -> MembershipView {
-    let mut by_name: BTreeMap<String, Member> = BTreeMap::new();
-    by_name.insert(me.name.clone(), Member { alive: true, ..me.clone() });
+    let mut others = Vec::new();
     let mut unready = 0;
     let mut unconfirmed = 0;
-    let mut conflicts = Vec::new();
+
     let mut own_generation = me.generation;
     for (id, state) in states {
         let is_own_name = *id.node_id == *me.name;
@@ -66,24 +64,15 @@ pub(super) fn view<'a>(
             *unlisted += usize::from(alive);
             continue;
         };
-        let Some(other) = by_name.get(&member.name) else {
-            by_name.insert(member.name.clone(), member);
-            continue;
-        };
-        let wins = !is_own_name && (alive, member.generation) > (other.alive, other.generation);
-        if alive && other.alive && member.gossip != other.gossip {
-            let (winner, loser) = if wins { (&member, other) } else { (other, &member) };
-            conflicts.push(NameConflict {
-                name: member.name.clone(),
-                used: winner.gossip.to_string(),
-                ignored: loser.gossip.to_string(),
-            });
-        }
-        if wins {
-            by_name.insert(member.name.clone(), member);
-        }
+        others.push(member);
+    }
+
+    let members = Members::gather(me, others);
+    let mut conflicts = Vec::new();
+    for Member { name, gossip, .. } in &members.namesakes {
+        let used = members.get(name).map(|member| member.gossip.to_string()).unwrap_or_default();
+        conflicts.push(NameConflict { name: name.clone(), used, ignored: gossip.to_string() });
     }
     conflicts.sort();
-    let members = Members { members: by_name.into_values().collect() };
     MembershipView { members, unready, unconfirmed, conflicts, own_generation }
 }

@@ -123,7 +123,7 @@ mod tests {
 
     fn large_cluster() -> Members {
         let node = |n: usize| member(&format!("n{n:03}"), Role::All, Some(["a", "b", "c"][n % 3]), &[]);
-        Members { members: (0..300).map(node).collect() }
+        Members::from((0..300).map(node).collect::<Vec<_>>())
     }
 
     #[test]

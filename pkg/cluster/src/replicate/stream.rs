@@ -68,6 +68,10 @@ pub(super) async fn write_replica(
         Ok(Err(error)) => return StreamEnd::broken(&error),
         Err(_) => return StreamEnd { reason: format!("it did not begin within {CONNECT_TIMEOUT:?}"), stuck: true },
     };
+    if !source.accepts_replica(connection.head) {
+        return StreamEnd::broken(&"its copy is ahead of the log");
+    }
+
     // A new replica begins after the flush checkpoint.
     let head = if connection.head == Seq::BEGINNING { flushed_through } else { connection.head };
     let mut writer = ReplicaWriter {

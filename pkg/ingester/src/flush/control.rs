@@ -9,6 +9,7 @@ use tailwater_store::catalog::Catalog;
 
 use super::{FlushFailure, Flusher, FlusherConfig};
 use crate::Ingester;
+use crate::log::FORKED;
 
 /// Time for a waiting push to become durable, so that the next flush includes it.
 const DURABILITY_PAUSE: Duration = Duration::from_millis(10);
@@ -69,6 +70,12 @@ impl Ingester {
     /// The store is unavailable.
     pub async fn record_losses(&self, catalog: &Catalog) -> Result<(), Error> {
         if self.log.has_unflushed_loss() { self.log.record_losses(catalog).await } else { Ok(()) }
+    }
+
+    /// The reason why the log refuses all pushes until a restart, if it does.
+    #[must_use]
+    pub fn fork(&self) -> Option<&'static str> {
+        self.log.is_forked().then_some(FORKED)
     }
 
     /// Stops the flusher. Lines that are not in blocks stay in the write-ahead log.

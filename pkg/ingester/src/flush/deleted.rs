@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tailwater_model::{DeletionMode, Seq, TenantId, TenantLimits};
+use tailwater_model::{DeletionMode, LogId, Seq, TenantId, TenantLimits};
 use tailwater_store::Error;
 use tailwater_store::deletes::{DeleteFilter, Deletes};
 
@@ -25,6 +25,8 @@ pub struct FlushDeletes {
 /// A group, and the batches that it refers to.
 #[derive(Clone)]
 pub(super) struct GroupLines {
+    /// The log whose positions the lines get.
+    pub(super) log: LogId,
     pub(super) batches: Arc<[Arc<Batch>]>,
     pub(super) group: Arc<DayGroup>,
 }
@@ -46,14 +48,15 @@ impl fmt::Debug for FlushDeletes {
 }
 
 impl GroupLines {
-    /// Returns the group without the deleted lines. The others keep their positions.
-    pub(super) fn without(&self, mut filter: DeleteFilter) -> Self {
+    /// Returns the group with only the lines that `select` keeps, which is all for `None`. They
+    /// keep their positions.
+    pub(super) fn filtered(&self, mut select: impl FnMut(&Batch) -> Option<Vec<bool>>) -> Self {
         let DayGroup { tenant, day, refs, last } = &*self.group;
         let mut numbers: Vec<u32> = refs.iter().map(|run_ref| run_ref.batch).collect();
         numbers.sort_unstable();
         numbers.dedup();
         let batches = numbers.into_iter().filter_map(|number| self.batches.get(number as usize));
-        let kept = batches.filter_map(|batch| match filter.kept(batch) {
+        let kept = batches.filter_map(|batch| match select(batch) {
             None => Some(Arc::clone(batch)),
             Some(keep) => {
                 let (entries, account) = (Arc::new(batch.keep(&keep)?), Arc::clone(&batch.account));
@@ -63,6 +66,6 @@ impl GroupLines {
         let plan = FlushPlan::new(kept.collect(), Seq::MAX);
         let refs = plan.groups.into_iter().find(|group| group.day == *day).map(|group| group.refs).unwrap_or_default();
         let group = DayGroup { tenant: tenant.clone(), day: *day, refs, last: *last };
-        Self { batches: plan.batches, group: Arc::new(group) }
+        Self { log: self.log, batches: plan.batches, group: Arc::new(group) }
     }
 }

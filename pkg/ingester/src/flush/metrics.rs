@@ -148,7 +148,7 @@ impl Collector for UnflushedCollector {
             let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        let unflushed = self.log.unflushed();
+        let unflushed = self.log.unflushed_with_retired();
         let age = unflushed.oldest.map_or(Duration::ZERO, |at| self.clock.now().since(at));
         let bytes = ConstGauge::new(i64::try_from(unflushed.bytes).unwrap_or(i64::MAX));
         let help = "Bytes of lines that are not flushed yet; held lines count as flushed";

@@ -32,6 +32,9 @@
 //!    The flusher then deletes the blocks, unless the manifest lists them, and repeats from step 2.
 //! 5. When all groups are done, the store records `P`, and the flush checkpoint becomes `P`.
 //!
+//! Before step 1 and in step 5, the [`witness`] checks that neither the store nor the log was put
+//! back.
+//!
 //! A crash is possible after each step. Before step 3 nothing has changed. After step 3 some
 //! objects are in no manifest; the compactor deletes them. After step 4 a repeated flush finds
 //! that the manifest covers the log up to `P`, and omits the lines, whatever its own `P` is.
@@ -67,6 +70,7 @@ mod plan;
 mod run_queue;
 #[cfg(test)]
 mod tests;
+mod witness;
 mod worker;
 
 use std::fmt;
@@ -76,22 +80,26 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_model::{AtomicSeq, Backoff, Clock, Seq, TenantId, Timestamp};
+use tailwater_store::Error;
 use tailwater_store::block::{BlockOptions, BlockVersion};
 use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::Catalog;
-use tailwater_store::{Error, log_record};
-use tokio::sync::{Notify, oneshot};
+use tailwater_store::ties::{Ties, Verdict};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use self::held::Releaser;
 use self::pace::{Pace, Urgency};
+use self::witness::Witness;
 use self::worker::{FlushSummary, FlushWorker};
 use crate::log::ArrivalLog;
 
 pub use self::deleted::FlushDeletes;
 pub(crate) use self::metrics::FlushMetrics;
+pub(crate) use self::witness::compare;
+pub(crate) use self::worker::blocking;
 
 /// Shortest and longest interval between checks of the age of unflushed lines. Between them it is
 /// a sixtieth of the maximum age.
@@ -138,6 +146,8 @@ pub struct FlusherConfig {
     pub ingest_load: IngestLoad,
     /// Delete requests to apply. Only needed if another process may complete them.
     pub deletes: Option<FlushDeletes>,
+    /// The ties of the log's data folder. `None` for a replica.
+    pub ties: Option<Arc<Ties>>,
 }
 
 impl Default for FlusherConfig {
@@ -155,6 +165,7 @@ impl Default for FlusherConfig {
             write_version: WriteVersion::default(),
             ingest_load: IngestLoad::default(),
             deletes: None,
+            ties: None,
         }
     }
 }
@@ -251,6 +262,8 @@ impl Flusher {
             Arc::clone(&stop),
         );
         worker.deletes.clone_from(&config.deletes);
+        worker.witness = config.ties.clone().map(|ties| Witness::new(ties, config.target_block_bytes));
+        log.report_batch_after(log.head());
         worker.pace = Pace::new(config.write_version.clone(), config.ingest_load.clone());
         let shared = Arc::new(FlusherState {
             log,
@@ -271,7 +284,12 @@ impl Flusher {
             let mut helpers = JoinSet::new();
             let of_releases = Arc::clone(&state);
             helpers.spawn(async move { Box::pin(of_releases.releaser.run(!of_releases.log.is_replica())).await });
-            helpers.spawn(Box::pin(record_checkpoint(Arc::clone(&state.log), Arc::clone(&catalog))));
+            let of_ties = Arc::clone(&state);
+            helpers.spawn(async move {
+                if let Some(witness) = &of_ties.worker.witness {
+                    Box::pin(witness.watch(&of_ties.worker)).await;
+                }
+            });
             let of_losses = Arc::clone(&state);
             helpers.spawn(async move {
                 Box::pin(of_losses.log.keep_losses_recorded(&catalog, || of_losses.request_flush())).await;
@@ -280,6 +298,11 @@ impl Flusher {
             helpers.shutdown().await;
         });
         Self { shared, task: Mutex::new(Some(task)) }
+    }
+
+    /// Returns the results of comparing the log with the store, unless it has no ties.
+    pub(crate) fn verdicts(&self) -> Option<watch::Receiver<Option<Verdict>>> {
+        self.shared.worker.witness.as_ref().map(|witness| witness.verdict.subscribe())
     }
 
     /// Returns true if flushes that keep up write their blocks in columns.
@@ -343,18 +366,6 @@ impl Drop for Flusher {
 impl fmt::Debug for Flusher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Flusher").field("config", &self.shared.config).finish_non_exhaustive()
-    }
-}
-
-/// Tells the store how far the log was flushed before this start, perhaps by an earlier release.
-async fn record_checkpoint(log: Arc<ArrivalLog>, catalog: Arc<Catalog>) {
-    let mut backoff = RETRY_BACKOFF;
-    let flushed = log.flushed_through();
-    while flushed > Seq::BEGINNING
-        && let Err(error) = log_record::advance(catalog.objects(), log.id(), flushed).await
-    {
-        tracing::debug!(%error, "the store cannot record the flush checkpoint yet");
-        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
@@ -482,7 +493,7 @@ impl FlusherState {
         let mut failure = self.failure.lock();
         let logged_at = failure.as_ref().map(|(_, at)| *at).filter(|at| now.since(*at) < FAILURE_LOG_INTERVAL);
         if logged_at.is_none() {
-            let uncovered_bytes = self.log.unflushed().bytes;
+            let uncovered_bytes = self.log.unflushed_with_retired().bytes;
             tracing::warn!(
                 %error,
                 attempts,

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use futures_util::future::try_join;
 use futures_util::stream::{self, StreamExt as _};
-use tailwater_model::{Clock, Seq, TenantId, Timestamp};
+use tailwater_model::{Clock, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_store::block::{BlockOptions, BuiltBlock};
 use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::{Advance, BlockMeta, Catalog, Change, Committed, HeldRange, names};
@@ -20,6 +20,7 @@ use super::metrics::FlushMetrics;
 use super::pace::{Pace, Urgency};
 use super::patience::{Patience, StoreProbe, Trouble};
 use super::plan::{DayGroup, FlushPlan};
+use super::witness::Witness;
 use crate::log::ArrivalLog;
 
 /// Maximum attempts to advance the log's position in a manifest. Only this process normally
@@ -53,9 +54,9 @@ pub(super) type StepHook =
 
 /// Executes flushes of one log.
 pub(super) struct FlushWorker {
-    log: Arc<ArrivalLog>,
-    clock: Arc<dyn Clock>,
-    catalog: Arc<Catalog>,
+    pub(super) log: Arc<ArrivalLog>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) catalog: Arc<Catalog>,
     options: BlockOptions,
     metrics: FlushMetrics,
     cancel: Arc<AtomicBool>,
@@ -64,6 +65,8 @@ pub(super) struct FlushWorker {
     probe: StoreProbe,
     pub(super) deletes: Option<FlushDeletes>,
     pub(super) pace: Pace,
+    /// `None` for a replica.
+    pub(super) witness: Option<Witness>,
     #[cfg(test)]
     pub(super) step_hook: Option<StepHook>,
 }
@@ -113,6 +116,7 @@ impl FlushWorker {
             cancel,
             build_permit: Arc::new(Semaphore::new(1)),
             deletes: None,
+            witness: None,
             pace: Pace::new(WriteVersion::new(options.version), IngestLoad::default()),
             #[cfg(test)]
             step_hook: None,
@@ -131,9 +135,37 @@ impl FlushWorker {
         max_bytes: u64,
         urgency: Urgency,
     ) -> Result<FlushSummary, Error> {
-        let after = self.log.flushed_through();
+        let range = SeqRange::new(self.log.flushed_through(), through);
         // Read after the checkpoint, so it lists all held lines up to there.
         self.catalog.held_now().await?;
+        if let Some(witness) = &self.witness {
+            return Box::pin(witness.flush(self, through, max_bytes, urgency)).await;
+        }
+
+        let summary = Box::pin(self.write_range(self.log.id(), range, max_bytes, urgency)).await?;
+        Box::pin(log_record::advance(self.catalog.objects(), self.log.id(), summary.through)).await?;
+        self.set_flushed(summary.through).await?;
+        Ok(summary)
+    }
+
+    /// Advances the flush checkpoint.
+    pub(super) async fn set_flushed(&self, through: Seq) -> Result<(), Error> {
+        let log = Arc::clone(&self.log);
+        blocking("remembering what is in blocks", move || {
+            log.set_flushed(through);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Executes steps 1 to 4 for the beginning of a range, with the positions of the log `id`.
+    pub(super) async fn write_range(
+        &self,
+        id: LogId,
+        SeqRange { after, through }: SeqRange,
+        max_bytes: u64,
+        urgency: Urgency,
+    ) -> Result<FlushSummary, Error> {
         let log = Arc::clone(&self.log);
         let pace = self.pace.clone();
         let (plan, load, _pinned) = blocking("fetching lines from the log", move || {
@@ -156,7 +188,7 @@ impl FlushWorker {
         let through = plan.through;
         let mut summary = FlushSummary { through, groups: plan.groups.len() as u64, ..FlushSummary::default() };
         let mut held = Vec::new();
-        let lines = |group| GroupLines { batches: Arc::clone(&plan.batches), group: Arc::new(group) };
+        let lines = |group| GroupLines { log: id, batches: Arc::clone(&plan.batches), group: Arc::new(group) };
         let groups = stream::iter(plan.groups).map(|group| self.flush_group(lines(group), through, options));
         let mut flushed = groups.buffer_unordered(MAX_CONCURRENT_GROUPS);
         // The first error cancels the other groups.
@@ -180,20 +212,17 @@ impl FlushWorker {
             self.catalog.hold(held).await?;
         }
         self.after_step(FlushStep::AllCommitted).await?;
-        Box::pin(log_record::advance(self.catalog.objects(), self.log.id(), through)).await?;
-        let log = Arc::clone(&self.log);
-        blocking("remembering what is in blocks", move || {
-            log.set_flushed(through);
-            Ok(())
-        })
-        .await?;
         Ok(summary)
     }
 
     /// Executes steps 2 to 4 for a tenant and day, or holds its lines.
     async fn flush_group(&self, mut lines: GroupLines, through: Seq, options: BlockOptions) -> Result<Placed, Error> {
+        if let Some(witness) = &self.witness {
+            lines = Box::pin(witness.without_removed(self, lines)).await?;
+        }
+
         let held = self.catalog.known_held().unwrap_or_default();
-        let last_held = held.last_of(&lines.group.tenant, lines.group.day, self.log.id());
+        let last_held = held.last_of(&lines.group.tenant, lines.group.day, lines.log);
         let mut done = last_held.map_or(Seq::BEGINNING, |range| range.last);
         let reason = match last_held.filter(|range| range.is_waiting()) {
             Some(range) => range.reason.clone(),
@@ -203,8 +232,8 @@ impl FlushWorker {
                 Err(Trouble::Flush(error)) => return Err(error),
             },
         };
-        let GroupLines { batches, group } = &lines;
-        let mut builder = BlockBuilder::new(self.log.id(), batches, group, options, done, &self.cancel);
+        let GroupLines { log, batches, group } = &lines;
+        let mut builder = BlockBuilder::new(*log, batches, group, options, done, &self.cancel);
         let mut blocks = Vec::new();
         while let Some((rest, BuiltBlock { parts, summary })) = self.build(builder).await? {
             builder = rest;
@@ -231,7 +260,7 @@ impl FlushWorker {
         done: &mut Seq,
     ) -> Result<Vec<BlockMeta>, Trouble> {
         let group = &Arc::clone(&lines.group);
-        let (log, tenant, day) = (self.log.id(), &group.tenant, group.day);
+        let (log, tenant, day) = (lines.log, &group.tenant, group.day);
         let (mut patience, manifest) =
             (self.probe.patience(&self.catalog, tenant), || names::manifest_path(tenant, day));
         let reads = try_join(self.catalog.covered(tenant, day, log), self.delete_filter(tenant));
@@ -241,10 +270,11 @@ impl FlushWorker {
             let reason = format!("it covers the log {log} beyond its end");
             return Err(Trouble::Group(Error::Corrupt { what: self.catalog.objects().url_of(&manifest()), reason }));
         }
-        if let Some(filter) = filter {
+        if let Some(mut filter) = filter {
             let all = lines.clone();
-            *lines =
-                blocking("removing deleted lines", move || Ok(all.without(filter))).await.map_err(Trouble::Flush)?;
+            *lines = blocking("removing deleted lines", move || Ok(all.filtered(|batch| filter.kept(batch))))
+                .await
+                .map_err(Trouble::Flush)?;
         }
         self.after_step(FlushStep::CoverageRead).await.map_err(Trouble::Flush)?;
         for _ in 0..MAX_COMMIT_ATTEMPTS {
@@ -289,12 +319,12 @@ impl FlushWorker {
     /// Builds the blocks of a group and uploads them to its folder, one after the other.
     async fn upload(
         &self,
-        GroupLines { batches, group }: &GroupLines,
+        GroupLines { log, batches, group }: &GroupLines,
         covered: Seq,
         options: BlockOptions,
         patience: &mut Patience<'_>,
     ) -> Result<Vec<BlockMeta>, Trouble> {
-        let mut builder = BlockBuilder::new(self.log.id(), batches, group, options, covered, &self.cancel);
+        let mut builder = BlockBuilder::new(*log, batches, group, options, covered, &self.cancel);
         let mut blocks = Vec::new();
         while let Some((rest, BuiltBlock { parts, summary })) = self.build(builder).await.map_err(Trouble::Flush)? {
             builder = rest;
@@ -358,7 +388,7 @@ impl FlushWorker {
 }
 
 /// Runs blocking work on a thread for it, in the current span.
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {

@@ -226,6 +226,7 @@ impl ArrivalLog {
         recent.add(batch, evicted);
         self.accept_clock.lock().complete(seq);
         self.head.store(seq, Ordering::Release);
+        self.trust.on_batch();
         if recent.line_bytes >= self.growth_target.load(Ordering::Relaxed) {
             self.growth_target.store(u64::MAX, Ordering::Relaxed);
             self.has_grown.notify_one();

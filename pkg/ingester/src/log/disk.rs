@@ -20,6 +20,7 @@ use super::append::{Appender, SyncSignal};
 use super::backlog::BacklogIndex;
 use super::flush_checkpoint::FlushCheckpoint;
 use super::payload;
+use super::range_read::UnflushedRange;
 use super::record_buffer::RecordBuffer;
 use super::stream_cache::StreamCache;
 use super::{Account, ArrivalLog, Fetched};
@@ -47,6 +48,8 @@ pub(super) struct DiskLog {
     /// `None` in a replica.
     pub(super) written: Option<Mutex<WrittenFile>>,
     pub(super) backlog: Mutex<BacklogIndex>,
+    /// The unflushed parts of the folder's retired logs.
+    pub(super) retired: Mutex<Vec<UnflushedRange>>,
     stream_cache: Mutex<StreamCache<Arc<Stream>>>,
     /// Permits of followers that read from disk.
     follower_permits: Arc<Semaphore>,
@@ -71,6 +74,7 @@ impl DiskLog {
             flush_checkpoint,
             written: written.map(Mutex::new),
             backlog: Mutex::default(),
+            retired: Mutex::default(),
             stream_cache: Mutex::default(),
             follower_permits: Arc::new(Semaphore::new(MAX_FOLLOWER_READS)),
             record_buffer: Arc::default(),

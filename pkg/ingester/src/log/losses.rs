@@ -19,7 +19,7 @@ use tailwater_store::wal::{GapReason, MissingRange};
 use tailwater_store::{Error, ErrorKind};
 use tokio::sync::Notify;
 
-use super::ArrivalLog;
+use super::{ArrivalLog, LogRole};
 
 /// Maximum number of separate losses. Further ones extend the last.
 const MAX_LOSSES: usize = 64;
@@ -194,7 +194,7 @@ impl ArrivalLog {
     /// is called for missing batches that are in blocks: searches read those only up to the
     /// checkpoint.
     pub(crate) async fn keep_losses_recorded(&self, catalog: &Catalog, request_flush: impl Fn()) {
-        if self.is_replica {
+        if self.role == LogRole::Replica {
             return;
         }
 

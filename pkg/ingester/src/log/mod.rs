@@ -33,6 +33,7 @@ mod records;
 mod recover;
 mod replica;
 mod stream_cache;
+mod trust;
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,15 +53,18 @@ use self::disk::DiskLog;
 use self::losses::FoundLosses;
 use self::lost_ranges::LostRanges;
 use self::memory::{FETCH_BATCHES, Pinned, RecentBatches};
+use self::trust::Trust;
 use crate::batch::Batch;
 
 pub(crate) use self::append::{AppendObserver, Appended, DurabilityReceiver};
-pub(crate) use self::flush_checkpoint::{check_checkpoint_version, stored_checkpoint};
+pub(crate) use self::flush_checkpoint::stored_checkpoint;
 #[cfg(test)]
 pub(crate) use self::payload::decode;
 pub(crate) use self::payload::encode_head;
 pub(crate) use self::range_read::ReadBoundary;
+pub(crate) use self::recover::{LogRole, scan};
 pub(crate) use self::stream_cache::StreamCache;
+pub(crate) use self::trust::FORKED;
 
 /// Counts of one tenant's lines and batches in a log.
 #[derive(Debug)]
@@ -116,8 +120,8 @@ pub(crate) struct ArrivalLog {
     recent: RwLock<RecentBatches>,
     /// The write-ahead log, if one is configured.
     disk: Option<DiskLog>,
-    /// True if this is a replica of another node's log.
-    is_replica: bool,
+    role: LogRole,
+    trust: Trust,
     /// Batches that only this replica has lost.
     lost_ranges: LostRanges,
     /// Batches that the owner has lost.
@@ -188,10 +192,10 @@ pub(crate) enum Fetched {
 impl ArrivalLog {
     /// Creates a log that is only in memory and takes at most `memory` bytes.
     pub(crate) fn in_memory(memory: usize, clock: Arc<dyn Clock>) -> Self {
-        Self::new(LogId::generate(), RecentBatches::new(memory, Seq::BEGINNING), None, clock, false)
+        Self::new(LogId::generate(), RecentBatches::new(memory, Seq::BEGINNING), None, clock, LogRole::Owner)
     }
 
-    fn new(id: LogId, recent: RecentBatches, disk: Option<DiskLog>, clock: Arc<dyn Clock>, is_replica: bool) -> Self {
+    fn new(id: LogId, recent: RecentBatches, disk: Option<DiskLog>, clock: Arc<dyn Clock>, role: LogRole) -> Self {
         Self {
             id,
             clock,
@@ -200,7 +204,8 @@ impl ArrivalLog {
             accept_clock: Mutex::default(),
             recent: RwLock::new(recent),
             disk,
-            is_replica,
+            role,
+            trust: Trust::default(),
             lost_ranges: LostRanges::default(),
             losses: FoundLosses::default(),
             catalog: OnceLock::new(),
@@ -220,7 +225,13 @@ impl ArrivalLog {
 
     /// Returns true if the write-ahead log has ever had a batch.
     pub(crate) fn has_written(&self) -> bool {
-        self.disk.as_ref().is_some_and(|disk| disk.wal.next().previous() > Seq::BEGINNING)
+        self.last_written() > Seq::BEGINNING
+    }
+
+    /// Last number that the write-ahead log has used. Unlike the head, it is known before the
+    /// recovery.
+    pub(crate) fn last_written(&self) -> Seq {
+        self.disk.as_ref().map_or(Seq::BEGINNING, |disk| disk.wal.next().previous())
     }
 
     /// Returns true if the write-ahead log has a size limit, and the unflushed lines have a third
@@ -242,15 +253,15 @@ impl ArrivalLog {
         self.disk.is_some()
     }
 
-    /// Returns true if this is a replica of another node's log.
+    /// Returns true if this is a replica of another node's log, or a retired log.
     pub(crate) fn is_replica(&self) -> bool {
-        self.is_replica
+        self.role != LogRole::Owner
     }
 
     /// Upper bound of the watermarks that may be issued now.
     fn latest_watermark(&self) -> Timestamp {
         let now = self.clock.now();
-        if self.is_replica { now.saturating_sub(REPLICA_WATERMARK_LAG) } else { now }
+        if self.is_replica() { now.saturating_sub(REPLICA_WATERMARK_LAG) } else { now }
     }
 
     /// Memory limit, in bytes.
@@ -336,7 +347,8 @@ impl ArrivalLog {
             complete_through,
             aged_through,
             flushed_through,
-            stored_through: checkpoint,
+            // Otherwise members would end the log where this copy ends.
+            stored_through: if self.is_replica() && self.is_doubted() { Seq::BEGINNING } else { checkpoint },
             watermark,
         }
     }

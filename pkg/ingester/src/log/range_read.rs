@@ -16,11 +16,11 @@ use tailwater_store::Error;
 use tailwater_store::catalog::{Catalog, Held, HeldRange, Loss};
 use tailwater_store::entries::Entries;
 use tailwater_store::scan::{SegmentEntries, Unit};
-use tailwater_store::wal::{GapReason, Segment, WalItem};
+use tailwater_store::wal::{GapReason, RetiredSize, Segment, WalItem};
 
 use super::disk::{DiskLog, corrupt};
 use super::memory::{Evicted, SCAN_BATCHES};
-use super::{Account, ArrivalLog};
+use super::{Account, ArrivalLog, LogRole};
 use crate::batch::Batch;
 
 /// Bytes of payloads per read from disk.
@@ -85,7 +85,7 @@ impl ArrivalLog {
 
     /// The position after which lines may be held, while the index has not been read yet.
     fn maybe_held_after(&self) -> Option<Seq> {
-        let is_unknown = !self.is_replica && self.catalog.get()?.known_held().is_none();
+        let is_unknown = !self.is_replica() && self.catalog.get()?.known_held().is_none();
         self.disk.as_ref()?.flush_checkpoint.before_trimmed.filter(|_| is_unknown)
     }
 
@@ -134,6 +134,34 @@ impl ArrivalLog {
         UnflushedRange { bytes: recent.line_bytes.saturating_sub(bytes_before), oldest: Some(oldest), ..empty }
     }
 
+    /// Counts the unflushed parts of retired logs in the size limit and the metrics of this one.
+    pub(crate) fn set_retired<'a>(&self, logs: impl IntoIterator<Item = &'a Self>) {
+        let Some(disk) = &self.disk else { return };
+        let mut size = RetiredSize::default();
+        let mut ranges = Vec::new();
+        for log in logs {
+            let unflushed = log.unflushed();
+            let segments = log.disk.as_ref().map(|disk| disk.wal.segments()).unwrap_or_default();
+            for segment in segments.iter().filter(|segment| segment.last() > unflushed.range.after) {
+                size.segments += 1;
+                size.bytes += segment.bytes();
+            }
+            ranges.push(unflushed);
+        }
+        disk.wal.set_retired(size);
+        *disk.retired.lock() = ranges;
+    }
+
+    /// Like [`ArrivalLog::unflushed`], with the bytes and the age of the retired logs.
+    pub(crate) fn unflushed_with_retired(&self) -> UnflushedRange {
+        let mut all = self.unflushed();
+        for retired in self.disk.iter().flat_map(|disk| disk.retired.lock().clone()) {
+            all.bytes += retired.bytes;
+            all.oldest = all.oldest.into_iter().chain(retired.oldest).min();
+        }
+        all
+    }
+
     /// Syncs the log up to a batch, so that it survives a loss of power. Blocks.
     ///
     /// # Errors
@@ -178,6 +206,8 @@ impl ArrivalLog {
         max_line_bytes: u64,
     ) -> Result<(Vec<Arc<Batch>>, Seq), Error> {
         let end = through.min(self.head());
+        // No other copy would flush the batches before the checkpoint again.
+        let may_be_elsewhere = self.role == LogRole::Replica && end > self.flushed_through();
         let (mut batches, mut bytes, mut through) = (Vec::new(), 0, after);
         let mut accounts = HashMap::<TenantId, Arc<Account>>::new();
         let mut pinned = 0;
@@ -210,7 +240,7 @@ impl ArrivalLog {
                 continue;
             };
             let read = disk.wal.read(through, end.min(before_memory), READ_BYTES, |_| true)?;
-            if self.is_replica
+            if may_be_elsewhere
                 && let Some(missing) = read.missing.filter(|missing| missing.reason == GapReason::Corrupt)
             {
                 // Batches that only this replica has lost must not count as flushed.
@@ -229,8 +259,8 @@ impl ArrivalLog {
                         batches.push(Arc::new(batch));
                     }
                     // The original may still have the lines.
-                    Err(error) if self.is_replica && batches.is_empty() => return Err(error),
-                    Err(_) if self.is_replica => return Ok((batches, stored.seq.previous())),
+                    Err(error) if may_be_elsewhere && batches.is_empty() => return Err(error),
+                    Err(_) if may_be_elsewhere => return Ok((batches, stored.seq.previous())),
                     Err(error) => {
                         tracing::error!(%error, %tenant, lines = stored.lines, "lines are lost");
                         self.note_undecodable(stored.seq);
@@ -249,6 +279,23 @@ impl ArrivalLog {
         }
         pin(&batches);
         Ok((batches, through))
+    }
+
+    /// Returns true if the write-ahead log can read all batches that a range has had. Blocks.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub(crate) fn has_all(&self, mut range: SeqRange) -> Result<bool, Error> {
+        while !range.is_empty() {
+            let Some(disk) = &self.disk else { return Ok(false) };
+            let read = disk.wal.read(range.after, range.through, READ_BYTES, |_| true)?;
+            let reason = read.missing.map(|missing| missing.reason);
+            if matches!(reason, Some(GapReason::Trimmed | GapReason::Corrupt)) || read.through <= range.after {
+                return Ok(false);
+            }
+            range.after = read.through;
+        }
+        Ok(true)
     }
 
     /// The tenant's batches in `range` that are after the read boundary and may have timestamps in

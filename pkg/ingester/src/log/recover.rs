@@ -17,7 +17,8 @@ use std::sync::atomic::Ordering;
 use tailwater_model::{Clock, Seq};
 use tailwater_store::catalog::LineBounds;
 use tailwater_store::wal::{
-    self, GapReason, MissingRange, OpenSummary, OpenedWal, Origin, Progress, StoredRecord, Wal, WalItem, WrittenFile,
+    self, FoundLog, GapReason, MissingRange, OpenSummary, OpenedWal, Origin, Progress, StoredRecord, Wal, WalItem,
+    WrittenFile,
 };
 use tailwater_store::{Error, Stream};
 
@@ -42,6 +43,26 @@ impl AppendObserver for NoopObserver {
     fn on_failed(&mut self) {}
 }
 
+/// The part that a copy plays for its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LogRole {
+    /// It takes the pushes.
+    Owner,
+    /// Other copies may have the batches that it has lost.
+    Replica,
+    /// It is retired, and has no replicas.
+    OnlyCopy,
+}
+
+/// Locks and scans a node's own log. Blocks.
+///
+/// # Errors
+/// Errors of [`FoundLog::scan`].
+pub(crate) fn scan(config: wal::Config, disk: Arc<dyn wal::Disk>) -> Result<FoundLog, Error> {
+    check_checkpoint_version(&config.dir)?;
+    FoundLog::scan(config, disk)
+}
+
 impl ArrivalLog {
     /// Creates the arrival log of an opened write-ahead log, whose folder and sync policy are
     /// given. Memory is empty until [`ArrivalLog::recover`] has run, and then holds at most
@@ -55,7 +76,7 @@ impl ArrivalLog {
         opened: OpenedWal,
         clock: Arc<dyn Clock>,
     ) -> Result<(Arc<Self>, OpenSummary), Error> {
-        let (log, found) = Self::from_opened(memory, dir_and_sync, opened, clock, false);
+        let (log, found) = Self::from_opened(memory, dir_and_sync, opened, clock, LogRole::Owner);
         log.start_syncing()
             .map_err(|source| Error::Io { what: "start the thread that syncs the write-ahead log".into(), source })?;
         Ok((log, found))
@@ -70,12 +91,13 @@ impl ArrivalLog {
         config: wal::Config,
         disk: Arc<dyn wal::Disk>,
         origin: Origin,
+        role: LogRole,
         clock: Arc<dyn Clock>,
     ) -> Result<(Arc<Self>, OpenSummary), Error> {
         check_checkpoint_version(&config.dir)?;
         let dir_and_sync = (config.dir.clone(), config.sync);
         let opened = Wal::open_replica(config, disk, wal::Metrics::default(), origin)?;
-        Ok(Self::from_opened(memory, dir_and_sync, opened, clock, true))
+        Ok(Self::from_opened(memory, dir_and_sync, opened, clock, role))
     }
 
     fn from_opened(
@@ -83,13 +105,13 @@ impl ArrivalLog {
         (dir, sync): (PathBuf, wal::SyncPolicy),
         opened: OpenedWal,
         clock: Arc<dyn Clock>,
-        is_replica: bool,
+        role: LogRole,
     ) -> (Arc<Self>, OpenSummary) {
         let before = opened.wal.first().previous();
-        let written = (!is_replica).then(|| WrittenFile::open(&dir, opened.log));
+        let written = (role != LogRole::Replica).then(|| WrittenFile::open(&dir, opened.log));
         let flush_checkpoint = FlushCheckpoint::open(dir, opened.log, (before, opened.next.previous()));
         let disk = Some(DiskLog::new(opened.wal, sync, flush_checkpoint, written));
-        (Arc::new(Self::new(opened.log, RecentBatches::new(memory, before), disk, clock, is_replica)), opened.summary)
+        (Arc::new(Self::new(opened.log, RecentBatches::new(memory, before), disk, clock, role)), opened.summary)
     }
 
     /// Replays the write-ahead log. All callbacks receive `context`. Blocks.
@@ -217,7 +239,7 @@ impl ArrivalLog {
 
     /// Records the loss of batches by a replica: the original or another replica may have them.
     fn record_loss(&self, first: Seq, last: Seq) {
-        if self.is_replica {
+        if self.role == LogRole::Replica {
             self.lost_ranges.add(first, last);
         }
     }
@@ -232,7 +254,7 @@ impl ArrivalLog {
             GapReason::Failed => recent.skip(last),
             GapReason::Trimmed | GapReason::Crash | GapReason::Corrupt => recent.evict_through(last, &mut evicted),
         }
-        if self.is_replica && reason == GapReason::Trimmed {
+        if self.is_replica() && reason == GapReason::Trimmed {
             recent.unseen_through = recent.unseen_through.max(last);
         }
         if let Some(disk) = &self.disk {

@@ -36,7 +36,8 @@ impl TenantSource {
         }
         // Deleted entries are removed from blocks but not from memory. After a deletion, as much as
         // possible is therefore read from blocks.
-        let has_deleted = self.history.as_ref().is_some_and(|history| history.has_deleted(&self.account.tenant));
+        let has_deleted = self.history.as_ref().is_some_and(|history| history.has_deleted(&self.account.tenant))
+            || self.log.before_rollback() > Seq::BEGINNING;
         // Columns on a local disk answer much sooner than lines in memory.
         let has_near_columns = self.flushes_columns && self.history.as_ref().is_some_and(BlockReader::is_near);
         let boundary = if has_deleted || has_near_columns { ReadBoundary::Highest } else { ReadBoundary::Lowest };
@@ -93,6 +94,8 @@ impl EntrySource for TenantSource {
         let boundary = if let ReadScope::LogOnly { after } = self.scope { after } else { self.log.flushed_through() };
         let mut units = self.readable_units(range, times)?;
         units.extend(self.log.lost_unit(self.history.as_ref(), &self.account.tenant, boundary, range, times));
+        // A read that continues an earlier one has had the warning.
+        units.extend(self.log.doubt().filter(|_| range.after == Seq::BEGINNING));
         Ok(units)
     }
 

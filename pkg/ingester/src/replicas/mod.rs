@@ -15,16 +15,14 @@
 //!   are refused, and the owner selects another node.
 //! * One thread opens the folders, one after the other. A replica answers requests once it is
 //!   recovered.
-//! * A node's own log that may lack records becomes a replica like any other ([`demote`]).
 
-pub(crate) mod demote;
 mod flush;
 mod metrics;
 mod replica;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -41,6 +39,7 @@ use tailwater_wire::peer::{ReplicaSink, ReplicationStart};
 use tokio::sync::watch;
 
 use self::metrics::{ReplicaCollector, ReplicaMetrics};
+pub(crate) use self::replica::delete_dir;
 use self::replica::{Replica, ReplicaSlot, ReplicaWriter};
 use crate::flush::FlusherConfig;
 use crate::ingester::Config;
@@ -59,7 +58,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_MEMORY_SHARES: usize = 4;
 
 /// Suffix of folders that are being deleted.
-const DELETED_SUFFIX: &str = ".gone";
+pub(crate) const DELETED_SUFFIX: &str = ".gone";
 
 /// Resources of a [`ReplicaStore`].
 #[derive(Clone, Debug)]
@@ -125,6 +124,12 @@ struct StoreInner {
 }
 
 impl ReplicaStore {
+    /// The folder of replicas within a data folder.
+    #[must_use]
+    pub fn folder(data_dir: &Path) -> PathBuf {
+        data_dir.join("copies")
+    }
+
     /// Opens the store in a folder, and creates the folder if necessary. Existing replicas are
     /// opened in the background.
     ///
@@ -155,7 +160,7 @@ impl ReplicaStore {
             let name = entry.file_name();
             let Some(name) = name.to_str() else { continue };
             if name.ends_with(DELETED_SUFFIX) {
-                replica::delete_dir(&entry.path());
+                delete_dir(&entry.path());
             } else if let Ok(log) = name.parse::<LogId>() {
                 slots.insert(log, Arc::new(ReplicaSlot::new(log, entry.path())));
             }
@@ -322,7 +327,7 @@ impl StoreInner {
                 if slots.len() >= MAX_REPLICAS && !slots.contains_key(&start.log) {
                     return Err(unavailable(format!("this node has {MAX_REPLICAS} copies of logs already")));
                 }
-                let new = || Arc::new(ReplicaSlot::new(start.log, demote::replica_dir(&self.dir, start.log)));
+                let new = || Arc::new(ReplicaSlot::new(start.log, self.dir.join(start.log.to_string())));
                 Arc::clone(slots.entry(start.log).or_insert_with(new))
             };
             let opened =

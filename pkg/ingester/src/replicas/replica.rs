@@ -22,7 +22,7 @@ use tailwater_wire::peer::{ReplicaSink, ReplicatedRecord};
 use super::flush::ReplicaFlush;
 use super::{DELETED_SUFFIX, ReplicaInfo, StoreInner};
 use crate::Ingester;
-use crate::log::stored_checkpoint;
+use crate::log::{LogRole, stored_checkpoint};
 use crate::recover::{RecordRestorer, append_record, skip_records};
 
 /// Maximum bytes of records that are written on the calling thread, like pushes. More records are
@@ -102,7 +102,8 @@ impl ReplicaSlot {
         let origin = Origin { log: self.log, after };
         let memory = store.memory_share(0);
         let (limits, clock) = (Arc::clone(&store.limits), Arc::clone(&store.clock));
-        let ingester = Ingester::open_replica(Arc::clone(&store.disk), memory, config, origin, limits, clock)?;
+        let ingester =
+            Ingester::open_replica(Arc::clone(&store.disk), memory, config, origin, LogRole::Replica, limits, clock)?;
         let replica = Arc::new(Replica {
             ingester,
             restorer: Mutex::default(),
@@ -362,7 +363,7 @@ fn has_segments(dir: &Path) -> bool {
 }
 
 /// Deletes a folder. It is renamed first, so that a crash leaves no partial replica.
-pub(super) fn delete_dir(dir: &Path) {
+pub(crate) fn delete_dir(dir: &Path) {
     let renamed = if dir.to_str().is_some_and(|name| name.ends_with(DELETED_SUFFIX)) {
         dir.to_owned()
     } else {

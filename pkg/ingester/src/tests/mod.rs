@@ -1,6 +1,5 @@
 //! Tests of the whole ingester through its public interface.
 
-mod demote;
 mod durable;
 mod faulty_disk;
 mod followers;
@@ -11,6 +10,7 @@ mod range_reads;
 mod replicas;
 mod replication;
 mod samples;
+mod short_replicas;
 mod validation;
 mod volumes;
 

@@ -137,7 +137,7 @@ pub(crate) fn read_history(
         // Matches that were sent may have context that was not.
         let last_sent = if context.is_some() { progress.last_sent.take() } else { progress.last_sent };
         let reader = HistoryReader { logs, origin, progress, unavailable, resumed, started_at: Instant::now() };
-        let mut history = match reader.logs.log_set.blocks() {
+        let mut history = match reader.blocks() {
             None => {
                 let (reads, mut history) = reader.plan_log_reads();
                 reader.read(reads, &mut history, true).await;
@@ -313,6 +313,12 @@ impl HistoryReader {
             .iter()
             .enumerate()
             .map(|(at, source_key)| (SourceId::new(at), source_key))
+    }
+
+    /// Returns `None` if each log of the checkpoint reads its own blocks.
+    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
+        let has_ended_log = self.sources().any(|(_, source_key)| self.logs.source(source_key).is_none());
+        if has_ended_log { self.logs.log_set.catch_up_blocks() } else { self.logs.log_set.blocks() }
     }
 
     fn is_listed(&self, log: LogId) -> bool {

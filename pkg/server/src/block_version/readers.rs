@@ -190,6 +190,7 @@ mod tests {
             gossip: address,
             logs: Vec::new(),
             flushed: None,
+            store: None,
             lacks_store: false,
             tokens: None,
             replicas: None,
@@ -210,7 +211,7 @@ mod tests {
     impl Observer {
         /// Observes these other members, and returns the names of those that hold version 2 back.
         fn sees(&mut self, others: &[Member]) -> Vec<String> {
-            let mut members = Members { members: [others, &[member("me", 1, 2)]].concat() };
+            let mut members = Members::from([others, &[member("me", 1, 2)]].concat());
             members.members.sort_by(|one, other| one.name.cmp(&other.name));
 
             let now = Timestamp(0).saturating_add(self.elapsed);

@@ -186,7 +186,7 @@ pub(crate) fn node_name(config: &Config, own_log: Option<LogId>, http_port: u16)
     }
 }
 
-fn machine_name() -> String {
+pub(crate) fn machine_name() -> String {
     let of_kernel = std::fs::read_to_string(Path::new("/proc/sys/kernel/hostname")).ok();
     let name = of_kernel.or_else(|| std::env::var("HOSTNAME").ok()).map(|name| name.trim().to_owned());
     name.filter(|name| !name.is_empty()).unwrap_or_else(|| "tailwater".to_owned())

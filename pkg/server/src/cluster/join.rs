@@ -77,6 +77,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         version: me.version.clone(),
         max_block_version: me.max_block_version,
         has_ruler: me.has_ruler,
+        store: me.store,
         http: me.http.clone(),
         grpc: me.grpc,
         gossip_listen: options.gossip_listen,
@@ -89,7 +90,8 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     let membership = (options.start_gossip)(config, membership_metrics.clone()).await.map_err(unusable)?;
     membership.set_logs(host.logs());
-    if options.replication_factor > 1 && options.ingester.is_some() {
+    let has_retired = options.logs.as_ref().is_some_and(|logs| logs.unflushed_retired().is_some());
+    if has_retired || (options.replication_factor > 1 && options.ingester.is_some()) {
         tokio::spawn(publish_logs(Arc::downgrade(&membership), Arc::downgrade(&host)));
     }
     let has_logs = Arc::downgrade(&host);
@@ -167,8 +169,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     let ended = storage.as_ref().map(|storage| EndedLogs::start(storage.roster.subscribe()));
     let roster = storage.zip(objects).map(|(storage, objects)| {
-        let own =
-            options.ingester.map(|ingester| OwnLog { ingester, replicator: replicator.as_ref().map(Arc::downgrade) });
+        let own = options.logs.map(|logs| OwnLog { logs, replicator: replicator.as_ref().map(Arc::downgrade) });
         let membership = Arc::clone(&membership);
         RosterSync::start(storage.roster, objects, options.cluster_id, Arc::clone(&directory), membership, own)
     });

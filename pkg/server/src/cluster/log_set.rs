@@ -1,8 +1,7 @@
 //! The logs of the cluster, as the querier asks for them.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
@@ -15,6 +14,7 @@ use tokio::sync::watch;
 
 use super::ended_logs::EndedLogs;
 use super::roster_sync::RosterSync;
+use crate::storage::stored_batches;
 
 /// All logs of the cluster, and the blocks that this process reads itself. The options are `None`
 /// if lines are in memory only.
@@ -92,23 +92,7 @@ impl LogSet for ClusterLogSet {
     }
 
     fn batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, StoredBatches> {
-        Box::pin(async move {
-            let history = self.history.as_ref().ok_or("there is no store")?;
-            let found = history.catalog().blocks_since(tenant, i64::MIN, i64::MAX, Some(Instant::now())).await;
-            let found = found.map_err(|error| error.to_string())?;
-            if let Some(error) = found.corrupt.first() {
-                return Err(error.to_string());
-            }
-
-            let mut stored = HashMap::new();
-            let recent = found.blocks.iter().chain(&found.held).filter(|block| block.created >= time.nanos());
-            for batches in recent.flat_map(|block| &block.logs) {
-                let after = batches.first.previous();
-                let range = stored.entry(batches.log).or_insert(SeqRange::new(after, batches.last));
-                *range = SeqRange::new(range.after.min(after), range.through.max(batches.last));
-            }
-            Ok(stored)
-        })
+        Box::pin(stored_batches(self.history.as_ref(), tenant, time))
     }
 
     fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {

@@ -22,6 +22,7 @@ use tailwater_model::{LogId, Timestamp};
 use tailwater_querier::{LogCoverage, LogSet};
 use tailwater_store::catalog::Catalog;
 use tailwater_store::compactor::Owners;
+use tailwater_store::identity::Identity;
 use tailwater_store::objects::{Access, Objects};
 use tailwater_wire::log::{LogError, LogReader, StateRequest};
 use tokio::sync::watch;
@@ -70,6 +71,7 @@ struct ClusterView {
 
 /// The means to flush replicas of orphaned logs.
 pub(crate) struct OrphanAdoption {
+    pub(crate) identity: Arc<Identity>,
     pub(crate) replicas: ReplicaStore,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) flusher_config: FlusherConfig,
@@ -219,7 +221,7 @@ async fn state(node: &dyn LogReader, age: Option<Duration>) -> Result<tailwater_
 /// Flushes replicas of orphaned logs, and releases the records of replicas that are in blocks
 /// already.
 async fn adopt_orphaned_logs(maintenance: Weak<MaintenanceLeader>, nodes: Arc<dyn LogSet>, orphans: OrphanAdoption) {
-    let OrphanAdoption { replicas, catalog, flusher_config, after } = orphans;
+    let OrphanAdoption { identity, replicas, catalog, flusher_config, after } = orphans;
     let mut asked: Option<Instant> = None;
     loop {
         tokio::time::sleep(ADOPTION_INTERVAL).await;
@@ -229,7 +231,8 @@ async fn adopt_orphaned_logs(maintenance: Weak<MaintenanceLeader>, nodes: Arc<dy
 
         let ask = asked.is_none_or(|at| at.elapsed() >= STATE_POLL_INTERVAL);
         for replica in replicas.state() {
-            let is_orphan = !is_owner_alive(&members, replica.log) && !replica.is_written;
+            // To a member with the wrong store, all owners seem to be gone.
+            let is_orphan = identity.is_admitted() && !is_owner_alive(&members, replica.log) && !replica.is_written;
             if !is_orphan {
                 replicas.abandon(replica.log);
             }
@@ -300,6 +303,7 @@ mod tests {
             gossip: at,
             logs: logs.iter().map(|log| LogId::from_u128(*log)).collect(),
             flushed: None,
+            store: None,
             lacks_store: false,
             tokens: None,
             replicas: None,
@@ -311,16 +315,14 @@ mod tests {
 
     #[test]
     fn orphan_adoption_follows_the_order_of_names() {
-        let mut members = Members {
-            members: vec![
-                member("a", Role::All, MemberState::Active, false, &[5, 1]),
-                member("b", Role::All, MemberState::Active, true, &[6, 1]),
-                // A former owner that has released the log.
-                member("c", Role::Ingester, MemberState::Active, true, &[7, 2, 1]),
-                member("d", Role::All, MemberState::Active, true, &[8]),
-                member("e", Role::All, MemberState::Active, true, &[9, 1]),
-            ],
-        };
+        let mut members = Members::from(vec![
+            member("a", Role::All, MemberState::Active, false, &[5, 1]),
+            member("b", Role::All, MemberState::Active, true, &[6, 1]),
+            // A former owner that has released the log.
+            member("c", Role::Ingester, MemberState::Active, true, &[7, 2, 1]),
+            member("d", Role::All, MemberState::Active, true, &[8]),
+            member("e", Role::All, MemberState::Active, true, &[9, 1]),
+        ]);
         let after = Duration::from_secs(60);
         let turns = |members: &Members| {
             ["a", "b", "c", "d", "e"].map(|name| {
@@ -341,9 +343,8 @@ mod tests {
     fn manifests_are_shared_only_under_a_leader_that_shares() {
         let of_protocol =
             |name, protocol| Member { protocol, ..member(name, Role::All, MemberState::Active, true, &[]) };
-        let mut members = Members {
-            members: vec![of_protocol("a", 1), of_protocol("b", 2), of_protocol("c", 1), of_protocol("d", 2)],
-        };
+        let mut members =
+            Members::from(vec![of_protocol("a", 1), of_protocol("b", 2), of_protocol("c", 1), of_protocol("d", 2)]);
         assert!(owner_names(&members).is_empty());
 
         members.members[0].alive = false;
@@ -356,7 +357,7 @@ mod tests {
             |name, protocol| Member { protocol, ..member(name, Role::All, MemberState::Active, true, &[]) };
         let without_store = |name| Member { lacks_store: true, ..of_protocol(name, 2) };
         let members =
-            Members { members: vec![without_store("a"), of_protocol("b", 1), of_protocol("c", 2), without_store("d")] };
+            Members::from(vec![without_store("a"), of_protocol("b", 1), of_protocol("c", 2), without_store("d")]);
 
         assert_eq!(leader(&members).unwrap().name, "c");
         assert_eq!(owner_names(&members), ["c"]);
@@ -364,15 +365,13 @@ mod tests {
 
     #[test]
     fn leader_is_the_first_active_ingester() {
-        let members = Members {
-            members: vec![
-                member("a", Role::Querier, MemberState::Active, true, &[]),
-                member("b", Role::All, MemberState::Active, false, &[1]),
-                member("c", Role::Ingester, MemberState::Leaving, true, &[2]),
-                member("d", Role::Ingester, MemberState::Active, true, &[3, 1]),
-                member("e", Role::All, MemberState::Active, true, &[4, 1]),
-            ],
-        };
+        let members = Members::from(vec![
+            member("a", Role::Querier, MemberState::Active, true, &[]),
+            member("b", Role::All, MemberState::Active, false, &[1]),
+            member("c", Role::Ingester, MemberState::Leaving, true, &[2]),
+            member("d", Role::Ingester, MemberState::Active, true, &[3, 1]),
+            member("e", Role::All, MemberState::Active, true, &[4, 1]),
+        ]);
         assert!(!is_owner_alive(&members, LogId::from_u128(1)) && is_owner_alive(&members, LogId::from_u128(2)));
         let (_sender, members) = watch::channel(Arc::new(members));
         for (name, is_leader) in [("a", false), ("b", false), ("c", false), ("d", true), ("e", false)] {

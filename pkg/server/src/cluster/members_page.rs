@@ -31,6 +31,8 @@ const HELD_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time after which a store that was asked on purpose counts as unavailable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
+const MEMBERS_HEAD: &str = "<tr><th>name<th>state<th>role<th>zone<th>version<th>addresses<th>logs</tr>";
+
 const STYLE: &str = "body{font:14px/1.5 system-ui,sans-serif;margin:2em;color:#222;background:#fff}\
 table{border-collapse:collapse}th,td{text-align:left;padding:.3em .9em;border-bottom:1px solid #ddd;vertical-align:top}\
 th{font-weight:600}code{font-size:12px}.active{color:#0a7d36}.joining{color:#8a6100}.leaving,.away{color:#b3261e}.me{background:#f3f6fb}\
@@ -56,6 +58,9 @@ pub(crate) async fn members(State(app): State<Arc<App>>, uri: Uri, headers: Head
     let block_version = app.storage.block_versions().map(BlockVersions::status);
     let mut response = if wants_json {
         let mut body = to_json(app.cluster.as_ref(), &held_days(&app).await, block_version.as_ref());
+        if let Some(reason) = app.distributor.refusal() {
+            body["refusal"] = json!(reason);
+        }
         if form.get("check") == "store" {
             body["store"] = json!(store_status(&app).await);
         }
@@ -173,9 +178,12 @@ async fn store_status(app: &App) -> Option<StoreStatus> {
 fn to_json(cluster: Option<&Cluster>, held: &[HeldDay], block_version: Option<&VersionStatus>) -> Value {
     let Some(cluster) = cluster else { return json!({ "cluster": null, "members": [] }) };
     let local = &cluster.local;
+    let members = Arc::clone(&cluster.members.borrow());
     json!({
         "cluster": { "name": local.cluster_id, "me": local.name, "replication_factor": local.replication_factor },
-        "members": cluster.members.borrow().members,
+        "members": members.members,
+        "other_store": members.running_strangers().collect::<Vec<_>>(),
+        "same_name": members.namesakes,
         "away_logs": away_logs(cluster),
         "held": held,
         "block_version": block_version,
@@ -233,7 +241,7 @@ fn table(page: &mut String, cluster: &Cluster) {
     let _written = write!(
         page,
         "<h1>{}</h1><p>{} members as <b>{}</b> sees them; {} of each log. <a href=\"?format=json\">JSON</a></p>\
-         <table><tr><th>name<th>state<th>role<th>zone<th>version<th>addresses<th>logs</tr>",
+         <table>{MEMBERS_HEAD}",
         escape(&local.cluster_id),
         members.members.len(),
         escape(&local.name),
@@ -248,6 +256,9 @@ fn table(page: &mut String, cluster: &Cluster) {
     }
     page.push_str("</table>");
 
+    outsiders_table(page, "Nodes with another store", members.running_strangers().collect());
+    outsiders_table(page, "Nodes with the name of a member", members.namesakes.iter().collect());
+
     let logs = away_logs(cluster);
     if logs.is_empty() {
         return;
@@ -260,6 +271,19 @@ fn table(page: &mut String, cluster: &Cluster) {
         let away = escape(&away.join(", "));
         let running = escape(&running.join(", "));
         let _written = write!(page, "<tr><td><code>{log}</code><td class=\"away\">{away}<td>{running}</tr>");
+    }
+    page.push_str("</table>");
+}
+
+/// Appends running nodes that are no members, if there are any.
+fn outsiders_table(page: &mut String, title: &str, nodes: Vec<&Member>) {
+    if nodes.is_empty() {
+        return;
+    }
+    // Writing to a `String` cannot fail.
+    let _written = write!(page, "<h2 class=\"away\">{title}</h2><table>{MEMBERS_HEAD}");
+    for node in nodes {
+        row(page, node, false);
     }
     page.push_str("</table>");
 }

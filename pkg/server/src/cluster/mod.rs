@@ -20,6 +20,7 @@ mod replica_wait;
 mod roster_file;
 pub(crate) mod roster_sync;
 mod slice_members;
+pub(crate) mod standing;
 mod subsets_file;
 mod subsets_sync;
 #[cfg(test)]
@@ -40,8 +41,8 @@ use tailwater_cluster::rpc::{Connect, Incoming};
 use tailwater_cluster::subsets::Admitted;
 use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
-use tailwater_ingester::Ingester;
-use tailwater_model::{Clock, LogId, TenantId};
+use tailwater_ingester::{Ingester, OwnLogs};
+use tailwater_model::{Clock, LogId, StoreId, TenantId};
 use tailwater_querier::LogSet;
 use tailwater_store::block::BlockVersion;
 use tailwater_store::block_reader::BlockReader;
@@ -51,6 +52,7 @@ use tailwater_wire::peer::{FlushOutcome, PeerService};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+pub(crate) use self::addresses::machine_name;
 use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
 use self::replica_wait::ReplicaWait;
@@ -121,6 +123,10 @@ pub(crate) struct JoinOptions {
     pub(crate) clock: Arc<dyn Clock>,
     /// The ingester of this process, if it has one.
     pub(crate) ingester: Option<Arc<Ingester>>,
+    /// Its logs, unless lines are in memory only.
+    pub(crate) logs: Option<Arc<OwnLogs>>,
+    /// ID of the store, if it is known already.
+    pub(crate) store: Option<StoreId>,
     /// The reader of blocks, and their store. `None` if lines are in memory only.
     pub(crate) blocks: Option<(BlockReader, Objects)>,
     /// The part of this process in the limits of the cluster.
@@ -234,7 +240,9 @@ impl JoinOptions {
         let dialer = Dialer::new(calls, &config.cluster.tls.server_name).map_err(Error::tls)?;
 
         let ingester = storage.ingester.clone();
-        let own_log = ingester.as_ref().map(|ingester| ingester.log_id());
+        // The roster knows a retired log by the name of its member, so that must stay.
+        let first_log = storage.logs.as_ref().map(|logs| logs.ties().first_log());
+        let own_log = first_log.or(ingester.as_ref().map(|ingester| ingester.log_id()));
         let reached = addresses::AdvertisedAddresses::find(config, http, grpc).await?;
         let options = Self {
             cluster_id: config.memberlist.cluster_label.clone(),
@@ -258,6 +266,8 @@ impl JoinOptions {
             allow_partial: config.querier.allow_partial,
             clock: Arc::clone(clock),
             ingester,
+            logs: storage.logs.clone(),
+            store: storage.identity().and_then(|identity| identity.known()),
             blocks: storage.history.clone().zip(storage.objects().cloned()),
             quotas: None,
             subset_settings: None,
@@ -301,6 +311,7 @@ impl JoinOptions {
             gossip: self.gossip_advertise,
             logs: self.own_log().into_iter().collect(),
             flushed: None,
+            store: self.store,
             lacks_store: false,
             tokens: None,
             replicas: None,

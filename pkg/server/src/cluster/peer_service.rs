@@ -1,11 +1,12 @@
 //! The services of this process for other members: its own log, its replicas, and forwarded pushes.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tailwater_config::Config;
-use tailwater_ingester::{Ingester, ReplicaStore};
+use tailwater_ingester::{OwnLogs, ReplicaStore};
 use tailwater_model::LogId;
 use tailwater_ruler::Ruler;
 use tailwater_store::catalog::Catalog;
@@ -15,7 +16,7 @@ use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PeerService, PushRespons
 use crate::access::Access;
 use crate::push::distributor::Distributor;
 use crate::sessions::Hub;
-use crate::storage::{Storage, flush_log};
+use crate::storage::{Storage, flush_logs};
 
 pub(crate) struct LocalPeer {
     distributor: Arc<Distributor>,
@@ -25,7 +26,7 @@ pub(crate) struct LocalPeer {
     sessions: Arc<Hub>,
     access: Option<Arc<Access>>,
     /// `None` if this process creates no blocks.
-    flushing: Option<Arc<Ingester>>,
+    logs: Option<Arc<OwnLogs>>,
     /// `None` if lines are in memory only.
     catalog: Option<Arc<Catalog>>,
     /// Set once this process has a ruler. That holds the cluster, which holds this.
@@ -48,11 +49,15 @@ impl LocalPeer {
             slice_scanner: storage.history.clone().map(|history| Arc::new(history) as Arc<dyn SliceScanner>),
             sessions,
             access,
-            flushing: storage.flushing_ingester(),
+            logs: storage.logs.clone(),
             catalog: storage.shared_catalog(),
             ruler: OnceLock::new(),
             store: config.resolved_storage_url(),
         })
+    }
+
+    fn retired(&self) -> impl Iterator<Item = Arc<dyn LogReader>> {
+        self.logs.iter().flat_map(|logs| logs.offered())
     }
 
     fn own(&self) -> Option<Arc<dyn LogReader>> {
@@ -64,12 +69,14 @@ impl PeerService for LocalPeer {
     fn log(&self, log: LogId) -> Option<Arc<dyn LogReader>> {
         let own = self.own().filter(|own| own.log_id() == log);
         own.or_else(|| self.replicas.as_ref().and_then(|replicas| replicas.log_reader(log)))
+            .or_else(|| self.retired().find(|retired| retired.log_id() == log))
     }
 
     fn logs(&self) -> Vec<LogId> {
         let own = self.own().map(|own| own.log_id());
         let replicas = self.replicas.iter().flat_map(|replicas| replicas.logs()).filter(|log| Some(*log) != own);
-        own.into_iter().chain(replicas).collect()
+        let others: BTreeSet<_> = replicas.chain(self.retired().map(|retired| retired.log_id())).collect();
+        own.into_iter().chain(others).collect()
     }
 
     fn slice_scanner(&self) -> Option<Arc<dyn SliceScanner>> {
@@ -113,9 +120,9 @@ impl PeerService for LocalPeer {
     }
 
     fn flush(&self) -> LogFuture<FlushOutcome> {
-        let ingester = self.flushing.clone();
+        let logs = self.logs.clone();
         let store = self.store.clone();
-        Box::pin(async move { Ok(FlushOutcome { error: flush_log(ingester).await.err(), store }) })
+        Box::pin(async move { Ok(FlushOutcome { error: flush_logs(logs).await.err(), store }) })
     }
 
     fn replicate(&self, begin: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {

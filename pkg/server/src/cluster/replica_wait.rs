@@ -81,6 +81,7 @@ mod tests {
             gossip: address,
             logs: Vec::new(),
             flushed: None,
+            store: None,
             lacks_store: false,
             tokens: None,
             replicas: None,
@@ -91,7 +92,7 @@ mod tests {
 
         let replicas = Some(ReplicaCount { up_to_date, wanted: 1 });
         let b = Member { name: "b".to_owned(), state: MemberState::Active, replicas, ..a.clone() };
-        Members { members: vec![a, b] }
+        Members::from(vec![a, b])
     }
 
     #[test]

@@ -20,9 +20,10 @@ use parking_lot::Mutex;
 use tailwater_cluster::{
     AwayLog, Directory, LogStatus, MemberState, Members, Membership, ReplicaStatus, Replicator, Roster,
 };
-use tailwater_ingester::Ingester;
+use tailwater_ingester::{OwnLogs, RetiredLog};
 use tailwater_model::{LogId, LogLimiter, with_jitter};
 use tailwater_querier::{LogCoverage, LostLog, LostLogs};
+use tailwater_store::catalog::Catalog;
 use tailwater_store::objects::Objects;
 use tailwater_wire::log::{LogReader as _, StateRequest};
 use tokio::sync::watch;
@@ -60,7 +61,7 @@ static FAILURES: LogLimiter = LogLimiter::new(Duration::from_secs(60));
 
 /// The log of this node.
 pub(super) struct OwnLog {
-    pub(super) ingester: Arc<Ingester>,
+    pub(super) logs: Arc<OwnLogs>,
     /// `None` without replication.
     pub(super) replicator: Option<Weak<Replicator>>,
 }
@@ -94,8 +95,12 @@ pub(crate) struct RosterSync {
     file: tokio::sync::Mutex<RosterFile>,
     is_read_only: bool,
     directory: Arc<Directory>,
-    membership: Arc<Membership>,
+    pub(super) membership: Arc<Membership>,
     own: Option<OwnLog>,
+    /// True once the stored roster has listed the own log.
+    is_registered: AtomicBool,
+    /// Reason why the roster is not that of the cluster.
+    pub(super) objection: Mutex<Option<String>>,
     /// True once the own log may accept pushes.
     has_entered: AtomicBool,
     /// Reason why the stored roster is unknown.
@@ -123,6 +128,8 @@ impl RosterSync {
             membership,
             own,
             has_entered: AtomicBool::new(false),
+            is_registered: AtomicBool::new(false),
+            objection: Mutex::default(),
             unknown: Mutex::new(Some("the store has not answered yet".to_owned())),
             lost_logs: watch::Sender::default(),
             orphaned_copy: Mutex::default(),
@@ -157,16 +164,18 @@ impl RosterSync {
     pub(crate) fn note_orphaned_copy(&self) {
         let Some(own) = &self.own else { return };
         let me = self.membership.me().name;
-        let own_log = own.ingester.log_id().to_string();
+        let own_log = own.logs.current().log_id().to_string();
         let orphan = self.away_logs().into_iter().find(|away| away.log != own_log && away.running.contains(&me));
-        *self.orphaned_copy.lock() = orphan.map(|away| away.log);
+        let retired = own.logs.unflushed_retired().map(|log| log.to_string());
+        *self.orphaned_copy.lock() = retired.or(orphan.map(|away| away.log));
     }
 
     /// Records the last state of the own log. Must be called after the log is closed.
     pub(super) async fn leave(&self) {
         let Some(own) = &self.own else { return };
-        match own.ingester.state(StateRequest::default()).await {
-            Ok(state) if state.stored_through >= state.head => {
+        match own.logs.current().state(StateRequest::default()).await {
+            // Another copy of a forked log may still have lines.
+            Ok(state) if state.stored_through >= state.head && own.logs.current().fork().is_none() => {
                 match &*self.orphaned_copy.lock() {
                     Some(log) => tracing::warn!(
                         %log,
@@ -174,7 +183,7 @@ impl RosterSync {
                     ),
                     None => tracing::info!("all lines of this node are in blocks; its data folder may be deleted"),
                 }
-                self.membership.set_flushed(state.head);
+                self.membership.set_flushed(Some(state.head));
             }
             _ => tracing::warn!(
                 "this node leaves with lines that are not in blocks; keep its data folder, queries name it until they are"
@@ -186,10 +195,40 @@ impl RosterSync {
 
     /// Returns how far the directory can be trusted to list all logs.
     pub(crate) fn coverage(&self) -> LogCoverage {
+        let objection = self.objection.lock().clone();
+        if let Some(reason) = objection.or_else(|| hidden_original(&self.membership.members().borrow())) {
+            return LogCoverage::Unknown(reason);
+        }
+
         match &*self.unknown.lock() {
             Some(reason) => LogCoverage::Unknown(reason.clone()),
             None if self.roster.borrow().iter().next().is_none() => LogCoverage::Unverified,
             None => LogCoverage::Complete,
+        }
+    }
+
+    /// Returns true once the stored roster has listed the own log.
+    pub(super) fn is_registered(&self) -> bool {
+        self.is_registered.load(Ordering::Relaxed)
+    }
+
+    /// Lists a loss if no copy of a retired log has a batch that the store knows of. All of them
+    /// are then older copies, or have lost their ends.
+    pub(super) async fn check_awaited(&self, retired: &RetiredLog, catalog: &Catalog) {
+        let Some(awaited) = retired.awaited() else { return };
+        let log = retired.id();
+        let status = self.roster.borrow().get(log).map(|entry| entry.status);
+        let head = match status {
+            Some(LogStatus::Flushed(head)) => head,
+            Some(LogStatus::Open) => match self.directory.verified_state(log).await {
+                Ok(state) if state.warnings.is_empty() => state.value.head,
+                _ => return,
+            },
+            Some(LogStatus::Abandoned) => return retired.stop_awaiting(),
+            None => return,
+        };
+        if head >= awaited || catalog.record_lost_end(log, head).await.is_ok() {
+            retired.stop_awaiting();
         }
     }
 
@@ -288,11 +327,15 @@ impl RosterSync {
         *self.unknown.lock() = None;
 
         self.update_own_entry().await;
-        if self.is_read_only || *self.roster.borrow() == *file.roster() {
-            return Ok(true);
+        let mut is_stored = self.is_read_only || *self.roster.borrow() == *file.roster();
+        if !is_stored {
+            let roster = self.roster.borrow().clone();
+            is_stored = file.write(roster).await?;
         }
-        let roster = self.roster.borrow().clone();
-        file.write(roster).await
+        if self.own.as_ref().is_some_and(|own| file.roster().get(own.logs.current().log_id()).is_some()) {
+            self.is_registered.store(true, Ordering::Relaxed);
+        }
+        Ok(is_stored)
     }
 
     /// Estimates the size of the cluster. At the start, the roster may know more than gossip.
@@ -315,18 +358,25 @@ impl RosterSync {
     /// Returns true if the entry has changed.
     async fn update_own_entry(&self) -> bool {
         let Some(own) = &self.own else { return false };
-        if !self.has_entered.load(Ordering::Relaxed) {
+        if !self.has_entered.load(Ordering::Relaxed) || own.logs.current().fork().is_some() {
             return false;
         }
 
-        let state = own.ingester.state(StateRequest::default()).await;
+        let state = own.logs.current().state(StateRequest::default()).await;
         let has_backlog = !state.is_ok_and(|state| state.stored_through >= state.head);
         let replicas = own.replicator.as_ref().and_then(Weak::upgrade).map(|replicator| replicator.state().replicas);
 
-        let log = own.ingester.log_id();
+        let log = own.logs.current().log_id();
         let me = self.membership.me();
+        // Only the roster ends a log, and an outage or a new store may have kept a retired one out
+        // of it.
+        let is_settled = me.state == MemberState::Active && self.unknown.lock().is_none();
+        let retired = if is_settled { own.logs.offered() } else { Vec::new() };
         self.roster.send_if_modified(|roster| {
-            let is_new = roster.register(log, &me);
+            let mut is_new = roster.register(log, &me);
+            for log in retired.iter().map(|retired| retired.log_id()) {
+                is_new |= roster.get(log).is_none() && roster.register(log, &me);
+            }
             let edited = roster.edit(log, |entry| {
                 entry.owner.clone_from(&me.name);
                 entry.status = me.flushed.map_or(LogStatus::Open, LogStatus::Flushed);
@@ -336,6 +386,17 @@ impl RosterSync {
             is_new || edited
         })
     }
+}
+
+/// Describes a node whose clone has taken its name, and answers for its log from an older copy.
+fn hidden_original(members: &Members) -> Option<String> {
+    for original in members.namesakes.iter().filter(|namesake| namesake.flushed.is_none()) {
+        let copies = members.get(&original.name).and_then(|clone| clone.logs.get(1..)).unwrap_or_default();
+        if original.own_log().is_some_and(|log| copies.contains(&log)) {
+            return Some(format!("two members named {} run on copies of one data folder", original.name));
+        }
+    }
+    None
 }
 
 /// Returns the members that together have all acknowledged lines of the own log. `replicas` is

@@ -19,6 +19,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use tailwater_cluster::subsets::{Admitted, Subset};
 use tailwater_config::Config;
 use tailwater_ingester::{Ingester, PushAck, PushErrorKind};
@@ -59,6 +60,8 @@ pub(crate) struct Distributor {
     started: watch::Sender<bool>,
     /// True from then until the process leaves its cluster.
     accepting: AtomicBool,
+    /// The reason why pushes are neither stored nor forwarded.
+    refusal: Mutex<Option<String>>,
 }
 
 /// A decoded push, or some of its streams, on its way to an ingester.
@@ -122,6 +125,7 @@ impl Distributor {
             forwarder: OnceLock::new(),
             started: watch::Sender::new(false),
             accepting: AtomicBool::new(false),
+            refusal: Mutex::default(),
         })
     }
 
@@ -133,7 +137,19 @@ impl Distributor {
     /// Stores further pushes here.
     pub(crate) fn start(&self) {
         self.accepting.store(true, Ordering::SeqCst);
+        *self.refusal.lock() = None;
         self.started.send_replace(true);
+    }
+
+    /// Refuses all pushes until the next [`Distributor::start`].
+    pub(crate) fn refuse(&self, reason: String) {
+        *self.refusal.lock() = Some(reason);
+        self.leave();
+    }
+
+    /// The reason of [`Distributor::refuse`].
+    pub(crate) fn refusal(&self) -> Option<String> {
+        if self.accepting.load(Ordering::Relaxed) { None } else { self.refusal.lock().clone() }
     }
 
     /// Returns true once [`Distributor::start`] has been called.
@@ -185,6 +201,7 @@ impl Distributor {
     pub(crate) async fn wait_for_recovery(&self) {
         if self.ingester.is_some()
             && !self.has_started()
+            && self.refusal().is_none()
             && !self.forwarder.get().is_some_and(PushForwarder::has_target)
         {
             let mut started = self.started.subscribe();
@@ -204,6 +221,10 @@ impl Distributor {
     ) -> Result<PushOutcome, ApiError> {
         let arrived_at = Instant::now();
         self.wait_for_recovery().await;
+        if let Some(reason) = self.refusal() {
+            let status = if decoder.is_forwarded() { NOT_ACCEPTING } else { StatusCode::SERVICE_UNAVAILABLE };
+            return Err(ApiError::new(status, reason));
+        }
 
         if let Some(targets) = self.subset_targets().filter(|_targets| decoder.routing == Routing::Random) {
             targets.wait_for_ingester(tenant, arrived_at).await;

@@ -68,6 +68,7 @@ pub(crate) fn members(names: &[&str]) -> Arc<Members> {
         gossip: address,
         logs: Vec::new(),
         flushed: None,
+        store: None,
         lacks_store: false,
         tokens: None,
         replicas: None,
@@ -75,7 +76,7 @@ pub(crate) fn members(names: &[&str]) -> Arc<Members> {
         has_ruler: false,
         alive: true,
     };
-    Arc::new(Members { members: names.iter().map(member).collect() })
+    Arc::new(Members::from(names.iter().map(member).collect::<Vec<_>>()))
 }
 
 pub(super) struct Setup {

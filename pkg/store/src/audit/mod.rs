@@ -28,6 +28,7 @@ pub use self::findings::Findings;
 use self::folder::Folder;
 use crate::block::{OnDamage, read_units};
 use crate::catalog::{BlockMeta, Catalog, Day, Manifest, Salvaged, Seal, names};
+use crate::log_record::LogRecord;
 use crate::removals::{self, LineRules, Policy, Reasons};
 use crate::{Error, ErrorKind, log_record};
 
@@ -185,7 +186,7 @@ impl Auditor<'_> {
             flushed = Flushed { logs: flushed.logs, ..Flushed::all() };
         }
         for log in logs {
-            if let Some(checkpoint) = log_record::flushed(self.catalog.objects(), log).await? {
+            if let Some(LogRecord { flushed: checkpoint, .. }) = log_record::read(self.catalog.objects(), log).await? {
                 flushed.advance(log, checkpoint);
             }
         }

@@ -67,7 +67,12 @@ impl StoredPositions {
     /// Returns true if the store has lines of the log.
     #[must_use]
     pub fn has_lines(&self) -> bool {
-        self.positions.values().any(|position| *position > Seq::BEGINNING)
+        self.last() > Seq::BEGINNING
+    }
+
+    /// The highest position of any day.
+    pub(crate) fn last(&self) -> Seq {
+        self.positions.values().copied().max().unwrap_or_default()
     }
 }
 

@@ -15,6 +15,7 @@ use super::{Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, Progress, Summary};
 use crate::Error;
 use crate::block_version::MARKER_PATH;
 use crate::catalog::names::{self, RESUME_SECRET_PATH};
+use crate::identity::IDENTITY_PATH;
 use crate::limits_record::LIMITS_PATH;
 use crate::log_record;
 use crate::objects::Objects;
@@ -27,8 +28,17 @@ pub const RESTORE_MARK: &str = ".restoring";
 const MARK_TITLE: &str = "tailwater restore 1";
 
 /// Objects without lines that a server leaves in a store.
-const TRACES: [&str; 8] =
-    [RESUME_SECRET_PATH, MARKER_PATH, LIMITS_PATH, REMOVALS_PATH, ".roster", ".subsets", ".clock", names::PROBE_PATH];
+const TRACES: [&str; 9] = [
+    RESUME_SECRET_PATH,
+    IDENTITY_PATH,
+    MARKER_PATH,
+    LIMITS_PATH,
+    REMOVALS_PATH,
+    ".roster",
+    ".subsets",
+    ".clock",
+    names::PROBE_PATH,
+];
 
 /// The bytes that [`verify`] and [`restore`] read.
 ///
@@ -75,6 +85,8 @@ pub fn restore<'a>(
         // backup, which has no marker, would then be converted without anybody having asked for it.
         store.delete(MARKER_PATH).await?;
         store.delete(LIMITS_PATH).await?;
+        // It has also noted its log, which the operator has since moved aside.
+        store.delete(IDENTITY_PATH).await?;
         let (mut summary, mut documents) = (index.summary(), Vec::new());
         // All who could read the backup of an earlier release know its key. A server creates a new
         // one.
@@ -157,7 +169,7 @@ async fn check_empty(store: &Objects, index: &Index, mark: &Bytes) -> Result<(),
         if is_own {
             continue;
         }
-        if !TRACES.contains(&path.as_str()) && !path.starts_with(log_record::PREFIX) {
+        if !TRACES.contains(&path.as_str()) && !path.starts_with(log_record::FOLDER) {
             let reason = format!("{url} is not empty: it has {path}; nothing is overwritten, so name an empty store");
             return Err(Error::Config { reason });
         }

@@ -3,6 +3,7 @@
 //! Invariants:
 //! * Delete requests are read before everything else. A request that the backup has as processed
 //!   has therefore removed its lines from all blocks of the backup.
+//! * The records of logs are read before the catalog, so none claims lines that the backup lacks.
 //! * The index of held blocks is read before the manifests, as queries do. A released block is
 //!   therefore in one of them.
 //! * The copy of a manifest lists only blocks that the backup has. If a block vanishes, its
@@ -181,7 +182,7 @@ async fn is_backup_of(backup: &Index, store: &Objects, logs: &BTreeSet<String>) 
         return Ok(true);
     }
     for log in backup.logs.iter().filter_map(|log| log.parse().ok()) {
-        if log_record::flushed(store, log).await?.is_some() {
+        if log_record::read(store, log).await?.is_some() {
             return Ok(true);
         }
     }
@@ -229,6 +230,7 @@ impl Writer<'_> {
     async fn copy_store(&self) -> Result<(), Error> {
         let deletes = iter(self.catalog.tenants().await?).map(|tenant| self.copy_deletes(tenant));
         deletes.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
+        self.copy_folder(log_record::FOLDER).await?;
         self.copy_held().await?;
         // A release may have created a tenant's folder since the first listing.
         let mut tenants = BTreeSet::from_iter(self.catalog.tenants().await?);
@@ -240,16 +242,17 @@ impl Writer<'_> {
         let histories = iter(&tenants).map(|tenant| self.copy_document(names::removals_path(tenant)));
         histories.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
         self.copy_losses().await?;
-        self.copy_rules().await?;
+        // The states of rules would be outdated.
+        self.copy_folder(names::RULE_GROUPS_FOLDER).await?;
+        self.copy_folder(names::RULE_MUTES_FOLDER).await?;
         self.keep_lost_documents().await?;
         self.copy_document(LIMITS_PATH.to_owned()).await?;
         self.copy_marker().await
     }
 
-    /// Adds the posted groups of rules, and their mutes. Their states would be outdated.
-    async fn copy_rules(&self) -> Result<(), Error> {
-        let objects = self.catalog.objects();
-        let listed = objects.list(names::RULE_GROUPS_FOLDER).chain(objects.list(names::RULE_MUTES_FOLDER));
+    /// Adds all objects of a folder as they are.
+    async fn copy_folder(&self, folder: &str) -> Result<(), Error> {
+        let listed = self.catalog.objects().list(folder);
         listed.try_for_each_concurrent(MAX_CONCURRENT_COPIES, |object| self.copy_document(object.path)).await
     }
 

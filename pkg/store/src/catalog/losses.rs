@@ -74,12 +74,13 @@ impl LineBounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Loss {
-    /// ID of the log. It is 0 if the lines were in blocks, and the batches then have no meaning.
+    /// ID of the log. It is 0 if the lines were in blocks, and the batches then only name the
+    /// entry.
     #[serde(with = "text")]
     pub log: LogId,
     /// First lost batch. [`Seq::BEGINNING`] in the entry that stands for a damaged list.
     pub first: Seq,
-    /// Last lost batch.
+    /// Last lost batch. [`Seq::MAX`] if the log has lost an end of unknown length.
     pub last: Seq,
     /// Times and tenants of the lost lines.
     pub lines: LineBounds,
@@ -135,6 +136,12 @@ impl fmt::Display for Loss {
         };
         if self.is_of_blocks() {
             return write!(f, "lines {time} are lost: the store no longer has their blocks");
+        }
+        if *last == Seq::MAX {
+            return write!(
+                f,
+                "lines {time} are lost: the write-ahead log {log} is gone or was put back, from batch {first} on"
+            );
         }
         let batches = if first == last { format!("batch {first}") } else { format!("batches {first} to {last}") };
         write!(f, "lines {time} are lost: the write-ahead log {log} cannot read {batches}")
@@ -294,11 +301,39 @@ impl Catalog {
     /// As [`Self::commit`].
     pub(crate) async fn record_lost_blocks(&self, lines: LineBounds) -> Result<(), Error> {
         let loss = Loss { log: LogId::from_u128(0), first: Seq::new(1), last: Seq::new(1), lines, accepted: false };
+        self.set_listed(loss, true).await
+    }
+
+    /// Makes queries warn for as long as lines that the store has lost are awaited from a log.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub(crate) async fn set_awaited(&self, log: LogId, is_awaited: bool) -> Result<(), Error> {
+        let name = Seq::new(u64::from(log.as_u128() as u32) + 2);
+        let loss =
+            Loss { log: LogId::from_u128(0), first: name, last: name, lines: LineBounds::UNKNOWN, accepted: false };
+        self.set_listed(loss, is_awaited).await
+    }
+
+    async fn set_listed(&self, loss: Loss, is_listed: bool) -> Result<(), Error> {
         let recorded = self.change_losses(|listed| {
             let others = listed?.0.iter().copied().filter(|other| *other != loss);
-            Ok(Losses::bounded(others.chain([loss]).collect()))
+            Ok(Losses::bounded(others.chain(is_listed.then_some(loss)).collect()))
         });
         Box::pin(recorded).await.map(drop)
+    }
+
+    /// Lists all batches of a log after `kept` as lost. The log withdraws that if it returns.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn record_lost_end(&self, log: LogId, kept: Seq) -> Result<(), Error> {
+        let loss = Loss { log, first: kept.next(), last: Seq::MAX, lines: LineBounds::UNKNOWN, accepted: false };
+        self.record_losses(log, kept, &[loss]).await?;
+        if !self.losses(None).await?.has_accepted(&loss) {
+            tracing::error!("{}", loss.to_error());
+        }
+        Ok(())
     }
 
     /// Accepts all listed losses, and returns those that were open. Replaces a damaged list.

@@ -76,6 +76,12 @@ impl<T: Document> ManifestSlot<T> {
         *self.cached.lock() = None;
     }
 
+    /// Removes the cached content, including that of a read under way.
+    pub(super) async fn clear(&self) {
+        let _guard = self.lock.lock().await;
+        self.invalidate();
+    }
+
     /// Reads the object unless the cached version is current. The caller must hold the lock.
     ///
     /// # Errors
@@ -208,6 +214,14 @@ impl<K: Clone + Eq + Hash, T: Document> ManifestCache<K, T> {
             entry.weight = weight;
         }
         entries.evict(self.max_weight);
+    }
+
+    /// Removes the content of all slots.
+    pub(super) async fn clear(&self) {
+        let slots: Vec<_> = self.entries.lock().by_key.values().map(|entry| Arc::clone(&entry.slot)).collect();
+        for slot in slots {
+            slot.clear().await;
+        }
     }
 
     /// Number of slots and their memory in bytes.

@@ -216,6 +216,14 @@ impl Catalog {
         self.refresh != Refresh::Exclusive
     }
 
+    /// Forgets all objects that can change, after the storage was put back or swapped.
+    pub(crate) async fn clear_caches(&self) {
+        self.tenants.clear().await;
+        self.days.clear().await;
+        self.held.clear().await;
+        self.losses.clear().await;
+    }
+
     /// Registers the metrics.
     pub fn register(self: &Arc<Self>, registry: &mut Registry) {
         self.metrics.register(registry);

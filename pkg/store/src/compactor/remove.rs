@@ -106,6 +106,7 @@ impl CompactionWorker {
         let objects = self.catalog.objects();
         let created = blocks.iter().map(|block| Timestamp(block.created)).fold(Timestamp::MIN, Timestamp::max);
         self.requests.run(|| removals::record_reasons(objects, tenant, reasons, created, self.clock.now())).await?;
+        self.deletes.news.add(tenant);
         self.requests.run(|| removals::record(objects, created, self.clock.now())).await
     }
 }

@@ -28,6 +28,7 @@ use super::pushes::PushState;
 use super::{DeleteRequest, Deletion, MAX_REQUESTS, RequestStatus};
 use crate::catalog::names;
 use crate::objects::{Objects, PutOutcome, Version};
+use crate::removals::RemovalNews;
 use crate::{Error, removals};
 
 /// Version of the format. An object without one has version 1.
@@ -168,6 +169,7 @@ pub struct Deletes {
     /// cached.
     changes: AtomicU64,
     pub(super) pushes: PushState,
+    pub(crate) news: RemovalNews,
 }
 
 /// Content and version of `deletes.json`.
@@ -192,6 +194,7 @@ impl Deletes {
             cache: Mutex::default(),
             changes: AtomicU64::new(0),
             pushes: PushState::default(),
+            news: RemovalNews::default(),
         }
     }
 
@@ -253,6 +256,12 @@ impl Deletes {
             let loaded = self.load(tenant).await?;
             Ok(self.cache_file(tenant, loaded).requests)
         })
+    }
+
+    /// Returns the ID of the last change, which is empty before the first, and the requests.
+    pub(crate) async fn list_with_change(&self, tenant: &TenantId) -> Result<(String, Vec<DeleteRequest>), Error> {
+        let RequestsFile { change, requests, .. } = self.load(tenant).await?.file;
+        Ok((change, requests))
     }
 
     /// Cancels a request. `force` allows that after the cancellation period.
@@ -500,7 +509,11 @@ impl Deletes {
         let known = self.cache.lock().get(tenant).cloned();
         let compiled: Arc<[Deletion]> = match known {
             Some(known) if *known.requests == *file.requests => known.compiled,
-            _ => file.requests.iter().filter_map(|request| compile_or_log(tenant, request)).collect(),
+            None if file.requests.is_empty() => Arc::default(),
+            _ => {
+                self.news.add(tenant);
+                file.requests.iter().filter_map(|request| compile_or_log(tenant, request)).collect()
+            }
         };
 
         let now = self.clock.now();

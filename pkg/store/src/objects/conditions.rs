@@ -125,6 +125,12 @@ impl Objects {
         })
     }
 
+    /// Returns true if the check is not needed, or the storage has answered and passed it.
+    #[must_use]
+    pub fn is_checked(&self) -> bool {
+        self.is_local() || self.read_only() || self.0.gate.passed.get().is_some()
+    }
+
     /// Waits until writes are allowed.
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
@@ -34,30 +34,44 @@ pub struct SimulatedBucket {
     written: Mutex<HashMap<Path, Instant>>,
     reads: AtomicU64,
     throttled: AtomicU64,
+    is_refusing: AtomicBool,
 }
 
 impl SimulatedBucket {
     /// Creates an empty bucket that allows one write per `write_interval` to a name.
     #[must_use]
     pub fn new(write_interval: Duration) -> Arc<Self> {
-        Self::create(write_interval, None)
+        Self::create(InMemory::new(), write_interval, None)
     }
 
     /// Creates an empty bucket without a limit, in which only requests for `paths` take time. A
     /// paused clock stands still during blocking work, so a scan must not wait for it.
     #[must_use]
     pub fn with_slow_paths(paths: &'static [&'static str]) -> Arc<Self> {
-        Self::create(Duration::ZERO, Some(paths))
+        Self::create(InMemory::new(), Duration::ZERO, Some(paths))
     }
 
-    fn create(write_interval: Duration, slow_paths: Option<&'static [&'static str]>) -> Arc<Self> {
+    /// Returns a bucket with a copy of all objects.
+    #[must_use]
+    pub fn snapshot(&self) -> Arc<Self> {
+        Self::create(self.store.fork(), self.write_interval, self.slow_paths)
+    }
+
+    /// Begins or ends an outage of reads and writes. They are refused, because a scan would wait
+    /// for the retry of any other failure, and a paused clock for the scan.
+    pub fn set_refusing(&self, is_refusing: bool) {
+        self.is_refusing.store(is_refusing, Ordering::Relaxed);
+    }
+
+    fn create(store: InMemory, write_interval: Duration, slow_paths: Option<&'static [&'static str]>) -> Arc<Self> {
         Arc::new(Self {
-            store: InMemory::new(),
+            store,
             write_interval,
             slow_paths,
             written: Mutex::default(),
             reads: AtomicU64::new(0),
             throttled: AtomicU64::new(0),
+            is_refusing: AtomicBool::new(false),
         })
     }
 
@@ -98,7 +112,11 @@ impl SimulatedBucket {
         Ok(written)
     }
 
-    async fn remotely<T>(&self, location: &Path, request: impl Future<Output = T>) -> T {
+    async fn remotely<T>(&self, location: &Path, request: impl Future<Output = Result<T>>) -> Result<T> {
+        if self.is_refusing.load(Ordering::Relaxed) {
+            let source = format!("{STATUS_PREFIX}403 Forbidden").into();
+            return Err(object_store::Error::PermissionDenied { path: location.to_string(), source });
+        }
         if self.slow_paths.is_some_and(|paths| !paths.contains(&location.as_ref())) {
             return request.await;
         }

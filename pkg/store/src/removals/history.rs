@@ -113,11 +113,11 @@ impl History {
         Ok(record::read(objects, &names::removals_path(tenant)).await?.unwrap_or_default())
     }
 
-    fn has(&self, removal: &PastRemoval) -> bool {
+    pub(super) fn has(&self, removal: &PastRemoval) -> bool {
         self.removals.iter().any(|known| known.includes(removal))
     }
 
-    fn add(&mut self, removal: PastRemoval) {
+    pub(super) fn add(&mut self, removal: PastRemoval) {
         self.removals.retain(|known| !removal.includes(known));
         self.removals.push(removal);
         if self.removals.len() > MAX_REMOVALS {

@@ -8,6 +8,7 @@
 //! * The recorded times never decrease.
 
 mod history;
+mod memory;
 mod reasons;
 mod retention;
 
@@ -15,8 +16,10 @@ use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
 pub(crate) use self::history::{Removal, record_reasons};
-pub use self::reasons::Policy;
-pub(crate) use self::reasons::{LineRules, Reasons};
+pub use self::memory::RemovalMemory;
+pub(crate) use self::memory::RemovalNews;
+pub(crate) use self::reasons::Reasons;
+pub use self::reasons::{LineFilter, LineRules, Policy};
 pub(crate) use self::retention::DayRetention;
 pub use self::retention::{Retention, StreamRule};
 use crate::objects::Objects;

@@ -111,7 +111,8 @@ fn or_empty<T: Default>(read: Result<T, Error>, is_unreadable: &mut bool) -> Res
 }
 
 /// Removals that are compiled for the lines of one day.
-pub(crate) struct LineRules {
+#[derive(Debug)]
+pub struct LineRules {
     day: Day,
     expiries: Vec<Expiry>,
     deletions: Arc<[Deletion]>,
@@ -119,6 +120,7 @@ pub(crate) struct LineRules {
 }
 
 /// The lines of a day that retention or the size limit has taken.
+#[derive(Debug)]
 struct Expiry {
     /// Latest timestamp in nanoseconds.
     end: i64,
@@ -129,7 +131,7 @@ struct Expiry {
 
 impl LineRules {
     /// A removal that cannot be compiled explains nothing.
-    fn new(removals: Vec<PastRemoval>, day: Day, detect_level: bool) -> Self {
+    pub(super) fn new(removals: Vec<PastRemoval>, day: Day, detect_level: bool) -> Self {
         let mut expiries = Vec::new();
         let mut deletions = Vec::new();
         for PastRemoval { accepted_until, removal } in removals.into_iter().filter(|past| past.removal.concerns(day)) {
@@ -174,13 +176,16 @@ impl LineRules {
             || self.deletions.iter().any(|deletion| deletion.overlaps(block.min, block.max))
     }
 
-    pub(crate) fn filter(&self) -> LineFilter<'_> {
+    /// Returns a filter for one thread.
+    #[must_use]
+    pub fn filter(&self) -> LineFilter<'_> {
         LineFilter { rules: self, eraser: DeleteFilter::new(Arc::clone(&self.deletions), self.detect_level) }
     }
 }
 
 /// Applies [`LineRules`] on one thread.
-pub(crate) struct LineFilter<'a> {
+#[derive(Debug)]
+pub struct LineFilter<'a> {
     rules: &'a LineRules,
     eraser: DeleteFilter,
 }
@@ -192,7 +197,7 @@ impl LineFilter<'_> {
     }
 
     /// Returns for each entry whether it matches no rule.
-    pub(crate) fn kept(&mut self, entries: &Entries) -> Vec<bool> {
+    pub fn kept(&mut self, entries: &Entries) -> Vec<bool> {
         let LineRules { day, expiries, .. } = self.rules;
         let mut kept = self.eraser.kept(entries).unwrap_or_else(|| vec![true; entries.lines() as usize]);
         for expiry in expiries {

@@ -24,6 +24,7 @@ use super::index::Tenants;
 use super::list::SegmentList;
 use super::meta::{Meta, MetaFile};
 use super::metrics::Metrics;
+use super::retire::RetiredSize;
 use super::segment::Segment;
 use super::sync::SyncState;
 use super::sync_thread::{SyncSignal, SyncThread};
@@ -60,6 +61,7 @@ pub(super) struct WalShared {
     pub(super) trimming: Mutex<()>,
     /// No other lock is taken while this one is held.
     pub(super) meta: Mutex<MetaFile>,
+    pub(super) retired: Mutex<RetiredSize>,
     pub(super) segment_list: RwLock<SegmentList>,
     pub(super) syncs: Mutex<SyncState>,
     /// Signalled after each sync.
@@ -264,7 +266,7 @@ impl WalShared {
         let roll = writer.roll || (end > SEGMENT_HEADER_BYTES && end.saturating_add(size) > self.config.segment_bytes);
         if self.config.max_bytes > 0 {
             let more = size + if roll { SEGMENT_HEADER_BYTES } else { 0 };
-            if self.bytes().saturating_add(more) > self.config.max_bytes {
+            if self.bytes().saturating_add(self.retired.lock().bytes).saturating_add(more) > self.config.max_bytes {
                 return Err(Error::Full { what: self.what() });
             }
         }
@@ -379,8 +381,9 @@ impl WalShared {
 
     pub(super) fn update_gauges(&self) {
         let list = self.segment_list.read();
-        self.metrics.segments.set(list.as_slice().len() as i64);
-        self.metrics.bytes.set(i64::try_from(list.bytes()).unwrap_or(i64::MAX));
+        let retired = *self.retired.lock();
+        self.metrics.segments.set((list.as_slice().len() + retired.segments) as i64);
+        self.metrics.bytes.set(i64::try_from(list.bytes().saturating_add(retired.bytes)).unwrap_or(i64::MAX));
     }
 
     pub(super) fn synced(&self) -> Seq {

@@ -77,13 +77,12 @@
 //! [`Wal::open_replica`] opens a log whose numbers another log assigns. It may start at any number.
 //! Cases 2 and 3 above do not apply: the next number follows the last record on disk.
 //!
-//! [`Wal::open_if_complete`] is for logs that have replicas. In cases 2 and 3 such a log is not
-//! continued. Its folder is moved unchanged, and its records are served as a replica.
+//! A log that must not be continued is [retired](FoundLog::retire). Its files are moved unchanged,
+//! and are opened like a replica.
 //!
 //! The log does not interpret payloads.
 
 mod cursor;
-mod demote;
 mod disk;
 mod file;
 mod format;
@@ -96,6 +95,7 @@ mod open;
 mod read;
 mod replica;
 mod rescue;
+mod retire;
 mod segment;
 mod sync;
 mod sync_thread;
@@ -110,7 +110,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 
-pub use demote::{OpenOutcome, UncleanLog};
 pub use disk::{Disk, DiskFile, LocalDisk, LockGuard};
 pub use format::MAX_PAYLOAD_BYTES;
 pub use log::Wal;
@@ -118,6 +117,7 @@ pub use meta::{LastUse, newer_version};
 pub use metrics::Metrics;
 pub use read::WalRead;
 pub use replica::Origin;
+pub use retire::{FoundLog, RETIRED_FOLDER, RetiredSize, STATE_FILES, retired_dir, retired_logs};
 pub use segment::{Segment, parse_file_name};
 pub use written::{Span, Written, WrittenFile};
 

@@ -90,7 +90,7 @@ pub(super) struct LogScan {
     /// True if the files name the log. Otherwise it is new.
     pub(super) is_identified: bool,
     boot: Option<String>,
-    clean: bool,
+    pub(super) clean: bool,
     /// Sequence number up to which an earlier process has synced the records.
     synced: Seq,
     /// Content of `meta`, if it is that of this log.
@@ -117,8 +117,17 @@ impl Wal {
         metrics: Metrics,
         origin: Option<Origin>,
     ) -> Result<OpenedWal, Error> {
-        LogScan::run(config, disk, metrics, origin)?.open()
+        let guard = lock(&*disk, &config.dir)?;
+        LogScan::run(config, disk, metrics, origin, guard)?.open()
     }
+}
+
+/// Locks the folder of a log, which is created if necessary.
+pub(super) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn LockGuard>, Error> {
+    disk.create_dir(dir).map_err(|error| Error::io(format!("make the folder {}", dir.display()), error))?;
+    let what = format!("the write-ahead log {}", dir.display());
+    let guard = disk.lock(&dir.join("lock")).map_err(|error| Error::io(format!("lock {what}"), error))?;
+    guard.ok_or_else(|| Error::unavailable(what, "another process has it open"))
 }
 
 impl LogScan {
@@ -128,14 +137,12 @@ impl LogScan {
         disk: Arc<dyn Disk>,
         metrics: Metrics,
         origin: Option<Origin>,
+        guard: Box<dyn LockGuard>,
     ) -> Result<Self, Error> {
         let folder = config.dir.clone();
         let dir = folder.as_path();
         let io = |what: &str, error| Error::io(format!("{what} {}", dir.display()), error);
-        disk.create_dir(dir).map_err(|error| io("make the folder", error))?;
-        let guard = disk.lock(&dir.join("lock")).map_err(|error| io("lock the write-ahead log", error))?;
-        let what = || format!("the write-ahead log {}", dir.display());
-        let guard = guard.ok_or_else(|| Error::unavailable(what(), "another process has it open"))?;
+
         let meta = Meta::load(&*disk, dir).map_err(|error| io("read the write-ahead log's meta in", error))?;
         let (files, temporary) = list_files(&*disk, dir).map_err(|error| io("read the write-ahead log", error))?;
         for file in &files {
@@ -181,7 +188,9 @@ impl LogScan {
         };
         let mut log = origin.map(|origin| origin.log).or(named_log).unwrap_or_else(LogId::generate);
         if let Some(other) = meta_log.filter(|meta_log| *meta_log != log) {
-            return Err(Error::Config { reason: format!("{} is a copy of {log}, but it holds {other}", what()) });
+            return Err(Error::Config {
+                reason: format!("the write-ahead log {} is a copy of {log}, but it holds {other}", dir.display()),
+            });
         }
         let segments = opener.segments(log, files, trimmed.or(flushed))?;
         for obstacle in std::mem::take(&mut opener.obstacles) {
@@ -193,7 +202,7 @@ impl LogScan {
             log = LogId::generate();
             opener.min_next = Seq::new(1);
         }
-        let is_identified = named_log.is_some();
+        let is_identified = named_log == Some(log);
         let meta = meta.filter(|meta| meta.log == log);
         Ok(Self { opener, guard, log, is_identified, boot, clean, synced, meta, segments })
     }
@@ -203,6 +212,11 @@ impl LogScan {
     pub(super) fn is_unclean(&self) -> bool {
         let ends_early = self.segments.last().is_some_and(|last| last.last() + 1 < self.opener.min_next);
         self.opener.may_lack_records || ends_early || self.opener.lost_end(&self.segments).is_some()
+    }
+
+    /// The last number that the log certainly had.
+    pub(super) fn last(&self) -> Seq {
+        self.segments.last().map_or(Seq::BEGINNING, |segment| segment.last()).max(self.opener.min_next.previous())
     }
 
     /// Opens the scanned log.
@@ -251,6 +265,7 @@ impl LogScan {
         let shared = Arc::new(WalShared {
             writer: Mutex::new(WalWriter::new(active, next, sealed, Some(start))),
             trimming: Mutex::default(),
+            retired: Mutex::default(),
             meta: Mutex::new(MetaFile { stored: meta, trimmed }),
             segment_list: RwLock::new(SegmentList::new(segments)),
             syncs: Mutex::new(SyncState::default()),

@@ -33,6 +33,7 @@ fn ingester() -> Member {
         gossip: ([127, 0, 0, 1], 7946).into(),
         logs: LOGS.iter().map(|log| log.parse().unwrap()).collect(),
         flushed: None,
+        store: None,
         lacks_store: false,
         tokens: None,
         replicas: None,
@@ -128,6 +129,7 @@ fn local(name: &str, seeds: Vec<String>) -> MembershipConfig {
         seeds,
         secret: Secret::new(SECRET),
         confirmer: None,
+        store: None,
         gossip_interval: Duration::from_millis(50),
     }
 }

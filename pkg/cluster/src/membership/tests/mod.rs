@@ -36,6 +36,7 @@ fn config(node: usize, seeds: &[usize]) -> MembershipConfig {
         seeds: seeds.iter().map(|seed| address(*seed).to_string()).collect(),
         secret: None,
         confirmer: None,
+        store: None,
         gossip_interval: Duration::from_millis(200),
     }
 }
@@ -131,7 +132,7 @@ async fn departure_within_the_first_round_reaches_all() {
     sees(&seed, |members| state_of(members, 1).is_some()).await;
     let leaver = start(&net, rare(2, &[0])).await;
     sees(&leaver, |members| state_of(members, 1).is_some()).await;
-    leaver.set_flushed(Seq::new(7));
+    leaver.set_flushed(Some(Seq::new(7)));
     leaver.leave().await;
     for node in [&seed, &other] {
         let has_left = |m: &Member| m.state == MemberState::Leaving && m.flushed == Some(Seq::new(7));

@@ -269,6 +269,7 @@ fn join(members: &watch::Sender<Arc<Members>>, host_config: &SimulatedHost, log:
         gossip: grpc,
         logs: vec![log],
         flushed: None,
+        store: None,
         lacks_store: false,
         tokens: None,
         replicas: None,

@@ -1,13 +1,13 @@
 //! Tests of the write-ahead log.
 
 mod corrupt;
-mod demote;
 mod failures;
 mod fake;
 mod local;
 mod long;
 mod model;
 mod replica;
+mod retire;
 mod rules;
 mod unsynced;
 mod versions;

@@ -26,7 +26,7 @@ fn assert_refused(disk: &FakeDisk, log: LogId, unknown: &str) {
     let origin = Origin { log, after: Seq::BEGINNING };
     for error in [
         open_as(disk, config.clone()).unwrap_err(),
-        Wal::open_if_complete(config.clone(), shared.clone(), Metrics::default()).unwrap_err(),
+        FoundLog::scan(config.clone(), shared.clone()).unwrap_err(),
         Wal::open_replica(config, shared, Metrics::default(), origin).unwrap_err(),
     ] {
         let text = error.to_string();

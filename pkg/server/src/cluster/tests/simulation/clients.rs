@@ -77,6 +77,11 @@ impl Client {
         }
     }
 
+    /// Sends the request of an operator, which may fail during a fault.
+    pub(super) async fn operate(self, method: &'static str, target: &'static str) {
+        self.send(method, target, String::new()).await;
+    }
+
     /// Follows the tenant from its last token on, or from its first line, until the tail ends.
     pub(super) async fn tail(self) {
         let querier = &self.server.app.querier;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_cluster::Role;
@@ -34,26 +35,35 @@ pub(super) struct SimulatedCluster {
     pub(super) now: Duration,
     pub(super) hosts: Vec<Host>,
     pub(super) world: World,
+    /// The replication factor. `None` runs servers outside a cluster.
+    factor: Option<usize>,
     /// Operations on the store by processes that have ended.
     past_operations: BTreeMap<String, u64>,
     folder: tempfile::TempDir,
 }
 
 pub(super) struct Host {
-    name: String,
+    pub(super) name: String,
     pub(super) role: Role,
-    data_folder: PathBuf,
+    pub(super) data_folder: PathBuf,
+    /// The store of its next start, in place of that of all.
+    pub(super) bucket: Option<Arc<SimulatedBucket>>,
     pub(super) process: Option<Process>,
 }
 
+pub(super) fn empty_bucket() -> Arc<SimulatedBucket> {
+    SimulatedBucket::with_slow_paths(SHARED_OBJECTS)
+}
+
 impl SimulatedCluster {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(factor: Option<usize>) -> Self {
         // A run within one hour never crosses the end of a day, which would add manifests.
         let begin = Timestamp(Timestamp::now().nanos() / HOUR_NANOS * HOUR_NANOS);
-        let bucket = SimulatedBucket::with_slow_paths(SHARED_OBJECTS);
+        let bucket = empty_bucket();
         Self {
             now: Duration::ZERO,
             hosts: Vec::new(),
+            factor,
             world: World { begin, network: Default::default(), gossip: Default::default(), bucket },
             past_operations: BTreeMap::new(),
             folder: tempfile::tempdir().unwrap(),
@@ -62,38 +72,39 @@ impl SimulatedCluster {
 
     /// Starts a new member, and returns its host. Its zone is that number modulo [`ZONES`].
     pub(super) fn add(&mut self, role: Role, random: &mut fastrand::Rng) -> usize {
-        let host = self.hosts.len();
-        let name = format!("{role}-{host:03}");
-        let data_folder = self.folder.path().join(&name);
+        let host = self.add_host(role);
         if role.ingests() {
-            create_log(&data_folder, random.u128(..));
+            create_log(&self.hosts[host].data_folder, random.u128(..));
         }
-
-        self.hosts.push(Host { name, role, data_folder, process: None });
         self.start(host);
         host
     }
 
+    /// Adds a host without a data folder or a process.
+    pub(super) fn add_host(&mut self, role: Role) -> usize {
+        let host = self.hosts.len();
+        let name = format!("{role}-{host:03}");
+        let data_folder = self.folder.path().join(&name);
+        self.hosts.push(Host { name, role, data_folder, bucket: None, process: None });
+        host
+    }
+
     pub(super) fn start(&mut self, host: usize) {
-        let Host { name, role, data_folder, process } = &mut self.hosts[host];
-        let text = format!(
-            "{SETTINGS}target: {role}\ndata_dir: '{}'\ncommon: {{replication_factor: 2, instance_availability_zone: z{}}}\n\
-             memberlist: {{node_name: {name}, join_members: [127.0.0.1]}}",
-            data_folder.display(),
-            host % ZONES,
-        );
+        let Host { name, role, data_folder, bucket, process } = &mut self.hosts[host];
+        let mut text = format!("{SETTINGS}target: {role}\ndata_dir: '{}'\n", data_folder.display());
+        if let Some(factor) = self.factor {
+            text += &format!(
+                "common: {{replication_factor: {factor}, instance_availability_zone: z{}}}\n\
+                 memberlist: {{node_name: {name}, join_members: [127.0.0.1]}}",
+                host % ZONES,
+            );
+        }
+        let bucket = bucket.as_ref().unwrap_or(&self.world.bucket);
         let config = Config::parse(&text, "simulation").unwrap().config;
-        *process = Some(Process::start(&self.world, host, config, self.now));
+        *process = Some(Process::start(&self.world, bucket, host, config, self.now));
     }
 
     pub(super) fn kill(&mut self, host: usize) {
-        let data_folder = &mut self.hosts[host].data_folder;
-        if data_folder.exists() {
-            let copy = data_folder.with_extension(self.now.as_millis().to_string());
-            copy_folder(data_folder, &copy);
-            *data_folder = copy;
-        }
-
         self.end(host);
         self.world.gossip.lock().on_kill(host);
     }
@@ -133,6 +144,15 @@ impl SimulatedCluster {
     }
 
     fn end(&mut self, host: usize) {
+        let data_folder = &mut self.hosts[host].data_folder;
+        if data_folder.exists() {
+            let copy = data_folder.with_extension(self.now.as_millis().to_string());
+            copy_folder(data_folder, &copy);
+            // The server takes the copy for the original, as with a snapshot of its volume.
+            drop(std::fs::rename(data_folder.join("wal/anchor"), copy.join("wal/anchor")));
+            *data_folder = copy;
+        }
+
         let process = self.hosts[host].process.take().unwrap();
         process.count_store_operations(&mut self.past_operations);
     }

@@ -23,6 +23,8 @@ pub(super) struct Gossip {
     nodes: BTreeMap<usize, Node>,
     /// The larger side, and the isolated one. They are equal while there is no partition.
     sides: [Side; 2],
+    /// True if nodes may differ in their stores, or share a name. Each then needs its own list.
+    pub(super) is_mixed: bool,
 }
 
 struct Node {
@@ -36,17 +38,21 @@ struct Node {
 
 #[derive(Default)]
 struct Side {
-    /// The values of each member, and the time at which they were last heard.
-    heard: BTreeMap<String, (Member, Duration)>,
+    /// The values of each host, and the time at which they were last heard.
+    heard: BTreeMap<usize, (Member, Duration)>,
     list: Arc<Members>,
 }
 
 impl Gossip {
     pub(super) fn join(&mut self, host: usize, me: Member) -> Arc<Membership> {
-        let (members, receiver) = watch::channel(Arc::new(Members { members: vec![me.clone()] }));
+        let (members, receiver) = watch::channel(Arc::new(Members::from(vec![me.clone()])));
         let membership = Membership::external(me, receiver, ROUND);
         self.nodes.insert(host, Node { announced: membership.watch_me(), members, side: None, has_left: false });
         membership
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self { is_mixed: self.is_mixed, ..Self::default() };
     }
 
     pub(super) fn on_kill(&mut self, host: usize) {
@@ -54,7 +60,7 @@ impl Gossip {
     }
 
     pub(super) fn on_exit(&mut self, host: usize) {
-        self.nodes.get_mut(&host).unwrap().has_left = true;
+        self.nodes.entry(host).and_modify(|node| node.has_left = true);
     }
 
     pub(super) fn step(&mut self, now: Duration, isolated: &BTreeSet<usize>) {
@@ -71,7 +77,13 @@ impl Gossip {
             let Some(side) = node.side else { continue };
 
             let list = &self.sides[side].list;
-            if !Arc::ptr_eq(&node.members.borrow(), list) {
+            if self.is_mixed {
+                let me = node.announced.borrow().clone();
+                let own = Members::gather(&me, list.members.iter().filter(|it| it.gossip != me.gossip).cloned());
+                if **node.members.borrow() != own {
+                    node.members.send_replace(Arc::new(own));
+                }
+            } else if !Arc::ptr_eq(&node.members.borrow(), list) {
                 node.members.send_replace(Arc::clone(list));
             }
         }
@@ -85,7 +97,7 @@ impl Gossip {
             let member = node.announced.borrow();
             for (number, side) in self.sides.iter_mut().enumerate() {
                 if number == own_side || isolated.is_empty() {
-                    side.heard.insert(member.name.clone(), (member.clone(), now));
+                    side.heard.insert(*host, (member.clone(), now));
                 }
             }
         }
@@ -94,7 +106,8 @@ impl Gossip {
         for side in &mut self.sides {
             let listed =
                 side.heard.values().map(|(member, at)| Member { alive: now < *at + SILENCE_TIMEOUT, ..member.clone() });
-            let list = Members { members: listed.collect() };
+            let mut list = Members::from(listed.collect::<Vec<_>>());
+            list.members.sort_by(|a, b| a.name.cmp(&b.name));
             if *side.list != list {
                 side.list = Arc::new(list);
             }

@@ -3,10 +3,11 @@
 //! Members are killed, restarted, lost, separated, removed and added under load. No acknowledged
 //! line may be missing from a tail or a query without a warning, and none may come twice. The load
 //! per member is the same at every size, so the traffic per member shows how the cluster scales.
+//! Small clusters and single servers also suffer the [`accidents`] of operators.
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `TAILWATER_TEST_LONG=1` | runs with 10, 30, 100 and 300 ingesters under the full load |
+//! | `TAILWATER_TEST_LONG=1` | runs 10, 30, 100 and 300 ingesters, and 200 seeds of accidents |
 //! | `TAILWATER_TEST_INGESTERS=10,60` | runs with these sizes |
 //! | `TAILWATER_TEST_SEED=7` | chooses other faults, load and IDs of logs |
 //! | `TAILWATER_TEST_LOG=warn` | prints the log of all members, with this filter |
@@ -15,6 +16,7 @@
 //! details: blocking work runs on real threads, `select!` and hash maps have seeds of their own,
 //! blocks get random IDs, and the caches of manifests and read boundaries age in real time.
 
+mod accidents;
 mod checker;
 mod clients;
 mod cluster;
@@ -50,13 +52,31 @@ fn sizes() -> Vec<Size> {
     }
 }
 
-#[test]
-fn large_cluster_loses_nothing_and_scales() {
-    crate::raise_open_file_limit();
+fn show_log() -> tracing::subscriber::DefaultGuard {
     // Without a subscriber, every event would be offered to the crate `log`, which takes time.
     let filter = variable("LOG").unwrap_or_else(|| "off".to_owned());
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).without_time();
-    let _log = tracing::subscriber::set_default(subscriber.with_test_writer().finish());
+    tracing::subscriber::set_default(subscriber.with_test_writer().finish())
+}
+
+#[test]
+fn accidents_lose_no_line_silently() {
+    crate::raise_open_file_limit();
+    let _log = show_log();
+    let seeds = match variable("SEED").map(|seed| seed.parse().unwrap()) {
+        Some(seed) => seed..seed + 1,
+        None if variable("LONG").is_some_and(|long| long == "1") => 0..200,
+        None => 0..accidents::ACCIDENTS.len() as u64,
+    };
+
+    let failed: Vec<_> = seeds.filter(|seed| !accidents::run(*seed)).collect();
+    assert!(failed.is_empty(), "these seeds have violations: {failed:?}");
+}
+
+#[test]
+fn large_cluster_loses_nothing_and_scales() {
+    crate::raise_open_file_limit();
+    let _log = show_log();
 
     let seed = variable("SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut outcomes = Vec::new();

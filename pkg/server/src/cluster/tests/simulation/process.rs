@@ -68,7 +68,13 @@ impl Clock for ProcessClock {
 }
 
 impl Process {
-    pub(super) fn start(world: &World, host: usize, config: Config, now: Duration) -> Self {
+    pub(super) fn start(
+        world: &World,
+        bucket: &Arc<SimulatedBucket>,
+        host: usize,
+        config: Config,
+        now: Duration,
+    ) -> Self {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .start_paused(true)
@@ -82,7 +88,7 @@ impl Process {
             ProcessClock { runtime: runtime.handle().clone(), origin, started_at: world.begin.saturating_add(now) };
         let environment = Environment {
             clock: Arc::new(clock),
-            objects: Some(world.bucket.connect().unwrap()),
+            objects: Some(bucket.connect().unwrap()),
             join: simulated_join(world, host),
         };
         drop(context);
@@ -100,7 +106,14 @@ impl Process {
 
     /// Returns the server if a load balancer would send it requests.
     pub(super) fn ready(&self) -> Option<&Endpoint> {
-        self.endpoint.get().filter(|endpoint| endpoint.app.distributor.has_started() && !endpoint.app.is_stopping())
+        self.listening().filter(|Endpoint { app, .. }| {
+            app.distributor.has_started() && app.distributor.refusal().is_none() && !app.is_stopping()
+        })
+    }
+
+    /// Returns the server if a client that knows its address would reach it.
+    pub(super) fn listening(&self) -> Option<&Endpoint> {
+        self.endpoint.get()
     }
 
     pub(super) fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
@@ -144,6 +157,7 @@ fn simulated_join(world: &World, host: usize) -> JoinFn {
     let gossip = Arc::clone(&world.gossip);
     Box::new(move |mut options: JoinOptions, peer_service| {
         options.grpc = address(host);
+        options.gossip_advertise = address(host);
         options.incoming = network.listen(host);
         options.dialer = network.dialer(host);
 

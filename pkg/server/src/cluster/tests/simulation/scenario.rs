@@ -197,7 +197,7 @@ impl Scenario {
     /// Starts all members at the same moment.
     fn new(size: Size, seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut cluster = SimulatedCluster::new();
+        let mut cluster = SimulatedCluster::new(Some(2));
         for number in 0..size.members() {
             cluster.add(if number < size.ingesters { Role::Ingester } else { Role::Querier }, &mut random);
         }

@@ -1,36 +1,19 @@
-//! Conversion of a node's own log into a replica after it may have lost its last records, and
-//! incomplete replicas.
+//! Replicas that lack some records of their log.
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use tailwater_model::{LogId, Seq};
+use tailwater_model::Seq;
 use tailwater_wire::log::LogReader;
 
 use super::durable::DataDir;
 use super::replicas::{ReplicaNode, copy_records, push, read, state, wait_until};
 use super::*;
-use crate::replicas::MAX_REPLICAS;
+
 use crate::{ReplicaConfig, ReplicaStore, SyncPolicy};
 
 fn folder(data_dir: &DataDir) -> PathBuf {
     ReplicaStore::folder(data_dir.dir.path())
-}
-
-/// Opens the node's own ingester, with a folder for replicas.
-fn start(data_dir: &DataDir) -> Bench {
-    let clock = Arc::new(ManualClock::new(Timestamp(NOW)));
-    let config = Config {
-        log_memory_bytes: 4_000,
-        wal: Some(data_dir.wal.clone()),
-        replicas: Some(folder(data_dir)),
-        ..Config::default()
-    };
-    let (disk, limits) = (Arc::clone(&data_dir.disk) as _, Arc::new(Arc::new(no_limits())));
-    let ingester = Ingester::open_on(disk, config, limits, Arc::<ManualClock>::clone(&clock)).unwrap();
-    ingester.recover().unwrap();
-    Bench { ingester, clock }
 }
 
 /// Opens the node's replicas.
@@ -44,90 +27,16 @@ async fn replicas(data_dir: &DataDir) -> ReplicaStore {
     replicas
 }
 
-fn lose_power(data_dir: &DataDir) {
-    data_dir.disk.boot_count.fetch_add(1, Ordering::SeqCst);
-}
-
-/// Writes a log and ends its process. Returns the log's ID and lines.
-async fn abandoned_log(data_dir: &DataDir) -> (LogId, Vec<super::replicas::Line>) {
-    let bench = start(data_dir);
+#[tokio::test]
+async fn replica_with_corrupt_record_is_complete_before_it() {
+    let data_dir = DataDir::new(SyncPolicy::Os);
+    let bench = data_dir.open(no_limits(), 4_000).await;
     for i in 0..40 {
         push(&bench, "t", i);
     }
-    let (lines, _) = read(&*bench.ingester, "t", Seq::BEGINNING).await;
-    (LogReader::log_id(&*bench.ingester), lines)
-}
+    let log = LogReader::log_id(&*bench.ingester);
+    drop(bench);
 
-#[tokio::test]
-async fn log_becomes_replica_after_power_loss() {
-    let data_dir = DataDir::new(SyncPolicy::Os);
-    let (log, all) = abandoned_log(&data_dir).await;
-    // After the end of the process alone, the log is continued.
-    assert_eq!(LogReader::log_id(&*start(&data_dir).ingester), log);
-    lose_power(&data_dir);
-    for round in 0..2 {
-        let bench = start(&data_dir);
-        let new = LogReader::log_id(&*bench.ingester);
-        assert_ne!(new, log);
-        assert!(push(&bench, "t", 100 + round) > 0);
-        let replicas = replicas(&data_dir).await;
-        assert_eq!(replicas.logs(), [log]);
-        let node = replicas.log_reader(log).unwrap();
-        let at = state(&*node).await;
-        assert_eq!((at.head, at.complete_through), (Seq::new(40), Seq::new(40)));
-        assert_eq!(read(&*node, "t", Seq::BEGINNING).await, (all.clone(), None));
-        replicas.end_abruptly();
-    }
-}
-
-#[tokio::test]
-async fn interrupted_demotion_completes_on_next_start() {
-    for moved in [false, true] {
-        let data_dir = DataDir::new(SyncPolicy::Os);
-        let (log, all) = abandoned_log(&data_dir).await;
-        lose_power(&data_dir);
-        if moved {
-            std::fs::create_dir_all(folder(&data_dir)).unwrap();
-            std::fs::rename(&data_dir.wal.dir, folder(&data_dir).join(log.to_string())).unwrap();
-        } else {
-            std::fs::create_dir_all(folder(&data_dir)).unwrap();
-        }
-        let bench = start(&data_dir);
-        assert_ne!(LogReader::log_id(&*bench.ingester), log);
-        assert_eq!(bench.ingester.log.head(), Seq::BEGINNING);
-        let replicas = replicas(&data_dir).await;
-        assert_eq!(read(&*replicas.log_reader(log).unwrap(), "t", Seq::BEGINNING).await, (all, None));
-        replicas.end_abruptly();
-    }
-}
-
-#[tokio::test]
-async fn log_that_cannot_be_moved_skips_sequence_numbers() {
-    let obstacles: [fn(&Path, LogId); 3] = [
-        |replicas, log| std::fs::create_dir_all(replicas.join(log.to_string()).join("x")).unwrap(),
-        |replicas, _| std::fs::write(replicas, "no folder").unwrap(),
-        |replicas, _| {
-            for log in 0..MAX_REPLICAS {
-                std::fs::create_dir_all(replicas.join(LogId::from_u128(log as u128).to_string())).unwrap();
-            }
-        },
-    ];
-    for create_obstacle in obstacles {
-        let data_dir = DataDir::new(SyncPolicy::Os);
-        let (log, all) = abandoned_log(&data_dir).await;
-        lose_power(&data_dir);
-        create_obstacle(&folder(&data_dir), log);
-        let bench = start(&data_dir);
-        assert_eq!(LogReader::log_id(&*bench.ingester), log);
-        assert!(push(&bench, "t", 100) > 1 << 20);
-        assert_eq!(read(&*bench.ingester, "t", Seq::BEGINNING).await.0[..all.len()], all);
-    }
-}
-
-#[tokio::test]
-async fn log_with_corrupt_record_is_complete_before_it() {
-    let data_dir = DataDir::new(SyncPolicy::Os);
-    let (log, _) = abandoned_log(&data_dir).await;
     let mut segments: Vec<_> =
         std::fs::read_dir(&data_dir.wal.dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
@@ -139,8 +48,8 @@ async fn log_with_corrupt_record_is_complete_before_it() {
     bytes[150..154].fill(0);
     std::fs::write(&newest, bytes).unwrap();
     let first: u64 = newest.file_stem().unwrap().to_str().unwrap().parse().unwrap();
-    lose_power(&data_dir);
-    let _bench = start(&data_dir);
+    std::fs::create_dir_all(folder(&data_dir)).unwrap();
+    std::fs::rename(&data_dir.wal.dir, folder(&data_dir).join(log.to_string())).unwrap();
     let replicas = replicas(&data_dir).await;
     let node = replicas.log_reader(log).unwrap();
     let at = state(&*node).await;

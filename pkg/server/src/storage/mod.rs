@@ -5,31 +5,37 @@
 //! queries that need blocks report an error. A log that cannot be opened, or an invalid
 //! configuration, prevents the start.
 
+mod local_logs;
+mod open;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use prometheus_client::registry::Registry;
-use tailwater_config::{Config, WalSync};
-use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, Redaction, ReplicaConfig, ReplicaStore, Replication};
-use tailwater_model::{Clock, LogId, SeqRange, TenantLimits};
-use tailwater_querier::{LogSet, StaticLogSet};
+use tailwater_config::Config;
+use tailwater_ingester::{FlushDeletes, FlusherConfig, Ingester, OwnLogs, ReplicaConfig, ReplicaStore};
+use tailwater_model::{Clock, TenantLimits};
+use tailwater_querier::LogSet;
 use tailwater_store::backup::RESTORE_MARK;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::block_version::IngestLoad;
 use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::Deletes;
-use tailwater_store::objects::{self, Access, Objects, Obstacle};
+use tailwater_store::identity::Identity;
+use tailwater_store::objects::{Access, Objects, Obstacle};
 use tailwater_store::scan::SliceSettings;
-use tailwater_store::wal::{self, SyncPolicy};
-use tailwater_wire::log::{BlockStore, LogReader};
+use tailwater_store::wal::LastUse;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use self::local_logs::LocalLogSet;
+pub(crate) use self::local_logs::stored_batches;
+use self::open::log_config;
+pub(crate) use self::open::wal;
+pub use self::open::{open_backup, open_storage, open_storage_read_only};
 use crate::Error;
 use crate::block_version::{BlockVersions, VersionOptions};
 use crate::cluster::maintenance::{MaintenanceLeader, OrphanAdoption};
@@ -46,9 +52,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// it, and Kubernetes gives them one second.
 const BUCKET_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Longest delay of readiness for comparing the logs with a store that answers. Queries warn if
+/// that takes longer.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
 pub(crate) struct Storage {
     /// `None` if this process has no log.
     pub(crate) ingester: Option<Arc<Ingester>>,
+    /// That ingester and the retired logs. `None` also if lines are in memory only.
+    pub(crate) logs: Option<Arc<OwnLogs>>,
     /// The reader of blocks. `None` if lines are in memory only.
     pub(crate) history: Option<BlockReader>,
     /// `None` if lines are in memory only, or if retention is disabled.
@@ -61,6 +73,7 @@ pub(crate) struct Storage {
 
 /// Components that create and maintain blocks.
 struct OpenStores {
+    identity: Arc<Identity>,
     catalog: Arc<Catalog>,
     block_versions: BlockVersions,
     flusher_config: FlusherConfig,
@@ -70,30 +83,6 @@ struct OpenStores {
     is_half_restored: Arc<AtomicBool>,
     /// Dropping it ends the task.
     _delete_survey: JoinSet<()>,
-}
-
-/// The log set of a process outside a cluster: its own log and the blocks.
-struct LocalLogSet {
-    own: Arc<StaticLogSet>,
-    history: Option<BlockReader>,
-}
-
-impl LogSet for LocalLogSet {
-    fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
-        self.own.logs()
-    }
-
-    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
-        Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
-    }
-
-    fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
-    }
-
-    fn store_outage(&self) -> Duration {
-        self.history.as_ref().map_or(Duration::ZERO, BlockReader::unanswered)
-    }
 }
 
 impl Storage {
@@ -110,13 +99,18 @@ impl Storage {
     ) -> Result<Self, Error> {
         let mebibytes = |n: u32| u64::from(n) << 20;
         crate::data_folder::protect(config);
-        let last_use = wal::LastUse::load(&config.wal_dir()).ok().flatten();
+        let last_use = LastUse::load(&config.wal_dir()).ok().flatten();
         let follows_earlier_release = last_use.is_some_and(|last_use| !last_use.has_recorded_removals);
 
-        let ingester = if config.target.ingests() { Some(open_log(config, limits, clock).await?) } else { None };
         if !config.ingester.wal.enabled {
-            return Ok(Self { ingester, history: None, deletes: None, replicas: None, stores: None });
+            let opened = config
+                .target
+                .ingests()
+                .then(|| Ingester::open(log_config(config), Arc::clone(limits), Arc::clone(clock)));
+            let ingester = opened.transpose()?;
+            return Ok(Self { ingester, logs: None, history: None, deletes: None, replicas: None, stores: None });
         }
+        let found = if config.target.ingests() { Some(open::scan_log(config).await?) } else { None };
 
         let objects = match objects {
             Some(objects) => objects,
@@ -132,7 +126,7 @@ impl Storage {
         }
         objects.check_conditions().await?;
 
-        if ingester.is_some() {
+        if found.is_some() {
             let age = tailwater_golang::duration::format_prometheus(config.ingester.max_block_age);
             tracing::info!(
                 wal = %config.wal_dir().display(),
@@ -150,6 +144,13 @@ impl Storage {
         let requests =
             Arc::new(Deletes::new(objects, Arc::clone(clock), cancel_period).with_limits(Arc::clone(limits)));
         let deletes = config.compactor.retention_enabled.then(|| Arc::clone(&requests));
+        let identity = open::identify(config, catalog.objects()).await;
+        let logs = match found {
+            Some(found) => Some(open::open_logs(config, found, &identity, &requests, limits, clock).await?),
+            None => None,
+        };
+        let ingester = logs.as_ref().map(|logs| Arc::clone(logs.current()));
+
         let cache_bytes = usize::try_from(mebibytes(config.storage.cache_mb)).unwrap_or(usize::MAX);
         let slices = SliceSettings {
             cache_bytes: usize::try_from(mebibytes(config.querier.result_cache_mb)).unwrap_or(usize::MAX),
@@ -157,9 +158,9 @@ impl Storage {
         };
         let history =
             BlockReader::with_slices(Arc::clone(&catalog), deletes.clone(), cache_bytes, Handle::current(), slices);
-        if let Some(ingester) = &ingester {
-            ingester.attach(history.clone());
-            ingester
+        if let Some(logs) = &logs {
+            logs.attach(&history);
+            logs.current()
                 .set_refuses_expired(config.compactor.retention_enabled && !config.compactor.retention_from_arrival);
         }
 
@@ -177,7 +178,7 @@ impl Storage {
 
         let version_options = VersionOptions {
             configured: config.storage.block_version,
-            data_folder: data_folder(ingester.as_deref(), replicas.as_ref()),
+            data_folder: data_folder(logs.as_deref(), replicas.as_ref()),
             is_clustered: config.is_clustered(),
         };
         let block_versions = BlockVersions::open(catalog.objects().clone(), version_options, Arc::clone(clock)).await;
@@ -211,8 +212,8 @@ impl Storage {
             ..Settings::default()
         };
 
-        let compactor = ingester.as_ref().map(|ingester| {
-            let of_log = Arc::clone(ingester);
+        let compactor = logs.as_ref().map(|logs| {
+            let of_log = Arc::clone(logs);
             let of_all = Arc::clone(maintenance);
             let limits = Arc::clone(limits);
             let clock = Arc::clone(clock);
@@ -242,6 +243,7 @@ impl Storage {
         });
 
         let stores = OpenStores {
+            identity,
             catalog,
             block_versions,
             flusher_config,
@@ -249,13 +251,27 @@ impl Storage {
             is_half_restored: Arc::default(),
             _delete_survey: delete_survey,
         };
-        Ok(Self { ingester, history: Some(history), deletes, replicas, stores: Some(stores) })
+        Ok(Self { ingester, logs, history: Some(history), deletes, replicas, stores: Some(stores) })
     }
 
     /// The logs that the querier of a process outside a cluster reads.
     pub(crate) fn log_set(&self) -> Arc<dyn LogSet> {
-        let own = self.ingester.iter().map(|ingester| Arc::clone(ingester) as Arc<dyn LogReader>);
-        Arc::new(LocalLogSet { own: StaticLogSet::new(own.collect()), history: self.history.clone() })
+        Arc::new(LocalLogSet::new(self))
+    }
+
+    /// The identity of the store. `None` if lines are in memory only.
+    pub(crate) fn identity(&self) -> Option<&Arc<Identity>> {
+        self.stores.as_ref().map(|stores| &stores.identity)
+    }
+
+    /// Must be called before the process first becomes ready. Waits briefly until the logs are
+    /// compared with the store, unless that is away.
+    pub(crate) async fn prepare_for_pushes(&self) {
+        let Some(logs) = &self.logs else { return };
+        if logs.ties().identity().known().is_some() {
+            drop(tokio::time::timeout(CONFIRM_TIMEOUT, logs.confirmed()).await);
+        }
+        logs.ties().note_ready().await;
     }
 
     /// The catalog of blocks. `None` if lines are in memory only.
@@ -265,7 +281,7 @@ impl Storage {
 
     /// Tells whether an earlier process has written lines to the logs of this one.
     pub(crate) fn data_folder(&self) -> DataFolder {
-        data_folder(self.ingester.as_deref(), self.replicas.as_ref())
+        data_folder(self.logs.as_deref(), self.replicas.as_ref())
     }
 
     /// As [`Self::catalog`], for components that outlive this borrow.
@@ -284,6 +300,9 @@ impl Storage {
             (Some(ingester), _) => ingester.register_metrics(registry),
             (None, Some(history)) => history.register(registry),
             (None, None) => {}
+        }
+        if let Some(logs) = &self.logs {
+            logs.register_metrics(registry);
         }
         if let Some(replicas) = &self.replicas {
             replicas.register_metrics(registry);
@@ -322,6 +341,7 @@ impl Storage {
     pub(crate) fn orphan_adoption(&self, after: Duration) -> Option<OrphanAdoption> {
         let (replicas, stores) = self.replicas.clone().zip(self.stores.as_ref())?;
         Some(OrphanAdoption {
+            identity: Arc::clone(&stores.identity),
             replicas,
             catalog: Arc::clone(&stores.catalog),
             flusher_config: stores.flusher_config.clone(),
@@ -337,14 +357,14 @@ impl Storage {
             return;
         };
 
-        let ingester = self.ingester.clone();
+        let logs = self.logs.clone();
         let catalog = Arc::clone(catalog);
         let flusher_config = flusher_config.clone();
         let compactor = compactor.clone();
         let is_half_restored = Arc::clone(is_half_restored);
         tokio::spawn(async move {
-            if let Some(ingester) = ingester {
-                let recovering = Arc::clone(&ingester);
+            if let Some(logs) = &logs {
+                let recovering = Arc::clone(logs);
                 match tokio::task::spawn_blocking(move || recovering.recover()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
@@ -352,7 +372,7 @@ impl Storage {
                     }
                     Err(error) => return tracing::error!(%error, "the recovery ended early"),
                 }
-                ingester.start_flusher(Arc::clone(&catalog), flusher_config);
+                logs.start(&catalog, flusher_config);
             }
 
             tokio::spawn(ready);
@@ -386,7 +406,7 @@ impl Storage {
     /// # Errors
     /// The text of the error. No lines are lost.
     pub(crate) async fn flush(&self) -> Result<(), String> {
-        flush_log(self.flushing_ingester()).await
+        flush_logs(self.logs.clone()).await
     }
 
     /// The ingester, unless its lines are in memory only.
@@ -407,26 +427,27 @@ impl Storage {
 
     /// Stops the background tasks and closes the log. Must be called after the last push.
     pub(crate) async fn close(&self) {
-        let Some((ingester, stores)) = self.ingester.as_ref().zip(self.stores.as_ref()) else { return };
+        let Some((logs, stores)) = self.logs.as_ref().zip(self.stores.as_ref()) else { return };
 
         let stop = async {
-            ingester.stop_flusher().await;
+            // The logs stop last, so that they learn of the compactor's last removals.
             if let Some(compactor) = &stores.compactor {
-                compactor.stop().await;
+                drop(tokio::time::timeout(STOP_TIMEOUT / 2, compactor.stop()).await);
             }
+            Box::pin(logs.stop()).await;
         };
         let _timeout = tokio::time::timeout(STOP_TIMEOUT, stop).await;
 
-        if ingester.recovering().is_some() {
+        if logs.current().recovering().is_some() {
             return;
         }
-        let ingester = Arc::clone(ingester);
+        let logs = Arc::clone(logs);
         let replicas = self.replicas.clone();
         let end = move || {
             if let Some(replicas) = replicas {
                 replicas.close();
             }
-            ingester.close_log()
+            logs.close()
         };
         match tokio::task::spawn_blocking(end).await {
             Ok(Ok(())) => {}
@@ -436,122 +457,18 @@ impl Storage {
     }
 }
 
-/// Like [`Storage::flush`], for the result of [`Storage::flushing_ingester`].
-pub(crate) async fn flush_log(ingester: Option<Arc<Ingester>>) -> Result<(), String> {
-    let Some(ingester) = ingester else { return Ok(()) };
-    if ingester.awaits_flusher() {
+/// Like [`Storage::flush`], for a clone of [`Storage::logs`].
+pub(crate) async fn flush_logs(logs: Option<Arc<OwnLogs>>) -> Result<(), String> {
+    let Some(logs) = logs else { return Ok(()) };
+    if logs.current().awaits_flusher() {
         return Err("the server is starting".to_owned());
     }
-    ingester.flush().await.map_err(|error| error.to_string())
-}
-
-/// Opens the arrival log, on disk if enabled.
-async fn open_log(
-    config: &Config,
-    limits: &Arc<dyn TenantLimits>,
-    clock: &Arc<dyn Clock>,
-) -> Result<Arc<Ingester>, Error> {
-    let settings = log_config(config);
-    let limits = Arc::clone(limits);
-    let clock = Arc::clone(clock);
-    let opened = tokio::task::spawn_blocking(move || Ingester::open(settings, limits, clock)).await;
-    Ok(opened.map_err(|error| Error::Storage(error.to_string()))??)
+    logs.flush().await.map_err(|error| error.to_string())
 }
 
 /// Tells whether an earlier process has written lines to the logs of this one.
-fn data_folder(ingester: Option<&Ingester>, replicas: Option<&ReplicaStore>) -> DataFolder {
-    let has_lines = ingester.is_some_and(Ingester::has_written);
+fn data_folder(logs: Option<&OwnLogs>, replicas: Option<&ReplicaStore>) -> DataFolder {
+    let has_lines = logs.is_some_and(OwnLogs::has_written);
     let has_replicas = replicas.is_some_and(|replicas| !replicas.state().is_empty());
-
     if has_lines || has_replicas { DataFolder::Used } else { DataFolder::New }
-}
-
-fn log_config(config: &Config) -> tailwater_ingester::Config {
-    let log_memory_bytes = usize::try_from(u64::from(config.ingester.log_memory_mb) << 20).unwrap_or(usize::MAX);
-    let replication =
-        Replication { quorum: config.common.replication_factor / 2, timeout: config.ingester.replication_timeout };
-    let wal = config.ingester.wal.enabled.then(|| wal(config));
-    // Without replication there is no replica from which missing records could be recovered.
-    let replicas = (config.common.replication_factor > 1).then(|| ReplicaStore::folder(&config.data_dir));
-    let hidden: Vec<_> = config.auth.roles.values().flat_map(|role| role.redact.clone()).collect();
-    let of_readers =
-        if config.auth.is_on() { config.redaction_patterns.redactor(&hidden).ok().flatten() } else { None };
-
-    tailwater_ingester::Config {
-        log_memory_bytes,
-        wal,
-        replication,
-        replicas,
-        tenant_metrics: config.server.per_tenant_metrics,
-        redaction: Redaction { patterns: config.redaction_patterns.clone(), of_readers },
-    }
-}
-
-/// Opens the configured object store for writing.
-///
-/// # Errors
-/// The URL is invalid, or the folder cannot be created or is in use.
-pub fn open_storage(config: &Config) -> Result<Objects, Error> {
-    Ok(Objects::open(&config.storage_url(), &config.storage_options())?)
-}
-
-/// Opens the configured object store read-only. This is possible while a server uses it.
-///
-/// # Errors
-/// The URL is invalid, or the folder does not exist.
-pub fn open_storage_read_only(config: &Config) -> Result<Objects, Error> {
-    Ok(Objects::open_read_only(&config.storage_url(), &config.storage_options())?)
-}
-
-/// Opens the location of a backup. With `as_store`, a bucket of the store's kind is reached with
-/// the store's settings. Otherwise they come from the environment.
-///
-/// # Errors
-/// The URL is invalid, or the folder cannot be used.
-pub fn open_backup(config: &Config, url: &str, writable: bool, as_store: bool) -> Result<Objects, Error> {
-    let scheme = |url: &str| url.split_once("://").map(|(scheme, _)| scheme.to_owned());
-    let own = config.storage_options();
-    let base = if as_store && scheme(url) == scheme(&config.storage_url()) {
-        own
-    } else {
-        objects::Options { timing: own.timing, ..objects::Options::default() }
-    };
-    let options = objects::Options { single_writer: true, ..base };
-    Ok(if writable { Objects::open(url, &options) } else { Objects::open_read_only(url, &options) }?)
-}
-
-pub(crate) fn wal(config: &Config) -> wal::Config {
-    let settings = &config.ingester.wal;
-    let mebibytes = |n: u32| u64::from(n) << 20;
-    wal::Config {
-        dir: config.wal_dir(),
-        sync: match settings.sync {
-            WalSync::Os => SyncPolicy::Os,
-            WalSync::Interval => SyncPolicy::Interval(settings.sync_interval),
-            WalSync::Always => SyncPolicy::Always,
-        },
-        segment_bytes: mebibytes(settings.segment_mb),
-        keep_bytes: mebibytes(settings.keep_mb),
-        max_bytes: mebibytes(settings.max_mb),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backend_options_of_loki_open_a_store() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("loki.yaml");
-
-        for store in [
-            "azure: {connection_string: 'AccountName=a;AccountKey=hush;BlobEndpoint=http://127.0.0.1:9/a'}",
-            "aws: {s3: 's3://me:hush@127.0.0.1:9/b', session_token: hush, sse: {type: SSE-KMS, kms_key_id: hush}}",
-        ] {
-            std::fs::write(&file, format!("storage_config: {{{store}}}")).unwrap();
-            let loaded = Config::load(Some(&file), [], &[]).unwrap();
-            open_storage(&loaded.config).unwrap();
-        }
-    }
 }

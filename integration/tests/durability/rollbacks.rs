@@ -1,0 +1,234 @@
+//! The write-ahead log or the store of a single server is lost, put back or swapped.
+
+use std::fs;
+use std::path::Path;
+
+use tailwater_integration::client::target;
+use tailwater_integration::read::RangeQuery;
+use tailwater_integration::s3::{S3Server, files};
+use tailwater_integration::tail::{self, TailEvent};
+use tailwater_integration::wal_files::copy_folder;
+use tailwater_integration::{Batch, Server, ServerConfig, eventually, now_ns, within};
+
+use crate::backup::{back_up, expect, lines, text};
+use crate::{LOAD, S3_SERVER, config, flush, wal};
+
+async fn push(server: &Server, line: &str) {
+    server.client().push_ok(&Batch::one(LOAD, line)).await;
+}
+
+/// Starts a server, flushes a line, and stops it.
+async fn store_line(home: &ServerConfig, line: &str) {
+    let server = home.start().await;
+    push(&server, line).await;
+    flush(&server.client()).await;
+    server.terminate().await;
+}
+
+async fn assert_loss(server: &Server) {
+    let warnings = RangeQuery::all(LOAD).read(&server.client()).await.ok().unwrap().warnings;
+    assert!(warnings.concat().contains("tailwater storage accept-loss"), "{warnings:?}");
+    expect(1, "are lost", &["check", "--data-dir", text(server.home().data())]).await;
+}
+
+async fn accept_loss(server: &Server) {
+    assert_loss(server).await;
+    expect(0, "", &["accept-loss", "--addr", &server.url()]).await;
+}
+
+fn put_back(aside: &Path, folder: &Path) {
+    fs::remove_dir_all(folder).unwrap();
+    fs::rename(aside, folder).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn older_log_is_not_continued_and_only_its_lost_lines_warn() {
+    let home = ServerConfig::new("");
+    let wal = home.data().join("wal");
+    let copy = home.folder().join("copy");
+    store_line(&home, "1").await;
+    copy_folder(&wal, &copy);
+    store_line(&home, "2").await;
+
+    copy_folder(&copy, &wal);
+    store_line(&home, "3").await;
+    copy_folder(&wal, &copy);
+    let server = home.start().await;
+    assert_eq!(lines(&server.client()).await, ["1", "2", "3"]);
+    push(&server, "lost").await;
+    server.terminate().await;
+
+    copy_folder(&copy, &wal);
+    store_line(&home, "4").await;
+    let server = home.start().await;
+    accept_loss(&server).await;
+    server.kill().await;
+    assert_eq!(lines(&home.start().await.client()).await, ["1", "2", "3", "4"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_log_warns_if_it_had_unflushed_lines_and_until_it_is_back() {
+    let home = ServerConfig::new("");
+    let wal = home.data().join("wal");
+    let aside = home.folder().join("aside");
+    store_line(&home, "1").await;
+    fs::remove_dir_all(&wal).unwrap();
+
+    let server = home.start().await;
+    push(&server, "2").await;
+    assert_eq!(lines(&server.client()).await, ["1", "2"]);
+    eventually("the store to know of the line", async || {
+        let records = files(&home.data().join("store/.logs"), ".json");
+        records.iter().all(|record| fs::read_to_string(record).unwrap().contains(r#""head":1"#))
+    })
+    .await;
+    server.kill().await;
+
+    fs::rename(&wal, &aside).unwrap();
+    let server = home.start().await;
+    assert_loss(&server).await;
+    server.terminate().await;
+
+    put_back(&aside, &wal);
+    assert_eq!(lines(&home.start().await.client()).await, ["1", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tail_resumes_across_a_start_without_the_store() {
+    let mut store = S3Server::start(S3_SERVER).await;
+    let home = store.server_config("querier: {resume_secret: the-same-at-every-start}");
+    let server = home.start().await;
+    push(&server, "0").await;
+    let mut first = server.client().tail(&[("query", LOAD), ("resume", "true")]).await;
+    let token = first.frame().await["resume"].as_str().unwrap().to_owned();
+    push(&server, "1").await;
+    server.kill().await;
+
+    store.set_fault("down").await;
+    let mut server = home.start().await;
+    push(&server, "2").await;
+    for is_store_back in [false, true] {
+        if is_store_back {
+            store.set_fault("ok").await;
+            assert_eq!(lines(&server.client()).await, ["0", "1", "2"]);
+            flush(&server.client()).await;
+            server.terminate().await;
+            server = home.start().await;
+        }
+
+        let mut resumed = server.client().tail(&[("query", LOAD), ("resume", &token)]).await;
+        let mut tailed = Vec::new();
+        while tailed.len() < 2 {
+            let TailEvent::Frame(frame) = within("a frame", resumed.event()).await else {
+                panic!("the tail has ended")
+            };
+            assert!(frame["resumed"] != false && frame["dropped_entries"][0].is_null(), "{frame}");
+            tailed.extend(tail::lines(&frame).into_iter().map(|line| line.line));
+        }
+        tailed.sort();
+        assert_eq!(tailed, ["1", "2"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_or_restored_store_gets_the_lines_of_the_log_again() {
+    let home = ServerConfig::new("");
+    let store = home.data().join("store");
+    let backup = home.folder().join("backup");
+    let server = home.start().await;
+    push(&server, "1").await;
+    back_up(&server, &backup, 0, "1 block, 1 line").await;
+    server.terminate().await;
+    store_line(&home, "2").await;
+
+    // The volume is not mounted for one run.
+    let aside = home.folder().join("aside");
+    fs::rename(&store, &aside).unwrap();
+    store_line(&home, "3").await;
+    for step in ["stays empty", "is mounted", "is restored"] {
+        if step == "is mounted" {
+            put_back(&aside, &store);
+        } else if step == "is restored" {
+            fs::remove_dir_all(&store).unwrap();
+            expect(0, "all verified", &["restore", text(&backup), "--data-dir", text(home.data())]).await;
+        }
+
+        let server = home.start().await;
+        assert_eq!(lines(&server.client()).await, ["1", "2", "3"], "the store {step}");
+        server.terminate().await;
+        expect(0, "3 lines", &["check", "--data-dir", text(home.data())]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn store_that_is_emptied_while_the_server_runs_is_filled_again() {
+    let store = S3Server::start(S3_SERVER).await;
+    let server = store.server_config("").start().await;
+    for line in ["1", "2"] {
+        fs::rename(store.store_folder(), server.folder().join(line)).unwrap();
+        push(&server, line).await;
+        flush(&server.client()).await;
+    }
+    server.terminate().await;
+    assert_eq!(lines(&store.server_config("").start().await.client()).await, ["1", "2"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trimmed_lines_are_a_loss_in_an_empty_store_and_none_after_a_move() {
+    let home = ServerConfig::new(&config(&[&wal("os", 1, 0)]));
+    let store = home.data().join("store");
+    let backup = home.folder().join("backup");
+    let server = home.start().await;
+    for _ in 0..24 {
+        push(&server, &std::iter::repeat_with(fastrand::alphanumeric).take(100_000).collect::<String>()).await;
+    }
+    flush(&server.client()).await;
+    server.terminate().await;
+
+    expect(0, "24 lines", &["backup", text(&backup), "--data-dir", text(home.data()), "--no-flush"]).await;
+    fs::remove_dir_all(&store).unwrap();
+    expect(0, "all verified", &["restore", text(&backup), "--data-dir", text(home.data())]).await;
+    let server = home.start().await;
+    assert_eq!(lines(&server.client()).await.len(), 24);
+    server.terminate().await;
+
+    fs::remove_dir_all(&store).unwrap();
+    let server = home.start().await;
+    accept_loss(&server).await;
+    server.terminate().await;
+    assert!((1..24).contains(&lines(&home.start().await.client()).await.len()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_and_expired_lines_are_not_flushed_again() {
+    let limits = "limits_config: {reject_old_samples: false, retention_period: 24h}";
+    let compactor = "compactor: {retention_enabled: true, compaction_interval: 1s}";
+    let home = ServerConfig::new(&format!("{limits}\n{compactor}"));
+    let server = home.start().await;
+    let client = server.client();
+    let long_ago = now_ns() - 72 * 3_600_000_000_000;
+    client.push_ok(&Batch::new().line(LOAD, long_ago, "expired")).await;
+    for line in ["deleted", "spared", "kept"] {
+        push(&server, line).await;
+    }
+    flush(&client).await;
+
+    for word in ["spared", "deleted"] {
+        let query = format!("{LOAD} |= \"{word}\"");
+        let request = target("/loki/api/v1/delete", &[("query", &query), ("start", "1700000000")]);
+        assert_eq!(client.send("POST", &request, &[], "").await.status, 204);
+    }
+    eventually("the folder to know of both removals", async || {
+        let remembered = fs::read_to_string(home.data().join("wal/removals.json")).unwrap_or_default();
+        remembered.contains("retention") && remembered.contains("deleted")
+    })
+    .await;
+    let id = client.get("/loki/api/v1/delete").await.json()[0]["request_id"].as_str().unwrap().to_owned();
+    assert_eq!(client.send("DELETE", &format!("/loki/api/v1/delete?request_id={id}"), &[], "").await.status, 204);
+    server.terminate().await;
+
+    fs::remove_dir_all(home.data().join("store")).unwrap();
+    let without_retention = ServerConfig::new("").data_dir(home.data());
+    assert_eq!(lines(&without_retention.start().await.client()).await, ["spared", "kept"]);
+    expect(0, "1 block, 2 lines", &["check", "--data-dir", text(home.data())]).await;
+}

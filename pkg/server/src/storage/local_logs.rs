@@ -1,0 +1,144 @@
+//! The logs that a process outside a cluster reads: its current one, and the retired ones until
+//! they are flushed.
+//!
+//! Invariant: while several logs are listed, and for some time after that, the querier reads the
+//! blocks itself, as in a cluster. Each log would otherwise return all of them.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tailwater_cluster::Logs;
+use tailwater_ingester::{Ingester, OwnLogs, RetiredLog, RetiredLogs};
+use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
+use tailwater_querier::{EndedLog, LogCoverage, LogEnding, LogSet, StoredBatches};
+use tailwater_store::block_reader::BlockReader;
+use tailwater_wire::log::{BlockStore, LogReader};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::{CONFIRM_TIMEOUT, Storage};
+
+/// Time for which a read may still use the logs of an earlier list.
+const STALE_LIST_TIME: Duration = Duration::from_secs(600);
+
+/// Time in which a store that was away at the start shows that it is back.
+const RETURN_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub(super) struct LocalLogSet {
+    readers: watch::Receiver<Logs>,
+    /// `None` if lines are in memory only, like `history`.
+    logs: Option<Arc<OwnLogs>>,
+    history: Option<BlockReader>,
+    /// The time at which the last retired log left the list. `None` if there never was one.
+    alone_since: Option<Arc<OnceLock<Instant>>>,
+}
+
+impl LocalLogSet {
+    pub(super) fn new(storage: &Storage) -> Self {
+        let (sender, readers) = watch::channel(readers_of(storage.ingester.as_ref(), &[]));
+        let mut alone_since = None;
+        if let Some(logs) = &storage.logs
+            && logs.unflushed_retired().is_some()
+        {
+            sender.send_replace(readers_of(Some(logs.current()), &logs.retired().borrow()));
+            let since = Arc::clone(alone_since.insert(Arc::default()));
+            tokio::spawn(follow_retired(Arc::clone(logs.current()), logs.retired(), sender, since));
+        }
+        Self { readers, logs: storage.logs.clone(), history: storage.history.clone(), alone_since }
+    }
+}
+
+fn readers_of(current: Option<&Arc<Ingester>>, retired: &[Arc<RetiredLog>]) -> Logs {
+    let current = current.map(|current| Arc::clone(current) as Arc<dyn LogReader>);
+    retired.iter().filter(|log| !log.is_flushed()).map(|log| log.reader()).chain(current).collect()
+}
+
+async fn follow_retired(
+    current: Arc<Ingester>,
+    mut retired: watch::Receiver<RetiredLogs>,
+    readers: watch::Sender<Logs>,
+    alone_since: Arc<OnceLock<Instant>>,
+) {
+    while readers.borrow().len() > 1 && retired.changed().await.is_ok() {
+        readers.send_replace(readers_of(Some(&current), &retired.borrow_and_update()));
+    }
+    alone_since.get_or_init(Instant::now);
+    // Tails of a final list would not read the rest of a flushed log from blocks.
+    readers.closed().await;
+}
+
+impl LogSet for LocalLogSet {
+    fn logs(&self) -> watch::Receiver<Logs> {
+        self.readers.clone()
+    }
+
+    fn coverage(&self) -> LogCoverage {
+        LogCoverage::Complete
+    }
+
+    /// Spares the first queries after an outage the warning that the logs are not confirmed.
+    fn renew(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(logs) = self.logs.as_ref().filter(|logs| !logs.is_confirmed()) else { return };
+            if let Ok(Ok(())) = timeout(RETURN_TIMEOUT, logs.ties().identity().refresh()).await
+                && logs.ties().identity().known().is_some()
+                && !logs.current().awaits_flusher()
+            {
+                drop(timeout(CONFIRM_TIMEOUT, logs.confirmed()).await);
+            }
+        })
+    }
+
+    fn ended_within(&self, age: Duration, _tenant: &TenantId, _since: Timestamp) -> Vec<EndedLog> {
+        let ended = self.logs.iter().flat_map(|logs| logs.ties().ended_logs());
+        let recent = ended.filter(|ended| Timestamp::now().since(Timestamp(ended.at)) <= age);
+        recent.map(|ended| EndedLog { log: ended.log, head: Some(ended.head), may_have_tenant: true }).collect()
+    }
+
+    fn ending(&self, log: LogId) -> Option<LogEnding> {
+        let ended = self.logs.as_ref()?.ties().ended_logs();
+        ended.iter().find(|ended| ended.log == log).map(|ended| LogEnding::Flushed(ended.head))
+    }
+
+    fn batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, StoredBatches> {
+        Box::pin(stored_batches(self.history.as_ref(), tenant, time))
+    }
+
+    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
+    }
+
+    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
+        let may_have_several = self.alone_since.as_ref()?.get().is_none_or(|since| since.elapsed() < STALE_LIST_TIME);
+        self.catch_up_blocks().filter(|_| may_have_several)
+    }
+
+    fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {
+        self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
+    }
+
+    fn store_outage(&self) -> Duration {
+        self.history.as_ref().map_or(Duration::ZERO, BlockReader::unanswered)
+    }
+}
+
+/// Implements [`LogSet::batches_since`].
+pub(crate) async fn stored_batches(history: Option<&BlockReader>, tenant: &TenantId, time: Timestamp) -> StoredBatches {
+    let history = history.ok_or("there is no store")?;
+    let found = history.catalog().blocks_since(tenant, i64::MIN, i64::MAX, Some(Instant::now())).await;
+    let found = found.map_err(|error| error.to_string())?;
+    if let Some(error) = found.corrupt.first() {
+        return Err(error.to_string());
+    }
+
+    let mut stored = HashMap::new();
+    let recent = found.blocks.iter().chain(&found.held).filter(|block| block.created >= time.nanos());
+    for batches in recent.flat_map(|block| &block.logs) {
+        let after = batches.first.previous();
+        let range = stored.entry(batches.log).or_insert(SeqRange::new(after, batches.last));
+        *range = SeqRange::new(range.after.min(after), range.through.max(batches.last));
+    }
+    Ok(stored)
+}
