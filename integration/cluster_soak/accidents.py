@@ -21,6 +21,7 @@ from pathlib import Path
 from benchmarks.common.servers import LOOPBACK
 
 from .bucket import Bucket
+from .checker import ALERT_WINDOW, TURN
 from .faults import REST_SECONDS, Faults
 from .ledger import Ledger
 from .members import INGESTER, QUERIER, REAL_STORE, Cluster, Member, StuckError, request
@@ -99,7 +100,7 @@ class Accidents(Faults):
         await self._flush_all()
         self._report.say(f"the store is copied to {store}")
         for key in await self._bucket.keys(f"{REAL_STORE}/"):
-            # Older states of rules would rightly fire alerts again that the real store has resolved.
+            # Older states of rules would rightly fire resolved alerts again.
             if not key.startswith(f"{REAL_STORE}/.rules/"):
                 await self._bucket.write(store + key.removeprefix(REAL_STORE), await self._bucket.read(key))
 
@@ -153,6 +154,8 @@ class Accidents(Faults):
         """Deletes the tenant's manifests that have no copy."""
         await self._flush_all()
         async with self._accident_of_the_store():
+            # Rules make up for their last turns, whose windows reach further back.
+            first_read = time.time_ns() - ALERT_WINDOW - 3 * TURN
             await self._stop_all()
             for key in await self._manifests(ledger):
                 self._report.say(f"{key} is {'replaced by an old copy' if key in copies else 'deleted'}")
@@ -161,6 +164,7 @@ class Accidents(Faults):
             # Queries warn only from the compactor's first round, so the queriers start after that.
             await self._start_all(INGESTER)
             await self._expect("a warning about a manifest", lambda: self._asker.is_warned(ledger, member, "manifest"))
+            ledger.unaudited.append(range(first_read, time.time_ns()))
             await self._start_all(QUERIER)
             await self._live_with_it()
             await self._cluster.operate("storage", "repair", "--config", str(self._cluster.config))
@@ -183,6 +187,7 @@ class Accidents(Faults):
     async def _stop_all(self) -> None:
         number = self._choices.choice(STOPS)
         self._report.say(f"all members end by {number.name}")
+        self._cluster.full_stops += 1
         for member in self._cluster.members:
             member.interrupt(number)
         await asyncio.gather(*map(self._wait_for_exit, self._cluster.members))

@@ -60,6 +60,8 @@ class TailCheck:
         self.selection = selection
         self.first_owed = 0
         """Lines before this number are history, which may be missing."""
+        self.may_repeat_history = False
+        """Set after a restart of all members, when only times tell where the tail began."""
         self._seen = bytearray()
         self._repeats: Counter[int] = Counter()
         self._foreign: list[Entry] = []
@@ -72,7 +74,8 @@ class TailCheck:
 
         if number >= len(self._seen):
             self._seen += bytes(number + 1 - len(self._seen))
-        if self._seen[number]:
+        is_repeatable = self.may_repeat_history and number < self.first_owed
+        if self._seen[number] and not is_repeatable:
             self._repeats[number] += 1
         self._seen[number] = True
 
@@ -186,7 +189,8 @@ def judge_samples(ledger: Ledger, samples: Mapping[Point, float]) -> Verdict:
     for number in ledger.numbers:
         push = ledger.push(number)
         end = window_end(ledger.timestamp(number), TURN)
-        bounds.add(Point("", end), is_owed=push.is_acknowledged_before(end + TURN), copies=push.copies)
+        is_owed = push.is_acknowledged_before(end + TURN) and ledger.is_audited(end)
+        bounds.add(Point("", end), is_owed=is_owed, copies=push.copies)
     return bounds.judge(samples)
 
 
@@ -208,7 +212,7 @@ def judge_alerts(ledger: Ledger, notifications: Iterable[Notification]) -> Verdi
     for push in ledger.pushes:
         for number in push.numbers[:STREAMS_PER_PUSH]:
             streams.add(ledger.stream(number))
-            if push.is_acknowledged_before(push.first_timestamp + TURN):
+            if push.is_acknowledged_before(push.first_timestamp + TURN) and ledger.is_audited(push.first_timestamp):
                 timely[ledger.stream(number)].append(ledger.timestamp(number))
 
     silent = []

@@ -57,6 +57,8 @@ class Ledger:
         """No line of the corpus may contain `#`, which marks the numbers."""
         self.tenant = tenant
         self.pushes: list[Push] = []
+        self.unaudited: list[range] = []
+        """Times for which rules may have read a wrong manifest before its audit."""
         self._corpus = corpus
         self._push_of_line: list[Push] = []
 
@@ -75,6 +77,9 @@ class Ledger:
         self.pushes.append(push)
         self._push_of_line += [push] * lines
         return push
+
+    def is_audited(self, time: int) -> bool:
+        return not any(time in times for times in self.unaudited)
 
     def push(self, number: int) -> Push:
         return self._push_of_line[number]

@@ -150,6 +150,7 @@ class Cluster:
         """The prefix in the bucket with which members start."""
         self.store_since = 0
         """Unix nanoseconds at which the store was last swapped."""
+        self.full_stops = 0
         self.is_store_in_doubt = False
         """True from an accident of the whole store until its remedy has worked."""
         self.turns = {INGESTER: asyncio.Lock(), QUERIER: asyncio.Lock()}

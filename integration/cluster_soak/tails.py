@@ -33,6 +33,7 @@ class Tail:
         self._absence = absence
         self._name = f"the tail {selection.query} of {ledger.tenant}"
         self._token: str | None = None
+        self._full_stops = cluster.full_stops
         self._is_ending = False
         self._task = asyncio.create_task(self._run())
 
@@ -69,6 +70,7 @@ class Tail:
         async with AsyncClient("", url, tenant=self._ledger.tenant, timeout=CONNECT_SECONDS) as client:
             tail = await client.tail(self._check.selection.query, resume=self._token)
             tail.on_missing = self._hear_of_loss
+            self._check.may_repeat_history = self._cluster.full_stops > self._full_stops
             if self.is_open.is_set():
                 self._report.counts["tails: resumed at another querier"] += 1
             else:
@@ -88,7 +90,7 @@ class Tail:
 
     def _hear_of_loss(self, missing: Missing) -> None:
         text = f"{self._name} is told of a loss: {missing}"
-        # A wrong store lacks the lines of former members, which only a tail that was away still needs.
+        # A wrong store lacks the lines of former members, which only a tail that was away needs.
         if self._absence and self._cluster.store != REAL_STORE:
             self._check.excuse_before(self._cluster.store_since)
             self._report.counts["tails: losses that a wrong store explains"] += 1

@@ -149,6 +149,11 @@ class Rules(Case):
         self.assert_fault(self.samples({105: 8}), "1 counts that are too low")
         self.assert_fault(self.samples({105: 9, 110: 8}), "1 counts that are too high")
 
+    def test_wrong_manifest_excuses_only_samples_before_its_audit(self) -> None:
+        self.ledger.unaudited.append(range(106 * NANOS))
+        self.assertEqual(self.samples({110: 8}), Verdict())
+        self.assert_fault(self.samples({105: 8}), "1 counts that are too low")
+
     def test_alert_lasts_as_long_as_its_lines(self) -> None:
         self.assertEqual(self.alerts(None, None, 135), Verdict())
         self.assert_fault(self.alerts(), "1 streams with lines and no alert")
