@@ -59,6 +59,8 @@ struct CachedLogStates {
     logs: HashMap<LogId, CachedLogState>,
     /// Time of the last refresh. `None`: the next query refreshes.
     at: Option<Instant>,
+    /// The same by the clock of the runtime, which a simulation advances.
+    refreshed_at: Option<tokio::time::Instant>,
 }
 
 /// Cache of the flush checkpoints of a set of logs.
@@ -130,11 +132,15 @@ impl FlushedPositions {
     /// also be recent enough.
     fn cached(&self, readers: &Readers, must_be_fresh: bool) -> Option<(HashMap<LogId, CachedLogState>, Instant)> {
         let state = self.state.lock();
-        let age = state.at?.elapsed();
-        let is_new = !must_be_fresh
-            || age <= RETRY_INTERVAL
-            || (age <= REFRESH_INTERVAL && state.logs.values().all(|state| state.unavailable.is_none()));
-        let is_valid = is_new && age <= MAX_POSITION_AGE && Arc::ptr_eq(&state.readers, readers);
+        let age = state.at.and(state.refreshed_at)?.elapsed();
+        let have_all_answered = state.logs.values().all(|state| state.unavailable.is_none());
+        let max_age = match (must_be_fresh, have_all_answered) {
+            (true, false) => RETRY_INTERVAL,
+            // An older failure would make queries warn of a log that has long been back.
+            (true, true) | (false, false) => REFRESH_INTERVAL,
+            (false, true) => MAX_POSITION_AGE,
+        };
+        let is_valid = age <= max_age && Arc::ptr_eq(&state.readers, readers);
         is_valid.then(|| (state.logs.clone(), state.fresh_since()))
     }
 
@@ -172,6 +178,7 @@ impl FlushedPositions {
         }
         state.readers = Arc::clone(readers);
         state.at = Some(now);
+        state.refreshed_at = Some(tokio::time::Instant::now());
     }
 
     /// Records that a log has trimmed all batches up to `through`, which are therefore in blocks.
