@@ -176,3 +176,15 @@ async fn only_a_new_member_waits_until_somebody_knows_it() {
     store.set_fault("down").await;
     home.start().await.tenant("a").push_ok(&Batch::one(STREAM, "1")).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_member_that_returns_under_another_name_is_not_awaited() {
+    let mut cluster = Cluster::start(S3_SERVER, Settings::new(), 2, 0).await;
+    push(&cluster, "i1", "1").await;
+    cluster.kill("i1").await;
+
+    cluster.define("renamed", Role::Ingester, &Settings::default());
+    std::fs::rename(cluster.data("i1"), cluster.data("renamed")).unwrap();
+    cluster.run("renamed").await;
+    assert_lines(&cluster, &["1"]).await;
+}

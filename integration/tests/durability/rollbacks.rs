@@ -13,6 +13,8 @@ use tailwater_integration::{Batch, Server, ServerConfig, eventually, now_ns, wit
 use crate::backup::{back_up, expect, lines, text};
 use crate::{LOAD, S3_SERVER, config, flush, wal};
 
+const WITH_DELETES: &str = "compactor: {retention_enabled: true}";
+
 async fn push(server: &Server, line: &str) {
     server.client().push_ok(&Batch::one(LOAD, line)).await;
 }
@@ -34,6 +36,28 @@ async fn assert_loss(server: &Server) {
 async fn accept_loss(server: &Server) {
     assert_loss(server).await;
     expect(0, "", &["accept-loss", "--addr", &server.url()]).await;
+}
+
+/// Requests the deletion of the lines with a word, and waits until the data folder knows of that.
+async fn delete(server: &Server, word: &str) {
+    let query = format!("{LOAD} |= \"{word}\"");
+    let request = target("/loki/api/v1/delete", &[("query", &query), ("start", "1700000000")]);
+    assert_eq!(server.client().send("POST", &request, &[], "").await.status, 204);
+    wait_until_remembered(server, word).await;
+}
+
+async fn wait_until_remembered(server: &Server, word: &str) {
+    let file = server.home().data().join("wal/removals.json");
+    eventually("the folder to know of a removal", async || {
+        fs::read_to_string(&file).unwrap_or_default().contains(word)
+    })
+    .await;
+}
+
+async fn cancel_first_request(server: &Server) {
+    let client = server.client();
+    let id = client.get("/loki/api/v1/delete").await.json()[0]["request_id"].as_str().unwrap().to_owned();
+    assert_eq!(client.send("DELETE", &format!("/loki/api/v1/delete?request_id={id}"), &[], "").await.status, 204);
 }
 
 fn put_back(aside: &Path, folder: &Path) {
@@ -213,22 +237,99 @@ async fn deleted_and_expired_lines_are_not_flushed_again() {
     }
     flush(&client).await;
 
-    for word in ["spared", "deleted"] {
-        let query = format!("{LOAD} |= \"{word}\"");
-        let request = target("/loki/api/v1/delete", &[("query", &query), ("start", "1700000000")]);
-        assert_eq!(client.send("POST", &request, &[], "").await.status, 204);
-    }
-    eventually("the folder to know of both removals", async || {
-        let remembered = fs::read_to_string(home.data().join("wal/removals.json")).unwrap_or_default();
-        remembered.contains("retention") && remembered.contains("deleted")
-    })
-    .await;
-    let id = client.get("/loki/api/v1/delete").await.json()[0]["request_id"].as_str().unwrap().to_owned();
-    assert_eq!(client.send("DELETE", &format!("/loki/api/v1/delete?request_id={id}"), &[], "").await.status, 204);
+    delete(&server, "spared").await;
+    delete(&server, "deleted").await;
+    wait_until_remembered(&server, "retention").await;
+    cancel_first_request(&server).await;
     server.terminate().await;
 
     fs::remove_dir_all(home.data().join("store")).unwrap();
     let without_retention = ServerConfig::new("").data_dir(home.data());
     assert_eq!(lines(&without_retention.start().await.client()).await, ["spared", "kept"]);
     expect(0, "1 block, 2 lines", &["check", "--data-dir", text(home.data())]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn delete_request_can_be_cancelled_after_a_run_on_the_wrong_store() {
+    let home = ServerConfig::new(WITH_DELETES);
+    let store = home.data().join("store");
+    let aside = home.folder().join("aside");
+    let server = home.start().await;
+    push(&server, "spared").await;
+    delete(&server, "spared").await;
+    server.terminate().await;
+
+    fs::rename(&store, &aside).unwrap();
+    store_line(&home, "new").await;
+    put_back(&aside, &store);
+    let server = home.start().await;
+    cancel_first_request(&server).await;
+    assert_eq!(lines(&server.client()).await, ["spared", "new"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unflushed_line_stays_deleted_if_the_store_is_emptied_under_its_server() {
+    let store = S3Server::start(S3_SERVER).await;
+    let home = store.server_config(WITH_DELETES);
+    let server = home.start().await;
+    push(&server, "kept").await;
+    flush(&server.client()).await;
+    push(&server, "secret").await;
+    delete(&server, "secret").await;
+
+    fs::rename(store.store_folder(), home.folder().join("aside")).unwrap();
+    let records = store.store_folder().join(".logs");
+    eventually("the log to be flushed again", async || records.exists() && !files(&records, ".json").is_empty()).await;
+    server.terminate().await;
+    let server = home.start().await;
+    flush(&server.client()).await;
+    assert_eq!(lines(&server.client()).await, ["kept"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lines_of_another_folder_are_missed_in_an_unrelated_store_until_the_right_one_is_back() {
+    let unrelated = ServerConfig::new("");
+    unrelated.start().await.terminate().await;
+    let home = ServerConfig::new("");
+    let wal = home.data().join("wal");
+    let store = home.data().join("store");
+    let aside = home.folder().join("aside");
+    store_line(&home, "1").await;
+    fs::rename(&wal, &aside).unwrap();
+    store_line(&home, "2").await;
+    put_back(&aside, &wal);
+    store_line(&home, "3").await;
+
+    fs::rename(&store, &aside).unwrap();
+    fs::rename(unrelated.data().join("store"), &store).unwrap();
+    let server = home.start().await;
+    assert_loss(&server).await;
+    server.terminate().await;
+
+    put_back(&aside, &store);
+    assert_eq!(lines(&home.start().await.client()).await, ["1", "2", "3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_sides_of_a_fork_keep_their_lines_and_repeat_none() {
+    let mut store = S3Server::start(S3_SERVER).await;
+    let home = store.server_config("");
+    let clone = store.server_config("");
+    let server = home.start().await;
+    push(&server, "1").await;
+    server.terminate().await;
+
+    let server = home.start().await;
+    store.set_fault("refuse PUT .logs/").await;
+    copy_folder(home.data(), clone.data());
+    push(&server, "2").await;
+    server.kill().await;
+    store.set_fault("ok").await;
+
+    // The clone of a whole machine has the inodes of the original.
+    fs::rename(home.data().join("wal/anchor"), clone.data().join("wal/anchor")).unwrap();
+    store_line(&clone, "3").await;
+    let server = home.start().await;
+    flush(&server.client()).await;
+    assert_eq!(lines(&server.client()).await, ["1", "2", "3"]);
 }

@@ -72,6 +72,15 @@ impl Batch {
             .set_position(seq, accepted_at);
     }
 
+    /// Returns a copy that was accepted a nanosecond later. Queries take it for a retry, whereas
+    /// they keep equal lines of one push. `None` if there are no lines.
+    pub(crate) fn to_retry(&self) -> Option<Self> {
+        let accepted_at = Timestamp(self.accepted_at.nanos().saturating_add(1));
+        let mut entries = self.keep(&vec![true; self.lines() as usize])?;
+        entries.set_position(self.seq, accepted_at);
+        Some(Self { accepted_at, account: Arc::clone(&self.account), entries: Arc::new(entries), ..*self })
+    }
+
     /// Builds a push from the entries. `label_texts` are the labels of the runs as sent.
     ///
     /// # Errors

@@ -154,7 +154,7 @@ pub enum Error {
     #[error("no active ingester found")]
     NoIngester,
     /// Logs may exist that the querier does not know.
-    #[error("ingesters that are away may be unknown, because the roster cannot be read: {0}")]
+    #[error("ingesters that are away may be unknown, because {0}")]
     UnknownLogs(String),
     /// The catalog or a block cannot be read.
     #[error("the store cannot be read: {0}")]

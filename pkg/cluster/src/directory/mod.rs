@@ -42,7 +42,7 @@ use tokio::task::JoinHandle;
 use self::balance::P2cBalancer;
 pub use self::balance::PickedMember;
 pub use self::metrics::DirectoryMetrics;
-use self::routes::{LogRoutes, MemberAccess};
+use self::routes::{LogRoutes, MemberAccess, Routes};
 pub use self::transport::LogTransport;
 use self::updater::DirectoryUpdater;
 use crate::member::{Member, MemberState, Members};
@@ -159,11 +159,21 @@ impl Directory {
     /// Those without another holder end.
     #[must_use]
     pub fn forget(&self, name: &str) -> Vec<LogId> {
+        self.forget_where(name, |_| true)
+    }
+
+    /// Like [`Directory::forget`], but only for the logs that this node answers for.
+    pub fn forget_former_name(&self, name: &str) {
+        self.forget_where(name, |routes| routes.list.iter().any(|route| route.name == self.access.me && route.usable));
+    }
+
+    fn forget_where(&self, name: &str, applies: impl Fn(&Routes) -> bool) -> Vec<LogId> {
         let Some(roster) = &self.roster else { return Vec::new() };
         let mut logs = Vec::new();
         for log_routes in self.routes.borrow().clone() {
             let routes = log_routes.routes();
-            if routes.is_flushed() || !routes.list.iter().any(|route| route.name == name && route.away) {
+            let is_awaited = routes.list.iter().any(|route| route.name == name && route.away);
+            if routes.is_flushed() || !is_awaited || !applies(&routes) {
                 continue;
             }
             logs.push(log_routes.log);

@@ -287,7 +287,7 @@ impl Flusher {
             let of_ties = Arc::clone(&state);
             helpers.spawn(async move {
                 if let Some(witness) = &of_ties.worker.witness {
-                    Box::pin(witness.watch(&of_ties.worker)).await;
+                    Box::pin(witness.watch(&of_ties.worker, || of_ties.request_flush())).await;
                 }
             });
             let of_losses = Arc::clone(&state);

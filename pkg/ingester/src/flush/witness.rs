@@ -53,7 +53,7 @@ impl Witness {
     }
 
     /// Compares the log with the store until it is dropped.
-    pub(super) async fn watch(&self, worker: &FlushWorker) {
+    pub(super) async fn watch(&self, worker: &FlushWorker, request_flush: impl Fn()) {
         let mut next_note = Instant::now();
         loop {
             let is_note_due = Instant::now() >= next_note;
@@ -66,6 +66,10 @@ impl Witness {
                 tracing::debug!(%error, log = %worker.log.id(), "the log cannot be compared with the store yet");
                 sleep(RETRY_DELAY).await;
                 continue;
+            }
+            // Readers of the log get the lines of lost delete requests until a flush drops them.
+            if worker.log.flushed_through() < worker.log.before_rollback() {
+                request_flush();
             }
             if is_note_due {
                 next_note = Instant::now() + NOTE_INTERVAL;
@@ -110,7 +114,7 @@ impl Witness {
         Ok(summary)
     }
 
-    /// Compares the log with the store, and gives that the lines which only this copy has left.
+    /// Compares the log with the store, and flushes again what the store lacks.
     async fn reconcile(&self, worker: &FlushWorker, state: &mut State, noted: Seq) -> Result<Verdict, Error> {
         let log = &worker.log;
         if log.is_forked() {
@@ -135,8 +139,8 @@ impl Witness {
     async fn flush_again(&self, worker: &FlushWorker, state: &mut State) -> Result<(), Error> {
         let log = Arc::clone(&worker.log);
         let id = log.id();
-        log.note_rollback();
-        let rollback = self.ties.begin_rollback(&worker.catalog, id).await?;
+        log.set_before_rollback(log.head());
+        let rollback = self.ties.begin_rollback(&worker.catalog, id, log.before_rollback()).await?;
 
         let flushed = log.flushed_through();
         if rollback.stored < flushed {

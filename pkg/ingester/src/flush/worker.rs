@@ -170,7 +170,10 @@ impl FlushWorker {
         let pace = self.pace.clone();
         let (plan, load, _pinned) = blocking("fetching lines from the log", move || {
             let pinned = log.pin_reads();
-            let (batches, through) = log.read_batches(after, through, max_bytes)?;
+            let (mut batches, through) = log.read_batches(after, through, max_bytes)?;
+            if id != log.id() {
+                batches = batches.iter().filter_map(|batch| batch.to_retry()).map(Arc::new).collect();
+            }
             if let Some(last) = batches.last() {
                 log.sync(last.seq)?;
             }

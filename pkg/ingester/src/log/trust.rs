@@ -75,9 +75,8 @@ impl ArrivalLog {
         self.trust.before_rollback.load(Ordering::Acquire)
     }
 
-    /// Notes that the store has gone back.
-    pub(crate) fn note_rollback(&self) {
-        self.trust.before_rollback.store(self.head(), Ordering::Release);
+    pub(crate) fn set_before_rollback(&self, batch: Seq) {
+        self.trust.before_rollback.store(batch, Ordering::Release);
     }
 
     /// Makes the first batch after `known` end [`ArrivalLog::wait_for_news`]. The store can tell

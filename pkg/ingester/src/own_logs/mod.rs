@@ -92,6 +92,9 @@ impl OwnLogs {
             tasks: Mutex::default(),
         };
         logs.publish(|list| *list = retired);
+        for ingester in logs.all() {
+            ingester.log.set_before_rollback(logs.ties.before_rollback(ingester.log.id()));
+        }
         Ok(Arc::new(logs))
     }
 
@@ -182,8 +185,8 @@ impl OwnLogs {
             let log = &ingester.log;
             // After a rollback, only a flush keeps the lines of forgotten delete requests from
             // readers.
-            let is_current =
-                self.ties.is_current(log.id(), log.last_written()).await? && log.before_rollback() == Seq::BEGINNING;
+            let is_current = self.ties.is_current(log.id(), log.last_written()).await?
+                && log.before_rollback() <= log.flushed_through();
             are_all_current &= is_current;
             if are_all_current || (is_current && log.is_replica()) {
                 self.publish(|_| log.set_doubted(false));

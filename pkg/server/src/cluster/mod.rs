@@ -52,7 +52,7 @@ use tailwater_wire::peer::{FlushOutcome, PeerService};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub(crate) use self::addresses::machine_name;
+pub(crate) use self::addresses::{machine_name, node_name};
 use self::connections::{Dialer, IncomingConnections};
 pub(crate) use self::join::join;
 use self::replica_wait::ReplicaWait;
@@ -246,7 +246,7 @@ impl JoinOptions {
         let reached = addresses::AdvertisedAddresses::find(config, http, grpc).await?;
         let options = Self {
             cluster_id: config.memberlist.cluster_label.clone(),
-            name: addresses::node_name(config, own_log, http.port()),
+            name: node_name(config, own_log, http.port()),
             role: match config.target {
                 Target::All => Role::All,
                 Target::Ingester => Role::Ingester,

@@ -201,7 +201,7 @@ impl RosterSync {
         }
 
         match &*self.unknown.lock() {
-            Some(reason) => LogCoverage::Unknown(reason.clone()),
+            Some(reason) => LogCoverage::Unknown(format!("the roster cannot be read: {reason}")),
             None if self.roster.borrow().iter().next().is_none() => LogCoverage::Unverified,
             None => LogCoverage::Complete,
         }
@@ -258,6 +258,11 @@ impl RosterSync {
 
     pub(crate) fn away_logs(&self) -> Vec<AwayLog> {
         self.directory.away_logs()
+    }
+
+    /// Ends the wait for a name under which this member has held logs that it still has.
+    pub(super) fn forget_former_name(&self, name: &str) {
+        self.directory.forget_former_name(name);
     }
 
     /// Gives up a member that is away. Returns the logs that it had.

@@ -36,6 +36,12 @@ const RETURN_TIME: Duration = Duration::from_secs(5);
 /// Interval at which the ID of the store is read again while there are strangers.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Time in which the others learn that a log which they know as ended takes pushes again.
+const REOPEN_TIME: Duration = Duration::from_secs(3);
+
+/// Number of ticks in which gossip surely reports the former name of this member as away.
+const FORMER_NAME_TICKS: usize = 60;
+
 static STRANGERS: LogLimiter = LogLimiter::new(Duration::from_secs(60));
 
 /// A reason why this member takes no pushes.
@@ -54,7 +60,7 @@ impl fmt::Display for Objection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OtherStore(name) => {
-                write!(f, "this member has another store than {name}; correct storage.url or --join, and restart it")
+                write!(f, "this member has another store than {name}; correct storage.url or --join on one of them")
             }
             Self::NameTaken(address) => write!(
                 f,
@@ -123,6 +129,7 @@ pub(crate) async fn keep(app: Arc<App>) {
         tasks.spawn(recheck_store(Arc::clone(identity), members.clone()));
     }
     tasks.spawn(check_retired(Arc::downgrade(&app)));
+    tasks.spawn(forget_former_names(Arc::downgrade(&app)));
 
     let has_seeds = !app.config.memberlist.join_members.is_empty();
     let shared = app.storage.logs.as_ref().and_then(|logs| logs.ties().shared_store());
@@ -178,7 +185,7 @@ impl Standing {
         if objection != self.objection {
             self.apply(app, cluster, objection);
         }
-        // After the state, or another node with the same mistake could take this one for a witness.
+        // After the state, or another node with the same mistake would take this one for a proof.
         if let Some((roster, store)) = cluster.roster.as_ref().zip(store) {
             roster.membership.set_store(store);
         }
@@ -244,6 +251,7 @@ async fn activate(app: &App, cluster: &Cluster) {
     {
         roster.membership.set_flushed(None);
         roster.enter(false).await;
+        sleep(REOPEN_TIME).await;
     }
     app.storage.prepare_for_pushes().await;
 
@@ -287,6 +295,33 @@ async fn recheck_store(identity: Arc<Identity>, mut members: watch::Receiver<Arc
             );
         }
         sleep(if has_answered { RECHECK_INTERVAL } else { TICK }).await;
+    }
+}
+
+/// Ends the wait for the names under which this data folder has run before, as in a container that
+/// gets a new host name at each start.
+async fn forget_former_names(app: Weak<App>) {
+    let mut ticks = 0;
+    while let Some(app) = app.upgrade() {
+        let Some(logs) = &app.storage.logs else { return };
+        let Some(roster) = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref()) else { return };
+        let names = logs.ties().former_names();
+        if names.is_empty() {
+            return;
+        }
+        if ticks == FORMER_NAME_TICKS {
+            return logs.ties().clear_former_names().await;
+        }
+
+        // Before that, a retired log may be an older copy, which must not stand for its original.
+        if app.distributor.has_started() && roster.is_registered() && logs.unflushed_retired().is_none() {
+            ticks += 1;
+            for name in &names {
+                roster.forget_former_name(name);
+            }
+        }
+        drop(app);
+        sleep(TICK).await;
     }
 }
 

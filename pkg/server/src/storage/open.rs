@@ -14,7 +14,7 @@ use tailwater_store::wal::{self, FoundLog, SyncPolicy};
 use tokio::time::timeout;
 
 use crate::Error;
-use crate::cluster::machine_name;
+use crate::cluster::{machine_name, node_name};
 
 /// Longest delay of the start for the identity of a store that has just answered.
 const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,8 +51,8 @@ pub(super) async fn open_logs(
         _ => Deployment::Replicated,
     };
     let ties = Arc::new(Ties::load(&found, Arc::clone(identity), Arc::clone(requests), deployment)?);
-    let machine = format!("{}/{}", machine_name(), config.memberlist.node_name);
-    let found = Box::pin(ties.begin_run(found, &machine)).await?;
+    let name = node_name(config, Some(ties.first_log()), 0);
+    let found = Box::pin(ties.begin_run(found, machine_name(), name)).await?;
 
     let removes_lines = config.compactor.retention_enabled || config.storage.max_bytes > 0;
     let removals_interval = removes_lines.then_some(config.compactor.compaction_interval);

@@ -117,7 +117,8 @@ impl Loss {
 
     /// The same for a loss of blocks.
     pub(crate) fn warning_of_blocks() -> Error {
-        let what = "some stored lines are lost, and may be missing from this answer";
+        let what = "some stored lines are lost, and may be missing from this answer; check storage.url and its mount, \
+                    or restore a backup";
         Error::Foreign { what: what.to_owned(), reason: ADVICE.to_owned() }
     }
 }
@@ -309,6 +310,8 @@ impl Catalog {
     /// # Errors
     /// As [`Self::commit`].
     pub(crate) async fn set_awaited(&self, log: LogId, is_awaited: bool) -> Result<(), Error> {
+        // Each log needs its own entry. The numbers 0 and 1 stand for a damaged list and lost
+        // blocks.
         let name = Seq::new(u64::from(log.as_u128() as u32) + 2);
         let loss =
             Loss { log: LogId::from_u128(0), first: name, last: name, lines: LineBounds::UNKNOWN, accepted: false };

@@ -4,7 +4,7 @@
 //! records of that, just when the log is flushed again.
 //!
 //! Invariant: a rule is forgotten only with the last line of its tenant, or because its request was
-//! cancelled. A waiting request that the store has lost can no longer be cancelled, so it counts.
+//! cancelled. A waiting request that the store has lost counts until a store lists it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use tailwater_model::{TenantId, Timestamp};
 use tokio::sync::Notify;
 
-use super::history::{History, Removal};
+use super::history::{History, PastRemoval, Removal};
 use super::reasons::LineRules;
 use crate::catalog::Day;
-use crate::deletes::{DeleteRequest, Deletes};
+use crate::deletes::{DeleteRequest, Deletes, MAX_REQUESTS};
 use crate::objects::Objects;
 use crate::state_file::{self, StateFile};
 use crate::{Error, ErrorKind};
@@ -57,21 +57,28 @@ struct Remembered {
     /// The change of `deletes.json` that had `waiting`. Later changes sort after it.
     change: String,
     waiting: Vec<DeleteRequest>,
+    /// Waiting requests that the store has lost, by their IDs. It may only be the wrong store.
+    lost: BTreeMap<String, PastRemoval>,
     history: History,
 }
 
 impl Remembered {
+    fn removals(&self) -> Vec<PastRemoval> {
+        self.history.removals.iter().chain(self.lost.values()).cloned().collect()
+    }
+
     fn merge(&mut self, change: String, requests: Vec<DeleteRequest>, stored: History, now: Timestamp) {
         let mut removals = stored.removals;
         let has_gone_back = change < self.change;
         for request in std::mem::take(&mut self.waiting) {
-            if has_gone_back && requests.iter().all(|listed| listed.request_id != request.request_id) {
-                removals.push(Removal::by_request(&request).until(now));
+            if has_gone_back && self.lost.len() < MAX_REQUESTS {
+                self.lost.insert(request.request_id.clone(), Removal::by_request(&request).until(now));
             }
         }
 
         self.change = change;
         for request in requests {
+            self.lost.remove(&request.request_id);
             match request.processed_at {
                 Some(time) => removals.push(Removal::by_request(&request).until(Timestamp(time))),
                 None => self.waiting.push(request),
@@ -107,6 +114,11 @@ impl RemovalMemory {
         std::mem::take(&mut self.deletes.news.tenants.lock())
     }
 
+    /// The tenants of which anything is remembered.
+    pub(crate) fn tenants(&self) -> BTreeSet<TenantId> {
+        self.file.lock().tenants.keys().filter_map(|name| TenantId::parse(name).ok()).collect()
+    }
+
     /// Forgets all other tenants.
     pub fn retain(&self, tenants: &BTreeSet<TenantId>) {
         let names: BTreeSet<_> = tenants.iter().map(TenantId::as_str).collect();
@@ -127,7 +139,7 @@ impl RemovalMemory {
     /// The store is unavailable.
     pub async fn rules(&self, tenant: &TenantId, day: Day, now: Timestamp) -> Result<Option<LineRules>, Error> {
         self.read(tenant, now).await?;
-        let removals = self.file.lock().tenants.get(tenant.as_str()).map(|known| known.history.removals.clone());
+        let removals = self.file.lock().tenants.get(tenant.as_str()).map(Remembered::removals);
         let rules = LineRules::new(removals.unwrap_or_default(), day, self.deletes.detects_levels(tenant));
         Ok(Some(rules).filter(|rules| !rules.is_empty()))
     }
@@ -141,8 +153,11 @@ impl RemovalMemory {
 
         let mut document = self.file.lock();
         let mut known = document.tenants.remove(tenant.as_str()).unwrap_or_default();
+        if change < known.change {
+            tracing::warn!(%tenant, "the store has lost delete requests; if it is the right one, repeat them");
+        }
         known.merge(change, requests, history, now);
-        if !known.waiting.is_empty() || !known.history.removals.is_empty() {
+        if !known.waiting.is_empty() || !known.lost.is_empty() || !known.history.removals.is_empty() {
             document.tenants.insert(tenant.to_string(), known);
         }
         Ok(())

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use serde::{Deserialize, Serialize};
 use tailwater_model::{LogId, Seq};
 use tokio::time::timeout;
 
@@ -29,6 +30,17 @@ const ANCHOR_NAME: &str = "anchor";
 
 /// Longest delay of the start by a store that has just answered.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Number of starts under new names, none of which has lasted a minute, that are remembered.
+const MAX_FORMER_NAMES: usize = 16;
+
+/// The machine, member and files of a run.
+#[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(super) struct Place {
+    machine: String,
+    name: String,
+    anchor: String,
+}
 
 /// The way in which a server runs, which decides who else knows of its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +69,10 @@ impl Ties {
             first_log: found.log(),
             is_new: found.is_new(),
             place: None,
+            former_names: Vec::new(),
             store: None,
+            left_stores: Vec::new(),
+            has_returned: false,
             shared_store: None,
             has_other_lines: false,
             logs: BTreeMap::new(),
@@ -88,14 +103,14 @@ impl Ties {
     }
 
     /// Returns the log that takes the pushes of this run: `found`, or a new one. `machine` is the
-    /// same at each start of one server, and differs between servers.
+    /// host name, and `name` that of the member.
     ///
     /// # Errors
     /// The disk fails.
-    pub async fn begin_run(&self, mut found: FoundLog, machine: &str) -> Result<FoundLog, Error> {
-        let place = place_of(found.dir(), machine);
+    pub async fn begin_run(&self, mut found: FoundLog, machine: String, name: String) -> Result<FoundLog, Error> {
+        let place = describe_anchor(found.dir()).map(|anchor| Place { machine, name, anchor });
         if !found.is_new()
-            && let Err(reason) = self.claim(&found, place.as_deref()).await
+            && let Err(reason) = self.claim(&found, place.as_ref()).await
         {
             found = self.retire(found, reason).await?;
         }
@@ -103,17 +118,17 @@ impl Ties {
         if found.is_new() {
             self.folder.lock().logs.insert(found.log(), Tie { run: Some(RunId::generate()), ..Tie::default() });
         }
-        self.edit(|folder| folder.place = place).await;
+        self.edit(|folder| folder.move_to(place)).await;
         Ok(found)
     }
 
     /// Makes this run the one that continues a log. The error is the reason why it must not.
-    async fn claim(&self, found: &FoundLog, place: Option<&str>) -> Result<(), &'static str> {
+    async fn claim(&self, found: &FoundLog, place: Option<&Place>) -> Result<(), &'static str> {
         // Readers would not ask the replicas for the missing records while the owner answers.
         if self.deployment == Deployment::Replicated && found.may_lack_end() {
             return Err("the log may lack its last records, since the machine lost power or its end cannot be read");
         }
-        let has_moved = self.folder.lock().place.as_deref().is_some_and(|last| Some(last) != place);
+        let has_moved = self.folder.lock().place.as_ref().is_some_and(|last| Some(last) != place);
         if has_moved && !found.was_closed() {
             return Err("the log was copied or moved without having been closed");
         }
@@ -173,11 +188,26 @@ impl Ties {
     }
 }
 
-/// Describes the machine and the files of a log; `None` if the disk has no room for the anchor.
-fn place_of(dir: &Path, machine: &str) -> Option<String> {
+impl Folder {
+    fn move_to(&mut self, place: Option<Place>) {
+        match self.place.take().zip(place.as_ref()) {
+            Some((last, next)) if last.anchor == next.anchor => {
+                self.former_names.insert(0, last.name);
+                self.former_names.retain(|name| *name != next.name);
+                self.former_names.truncate(MAX_FORMER_NAMES);
+            }
+            // The original of a copy may still have those names, and later lines.
+            _ => self.former_names.clear(),
+        }
+        self.place = place;
+    }
+}
+
+/// Tells the files of a log from their copies; `None` if the disk has no room for the anchor.
+fn describe_anchor(dir: &Path) -> Option<String> {
     let path = dir.join(ANCHOR_NAME);
     let anchor = tailwater_private::files::options(&path).append(true).create(true).open(&path);
     let metadata = anchor.ok()?.metadata().ok()?;
     let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Some(format!("{machine} {} {}", metadata.ino(), created.unwrap_or_default().as_nanos()))
+    Some(format!("{} {}", metadata.ino(), created.unwrap_or_default().as_nanos()))
 }

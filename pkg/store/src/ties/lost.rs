@@ -4,12 +4,24 @@
 
 use std::collections::BTreeSet;
 
-use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
+use serde::{Deserialize, Serialize};
+use tailwater_model::{LogId, Seq, SeqRange, StoreId, Timestamp};
 
-use super::{Deployment, Ties};
+use super::{Deployment, Folder, Ties};
 use crate::backup::{RESTORE_MARK, StoredPositions};
 use crate::catalog::{Catalog, LineBounds, Loss};
 use crate::{Error, log_record, removals};
+
+/// Number of wrong stores in a row after which the right one is still recognized.
+const MAX_LEFT_STORES: usize = 8;
+
+/// A store that a folder has left, maybe by mistake.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct LeftStore {
+    id: StoreId,
+    /// The logs that it knows. It could not tell that it lacks the lines of another.
+    pub(super) logs: BTreeSet<LogId>,
+}
 
 /// The state of a store that lacks what a log has flushed.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +30,21 @@ pub struct Rollback {
     pub after: Seq,
     /// Batches up to this one are no loss if the log has trimmed them.
     pub stored: Seq,
+}
+
+impl Folder {
+    fn change_store(&mut self, store: Option<StoreId>) {
+        let earlier = self.left_stores.iter().position(|left| Some(left.id) == store);
+        if let Some(index) = earlier {
+            self.left_stores.truncate(index);
+        } else if let Some(id) = self.store {
+            let logs = self.logs.iter().filter(|(_, tie)| tie.store == Some(id)).map(|(log, _)| *log).collect();
+            self.left_stores.push(LeftStore { id, logs });
+            self.left_stores.drain(..self.left_stores.len().saturating_sub(MAX_LEFT_STORES));
+        }
+        self.has_returned = earlier.is_some();
+        self.store = store;
+    }
 }
 
 impl Ties {
@@ -45,7 +72,7 @@ impl Ties {
         if self.folder.lock().store != store {
             let has_lines = !self.is_former_store().await? && !catalog.tenants().await?.is_empty();
             self.folder.lock().has_other_lines |= has_lines;
-            self.edit(|folder| folder.store = store).await;
+            self.edit(|folder| folder.change_store(store)).await;
         }
         if self.deployment == Deployment::Single {
             Box::pin(self.report_missing_logs(catalog)).await?;
@@ -79,13 +106,14 @@ impl Ties {
             return Ok(());
         }
 
-        // An earlier release may have flushed a log without recording that.
-        if !self.follows_earlier_release {
-            for log in expected.difference(&present) {
-                let unflushed = self.unflushed(*log).await?;
-                if !unflushed.is_empty() {
-                    catalog.record_lost_end(*log, unflushed.after).await?;
-                }
+        for log in expected.difference(&present) {
+            let unflushed = self.unflushed(*log).await?;
+            if unflushed.after > Seq::BEGINNING {
+                self.edit(|folder| folder.has_other_lines = true).await;
+            }
+            // An earlier release may have flushed a log without recording that.
+            if !unflushed.is_empty() && !self.follows_earlier_release {
+                catalog.record_lost_end(*log, unflushed.after).await?;
             }
         }
         self.identity.set_single_logs(&present).await
@@ -102,13 +130,13 @@ impl Ties {
         Ok(SeqRange::new(record.flushed, head))
     }
 
-    /// Answers a [`Verdict::StoreBehind`](super::Verdict). Queries warn until
-    /// [`Ties::end_rollback`]. They go on warning if the store also had lines of other logs,
-    /// because nobody can tell which of those are back.
+    /// Answers a [`Verdict::StoreBehind`](super::Verdict) of a log that ends at `head`. Queries
+    /// warn until [`Ties::end_rollback`]. They go on warning if the store also had lines of other
+    /// logs, because nobody can tell which of those are back.
     ///
     /// # Errors
     /// The store is unavailable, is not that of the cluster, or is being restored.
-    pub async fn begin_rollback(&self, catalog: &Catalog, log: LogId) -> Result<Rollback, Error> {
+    pub async fn begin_rollback(&self, catalog: &Catalog, log: LogId, head: Seq) -> Result<Rollback, Error> {
         let objects = catalog.objects();
         if objects.get(RESTORE_MARK).await?.is_some() {
             return Err(Error::unavailable(objects.url(), "its restore is incomplete"));
@@ -117,6 +145,8 @@ impl Ties {
         self.identity.refresh().await?;
         *self.entered.lock().await = None;
         self.enter(catalog).await?;
+        self.edit_tie(log, |tie| tie.before_rollback = head).await;
+        Box::pin(self.removals.refresh(self.removals.tenants(), Timestamp::now())).await;
 
         let tie = self.tie(log);
         let record = log_record::read(objects, log).await?;
@@ -129,8 +159,8 @@ impl Ties {
 
         let is_unknown_here = record.is_none() && stored == Seq::BEGINNING;
         let had_other_lines = self.shared_store().is_some() || (is_unknown_here && self.folder.lock().has_other_lines);
-        // A store that is older than the last one is the right one again, after a mistake.
-        if had_other_lines && self.identity.known() >= tie.store {
+        let ends_mistake = self.folder.lock().has_returned && tie.store != self.identity.known();
+        if had_other_lines && !ends_mistake {
             report_lost_blocks(catalog).await?;
         }
         catalog.set_awaited(log, stored < tie.confirmed).await?;

@@ -21,7 +21,9 @@ use serde::{Deserialize, Serialize};
 use tailwater_model::{LogId, Seq, StoreId, Timestamp};
 
 pub use self::claim::Deployment;
+use self::claim::Place;
 pub use self::compare::{LogProgress, Verdict};
+use self::lost::LeftStore;
 pub use self::lost::Rollback;
 use crate::identity::Identity;
 use crate::log_record::RunId;
@@ -40,10 +42,17 @@ struct Folder {
     first_log: LogId,
     /// True until a server has been ready on the folder.
     is_new: bool,
-    /// The machine and the files of the last run.
-    place: Option<String>,
+    /// The place of the last run.
+    place: Option<Place>,
+    /// Earlier names of the member on these very files, for which the roster may still wait.
+    former_names: Vec<String>,
     /// The store that was last found.
     store: Option<StoreId>,
+    /// The stores before it, to which the folder may return. The latest comes last.
+    left_stores: Vec<LeftStore>,
+    /// True if `store` was one of those, and so lacks only lines that `logs` have flushed
+    /// elsewhere.
+    has_returned: bool,
     /// The last store that another member was seen to share.
     shared_store: Option<StoreId>,
     /// True if a store has had lines that are in none of `logs`.
@@ -59,10 +68,14 @@ struct Folder {
 struct Tie {
     /// The last run that has continued the log from this folder, or has tried to.
     run: Option<RunId>,
-    /// The store that has taken the record with the next two values.
+    /// The store that has taken the record with the next two values. With `None`, no store is
+    /// expected to have them: there was no record yet, a rollback has just been answered, or an
+    /// earlier release has run.
     store: Option<StoreId>,
     revision: u64,
     confirmed: Seq,
+    /// The last batch at the time when a store was last found to have gone back.
+    before_rollback: Seq,
     /// The last batch that a retired log is known to have had.
     acknowledged: Seq,
     /// True if a power failure or damage may have taken the end of a retired log.
@@ -142,6 +155,24 @@ impl Ties {
         self.edit(|folder| folder.shared_store = Some(store)).await;
     }
 
+    /// Earlier names of this member, for which the roster may still wait.
+    #[must_use]
+    pub fn former_names(&self) -> Vec<String> {
+        self.folder.lock().former_names.clone()
+    }
+
+    /// Notes that the roster no longer waits for [`Ties::former_names`].
+    pub async fn clear_former_names(&self) {
+        self.edit(|folder| folder.former_names.clear()).await;
+    }
+
+    /// The last batch of a log whose lines may have been removed by rules that the store has since
+    /// lost.
+    #[must_use]
+    pub fn before_rollback(&self, log: LogId) -> Seq {
+        self.tie(log).before_rollback
+    }
+
     /// The retired logs that have all their lines in blocks.
     #[must_use]
     pub fn ended_logs(&self) -> Vec<EndedLog> {
@@ -165,6 +196,7 @@ impl Ties {
     /// Notes that a retired log was deleted, so that only the store has its lines.
     pub async fn note_deleted(&self, log: LogId) {
         self.folder.lock().logs.remove(&log);
+        self.folder.lock().left_stores.retain(|left| left.logs.contains(&log));
         self.edit(|folder| folder.has_other_lines = true).await;
     }
 
