@@ -39,7 +39,7 @@ pub use sample::{SampleQuery, SampleRunner, SeriesNumber};
 pub use series::{MAX_STEPS, Series, Steps};
 pub use sliding::SlidingWindow;
 pub use vector::{
-    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, Leaf, Partition, check, evaluate, leaves,
-    merge_equal_series, retain_largest,
+    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, Leaf, Partition, check, evaluate,
+    evaluate_until, leaves, merge_equal_series, retain_largest,
 };
-pub use window::{PipelineError, series, series_at};
+pub use window::{PipelineError, series, series_at, series_until};

@@ -37,7 +37,7 @@ fn order(a: f64, b: f64) -> Ordering {
 }
 
 /// Returns an integer in the order of [`f64::total_cmp`], except that every NaN is first.
-fn sort_key(value: f64) -> i64 {
+pub(super) fn sort_key(value: f64) -> i64 {
     let bits = value.to_bits().cast_signed();
     // Negative numbers grow as their other bits shrink.
     let key = bits ^ ((bits >> 63) & i64::MAX);
@@ -126,24 +126,43 @@ impl Cell for ValueCounts {
     }
 }
 
+/// The 0-based ranks of the two samples between which a quantile lies.
+#[derive(Clone, Copy)]
+pub(super) struct Ranks {
+    pub(super) low: u64,
+    pub(super) high: u64,
+    weight: f64,
+}
+
+impl Ranks {
+    /// The error is the quantile of any samples, if `q` is not between 0 and 1.
+    pub(super) fn new(q: f64, samples: u64) -> Result<Self, f64> {
+        if !(0.0..=1.0).contains(&q) {
+            return Err(q * f64::INFINITY);
+        }
+
+        let last = samples.saturating_sub(1);
+        #[expect(clippy::cast_precision_loss, reason = "a window has less than 2^53 samples")]
+        let rank = q * last as f64;
+        #[expect(clippy::cast_sign_loss, reason = "neither factor is negative")]
+        let low = (rank.floor() as u64).min(last);
+        Ok(Self { low, high: (low + 1).min(last), weight: rank - rank.floor() })
+    }
+
+    pub(super) fn interpolate(self, low: f64, high: f64) -> f64 {
+        low * (1.0 - self.weight) + high * self.weight
+    }
+}
+
 /// See [`ValueCounts::quantile`]. Reorders the values.
 fn quantile(q: f64, runs: &mut [(f64, u64)]) -> f64 {
-    if q.is_nan() {
-        return f64::NAN;
-    }
-    if q < 0.0 {
-        return f64::NEG_INFINITY;
-    }
-    if q > 1.0 {
-        return f64::INFINITY;
-    }
-    let last = runs.iter().map(|(_, count)| count).sum::<u64>().saturating_sub(1);
-    #[expect(clippy::cast_precision_loss, reason = "a window has less than 2^53 samples")]
-    let rank = q * last as f64;
-    #[expect(clippy::cast_sign_loss, reason = "neither factor is negative")]
-    let low = (rank.floor() as u64).min(last);
-    let weight = rank - rank.floor();
-    let high = (low + 1).min(last);
+    let samples = runs.iter().map(|(_, count)| count).sum();
+    let ranks = match Ranks::new(q, samples) {
+        Ok(ranks) => ranks,
+        Err(constant) => return constant,
+    };
+    let Ranks { low, high, .. } = ranks;
+    let last = samples.saturating_sub(1);
 
     // Each run has at least one sample, so the runs after index `high` rank too high. Counted from
     // the end, those before `first` rank too low.
@@ -162,7 +181,7 @@ fn quantile(q: f64, runs: &mut [(f64, u64)]) -> f64 {
         runs.select_nth_unstable_by(end, |a, b| order(a.0, b.0));
         runs = &mut runs[..end];
     }
-    nth(runs, low.saturating_sub(skipped)) * (1.0 - weight) + nth(runs, high.saturating_sub(skipped)) * weight
+    ranks.interpolate(nth(runs, low.saturating_sub(skipped)), nth(runs, high.saturating_sub(skipped)))
 }
 
 /// Returns the sample of a 0-based rank, by weighted quickselect.

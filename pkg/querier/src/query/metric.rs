@@ -8,19 +8,20 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures_util::future::BoxFuture;
 use tailwater_golang::duration;
 use tailwater_logql::ast::{MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
     Column, ColumnFull, Evaluated, EvaluationLimits, Grid, MergedSeries, Partition, SampleQuery, Series, Steps, check,
-    evaluate, leaves, retain_largest, series, series_at,
+    evaluate_until, leaves, retain_largest, series_at, series_until,
 };
 use tailwater_model::{Labels, Limits, Seq, SeqRange, TenantId, TenantIds, Timestamp};
 use tailwater_visibility::Views;
 use tailwater_wire::log::{LogError, LogReader, SamplesRequest, ScanStats, add_warnings};
 
-use crate::blocking::run_blocking;
+use crate::blocking::{run_blocking, run_stoppable};
 use crate::query::logs::{stream_with_tenant, tenants_of, visible_stats};
 use crate::{Error, Querier};
 
@@ -153,8 +154,8 @@ impl MergedAggregates {
     }
 
     /// Returns the series at the steps of a grid.
-    fn series(self, query: &SampleQuery, grid: &Grid) -> Result<Vec<Series>, Error> {
-        Ok(series(query, grid, self.series.into_vec())?)
+    async fn series(self, query: Arc<SampleQuery>, grid: Grid) -> Result<Vec<Series>, Error> {
+        Ok(run_stoppable(move |stop| series_until(&query, &grid, self.series.into_vec(), stop)).await?)
     }
 
     /// Evaluates a query of one range aggregation in parts, so that only the series of one part are
@@ -163,9 +164,10 @@ impl MergedAggregates {
         self,
         request: &MetricRequest,
         query: &SampleQuery,
-        partition: &Partition<'_>,
         memory: usize,
+        stop: &AtomicBool,
     ) -> Result<Vec<Series>, Error> {
+        let partition = Partition::of(&request.expr).ok_or(LogError::TooLarge { limit: memory })?;
         let grid = query.grid(request.steps);
         let count = self.memory_of_series(&grid).div_ceil((memory / PARTS_PER_MEMORY).max(1));
         let count = count.min(self.series.as_slice().len()).max(1);
@@ -181,9 +183,9 @@ impl MergedAggregates {
                 return Err(LogError::TooLarge { limit: memory }.into());
             }
 
-            let leaves = vec![series(query, &grid, part)?];
+            let leaves = vec![series_until(query, &grid, part, stop)?];
             let unlimited = EvaluationLimits { max_query_series: 0 };
-            if let Evaluated::Series(found) = evaluate(&request.expr, request.steps, leaves, unlimited)? {
+            if let Evaluated::Series(found) = evaluate_until(&request.expr, request.steps, leaves, unlimited, stop)? {
                 largest.extend(found);
             }
             largest.sort_by(|a, b| a.labels.cmp(&b.labels));
@@ -303,22 +305,25 @@ impl Querier {
             // The series of a leaf that occurs several times are copied.
             let places = compiled.order.iter().filter(|of| **of == leaf_index).count();
             let needed = aggregates.memory_of_series(&grid).saturating_mul(places);
-            if needed > memory
-                && on_many == OnTooManySeries::KeepLargest
-                && let Some(partition) = Partition::of(expr)
-            {
-                let largest = run_blocking(|| aggregates.largest_in_parts(request, &leaf.query, &partition, memory))?;
+            let query = Arc::clone(&leaf.query);
+            if needed > memory && on_many == OnTooManySeries::KeepLargest {
+                let request = request.clone();
+                let largest =
+                    run_stoppable(move |stop| aggregates.largest_in_parts(&request, &query, memory, stop)).await?;
                 return Ok(MetricAnswer { value: Evaluated::Series(largest), warnings, scanned, logs: log_count });
             }
             series_memory_left = series_memory_left.checked_sub(needed).ok_or(too_large.clone())?;
-            found.push(run_blocking(|| aggregates.series(&leaf.query, &grid))?);
+            found.push(aggregates.series(query, grid).await?);
         }
         let max_query_series = match on_many {
             OnTooManySeries::Refuse => u32::try_from(*max_series).unwrap_or(u32::MAX),
             OnTooManySeries::KeepLargest => 0,
         };
         let limits = EvaluationLimits { max_query_series };
-        let value = run_blocking(|| evaluate(expr, *steps, in_order(found, &compiled.order), limits))?;
+        let MetricRequest { expr, steps, .. } = request.clone();
+        let order = compiled.order;
+        let value =
+            run_stoppable(move |stop| evaluate_until(&expr, steps, in_order(found, &order), limits, stop)).await?;
         Ok(MetricAnswer { value, warnings, scanned, logs: log_count })
     }
 }

@@ -16,6 +16,8 @@ mod rank;
 mod replace;
 mod rows;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::{Series, Steps};
 use crate::ast::{MetricExpr, VectorOp};
 pub use error::{EvaluationError, EvaluationErrorKind};
@@ -91,11 +93,28 @@ pub fn evaluate(
     leaves: Vec<Vec<Series>>,
     limits: EvaluationLimits,
 ) -> Result<Evaluated, EvaluationError> {
+    evaluate_until(expr, steps, leaves, limits, &AtomicBool::new(false))
+}
+
+/// Like [`evaluate`], but it begins no operator after `stop` is set. The result is then empty.
+///
+/// # Errors Same as [`evaluate`].
+pub fn evaluate_until(
+    expr: &MetricExpr,
+    steps: Steps,
+    leaves: Vec<Vec<Series>>,
+    limits: EvaluationLimits,
+    stop: &AtomicBool,
+) -> Result<Evaluated, EvaluationError> {
     check(expr)?;
     let nodes = leaves::nodes(expr);
     let mut leaves = leaves.into_iter();
     let mut values: Vec<Operand> = Vec::new();
     for (at, node) in nodes.iter().enumerate() {
+        if stop.load(Ordering::Relaxed) {
+            return Ok(Evaluated::Series(Vec::new()));
+        }
+
         // Operands are evaluated first and popped from the end.
         let mut operand = || values.pop().unwrap_or(Operand::Series(Vec::new()));
         let value = match node {

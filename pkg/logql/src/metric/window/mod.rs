@@ -2,9 +2,12 @@
 //!
 //! Invariants: a step has a value exactly if a pane of its window has a sample. Each pane is
 //! combined a constant number of times however much windows overlap (the two-stack queue
-//! algorithm). Quantiles are the exception: each of their windows is computed separately.
+//! algorithm). Cells of [`quantiles`] grow when they are combined, so those have their own.
+
+mod quantiles;
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tailwater_model::Labels;
 
@@ -37,7 +40,20 @@ pub fn series(
     grid: &Grid,
     columns: impl IntoIterator<Item = (Labels, Column)>,
 ) -> Result<Vec<Series>, PipelineError> {
-    let found = columns.into_iter().map(|(labels, column)| values(query, grid, labels, column));
+    series_until(query, grid, columns, &AtomicBool::new(false))
+}
+
+/// Like [`series`], but it returns soon after `stop` is set. The result must then be discarded.
+///
+/// # Errors Same as [`series`].
+pub fn series_until(
+    query: &SampleQuery,
+    grid: &Grid,
+    columns: impl IntoIterator<Item = (Labels, Column)>,
+    stop: &AtomicBool,
+) -> Result<Vec<Series>, PipelineError> {
+    let columns = columns.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));
+    let found = columns.map(|(labels, column)| values(query, grid, labels, column, stop));
     finish_series(query, grid.steps().count, found)
 }
 
@@ -194,7 +210,7 @@ impl WindowValue for OrderedSamples {
     }
 }
 
-fn values(query: &SampleQuery, grid: &Grid, labels: Labels, column: Column) -> Series {
+fn values(query: &SampleQuery, grid: &Grid, labels: Labels, column: Column, stop: &AtomicBool) -> Series {
     let mut out = Series::empty(labels, grid.steps().count);
     match column.0 {
         ColumnCells::Count(cells) => slide(&cells, query, grid, &mut out),
@@ -206,11 +222,7 @@ fn values(query: &SampleQuery, grid: &Grid, labels: Labels, column: Column) -> S
         ColumnCells::Moments(cells) => slide(&cells, query, grid, &mut out),
         ColumnCells::ValueCounts(cells) => {
             let q = query.aggregation().param.unwrap_or(f64::NAN);
-            for step in 0..grid.steps().count {
-                if let Some(all) = fold(&cells, grid.window(step)) {
-                    out.set(step, all.quantile(q));
-                }
-            }
+            quantiles::slide(&cells, q, grid, stop, &mut out);
         }
         ColumnCells::OrderedSamples(cells) => slide(&cells.map(Counter::from_samples), query, grid, &mut out),
     }

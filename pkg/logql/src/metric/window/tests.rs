@@ -26,7 +26,7 @@ fn column(query: &SampleQuery, grid: &Grid, samples: &[(i64, f64)]) -> Column {
     for (seconds, value) in samples {
         let key = SampleKey { timestamp: seconds * SECOND, ..SampleKey::default() };
         if let Some(pane) = grid.pane(key.timestamp) {
-            column.add(pane.number, *value, key, &mut 10_000).unwrap();
+            column.add(pane.number, *value, key, &mut 100_000).unwrap();
         }
     }
     column
@@ -182,4 +182,39 @@ fn budget_accounts_for_memory() {
     assert!(full >= 1000 * size_of::<f64>(), "{full}");
     column.forget_before(50);
     assert!(column.memory() < full - 400 * size_of::<f64>(), "{} of {full}", column.memory());
+}
+
+proptest! {
+    #[test]
+    fn overlapping_quantiles_equal_those_of_single_windows(
+        q in prop::sample::select(&["0", "0.5", "0.99", "1", "1.5"][..]),
+        range in 40..200,
+        samples in prop::collection::vec(
+            (0..600_i64, prop_oneof![8 => (-9..9).prop_map(f64::from), 4 => any::<f64>(), 1 => Just(f64::NAN)]),
+            0..60,
+        ),
+    ) {
+        let query = query(&format!(r#"quantile_over_time({q}, {{n="1"}} | unwrap v [{range}s])"#));
+        let grid = query.grid(steps(201, 600, 3));
+        let column = column(&query, &grid, &samples);
+        let all = series(&query, &grid, [(labels(&[]), column.clone())]).unwrap();
+
+        for step in 0..grid.steps().count {
+            let found = all.first().and_then(|series| series.get(step));
+            let expected = value_at(&Window::new(&query, &grid, step), grid.window(step), &column);
+            prop_assert_eq!(format!("{found:?}"), format!("{expected:?}"), "step {}", step);
+        }
+    }
+}
+
+#[test]
+fn stop_ends_the_quantiles_of_a_series() {
+    for range in ["1s", "1m"] {
+        let query = query(&format!(r#"quantile_over_time(0.5, {{n="1"}} | unwrap v [{range}])"#));
+        let grid = query.grid(steps(1, 100, 1));
+        for is_stopped in [false, true] {
+            let column = column(&query, &grid, &[(50, 1.0)]);
+            assert_eq!(values(&query, &grid, labels(&[]), column, &AtomicBool::new(is_stopped)).is_empty(), is_stopped);
+        }
+    }
 }
