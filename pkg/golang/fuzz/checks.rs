@@ -79,7 +79,7 @@ pub(crate) fn template(data: &[u8]) {
         assert!(e.starts_with("template: line:") && out.is_empty(), "{e}");
     }
     if let Some(name) = template.single_field() {
-        assert_eq!(template.fields(), [name]);
+        assert!(template.inputs().fields.iter().any(|field| field == name));
     }
     let mut again = Vec::new();
     assert_eq!((template.execute(&data, &mut again), again), (result, out));

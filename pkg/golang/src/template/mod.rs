@@ -17,6 +17,7 @@ mod exec;
 mod format;
 mod format_number;
 mod funcs;
+mod inputs;
 mod json;
 mod lex;
 mod math;
@@ -29,6 +30,7 @@ mod value;
 
 pub use alert::{AlertData, AlertTemplate, QueryFunction};
 pub use exec::{LabelLookup, TemplateData};
+pub use inputs::TemplateInputs;
 
 use std::sync::atomic::AtomicUsize;
 
@@ -74,17 +76,6 @@ impl Template {
         self.single_field.as_deref()
     }
 
-    /// Returns the names of the fields it uses in order, with repetitions (`.a.b` uses both, `$.a`
-    /// none).
-    #[must_use]
-    pub fn fields(&self) -> Vec<String> {
-        let mut names = Vec::new();
-        if let Some(tree) = self.trees.last() {
-            fields_of_list(&tree.list, &mut names);
-        }
-        names
-    }
-
     /// Executes the template and appends the output to `out`. On an error `out` is unchanged. The
     /// error is Go's text, with row, column and node.
     pub fn execute(&self, data: &TemplateData<'_>, out: &mut Vec<u8>) -> Result<(), String> {
@@ -103,35 +94,6 @@ fn single_field(list: &[Node]) -> Option<Box<str>> {
     match &command.operands[..] {
         [Operand { kind: OperandKind::Field(names), .. }] if names.len() == 1 => names.first().cloned(),
         _ => None,
-    }
-}
-
-fn fields_of_list(list: &[Node], names: &mut Vec<String>) {
-    for node in list {
-        match node {
-            Node::Action(pipe) => fields_of_pipe(pipe, names),
-            Node::If(branch) | Node::Range(branch) | Node::With(branch) => {
-                fields_of_pipe(&branch.pipe, names);
-                fields_of_list(&branch.list, names);
-                fields_of_list(branch.otherwise.as_deref().unwrap_or_default(), names);
-            }
-            Node::Template(call) => {
-                if let Some(pipe) = &call.pipe {
-                    fields_of_pipe(pipe, names);
-                }
-            }
-            Node::Text(_) | Node::Break | Node::Continue => {}
-        }
-    }
-}
-
-fn fields_of_pipe(pipe: &Pipe, names: &mut Vec<String>) {
-    for operand in pipe.commands.iter().flat_map(|c| &c.operands) {
-        match &operand.kind {
-            OperandKind::Field(fields) => names.extend(fields.iter().map(|f| f.to_string())),
-            OperandKind::Pipe(pipe) => fields_of_pipe(pipe, names),
-            _ => {}
-        }
     }
 }
 

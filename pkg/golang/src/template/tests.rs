@@ -440,7 +440,8 @@ fn fields_are_listed() {
     }
     let template =
         parse("{{ .a.b }}{{ $.c }}{{ if .d }}{{ upper .e }}{{ else }}{{ (lower .f) }}{{ end }}{{ range .g }}{{ end }}");
-    assert_eq!(template.fields(), ["a", "b", "d", "e", "f", "g"]);
+    assert_eq!(template.inputs().fields, ["a", "b", "c", "d", "e", "f", "g"]);
+    assert!(!parse(r#"{{ with index . "a" }}{{ . }}{{ end }}"#).inputs().reads_all_labels);
 }
 
 proptest::proptest! {

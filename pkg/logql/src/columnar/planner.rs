@@ -109,7 +109,7 @@ impl<'q> Planner<'q> {
             has_label_filters,
             reads_lines: parses_lines || sampling.is_some_and(Sampling::reads_statements),
             significant_bytes: inert::significant_bytes(&pipeline.stages),
-            labels: LineLabels::new(&pipeline.names, pipeline.projection.as_ref()),
+            labels: LineLabels::of(pipeline),
             scratch: Scratch::default(),
             plans: HashSet::new(),
             bindings: HashMap::new(),

@@ -4,16 +4,21 @@
 //! * With `by (…)`, and where no labels are used, parsers set only the *required* labels and stop
 //!   once they have them. Malformed input after that point is therefore not an error. Parsers
 //!   without required labels do not run.
-//! * Otherwise parsers set all labels, because every label is part of a series' identity.
+//! * Otherwise parsers set all labels, because every label is part of a series' identity, or
+//!   because a template reads them as a whole.
+//! * A query counts the lines of its log query, with the same values of the labels that it uses.
 //! * Label filters apply where they are written, as in log queries.
 
-use tailwater_golang::template::Template;
+use tailwater_golang::template::{Template, TemplateInputs};
 
 use crate::ast::{Grouping, LabelFilter, LabelFormatValue, MatchOp, RangeAggregation, RangeOp, Stage, Unwrap};
 use crate::pipeline::names::{EXTRACTED_SUFFIX, WELL_KNOWN};
 
 /// `__error__`
 const ERROR: &str = WELL_KNOWN[0];
+
+/// `__error_details__`
+const ERROR_DETAILS: &str = WELL_KNOWN[1];
 
 /// Selection of the line labels that identify a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,21 +47,19 @@ pub(crate) struct ExtractionHints {
 pub(crate) fn hints(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -> ExtractionHints {
     let RangeAggregation { op, log, unwrap, .. } = aggregation;
     let labelling = labelling(aggregation, pushed);
-    let mut stages = log.stages.clone();
-    if !matches!(op, RangeOp::BytesOverTime | RangeOp::BytesRate) {
-        stages = without_idle_formats(stages);
-    }
+    let counts_bytes = matches!(op, RangeOp::BytesOverTime | RangeOp::BytesRate);
+    let mut stages = without_idle_formats(&log.stages, unwrap.as_ref(), counts_bytes);
     let SeriesGrouping::By(grouped) = &labelling else {
         return ExtractionHints { labelling, required: None, preserve_error: false, stages, sees_level: true };
     };
     let required = required(&stages, unwrap.as_ref(), grouped);
-    if grouped.is_empty() && required.is_empty() {
-        stages.retain(|stage| !is_skipped(stage));
+    let reads_all_labels = stages.iter().flat_map(template_inputs).any(|inputs| inputs.reads_all_labels);
+    if required.is_empty() && !reads_all_labels {
+        stages = without_parsers(stages, counts_bytes);
     }
-    let sees_level =
-        required.iter().any(|name| name == tailwater_meaning::level::LABEL) || stages.iter().any(sees_every_label);
+    let sees_level = required.iter().any(|name| name == tailwater_meaning::level::LABEL) || reads_all_labels;
     let preserve_error = required.iter().any(|name| name == ERROR);
-    ExtractionHints { labelling, required: Some(required), preserve_error, stages, sees_level }
+    ExtractionHints { labelling, required: (!reads_all_labels).then_some(required), preserve_error, stages, sees_level }
 }
 
 fn labelling(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -> SeriesGrouping {
@@ -84,17 +87,16 @@ fn required(stages: &[Stage], unwrap: Option<&Unwrap>, grouped: &[String]) -> Ve
     for stage in stages {
         match stage {
             Stage::Label(filter) => names_of_filter(filter, &mut names),
-            Stage::LineFormat(text) => names.extend(fields("line", text.as_bytes())),
             Stage::LabelFormat(items) => {
                 for item in items {
-                    match &item.value {
-                        LabelFormatValue::Rename(from) => names.push(from.clone()),
-                        LabelFormatValue::Template(text) => names.extend(fields("label", text.as_bytes())),
+                    if let LabelFormatValue::Rename(from) = &item.value {
+                        names.push(from.clone());
                     }
                 }
             }
             _ => {}
         }
+        names.extend(template_inputs(stage).into_iter().flat_map(|inputs| inputs.fields));
     }
     if let Some(unwrap) = unwrap {
         unwrap.filters.iter().for_each(|filter| names_of_filter(filter, &mut names));
@@ -107,9 +109,21 @@ fn required(stages: &[Stage], unwrap: Option<&Unwrap>, grouped: &[String]) -> Ve
     names
 }
 
-/// Returns the fields of a template. An invalid template has none; compiling the query reports it.
-fn fields(name: &str, text: &[u8]) -> Vec<String> {
-    Template::parse(name, text).map(|template| template.fields()).unwrap_or_default()
+/// Returns the inputs of a stage's valid templates. Compiling the query reports the others.
+fn template_inputs(stage: &Stage) -> Vec<TemplateInputs> {
+    let mut templates = Vec::new();
+    match stage {
+        Stage::LineFormat(text) => templates.push(Template::parse("line", text.as_bytes())),
+        Stage::LabelFormat(items) => {
+            for item in items {
+                if let LabelFormatValue::Template(text) = &item.value {
+                    templates.push(Template::parse("label", text.as_bytes()));
+                }
+            }
+        }
+        _ => {}
+    }
+    templates.iter().flatten().map(Template::inputs).collect()
 }
 
 fn names_of_filter(filter: &LabelFilter, names: &mut Vec<String>) {
@@ -128,37 +142,58 @@ fn names_of_filter(filter: &LabelFilter, names: &mut Vec<String>) {
     }
 }
 
-/// Removes each `line_format` whose line is not used.
-fn without_idle_formats(stages: Vec<Stage>) -> Vec<Stage> {
-    let reads_line = |stage: &Stage| {
-        matches!(
-            stage,
-            Stage::Line(_)
-                | Stage::Json(_)
-                | Stage::Logfmt { .. }
-                | Stage::Regexp(_)
-                | Stage::Pattern(_)
-                | Stage::Detect
-                | Stage::Unpack
-        )
-    };
-    let last_reader = stages.iter().rposition(reads_line).unwrap_or(0);
-    let idle = |index: usize, stage: &Stage| index >= last_reader && matches!(stage, Stage::LineFormat(_));
-    stages.into_iter().enumerate().filter(|(index, stage)| !idle(*index, stage)).map(|(_, stage)| stage).collect()
-}
-
-/// Returns true if a stage has no effect when no labels are used.
-fn is_skipped(stage: &Stage) -> bool {
-    matches!(stage, Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) | Stage::Detect | Stage::Unpack)
-}
-
-/// Returns true if a stage may use labels that it does not name.
-fn sees_every_label(stage: &Stage) -> bool {
-    match stage {
-        Stage::LineFormat(_) => true,
-        Stage::LabelFormat(items) => items.iter().any(|item| matches!(item.value, LabelFormatValue::Template(_))),
-        _ => false,
+/// Removes each `line_format` whose line and error no later stage uses.
+fn without_idle_formats(stages: &[Stage], unwrap: Option<&Unwrap>, counts_bytes: bool) -> Vec<Stage> {
+    let mut is_used = counts_bytes || names_error(&required(&[], unwrap, &[]));
+    let mut kept = Vec::new();
+    for stage in stages.iter().rev() {
+        if is_used || !matches!(stage, Stage::LineFormat(_)) {
+            is_used = is_used || reads_line(stage) || reads_error(stage);
+            kept.push(stage.clone());
+        }
     }
+    kept.reverse();
+    kept
+}
+
+/// Removes the parsers of a query that uses no labels. `unpack` stays if its line is used.
+fn without_parsers(stages: Vec<Stage>, counts_bytes: bool) -> Vec<Stage> {
+    let mut is_line_used = counts_bytes;
+    let mut kept = Vec::new();
+    for stage in stages.into_iter().rev() {
+        match stage {
+            Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) | Stage::Detect => {}
+            Stage::Unpack if !is_line_used => {}
+            _ => {
+                is_line_used = is_line_used || reads_line(&stage);
+                kept.push(stage);
+            }
+        }
+    }
+    kept.reverse();
+    kept
+}
+
+fn reads_line(stage: &Stage) -> bool {
+    match stage {
+        Stage::Line(_)
+        | Stage::Json(_)
+        | Stage::Logfmt { .. }
+        | Stage::Regexp(_)
+        | Stage::Pattern(_)
+        | Stage::Detect
+        | Stage::Unpack => true,
+        _ => template_inputs(stage).iter().any(|inputs| inputs.reads_line),
+    }
+}
+
+fn reads_error(stage: &Stage) -> bool {
+    names_error(&required(std::slice::from_ref(stage), None, &[]))
+        || template_inputs(stage).iter().any(|inputs| inputs.reads_all_labels)
+}
+
+fn names_error(names: &[String]) -> bool {
+    names.iter().any(|name| name == ERROR || name == ERROR_DETAILS)
 }
 
 #[cfg(test)]
@@ -213,7 +248,8 @@ mod tests {
         assert_eq!(required(""), "g");
         assert_eq!(required(r#"| json | x="1" and (y > 2 or z=ip("1.1.1.1")) | d > 1s | b < 1KB"#), "b d g x y z");
         assert_eq!(required(r#"| json | x=~".*""#), "g", "what holds for all values needs none");
-        assert_eq!(required(r#"| json | label_format a=x, b="{{.y.z}} {{$.w}}""#), "g x y z");
+        assert_eq!(required(r#"| json | label_format a=x, b="{{.y.z}} {{$.w}}""#), "g w x y z");
+        assert_eq!(required(r#"| json | label_format g="{{len .}}""#), "everything");
         assert_eq!(required(r#"| line_format "{{.x}}" | json"#), "g x");
         assert_eq!(required(r#"| json v="w" | logfmt q | drop x, y="1" | keep z"#), "g");
         assert_eq!(required(r#"| x_extracted="1""#), "g x x_extracted");
@@ -225,8 +261,12 @@ mod tests {
     #[test]
     fn parsers_are_skipped_without_required_labels() {
         let all = r#"| json | logfmt | unpack | pattern "<x>" | regexp "(?P<y>.)" |= "z""#;
-        assert_eq!(stages_of(&format!(r#"sum(rate({{a="1"}} {all} [1m]))"#)), r#"| regexp "(?P<y>.)" |= "z""#);
-        assert_eq!(stages_of(&format!(r#"absent_over_time({{a="1"}} {all} [1m])"#)), r#"| regexp "(?P<y>.)" |= "z""#);
+        assert_eq!(stages_of(&format!(r#"sum(rate({{a="1"}} {all} [1m]))"#)), r#"| unpack | regexp "(?P<y>.)" |= "z""#);
+        assert_eq!(
+            stages_of(&format!(r#"absent_over_time({{a="1"}} {all} [1m])"#)),
+            r#"| unpack | regexp "(?P<y>.)" |= "z""#
+        );
+        assert_eq!(stages_of(r#"sum(rate({a="1"} | unpack | json [1m]))"#), "");
         let seen = format!(r#"{all} | x="1""#);
         assert_eq!(stages_of(&format!(r#"sum(rate({{a="1"}} {seen} [1m]))"#)), seen);
         assert_eq!(stages_of(&format!(r#"sum by (x) (rate({{a="1"}} {all} [1m]))"#)), all);

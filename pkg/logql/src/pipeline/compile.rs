@@ -54,6 +54,8 @@ pub(crate) struct Pipeline {
     pub(crate) stages: Vec<CompiledStage>,
     /// Labels that parsers extract; all if `None`.
     pub(crate) projection: Option<Projection>,
+    /// Lines that cannot be parsed are counted, because the query uses their error.
+    pub(crate) preserves_errors: bool,
     /// Conditions that every passing line fulfils.
     pub(crate) prefilter: Prefilter,
     /// Set if filters can reject a line before all its labels are extracted.
@@ -77,6 +79,7 @@ impl Pipeline {
             head: Vec::new(),
             stages: Vec::new(),
             projection: None,
+            preserves_errors: false,
             prefilter: Prefilter::default(),
             trial: None,
             written: stages.len(),

@@ -44,14 +44,22 @@ pub(crate) struct PathProgress {
 }
 
 pub(crate) fn run(extractions: &[PathExtraction], line: &[u8], labels: &mut LineLabels, scratch: &mut Scratch) {
-    let Some(first) = line.first().filter(|_| !labels.is_complete()) else { return };
+    // Paths replace labels that earlier stages have set, so they run even if a metric query has all
+    // its labels. Like the other parsers, they then report no errors.
+    let reports_errors = !labels.is_complete();
+    let Some(first) = line.first() else { return };
     if !matches!(first, b'{' | b'"' | b'[') {
-        return labels.set_parser_error(super::json::ERROR, "");
+        if reports_errors {
+            labels.set_parser_error(super::json::ERROR, "");
+        }
+        return;
     }
     scratch.progress.clear();
     scratch.progress.resize(extractions.len(), PathProgress::default());
     let mut delivered = 0;
-    if let Err(details) = walk(extractions, line, labels, scratch, &mut delivered) {
+    if let Err(details) = walk(extractions, line, labels, scratch, &mut delivered)
+        && reports_errors
+    {
         labels.set_parser_error(super::json::ERROR, details);
     }
     if delivered < extractions.len() {

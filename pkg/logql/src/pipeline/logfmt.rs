@@ -426,7 +426,7 @@ mod tests {
             let line = line.concat();
             let mut names = super::super::names::Names::new();
             let ids = projection.iter().map(|name| names.intern(name)).collect();
-            let wanting = super::super::Projection { names: ids, preserve_error: false };
+            let wanting = super::super::Projection { names: ids };
             let fixed = names.into_added();
             let stream = tailwater_model::Labels::from_pairs(stream.iter().map(|n| ((*n).into(), "s".into())).collect());
             let flags = LogfmtFlags { strict: false, keep_empty: false };

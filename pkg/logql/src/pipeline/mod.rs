@@ -130,7 +130,7 @@ impl PipelineRunner {
         });
         Self {
             groups: groups.collect(),
-            labels: LineLabels::new(&pipeline.names, pipeline.projection.as_ref()),
+            labels: LineLabels::of(pipeline),
             detect_level,
             scratch: Scratch::default(),
             trial: None,

@@ -24,6 +24,9 @@ pub(crate) fn run(line: &[u8], labels: &mut LineLabels, next: &mut Vec<u8>, scra
     }
     let result = if line[0] == b'{' { walk(line, labels, next, scratch) } else { Err(NO_JSON) };
     match result {
+        // A metric query without labels runs this stage only for its line, and has no parser
+        // errors.
+        Err(_) if labels.projected_names() == Some(0) => StageOutcome::Pass,
         Err(details) => {
             labels.set_parser_error(json::ERROR, details);
             StageOutcome::Pass

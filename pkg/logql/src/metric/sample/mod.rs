@@ -93,8 +93,7 @@ impl SampleQuery {
             Pipeline::new(&aggregation.log.stages)?;
         }
         let more = |names: &mut Names| {
-            let projection =
-                required.map(|all| Projection { names: all.iter().map(|n| names.intern(n)).collect(), preserve_error });
+            let projection = required.map(|all| Projection { names: all.iter().map(|n| names.intern(n)).collect() });
             let series = match &labelling {
                 SeriesGrouping::Without(labels) => {
                     SeriesKey::Without(labels.iter().map(|l| l.as_str().into()).collect())
@@ -113,6 +112,7 @@ impl SampleQuery {
         };
         let (mut pipeline, (projection, series, extractor, fields)) = Pipeline::with(&stages, more)?;
         pipeline.projection = projection;
+        pipeline.preserves_errors = preserve_error;
         let series_by_stream = pipeline.stages.is_empty()
             && !sees_level
             && matches!(series, SeriesKey::By(_))
@@ -228,8 +228,7 @@ impl SampleQuery {
             series_index: SeriesIndex::default(),
             stream_series: None,
             bypass_credit: MAX_BYPASS_CREDIT,
-            detect_level_of_errors: detect_level
-                && !self.pipeline.projection.as_ref().is_some_and(|p| p.preserve_error),
+            detect_level_of_errors: detect_level && !self.pipeline.preserves_errors,
         }
     }
 }

@@ -227,13 +227,8 @@ const METADATA: [&[(&str, &str)]; 5] =
 
 /// Generates a query over lines, whose series have all labels except some, or only some.
 fn query(by: bool) -> impl Strategy<Value = String> {
-    let stages = (select(&PARSERS[..]), vec(select(&STAGES[..]), 0..3)).prop_map(move |(parser, mut stages)| {
-        // Grouping ignores a label that was deleted, even if it was set again.
-        stages.sort_by_key(|stage| by && ["| label", "| drop", "| keep"].iter().any(|first| stage.starts_with(first)));
-        // Without labels, lines are not unpacked and may have another size.
-        let parser = if by && parser == "| unpack" { "" } else { parser };
-        format!("{parser} {}", stages.join(" "))
-    });
+    let stages = (select(&PARSERS[..]), vec(select(&STAGES[..]), 0..3))
+        .prop_map(|(parser, stages)| format!("{parser} {}", stages.join(" ")));
     let labels = vec(select(&LABELS[..]), 0..3).prop_map(|labels| labels.join(","));
     let grouped = if by { Just(true).boxed() } else { any::<bool>().boxed() };
     // `absent_over_time` needs no labels.

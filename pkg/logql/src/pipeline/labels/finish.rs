@@ -8,15 +8,13 @@ use tailwater_meaning::level;
 use tailwater_model::{Category, LabelPair, LabelSet, Labels};
 
 use super::super::names::{DETECTED_LEVEL, ERROR, ERROR_DETAILS, NameId};
-use super::{DELETED, LineLabels, PARSED, PRESENT, SHADOWS};
+use super::{LineLabels, PARSED, PRESENT, SHADOWS};
 
 impl LineLabels {
-    /// Appends the grouping key of these labels; different keys mean different groups. A label that
-    /// was ever deleted on this line is ignored, even if it was set again.
+    /// Appends the grouping key of these labels; different keys mean different groups.
     pub(crate) fn write_group(&self, names: &[NameId], out: &mut Vec<u8>) {
         for id in names {
-            let value = if self.flags(*id) & DELETED == 0 { self.get(*id) } else { None };
-            Self::write_group_value(value.map(str::as_bytes), out);
+            Self::write_group_value(self.get(*id).map(str::as_bytes), out);
         }
     }
 
@@ -29,8 +27,7 @@ impl LineLabels {
 
     /// Returns the labels of the group with the key of [`LineLabels::write_group`].
     pub(crate) fn group(&self, names: &[NameId]) -> Labels {
-        let value = |id: NameId| if self.flags(id) & DELETED == 0 { self.get(id) } else { None };
-        let pairs = names.iter().filter_map(|id| Some((self.names.text(*id).into(), value(*id)?.into())));
+        let pairs = names.iter().filter_map(|id| Some((self.names.text(*id).into(), self.get(*id)?.into())));
         Labels::from_pairs_keeping_empty(pairs.collect())
     }
 

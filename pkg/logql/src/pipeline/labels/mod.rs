@@ -92,6 +92,7 @@ pub(crate) struct LineLabels {
 
     /// Boxed because log queries have none, and idle tails must be small.
     projection: Option<Box<ProjectionState>>,
+    preserves_errors: bool,
     /// Number of times that all caches were cleared.
     epoch: u64,
 
@@ -117,6 +118,7 @@ impl LineLabels {
             by_address: HashMap::new(),
             current: 0,
             projection: None,
+            preserves_errors: false,
             epoch: 0,
             sets: LabelSetCache::default(),
             key: Vec::new(),
@@ -124,6 +126,11 @@ impl LineLabels {
         labels.reset_caches();
         labels.projection = projection.map(|projection| Box::new(ProjectionState::new(projection, &labels.names)));
         labels
+    }
+
+    /// Creates the labels that the stages of a pipeline work on.
+    pub(crate) fn of(pipeline: &super::Pipeline) -> Self {
+        Self { preserves_errors: pipeline.preserves_errors, ..Self::new(&pipeline.names, pipeline.projection.as_ref()) }
     }
 
     /// Changes whenever the numbers of streams and of names outside the query become invalid.

@@ -14,8 +14,6 @@ use super::LineLabels;
 pub(crate) struct Projection {
     /// Numbers of the labels' names.
     pub(crate) names: Box<[NameId]>,
-    /// Lines that cannot be parsed are counted, because the query uses their error.
-    pub(crate) preserve_error: bool,
 }
 
 /// Projection with its state for the current line.
@@ -25,7 +23,6 @@ pub(in crate::pipeline) struct ProjectionState {
     names: Box<[ProjectedName]>,
     /// Membership by number.
     included: Box<[bool]>,
-    preserve_error: bool,
     /// Objects without a projected name are read too. A syntax error in them then ends the parse,
     /// as it does without a projection.
     reads_all_objects: bool,
@@ -57,18 +54,12 @@ impl ProjectionState {
         ids.iter().for_each(|id| included[*id as usize] = true);
         let missing = ids.len();
         let names = ids.into_iter().map(|id| ProjectedName::new(id, names.text(id))).collect();
-        Self {
-            names,
-            included: included.into(),
-            preserve_error: projection.preserve_error,
-            reads_all_objects: false,
-            missing,
-        }
+        Self { names, included: included.into(), reads_all_objects: false, missing }
     }
 
     /// Creates a projection under which its labels have the same values as without one.
     pub(in crate::pipeline) fn exact(ids: &[NameId], names: &Names) -> Self {
-        let projection = Projection { names: ids.into(), preserve_error: false };
+        let projection = Projection { names: ids.into() };
         Self { reads_all_objects: true, ..Self::new(&projection, names) }
     }
 }
@@ -87,7 +78,7 @@ impl LineLabels {
     /// Sets both error labels for a line that a parser cannot read.
     pub(crate) fn set_parser_error(&mut self, error: &str, details: &str) {
         self.set_error(error, details);
-        if self.projection.as_ref().is_some_and(|projection| projection.preserve_error) {
+        if self.preserves_errors {
             self.set(PRESERVE_ERROR, "true");
         }
     }
