@@ -222,7 +222,8 @@ def judge_alerts(ledger: Ledger, notifications: Iterable[Notification]) -> Verdi
         has_fired = any(notification.resolved_at is None for notification in by_stream[stream])
         if not has_fired or (ends and max(ends) < timestamps[-1]):
             silent.append(stream)
-        if any(0 < end - TURN - time < ALERT_WINDOW for end, time in itertools.product(ends, timestamps)):
+        judged = filter(ledger.is_audited, ends)
+        if any(0 < end - TURN - time < ALERT_WINDOW for end, time in itertools.product(judged, timestamps)):
             early.append(stream)
 
     verdict = Verdict()

@@ -154,6 +154,11 @@ class Rules(Case):
         self.assertEqual(self.samples({110: 8}), Verdict())
         self.assert_fault(self.samples({105: 8}), "1 counts that are too low")
 
+    def test_wrong_manifest_may_resolve_an_alert_of_earlier_lines(self) -> None:
+        self.ledger.unaudited.append(range(128 * NANOS, 132 * NANOS))
+        self.assertEqual(self.alerts(None, 130), Verdict())
+        self.assert_fault(self.alerts(None, 125), "1 alerts that were resolved while they had lines")
+
     def test_alert_lasts_as_long_as_its_lines(self) -> None:
         self.assertEqual(self.alerts(None, None, 135), Verdict())
         self.assert_fault(self.alerts(), "1 streams with lines and no alert")

@@ -67,6 +67,13 @@ async fn older_folder_and_its_clone_begin_new_logs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_that_only_a_replica_can_tell_refuses_pushes_until_a_restart() {
     let mut cluster = Cluster::start(S3_SERVER, with_two_replicas(), 2, 0).await;
+    // Until the roster names a replica, readers rightly wait for the copy that the snapshot
+    // replaces.
+    let roster = cluster.store().store_folder().join(".roster");
+    eventually("the roster to name the replica", async || {
+        std::fs::read_to_string(&roster).unwrap_or_default().contains(r#""holders":["i0"]"#)
+    })
+    .await;
     push(&cluster, "i1", "1").await;
     cluster.store().set_fault("refuse PUT .logs/").await;
     let wal = cluster.data("i1").join("wal");
