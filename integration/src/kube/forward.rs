@@ -65,7 +65,10 @@ async fn websocket(connection: TokioIo<Upgraded>, to: Option<SocketAddr>, port: 
         socket.send(message(channel, &port.to_le_bytes())).await.map_err(io::Error::other)?;
     }
     let Some(mut pod) = connect(to).await else {
-        return socket.send(message(1, REFUSED)).await.map_err(io::Error::other);
+        socket.send(message(1, REFUSED)).await.map_err(io::Error::other)?;
+        // Closing with unread data would reset the connection, which can discard that message.
+        while let Some(Ok(_)) = socket.next().await {}
+        return Ok(());
     };
     let mut buffer = vec![0; 32 << 10];
     loop {
