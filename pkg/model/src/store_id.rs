@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::LogId;
 
-/// Identifier of a store, in the form of a [`LogId`]. A store that got it earlier sorts first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// Identifier of a store, in the form of a [`LogId`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StoreId(LogId);
 
 impl StoreId {

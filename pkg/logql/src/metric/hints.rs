@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * With `by (…)`, and where no labels are used, parsers set only the *required* labels and stop
-//!   once they have them. Malformed input after that point is therefore not an error. Parsers
-//!   without required labels do not run.
+//!   once they have them. Malformed input after that point is therefore not an error. If no label
+//!   is required, parsers are skipped, except `regexp`, and `unpack` if its line is used.
 //! * Otherwise parsers set all labels, because every label is part of a series' identity, or
 //!   because a template reads them as a whole.
 //! * A query counts the lines of its log query, with the same values of the labels that it uses.

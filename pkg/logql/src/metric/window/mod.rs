@@ -2,7 +2,7 @@
 //!
 //! Invariants: a step has a value exactly if a pane of its window has a sample. Each pane is
 //! combined a constant number of times however much windows overlap (the two-stack queue
-//! algorithm). Cells of [`quantiles`] grow when they are combined, so those have their own.
+//! algorithm). Cells of [`quantiles`] grow when they are combined, so they slide in another way.
 
 mod quantiles;
 
