@@ -2,6 +2,7 @@
 
 mod directory;
 mod error;
+pub mod health;
 mod member;
 mod membership;
 mod quota;

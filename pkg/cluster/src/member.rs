@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use serde::Serialize;
 use tailwater_model::{LogId, Seq, StoreId};
 
+use crate::health::Health;
+
 /// Role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -47,6 +49,14 @@ pub struct ReplicaCount {
     pub up_to_date: usize,
     /// Those that the node's replication factor asks for.
     pub wanted: usize,
+}
+
+impl ReplicaCount {
+    /// Returns the number of replicas that must have a push before it is acknowledged.
+    #[must_use]
+    pub const fn quorum(self) -> usize {
+        self.wanted.div_ceil(2)
+    }
 }
 
 /// A node as listed by gossip.
@@ -96,6 +106,9 @@ pub struct Member {
     /// The [floor](crate::subsets) of the node's own log. `None` if it knows no subsets.
     #[serde(skip)]
     pub floor: Option<u64>,
+    /// `None` if the node does not judge its health.
+    #[serde(skip)]
+    pub health: Option<Health>,
     /// True if the node runs rules.
     pub has_ruler: bool,
     /// True if gossip has heard of the node lately. This is a hint: a silent node may be up, and
@@ -126,10 +139,16 @@ impl Member {
         self.store.zip(store).is_some_and(|(its, ours)| its != ours)
     }
 
+    /// Returns true if the node runs, and is ready.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.alive && self.state == MemberState::Active
+    }
+
     /// Returns true if pushes may be sent to the node.
     #[must_use]
     pub fn accepts_pushes(&self) -> bool {
-        self.alive && self.role.ingests() && self.state == MemberState::Active
+        self.is_active() && self.role.ingests()
     }
 }
 

@@ -25,6 +25,7 @@ pub(crate) fn member(name: &str, role: Role, zone: Option<&str>, logs: &[u128]) 
         flushed: None,
         store: None,
         lacks_store: false,
+        health: None,
         tokens: None,
         replicas: None,
         floor: None,

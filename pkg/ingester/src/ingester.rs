@@ -298,6 +298,11 @@ impl Ingester {
         self.log.is_busy()
     }
 
+    /// Makes pushes fail unstored instead of waiting for the disk, so that another node takes them.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.log.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
     /// Validates a push, stores its valid entries and wakes the followers that may match.
     ///
     /// Takes about 0.2 µs per line. It never waits for a reader, and for the disk only if the

@@ -186,7 +186,8 @@ fn accept(
         Some(original_body) => Some(Cow::Borrowed(original_body)),
         None => Some(Cow::Owned(encode_for_wal(&push).inspect_err(|_| tenant.refund(validator.charged))?)),
     };
-    let guard = durable.then(|| tenant.push_lock.lock());
+    let guard = durable.then(|| ingester.log.lock_unless_stalled(&tenant.push_lock)).transpose();
+    let guard = guard.map_err(|error| storage_error(&error)).inspect_err(|_| tenant.refund(validator.charged))?;
     let checked = validator.check_streams(candidates);
     let is_unchanged = !checked.rewrite && !checked.altered && checked.entries.len() == push.entries.len();
     let ValidatedPush {

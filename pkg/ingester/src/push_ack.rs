@@ -252,11 +252,4 @@ impl AppendObserver for PushRollback {
 
 /// Lock under which a push is validated against its streams and appended, if appends can fail.
 /// Without it, a push could drop a line as a duplicate of one in a push that then fails.
-#[derive(Debug, Default)]
-pub(crate) struct TenantPushLock(Mutex<()>);
-
-impl TenantPushLock {
-    pub(crate) fn lock(&self) -> parking_lot::MutexGuard<'_, ()> {
-        self.0.lock()
-    }
-}
+pub(crate) type TenantPushLock = Mutex<()>;

@@ -18,6 +18,7 @@ use tailwater_config::{ClientAuth, Config};
 use tailwater_model::{Clock, SystemClock};
 use tailwater_querier::Querier;
 use tailwater_store::objects::Objects;
+use tailwater_store::wal::{Disk, LocalDisk, WatchedDisk};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,6 +26,7 @@ use crate::access::{Access, AccessFiles};
 use crate::app::App;
 use crate::cluster::committers::ClusterCommitters;
 use crate::cluster::forward::PushForwarder;
+use crate::cluster::health::PushPath;
 use crate::cluster::maintenance::MaintenanceLeader;
 use crate::cluster::peer_service::LocalPeer;
 use crate::cluster::{self, Cluster, JoinFn, JoinOptions};
@@ -83,13 +85,15 @@ pub(crate) struct Environment {
     pub(crate) clock: Arc<dyn Clock>,
     /// The object store, in place of the configured one.
     pub(crate) objects: Option<Objects>,
+    /// The disk of write-ahead logs.
+    pub(crate) disk: Arc<dyn Disk>,
     pub(crate) join: JoinFn,
 }
 
 impl Default for Environment {
     fn default() -> Self {
         let join: JoinFn = Box::new(|options, peer_service| Box::pin(cluster::join(options, peer_service)));
-        Self { clock: Arc::new(SystemClock), objects: None, join }
+        Self { clock: Arc::new(SystemClock), objects: None, disk: Arc::new(LocalDisk), join }
     }
 }
 
@@ -113,7 +117,8 @@ impl Server {
 
     /// Like [`Server::start`], in another environment. For tests.
     pub(crate) async fn start_in(config: Config, environment: Environment) -> Result<Self, Error> {
-        let Environment { clock, objects, join } = environment;
+        let Environment { clock, objects, disk, join } = environment;
+        let disk = WatchedDisk::new(disk);
         let mut registry = Registry::default();
         let access = Access::open(&config, &clock, &mut registry)?;
 
@@ -125,7 +130,7 @@ impl Server {
 
         let limits = config.tenant_limits();
         let maintenance = MaintenanceLeader::new();
-        let storage = Storage::open(&config, &limits, &clock, &maintenance, objects).await?;
+        let storage = Storage::open(&config, &limits, &clock, &maintenance, objects, Arc::clone(&disk) as _).await?;
         let metering = Metering::open(&config, &storage, Arc::clone(&limits), &mut registry).await;
         let distributor = Distributor::new(&config, &clock, storage.ingester.clone());
 
@@ -152,6 +157,7 @@ impl Server {
                 JoinOptions::from_config(&config, &clock, http, &certificates, &storage, pusher, rule_stores.is_ok())
                     .await?;
             options.quotas.clone_from(&metering.quotas);
+            options.push_path = Some(PushPath { disk, distributor: Arc::downgrade(&distributor) });
             options.subset_settings = Some(Box::new(metering.subset_settings(&config)));
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
             let peer_service =

@@ -1,5 +1,6 @@
 //! `tailwater cluster`: the members of a cluster, as one of them sees them, and giving one up.
 
+mod ring;
 mod usage;
 
 use std::io::{self, BufWriter, Write};
@@ -9,10 +10,10 @@ use clap::{Arg, Args, Subcommand};
 use serde::Deserialize;
 use tailwater_client::{ClientError, HttpClient};
 use tailwater_model::format::format_count;
-use tailwater_store::catalog::HeldDay;
 use tailwater_terminal::style::Palette;
 use tailwater_terminal::{Screen, escape, print_status};
 
+use self::ring::{ClusterInfo, RingMember, RingResponse};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 
@@ -20,6 +21,7 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater cluster                                   the members, as seen by 127.0.0.1:3100
   tailwater cluster --addr http://10.0.0.7:3100       as seen by another member
+  tailwater cluster --check                           exit code 1 if anything needs action
   tailwater cluster --json | jq '.members[].name'     for programs
   tailwater cluster | awk '$2 != \"active\"'            in a pipe: tab-separated, no header
   tailwater cluster usage                             received, stored and scanned bytes per tenant
@@ -50,6 +52,10 @@ const RING_PATH: &str = "/ring";
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     command: Option<ClusterCommand>,
+
+    /// Exit with 1 if anything needs action
+    #[arg(long)]
+    check: bool,
     /// Print the server's answer unchanged, as JSON
     #[arg(long)]
     json: bool,
@@ -82,7 +88,7 @@ enum ClusterCommand {
 
 /// Lets the options of the server stand before or after the subcommand.
 fn share_with_subcommand(arg: Arg) -> Arg {
-    let is_of_output = ["json", "no_color"].contains(&arg.get_id().as_str());
+    let is_of_output = ["check", "json", "no_color"].contains(&arg.get_id().as_str());
     arg.global(!is_of_output)
 }
 
@@ -99,166 +105,6 @@ struct ForgottenLog {
     abandoned: bool,
 }
 
-/// A log whose owner does not answer.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct AwayLog {
-    log: String,
-    away: Vec<String>,
-    running: Vec<String>,
-}
-
-/// Response of the server. Missing fields are empty, because the server may have another version.
-#[derive(Debug, Deserialize)]
-struct RingResponse {
-    cluster: Option<ClusterInfo>,
-    #[serde(default)]
-    members: Vec<RingMember>,
-    /// Running nodes that are no members, by the reason.
-    #[serde(default)]
-    other_store: Vec<RingMember>,
-    #[serde(default)]
-    same_name: Vec<RingMember>,
-    /// The reason why the asked member takes no pushes.
-    refusal: Option<String>,
-    #[serde(default)]
-    away_logs: Vec<AwayLog>,
-    #[serde(default)]
-    held: Vec<HeldDay>,
-    block_version: Option<BlockVersionStatus>,
-    store: Option<StoreStatus>,
-}
-
-/// The store as the server reaches it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct StoreStatus {
-    url: String,
-    error: Option<String>,
-    flush_error: Option<String>,
-}
-
-impl StoreStatus {
-    fn warning(&self) -> Option<String> {
-        let url = &self.url;
-        if let Some(error) = &self.error {
-            return Some(format!(
-                "warning: the store {url} is unavailable ({error}); new lines wait in the write-ahead logs, and \
-                 queries that need blocks fail"
-            ));
-        }
-
-        let error = self.flush_error.as_ref()?;
-        Some(format!("warning: the last flush to the store {url} has failed, and is tried again: {error}"))
-    }
-}
-
-/// The block version that the server wants to write, and the members that cannot read it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct BlockVersionStatus {
-    wanted: u32,
-    held_back_by: Vec<OlderReader>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct OlderReader {
-    name: String,
-    alive: bool,
-}
-
-impl BlockVersionStatus {
-    /// Returns what an operator can do, for each member that holds the version back.
-    fn advice(&self) -> Vec<String> {
-        let wanted = self.wanted;
-
-        let mut advice = Vec::new();
-        for OlderReader { name, alive } in &self.held_back_by {
-            let remedy = if *alive {
-                "upgrade it".to_owned()
-            } else {
-                format!("start it with a newer release, or give it up: tailwater cluster forget {name}")
-            };
-            advice.push(format!("block version {wanted} is held back by {name}, which cannot read it; {remedy}"));
-        }
-        advice
-    }
-}
-
-impl RingResponse {
-    /// Returns a warning for each running node that is no member.
-    fn outsider_warnings(&self) -> Vec<String> {
-        if let Some(reason) = &self.refusal {
-            return vec![format!("warning: pushes are refused here: {reason}")];
-        }
-
-        let mut warnings = Vec::new();
-        for RingMember { name, gossip, .. } in &self.other_store {
-            warnings.push(format!(
-                "warning: {name} at {gossip} has another store, and is no member; correct its storage.url, or give \
-                 each cluster its own cluster.secret"
-            ));
-        }
-        for RingMember { name, gossip, .. } in &self.same_name {
-            warnings.push(format!(
-                "warning: a second node named {name} runs at {gossip}; the one that started first takes no pushes, so \
-                 stop one of them, or set memberlist.node_name"
-            ));
-        }
-        warnings
-    }
-
-    /// Adds the members that gossip has forgotten, but logs or the block version still wait for.
-    fn add_missing_members(&mut self) {
-        let known = self.members.len();
-        for AwayLog { log, away, .. } in &self.away_logs {
-            for name in away {
-                match self.members.iter().position(|member| member.name == *name) {
-                    Some(index) if index < known => {}
-                    Some(index) => self.members[index].logs.push(log.clone()),
-                    None => self.members.push(RingMember {
-                        name: name.clone(),
-                        logs: vec![log.clone()],
-                        ..RingMember::default()
-                    }),
-                }
-            }
-        }
-
-        for OlderReader { name, .. } in self.block_version.iter().flat_map(|status| &status.held_back_by) {
-            if !self.members.iter().any(|member| member.name == *name) {
-                self.members.push(RingMember { name: name.clone(), ..RingMember::default() });
-            }
-        }
-    }
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ClusterInfo {
-    name: String,
-    me: String,
-    replication_factor: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct RingMember {
-    name: String,
-    role: String,
-    state: String,
-    zone: Option<String>,
-    version: String,
-    http: String,
-    grpc: String,
-    gossip: String,
-    logs: Vec<String>,
-    /// Last batch of its log, once that is closed and in blocks.
-    flushed: Option<u64>,
-    alive: bool,
-}
-
 const COLUMNS: [&str; 9] = ["name", "state", "role", "zone", "version", "http", "grpc", "gossip", "logs"];
 
 /// Index of the state in [`COLUMNS`].
@@ -269,6 +115,9 @@ const STATE_COLUMN: usize = 1;
 /// # Errors
 /// The server cannot be reached or is not Tailwater, or the output cannot be written.
 pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
+    if args.check && args.command.is_some() {
+        return Err(Error::Usage("--check takes no subcommand".to_owned()));
+    }
     if let Some(ClusterCommand::Forget { member }) = &args.command {
         if args.json {
             return Err(Error::Usage("`cluster forget` prints no JSON; leave out --json".to_owned()));
@@ -283,11 +132,11 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
 
     let body = http.get(RING_PATH, &[("format", "json"), ("check", "store")]).await?;
 
-    let mut out = BufWriter::new(io::stdout().lock());
     if args.json {
-        writeln!(out, "{}", escape::json_document(&String::from_utf8_lossy(&body)))?;
-        out.flush()?;
-        return Ok(());
+        writeln!(io::stdout(), "{}", escape::json_document(&String::from_utf8_lossy(&body)))?;
+        if !args.check {
+            return Ok(());
+        }
     }
 
     let mut response: RingResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
@@ -295,47 +144,35 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), Error> {
         reason: format!("it does not list members: {error}"),
     })?;
     response.add_missing_members();
-
-    let Some(cluster) = &response.cluster else {
-        print_status("this server is not a member of a cluster");
-        warn_of_store(&response);
-        return Ok(());
-    };
+    response.mark_sick_members();
 
     let screen = Screen::detect(args.no_color);
-    if screen.out_is_terminal {
-        write_table(&mut out, screen.out, cluster, &response.members)?;
-    } else {
-        write_tab_separated(&mut out, &response.members)?;
+    let printed = if args.json { Ok(()) } else { print_members(&response, &screen) };
+    let messages = response.messages();
+    for message in &messages {
+        print_status(&escape::message(message));
     }
-    out.flush()?;
-    drop(out);
-
-    for warning in response.outsider_warnings() {
-        print_status(&escape::message(&warning));
+    // The verdict comes first, because a closed pipe counts as success.
+    if args.check && !messages.is_empty() {
+        return Err(Error::AlreadyReported);
     }
-    for advice in response.away_logs.iter().filter_map(|log| log.advice(&response.members)) {
-        print_status(&escape::message(&advice));
-    }
-    for advice in response.block_version.iter().flat_map(BlockVersionStatus::advice) {
-        print_status(&escape::message(&advice));
-    }
-    warn_of_store(&response);
+    printed?;
 
     // Last, because it waits for members that are away.
-    if screen.out_is_terminal {
+    if screen.out_is_terminal && response.cluster.is_some() && !args.check {
         usage::print_summary(&mut http, screen.out).await?;
     }
     Ok(())
 }
 
-fn warn_of_store(response: &RingResponse) {
-    if let Some(warning) = response.store.as_ref().and_then(StoreStatus::warning) {
-        print_status(&escape::message(&warning));
+fn print_members(response: &RingResponse, screen: &Screen) -> io::Result<()> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    match &response.cluster {
+        None => print_status("this server is not a member of a cluster"),
+        Some(cluster) if screen.out_is_terminal => write_table(&mut out, screen.out, cluster, &response.members)?,
+        Some(_) => write_tab_separated(&mut out, &response.members)?,
     }
-    for day in &response.held {
-        print_status(&escape::message(&format!("warning: {day}")));
-    }
+    out.flush()
 }
 
 async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
@@ -366,33 +203,6 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
     Ok(())
 }
 
-impl AwayLog {
-    /// Returns what an operator can do, or `None` if the log's owner is only starting.
-    fn advice(&self, members: &[RingMember]) -> Option<String> {
-        let log = &self.log;
-        let away = self.away.join(", ");
-        let running = self.running.join(", ");
-
-        let Some(first) = self.away.first() else {
-            // An owner that has left in good order is no holder of its log any more.
-            let is_starting = |member: &RingMember| member.state == "joining" && self.running.contains(&member.name);
-            if running.is_empty() || members.iter().any(is_starting) {
-                return None;
-            }
-            return Some(format!("log {log} is read from its copy on {running} while its owner is away"));
-        };
-
-        Some(if self.running.is_empty() {
-            format!(
-                "warning: log {log} may have lines that are not in blocks, and is only on {away}; start that with its \
-                 data folder, or give it up: tailwater cluster forget {first}"
-            )
-        } else {
-            format!("log {log} is read from its copy on {running} while {away} is away")
-        })
-    }
-}
-
 impl RingMember {
     fn cells(&self) -> [String; 9] {
         let state = if self.alive { self.state.clone() } else { "away".to_owned() };
@@ -403,12 +213,13 @@ impl RingMember {
         cells.map(|text| escape::message(text).replace(['\t', '\n'], " "))
     }
 
-    /// The cells for people, which tell an orderly removal from an outage. Programs know only
-    /// `away`.
+    /// The cells for people, with the states `left` and `sick`. Programs get `away` and `active`.
     fn table_cells(&self) -> [String; 9] {
         let mut cells = self.cells();
         if !self.alive && self.state == "leaving" && (self.flushed.is_some() || self.role == "querier") {
             "left".clone_into(&mut cells[STATE_COLUMN]);
+        } else if self.is_sick && self.state == "active" {
+            "sick".clone_into(&mut cells[STATE_COLUMN]);
         }
         cells
     }
@@ -486,6 +297,7 @@ fn write_table(
 
 #[cfg(test)]
 mod tests {
+    use super::ring::AwayLog;
     use super::*;
 
     fn response() -> RingResponse {

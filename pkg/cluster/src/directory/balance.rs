@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::health::{Handicap, keep_best};
 use crate::member::{Member, Members};
 
 /// Number of this node's pending requests per member name.
@@ -27,11 +28,20 @@ impl Drop for PickedMember {
 }
 
 impl P2cBalancer {
-    /// Selects a member that accepts pushes, except `me` and those in `tried`.
-    pub(super) fn pick(&self, members: &Members, me: &str, tried: &[String]) -> Option<PickedMember> {
+    /// Selects a member with the least handicap that accepts pushes, except `me` and those in `tried`.
+    pub(super) fn pick(
+        &self,
+        members: &Members,
+        me: &str,
+        tried: &[String],
+        handicap: impl Fn(&Member) -> Handicap,
+    ) -> Option<PickedMember> {
         let candidates =
             members.members.iter().filter(|m| m.accepts_pushes() && m.name != me && !tried.contains(&m.name));
-        let mut choices = fastrand::choose_multiple(candidates, 2);
+        let mut best = candidates.collect();
+        keep_best(&mut best, handicap);
+
+        let mut choices = fastrand::choose_multiple(best, 2);
         // `choose_multiple` does not return its choices in random order, and the first one wins
         // ties.
         fastrand::shuffle(&mut choices);

@@ -2,6 +2,8 @@
 //!
 //! Invariants:
 //! * Each stream starts at the position where the previous one ended. No line is repeated or lost.
+//! * A stream without events is not broken while its holder sends other bytes. A new one would
+//!   make a slow holder do the same work again.
 //! * The owner is preferred. While a replica is followed, the owner is probed at intervals, and
 //!   followed again once it has the lines up to the current position.
 //! * A replica that ends before the current position is not followed, because it would not report
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use tailwater_model::{Backoff, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{FollowEvent, FollowRequest, FollowStream, Gap, MatchedBatch, OWNER_IS_LEAVING};
+use tailwater_wire::log::{FollowEvent, FollowRequest, FollowStream, Gap, LogReader, MatchedBatch, OWNER_IS_LEAVING};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -34,6 +36,14 @@ const SILENCE_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_mul(6);
 
 /// [`SILENCE_TIMEOUT`] for members that gossip reports as dead.
 const DEAD_MEMBER_SILENCE_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
+
+/// Longest time without an event while the holder sends anything, such as pings.
+const BUSY_HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Longest time without an event while the holder sends [`MIN_TRANSFER_BYTES`] per timeout.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
+
+const MIN_TRANSFER_BYTES: u64 = 2048;
 
 /// Lifetime after which a stream counts as stable. The backoff is reset then.
 const MIN_STABLE_LIFETIME: Duration = Duration::from_secs(1);
@@ -60,9 +70,38 @@ type Probe = Pin<Box<dyn Future<Output = ProbeResult> + Send>>;
 /// The open stream of a holder.
 struct HolderStream {
     route: Arc<Route>,
+    reader: Arc<dyn LogReader>,
     events: FollowStream,
     /// Time of the first event.
     works_since: Option<Instant>,
+}
+
+/// The wait for the next event of a stream.
+struct Silence {
+    since: Instant,
+    timeout: Duration,
+    deadline: Instant,
+    /// [`LogReader::received_bytes`] when the deadline was set.
+    received_bytes: u64,
+}
+
+impl Silence {
+    fn begin(timeout: Duration, received_bytes: u64) -> Self {
+        let since = Instant::now();
+        Self { since, timeout, deadline: since + timeout, received_bytes }
+    }
+
+    /// Moves the deadline. Returns false if the holder has sent too little to deserve that.
+    fn extend(&mut self, received_bytes: u64) -> bool {
+        let limit = match received_bytes.saturating_sub(self.received_bytes) {
+            0 => return false,
+            1..MIN_TRANSFER_BYTES => BUSY_HOLDER_TIMEOUT,
+            _ => TRANSFER_TIMEOUT,
+        };
+        self.received_bytes = received_bytes;
+        self.deadline = Instant::now() + self.timeout;
+        self.since.elapsed() < limit
+    }
 }
 
 /// State of a follow.
@@ -207,7 +246,7 @@ impl RoutedFollow {
             return false;
         };
         let events = reader.follow(self.request.clone());
-        self.stream = Some(HolderStream { route: Arc::clone(route), events, works_since: None });
+        self.stream = Some(HolderStream { route: Arc::clone(route), reader, events, works_since: None });
         self.is_uncertain = false;
         self.probe = None;
         self.next_probe = self.log_routes.probes.next_due();
@@ -226,9 +265,10 @@ impl RoutedFollow {
             self.stream = None;
             return None;
         }
-        let usable = routes.list.iter().any(|route| route.name == stream.route.name && route.usable);
+        let listed = routes.list.iter().find(|route| route.name == stream.route.name);
+        let usable = listed.is_some_and(|route| route.usable);
         let silence_timeout = if usable { SILENCE_TIMEOUT } else { DEAD_MEMBER_SILENCE_TIMEOUT };
-        let deadline = Instant::now() + silence_timeout;
+        let mut silence = Silence::begin(silence_timeout, stream.reader.received_bytes());
         loop {
             let stream = self.stream.as_mut()?;
             tokio::select! {
@@ -288,7 +328,13 @@ impl RoutedFollow {
                         return None;
                     }
                 }
-                () = sleep_until(deadline) => return self.on_broken(&format!("silent for {silence_timeout:?}")),
+                () = sleep_until(silence.deadline) => {
+                    // A holder that is starting answers pings, but has no lines to send.
+                    let is_starting = listed.is_some_and(|route| !route.usable && !route.away);
+                    if is_starting || !silence.extend(stream.reader.received_bytes()) {
+                        return self.on_broken(&format!("silent for {}s", silence.since.elapsed().as_secs()));
+                    }
+                }
             }
         }
     }

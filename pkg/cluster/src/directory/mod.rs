@@ -45,6 +45,7 @@ pub use self::metrics::DirectoryMetrics;
 use self::routes::{LogRoutes, MemberAccess, Routes};
 pub use self::transport::LogTransport;
 use self::updater::DirectoryUpdater;
+use crate::health::Handicap;
 use crate::member::{Member, MemberState, Members};
 use crate::roster::{LogStatus, Roster};
 
@@ -136,11 +137,11 @@ impl Directory {
         self.updater.lock().on_roster_read();
     }
 
-    /// Selects a member for a push: of two random ones, the one with fewer pending pushes of this
+    /// Selects a member for a push: of two random ones with the least handicap, the one with fewer pending pushes of this
     /// node. Never returns this node, a member that is leaving or dead, or one of `tried`.
     #[must_use]
-    pub fn pick(&self, tried: &[String]) -> Option<PickedMember> {
-        self.balancer.pick(&self.access.members.borrow(), &self.access.me, tried)
+    pub fn pick(&self, tried: &[String], handicap: impl Fn(&Member) -> Handicap) -> Option<PickedMember> {
+        self.balancer.pick(&self.access.members.borrow(), &self.access.me, tried, handicap)
     }
 
     /// Returns the logs that may have lines outside blocks and whose owners do not answer.

@@ -202,6 +202,10 @@ impl LogReader for RoutedLog {
         self.0.owner.lock().clone()
     }
 
+    fn has_living_holder(&self) -> bool {
+        self.0.routes().list.iter().any(|route| route.usable)
+    }
+
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
         self.call(request, Seq::BEGINNING, |reader, request| reader.state(request))
     }

@@ -81,9 +81,9 @@ impl Socket for FilteredSocket {
             let outcome = self.socket.recv().await?;
             match &outcome.envelope.message {
                 ChitchatMessage::Syn { cluster_id, .. } if *cluster_id != self.cluster => {
-                    self.metrics.count_dropped(DropReason::OtherCluster);
+                    self.metrics.record_drop(DropReason::OtherCluster, outcome.from_addr);
                 }
-                ChitchatMessage::BadCluster => self.metrics.count_dropped(DropReason::OtherCluster),
+                ChitchatMessage::BadCluster => self.metrics.record_drop(DropReason::OtherCluster, outcome.from_addr),
                 message => {
                     self.had_values = matches!(
                         message,

@@ -8,8 +8,10 @@
 
 use std::net::SocketAddr;
 
+use chitchat::NodeState;
 use tailwater_model::{LogId, Seq};
 
+use crate::health::Health;
 use crate::member::{Member, MemberState, ReplicaCount, Role};
 
 /// Maximum length of a name in bytes.
@@ -24,12 +26,13 @@ pub(super) const MAX_LOGS: usize = 1024;
 
 pub(super) const STATE: &str = "state";
 pub(super) const LOGS: &str = "logs";
-pub(super) const FLUSHED: &str = "flushed";
-pub(super) const STORE: &str = "store";
-pub(super) const LACKS_STORE: &str = "lacks_store";
-pub(super) const TOKENS: &str = "tokens";
-pub(super) const REPLICAS: &str = "replicas";
-pub(super) const FLOOR: &str = "floor";
+const FLUSHED: &str = "flushed";
+const STORE: &str = "store";
+const LACKS_STORE: &str = "lacks_store";
+const TOKENS: &str = "tokens";
+const REPLICAS: &str = "replicas";
+const FLOOR: &str = "floor";
+const HEALTH: &str = "health";
 const RULER: &str = "ruler";
 const PROTOCOL: &str = "protocol";
 const MAX_BLOCK_VERSION: &str = "max_block_version";
@@ -53,6 +56,35 @@ pub(super) fn encode(member: &Member) -> Vec<(String, String)> {
     store.into_iter().chain(others).map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
+/// Writes the values of this node that can change.
+pub(super) fn write_changes(me: &Member, state: &mut NodeState) {
+    if let Some(health) = &me.health {
+        state.set(HEALTH, health);
+    }
+    if let Some(count) = me.replicas {
+        state.set(REPLICAS, replicas(count));
+    }
+    if let Some(floor) = me.floor {
+        state.set(FLOOR, floor);
+    }
+    state.set(LOGS, logs(&me.logs));
+    state.set(STATE, me.state);
+    if let Some(head) = me.flushed {
+        state.set(FLUSHED, head.get());
+    } else if state.get(FLUSHED).is_some() {
+        state.set(FLUSHED, "");
+    }
+    if let Some(store) = me.store {
+        state.set(STORE, store);
+    }
+    if me.lacks_store || state.get(LACKS_STORE).is_some() {
+        state.set(LACKS_STORE, me.lacks_store);
+    }
+    if let Some(digest) = &me.tokens {
+        state.set(TOKENS, digest);
+    }
+}
+
 /// Returns all values of a member as `key=value`, for an answer to a call.
 pub(crate) fn describe(member: &Member) -> Vec<String> {
     let further = [
@@ -64,6 +96,7 @@ pub(crate) fn describe(member: &Member) -> Vec<String> {
         (TOKENS, member.tokens.clone()),
         (REPLICAS, member.replicas.map(replicas)),
         (FLOOR, member.floor.map(|floor| floor.to_string())),
+        (HEALTH, member.health.as_ref().map(Health::to_string)),
     ];
 
     let further = further.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
@@ -80,7 +113,7 @@ pub(super) fn logs(logs: &[LogId]) -> String {
     logs.iter().take(MAX_LOGS).map(LogId::to_string).collect::<Vec<_>>().join(",")
 }
 
-pub(super) fn replicas(count: ReplicaCount) -> String {
+fn replicas(count: ReplicaCount) -> String {
     format!("{}/{}", count.up_to_date, count.wanted)
 }
 
@@ -130,6 +163,7 @@ pub(super) fn parse<'a>(
         tokens: value(TOKENS).map(str::to_owned),
         replicas: value(REPLICAS).and_then(parse_replicas),
         floor: value(FLOOR).and_then(|floor| floor.parse().ok()),
+        health: value(HEALTH).map(Health::parse),
         has_ruler: value(RULER) == Some("true"),
         alive: false,
     })

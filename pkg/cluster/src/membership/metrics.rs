@@ -1,10 +1,22 @@
-//! Metrics of gossip.
+//! Metrics of gossip, and the record of what it drops.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use tailwater_model::LogLimiter;
+use tokio::time::Instant;
+
+/// Time for which a foreign node is reported. It exceeds the interval at which seeds are contacted.
+const FOREIGNER_MEMORY: Duration = Duration::from_secs(20);
+
+static DROPS: LogLimiter = LogLimiter::new(Duration::from_secs(60));
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReasonLabels {
@@ -37,17 +49,36 @@ pub struct MembershipMetrics {
     pub(super) restarts: Counter,
     pub(super) conflicts: Gauge,
     dropped: Family<ReasonLabels, Counter>,
+    /// The sender of foreign gossip that is reported, and when it was last heard.
+    foreigner: Arc<Mutex<Option<(SocketAddr, Instant)>>>,
 }
 
 impl MembershipMetrics {
-    pub(super) fn count_dropped(&self, reason: DropReason) {
-        let reason = match reason {
-            DropReason::Malformed => "malformed",
-            DropReason::Forged => "forged",
-            DropReason::OtherCluster => "other_cluster",
-            DropReason::TooLong => "too_long",
+    pub(super) fn record_drop(&self, dropped: DropReason, node: SocketAddr) {
+        let (reason, cause) = match dropped {
+            DropReason::Malformed => {
+                ("malformed", "it is not signed, so that node lacks cluster.secret or is another program")
+            }
+            DropReason::Forged => ("forged", "that node has another cluster.secret or memberlist.cluster_label"),
+            DropReason::OtherCluster => ("other_cluster", "that node has another memberlist.cluster_label"),
+            DropReason::TooLong => ("too_long", "it is too long to be sent to that node"),
         };
         self.dropped.get_or_create(&ReasonLabels { reason }).inc();
+        if let Some(suppressed) = DROPS.allow() {
+            tracing::warn!(%node, reason, suppressed, "gossip is dropped: {cause}");
+        }
+
+        // Keeping to one sender spares the cluster a change of this member at each datagram.
+        let is_foreign = matches!(dropped, DropReason::Forged | DropReason::OtherCluster);
+        if is_foreign && self.foreign_sender().is_none_or(|reported| reported == node) {
+            *self.foreigner.lock() = Some((node, Instant::now()));
+        }
+    }
+
+    /// Returns a node with another secret or label whose gossip has lately been dropped.
+    #[must_use]
+    pub fn foreign_sender(&self) -> Option<SocketAddr> {
+        self.foreigner.lock().filter(|(_, heard_at)| heard_at.elapsed() < FOREIGNER_MEMORY).map(|(node, _)| node)
     }
 
     /// Returns the number of datagrams that were dropped for a reason.

@@ -50,6 +50,7 @@ pub(crate) use self::keys::describe;
 pub use self::metrics::MembershipMetrics;
 use self::view::NameConflict;
 use crate::error::Error;
+use crate::health::Health;
 use crate::member::{Member, MemberState, Members, ReplicaCount, Role};
 
 /// Time for which a silent node is listed. After half of it, the node is no longer passed on to
@@ -199,6 +200,7 @@ impl Membership {
                 flushed: None,
                 store: config.store,
                 lacks_store: false,
+                health: None,
                 tokens: None,
                 replicas: None,
                 floor: None,
@@ -293,6 +295,11 @@ impl Membership {
     /// Announces the [floor](crate::subsets) of this node's log.
     pub fn set_floor(&self, floor: u64) {
         self.me.send_if_modified(|me| me.floor.replace(floor) != Some(floor));
+    }
+
+    /// Announces the health of this node.
+    pub fn set_health(&self, health: &Health) {
+        self.me.send_if_modified(|me| me.health.replace(health.clone()).as_ref() != Some(health));
     }
 
     /// Returns the address on which gossip listens.
@@ -433,7 +440,7 @@ impl GossipTask {
         let mut me = self.me.subscribe();
         let (isolated, is_isolated) = watch::channel(true);
         let (contact_sender, mut contacts) = mpsc::channel(1);
-        let seeds = seeds::run(self.config.seeds.clone(), is_isolated, contact_sender);
+        let seeds = seeds::run(self.config.seeds.clone(), self.me.borrow().gossip, is_isolated, contact_sender);
         tokio::pin!(seeds);
         let mut resolves_seeds = !self.config.seeds.is_empty();
         let ended = handle.termination_watcher();
@@ -494,28 +501,7 @@ impl GossipTask {
     /// at once.
     async fn publish_self(&self, handle: &ChitchatHandle, me: &Member) -> Vec<SocketAddr> {
         let update = |gossip: &mut Chitchat| {
-            if let Some(count) = me.replicas {
-                gossip.self_node_state().set(keys::REPLICAS, keys::replicas(count));
-            }
-            if let Some(floor) = me.floor {
-                gossip.self_node_state().set(keys::FLOOR, floor);
-            }
-            gossip.self_node_state().set(keys::LOGS, keys::logs(&me.logs));
-            gossip.self_node_state().set(keys::STATE, me.state);
-            if let Some(head) = me.flushed {
-                gossip.self_node_state().set(keys::FLUSHED, head.get());
-            } else if gossip.self_node_state().get(keys::FLUSHED).is_some() {
-                gossip.self_node_state().set(keys::FLUSHED, "");
-            }
-            if let Some(store) = me.store {
-                gossip.self_node_state().set(keys::STORE, store);
-            }
-            if me.lacks_store || gossip.self_node_state().get(keys::LACKS_STORE).is_some() {
-                gossip.self_node_state().set(keys::LACKS_STORE, me.lacks_store);
-            }
-            if let Some(digest) = &me.tokens {
-                gossip.self_node_state().set(keys::TOKENS, digest);
-            }
+            keys::write_changes(me, gossip.self_node_state());
             let own_id = gossip.self_chitchat_id();
             let live: HashSet<_> = gossip.live_nodes().collect();
             let others = gossip.node_states().keys().filter(|id| *id != own_id);

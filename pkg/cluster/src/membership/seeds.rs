@@ -18,6 +18,9 @@ const ISOLATED_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// forgotten each other reunite.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(15);
 
+/// Number of attempts without another member after which that is logged.
+const ROUNDS_BEFORE_WARNING: u64 = 10;
+
 /// Timeout for resolving a name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,8 +29,14 @@ const MAX_CONTACTS: usize = 16;
 
 /// Resolves the seeds at intervals and sends their addresses to `contacts`, until its receiver is
 /// dropped. `isolated` is true while no other member is known.
-pub(super) async fn run(seeds: Vec<String>, isolated: watch::Receiver<bool>, contacts: mpsc::Sender<Vec<SocketAddr>>) {
+pub(super) async fn run(
+    seeds: Vec<String>,
+    own_address: SocketAddr,
+    isolated: watch::Receiver<bool>,
+    contacts: mpsc::Sender<Vec<SocketAddr>>,
+) {
     let mut failing = BTreeSet::new();
+    let mut isolated_rounds = 0_u64;
     loop {
         let mut addresses = BTreeSet::new();
         for (seed, result) in join_all(seeds.iter().map(async |seed| (seed, resolve(seed).await))).await {
@@ -50,6 +59,16 @@ pub(super) async fn run(seeds: Vec<String>, isolated: watch::Receiver<bool>, con
         let mut addresses: Vec<_> = addresses.into_iter().collect();
         fastrand::shuffle(&mut addresses);
         addresses.truncate(MAX_CONTACTS);
+
+        isolated_rounds = if *isolated.borrow() { isolated_rounds + 1 } else { 0 };
+        if isolated_rounds == ROUNDS_BEFORE_WARNING && addresses.iter().any(|address| *address != own_address) {
+            tracing::warn!(
+                ?addresses,
+                "no other member answers gossip; if one runs, check --join, the UDP port, cluster.secret and \
+                 memberlist.cluster_label"
+            );
+        }
+
         if contacts.send(addresses).await.is_err() {
             return;
         }
@@ -89,7 +108,7 @@ mod tests {
     async fn seeds_are_contacted_more_often_while_isolated() {
         let (isolated, is_isolated) = watch::channel(true);
         let (contacts, mut received) = mpsc::channel(1);
-        tokio::spawn(run(vec!["10.0.0.1:1".to_owned()], is_isolated, contacts));
+        tokio::spawn(run(vec!["10.0.0.1:1".to_owned()], ([10, 0, 0, 2], 1).into(), is_isolated, contacts));
         let start = tokio::time::Instant::now();
         for _ in 0..5 {
             assert_eq!(received.recv().await.unwrap().len(), 1);

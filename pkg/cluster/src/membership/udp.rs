@@ -13,6 +13,7 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 use chitchat::ChitchatEnvelope;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Codec};
+use tailwater_model::LogLimiter;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -21,6 +22,9 @@ use super::metrics::{DropReason, MembershipMetrics};
 
 /// Timeout for a datagram over the loopback interface.
 const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Shortest time between two answers to forged datagrams.
+const REFUSAL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct AuthenticatedUdp {
     pub(super) secret: Secret,
@@ -46,6 +50,7 @@ impl Transport for AuthenticatedUdp {
             buffer: vec![0; MAX_DATAGRAM_BYTES],
             first_fragment: None,
             pending_sender: None,
+            refusals: LogLimiter::new(REFUSAL_INTERVAL),
             metrics: self.metrics.clone(),
         }))
     }
@@ -71,25 +76,38 @@ struct AuthenticatedSocket {
     first_fragment: Option<(SocketAddr, u64, Vec<u8>)>,
     /// Sender of the message that is on its way from the tap to the codec.
     pending_sender: Option<SocketAddr>,
+    refusals: LogLimiter,
     metrics: MembershipMetrics,
 }
 
 impl AuthenticatedSocket {
+    /// Answers a forged datagram with an empty message. Its sender finds that forged in turn, and so
+    /// can tell a wrong secret from a dead cluster. An empty message gets no answer.
+    fn send_refusal(&self, forged_bytes: usize, to: SocketAddr) {
+        if forged_bytes > HEADER_BYTES && self.refusals.allow().is_some() {
+            for datagram in self.auth.sign(&[], 0) {
+                // The sender tries again if this is lost.
+                let _ = self.socket.try_send_to(&datagram, to);
+            }
+        }
+    }
+
     /// Verifies the first `len` bytes of the buffer. Returns a message once it is complete.
     fn receive(&mut self, len: usize, from: SocketAddr) -> Option<Vec<u8>> {
         let (fragment, id, payload) = match self.auth.verify(self.buffer.get(..len)?) {
             Ok(verified) => verified,
             Err(AuthError::Malformed) => {
-                self.metrics.count_dropped(DropReason::Malformed);
+                self.metrics.record_drop(DropReason::Malformed, from);
                 return None;
             }
             Err(AuthError::Forged) => {
-                self.metrics.count_dropped(DropReason::Forged);
+                self.metrics.record_drop(DropReason::Forged, from);
+                self.send_refusal(len, from);
                 return None;
             }
         };
         match fragment {
-            Fragment::Whole => Some(payload.to_vec()),
+            Fragment::Whole => (!payload.is_empty()).then(|| payload.to_vec()),
             Fragment::First => {
                 self.first_fragment = Some((from, id, payload.to_vec()));
                 None
@@ -119,7 +137,7 @@ impl Socket for AuthenticatedSocket {
         message.truncate(len);
         let datagrams = self.auth.sign(&message, fastrand::u64(..));
         if datagrams.is_empty() {
-            self.metrics.count_dropped(DropReason::TooLong);
+            self.metrics.record_drop(DropReason::TooLong, to);
         }
         let mut num_bytes_sent = 0;
         for datagram in datagrams {
@@ -141,7 +159,7 @@ impl Socket for AuthenticatedSocket {
                     }
                     Ok(Err(error)) => return Err(error),
                     // The datagram is from another program, or is no gossip message.
-                    Ok(Ok(_)) | Err(_) => self.metrics.count_dropped(DropReason::Malformed),
+                    Ok(Ok(_)) | Err(_) => self.metrics.record_drop(DropReason::Malformed, from_addr),
                 }
                 continue;
             }

@@ -4,7 +4,7 @@
 //! * Only the owner of the log selects nodes. It keeps `factor - 1` streams open while enough nodes
 //!   of its shortlist are available. When a stream breaks or is stuck, the next candidate gets a
 //!   replica at once, whatever gossip reports about the failed node.
-//! * A working replica is replaced only if its node is leaving, or if another node has been a
+//! * A working replica is replaced only if its node is leaving or sick, or if another node has been a
 //!   better candidate for [`MIN_CANDIDATE_AGE`]. Its stream stays open until the new replica is up
 //!   to date.
 //! * A failed node is retried after an exponential backoff, or at once if it has restarted.
@@ -39,6 +39,7 @@ pub use self::progress::ReplicaStatus;
 use self::progress::ReplicationProgress;
 use self::stream::{StreamEnd, write_replica};
 pub use self::transport::{AckStream, RecordSink, ReplicaConnection, ReplicaTransport};
+use crate::health::{Handicap, Trouble, Work};
 use crate::member::{Member, MemberState, Members, ReplicaCount};
 
 /// Time for which a node must have been a candidate without interruption before it replaces a
@@ -194,6 +195,13 @@ impl ClusterView {
     }
 }
 
+/// Returns the least handicap that leaves an owner `count` of these nodes.
+fn tolerated_handicap(owner: Option<&Member>, nodes: &[&Member], count: usize) -> Handicap {
+    let mut handicaps: Vec<_> = nodes.iter().map(|node| node.handicap_for(owner, Work::Replicas)).collect();
+    handicaps.sort_unstable();
+    handicaps.get(count.saturating_sub(1)).copied().unwrap_or(Handicap::Unable)
+}
+
 impl ReplicaManager {
     async fn run(mut self, mut members: watch::Receiver<Arc<Members>>) {
         let mut refresh = interval(REFRESH_INTERVAL);
@@ -263,7 +271,13 @@ impl ReplicaManager {
             return;
         }
 
-        let ready: Vec<&Member> = candidates.iter().copied().filter(|member| self.is_ready(now, member)).collect();
+        let me = members.get(&self.me.name);
+        self.progress
+            .set_patient(me.is_some_and(|me| me.has_trouble(Trouble::SlowLink) || me.has_trouble(Trouble::Replicas)));
+        let mut ready: Vec<&Member> = candidates.iter().copied().filter(|member| self.is_ready(now, member)).collect();
+        let tolerated = tolerated_handicap(me, &ready, self.target_count);
+        ready.retain(|member| member.handicap_for(me, Work::Replicas) <= tolerated);
+
         let log = self.source.log_id();
         let zone = self.me.zone.clone();
 
@@ -277,7 +291,7 @@ impl ReplicaManager {
         }
         self.log_shortage(now, members.members.len());
 
-        self.migrate(now, members, &ready, zone.as_deref());
+        self.migrate(now, members, &ready, zone.as_deref(), tolerated);
     }
 
     /// Updates the history of all candidates.
@@ -327,7 +341,7 @@ impl ReplicaManager {
     }
 
     /// Moves replicas to better nodes, one at a time.
-    fn migrate(&mut self, now: Instant, members: &Members, ready: &[&Member], zone: Option<&str>) {
+    fn migrate(&mut self, now: Instant, members: &Members, ready: &[&Member], zone: Option<&str>, tolerated: Handicap) {
         if let Some((from, to)) = self.migration {
             let name = self.running.get(&to).map(|running| running.member.name.as_str());
             let replicas = self.progress.replicas();
@@ -350,11 +364,15 @@ impl ReplicaManager {
             return;
         }
         // A node that is silent in gossip keeps its replica while the stream works. A node that is
-        // leaving announces it.
-        let is_leaving =
-            |member: &Member| members.get(&member.name).is_some_and(|member| member.state == MemberState::Leaving);
+        // leaving or sick announces it.
+        let me = members.get(&self.me.name);
+        let must_move = |member: &Member| {
+            members
+                .get(&member.name)
+                .is_some_and(|it| it.state == MemberState::Leaving || it.handicap_for(me, Work::Replicas) > tolerated)
+        };
         let mut eligible: Vec<&Member> =
-            self.running.values().map(|running| &running.member).filter(|member| !is_leaving(member)).collect();
+            self.running.values().map(|running| &running.member).filter(|member| !must_move(member)).collect();
         let is_urgent = eligible.len() < self.running.len();
         let is_stable = |member: &Member| {
             let since = self.candidates.get(&member.name).map(|candidate| candidate.since);
@@ -366,7 +384,7 @@ impl ReplicaManager {
         let Some(better) = ideal.iter().find(|member| !is_running(member)) else { return };
         let rank = |running: &RunningStream| {
             let is_ideal = ideal.iter().any(|member| member.name == running.member.name);
-            (!is_ideal).then(|| (is_leaving(&running.member), running.started_at))
+            (!is_ideal).then(|| (must_move(&running.member), running.started_at))
         };
         let worst = self.running.iter().filter_map(|(id, running)| Some((rank(running)?, *id))).max();
         if let Some((_, from)) = worst {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tailwater_model::Seq;
@@ -34,6 +34,7 @@ pub(super) struct ReplicationProgress {
     quorum: usize,
     replicas: Mutex<BTreeMap<String, ReplicaStatus>>,
     next_stream_id: AtomicU64,
+    is_patient: AtomicBool,
     /// Notified when a replica has caught up.
     pub(super) caught_up: Notify,
     metrics: ReplicatorMetrics,
@@ -43,11 +44,20 @@ impl ReplicationProgress {
     pub(super) fn new(source: Arc<dyn ReplicationSource>, quorum: usize, metrics: ReplicatorMetrics) -> Self {
         source.set_replicas(&[], quorum);
         let (replicas, next_stream_id, caught_up) = (Mutex::default(), AtomicU64::new(0), Notify::new());
-        Self { source, quorum, replicas, next_stream_id, caught_up, metrics }
+        Self { source, quorum, replicas, next_stream_id, is_patient: AtomicBool::new(false), caught_up, metrics }
     }
 
     pub(super) fn replicas(&self) -> Vec<ReplicaStatus> {
         self.replicas.lock().values().cloned().collect()
+    }
+
+    /// Makes streams wait longer for their nodes, because another node would be no quicker.
+    pub(super) fn set_patient(&self, is_patient: bool) {
+        self.is_patient.store(is_patient, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_patient(&self) -> bool {
+        self.is_patient.load(Ordering::Relaxed)
     }
 
     /// Returns the ID of a new stream, greater than all earlier ones.

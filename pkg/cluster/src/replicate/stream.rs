@@ -4,7 +4,8 @@
 //! Invariants:
 //! * At most [`MAX_IN_FLIGHT_BYTES`] and one chunk of records are unacknowledged.
 //! * The stream ends when the node acknowledges nothing for [`ACK_TIMEOUT`], or for
-//!   [`CATCH_UP_ACK_TIMEOUT`] while the replica is catching up.
+//!   [`CATCH_UP_ACK_TIMEOUT`] while the replica is catching up. An owner that is slow itself waits
+//!   for [`PATIENT_TIMEOUT`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,6 +35,9 @@ pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// [`ACK_TIMEOUT`] of a replica that is catching up.
 const CATCH_UP_ACK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// [`ACK_TIMEOUT`] of an owner that is slow itself. A new stream would send the same records again.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Interval at which the flush checkpoint is read. It is also read at every acknowledgement.
 const FLUSH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -129,7 +133,13 @@ impl ReplicaWriter {
         flush_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let has_room = sending.is_none() && self.in_flight_bytes < MAX_IN_FLIGHT_BYTES;
-            let ack_timeout = if self.caught_up { ACK_TIMEOUT } else { CATCH_UP_ACK_TIMEOUT };
+            let ack_timeout = if self.progress.is_patient() {
+                PATIENT_TIMEOUT
+            } else if self.caught_up {
+                ACK_TIMEOUT
+            } else {
+                CATCH_UP_ACK_TIMEOUT
+            };
             let deadline = self.waiting_since + ack_timeout;
             let is_waiting = !self.in_flight.is_empty() || sending.is_some();
             tokio::select! {

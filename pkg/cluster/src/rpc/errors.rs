@@ -64,6 +64,12 @@ pub(super) fn lacks_tenant(status: &Status) -> bool {
     status.code() == Code::InvalidArgument && status.message() == TenantError::Missing.to_string()
 }
 
+/// Returns true if the peer has refused a call for its cluster, proof or protocol, without reading
+/// it. Only for methods that do not use these codes themselves.
+pub(super) fn is_refused_unread(status: &Status) -> bool {
+    matches!(status.code(), Code::Unauthenticated | Code::FailedPrecondition)
+}
+
 /// Returns the message of a status with its causes.
 pub(super) fn status_reason(status: &Status) -> String {
     let mut text = if status.message().is_empty() { status.code().to_string() } else { status.message().to_owned() };

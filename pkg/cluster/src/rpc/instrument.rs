@@ -74,7 +74,7 @@ impl AsyncWrite for CountedIo {
 const MAX_ID_BYTES: usize = 64;
 
 /// Methods of the protocol.
-pub(super) const METHODS: [&str; 22] = [
+pub(super) const METHODS: [&str; 23] = [
     "State",
     "Follow",
     "Heartbeats",
@@ -91,6 +91,7 @@ pub(super) const METHODS: [&str; 22] = [
     "Push",
     "Copy",
     "Info",
+    "Probe",
     "Quota",
     "Usage",
     "Merge",

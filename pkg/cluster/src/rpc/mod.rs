@@ -7,7 +7,7 @@
 //!   of a follow are fewer: the heartbeats of its connection stand in for them.
 //! * Each peer has one HTTP/2 connection, opened on demand, and another for every further
 //!   [`MAX_FOLLOWS`] follows. Concurrent calls share one connection attempt and its failure.
-//! * All calls to a peer fail once it has been silent for twice [`KEEPALIVE_TIMEOUT`].
+//! * All calls to a peer fail once it has been silent for [`SILENCE_TIMEOUT`].
 //! * Dropping a call cancels its work on the peer.
 //! * All input from peers is bounded before memory is allocated for it, and no input causes a
 //!   panic.
@@ -17,8 +17,10 @@ mod errors;
 mod heartbeats;
 mod instrument;
 mod lines;
+mod liveness;
 mod metrics;
 mod peer;
+mod probe;
 mod proof;
 mod queries;
 mod quota;
@@ -44,6 +46,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(crate) use heartbeats::HEARTBEAT_INTERVAL;
 pub use metrics::{RpcMetrics, ServeMetrics};
 pub use peer::{Peer, PeerInfo, Peers};
+pub(crate) use probe::ProbeError;
 pub use proof::ClusterIdentity;
 pub use replication::ReplicationCall;
 pub use repoll::ConnectionExecutor;
@@ -59,8 +62,14 @@ pub(crate) mod proto {
     include!("../generated/tailwater.v1.rs");
 }
 
-/// Silence after which a ping is sent, and the timeout for its response.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Silence after which a ping is sent.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time without a received byte after which a connection fails.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Time limit for the answer to a ping while other bytes arrive.
+const PING_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -26,6 +26,8 @@ use tower_service::Service;
 
 use super::heartbeats::{FollowHeartbeats, HeartbeatReceiver};
 use super::instrument::CountedIo;
+use super::liveness::WatchedIo;
+use super::probe::BadCalls;
 use super::proof::{ClusterIdentity, PROOF_HEADER};
 use super::proto::host_client::HostClient;
 use super::proto::node_client::NodeClient;
@@ -34,9 +36,9 @@ use super::replication::ReplicationCall;
 use super::repoll::ConnectionExecutor;
 use super::requests::decode_log_id;
 use super::{
-    CLUSTER_HEADER, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, Connect, KEEPALIVE_TIMEOUT, MAX_FOLLOWS, MAX_FRAME_BYTES,
-    MAX_MESSAGE_BYTES, MAX_RESET_STREAMS, MAX_SEND_BUFFER_BYTES, OWNER_HEADER, PROTOCOL_HEADER, RECONNECT_BACKOFF,
-    REQUEST_ID_HEADER, RpcMetrics, STREAM_WINDOW_BYTES, cluster_header, errors, proto,
+    CLUSTER_HEADER, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, Connect, MAX_FOLLOWS, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES,
+    MAX_RESET_STREAMS, MAX_SEND_BUFFER_BYTES, OWNER_HEADER, PING_INTERVAL, PING_TIMEOUT, PROTOCOL_HEADER,
+    RECONNECT_BACKOFF, REQUEST_ID_HEADER, RpcMetrics, STREAM_WINDOW_BYTES, cluster_header, errors, proto,
 };
 
 /// Value of [`PROTOCOL_HEADER`] in calls. All members understand this version.
@@ -77,9 +79,16 @@ impl Peers {
             connect: Arc::clone(&self.connect),
             cluster: Arc::clone(&self.cluster),
             metrics: self.metrics.clone(),
+            bad_calls: BadCalls::default(),
+            received: Counter::default(),
             connection: Connection::new(),
             further_connections: Mutex::default(),
         })
+    }
+
+    /// Returns the addresses to which a call has lately failed or been slow.
+    pub(crate) fn suspects(&self) -> Vec<SocketAddr> {
+        self.peers.lock().values().filter(|peer| peer.is_suspect()).map(|peer| peer.address).collect()
     }
 
     /// Removes the peers at other addresses. Their connections are closed when all current calls
@@ -95,6 +104,9 @@ pub struct Peer {
     connect: Arc<dyn Connect>,
     cluster: Cluster,
     pub(super) metrics: RpcMetrics,
+    pub(super) bad_calls: BadCalls,
+    /// Bytes that have arrived on the connections to it.
+    pub(super) received: Counter,
     connection: Arc<Connection>,
     /// Connections for follows beyond [`MAX_FOLLOWS`]. Each closes with its last follow.
     further_connections: Mutex<Vec<Weak<Connection>>>,
@@ -192,7 +204,7 @@ impl Peer {
     }
 
     /// Sends a push to be stored by the peer. The response is 413 if it exceeds the peer's limit,
-    /// and 421 if the peer does not know its mode.
+    /// and 421 if the peer does not know its mode or has refused the call unread.
     ///
     /// # Errors
     /// The peer may or may not have stored the push.
@@ -204,6 +216,7 @@ impl Peer {
             let mut client =
                 peer.host_client().await.map_err(|reason| peer.unavailable(&description, NO_LOG, &reason))?;
             let allows_backfill = push.mode.allows_backfill();
+            let _timer = peer.bad_calls.time_push();
             let response = match client.push(super::requests::encode_push(push)).await {
                 Ok(response) => response.into_inner(),
                 // The peer has read no more than the length of the message.
@@ -213,23 +226,14 @@ impl Peer {
                          and nothing of it is stored; send smaller pushes ({})",
                         status.message()
                     );
-                    return Ok(PushResponse {
-                        status: 413,
-                        message,
-                        refused_lines: 0,
-                        backfill_lines: 0,
-                        deleted_lines: 0,
-                    });
+                    return Ok(refusal(413, message));
                 }
                 Err(status) if allows_backfill && super::errors::lacks_tenant(&status) => {
-                    let message = TOO_OLD_FOR_BACKFILL.to_owned();
-                    return Ok(PushResponse {
-                        status: 421,
-                        message,
-                        refused_lines: 0,
-                        backfill_lines: 0,
-                        deleted_lines: 0,
-                    });
+                    return Ok(refusal(421, TOO_OLD_FOR_BACKFILL.to_owned()));
+                }
+                Err(status) if errors::is_refused_unread(&status) => {
+                    peer.metrics.errors.inc();
+                    return Ok(refusal(421, status.message().to_owned()));
                 }
                 Err(status) => return Err(peer.call_error(&status, NO_LOG, &description)),
             };
@@ -430,7 +434,7 @@ impl Peer {
                 Err("the attempt to connect was given up".into())
             }
         };
-        Ok(self.new_channel(result?))
+        Ok(self.new_channel(result.inspect_err(|_| self.bad_calls.record())?))
     }
 
     fn new_channel(&self, sender: SendRequest<Body>) -> PeerChannel {
@@ -466,10 +470,11 @@ impl Peer {
         let (result_sender, attempt) = watch::channel(None);
         *connection = ConnectionState::Connecting(attempt.clone());
         let (connect, address) = (Arc::clone(&self.connect), self.address);
-        let (received, sent) = (self.metrics.received.clone(), self.metrics.sent.clone());
+        let metrics = self.metrics.clone();
+        let received = self.received.clone();
         let weak_connection = Arc::downgrade(shared);
         tokio::spawn(async move {
-            let result = match timeout(CONNECT_TIMEOUT, open(&*connect, address, received, sent)).await {
+            let result = match timeout(CONNECT_TIMEOUT, open(&*connect, address, metrics, received)).await {
                 Ok(result) => result.map_err(Arc::from),
                 Err(_) => Err(format!("no connection within {CONNECT_TIMEOUT:?}").into()),
             };
@@ -492,11 +497,15 @@ const MAX_RULER_ANSWER_BYTES: usize = 128 << 20;
 /// Log ID in errors that concern no log.
 const NO_LOG: LogId = LogId::from_u128(0);
 
+fn refusal(status: u16, message: String) -> PushResponse {
+    PushResponse { status, message, refused_lines: 0, backfill_lines: 0, deleted_lines: 0 }
+}
+
 async fn open(
     connect: &dyn Connect,
     to: SocketAddr,
+    metrics: RpcMetrics,
     received: Counter,
-    sent: Counter,
 ) -> Result<SendRequest<Body>, String> {
     let io = connect.connect(to).await.map_err(|error| error.to_string())?;
     let mut builder = Builder::new(ConnectionExecutor);
@@ -509,10 +518,11 @@ async fn open(
         .max_concurrent_reset_streams(MAX_RESET_STREAMS)
         // Frames of reset streams are expected.
         .max_local_error_reset_streams(None)
-        .keep_alive_interval(KEEPALIVE_TIMEOUT)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
-    let io = TokioIo::new(CountedIo { io, received, sent });
+    let io = Box::new(WatchedIo::new(io, received));
+    let io = TokioIo::new(CountedIo { io, received: metrics.received, sent: metrics.sent });
     let (sender, connection) = builder.handshake(io).await.map_err(|error| error.to_string())?;
     // The task ends when the peer is gone or the last channel is dropped.
     tokio::spawn(async move {

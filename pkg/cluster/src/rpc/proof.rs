@@ -9,6 +9,7 @@ use ring::hmac;
 use tailwater_model::{Digest, Timestamp};
 use tokio::sync::watch;
 
+use crate::health::Vitals;
 use crate::{Member, Quotas, Secret};
 
 /// Metadata with `<unix seconds>.<nonce>.<HMAC>`.
@@ -16,6 +17,9 @@ pub(super) const PROOF_HEADER: &str = "tailwater-member";
 
 /// Age of a valid proof in seconds. It is negative if the caller's clock is ahead.
 const VALID_AGE: RangeInclusive<i64> = -60..=60;
+
+/// The refusal of a proof of another age. Callers recognise it by this text.
+pub(super) const CLOCKS_DIFFER: &str = "its clock and that of the call differ by more than 60 s";
 
 /// Keeps signatures of calls from being valid for anything else.
 const KEY_CONTEXT: &[u8] = b"tailwater member calls 1";
@@ -30,6 +34,7 @@ pub struct ClusterIdentity {
     pub(super) me: Option<watch::Receiver<Member>>,
     /// This node's part in the limits of the cluster.
     pub(super) quotas: Option<Arc<Quotas>>,
+    pub(super) vitals: Option<Arc<Vitals>>,
 }
 
 impl ClusterIdentity {
@@ -43,6 +48,7 @@ impl ClusterIdentity {
             requires_proof,
             me: None,
             quotas: None,
+            vitals: None,
         }
     }
 
@@ -56,6 +62,12 @@ impl ClusterIdentity {
     #[must_use]
     pub fn with_quotas(self, quotas: Arc<Quotas>) -> Self {
         Self { quotas: Some(quotas), ..self }
+    }
+
+    /// This identity for a node that answers probes.
+    #[must_use]
+    pub fn with_vitals(self, vitals: Arc<Vitals>) -> Self {
+        Self { vitals: Some(vitals), ..self }
     }
 
     fn signed_text(&self, method: &str, seconds_and_nonce: &str) -> String {
@@ -84,7 +96,7 @@ impl ClusterIdentity {
         match signed_at() {
             None => Err("it has access control, and the call has no proof of cluster.secret"),
             Some(seconds) if VALID_AGE.contains(&(now.nanos() / 1_000_000_000).saturating_sub(seconds)) => Ok(()),
-            Some(_) => Err("its clock and that of the call differ by more than 60 s"),
+            Some(_) => Err(CLOCKS_DIFFER),
         }
     }
 }

@@ -140,6 +140,10 @@ impl LogReader for RemoteLog {
         self.log
     }
 
+    fn received_bytes(&self) -> u64 {
+        self.peer.received.get()
+    }
+
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
         let remote = self.clone();
         Box::pin(async move {

@@ -19,6 +19,7 @@ use futures_util::stream::BoxStream;
 use hyper::server::conn::http2::Builder;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use prometheus_client::metrics::counter::Counter;
 use tailwater_model::Timestamp;
 use tailwater_wire::peer::PeerService;
 use tokio::sync::watch;
@@ -28,6 +29,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
 use super::instrument::{CountedConnection, CountedIo, CountedRoutes};
+use super::liveness::WatchedIo;
 use super::metrics::ServeMetrics;
 use super::proof::{ClusterIdentity, PROOF_HEADER};
 use super::proto::host_server::HostServer;
@@ -36,8 +38,8 @@ use super::queries::CompiledQueries;
 use super::repoll::ConnectionExecutor;
 use super::service::{Services, shutdown_started};
 use super::{
-    CLUSTER_HEADER, Incoming, Io, KEEPALIVE_TIMEOUT, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, MAX_RESET_STREAMS,
-    MAX_SEND_BUFFER_BYTES, MAX_STREAMS, OWNER_HEADER, PROTOCOL_HEADER, SERVER_CONNECTION_WINDOW_BYTES,
+    CLUSTER_HEADER, Incoming, Io, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, MAX_RESET_STREAMS, MAX_SEND_BUFFER_BYTES,
+    MAX_STREAMS, OWNER_HEADER, PING_INTERVAL, PING_TIMEOUT, PROTOCOL_HEADER, SERVER_CONNECTION_WINDOW_BYTES,
     STREAM_WINDOW_BYTES, cluster_header,
 };
 use crate::PROTOCOL_VERSION;
@@ -85,6 +87,7 @@ fn serve_boxed<'a>(
             callers: Arc::default(),
             me: cluster.me.clone(),
             quotas: cluster.quotas.clone(),
+            vitals: cluster.vitals.clone(),
             closing: closing.clone(),
         };
         let routes =
@@ -156,6 +159,7 @@ fn routes(client_routes: Routes, services: Services, cluster: ClusterIdentity) -
 
 async fn connection(io: Io, routes: CountedRoutes, mut closing: watch::Receiver<bool>) {
     let metrics = routes.metrics.clone();
+    let io = Box::new(WatchedIo::new(io, Counter::default()));
     let io = CountedIo { io, received: metrics.received.clone(), sent: metrics.sent.clone() };
     let _open = CountedConnection::new(metrics);
     let mut builder = Builder::new(ConnectionExecutor);
@@ -169,8 +173,8 @@ async fn connection(io: Io, routes: CountedRoutes, mut closing: watch::Receiver<
         // A peer may cancel many calls at once. That is no attack.
         .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
         .max_local_error_reset_streams(None)
-        .keep_alive_interval(KEEPALIVE_TIMEOUT)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT);
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), TowerToHyperService::new(routes)));
     let result = tokio::select! {
         result = &mut connection => result,

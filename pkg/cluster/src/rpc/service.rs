@@ -28,7 +28,8 @@ use super::queries::CompiledQueries;
 use super::replication::{self, ReplicationDecoder, ReplicationMessage};
 use super::requests::{self, decode_log_id, encode_log_id};
 use super::slices::decode_slice;
-use super::{KEEPALIVE_TIMEOUT, MAX_PIECE_BYTES, errors, proto, responses};
+use super::{MAX_PIECE_BYTES, SILENCE_TIMEOUT, errors, proto, responses};
+use crate::health::Vitals;
 use crate::member::Member;
 use crate::membership::describe;
 use crate::quota::Quotas;
@@ -51,6 +52,7 @@ pub(super) struct Services {
     /// The values that this node announces.
     pub(super) me: Option<watch::Receiver<Member>>,
     pub(super) quotas: Option<Arc<Quotas>>,
+    pub(super) vitals: Option<Arc<Vitals>>,
     /// Becomes true when the shutdown starts.
     pub(super) closing: watch::Receiver<bool>,
 }
@@ -321,7 +323,7 @@ impl proto::host_server::Host for Services {
 
     async fn copy(&self, request: Request<Streaming<proto::CopyUp>>) -> Result<Response<Self::CopyStream>, Status> {
         let mut messages = request.into_inner();
-        let first = tokio::time::timeout(KEEPALIVE_TIMEOUT, messages.message()).await;
+        let first = tokio::time::timeout(SILENCE_TIMEOUT, messages.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("the copy did not begin"))??;
         let Some(proto::copy_up::What::Begin(begin)) = first.and_then(|first| first.what) else {
             return Err(Status::invalid_argument("no beginning"));
@@ -366,6 +368,11 @@ impl proto::host_server::Host for Services {
         let logs = self.host.logs().into_iter().map(encode_log_id).collect();
         let values = self.me.as_ref().map(|me| describe(&me.borrow())).unwrap_or_default();
         Ok(Response::new(proto::HostInfo { name: self.host.name(), logs, values }))
+    }
+
+    async fn probe(&self, request: Request<proto::ProbeRequest>) -> Result<Response<proto::ProbeAnswer>, Status> {
+        let vitals = self.vitals.as_ref().ok_or_else(|| Status::unimplemented("it does not judge its health"))?;
+        Ok(Response::new(super::probe::answer(request.into_inner(), vitals)))
     }
 
     async fn commit(&self, request: Request<proto::CommitMessage>) -> Result<Response<proto::CommitMessage>, Status> {

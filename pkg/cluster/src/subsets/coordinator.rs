@@ -1,6 +1,6 @@
 //! Decides on the next layout. No I/O.
 //!
-//! The first active ingester by name coordinates. Two that believe so do no harm, because the store
+//! The first of the fittest ingesters by name coordinates. Two that believe so do no harm, because the store
 //! takes one change at a time.
 //!
 //! Invariant: a layout becomes active only after every lease on the layouts before it has ended.
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::layouts::{Layouts, Plan, WantedSize};
 use super::view::View;
 use super::{ACTIVATION_DELAY, SubsetConfig};
+use crate::health::{Work, fittest};
 use crate::member::{Member, MemberState, Members};
 
 /// Time for which a change must have been due, so that members which start together get one layout.
@@ -63,8 +64,8 @@ impl Coordinator {
     /// Returns the layouts that should replace the stored ones, if they differ.
     pub(super) fn propose(&mut self, situation: &Situation<'_>) -> Option<Layouts> {
         let Situation { me, layouts, members, .. } = *situation;
-        let first = members.members.iter().find(|member| can_coordinate(member));
-        let coordinates = first.is_some_and(|member| member.name == me);
+        let able = fittest(Work::Maintenance, members.members.iter().filter(|member| can_coordinate(member)));
+        let coordinates = able.first().is_some_and(|member| member.name == me);
         if !coordinates {
             *self = Self::default();
         }
@@ -116,8 +117,9 @@ impl Coordinator {
         }
     }
 
-    fn note_unavailable(&mut self, Situation { layouts, members, now, .. }: &Situation<'_>) {
-        let is_unavailable = |name: &&str| !members.get(name).is_some_and(Member::accepts_pushes);
+    fn note_unavailable(&mut self, Situation { config, layouts, members, now, .. }: &Situation<'_>) {
+        let available = available_ingesters(members, config.size);
+        let is_unavailable = |name: &&str| available.binary_search_by(|member| member.name.as_str().cmp(name)).is_err();
         let since = |name: &str| (name.to_owned(), self.unavailable_since.get(name).copied().unwrap_or(*now));
         self.unavailable_since = layouts.current_ingesters().filter(is_unavailable).map(since).collect();
     }
@@ -133,7 +135,7 @@ impl Coordinator {
         let may_return = |since: &Instant| !is_urgent && *now < *since + RESTART_TIME;
         let mut ingesters = layouts.plan().ingesters;
         ingesters.retain(|name, _| self.unavailable_since.get(name).is_none_or(may_return));
-        for member in members.members.iter().filter(|member| member.accepts_pushes()) {
+        for member in available_ingesters(members, config.size) {
             ingesters.insert(member.name.clone(), member.zone.clone());
         }
         if ingesters.len() <= config.size {
@@ -143,6 +145,14 @@ impl Coordinator {
         let sizes: BTreeMap<_, _> = layouts.wanted.iter().map(|(tenant, it)| (tenant.clone(), it.size)).collect();
         Plan { subset_size: config.size, ingesters, sizes }
     }
+}
+
+/// Returns the ingesters that should have tenants, by name. Pushes go around sick ones within their
+/// subset, so those lose their tenants only if they could fill one.
+fn available_ingesters(members: &Members, subset_size: usize) -> Vec<&Member> {
+    let active: Vec<_> = members.members.iter().filter(|member| member.accepts_pushes()).collect();
+    let fit = fittest(Work::Pushes, active.iter().copied());
+    if active.len() - fit.len() >= subset_size { fit } else { active }
 }
 
 fn can_coordinate(member: &Member) -> bool {

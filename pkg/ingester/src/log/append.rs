@@ -15,9 +15,10 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tailwater_model::Seq;
 use tailwater_store::Error;
 use tailwater_store::catalog::LineBounds;
@@ -29,6 +30,8 @@ use super::disk::DiskLog;
 use super::memory::Evicted;
 use super::{Account, ArrivalLog};
 use crate::batch::Batch;
+
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Receives the progress of a batch that is being appended.
 pub(crate) trait AppendObserver: Send {
@@ -141,7 +144,10 @@ impl ArrivalLog {
             drop(recent);
             return Ok(Appended::Published(seq, observer));
         };
-        let mut appender = disk.appender.lock();
+        let mut appender = match self.lock_unless_stalled(&disk.appender) {
+            Ok(appender) => appender,
+            Err(error) => return Err((error, observer)),
+        };
         let seq = disk.wal.next();
         let accepted_at = self.accept_clock.lock().begin(seq, self.clock.now());
         let tenant_lines = batch.account.written.load(Ordering::Relaxed) + lines;
@@ -184,10 +190,25 @@ impl ArrivalLog {
         Ok(Appended::Published(seq, observer))
     }
 
+    /// Takes a lock that other pushes hold while they write.
+    ///
+    /// # Errors
+    /// The disk is declared stalled. Each waiting push would otherwise keep its thread and memory.
+    pub(crate) fn lock_unless_stalled<'a, T>(&self, lock: &'a Mutex<T>) -> Result<MutexGuard<'a, T>, Error> {
+        while !self.is_stalled.load(Ordering::Relaxed) {
+            if let Some(guard) = lock.try_lock_for(STALL_CHECK_INTERVAL) {
+                return Ok(guard);
+            }
+        }
+        Err(Error::Unavailable { what: "the write-ahead log".into(), reason: "its disk does not answer".into() })
+    }
+
     /// Waits for the pending batches on behalf of a push whose lines are all in the log already.
     /// Returns no receiver if nothing is pending, and the last batch that may contain the lines.
     pub(crate) fn pending_durability(&self) -> (Option<DurabilityReceiver>, Seq) {
-        let Some(disk) = &self.disk else { return (None, self.head()) };
+        let Some(disk) = self.disk.as_ref().filter(|disk| disk.sync == SyncPolicy::Always) else {
+            return (None, self.head());
+        };
         let mut appender = disk.appender.lock();
         let first = appender.pending.front().map(|first| first.seq);
         let Some((depends_on, last)) = first.zip(appender.pending.back_mut()) else { return (None, self.head()) };

@@ -36,7 +36,7 @@ mod stream_cache;
 mod trust;
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -130,6 +130,8 @@ pub(crate) struct ArrivalLog {
     catalog: OnceLock<Arc<Catalog>>,
     /// Bytes of all lines since the log was opened, at which an append notifies `has_grown`.
     growth_target: AtomicU64,
+    /// True while pushes are refused instead of waiting for the disk.
+    pub(crate) is_stalled: AtomicBool,
     has_grown: Notify,
 }
 
@@ -210,6 +212,7 @@ impl ArrivalLog {
             losses: FoundLosses::default(),
             catalog: OnceLock::new(),
             growth_target: AtomicU64::new(u64::MAX),
+            is_stalled: AtomicBool::new(false),
             has_grown: Notify::new(),
         }
     }

@@ -18,7 +18,7 @@ use tailwater_store::Error;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::Catalog;
 use tailwater_store::ties::{Deployment, Ties};
-use tailwater_store::wal::{self, FoundLog, LocalDisk};
+use tailwater_store::wal::{self, FoundLog};
 use tailwater_wire::log::LogReader;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -57,8 +57,8 @@ impl OwnLogs {
     ///
     /// # Errors
     /// Errors of [`FoundLog::scan`].
-    pub fn scan(config: wal::Config) -> Result<FoundLog, Error> {
-        crate::log::scan(config, Arc::new(LocalDisk))
+    pub fn scan(config: wal::Config, disk: Arc<dyn wal::Disk>) -> Result<FoundLog, Error> {
+        crate::log::scan(config, disk)
     }
 
     /// Opens the result of [`Ties::begin_run`], and the retired logs. `removals_interval` is that

@@ -33,7 +33,7 @@ use tailwater_model::{Clock, LogId, Seq, TenantLimits};
 use tailwater_store::Error;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::Catalog;
-use tailwater_store::wal::{self, LocalDisk};
+use tailwater_store::wal;
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{ReplicaSink, ReplicationStart};
 use tokio::sync::watch;
@@ -136,16 +136,6 @@ impl ReplicaStore {
     /// # Errors
     /// The folder cannot be read or created.
     pub fn open(
-        dir: impl Into<PathBuf>,
-        config: ReplicaConfig,
-        limits: Arc<dyn TenantLimits>,
-        clock: Arc<dyn Clock>,
-    ) -> Result<Self, Error> {
-        Self::open_on(Arc::new(LocalDisk), dir.into(), config, limits, clock)
-    }
-
-    /// Like [`ReplicaStore::open`], with another file system.
-    pub(crate) fn open_on(
         disk: Arc<dyn wal::Disk>,
         dir: PathBuf,
         config: ReplicaConfig,

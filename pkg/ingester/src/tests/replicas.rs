@@ -40,7 +40,7 @@ impl ReplicaNode {
         let limits = Arc::new(Arc::new(no_limits()));
         let (disk, clock) = (Arc::clone(&self.disk) as _, Arc::<ManualClock>::clone(&self.clock));
         let dir = self.dir.path().to_owned();
-        self.replicas = Some(ReplicaStore::open_on(disk, dir, self.config.clone(), limits, clock).unwrap());
+        self.replicas = Some(ReplicaStore::open(disk, dir, self.config.clone(), limits, clock).unwrap());
     }
 
     /// Restarts the process, after a clean shutdown or not.

@@ -22,7 +22,7 @@ async fn replicas(data_dir: &DataDir) -> ReplicaStore {
     let clock = Arc::new(ManualClock::new(Timestamp(NOW)));
     let limits = Arc::new(Arc::new(no_limits()));
     let replicas =
-        ReplicaStore::open_on(Arc::clone(&data_dir.disk) as _, folder(data_dir), config, limits, clock).unwrap();
+        ReplicaStore::open(Arc::clone(&data_dir.disk) as _, folder(data_dir), config, limits, clock).unwrap();
     replicas.opened().await;
     replicas
 }

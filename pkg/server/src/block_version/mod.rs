@@ -10,6 +10,7 @@
 mod readers;
 mod store;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -43,6 +44,9 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Interval at which members read the marker otherwise.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Time in which gossip or the marker tell the version of a member that has started.
+const NEWCOMER_TIME: Duration = Duration::from_secs(5);
 
 static FAILURES: LogLimiter = LogLimiter::new(Duration::from_secs(60));
 
@@ -81,6 +85,8 @@ struct Shared {
     has_entered: AtomicBool,
     write_version: WriteVersion,
     status: Mutex<VersionStatus>,
+    /// The members that hold the version back, reported or not, and since when they do.
+    older_since: Mutex<BTreeMap<String, Instant>>,
     /// True if gossip or the roster report something that the marker lacks.
     is_marker_outdated: AtomicBool,
     version_gauge: Gauge,
@@ -108,6 +114,7 @@ impl BlockVersions {
             has_entered: AtomicBool::new(false),
             write_version: WriteVersion::default(),
             status: Mutex::new(VersionStatus { writing: lowest, wanted: lowest, held_back_by: Vec::new() }),
+            older_since: Mutex::default(),
             is_marker_outdated: AtomicBool::new(false),
             version_gauge: Gauge::default(),
             held_back_gauge: Gauge::default(),
@@ -226,7 +233,8 @@ impl Shared {
 
     /// Returns true if the marker lacks something, or another member may release the version soon.
     fn needs_sync(&self) -> bool {
-        let waits_for_absent = self.status.lock().held_back_by.iter().any(|reader| !reader.alive);
+        let running = self.status.lock().held_back_by.iter().filter(|reader| reader.alive).count();
+        let waits_for_absent = self.older_since.lock().len() > running;
         waits_for_absent || self.is_marker_outdated.load(Ordering::SeqCst)
     }
 
@@ -291,6 +299,22 @@ impl Shared {
         is_roster_known.then(|| read(&view, records))
     }
 
+    /// Omits the readers of which gossip has not yet had time to tell. The roster may name a member
+    /// first, and knows no versions.
+    fn without_newcomers(&self, mut readers: Vec<OlderReader>, wanted: BlockVersion) -> Vec<OlderReader> {
+        let Some(cluster) = self.cluster.get() else { return readers };
+        let members = Arc::clone(&cluster.members.borrow());
+        let mut older_since = self.older_since.lock();
+        older_since.retain(|name, _| readers.iter().any(|reader| reader.name == *name));
+
+        readers.retain(|reader| {
+            let since = older_since.entry(reader.name.clone()).or_insert_with(Instant::now);
+            let is_announced = members.get(&reader.name).is_some_and(|it| it.max_block_version < wanted.number());
+            is_announced || since.elapsed() >= NEWCOMER_TIME
+        });
+        readers
+    }
+
     /// Sets the version from what is known now.
     fn decide(&self) {
         // The lock orders concurrent decisions, so that an outdated one is never the last.
@@ -312,7 +336,8 @@ impl Shared {
         let writing = if is_allowed { wanted } else { BlockVersion::V1 };
         self.write_version.set(writing);
 
-        let held_back_by = if knows_members { older_readers.unwrap_or_default() } else { Vec::new() };
+        let held_back_by =
+            if knows_members { self.without_newcomers(older_readers.unwrap_or_default(), wanted) } else { Vec::new() };
         self.version_gauge.set(writing.number().into());
         self.held_back_gauge.set(i64::try_from(held_back_by.len()).unwrap_or(i64::MAX));
 

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Cluster;
-use super::maintenance::maintains;
+use super::maintenance::maintainers;
 
 /// Passes a change of a manifest to the member at a gRPC address.
 pub(crate) type SendCommit = Arc<dyn Fn(SocketAddr, Bytes) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
@@ -46,8 +46,7 @@ fn score(path: &str, name: &str) -> u64 {
 impl Committers for ClusterCommitters {
     fn send(&self, path: &str, rank: usize, request: Bytes) -> Option<BoxFuture<'static, Result<Bytes, String>>> {
         let members = Arc::clone(&self.members.borrow());
-        let mut able: Vec<_> =
-            members.members.iter().filter(|member| maintains(member) && member.knows_version_2()).collect();
+        let mut able: Vec<_> = maintainers(&members).filter(|member| member.knows_version_2()).collect();
         able.sort_by_cached_key(|member| Reverse(score(path, &member.name)));
 
         let committer = able.get(rank).filter(|member| member.name != self.me)?;

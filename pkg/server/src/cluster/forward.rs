@@ -26,7 +26,7 @@ use crate::push::distributor::NOT_ACCEPTING;
 /// Largest number of random members to which a push is sent, without those too old for backfill.
 const MAX_ATTEMPTS: usize = 3;
 
-/// Largest number of targets that are considered. A random one may have been tried already.
+/// Largest number of targets that are considered.
 const MAX_PICKS: usize = 12;
 
 /// Time limit for the response of a member.
@@ -37,8 +37,8 @@ const RETRY_AFTER_SECONDS: u32 = 1;
 
 static UNREACHABLE: LogLimiter = LogLimiter::new(Duration::from_secs(1));
 
-/// Selects a member that accepts pushes. It may return the same member again.
-pub(crate) type PickTarget = Box<dyn Fn() -> Option<ForwardTarget> + Send + Sync>;
+/// Selects a member that accepts pushes, except those that are named.
+pub(crate) type PickTarget = Box<dyn Fn(&[String]) -> Option<ForwardTarget> + Send + Sync>;
 
 /// The members to which pushes can be forwarded.
 pub(crate) struct PushTargets {
@@ -103,7 +103,7 @@ impl PushForwarder {
 
     /// Returns true if a member accepts pushes.
     pub(crate) fn has_target(&self) -> bool {
-        (self.targets.pick)().is_some()
+        (self.targets.pick)(&[]).is_some()
     }
 
     /// Sends a push to another member, which stores it. Without a route, any ingester will do.
@@ -142,7 +142,7 @@ impl PushForwarder {
             let target = match &mut candidates {
                 Some(candidates) => candidates.next(),
                 None if tried.len() - too_old >= MAX_ATTEMPTS => None,
-                None => (self.targets.pick)(),
+                None => (self.targets.pick)(&tried),
             };
             let Some(ForwardTarget { name, send }) = target else { break };
             if tried.contains(&name) {
@@ -226,7 +226,7 @@ mod tests {
         let script = Arc::new(Mutex::new(script.into_iter()));
         let receivers = Arc::new(Mutex::new(Vec::new()));
         let recorder = Arc::clone(&receivers);
-        let pick: PickTarget = Box::new(move || {
+        let pick: PickTarget = Box::new(move |_tried| {
             let (name, answer) = script.lock().next()?;
             let receivers = Arc::clone(&recorder);
             let send = Box::new(move |_push: ForwardedPush| {
@@ -270,7 +270,7 @@ mod tests {
     /// push with `status`. The others answer with `of_new`.
     async fn forward_among(mode: PushMode, members: usize, old: usize, status: u16, of_new: u16) -> PartOutcome {
         let turn = Mutex::new((0..members).cycle());
-        let pick: PickTarget = Box::new(move || {
+        let pick: PickTarget = Box::new(move |_tried| {
             let number = turn.lock().next()?;
             let send = Box::new(move |push: ForwardedPush| {
                 let answer = match push.mode {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use serde_json::json;
+use tailwater_cluster::health::{Health, Vitals};
 use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
     Confirmer, Directory, DirectoryMetrics, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
@@ -23,9 +24,9 @@ use tokio::sync::watch;
 use super::committers::SendCommit;
 use super::ended_logs::EndedLogs;
 use super::forward::PushTargets;
+use super::health::{self, HealthParts, TroubleCollector};
 use super::log_set::ClusterLogSet;
-use super::maintenance::announce_store;
-use super::push_targets::{SubsetTargets, random_target};
+use super::push_targets::{SubsetTargets, any_ingester};
 use super::replica_wait::announce_replicas;
 use super::roster_sync::{OwnLog, RosterSync};
 use super::slice_members::Queriers;
@@ -49,6 +50,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let unusable = |error: tailwater_cluster::Error| Error::Cluster(error.to_string());
     let me = options.member(generation());
     let store = options.blocks.as_ref().map(|(_, objects)| objects.clone());
+    let vitals = Vitals::new(Arc::clone(&options.clock));
     let call_metrics = RpcMetrics::default();
     let serve_metrics = ServeMetrics::default();
     let membership_metrics = MembershipMetrics::default();
@@ -89,6 +91,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     };
 
     let membership = (options.start_gossip)(config, membership_metrics.clone()).await.map_err(unusable)?;
+    membership.set_health(&Health::default());
     membership.set_logs(host.logs());
     let has_retired = options.logs.as_ref().is_some_and(|logs| logs.unflushed_retired().is_some());
     if has_retired || (options.replication_factor > 1 && options.ingester.is_some()) {
@@ -108,7 +111,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     tokio::spawn(rpc::serve(
         options.incoming,
         Arc::clone(&host),
-        identity.with_member(membership.watch_me()),
+        identity.with_member(membership.watch_me()).with_vitals(Arc::clone(&vitals)),
         options.client_routes.into(),
         serve_metrics.clone(),
         shutdown,
@@ -197,9 +200,16 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let subsets_of_pushes = tenant_subsets.map(|subsets| {
         SubsetTargets::new(me.name.clone(), subsets, members.clone(), Arc::clone(&peers), Weak::clone(&has_logs))
     });
-    let pick = Box::new(move || random_target(&directory, &peers));
-
-    tokio::spawn(announce_store(Arc::downgrade(&membership), store));
+    tokio::spawn(health::monitor(HealthParts {
+        membership: Arc::downgrade(&membership),
+        gossip: membership_metrics.clone(),
+        peers: Arc::downgrade(&peers),
+        vitals,
+        objects: store,
+        push_path: options.push_path,
+    }));
+    let troubles = TroubleCollector { me: me.name.clone(), members: members.clone() };
+    let pick = any_ingester(me.name, directory, members.clone(), peers);
 
     let stating = Arc::clone(&membership);
     let announcing = Arc::clone(&membership);
@@ -250,6 +260,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         replication_state,
         register_metrics: Box::new(move |registry| {
             membership_metrics.register(registry);
+            registry.register_collector(Box::new(troubles));
             directory_metrics.register(registry);
             replicator_metrics.register(registry);
             call_metrics.register(registry);

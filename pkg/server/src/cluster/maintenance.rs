@@ -16,14 +16,14 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use tailwater_cluster::{Member, Members, Membership};
+use tailwater_cluster::health::{Work, fittest};
+use tailwater_cluster::{Member, Members};
 use tailwater_ingester::{FlusherConfig, ReplicaStore};
 use tailwater_model::{LogId, Timestamp};
 use tailwater_querier::{LogCoverage, LogSet};
 use tailwater_store::catalog::Catalog;
 use tailwater_store::compactor::Owners;
 use tailwater_store::identity::Identity;
-use tailwater_store::objects::{Access, Objects};
 use tailwater_wire::log::{LogError, LogReader, StateRequest};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -33,9 +33,6 @@ use super::roster_sync::RosterSync;
 
 /// Interval at which replicas are checked for missing owners.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Interval at which the answers of the store so far are checked for a fault of the setup.
-const STORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which logs are asked how far they are flushed.
 const STATE_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -118,27 +115,18 @@ impl MaintenanceLeader {
     }
 }
 
-/// Returns true if a member can be given work on the store.
-pub(super) fn maintains(member: &Member) -> bool {
-    member.accepts_pushes() && !member.lacks_store
+/// Returns the members that are given work on the store, by name.
+pub(super) fn maintainers(members: &Members) -> impl Iterator<Item = &Member> {
+    let able = members.members.iter().filter(|member| member.accepts_pushes() && !member.lacks_store);
+    fittest(Work::Maintenance, able).into_iter()
 }
 
-/// Returns the first active ingester that has a usable store.
+/// Returns the first of the [`maintainers`].
 fn leader(members: &Members) -> Option<&Member> {
     let first = members.members.iter().find(|member| member.accepts_pushes())?;
 
     // Earlier releases take the first one for the leader in any case, so they cannot replace it.
-    let can_lead = |member: &&Member| maintains(member) && (!first.lacks_store || member.knows_version_2());
-    members.members.iter().find(can_lead)
-}
-
-/// Tells the other members while this one cannot write to the store, until it has left them.
-pub(super) async fn announce_store(membership: Weak<Membership>, objects: Option<Objects>) {
-    while let Some(membership) = membership.upgrade() {
-        membership.set_lacks_store(objects.as_ref().is_none_or(|objects| objects.obstacle(Access::Write).is_some()));
-        drop(membership);
-        tokio::time::sleep(STORE_CHECK_INTERVAL).await;
-    }
+    maintainers(members).find(|member| !first.lacks_store || member.knows_version_2())
 }
 
 /// Returns the names of the members that share the work on manifests.
@@ -146,7 +134,7 @@ fn owner_names(members: &Members) -> Vec<&str> {
     if leader(members).is_some_and(|leader| !leader.knows_version_2()) {
         return Vec::new();
     }
-    let able = members.members.iter().filter(|member| maintains(member) && member.knows_version_2());
+    let able = maintainers(members).filter(|member| member.knows_version_2());
     able.map(|member| member.name.as_str()).collect()
 }
 
@@ -305,6 +293,7 @@ mod tests {
             flushed: None,
             store: None,
             lacks_store: false,
+            health: None,
             tokens: None,
             replicas: None,
             floor: None,

@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tailwater_cluster::health::findings;
 use tailwater_cluster::{AwayLog, Member, MemberState};
 use tailwater_store::catalog::HeldDay;
 
@@ -184,6 +185,7 @@ fn to_json(cluster: Option<&Cluster>, held: &[HeldDay], block_version: Option<&V
         "members": members.members,
         "other_store": members.running_strangers().collect::<Vec<_>>(),
         "same_name": members.namesakes,
+        "troubles": findings(&members),
         "away_logs": away_logs(cluster),
         "held": held,
         "block_version": block_version,
@@ -256,6 +258,9 @@ fn table(page: &mut String, cluster: &Cluster) {
     }
     page.push_str("</table>");
 
+    for finding in findings(&members) {
+        let _written = write!(page, "<p class=\"away\">{}</p>", escape(&finding.message));
+    }
     outsiders_table(page, "Nodes with another store", members.running_strangers().collect());
     outsiders_table(page, "Nodes with the name of a member", members.namesakes.iter().collect());
 

@@ -9,6 +9,7 @@ pub(crate) mod committers;
 mod connections;
 mod ended_logs;
 pub(crate) mod forward;
+pub(crate) mod health;
 mod join;
 mod log_set;
 pub(crate) mod maintenance;
@@ -37,6 +38,7 @@ use futures_util::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
+use tailwater_cluster::health::Health;
 use tailwater_cluster::rpc::{Connect, Incoming};
 use tailwater_cluster::subsets::Admitted;
 use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
@@ -133,6 +135,8 @@ pub(crate) struct JoinOptions {
     pub(crate) quotas: Option<Arc<Quotas>>,
     /// `None` if this process takes no part in subsets.
     pub(crate) subset_settings: Option<SubsetSettings>,
+    /// `None` if the health of this process does not concern its pushes.
+    pub(crate) push_path: Option<health::PushPath>,
     /// Services for clients on the gRPC port.
     pub(crate) client_routes: axum::Router,
     /// Incoming gRPC connections.
@@ -271,6 +275,7 @@ impl JoinOptions {
             blocks: storage.history.clone().zip(storage.objects().cloned()),
             quotas: None,
             subset_settings: None,
+            push_path: None,
             client_routes,
             incoming: IncomingConnections::new(listener, tls)
                 .map_ok(|stream| Incoming { peer: stream.peer_addr(), io: Box::new(stream) })
@@ -313,6 +318,7 @@ impl JoinOptions {
             flushed: None,
             store: self.store,
             lacks_store: false,
+            health: Some(Health::default()),
             tokens: None,
             replicas: None,
             floor: None,
@@ -412,7 +418,7 @@ impl Cluster {
     /// URLs of other active nodes, at which clients can continue.
     pub(crate) fn alternative_urls(&self) -> Vec<String> {
         let members = self.members.borrow();
-        let there = |m: &&Member| m.alive && m.state == MemberState::Active && m.name != self.local.name;
+        let there = |m: &&Member| m.is_active() && m.name != self.local.name;
         let urls = members.members.iter().filter(there).map(|member| member.http.clone());
         urls.filter(|url| !url.is_empty()).take(MAX_ALTERNATIVES).collect()
     }

@@ -83,6 +83,7 @@ mod tests {
             flushed: None,
             store: None,
             lacks_store: false,
+            health: None,
             tokens: None,
             replicas: None,
             floor: None,

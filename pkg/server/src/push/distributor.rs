@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * A push is stored here if possible. It is forwarded to another member if this process has no
-//!   ingester, is still starting, or is leaving the cluster.
+//!   ingester, is still starting, is sick, or is leaving the cluster.
 //! * If the tenant has a subset of ingesters, each stream goes to the one that it prefers. This
 //!   process stores no line of a tenant whose subset it is not in.
 //! * A push is forwarded at most twice: to a random ingester, and from there into its subset.
@@ -62,6 +62,20 @@ pub(crate) struct Distributor {
     accepting: AtomicBool,
     /// The reason why pushes are neither stored nor forwarded.
     refusal: Mutex<Option<String>>,
+    detour: Mutex<Detour>,
+}
+
+/// The way of pushes around the ingester of this process while that is sick.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Detour {
+    #[default]
+    None,
+    /// Another member gets the pushes that the disk refuses.
+    AfterFailure,
+    /// Other members come first. The ingester still takes what they send it.
+    Preferred,
+    /// The ingester refuses all pushes, also those that wait for its disk.
+    Always,
 }
 
 /// A decoded push, or some of its streams, on its way to an ingester.
@@ -126,6 +140,7 @@ impl Distributor {
             started: watch::Sender::new(false),
             accepting: AtomicBool::new(false),
             refusal: Mutex::default(),
+            detour: Mutex::default(),
         })
     }
 
@@ -160,6 +175,17 @@ impl Distributor {
     /// Forwards all further pushes, if this process is in a cluster.
     pub(crate) fn leave(&self) {
         self.accepting.store(false, Ordering::SeqCst);
+    }
+
+    pub(crate) fn set_detour(&self, detour: Detour) {
+        *self.detour.lock() = detour;
+        if let Some(ingester) = &self.ingester {
+            ingester.set_stalled(detour == Detour::Always);
+        }
+    }
+
+    fn detour(&self) -> Detour {
+        *self.detour.lock()
     }
 
     pub(crate) fn ingester(&self) -> Option<&Arc<Ingester>> {
@@ -400,11 +426,18 @@ impl Distributor {
         };
 
         let may_forward = self.forwarder.get().is_some() && !delivery.decoder.is_forwarded();
+        let detour = if may_forward { self.detour() } else { Detour::None };
         let destination = match self.accepting_ingester() {
-            Some(ingester) if is_admitted => {
+            Some(ingester) if is_admitted && detour == Detour::None => {
                 let Delivery { tenant, decoder, push, original_body } = delivery;
                 let receipt = ingester.push_part(decoder.mode, routing.draw(), tenant, push, original_body.as_deref());
-                Destination::Local(receipt, if is_routed { Fallback::Refuse } else { Fallback::None })
+                Destination::Local(receipt, if decoder.is_forwarded() { Fallback::Refuse } else { Fallback::None })
+            }
+            Some(ingester) if is_admitted && detour == Detour::AfterFailure => {
+                let Delivery { tenant, decoder, push, original_body } = delivery;
+                let body = self.encode(&push, original_body)?;
+                let receipt = ingester.push_part(decoder.mode, routing.draw(), tenant, push, Some(&body));
+                Destination::Local(receipt, Fallback::Send(RemotePart { body, routing, route: None }))
             }
             _ if may_forward => {
                 let body = self.encode(&delivery.push, delivery.original_body)?;
@@ -426,7 +459,9 @@ impl Distributor {
             let is_me = subset.names().get(preferred).is_some_and(|name| name == me);
             let route = Some(SubsetRoute { subset: Arc::clone(subset), preferred });
             let remote = RemotePart { body, routing, route };
-            let Some(ingester) = self.accepting_ingester().filter(|_ingester| is_me) else {
+            let Some(ingester) =
+                self.accepting_ingester().filter(|_ingester| is_me && self.detour() < Detour::Preferred)
+            else {
                 return Destination::Remote(remote);
             };
 

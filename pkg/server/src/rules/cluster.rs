@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use tailwater_cluster::health::{Work, fittest};
 use tailwater_cluster::{Member, MemberState, Members, Role};
 use tailwater_ruler::Peers;
 use tokio::sync::watch;
@@ -35,8 +36,8 @@ pub(super) fn peers(cluster: &Cluster) -> Arc<dyn Peers> {
 
 /// Pure ingesters own groups only while no other member can.
 fn owners_among(members: &Members) -> Vec<String> {
-    let can_own = |member: &&Member| member.has_ruler && member.alive && member.state == MemberState::Active;
-    let mut owners: Vec<&Member> = members.members.iter().filter(can_own).collect();
+    let mut owners =
+        fittest(Work::Rules, members.members.iter().filter(|member| member.has_ruler && member.is_active()));
     if owners.iter().any(|member| member.role != Role::Ingester) {
         owners.retain(|member| member.role != Role::Ingester);
     }

@@ -70,6 +70,7 @@ pub(crate) fn members(names: &[&str]) -> Arc<Members> {
         flushed: None,
         store: None,
         lacks_store: false,
+        health: None,
         tokens: None,
         replicas: None,
         floor: None,

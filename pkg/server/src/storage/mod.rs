@@ -26,7 +26,7 @@ use tailwater_store::deletes::Deletes;
 use tailwater_store::identity::Identity;
 use tailwater_store::objects::{Access, Objects, Obstacle};
 use tailwater_store::scan::SliceSettings;
-use tailwater_store::wal::LastUse;
+use tailwater_store::wal::{Disk, LastUse};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -96,6 +96,7 @@ impl Storage {
         clock: &Arc<dyn Clock>,
         maintenance: &Arc<MaintenanceLeader>,
         objects: Option<Objects>,
+        disk: Arc<dyn Disk>,
     ) -> Result<Self, Error> {
         let mebibytes = |n: u32| u64::from(n) << 20;
         crate::data_folder::protect(config);
@@ -110,7 +111,7 @@ impl Storage {
             let ingester = opened.transpose()?;
             return Ok(Self { ingester, logs: None, history: None, deletes: None, replicas: None, stores: None });
         }
-        let found = if config.target.ingests() { Some(open::scan_log(config).await?) } else { None };
+        let found = if config.target.ingests() { Some(open::scan_log(config, Arc::clone(&disk)).await?) } else { None };
 
         let objects = match objects {
             Some(objects) => objects,
@@ -169,7 +170,7 @@ impl Storage {
                 let max_bytes = mebibytes(config.ingester.copies_max_mb);
                 let settings = ReplicaConfig::from_ingester(&log_config(config), max_bytes)?;
                 let folder = ReplicaStore::folder(&config.data_dir);
-                let replicas = ReplicaStore::open(folder, settings, Arc::clone(limits), Arc::clone(clock))?;
+                let replicas = ReplicaStore::open(disk, folder, settings, Arc::clone(limits), Arc::clone(clock))?;
                 replicas.attach(history.clone());
                 Some(replicas)
             }

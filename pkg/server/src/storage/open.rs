@@ -20,9 +20,9 @@ use crate::cluster::{machine_name, node_name};
 const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Locks and scans the write-ahead log.
-pub(super) async fn scan_log(config: &Config) -> Result<FoundLog, Error> {
+pub(super) async fn scan_log(config: &Config, disk: Arc<dyn wal::Disk>) -> Result<FoundLog, Error> {
     let settings = wal(config);
-    blocking(move || OwnLogs::scan(settings)).await
+    blocking(move || OwnLogs::scan(settings, disk)).await
 }
 
 /// Reads the identity of the store, unless that is away.

@@ -49,6 +49,7 @@ mod metrics;
 mod open;
 mod outage;
 mod ranges;
+mod reach;
 mod retry;
 mod simulated;
 mod slots;
@@ -99,6 +100,7 @@ struct ObjectsInner {
     outage: OutageTracker,
     last_errors: retry::LastErrors,
     admission: Admission,
+    reach: reach::Reach,
     /// Source of a bucket's credentials, for messages.
     credentials: Option<String>,
     warnings: Vec<String>,

@@ -125,6 +125,7 @@ pub(super) fn open(url: &str, options: &Options, write: bool) -> Result<Objects,
     Ok(Objects(Arc::new(ObjectsInner {
         last_errors: super::retry::LastErrors::default(),
         admission: Admission::default(),
+        reach: super::reach::Reach::default(),
         credentials: opened.credentials,
         warnings: opened.warnings,
         store: opened.store,

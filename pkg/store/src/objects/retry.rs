@@ -160,8 +160,8 @@ impl<'a> Retry<'a> {
             metrics.retried(self.operation);
         }
         self.is_throttled = self.operation.writes() && matches!(&response, Some(Err(error)) if is_throttled(error));
+        let access = if self.operation.writes() { Access::Write } else { Access::Read };
         if let Some(result) = &response {
-            let access = if self.operation.writes() { Access::Write } else { Access::Read };
             self.inner.admission.record(access, result.as_ref().err());
         }
         let response = match response {
@@ -174,6 +174,8 @@ impl<'a> Retry<'a> {
                 Err(ObjectError::Transient(format!("no answer in time ({limit:.1?}, see storage.request_timeout)")))
             }
         };
+        let has_failed = matches!(response, Err(ObjectError::Transient(_) | ObjectError::Permanent(_)));
+        self.inner.reach.record(access, has_failed && !self.is_throttled);
         if let (
             Some(outage_probe),
             Ok(_) | Err(ObjectError::NotFound | ObjectError::NotModified | ObjectError::OutOfRange(_)),

@@ -57,6 +57,12 @@ impl SimulatedBucket {
         Self::create(self.store.fork(), self.write_interval, self.slow_paths)
     }
 
+    /// Returns another way to the same objects, which has outages of its own.
+    #[must_use]
+    pub fn other_way(&self) -> Arc<Self> {
+        Self::create(self.store.clone(), self.write_interval, self.slow_paths)
+    }
+
     /// Begins or ends an outage of reads and writes. They are refused, because a scan would wait
     /// for the retry of any other failure, and a paused clock for the scan.
     pub fn set_refusing(&self, is_refusing: bool) {

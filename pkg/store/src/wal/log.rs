@@ -57,6 +57,8 @@ pub(super) struct WalShared {
     pub(super) log: LogId,
     pub(super) metrics: Metrics,
     pub(super) writer: Mutex<WalWriter>,
+    /// Copy of [`WalWriter::next`], for readers that must not wait for the disk.
+    pub(super) next: AtomicSeq,
     /// Held while segments are deleted.
     pub(super) trimming: Mutex<()>,
     /// No other lock is taken while this one is held.
@@ -145,7 +147,7 @@ impl Wal {
     /// Sequence number that the next record must have.
     #[must_use]
     pub fn next(&self) -> Seq {
-        self.shared.writer.lock().next
+        self.shared.next.load(Ordering::Acquire)
     }
 
     /// Current segments, oldest first, at least one. A segment stays readable while it is
@@ -287,10 +289,15 @@ impl WalShared {
         }
         let (tenants, stretch_bytes) = (Tenants::of(record.tenant), self.segment_list.read().stretch_bytes());
         active.state.write().add(offset + size, record.seq, (record.min, record.max), tenants, stretch_bytes);
-        writer.next = record.seq + 1;
+        self.set_next(writer, record.seq + 1);
         self.metrics.records.inc();
         self.metrics.appended_bytes.inc_by(size);
         Ok(())
+    }
+
+    pub(super) fn set_next(&self, writer: &mut WalWriter, next: Seq) {
+        writer.next = next;
+        self.next.store(next, Ordering::Release);
     }
 
     /// Completes all changes that must precede an append.

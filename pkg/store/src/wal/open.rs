@@ -272,6 +272,7 @@ impl LogScan {
             sync_done: Condvar::new(),
             sync_signal: SyncSignal::default(),
             synced: AtomicSeq::new(synced),
+            next: AtomicSeq::new(next),
             flushed_through: AtomicSeq::new(Seq::BEGINNING),
             last_at_open: next.previous(),
             is_replica: origin.is_some(),

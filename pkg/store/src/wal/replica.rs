@@ -64,7 +64,7 @@ impl Wal {
         let made = Segment::create(&shared.disk, &shared.config.dir, header, &shared.metrics);
         let segment = made.map_err(|error| Error::io("begin a segment of the write-ahead log", error))?;
         shared.activate(&mut writer, segment);
-        writer.next = last + 1;
+        shared.set_next(&mut writer, last + 1);
         Ok(())
     }
 

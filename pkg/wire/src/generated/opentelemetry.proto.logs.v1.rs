@@ -1,4 +1,4 @@
-// Generated from proto/ f02ea4d32c9835b0 by proto/generate.
+// Generated from proto/ 91eea03f113d106a by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogRecord {
     #[prost(fixed64, tag = "1")]

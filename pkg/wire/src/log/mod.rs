@@ -68,6 +68,17 @@ pub trait LogReader: Send + Sync + 'static {
     /// Every matching line after a position, for as long as the stream is held.
     fn follow(&self, request: FollowRequest) -> FollowStream;
 
+    /// Bytes that have arrived from the log's node, for any call. While they grow, that node is
+    /// slow at worst. 0 if the log is in this process.
+    fn received_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns true if gossip lists a holder of the log as running, so an answer is worth a wait.
+    fn has_living_holder(&self) -> bool {
+        false
+    }
+
     /// The tenant's last batch of backfill, if the log is in this process. A follow must report at
     /// once that it has passed this batch, because the history of a new tail ends at its position.
     fn last_backfill(&self, _tenant: &TenantId) -> Seq {

@@ -22,6 +22,7 @@ use tailwater_wire::testing;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
+use crate::health::Handicap;
 use crate::member::{Member, MemberState, Role};
 use crate::testing::{member, members};
 
@@ -433,7 +434,7 @@ async fn log_ends_when_all_holders_have_left() {
     lines(&mut tail, Seq::new(1)).await;
     for name in ["owner", "copy"] {
         cluster.change(name, |member| member.state = MemberState::Leaving);
-        assert!(directory.pick(&[]).is_none_or(|pick| pick.member.name != name));
+        assert!(directory.pick(&[], |_| Handicap::None).is_none_or(|pick| pick.member.name != name));
     }
     for name in ["owner", "copy"] {
         cluster.up(name, false);
@@ -616,22 +617,23 @@ async fn pushes_go_to_the_member_with_fewer_pending() {
     let directory = directory_of(receiver, false, None, BTreeMap::new());
     let mut picked: Vec<PickedMember> = Vec::new();
     for round in 0..10 {
-        picked.push(directory.pick(&[]).unwrap());
-        picked.push(directory.pick(&[]).unwrap());
+        picked.push(directory.pick(&[], |_| Handicap::None).unwrap());
+        picked.push(directory.pick(&[], |_| Handicap::None).unwrap());
         let of_a = picked.iter().filter(|pick| pick.member.name == "a").count();
         assert_eq!((of_a, picked.len()), (round + 1, 2 * (round + 1)), "both alike");
     }
     picked.clear();
-    let firsts: Vec<_> = (0..200).map(|_| directory.pick(&[]).unwrap().member.name.clone()).collect();
+    let firsts: Vec<_> =
+        (0..200).map(|_| directory.pick(&[], |_| Handicap::None).unwrap().member.name.clone()).collect();
     for name in ["a", "b"] {
         let count = firsts.iter().filter(|first| *first == name).count();
         assert!(count > 50, "{name} was picked {count} times of 200");
     }
-    picked.extend((0..10).map(|_| directory.pick(&[]).unwrap()));
+    picked.extend((0..10).map(|_| directory.pick(&[], |_| Handicap::None).unwrap()));
     picked.retain(|pick| pick.member.name == "a");
-    assert_eq!(directory.pick(&[]).unwrap().member.name, "b");
-    assert_eq!(directory.pick(&["b".to_owned()]).unwrap().member.name, "a");
-    assert!(directory.pick(&["b".to_owned(), "a".to_owned()]).is_none());
+    assert_eq!(directory.pick(&[], |_| Handicap::None).unwrap().member.name, "b");
+    assert_eq!(directory.pick(&["b".to_owned()], |_| Handicap::None).unwrap().member.name, "a");
+    assert!(directory.pick(&["b".to_owned(), "a".to_owned()], |_| Handicap::None).is_none());
 }
 
 #[derive(Clone, Debug)]

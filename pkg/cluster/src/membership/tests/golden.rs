@@ -35,6 +35,7 @@ fn ingester() -> Member {
         flushed: None,
         store: None,
         lacks_store: false,
+        health: None,
         tokens: None,
         replicas: None,
         floor: None,

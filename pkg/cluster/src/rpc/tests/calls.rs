@@ -240,7 +240,7 @@ async fn calls_to_a_silent_peer_time_out() {
     let remote = peers.peer(address()).reader(LOG, "a");
     let started = tokio::time::Instant::now();
     let error = remote.state(StateRequest::default()).await.unwrap_err();
-    assert!(started.elapsed() < 3 * KEEPALIVE_TIMEOUT, "{error}");
+    assert!(started.elapsed() < SILENCE_TIMEOUT + PING_INTERVAL, "{error}");
 }
 
 #[tokio::test]

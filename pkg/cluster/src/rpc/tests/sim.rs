@@ -66,7 +66,7 @@ fn follow_recovers_from_a_network_partition() {
             let cut = tokio::time::Instant::now();
             turmoil::partition("querier", "ingester");
             let Some(FollowEvent::Unavailable { reason }) = following.next().await else { panic!("not away") };
-            assert!(cut.elapsed() < 3 * KEEPALIVE_TIMEOUT, "{reason}");
+            assert!(cut.elapsed() < SILENCE_TIMEOUT + PING_INTERVAL, "{reason}");
             assert!(follow(&peer).next().await.is_some_and(|event| matches!(event, FollowEvent::Unavailable { .. })));
             turmoil::repair("querier", "ingester");
             tokio::time::sleep(2 * RECONNECT_BACKOFF).await;

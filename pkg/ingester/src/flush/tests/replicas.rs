@@ -1,6 +1,7 @@
 //! Flushes of one log by several nodes: its owner, and nodes with replicas.
 
 use futures_util::StreamExt as _;
+use tailwater_store::wal::LocalDisk;
 use tailwater_wire::peer::{ReplicaSink, ReplicationSource as _, ReplicationStart};
 
 use super::*;
@@ -26,8 +27,14 @@ impl ReplicaHolder {
         };
         let config = ReplicaConfig { wal, memory_bytes: 8 << 10, max_bytes: 0 };
         let limits = Arc::new(Arc::new(Limits::default()));
-        let replicas =
-            ReplicaStore::open(dir.path(), config, limits, Arc::<ManualClock>::clone(&fixture.clock)).unwrap();
+        let replicas = ReplicaStore::open(
+            Arc::new(LocalDisk),
+            dir.path().into(),
+            config,
+            limits,
+            Arc::<ManualClock>::clone(&fixture.clock),
+        )
+        .unwrap();
         let log = fixture.ingester.log.id();
         let start = ReplicationStart {
             log,
@@ -212,8 +219,14 @@ async fn flush_stops_at_records_that_only_the_replica_lost() {
     };
     let config = ReplicaConfig { wal, memory_bytes: 8 << 10, max_bytes: 0 };
     let limits = Arc::new(Arc::new(Limits::default()));
-    holder.replicas =
-        ReplicaStore::open(holder.dir.path(), config, limits, Arc::<ManualClock>::clone(&fixture.clock)).unwrap();
+    holder.replicas = ReplicaStore::open(
+        Arc::new(LocalDisk),
+        holder.dir.path().into(),
+        config,
+        limits,
+        Arc::<ManualClock>::clone(&fixture.clock),
+    )
+    .unwrap();
     wait_until(|| holder.replicas.state().iter().any(|replica| replica.is_ready)).await;
     let log = holder.log(&fixture);
     let error = flush_all(&fixture.worker_for(Arc::clone(&log), None), &log, u64::MAX).await.unwrap_err();

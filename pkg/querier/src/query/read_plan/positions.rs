@@ -1,8 +1,8 @@
 //! Cache of the flush checkpoints of logs, which queries use as read boundaries.
 //!
 //! Invariant: positions are cached for [`REFRESH_INTERVAL`], or until the set of logs changes: a
-//! log that has left it has just added blocks. One query at a time refreshes them, with a timeout
-//! of [`STATE_TIMEOUT`] per log.
+//! log that has left it has just added blocks. One query at a time refreshes them, and waits for each
+//! log at most [`LIVING_TIMEOUT`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tailwater_model::{LogId, Seq, TenantId};
-use tailwater_wire::log::{LogError, LogReader, StateRequest};
+use tailwater_wire::log::{LogError, LogReader, LogState, StateRequest};
 
 use crate::TenantLogs;
 
@@ -28,8 +28,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// query.
 const MAX_POSITION_AGE: Duration = Duration::from_secs(60);
 
-/// Timeout of requests for flushed positions.
+/// Timeout of a request for a flushed position if no holder of the log seems to run.
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The timeout otherwise. It covers the failure of a silent owner and the answer of its replica.
+const LIVING_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum number of tenants with positions of their own. Further ones displace all.
 const MAX_TENANTS: usize = 4096;
@@ -145,23 +148,14 @@ impl FlushedPositions {
     }
 
     async fn refresh(&self, readers: &Readers) {
-        let request = |reader: &Arc<dyn LogReader>| {
-            let (log, state) = (reader.log_id(), reader.state(StateRequest::default()));
-            async move {
-                let timed_out = |_elapsed| {
-                    Err(LogError::Unavailable { log, reason: "it did not say in time where its log is".to_owned() })
-                };
-                let state = tokio::time::timeout(STATE_TIMEOUT, state).await.unwrap_or_else(timed_out);
-                (log, state)
-            }
-        };
-        let results = join_all(readers.iter().map(request)).await;
+        let results = join_all(readers.iter().map(|reader| ask_state(&**reader))).await;
         // Taken after the responses: a catalog read from now on includes the blocks that they refer
         // to.
         let now = Instant::now();
         let mut state = self.state.lock();
         let mut previous_states = std::mem::take(&mut state.logs);
-        for (log, result) in results {
+        for (reader, result) in readers.iter().zip(results) {
+            let log = reader.log_id();
             let previous = previous_states.remove(&log).and_then(|cached| cached.position);
             let previous = previous.filter(|position| now.duration_since(position.at) <= MAX_POSITION_AGE);
             let cached = match result {
@@ -202,6 +196,20 @@ impl FlushedPositions {
         let Some(cached) = state.logs.get_mut(&log) else { return false };
         cached.unavailable = Some(error.clone());
         cached.position.take().is_some()
+    }
+}
+
+async fn ask_state(reader: &dyn LogReader) -> Result<LogState, LogError> {
+    let asked_at = tokio::time::Instant::now();
+    let mut state = reader.state(StateRequest::default());
+    loop {
+        if let Ok(result) = tokio::time::timeout(STATE_TIMEOUT, &mut state).await {
+            return result;
+        }
+        if !reader.has_living_holder() || asked_at.elapsed() >= LIVING_TIMEOUT {
+            let reason = "it did not say in time where its log is".to_owned();
+            return Err(LogError::Unavailable { log: reader.log_id(), reason });
+        }
     }
 }
 

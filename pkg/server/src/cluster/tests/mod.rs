@@ -134,7 +134,7 @@ impl TestCluster {
             nodes: StaticLogSet::new(nodes),
             roster: None,
             subsets: None,
-            push_targets: super::forward::PushTargets { pick: Box::new(move || world.pick(&me)), subsets: None },
+            push_targets: super::forward::PushTargets { pick: Box::new(move |_tried| world.pick(&me)), subsets: None },
             set_state: Box::new(move |state| {
                 state_world.set(&state_name, |member| member.state = state);
                 state_world.announce(&state_name, &state);

@@ -271,6 +271,7 @@ fn join(members: &watch::Sender<Arc<Members>>, host_config: &SimulatedHost, log:
         flushed: None,
         store: None,
         lacks_store: false,
+        health: None,
         tokens: None,
         replicas: None,
         floor: None,

@@ -6,26 +6,18 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::Mutex;
 use tailwater_cluster::Role;
 use tailwater_model::TenantId;
 use tailwater_store::catalog::{Day, names};
 use tailwater_store::objects::SimulatedBucket;
-use tokio::task::JoinHandle;
 
-use super::checker::{Checker, Health, tenant_name};
-use super::clients::{Client, PushSize};
+use super::checker::{Health, tenant_name};
 use super::cluster::{SimulatedCluster, empty_bucket};
 use super::process::copy_folder;
+use super::trial::Trial;
 
 const TENANTS: usize = 2;
-
-const PUSH: PushSize = PushSize { streams: 3, padding_bytes: 10 };
-
-/// Longest wait for a start, a stop or the last lines.
-const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Accident {
@@ -61,20 +53,6 @@ enum End {
     Shutdown,
 }
 
-struct Trial {
-    cluster: SimulatedCluster,
-    /// `None` for a single server.
-    factor: Option<usize>,
-    random: fastrand::Rng,
-    checker: Arc<Mutex<Checker>>,
-    /// The host that the accident hits.
-    victim: usize,
-    /// The host of all tails and queries.
-    reader: usize,
-    tails: Vec<Option<JoinHandle<()>>>,
-    requests: Vec<JoinHandle<()>>,
-}
-
 /// Runs one seed, and prints its result. Returns false if a promise was broken.
 pub(super) fn run(seed: u64) -> bool {
     fastrand::seed(seed);
@@ -91,38 +69,23 @@ pub(super) fn run(seed: u64) -> bool {
     }
     let health = trial.suffer(accident);
     trial.finish(health);
-
-    let Checker { counts, violations, .. } = &*trial.checker.lock();
-    println!("TAILWATER_TEST_SEED={seed}: {accident:?}, factor {factor:?}, {counts:?}");
-    for violation in violations.iter().take(3) {
-        println!("  {violation}");
-    }
-    violations.is_empty() && counts.acknowledged_lines > counts.pushed_lines / 3
+    trial.conclude(&format!("TAILWATER_TEST_SEED={seed}: {accident:?}"))
 }
 
 impl Trial {
     fn start(factor: Option<usize>, mut random: fastrand::Rng) -> Self {
         let mut cluster = SimulatedCluster::new(factor);
         cluster.world.gossip.lock().is_mixed = true;
-        let mut hosts = vec![cluster.add_host(Role::All)];
+        cluster.add_host(Role::All);
         let mut victim = 0;
         if factor.is_some() {
-            hosts.extend([Role::Ingester, Role::Ingester, Role::Querier].map(|role| cluster.add_host(role)));
+            for role in [Role::Ingester, Role::Ingester, Role::Querier] {
+                cluster.add_host(role);
+            }
             victim = random.usize(..3);
         }
 
-        let mut trial = Self {
-            cluster,
-            factor,
-            random,
-            checker: Arc::new(Mutex::new(Checker::new(TENANTS, TENANTS))),
-            victim,
-            reader: hosts.len() - 1,
-            tails: (0..TENANTS).map(|_| None).collect(),
-            requests: Vec::new(),
-        };
-        trial.start_hosts(&hosts);
-        trial
+        Self::new(cluster, factor, random, victim, TENANTS)
     }
 
     /// Returns [`Health::Good`] if the accident can have lost no line.
@@ -261,30 +224,6 @@ impl Trial {
         self.wait_until("the last member with the name", |trial| trial.cluster.is_ready(hosts[1]));
     }
 
-    fn finish(&mut self, health: Health) {
-        self.run_load(3);
-        // Replicas flush the logs whose owners are gone.
-        self.pause(15);
-        self.flush_all();
-        for tenant in 0..TENANTS {
-            self.send(self.reader, tenant, |client| client.query(health));
-        }
-        self.wait_until("the last queries", Self::is_idle);
-
-        // A tail waits for a log that is away, until an operator gives that up.
-        let reader = self.cluster.hosts[self.reader].process.as_ref().unwrap();
-        if let Some(cluster) = &reader.listening().unwrap().app.cluster {
-            let roster = cluster.roster.clone().unwrap();
-            let name = self.cluster.hosts[self.victim].name.clone();
-            reader.spawn(async move { drop(roster.forget(&name).await) });
-        }
-        self.wait_until("the lines of the tails", |trial| !trial.checker.lock().awaits_lines());
-        self.checker.lock().finish();
-        if health == Health::Good && self.checker.lock().counts.incomplete_tails > 0 {
-            self.report("a tail lacks lines that were not lost");
-        }
-    }
-
     fn new_folder(&self) -> PathBuf {
         self.cluster.hosts[self.victim].data_folder.with_file_name("other")
     }
@@ -293,15 +232,6 @@ impl Trial {
         let copy = self.new_folder();
         copy_folder(&self.cluster.hosts[self.victim].data_folder, &copy);
         copy
-    }
-
-    fn start_hosts(&mut self, hosts: &[usize]) {
-        for host in hosts {
-            self.cluster.start(*host);
-        }
-        self.wait_until("a start", |trial| hosts.iter().all(|host| trial.cluster.is_ready(*host)));
-        // Real gossip tells all members of a new one at once, and its stand-in takes two rounds.
-        self.pause(2);
     }
 
     fn start_with_or_without_store(&mut self, hosts: &[usize]) {
@@ -333,78 +263,5 @@ impl Trial {
         // No process is left that remembers the others.
         self.cluster.world.gossip.lock().clear();
         hosts
-    }
-
-    fn flush_all(&mut self) {
-        for host in 0..self.cluster.hosts.len() {
-            self.send(host, 0, |client| client.operate("POST", "/flush"));
-        }
-        self.wait_until("the flushes", Self::is_idle);
-    }
-
-    /// Pushes and flushes at any process, also one that is not ready, and queries.
-    fn run_load(&mut self, seconds: u64) {
-        let until = self.cluster.now + Duration::from_secs(seconds);
-        while self.cluster.now < until {
-            let host = self.random.usize(..self.cluster.hosts.len());
-            let tenant = self.random.usize(..TENANTS);
-            match self.random.usize(..40) {
-                0 => self.send(host, tenant, |client| client.operate("POST", "/flush")),
-                1..5 => self.send(self.reader, tenant, |client| client.query(Health::Faulty)),
-                5..16 => self.send(host, tenant, |client| client.push(PUSH, Health::Faulty)),
-                _ => {}
-            }
-            self.step();
-        }
-    }
-
-    fn pause(&mut self, seconds: u64) {
-        let until = self.cluster.now + Duration::from_secs(seconds);
-        self.wait_until("a time", |trial| trial.cluster.now >= until);
-    }
-
-    fn wait_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
-        let deadline = self.cluster.now + TIMEOUT;
-        while !is_done(self) {
-            if self.cluster.now >= deadline {
-                return self.report(&format!("waited for {what} in vain"));
-            }
-            self.step();
-        }
-    }
-
-    /// Resumes the tails that have ended, and lets time pass.
-    fn step(&mut self) {
-        for tenant in 0..TENANTS {
-            if self.cluster.is_ready(self.reader) && self.tails[tenant].as_ref().is_none_or(JoinHandle::is_finished) {
-                self.tails[tenant] = self.spawn(self.reader, tenant, Client::tail);
-            }
-        }
-        self.cluster.step();
-    }
-
-    fn is_idle(&self) -> bool {
-        self.requests.iter().all(JoinHandle::is_finished)
-    }
-
-    fn send<F>(&mut self, host: usize, tenant: usize, request: impl FnOnce(Client) -> F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.requests.extend(self.spawn(host, tenant, request));
-    }
-
-    fn spawn<F>(&self, host: usize, tenant: usize, request: impl FnOnce(Client) -> F) -> Option<JoinHandle<()>>
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let process = self.cluster.hosts[host].process.as_ref()?;
-        let server = process.listening()?.clone();
-        let client = Client { server, tenant, begin: self.cluster.world.begin, checker: Arc::clone(&self.checker) };
-        Some(process.spawn(request(client)))
-    }
-
-    fn report(&self, violation: &str) {
-        self.checker.lock().violations.push(violation.to_owned());
     }
 }

@@ -48,7 +48,10 @@ impl Client {
         let numbers = self.checker.lock().on_push(self.tenant, size.streams);
         let now = self.server.app.clock.now().nanos().to_string();
         let stream = |number: u64| {
-            let line = format!("{} {number} {}", tenant_name(self.tenant), "x".repeat(size.padding_bytes));
+            // Random text keeps its size on the way between members.
+            let mut random = fastrand::Rng::with_seed(number);
+            let padding: String = std::iter::repeat_with(|| random.alphanumeric()).take(size.padding_bytes).collect();
+            let line = format!("{} {number} {padding}", tenant_name(self.tenant));
             json!({"stream": {"app": "sim", "part": (number % 8).to_string()}, "values": [[now, line]]})
         };
         let body = json!({"streams": numbers.clone().map(stream).collect::<Vec<_>>()}).to_string();

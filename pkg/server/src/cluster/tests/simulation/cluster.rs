@@ -26,7 +26,6 @@ server: {http_listen_port: 0, grpc_listen_port: 0}
 storage:
   url: 's3://simulated'
   s3: {endpoint: 'http://127.0.0.1:9', allow_http: true, access_key_id: none, secret_access_key: none}
-ingester: {orphan_after: 5s, wal: {sync: os}}
 querier: {resume_secret: simulated}
 cluster: {global_limits: true, subset_rate_mb: 0.007}
 ";
@@ -48,6 +47,8 @@ pub(super) struct Host {
     pub(super) data_folder: PathBuf,
     /// The store of its next start, in place of that of all.
     pub(super) bucket: Option<Arc<SimulatedBucket>>,
+    /// Value of `ingester.wal.sync`.
+    pub(super) sync: &'static str,
     pub(super) process: Option<Process>,
 }
 
@@ -85,13 +86,14 @@ impl SimulatedCluster {
         let host = self.hosts.len();
         let name = format!("{role}-{host:03}");
         let data_folder = self.folder.path().join(&name);
-        self.hosts.push(Host { name, role, data_folder, bucket: None, process: None });
+        self.hosts.push(Host { name, role, data_folder, bucket: None, sync: "os", process: None });
         host
     }
 
     pub(super) fn start(&mut self, host: usize) {
-        let Host { name, role, data_folder, bucket, process } = &mut self.hosts[host];
+        let Host { name, role, data_folder, bucket, sync, process } = &mut self.hosts[host];
         let mut text = format!("{SETTINGS}target: {role}\ndata_dir: '{}'\n", data_folder.display());
+        text += &format!("ingester: {{orphan_after: 5s, wal: {{sync: {sync}}}}}\n");
         if let Some(factor) = self.factor {
             text += &format!(
                 "common: {{replication_factor: {factor}, instance_availability_zone: z{}}}\n\

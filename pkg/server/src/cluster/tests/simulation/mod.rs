@@ -3,11 +3,12 @@
 //! Members are killed, restarted, lost, separated, removed and added under load. No acknowledged
 //! line may be missing from a tail or a query without a warning, and none may come twice. The load
 //! per member is the same at every size, so the traffic per member shows how the cluster scales.
-//! Small clusters and single servers also suffer the [`accidents`] of operators.
+//! Small clusters and single servers also suffer the [`accidents`] of operators, and the
+//! [`sickness`] of a member.
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `TAILWATER_TEST_LONG=1` | runs 10, 30, 100 and 300 ingesters, and 200 seeds of accidents |
+//! | `TAILWATER_TEST_LONG=1` | runs 10, 30, 100 and 300 ingesters, and 200 seeds of each other test |
 //! | `TAILWATER_TEST_INGESTERS=10,60` | runs with these sizes |
 //! | `TAILWATER_TEST_SEED=7` | chooses other faults, load and IDs of logs |
 //! | `TAILWATER_TEST_LOG=warn` | prints the log of all members, with this filter |
@@ -21,10 +22,13 @@ mod checker;
 mod clients;
 mod cluster;
 mod gossip;
+mod machine;
 mod network;
 mod process;
 mod scenario;
+mod sickness;
 mod traffic;
+mod trial;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,15 +65,24 @@ fn show_log() -> tracing::subscriber::DefaultGuard {
 
 #[test]
 fn accidents_lose_no_line_silently() {
+    run_seeds(accidents::ACCIDENTS.len(), accidents::run);
+}
+
+#[test]
+fn sick_member_harms_no_other() {
+    run_seeds(sickness::SICKNESSES.len(), sickness::run);
+}
+
+fn run_seeds(usual_count: usize, run: fn(u64) -> bool) {
     crate::raise_open_file_limit();
     let _log = show_log();
     let seeds = match variable("SEED").map(|seed| seed.parse().unwrap()) {
         Some(seed) => seed..seed + 1,
         None if variable("LONG").is_some_and(|long| long == "1") => 0..200,
-        None => 0..accidents::ACCIDENTS.len() as u64,
+        None => 0..usual_count as u64,
     };
 
-    let failed: Vec<_> = seeds.filter(|seed| !accidents::run(*seed)).collect();
+    let failed: Vec<_> = seeds.filter(|seed| !run(*seed)).collect();
     assert!(failed.is_empty(), "these seeds have violations: {failed:?}");
 }
 

@@ -3,7 +3,7 @@
 //! Bytes arrive at the end of the tick in which they were written. Across a partition they wait
 //! until it heals, as TCP repeats them, and attempts to connect get no answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -35,7 +35,20 @@ pub(super) struct Network {
     busy: Mutex<Vec<Arc<Mutex<Connection>>>>,
     /// The hosts on the smaller side of the partition.
     isolated: Mutex<BTreeSet<usize>>,
+    pub(super) fault: Mutex<Option<LinkFault>>,
     pub(super) traffic: Mutex<Traffic>,
+}
+
+/// A fault of the link of one host. Its gossip still works.
+#[derive(Clone, Copy)]
+pub(super) enum LinkFault {
+    NoCallsTo(usize),
+    NoCallsFrom(usize),
+    /// All connections of the host share this many bytes per tick in each direction.
+    Thin {
+        host: usize,
+        bytes: usize,
+    },
 }
 
 #[derive(Clone)]
@@ -55,6 +68,7 @@ struct Connection {
 #[derive(Default)]
 struct Wire {
     written: Vec<u8>,
+    under_way: VecDeque<u8>,
     is_closed: bool,
     arrived: Vec<u8>,
     has_ended: bool,
@@ -84,31 +98,57 @@ impl Network {
     /// Delivers all that was written, except across the partition.
     pub(super) fn deliver(&self) {
         let mut traffic = self.traffic.lock();
-        self.busy.lock().retain(|connection| {
+        let mut busy = self.busy.lock();
+        let thin = self.thin_shares(&busy);
+        busy.retain(|connection| {
             let connection = &mut *connection.lock();
             if self.separates(connection.frames.hosts) {
                 return true;
             }
 
             for (side, wire) in connection.wires.iter_mut().enumerate() {
-                if wire.written.is_empty() && wire.is_closed == wire.has_ended {
+                if wire.written.is_empty() && wire.under_way.is_empty() && wire.is_closed == wire.has_ended {
                     continue;
                 }
                 connection.frames.count(side, &wire.written, &mut traffic);
-                wire.arrived.extend_from_slice(&std::mem::take(&mut wire.written));
-                wire.has_ended = wire.is_closed;
+                wire.under_way.extend(std::mem::take(&mut wire.written));
+                let share = match thin {
+                    Some((host, shares)) if connection.frames.hosts.contains(&host) => {
+                        shares[usize::from(connection.frames.hosts[side] == host)]
+                    }
+                    _ => usize::MAX,
+                };
+                wire.arrived.extend(wire.under_way.drain(..share.min(wire.under_way.len())));
+                wire.has_ended = wire.is_closed && wire.under_way.is_empty();
                 if let Some(reader) = wire.reader.take() {
                     reader.wake();
                 }
             }
-            connection.is_busy = false;
-            false
+            connection.is_busy = connection.wires.iter().any(|wire| !wire.under_way.is_empty());
+            connection.is_busy
         });
     }
 
-    fn separates(&self, [one, other]: [usize; 2]) -> bool {
+    /// Returns the host with a thin link, and the bytes for each of its wires: inwards, and outwards.
+    fn thin_shares(&self, busy: &[Arc<Mutex<Connection>>]) -> Option<(usize, [usize; 2])> {
+        let Some(LinkFault::Thin { host, bytes }) = *self.fault.lock() else { return None };
+        let mut wires = [0; 2];
+        for connection in busy.iter().map(|it| it.lock()).filter(|it| it.frames.hosts.contains(&host)) {
+            for (writer, wire) in connection.frames.hosts.iter().zip(&connection.wires) {
+                wires[usize::from(*writer == host)] += usize::from(wire.written.len() + wire.under_way.len() > 0);
+            }
+        }
+        Some((host, wires.map(|count| bytes / count.max(1))))
+    }
+
+    fn separates(&self, [caller, called]: [usize; 2]) -> bool {
+        let is_cut = match *self.fault.lock() {
+            Some(LinkFault::NoCallsTo(host)) => called == host,
+            Some(LinkFault::NoCallsFrom(host)) => caller == host,
+            Some(LinkFault::Thin { .. }) | None => false,
+        };
         let isolated = self.isolated.lock();
-        isolated.contains(&one) != isolated.contains(&other)
+        is_cut || isolated.contains(&caller) != isolated.contains(&called)
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::gossip::Gossip;
+use super::machine::{Machine, MachineDisk};
 use super::network::{Network, address};
 use crate::Server;
 use crate::app::App;
@@ -26,6 +28,8 @@ use crate::server::Environment;
 
 /// Real time for which a thread for blocking work stays. Hundreds of runtimes must not keep theirs.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
+
+const TURNS_PER_STALLED_TICK: usize = 20;
 
 /// All that the processes share.
 pub(super) struct World {
@@ -44,6 +48,7 @@ pub(super) struct Process {
     endpoint: Arc<OnceLock<Endpoint>>,
     stop: Arc<Notify>,
     task: JoinHandle<()>,
+    pub(super) machine: Arc<Machine>,
 }
 
 /// The parts of a server that clients use.
@@ -57,13 +62,15 @@ struct ProcessClock {
     runtime: Handle,
     origin: Instant,
     started_at: Timestamp,
+    machine: Arc<Machine>,
 }
 
 impl Clock for ProcessClock {
     fn now(&self) -> Timestamp {
         // Threads outside the runtime would get the real time.
         let _context = self.runtime.enter();
-        self.started_at.saturating_add(self.origin.elapsed())
+        let right = self.started_at.saturating_add(self.origin.elapsed());
+        Timestamp(right.nanos() + self.machine.clock_error_nanos.load(Ordering::Relaxed))
     }
 }
 
@@ -84,11 +91,17 @@ impl Process {
         let context = runtime.enter();
         let origin = Instant::now();
 
-        let clock =
-            ProcessClock { runtime: runtime.handle().clone(), origin, started_at: world.begin.saturating_add(now) };
+        let machine = Arc::<Machine>::default();
+        let clock = ProcessClock {
+            machine: Arc::clone(&machine),
+            runtime: runtime.handle().clone(),
+            origin,
+            started_at: world.begin.saturating_add(now),
+        };
         let environment = Environment {
             clock: Arc::new(clock),
             objects: Some(bucket.connect().unwrap()),
+            disk: Arc::new(MachineDisk(Arc::clone(&machine))),
             join: simulated_join(world, host),
         };
         drop(context);
@@ -96,12 +109,24 @@ impl Process {
         let endpoint = Arc::new(OnceLock::new());
         let stop = Arc::new(Notify::new());
         let task = runtime.spawn(serve(config, environment, Arc::clone(&endpoint), Arc::clone(&stop)));
-        Self { runtime, origin, started_at: now, endpoint, stop, task }
+        Self { runtime, origin, started_at: now, endpoint, stop, task, machine }
     }
 
     /// Runs the server until this time of the simulation. Time stands still during blocking work.
     pub(super) fn run_until(&self, time: Duration) {
-        self.runtime.block_on(async { sleep_until(self.origin + (time - self.started_at)).await });
+        let deadline = self.origin + (time - self.started_at);
+        if !self.machine.is_stalled() {
+            return self.runtime.block_on(async { sleep_until(deadline).await });
+        }
+
+        // Blocking work may never end now, so time must pass beside it.
+        self.runtime.block_on(async {
+            tokio::time::advance(deadline - Instant::now()).await;
+            for _ in 0..TURNS_PER_STALLED_TICK {
+                std::thread::yield_now();
+                tokio::task::yield_now().await;
+            }
+        });
     }
 
     /// Returns the server if a load balancer would send it requests.
@@ -142,6 +167,13 @@ impl Process {
             let count: u64 = line.rsplit(' ').next().unwrap().parse().unwrap();
             *counts.entry(format!("store: {operation}")).or_default() += count;
         }
+    }
+}
+
+impl Drop for Process {
+    /// The runtime waits for its blocking work.
+    fn drop(&mut self) {
+        self.machine.set_stalled(false);
     }
 }
 
