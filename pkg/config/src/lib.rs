@@ -216,6 +216,8 @@ pub struct QuerierConfig {
     /// Memory of a metric query in MiB. Applies first to the partial aggregates of each range
     /// aggregation, then to all series.
     pub query_memory_mb: u32,
+    /// Memory of all queries in MiB. 0: half of what the process may use.
+    pub memory_budget_mb: u32,
     /// Cache for the results of slices, in MiB. 0 disables it.
     pub result_cache_mb: u32,
     /// Number of lines up to which a query is not cut into slices.
@@ -306,6 +308,7 @@ impl Default for Config {
                 feed_ring_mb: 8,
                 feed_merge_mb: 64,
                 query_memory_mb: 256,
+                memory_budget_mb: 0,
                 result_cache_mb: 64,
                 slice_lines: 250_000,
                 multi_tenant_queries_enabled: false,

@@ -32,7 +32,7 @@ const SAMPLE_LINES: usize = 200;
 const MAX_SAMPLES: usize = 4;
 /// Each page of arrivals brings new names, or ends a long scan.
 pub(crate) const MAX_ARRIVAL_PAGES: usize = 20;
-/// A query may have 100 regular expressions, and each name takes one per text.
+/// Any 100 regular expressions fit into a query, and each name takes one per text.
 const MAX_TESTS: usize = 80;
 /// Reading this many lines takes a fraction of a second.
 const FEW_LINES: u64 = 300_000;

@@ -12,7 +12,7 @@ use crate::language::fixed;
 use crate::{Error, Matcher};
 
 const FUNCTIONS: &str = "[a-z]+_over_time|rate|rate_counter|bytes_rate|sum|avg|min|max|count|stddev|stdvar|topk|\
-                         bottomk|approx_topk|sort|sort_desc|vector|label_replace|variants";
+                         bottomk|approx_topk|approx_count_distinct|sort|sort_desc|vector|label_replace|variants";
 /// The number of closing braces at which the end of a selector is sought.
 const MAX_SELECTOR_ENDS: usize = 32;
 

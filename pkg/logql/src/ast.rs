@@ -211,6 +211,15 @@ pub enum LabelFilter {
         /// Right operand.
         value: f64,
     },
+    /// `name > 1763556497161513790`, with an integer that floats confuse with its neighbours
+    Integer {
+        /// Label.
+        name: String,
+        /// Comparison.
+        op: CmpOp,
+        /// Right operand.
+        value: i128,
+    },
     /// `name > 5s`
     Duration {
         /// Label.
@@ -289,6 +298,7 @@ pub enum RangeOp {
     FirstOverTime,
     LastOverTime,
     AbsentOverTime,
+    ApproxCountDistinct,
 }
 
 /// `op(param, log [range] offset …) by (…)`
@@ -304,10 +314,24 @@ pub struct RangeAggregation {
     pub range: Duration,
     /// `offset` in nanoseconds, possibly negative.
     pub offset_nanos: i64,
-    /// `| unwrap …`.
+    /// `| unwrap …`, or the first argument of `approx_count_distinct`.
     pub unwrap: Option<Unwrap>,
     /// `by`/`without` after the closing parenthesis.
     pub grouping: Option<Grouping>,
+}
+
+impl RangeAggregation {
+    /// Returns the first argument of `approx_count_distinct`.
+    #[must_use]
+    pub fn counted_label(&self) -> Option<&str> {
+        self.unwrap.as_ref().filter(|_| self.op == RangeOp::ApproxCountDistinct).map(|unwrap| unwrap.label.as_str())
+    }
+
+    /// Returns the stage `unwrap`, if the text of the query has one.
+    #[must_use]
+    pub fn unwrap_stage(&self) -> Option<&Unwrap> {
+        self.unwrap.as_ref().filter(|_| self.op != RangeOp::ApproxCountDistinct)
+    }
 }
 
 /// `| unwrap duration(label) | filter …`
@@ -330,6 +354,8 @@ pub enum Conversion {
     Duration,
     /// `duration_seconds(x)`
     DurationSeconds,
+    /// The hash of any text, for `approx_count_distinct`. It has no syntax of its own.
+    Hash,
 }
 
 /// Vector aggregation operators.
@@ -348,6 +374,14 @@ pub enum VectorOp {
     ApproxTopk,
     Sort,
     SortDesc,
+}
+
+impl VectorOp {
+    /// Returns true for the operators that select `k` series.
+    #[must_use]
+    pub fn is_ranking(self) -> bool {
+        matches!(self, Self::Topk | Self::Bottomk | Self::ApproxTopk)
+    }
 }
 
 /// `op by (…) (param, inner)`

@@ -121,8 +121,11 @@ impl Lines {
         if let Some(param) = range.param {
             self.line(level + 1, format_args!("{},\n", number::format_v(param)));
         }
+        if let Some(label) = range.counted_label() {
+            self.line(level + 1, format_args!("{label},\n"));
+        }
         self.log(&range.log, level + 1);
-        if let Some(unwrap) = &range.unwrap {
+        if let Some(unwrap) = range.unwrap_stage() {
             self.unwrap(unwrap, level + 2);
         }
         self.add(format_args!(" [{}]", duration::format_prometheus(range.range)));
@@ -131,7 +134,10 @@ impl Lines {
             self.add(format_args!(" offset {}{size}", if range.offset_nanos < 0 { "-" } else { "" }));
         }
         self.next_line(level, ")");
-        self.grouping(range.grouping.as_ref());
+        match &range.grouping {
+            Some(by) if by.labels.is_empty() && range.counted_label().is_some() => self.add(" by ()"),
+            grouping => self.grouping(grouping.as_ref()),
+        }
     }
 
     fn unwrap(&mut self, unwrap: &Unwrap, level: usize) {

@@ -214,6 +214,7 @@ impl Display for LabelFilter {
                 _ => matcher.fmt(f),
             },
             Self::Number { name, op, value } => write!(f, "{name}{op}{}", number::format_f(*value)),
+            Self::Integer { name, op, value } => write!(f, "{name}{op}{value}"),
             Self::Duration { name, op, nanos } => write!(f, "{name}{op}{}", duration::format_go(*nanos)),
             Self::Bytes { name, op, bytes: size } => {
                 write!(f, "{name}{op}{}", bytes::format_humanize(*size).replace(' ', ""))
@@ -259,8 +260,11 @@ impl Display for RangeAggregation {
         if let Some(param) = self.param {
             write!(f, "{},", number::format_f(param))?;
         }
+        if let Some(label) = self.counted_label() {
+            write!(f, "{label},")?;
+        }
         self.log.fmt(f)?;
-        if let Some(unwrap) = &self.unwrap {
+        if let Some(unwrap) = self.unwrap_stage() {
             write!(f, " {unwrap}")?;
         }
         write!(f, "[{}]", duration::format_prometheus(self.range))?;
@@ -288,6 +292,7 @@ impl Display for Conversion {
             Self::Bytes => "bytes",
             Self::Duration => "duration",
             Self::DurationSeconds => "duration_seconds",
+            Self::Hash => "hash",
         })
     }
 }
@@ -388,6 +393,7 @@ impl Display for RangeOp {
             Self::FirstOverTime => "first_over_time",
             Self::LastOverTime => "last_over_time",
             Self::AbsentOverTime => "absent_over_time",
+            Self::ApproxCountDistinct => "approx_count_distinct",
         })
     }
 }

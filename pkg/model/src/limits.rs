@@ -81,6 +81,8 @@ pub struct Limits {
     pub max_concurrent_tail_requests: u32,
     /// Enable the volume endpoints.
     pub volume_enabled: bool,
+    /// Operators that must be enabled. Only `approx_topk` has an effect.
+    pub shard_aggregations: Vec<String>,
     /// Most series in a response of the volume endpoints.
     pub volume_max_series: usize,
     /// Retention of lines; zero = unlimited.
@@ -141,6 +143,7 @@ impl Limits {
             strict.max_query_series = fewer(strict.max_query_series, next.max_query_series);
             strict.max_query_parallelism = fewer(strict.max_query_parallelism, next.max_query_parallelism);
             strict.volume_enabled &= next.volume_enabled;
+            strict.shard_aggregations.retain(|name| next.shard_aggregations.contains(name));
             strict.volume_max_series = strict.volume_max_series.min(next.volume_max_series);
             let bytes = [strict.max_query_bytes_read, next.max_query_bytes_read];
             strict.max_query_bytes_read = bytes.into_iter().filter(|n| *n > 0).min().unwrap_or(0);
@@ -214,6 +217,7 @@ impl Default for Limits {
             max_streams_matchers_per_query: 1000,
             max_concurrent_tail_requests: 100,
             volume_enabled: true,
+            shard_aggregations: Vec::new(),
             volume_max_series: 1000,
             retention_period: Duration::ZERO,
             retention_stream: Vec::new(),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tailwater_golang::regex::compile_until;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{block_in_place, spawn_blocking};
 
@@ -14,15 +15,16 @@ pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Runs `work` on another thread, so that a timeout or a client that leaves can drop the future.
-/// That sets the flag, after which `work` should return soon.
-pub(crate) async fn run_stoppable<T: Send + 'static>(work: impl FnOnce(&AtomicBool) -> T + Send + 'static) -> T {
+/// That sets the flag, after which `work` should return soon. Regular expressions no longer compile
+/// in it then.
+pub async fn run_stoppable<T: Send + 'static>(work: impl FnOnce(&AtomicBool) -> T + Send + 'static) -> T {
     let guard = StopOnDrop(Arc::default());
     let stop = Arc::clone(&guard.0);
     if !has_other_threads() {
         return work(&stop);
     }
 
-    match spawn_blocking(move || work(&stop)).await {
+    match spawn_blocking(move || compile_until(Arc::clone(&stop), || work(&stop))).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         // The runtime is shutting down, and drops this future next.

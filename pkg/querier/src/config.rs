@@ -17,6 +17,8 @@ pub struct Config {
     /// Maximum memory for the partial aggregates of a range aggregation, for all series of a metric
     /// query, and for lines and response of a log query, in bytes (`querier.query_memory_mb`).
     pub query_memory_bytes: usize,
+    /// Memory that all queries share, in bytes.
+    pub memory_budget_bytes: usize,
     /// Maximum memory for the windows of all standing queries, in bytes (`ruler.max_memory`).
     pub standing_memory_bytes: usize,
     /// Queries omit unavailable ingesters with a warning, instead of failing
@@ -43,6 +45,7 @@ impl Default for Config {
             feed_ring_bytes: 8 << 20,
             feed_merge_bytes: 64 << 20,
             query_memory_bytes: 256 << 20,
+            memory_budget_bytes: 1 << 30,
             standing_memory_bytes: 512 << 20,
             allow_partial: true,
             resume_secret: None,
@@ -57,6 +60,7 @@ impl fmt::Debug for Config {
             feed_ring_bytes,
             feed_merge_bytes,
             query_memory_bytes,
+            memory_budget_bytes,
             standing_memory_bytes,
             allow_partial,
             resume_secret,
@@ -66,6 +70,7 @@ impl fmt::Debug for Config {
             .field("feed_ring_bytes", feed_ring_bytes)
             .field("feed_merge_bytes", feed_merge_bytes)
             .field("query_memory_bytes", query_memory_bytes)
+            .field("memory_budget_bytes", memory_budget_bytes)
             .field("standing_memory_bytes", standing_memory_bytes)
             .field("allow_partial", allow_partial)
             .field("resume_secret", &resume_secret.as_ref().map(|_| "…"))

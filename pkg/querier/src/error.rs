@@ -170,6 +170,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns true if the query might succeed with more memory.
+    #[must_use]
+    pub fn lacks_memory(&self) -> bool {
+        matches!(self, Self::LinesTooLarge { .. } | Self::Log(LogError::TooLarge { .. }))
+    }
+
     /// Returns the category of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {

@@ -31,7 +31,7 @@ mod tail;
 #[cfg(test)]
 mod testing;
 
-pub use blocking::run_blocking;
+pub use blocking::{run_blocking, run_stoppable};
 pub use config::Config;
 pub use context::page::{LogsPage, PageCursor, PagePlace};
 pub use error::{Error, ErrorKind};
@@ -49,7 +49,7 @@ pub use query::logs::{LogsAnswer, LogsRequest, TENANT_LABEL};
 pub use query::meta::MetaRequest;
 pub use query::metric::{MetricAnswer, MetricRequest, check_metric};
 pub use query::patterns::MAX_PATTERNS;
-pub use query::range::check_range;
+pub use query::range::{Lookback, check_range};
 pub use query::volume::{Volume, VolumeBy, VolumeRequest};
 pub use shares::{Share, Shares};
 pub use standing::{Lateness, StandingEvent, StandingQuery, StandingRequest, StandingSet, Turn, TurnResult};

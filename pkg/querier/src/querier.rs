@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_logql::context::ContextQuery;
+use tailwater_memory::Budget;
 use tailwater_model::{Clock, Limits, TenantId, TenantIds, TenantLimits, Timestamp};
 use tailwater_visibility::Views;
 use tailwater_wire::log::{BlockStore, LogReader, ScanStats, StateRequest};
@@ -53,6 +54,7 @@ pub struct Querier {
     clock: Arc<dyn Clock>,
     metrics: Metrics,
     feeds: Arc<Feeds>,
+    memory: Budget,
     follows: FollowBudget,
     arrivals_budget: ArrivalsBudget,
     tails: Arc<Tails>,
@@ -107,6 +109,7 @@ impl Querier {
         Arc::new(Self {
             secret: TokenSecret::new(config.resume_secret.as_deref()),
             standing: StandingFeeds::new(config.standing_memory_bytes),
+            memory: Budget::new(config.memory_budget_bytes),
             config,
             log_set,
             limits,
@@ -137,6 +140,7 @@ impl Querier {
     pub fn register_metrics(&self, registry: &mut Registry) {
         self.metrics.register(registry);
         self.standing.register_metrics(registry);
+        self.memory.register_metrics(registry.sub_registry_with_prefix("tailwater_querier_memory"), "queries");
     }
 
     /// Ends all tails and standing queries. Tails of log queries end when their follow streams have
@@ -324,6 +328,12 @@ impl Querier {
         let any_log = logs.wait_for(|logs| !logs.is_empty());
         let any_log = matches!(tokio::time::timeout(FIRST_LOG_TIMEOUT, any_log).await, Ok(Ok(_)));
         if any_log { Ok(logs) } else { Err(Error::NoIngester) }
+    }
+
+    /// Returns the memory that the queries of this process share.
+    #[must_use]
+    pub fn memory(&self) -> &Budget {
+        &self.memory
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

@@ -66,6 +66,8 @@ pub struct RuleStatus {
     pub evaluation_time: f64,
     pub incomplete: bool,
     pub polled: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     pub late_lines: u64,
     pub suggested_query_offset: f64,
     /// `None` for a recording rule.
@@ -141,6 +143,7 @@ impl GroupStatus {
                 evaluation_time: 0.0,
                 incomplete: false,
                 polled: false,
+                warning: None,
                 late_lines: 0,
                 suggested_query_offset: 0.0,
                 alerting: is_alerting.then_some(alerting),

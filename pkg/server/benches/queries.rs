@@ -94,7 +94,8 @@ impl Bench {
             }
             Expr::Metric(expr) => {
                 let steps = Steps::range(start, self.end, 15_000_000_000);
-                let request = MetricRequest { views: Views::unrestricted(tenants), expr, steps, max_series: 500 };
+                let request =
+                    MetricRequest { views: Views::unrestricted(tenants), expr, steps, max_series: 500, asked_at: None };
                 self.runtime.block_on(self.querier.evaluate(&request)).expect("an answer").logs as usize
             }
         }

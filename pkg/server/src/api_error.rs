@@ -31,11 +31,13 @@ pub(crate) struct ApiError {
     pub(crate) retry_after: Option<u32>,
     /// See [`PushError::refused_lines`].
     pub(crate) refused_lines: u64,
+    /// True if the query might succeed with more memory.
+    pub(crate) lacks_memory: bool,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        Self { status, text: text.into(), newline: false, retry_after: None, refused_lines: 0 }
+        Self { status, text: text.into(), newline: false, retry_after: None, refused_lines: 0, lacks_memory: false }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "used with map_err")]
@@ -143,7 +145,7 @@ impl From<tailwater_querier::Error> for ApiError {
             tailwater_querier::ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             tailwater_querier::ErrorKind::Timeout => StatusCode::GATEWAY_TIMEOUT,
         };
-        Self::new(status, error.to_string())
+        Self { lacks_memory: error.lacks_memory(), ..Self::new(status, error.to_string()) }
     }
 }
 

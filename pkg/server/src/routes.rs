@@ -19,6 +19,7 @@ use futures_util::future::Either;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use tailwater_access::Right;
+use tailwater_memory::Demand;
 use tailwater_model::LogLimiter;
 use tailwater_net::browser::may_be_from_page;
 use tailwater_sessions::protocol::CONNECT_PATH;
@@ -126,29 +127,29 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
     let delete = get(delete::list).post(delete::add).put(delete::add).delete(delete::cancel);
 
     let others = [
-        Route("/loki/api/v1/query_range", READ, endpoint(read::range)),
-        Route("/loki/api/v1/query", READ, endpoint(read::instant)),
-        Route("/loki/api/v1/label", READ, endpoint(read::label_names)),
-        Route("/loki/api/v1/labels", READ, endpoint(read::label_names)),
-        Route("/loki/api/v1/label/{name}/values", READ, endpoint(read::label_values)),
-        Route("/loki/api/v1/series", READ, endpoint(read::series)),
-        Route("/loki/api/v1/index/stats", READ, endpoint(read::index_stats)),
-        Route("/loki/api/v1/index/shards", READ, endpoint(read::index_shards)),
-        Route("/loki/api/v1/index/volume", READ, endpoint(read::index_volume)),
-        Route("/loki/api/v1/index/volume_range", READ, endpoint(read::index_volume_range)),
-        Route("/loki/api/v1/detected_labels", READ, endpoint(read::detected_labels)),
-        Route("/loki/api/v1/detected_fields", READ, endpoint(read::detected_fields)),
-        Route("/loki/api/v1/detected_field/{name}/values", READ, endpoint(read::field_values)),
-        Route("/loki/api/v1/patterns", READ, endpoint(read::patterns)),
-        Route("/api/v1/compare", READ, endpoint(read::compare)),
+        Route("/loki/api/v1/query_range", READ, endpoint(read::range, Some(Demand::Elastic))),
+        Route("/loki/api/v1/query", READ, endpoint(read::instant, Some(Demand::Elastic))),
+        Route("/loki/api/v1/label", READ, endpoint(read::label_names, None)),
+        Route("/loki/api/v1/labels", READ, endpoint(read::label_names, None)),
+        Route("/loki/api/v1/label/{name}/values", READ, endpoint(read::label_values, None)),
+        Route("/loki/api/v1/series", READ, endpoint(read::series, None)),
+        Route("/loki/api/v1/index/stats", READ, endpoint(read::index_stats, None)),
+        Route("/loki/api/v1/index/shards", READ, endpoint(read::index_shards, None)),
+        Route("/loki/api/v1/index/volume", READ, endpoint(read::index_volume, None)),
+        Route("/loki/api/v1/index/volume_range", READ, endpoint(read::index_volume_range, None)),
+        Route("/loki/api/v1/detected_labels", READ, endpoint(read::detected_labels, None)),
+        Route("/loki/api/v1/detected_fields", READ, endpoint(read::detected_fields, Some(Demand::Elastic))),
+        Route("/loki/api/v1/detected_field/{name}/values", READ, endpoint(read::field_values, Some(Demand::Elastic))),
+        Route("/loki/api/v1/patterns", READ, endpoint(read::patterns, None)),
+        Route("/api/v1/compare", READ, endpoint(read::compare, Some(Demand::Whole))),
         Route("/loki/api/v1/tail", TAIL, tail()),
         Route("/loki/api/v1/format_query", Need::Any, get(admin::format_query).post(admin::format_query)),
         Route("/loki/api/v1/drilldown-limits", READ, get(admin::drilldown_limits)),
         Route("/loki/api/v1/status/buildinfo", Need::Any, get(admin::buildinfo)),
-        Route("/api/prom/query", READ, endpoint(read::legacy_query)),
-        Route("/api/prom/label", READ, endpoint(read::label_names)),
-        Route("/api/prom/label/{name}/values", READ, endpoint(read::label_values)),
-        Route("/api/prom/series", READ, endpoint(read::series)),
+        Route("/api/prom/query", READ, endpoint(read::legacy_query, Some(Demand::Elastic))),
+        Route("/api/prom/label", READ, endpoint(read::label_names, None)),
+        Route("/api/prom/label/{name}/values", READ, endpoint(read::label_values, None)),
+        Route("/api/prom/series", READ, endpoint(read::series, None)),
         Route("/api/prom/tail", TAIL, tail()),
         Route("/api/v1/capture", READ, get(read::capture).post(read::capture)),
         Route(mcp::PATH, READ, mcp::route()),

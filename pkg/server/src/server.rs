@@ -37,6 +37,7 @@ use crate::pass::Passes;
 use crate::process_metrics::ProcessCollector;
 use crate::push::distributor::Distributor;
 use crate::push::{PushReceiver, grpc};
+use crate::read::memory::MemoryShares;
 use crate::routes::Routes;
 use crate::rules::{self, RuleStores, Rules};
 use crate::sessions::Hub;
@@ -149,6 +150,7 @@ impl Server {
         )?);
 
         let rule_stores = RuleStores::open(&config, &storage);
+        let memory = MemoryShares::new(&config);
         let mut secret = None;
         let mut local_peer = None;
         let (cluster, nodes) = if config.is_clustered() {
@@ -157,6 +159,7 @@ impl Server {
                 JoinOptions::from_config(&config, &clock, http, &certificates, &storage, pusher, rule_stores.is_ok())
                     .await?;
             options.quotas.clone_from(&metering.quotas);
+            options.read_memory = Some(memory.budget_for_others(&mut registry));
             options.push_path = Some(PushPath { disk, distributor: Arc::downgrade(&distributor) });
             options.subset_settings = Some(Box::new(metering.subset_settings(&config)));
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
@@ -181,7 +184,7 @@ impl Server {
         let resume_secret = resume_secret::load(&config, secret.as_deref(), storage.objects()).await;
         let passes = Passes::new(resume_secret.as_deref());
         let querier = Querier::new(
-            querier_config(&config, resume_secret.clone()),
+            querier_config(&config, memory, resume_secret.clone()),
             nodes,
             Arc::clone(&limits),
             Arc::clone(&clock),
@@ -464,13 +467,14 @@ async fn open_grpc(config: &Config, certificates: &Certificates) -> Result<GrpcL
     Ok(GrpcListeners { pusher, otlp })
 }
 
-fn querier_config(config: &Config, resume_secret: Option<Vec<u8>>) -> tailwater_querier::Config {
+fn querier_config(config: &Config, memory: MemoryShares, resume_secret: Option<Vec<u8>>) -> tailwater_querier::Config {
     let mebibytes = |n: u32| (n as usize).saturating_mul(1 << 20);
     tailwater_querier::Config {
         tail_max_duration: config.querier.tail_max_duration,
         feed_ring_bytes: mebibytes(config.querier.feed_ring_mb),
         feed_merge_bytes: mebibytes(config.querier.feed_merge_mb),
         query_memory_bytes: mebibytes(config.querier.query_memory_mb),
+        memory_budget_bytes: memory.own,
         standing_memory_bytes: config.ruler.max_memory,
         allow_partial: config.querier.allow_partial,
         resume_secret,

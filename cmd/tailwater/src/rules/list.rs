@@ -131,6 +131,8 @@ fn problem(rule: &Value) -> String {
 
     if !error.is_empty() {
         error.to_owned()
+    } else if let Some(warning) = rule["warning"].as_str() {
+        warning.to_owned()
     } else if late_lines > 0 && offset > 0.0 {
         format!("lines after their turn: {late_lines}; `query_offset: {offset}s` would wait for them")
     } else {

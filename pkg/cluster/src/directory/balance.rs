@@ -28,7 +28,8 @@ impl Drop for PickedMember {
 }
 
 impl P2cBalancer {
-    /// Selects a member with the least handicap that accepts pushes, except `me` and those in `tried`.
+    /// Selects a member with the least handicap that accepts pushes, except `me` and those in
+    /// `tried`.
     pub(super) fn pick(
         &self,
         members: &Members,

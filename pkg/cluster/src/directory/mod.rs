@@ -137,8 +137,9 @@ impl Directory {
         self.updater.lock().on_roster_read();
     }
 
-    /// Selects a member for a push: of two random ones with the least handicap, the one with fewer pending pushes of this
-    /// node. Never returns this node, a member that is leaving or dead, or one of `tried`.
+    /// Selects a member for a push: of two random ones with the least handicap, the one with fewer
+    /// pending pushes of this node. Never returns this node, a member that is leaving or dead, or
+    /// one of `tried`.
     #[must_use]
     pub fn pick(&self, tried: &[String], handicap: impl Fn(&Member) -> Handicap) -> Option<PickedMember> {
         self.balancer.pick(&self.access.members.borrow(), &self.access.me, tried, handicap)

@@ -81,8 +81,8 @@ struct AuthenticatedSocket {
 }
 
 impl AuthenticatedSocket {
-    /// Answers a forged datagram with an empty message. Its sender finds that forged in turn, and so
-    /// can tell a wrong secret from a dead cluster. An empty message gets no answer.
+    /// Answers a forged datagram with an empty message. Its sender finds that forged in turn, and
+    /// so can tell a wrong secret from a dead cluster. An empty message gets no answer.
     fn send_refusal(&self, forged_bytes: usize, to: SocketAddr) {
         if forged_bytes > HEADER_BYTES && self.refusals.allow().is_some() {
             for datagram in self.auth.sign(&[], 0) {

@@ -4,9 +4,9 @@
 //! * Only the owner of the log selects nodes. It keeps `factor - 1` streams open while enough nodes
 //!   of its shortlist are available. When a stream breaks or is stuck, the next candidate gets a
 //!   replica at once, whatever gossip reports about the failed node.
-//! * A working replica is replaced only if its node is leaving or sick, or if another node has been a
-//!   better candidate for [`MIN_CANDIDATE_AGE`]. Its stream stays open until the new replica is up
-//!   to date.
+//! * A working replica is replaced only if its node is leaving or sick, or if another node has been
+//!   a better candidate for [`MIN_CANDIDATE_AGE`]. Its stream stays open until the new replica is
+//!   up to date.
 //! * A failed node is retried after an exponential backoff, or at once if it has restarted.
 //! * While most nodes of a large cluster are joining, the first replica waits for them, for at most
 //!   [`CROWDED_START_DELAY`] after this node has become active. Otherwise the first active node

@@ -24,6 +24,7 @@ mod probe;
 mod proof;
 mod queries;
 mod quota;
+mod read_memory;
 mod remote_log;
 mod replication;
 mod repoll;

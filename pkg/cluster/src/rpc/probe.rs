@@ -1,5 +1,6 @@
 //! Probes of peers, and the memory of calls that have gone badly.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -39,6 +40,8 @@ pub(crate) enum ProbeError {
 pub(super) struct BadCalls {
     any: Mutex<Option<Instant>>,
     stalled_push: Mutex<Option<Instant>>,
+    /// The beginnings of the pushes that are under way, oldest first.
+    open_pushes: Mutex<VecDeque<Instant>>,
 }
 
 impl BadCalls {
@@ -47,7 +50,14 @@ impl BadCalls {
     }
 
     pub(super) fn time_push(&self) -> PushTimer<'_> {
-        PushTimer { calls: self, began_at: Instant::now() }
+        let mut open = self.open_pushes.lock();
+        let began_at = Instant::now();
+        open.push_back(began_at);
+        PushTimer { calls: self, began_at }
+    }
+
+    fn longest_open_push(&self) -> Duration {
+        self.open_pushes.lock().front().map(Instant::elapsed).unwrap_or_default()
     }
 }
 
@@ -59,6 +69,12 @@ pub(super) struct PushTimer<'a> {
 
 impl Drop for PushTimer<'_> {
     fn drop(&mut self) {
+        let mut open = self.calls.open_pushes.lock();
+        if let Ok(index) = open.binary_search(&self.began_at) {
+            open.remove(index);
+        }
+        drop(open);
+
         let duration = self.began_at.elapsed();
         if duration >= SLOW_PUSH {
             self.calls.record();
@@ -85,13 +101,15 @@ impl Peer {
 
     /// Returns true if a call has lately failed or been slow.
     pub(crate) fn is_suspect(&self) -> bool {
-        self.bad_calls.any.lock().is_some_and(|at| at.elapsed() < MEMORY)
+        self.bad_calls.longest_open_push() >= SLOW_PUSH
+            || self.bad_calls.any.lock().is_some_and(|at| at.elapsed() < MEMORY)
     }
 
     /// Returns true if a push has lately waited for seconds. The peer itself may know of no cause.
     #[must_use]
     pub fn stalls_pushes(&self) -> bool {
-        self.bad_calls.stalled_push.lock().is_some_and(|at| at.elapsed() < MEMORY)
+        self.bad_calls.longest_open_push() >= STALLED_PUSH
+            || self.bad_calls.stalled_push.lock().is_some_and(|at| at.elapsed() < MEMORY)
     }
 }
 

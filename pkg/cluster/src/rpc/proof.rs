@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use http::HeaderValue;
 use ring::hmac;
+use tailwater_memory::Budget;
 use tailwater_model::{Digest, Timestamp};
 use tokio::sync::watch;
 
@@ -35,6 +36,7 @@ pub struct ClusterIdentity {
     /// This node's part in the limits of the cluster.
     pub(super) quotas: Option<Arc<Quotas>>,
     pub(super) vitals: Option<Arc<Vitals>>,
+    pub(super) memory: Option<Arc<Budget>>,
 }
 
 impl ClusterIdentity {
@@ -49,6 +51,7 @@ impl ClusterIdentity {
             me: None,
             quotas: None,
             vitals: None,
+            memory: None,
         }
     }
 
@@ -68,6 +71,12 @@ impl ClusterIdentity {
     #[must_use]
     pub fn with_vitals(self, vitals: Arc<Vitals>) -> Self {
         Self { vitals: Some(vitals), ..self }
+    }
+
+    /// Makes the reads that this member does for others share a budget.
+    #[must_use]
+    pub fn with_memory(self, memory: Option<Arc<Budget>>) -> Self {
+        Self { memory, ..self }
     }
 
     fn signed_text(&self, method: &str, seconds_and_nonce: &str) -> String {

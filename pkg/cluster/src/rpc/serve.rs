@@ -35,6 +35,7 @@ use super::proof::{ClusterIdentity, PROOF_HEADER};
 use super::proto::host_server::HostServer;
 use super::proto::node_server::NodeServer;
 use super::queries::CompiledQueries;
+use super::read_memory::ReadMemory;
 use super::repoll::ConnectionExecutor;
 use super::service::{Services, shutdown_started};
 use super::{
@@ -88,6 +89,7 @@ fn serve_boxed<'a>(
             me: cluster.me.clone(),
             quotas: cluster.quotas.clone(),
             vitals: cluster.vitals.clone(),
+            memory: ReadMemory(cluster.memory.clone()),
             closing: closing.clone(),
         };
         let routes =

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
+use tailwater_memory::Purpose;
 use tailwater_wire::log::{self, FollowEvent, FollowStream};
 use tailwater_wire::peer::{self, ReplicaSink};
 use tokio::sync::watch;
@@ -25,6 +26,7 @@ use super::heartbeats::{Callers, FollowId, TrackedFollow};
 use super::lines::LineWriter;
 use super::proto::copy_down;
 use super::queries::CompiledQueries;
+use super::read_memory::ReadMemory;
 use super::replication::{self, ReplicationDecoder, ReplicationMessage};
 use super::requests::{self, decode_log_id, encode_log_id};
 use super::slices::decode_slice;
@@ -53,6 +55,7 @@ pub(super) struct Services {
     pub(super) me: Option<watch::Receiver<Member>>,
     pub(super) quotas: Option<Arc<Quotas>>,
     pub(super) vitals: Option<Arc<Vitals>>,
+    pub(super) memory: ReadMemory,
     /// Becomes true when the shutdown starts.
     pub(super) closing: watch::Receiver<bool>,
 }
@@ -153,12 +156,18 @@ impl proto::node_server::Node for Services {
 
     async fn select(&self, request: Request<proto::SelectRequest>) -> Result<Response<Self::SelectStream>, Status> {
         let request = request.into_inner();
-        pieces!(self, &request.log, request, select, decode_select, responses::encode_selected)
+        let reader = self.reader(&request.log)?;
+        let request = requests::decode_select(request, &self.queries).await?;
+        let selected = self.memory.select(Purpose::Request, request, |request| reader.select(request));
+        pieces(responses::encode_selected(selected.await?))
     }
 
     async fn samples(&self, request: Request<proto::SamplesRequest>) -> Result<Response<Self::SamplesStream>, Status> {
         let request = request.into_inner();
-        pieces!(self, &request.log, request, samples, decode_samples, responses::encode_sampled)
+        let reader = self.reader(&request.log)?;
+        let request = requests::decode_samples(request, &self.queries).await?;
+        let sampled = self.memory.samples(Purpose::Request, request, |request| reader.samples(request));
+        pieces(responses::encode_sampled(sampled.await?))
     }
 
     async fn select_slice(
@@ -169,8 +178,9 @@ impl proto::node_server::Node for Services {
         let request = requests::decode_select(request.unwrap_or_default(), &self.queries).await?;
         let slice = decode_slice(slice, &self.queries).await?;
 
-        let selected = self.slice_scanner()?.select(request, slice);
-        pieces(responses::encode_selected(selected.await.map_err(|error| errors::to_status(&error))?))
+        let scanner = self.slice_scanner()?;
+        let selected = self.memory.select(Purpose::Slice, request, |request| scanner.select(request, slice.clone()));
+        pieces(responses::encode_selected(selected.await?))
     }
 
     async fn samples_slice(
@@ -181,8 +191,9 @@ impl proto::node_server::Node for Services {
         let request = requests::decode_samples(request.unwrap_or_default(), &self.queries).await?;
         let slice = decode_slice(slice, &self.queries).await?;
 
-        let sampled = self.slice_scanner()?.samples(request, slice);
-        pieces(responses::encode_sampled(sampled.await.map_err(|error| errors::to_status(&error))?))
+        let scanner = self.slice_scanner()?;
+        let sampled = self.memory.samples(Purpose::Slice, request, |request| scanner.samples(request, slice.clone()));
+        pieces(responses::encode_sampled(sampled.await?))
     }
 
     async fn labels(&self, request: Request<proto::LabelsRequest>) -> Result<Response<Self::LabelsStream>, Status> {

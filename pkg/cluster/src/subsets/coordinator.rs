@@ -1,7 +1,7 @@
 //! Decides on the next layout. No I/O.
 //!
-//! The first of the fittest ingesters by name coordinates. Two that believe so do no harm, because the store
-//! takes one change at a time.
+//! The first of the fittest ingesters by name coordinates. Two that believe so do no harm, because
+//! the store takes one change at a time.
 //!
 //! Invariant: a layout becomes active only after every lease on the layouts before it has ended.
 

@@ -174,7 +174,6 @@ const KEYS: &[&str] = &[
     "limits_config.ruler_remote_evaluation_*",
     "limits_config.ruler_tenant_shard_size",
     "limits_config.s3_sse_*",
-    "limits_config.shard_aggregations",
     "limits_config.shard_streams",
     "limits_config.simulated_push_latency",
     "limits_config.split_*",

@@ -19,9 +19,13 @@ mod matcher;
 mod parse;
 mod required;
 mod search;
+mod size;
+mod stop;
 
 pub use matcher::Matcher;
 pub use search::{CaptureRegex, Groups};
+pub use size::{MAX_ESTIMATED_BYTES, estimate_memory};
+pub use stop::compile_until;
 
 /// Checks a pattern. The error is Go's text: ``error parsing regexp: missing closing ]: `[` ``.
 pub fn validate(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), String> {

@@ -86,6 +86,10 @@ pub(super) struct ParseOptions {
 }
 
 pub(super) fn parse(pattern: &[u8], options: ParseOptions) -> Result<ParsedPattern, SyntaxError> {
+    if super::stop::is_stopped() {
+        return err(TOO_LARGE, pattern);
+    }
+
     let dot_newline = options.dot_newline;
     let mut parser = Parser {
         pattern,

@@ -14,6 +14,8 @@ mod tests;
 
 use tailwater_model::varint::{self, VarintError};
 
+use crate::syntax::regex_budget::{RegexBudget, RegexesTooLarge};
+
 pub(crate) use query::Codec;
 
 /// Error for invalid bytes.
@@ -24,6 +26,12 @@ pub struct DecodeError(pub(crate) &'static str);
 impl From<DecodeError> for crate::Error {
     fn from(malformed: DecodeError) -> Self {
         Self::Invalid(malformed.to_string())
+    }
+}
+
+impl From<RegexesTooLarge> for DecodeError {
+    fn from(_: RegexesTooLarge) -> Self {
+        Self("too many regular expressions")
     }
 }
 
@@ -49,15 +57,14 @@ pub(crate) struct Decoder<'a> {
     rest: &'a [u8],
     /// Current depth of the tree.
     pub(crate) depth: u32,
-    /// Number of regular expressions and templates so far.
-    pub(crate) regexes: u32,
+    pub(crate) regexes: RegexBudget,
 }
 
 impl<'a> Decoder<'a> {
     /// Checks the version in the first byte.
     pub(crate) fn new(bytes: &'a [u8], version: u8) -> Result<Self, DecodeError> {
         match bytes.split_first() {
-            Some((found, rest)) if *found == version => Ok(Self { rest, depth: 0, regexes: 0 }),
+            Some((found, rest)) if *found == version => Ok(Self { rest, depth: 0, regexes: RegexBudget::default() }),
             Some(_) => Err(DecodeError("another version")),
             None => Err(DecodeError("too short")),
         }

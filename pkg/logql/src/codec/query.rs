@@ -1,6 +1,6 @@
 //! Binary encoding of syntax trees.
 //!
-//! Decoded trees obey the parser's limits on depth and on the number of regular expressions. Each
+//! Decoded trees obey the parser's limits on depth and on the size of regular expressions. Each
 //! regular expression is checked like in the parser.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::ast::{
     CmpOp, Conversion, Extraction, Grouping, LabelFilter, LabelFormat, LabelFormatValue, LineFilter, LineOp,
     LineOperand, LogExpr, MatchOp, Matcher, NameOrMatcher, RangeAggregation, RangeOp, Stage, Text, Unwrap,
 };
-use crate::syntax::{MAX_DEPTH, MAX_REGEXES, checks};
+use crate::syntax::{MAX_DEPTH, checks};
 
 /// Format version of queries.
 const VERSION: u8 = 1;
@@ -58,10 +58,11 @@ macro_rules! by_number {
 by_number!(MatchOp: Eq, Neq, Re, NotRe);
 by_number!(CmpOp: Eq, Neq, Gt, Gte, Lt, Lte);
 by_number!(LineOp: Contains, NotContains, Re, NotRe, Pattern, NotPattern);
-by_number!(Conversion: Bytes, Duration, DurationSeconds);
+by_number!(Conversion: Bytes, Duration, DurationSeconds, Hash);
 by_number!(
     RangeOp: Rate, RateCounter, CountOverTime, BytesRate, BytesOverTime, AvgOverTime, SumOverTime, MinOverTime,
     MaxOverTime, StdvarOverTime, StddevOverTime, QuantileOverTime, FirstOverTime, LastOverTime, AbsentOverTime,
+    ApproxCountDistinct,
 );
 
 impl<T: Codec> Codec for Vec<T> {
@@ -118,12 +119,6 @@ impl Codec for Text {
     }
 }
 
-/// Counts a regular expression or template against the limit.
-fn count_regex(from: &mut Decoder<'_>) -> Result<(), DecodeError> {
-    from.regexes += 1;
-    if from.regexes > MAX_REGEXES { Err(DecodeError("too many regular expressions")) } else { Ok(()) }
-}
-
 impl Codec for Matcher {
     fn encode(&self, out: &mut Vec<u8>) {
         self.name.encode(out);
@@ -134,7 +129,7 @@ impl Codec for Matcher {
     fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let matcher = Self { name: String::decode(from)?, op: MatchOp::decode(from)?, value: Text::decode(from)? };
         if matches!(matcher.op, MatchOp::Re | MatchOp::NotRe) {
-            count_regex(from)?;
+            from.regexes.add_regex(&matcher.value)?;
             checks::regex(matcher.value.as_bytes()).map_err(|_| DecodeError("a bad regular expression"))?;
         }
         Ok(matcher)
@@ -211,8 +206,8 @@ impl Codec for Stage {
             1 => Self::Json(Vec::decode(from)?),
             2 => Self::Logfmt { strict: from.flag()?, keep_empty: from.flag()?, extractions: Vec::decode(from)? },
             3 => {
-                count_regex(from)?;
                 let text = Text::decode(from)?;
+                from.regexes.add_regex(&text)?;
                 checks::regexp_parser(text.as_bytes()).map_err(|_| DecodeError("a bad regular expression"))?;
                 Self::Regexp(text)
             }
@@ -223,7 +218,7 @@ impl Codec for Stage {
             }
             5 => Self::Unpack,
             6 => {
-                count_regex(from)?;
+                from.regexes.add_template()?;
                 Self::LineFormat(Text::decode(from)?)
             }
             7 => Self::LabelFormat(Vec::decode(from)?),
@@ -249,8 +244,10 @@ impl Codec for LineFilter {
         if operands.is_empty() {
             return Err(DecodeError("a filter of nothing"));
         }
-        if matches!(op, LineOp::Re | LineOp::NotRe) {
-            operands.iter().try_for_each(|_: &LineOperand| count_regex(from))?;
+        for operand in &operands {
+            if let (LineOp::Re | LineOp::NotRe, LineOperand::Text(pattern)) = (op, operand) {
+                from.regexes.add_regex(pattern)?;
+            }
         }
         Ok(Self { op, operands })
     }
@@ -302,7 +299,7 @@ impl Codec for LabelFormat {
     fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let label = String::decode(from)?;
         let value = if from.flag()? {
-            count_regex(from)?;
+            from.regexes.add_template()?;
             LabelFormatValue::Template(Text::decode(from)?)
         } else {
             LabelFormatValue::Rename(String::decode(from)?)
@@ -330,6 +327,29 @@ impl Codec for NameOrMatcher {
     }
 }
 
+/// A byte that no label has, because it is not UTF-8.
+const NO_TEXT: u8 = 0xff;
+
+/// Returns the form in which the comparison with a long integer travels. The digits are in a filter
+/// that always holds, so a member that knows only floats still runs the query.
+fn pack_integer(name: &str, op: CmpOp, value: i128) -> LabelFilter {
+    let rounded = LabelFilter::Number { name: name.to_owned(), op, value: value as f64 };
+    let digits = Text([&[NO_TEXT], value.to_string().as_bytes()].concat());
+    let carrier = LabelFilter::Text(Matcher { name: name.to_owned(), op: MatchOp::Neq, value: digits });
+    LabelFilter::And(rounded.into(), carrier.into())
+}
+
+/// Reverses [`pack_integer`].
+fn unpack_integer(left: &LabelFilter, right: &LabelFilter) -> Option<LabelFilter> {
+    let (LabelFilter::Number { name, op, value: rounded }, LabelFilter::Text(carrier)) = (left, right) else {
+        return None;
+    };
+    let digits = carrier.value.as_bytes().strip_prefix(&[NO_TEXT])?;
+    let value: i128 = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    let is_packed = carrier.name == *name && carrier.op == MatchOp::Neq && value as f64 == *rounded;
+    is_packed.then(|| LabelFilter::Integer { name: name.clone(), op: *op, value })
+}
+
 impl Codec for LabelFilter {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
@@ -343,6 +363,7 @@ impl Codec for LabelFilter {
                 op.encode(out);
                 write_float(out, *value);
             }
+            Self::Integer { name, op, value } => pack_integer(name, *op, *value).encode(out),
             Self::Duration { name, op, nanos } => {
                 out.push(2);
                 name.encode(out);
@@ -383,7 +404,11 @@ impl Codec for LabelFilter {
                 }
                 let (left, right) = (Box::new(Self::decode(from)?), Box::new(Self::decode(from)?));
                 from.depth -= 1;
-                if kind == 5 { Self::And(left, right) } else { Self::Or(left, right) }
+                if kind == 5 {
+                    unpack_integer(&left, &right).unwrap_or(Self::And(left, right))
+                } else {
+                    Self::Or(left, right)
+                }
             }
             _ => return Err(DecodeError("no such filter")),
         })

@@ -78,11 +78,17 @@ fn queries_without_exact_text_round_trip() {
 }
 
 #[test]
+fn long_integers_keep_their_digits() {
+    let expr = crate::parse_log(r#"{a="1"} | n = 1763556497161513790 or n < - 9007199254740993"#).unwrap();
+    assert_eq!(LogExpr::from_bytes(&expr.to_bytes()), Ok(expr));
+}
+
+#[test]
 fn parser_limits_apply_to_decoding() {
     let mut deep = vec![1, 0, 1, 11];
     deep.extend(vec![5; 100_000]);
     assert_eq!(LogExpr::from_bytes(&deep).unwrap_err(), DecodeError("nested too deeply"));
-    let matcher = crate::parse_selector(r#"{a=~"b"}"#).unwrap();
+    let matcher = crate::parse_selector(r#"{a=~"b.{20}"}"#).unwrap();
     let many: Vec<_> = (0..101).map(|_| matcher[0].clone()).collect();
     assert!(Matchers::from_bytes(&many.to_bytes()).is_err());
     assert!(Matchers::from_bytes(&many[..100].to_vec().to_bytes()).is_ok());

@@ -275,6 +275,7 @@ impl<'a, 'q> Probe<'a, 'q> {
             LabelTest::Ip { .. } if !self.labels.error().is_empty() => None,
             LabelTest::Text { name, .. }
             | LabelTest::Number { name, .. }
+            | LabelTest::Integer { name, .. }
             | LabelTest::Duration { name, .. }
             | LabelTest::Bytes { name, .. }
             | LabelTest::Ip { name, .. } => Some(*name),

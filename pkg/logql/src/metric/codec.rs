@@ -13,8 +13,9 @@ use tailwater_model::varint;
 use super::column::{
     Cell, Cells, Column, ColumnCells, Count, First, Last, Max, Min, Moments, OrderedSamples, SampleKey, Sum,
 };
+use super::distinct::{Distinct, REGISTERS};
 use super::quantile::ValueCounts;
-use crate::codec::{DecodeError, Decoder, write_float, write_signed};
+use crate::codec::{DecodeError, Decoder, write_bytes, write_float, write_signed};
 
 /// Format version of columns.
 const VERSION: u8 = 1;
@@ -200,6 +201,32 @@ impl CellCodec for OrderedSamples {
     }
 }
 
+impl CellCodec for Distinct {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Hashes(hashes) => {
+                out.push(1);
+                varint::write(out, hashes.len() as u64);
+                hashes.iter().for_each(|hash| varint::write(out, *hash));
+            }
+            Self::Registers(registers) => {
+                out.push(2);
+                write_bytes(out, registers.as_slice());
+            }
+        }
+    }
+
+    fn decode(first: u64, from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        if first == 1 {
+            return (0..from.count()?).map(|_| from.number()).collect::<Result<_, _>>().map(Self::of_hashes);
+        }
+        match <[u8; REGISTERS]>::try_from(from.bytes()?) {
+            Ok(registers) if first == 2 => Ok(Self::Registers(registers.into())),
+            _ => Err(DecodeError("no such sketch")),
+        }
+    }
+}
+
 fn encode_cells<T: CellCodec>(kind: u8, cells: &Cells<T>, out: &mut Vec<u8>) {
     out.push(kind);
     varint::write(out, cells.base);
@@ -249,6 +276,7 @@ impl Column {
             ColumnCells::Last(cells) => encode_cells(6, cells, out),
             ColumnCells::ValueCounts(cells) => encode_cells(7, cells, out),
             ColumnCells::OrderedSamples(cells) => encode_cells(8, cells, out),
+            ColumnCells::Distinct(cells) => encode_cells(9, cells, out),
         }
     }
 
@@ -268,6 +296,7 @@ impl Column {
             6 => ColumnCells::Last(decode_cells(&mut from)?.into()),
             7 => ColumnCells::ValueCounts(decode_cells(&mut from)?),
             8 => ColumnCells::OrderedSamples(decode_cells(&mut from)?),
+            9 => ColumnCells::Distinct(decode_cells(&mut from)?),
             _ => return Err(DecodeError("no such kind of column")),
         };
         from.end()?;
@@ -282,7 +311,8 @@ mod tests {
     use super::*;
     use crate::ast::RangeOp;
 
-    const OPS: [(RangeOp, bool); 9] = [
+    const OPS: [(RangeOp, bool); 10] = [
+        (RangeOp::ApproxCountDistinct, true),
         (RangeOp::CountOverTime, false),
         (RangeOp::BytesRate, false),
         (RangeOp::AvgOverTime, true),

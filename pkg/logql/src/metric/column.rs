@@ -9,6 +9,7 @@
 //!   grows.
 
 use super::cell_list::CellList;
+use super::distinct::Distinct;
 use super::quantile::ValueCounts;
 use crate::ast::RangeOp;
 
@@ -364,6 +365,7 @@ pub(super) enum ColumnCells {
     Last(Box<Cells<Last>>),
     ValueCounts(Cells<ValueCounts>),
     OrderedSamples(Cells<OrderedSamples>),
+    Distinct(Cells<Distinct>),
 }
 
 /// A column would exceed its memory budget. The column is unchanged, and the operation can be
@@ -387,6 +389,7 @@ macro_rules! each {
             ColumnCells::Last($cells) => $body,
             ColumnCells::ValueCounts($cells) => $body,
             ColumnCells::OrderedSamples($cells) => $body,
+            ColumnCells::Distinct($cells) => $body,
         }
     };
 }
@@ -409,6 +412,7 @@ impl Column {
             RangeOp::FirstOverTime => ColumnCells::First(Box::default()),
             RangeOp::LastOverTime => ColumnCells::Last(Box::default()),
             RangeOp::QuantileOverTime => ColumnCells::ValueCounts(Cells::default()),
+            RangeOp::ApproxCountDistinct => ColumnCells::Distinct(Cells::default()),
             RangeOp::RateCounter => ColumnCells::OrderedSamples(Cells::default()),
         })
     }
@@ -470,6 +474,7 @@ impl Column {
             (ColumnCells::Last(a), ColumnCells::Last(b)) => merge(a, *b, budget),
             (ColumnCells::ValueCounts(a), ColumnCells::ValueCounts(b)) => merge(a, b, budget),
             (ColumnCells::OrderedSamples(a), ColumnCells::OrderedSamples(b)) => merge(a, b, budget),
+            (ColumnCells::Distinct(a), ColumnCells::Distinct(b)) => merge(a, b, budget),
             _ => Ok(()),
         }
     }
@@ -488,7 +493,13 @@ impl Column {
             ColumnCells::Last(cells) => ColumnCells::Last(Box::new(cells.part(panes, number)?)),
             ColumnCells::ValueCounts(cells) => ColumnCells::ValueCounts(cells.part(panes, number)?),
             ColumnCells::OrderedSamples(cells) => ColumnCells::OrderedSamples(cells.part(panes, number)?),
+            ColumnCells::Distinct(cells) => ColumnCells::Distinct(cells.part(panes, number)?),
         }))
+    }
+
+    /// Raises the numbers of all panes.
+    pub fn shift(&mut self, panes: u64) {
+        each!(&mut self.0, cells => cells.base += panes.min(u64::MAX - cells.range().end));
     }
 
     /// Drops the panes before `pane`. Used by queries that advance in time.

@@ -9,9 +9,14 @@
 //! Invariants: panes are numbered from 0 in order of time. The bounds of windows increase with the
 //! step.
 
+use tailwater_model::Timestamp;
+
 use std::ops::Range;
 
 use super::series::Steps;
+
+/// Length of a window in steps up to which its panes cost less than two further reads.
+const MAX_UNSPLIT_STEPS: i64 = 256;
 
 /// Windows of a range aggregation at the steps of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +51,24 @@ impl Pane {
     pub fn contains(&self, timestamp: i64) -> bool {
         self.first <= timestamp && timestamp <= self.last
     }
+}
+
+/// The reads for the windows of a grid.
+#[derive(Debug)]
+pub struct SplitGrid {
+    /// They share no timestamp.
+    pub parts: Vec<GridPart>,
+    /// Computes series from the columns of all parts. It cannot assign timestamps to panes.
+    pub windows: Grid,
+}
+
+/// One read of a [`SplitGrid`].
+#[derive(Clone, Copy, Debug)]
+pub struct GridPart {
+    /// The grid to read with.
+    pub grid: Grid,
+    /// The number by which its columns must be [shifted](super::Column::shift).
+    pub first_pane: u64,
 }
 
 impl Grid {
@@ -89,6 +112,32 @@ impl Grid {
     #[must_use]
     pub fn is_aligned_to(&self, unit: i64) -> bool {
         [self.end, self.step, self.range].iter().all(|nanos| nanos.checked_rem(unit) == Some(0))
+    }
+
+    /// Plans the reads of the windows. If they are much longer than the range of the query, the
+    /// time that all of them share becomes one pane. The number of panes then follows that of the
+    /// steps.
+    #[must_use]
+    pub fn split(self) -> SplitGrid {
+        let count = self.steps.count;
+        let is_long = self.whole > MAX_UNSPLIT_STEPS.max(2 * i64::from(count));
+        let is_regular = self.bounds().is_some_and(|(first, last)| first > i64::MIN + 1 && last < i64::MAX);
+        if !is_long || !is_regular {
+            return SplitGrid { parts: vec![GridPart { grid: self, first_pane: 0 }], windows: self };
+        }
+
+        // From step to step, one pane leaves the window and one enters it.
+        let moves = count - 1;
+        let later_steps = Steps { start: Timestamp(self.end + self.step), step: self.step, count: moves };
+        let leaving = Self::new(later_steps, self.step, self.range);
+        let shared = Self::new(Steps::instant(Timestamp(self.end)), self.range - i64::from(moves) * self.step, 0);
+        let entering = Self::new(later_steps, self.step, 0);
+        let parts = vec![
+            GridPart { grid: leaving, first_pane: 0 },
+            GridPart { grid: shared, first_pane: moves.into() },
+            GridPart { grid: entering, first_pane: count.into() },
+        ];
+        SplitGrid { parts, windows: Self { whole: count.into(), rest: 0, ..self } }
     }
 
     fn end_of(&self, step: i64) -> i64 {
@@ -154,7 +203,6 @@ impl Grid {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use tailwater_model::Timestamp;
 
     use super::*;
 
@@ -230,6 +278,24 @@ mod tests {
             }
             let _window = grid.window(count - 1);
             let _span = grid.span(count - 1);
+        }
+    }
+
+    #[test]
+    fn split_grids_have_the_same_windows_in_few_panes() {
+        for (step, count, range, offset) in [(1, 2, 300, 0), (3, 7, 1000, 5), (2, 40, 1000, -9), (5, 9, 17, 0)] {
+            let grid = Grid::new(Steps { start: Timestamp(100), step, count }, range, offset);
+            let SplitGrid { parts, windows } = grid.split();
+            assert!(windows.window(count - 1).end <= 3 * u64::from(count));
+            for time in -1000..300 {
+                let panes: Vec<_> =
+                    parts.iter().filter_map(|part| Some(part.grid.pane(time)?.number + part.first_pane)).collect();
+                for step in 0..count {
+                    let (first, last) = grid.span(step).unwrap();
+                    let counted = panes.iter().filter(|pane| windows.window(step).contains(pane)).count();
+                    assert_eq!(counted, usize::from((first..=last).contains(&time)), "{grid:?} {time} {step}");
+                }
+            }
         }
     }
 }

@@ -135,6 +135,7 @@ fn names_of_filter(filter: &LabelFilter, names: &mut Vec<String>) {
             LabelFilter::Text(m) if m.op == MatchOp::Re && m.value.as_bytes() == b".*" => {}
             LabelFilter::Text(m) => names.push(m.name.clone()),
             LabelFilter::Number { name, .. }
+            | LabelFilter::Integer { name, .. }
             | LabelFilter::Duration { name, .. }
             | LabelFilter::Bytes { name, .. }
             | LabelFilter::Ip { name, .. } => names.push(name.clone()),

@@ -18,6 +18,7 @@
 mod cell_list;
 mod codec;
 mod column;
+mod distinct;
 mod grid;
 mod hints;
 mod logfmt_fields;
@@ -33,13 +34,13 @@ mod vector;
 mod window;
 
 pub use column::{Column, ColumnFull, SampleKey};
-pub use grid::{Grid, Pane};
+pub use grid::{Grid, GridPart, Pane, SplitGrid};
 pub use merge::{MergedSeries, memory_of_labels};
 pub use sample::{SampleQuery, SampleRunner, SeriesNumber};
 pub use series::{MAX_STEPS, Series, Steps};
 pub use sliding::SlidingWindow;
 pub use vector::{
-    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, Leaf, Partition, check, evaluate,
-    evaluate_until, leaves, merge_equal_series, retain_largest,
+    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, Leaf, Partition, evaluate, evaluate_until,
+    has_approx_topk, leaves, merge_equal_series, retain_largest,
 };
 pub use window::{PipelineError, series, series_at, series_until};

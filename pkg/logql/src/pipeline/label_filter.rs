@@ -26,6 +26,7 @@ const MAX_DEPTH: usize = 1_000;
 pub(crate) enum LabelTest {
     Text { name: NameId, test: ValueTest },
     Number { name: NameId, op: CmpOp, value: f64 },
+    Integer { name: NameId, op: CmpOp, value: i128 },
     Duration { name: NameId, op: CmpOp, nanos: i64 },
     Bytes { name: NameId, op: CmpOp, bytes: u64 },
     Ip { name: NameId, negated: bool, range: IpRange },
@@ -50,6 +51,9 @@ impl LabelTest {
         Ok(match filter {
             ast::LabelFilter::Text(m) => Self::Text { name: intern(&m.name), test: ValueTest::label_filter(m)? },
             ast::LabelFilter::Number { name, op, value } => Self::Number { name: intern(name), op: *op, value: *value },
+            ast::LabelFilter::Integer { name, op, value } => {
+                Self::Integer { name: intern(name), op: *op, value: *value }
+            }
             ast::LabelFilter::Duration { name, op, nanos } => {
                 Self::Duration { name: intern(name), op: *op, nanos: *nanos }
             }
@@ -87,6 +91,7 @@ impl LabelTest {
         match self {
             Self::Text { test, .. } => Some(test.passes(value.as_bytes())),
             Self::Number { op, value, .. } => Some(holds(*op, &number::parse_float(trimmed).ok()?, value)),
+            Self::Integer { op, value, .. } => holds_for_integer(*op, trimmed, *value).ok(),
             Self::Duration { op, nanos, .. } => Some(holds(*op, &duration::parse_go(trimmed).ok()?, nanos)),
             Self::Bytes { op, bytes, .. } => Some(holds(*op, &bytes::parse_humanize(trimmed).ok()?, bytes)),
             Self::Ip { negated, range, .. } => Some(range.occurs_in(value.as_bytes()) != *negated),
@@ -100,6 +105,9 @@ impl LabelTest {
             Self::Text { name: names::ERROR, test } => test.passes(labels.error().as_bytes()),
             Self::Text { name, test } => test.passes(labels.get(*name).unwrap_or_default().as_bytes()),
             Self::Number { name, op, value } => compare(labels, *name, number::parse_float, |v| holds(*op, &v, value)),
+            Self::Integer { name, op, value } => {
+                compare(labels, *name, |text| holds_for_integer(*op, text, *value), |holds| holds)
+            }
             Self::Duration { name, op, nanos } => compare(labels, *name, duration::parse_go, |v| holds(*op, &v, nanos)),
             Self::Bytes { name, op, bytes } => compare(labels, *name, bytes::parse_humanize, |v| holds(*op, &v, bytes)),
             Self::Ip { .. } if !labels.error().is_empty() => true,
@@ -154,6 +162,14 @@ fn compare<T>(
             }
             true
         }
+    }
+}
+
+/// Compares exactly if the text is an integer too, and otherwise as floats.
+fn holds_for_integer(op: CmpOp, text: &str, right: i128) -> Result<bool, String> {
+    match text.parse() {
+        Ok(left) => Ok(holds(op, &left, &right)),
+        Err(_) => Ok(holds(op, &number::parse_float(text)?, &(right as f64))),
     }
 }
 

@@ -71,6 +71,7 @@ fn tested_names(filter: &LabelTest, names: &Names) -> Option<Vec<NameId>> {
             LabelTest::Ip { .. } => return None,
             LabelTest::Text { name, .. }
             | LabelTest::Number { name, .. }
+            | LabelTest::Integer { name, .. }
             | LabelTest::Duration { name, .. }
             | LabelTest::Bytes { name, .. } => {
                 let is_error = matches!(*name, names::ERROR | names::ERROR_DETAILS | names::PRESERVE_ERROR);

@@ -169,10 +169,12 @@ impl Builder<'_> {
         let mut log = LogExpr { selector: Vec::new(), stages: Vec::new() };
         let (mut range, mut offset) = (0, 0);
         let mut unwrap = None;
+        let mut counted_label = None;
         let mut grouping = None;
         for part in inner {
             match part.as_rule() {
                 Rule::number => parameter = Some(self.token(&part)?),
+                Rule::identifier => counted_label = Some(self.name(&part)?),
                 Rule::selector => log.selector = self.selector(part)?,
                 Rule::range => range = nanos(self.token(&part)?)?,
                 Rule::shift => offset = nanos(self.last_token(&part)?)?,
@@ -180,6 +182,12 @@ impl Builder<'_> {
                 Rule::grouping => grouping = Some(self.grouping(part)?),
                 _ => log.stages.push(self.stage(part)?),
             }
+        }
+        if let Some(label) = counted_label {
+            if let Err(fault) = validate::count_distinct(&label, range, grouping.as_ref(), unwrap.as_ref()) {
+                return Ok(BuiltExpr::broken(fault));
+            }
+            unwrap = Some(Unwrap { label, conversion: Some(Conversion::Hash), filters: Vec::new() });
         }
         let validated = validate::range(op, parameter.map(|p| p.text), grouping.as_ref(), unwrap.as_ref())
             .and_then(|parameter| validate::selector(&log.selector).map(|()| parameter));
@@ -245,7 +253,7 @@ impl Builder<'_> {
         let samples = self.expr(next(&mut inner)?)?.samples()?;
         let mut text = || self.text(&next(&mut inner)?);
         let (dst, replacement, src, regex) = (text()?, text()?, text()?, text()?);
-        self.count_regex()?;
+        self.regexes.add_regex(&regex)?;
         let validated = validate::replacement(regex.as_bytes()).and(samples);
         Ok(match validated {
             Ok((inner, depth)) => BuiltExpr {
@@ -344,6 +352,7 @@ fn range_op(kind: TokenKind) -> BuildResult<RangeOp> {
         TokenKind::FirstOverTime => RangeOp::FirstOverTime,
         TokenKind::LastOverTime => RangeOp::LastOverTime,
         TokenKind::AbsentOverTime => RangeOp::AbsentOverTime,
+        TokenKind::ApproxCountDistinct => RangeOp::ApproxCountDistinct,
         _ => return Err(BuildError::Wrong),
     })
 }

@@ -20,6 +20,7 @@ mod metric;
 pub(crate) mod operators;
 mod parser;
 pub mod pattern_expr;
+pub(crate) mod regex_budget;
 mod scan;
 pub(crate) mod simple_regex;
 #[cfg(test)]
@@ -29,7 +30,7 @@ mod validate;
 
 use self::metric::BuiltExpr;
 use self::parser::BuildError;
-pub(crate) use self::parser::{MAX_DEPTH, MAX_REGEXES};
+pub(crate) use self::parser::MAX_DEPTH;
 use self::token::{Token, TokenKind};
 use crate::ast::{Expr, LogExpr, Matcher};
 use crate::error::Error;
@@ -137,9 +138,10 @@ fn parse_with<T>(
         (None, BuildError::Deep) => {
             Error::invalid(format!("nested too deeply: more than {} operators in a row", parser::MAX_DEPTH))
         }
-        (None, BuildError::Regexes) => {
-            Error::invalid(format!("too many regular expressions and templates: more than {}", parser::MAX_REGEXES))
-        }
+        (None, BuildError::Regexes) => Error::invalid(format!(
+            "too many regular expressions and templates: they would take more than {} MiB; use fewer or simpler ones",
+            regex_budget::MAX_REGEX_BYTES >> 20
+        )),
         (None, BuildError::Wrong) => Error::invalid("syntax error"),
     })
 }

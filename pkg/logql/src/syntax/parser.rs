@@ -8,16 +8,17 @@
 //! * pest recurses only into parentheses, whose nesting has been checked. Everything else is a
 //!   loop. The depth of the tree is bounded by [`MAX_DEPTH`], so that other code may recurse on it.
 
-use std::cell::Cell;
 use std::num::NonZeroUsize;
 use std::sync::Once;
 
 use pest::Parser as _;
 use pest::iterators::{Pair, Pairs};
+use tailwater_golang::number;
 
 use super::checks;
 use super::metric::BuiltExpr;
 use super::operators::{self, Combinator};
+use super::regex_budget::{RegexBudget, RegexesTooLarge};
 use super::token::{Token, TokenKind, TokenValue};
 use crate::ast::{
     CmpOp, Extraction, LabelFilter, LabelFormat, LabelFormatValue, LineFilter, LineOp, LineOperand, LogExpr, MatchOp,
@@ -27,9 +28,8 @@ use crate::ast::{
 /// Maximum depth of a syntax tree. In a chain of operators, each is an operand of the next.
 pub(crate) const MAX_DEPTH: u32 = 500;
 
-/// Maximum number of regular expressions and templates (which may contain some) in a query. Each
-/// may take milliseconds and megabytes to compile.
-pub(crate) const MAX_REGEXES: u32 = 100;
+/// The magnitude from which neighbouring integers are equal as floats.
+const MIN_LONG_INTEGER: u128 = 1 << f64::MANTISSA_DIGITS;
 
 /// Maximum number of rules that pest may try. The longest allowed query needs less than a tenth of
 /// it.
@@ -46,8 +46,14 @@ pub(crate) enum BuildError {
     Wrong,
     /// The tree would be deeper than [`MAX_DEPTH`].
     Deep,
-    /// There are more than [`MAX_REGEXES`].
+    /// The regular expressions are too large together.
     Regexes,
+}
+
+impl From<RegexesTooLarge> for BuildError {
+    fn from(_: RegexesTooLarge) -> Self {
+        Self::Regexes
+    }
 }
 
 pub(crate) type BuildResult<T> = Result<T, BuildError>;
@@ -64,7 +70,7 @@ pub(crate) fn build(tokens: &[Token<'_>]) -> BuildResult<BuiltExpr> {
         text.push(' ');
     }
     let mut pairs = Grammar::parse(Rule::query, &text).map_err(|_| BuildError::Wrong)?;
-    let builder = Builder { tokens, starts, regexes: Cell::new(0) };
+    let builder = Builder { tokens, starts, regexes: RegexBudget::default() };
     builder.expr(pairs.next().ok_or(BuildError::Wrong)?)
 }
 
@@ -72,17 +78,10 @@ pub(crate) fn build(tokens: &[Token<'_>]) -> BuildResult<BuiltExpr> {
 pub(crate) struct Builder<'a> {
     tokens: &'a [Token<'a>],
     starts: Vec<usize>,
-    /// Number of regular expressions so far.
-    regexes: Cell<u32>,
+    pub(crate) regexes: RegexBudget,
 }
 
 impl Builder<'_> {
-    /// Counts a regular expression or template against the limit.
-    pub(crate) fn count_regex(&self) -> BuildResult<()> {
-        self.regexes.set(self.regexes.get() + 1);
-        if self.regexes.get() > MAX_REGEXES { Err(BuildError::Regexes) } else { Ok(()) }
-    }
-
     /// Returns the first token of a pair.
     pub(crate) fn token(&self, pair: &Pair<'_, Rule>) -> BuildResult<&Token<'_>> {
         let index = self.starts.binary_search(&pair.as_span().start()).map_err(|_| BuildError::Wrong)?;
@@ -126,7 +125,7 @@ impl Builder<'_> {
         };
         let value = self.text(&next(&mut inner)?)?;
         if matches!(op, MatchOp::Re | MatchOp::NotRe) {
-            self.count_regex()?;
+            self.regexes.add_regex(&value)?;
             checks::regex(value.as_bytes()).map_err(wrong)?;
         }
         Ok(Matcher { name, op, value })
@@ -143,8 +142,8 @@ impl Builder<'_> {
             Rule::json => Stage::Json(self.extractions(inner)?),
             Rule::logfmt => self.logfmt(inner)?,
             Rule::regexp => {
-                self.count_regex()?;
                 let pattern = self.text(&next(&mut inner)?)?;
+                self.regexes.add_regex(&pattern)?;
                 checks::regexp_parser(pattern.as_bytes()).map_err(wrong)?;
                 Stage::Regexp(pattern)
             }
@@ -161,7 +160,7 @@ impl Builder<'_> {
             Rule::unpack => Stage::Unpack,
             Rule::decolorize => Stage::Decolorize,
             Rule::line_format => {
-                self.count_regex()?;
+                self.regexes.add_template()?;
                 Stage::LineFormat(self.text(&next(&mut inner)?)?)
             }
             Rule::label_format => {
@@ -183,16 +182,18 @@ impl Builder<'_> {
             TokenKind::NotPattern => LineOp::NotPattern,
             _ => return Err(BuildError::Wrong),
         };
-        let operand = |pair: Pair<'_, Rule>| {
-            if matches!(op, LineOp::Re | LineOp::NotRe) {
-                self.count_regex()?;
-            }
-            Ok(match pair.as_rule() {
+        let mut operands = Vec::new();
+        for pair in inner {
+            let operand = match pair.as_rule() {
                 Rule::ip => LineOperand::Ip(self.text(&next(&mut pair.into_inner())?)?),
                 _ => LineOperand::Text(self.text(&pair)?),
-            })
-        };
-        Ok(LineFilter { op, operands: inner.map(operand).collect::<BuildResult<_>>()? })
+            };
+            if let (LineOp::Re | LineOp::NotRe, LineOperand::Text(pattern)) = (op, &operand) {
+                self.regexes.add_regex(pattern)?;
+            }
+            operands.push(operand);
+        }
+        Ok(LineFilter { op, operands })
     }
 
     fn logfmt(&self, inner: Pairs<'_, Rule>) -> BuildResult<Stage> {
@@ -231,7 +232,7 @@ impl Builder<'_> {
         let value = match value.as_rule() {
             Rule::identifier => LabelFormatValue::Rename(self.name(&value)?),
             _ => {
-                self.count_regex()?;
+                self.regexes.add_template()?;
                 LabelFormatValue::Template(self.text(&value)?)
             }
         };
@@ -250,7 +251,7 @@ impl Builder<'_> {
     }
 
     /// Returns a label filter and its depth.
-    pub(crate) fn label_filter(&self, pair: Pair<'_, Rule>) -> BuildResult<(LabelFilter, u32)> {
+    pub(crate) fn label_filter(&self, pair: Pair<'_, Rule>) -> BuildResult<FilterWithDepth> {
         let mut inner = pair.into_inner().peekable();
         let first = self.comparison(inner.next().ok_or(BuildError::Wrong)?)?;
         let mut rest = Vec::new();
@@ -266,22 +267,15 @@ impl Builder<'_> {
                 rest.push((Combinator::Beside, self.comparison(pair)?));
             }
         }
-        operators::tree(
-            first,
-            rest,
-            |waiting, next| waiting.binds_before(*next),
-            |(left, left_depth), combinator, (right, right_depth)| {
-                let depth = deeper(left_depth, right_depth)?;
-                let (left, right) = (Box::new(left), Box::new(right));
-                Ok(match combinator {
-                    Combinator::Or => (LabelFilter::Or(left, right), depth),
-                    Combinator::And | Combinator::Beside => (LabelFilter::And(left, right), depth),
-                })
-            },
-        )
+        if rest.len() >= MAX_DEPTH as usize && rest.iter().all(|(combinator, _)| *combinator == rest[0].0) {
+            let combinator = rest[0].0;
+            let operands = std::iter::once(first).chain(rest.into_iter().map(|(_, operand)| operand));
+            return combine_balanced(operands.collect(), combinator);
+        }
+        operators::tree(first, rest, |waiting, next| waiting.binds_before(*next), combine)
     }
 
-    fn comparison(&self, pair: Pair<'_, Rule>) -> BuildResult<(LabelFilter, u32)> {
+    fn comparison(&self, pair: Pair<'_, Rule>) -> BuildResult<FilterWithDepth> {
         let filter = match pair.as_rule() {
             Rule::label_filter => return self.label_filter(pair),
             Rule::matcher => LabelFilter::Text(self.matcher(pair)?),
@@ -304,7 +298,13 @@ impl Builder<'_> {
         Ok(match (value.as_rule(), &self.token(value)?.value) {
             (Rule::duration, TokenValue::Nanos(nanos)) => LabelFilter::Duration { name, op, nanos: *nanos },
             (Rule::size, TokenValue::Size(bytes)) => LabelFilter::Bytes { name, op, bytes: *bytes },
-            (Rule::literal, _) => LabelFilter::Number { name, op, value: self.literal(value)?.map_err(wrong)? },
+            (Rule::literal, _) => {
+                let rounded = self.literal(value)?.map_err(wrong)?;
+                match long_integer(self.last_token(value)?.text, rounded) {
+                    Some(value) => LabelFilter::Integer { name, op, value },
+                    None => LabelFilter::Number { name, op, value: rounded },
+                }
+            }
             _ => return Err(BuildError::Wrong),
         })
     }
@@ -316,6 +316,37 @@ impl Builder<'_> {
         // after it, `-` starts a duration.)
         Ok(checks::literal(self.last_token(pair)?.text).map(|value| if negative { 0.0 - value } else { value }))
     }
+}
+
+/// A label filter and the depth of its tree.
+type FilterWithDepth = (LabelFilter, u32);
+
+fn combine(
+    (left, left_depth): FilterWithDepth,
+    combinator: Combinator,
+    (right, right_depth): FilterWithDepth,
+) -> BuildResult<FilterWithDepth> {
+    let filter = match combinator {
+        Combinator::Or => LabelFilter::Or(left.into(), right.into()),
+        Combinator::And | Combinator::Beside => LabelFilter::And(left.into(), right.into()),
+    };
+    Ok((filter, deeper(left_depth, right_depth)?))
+}
+
+/// Builds a shallow tree of a chain that is too long for one level per operand.
+fn combine_balanced(mut operands: Vec<FilterWithDepth>, combinator: Combinator) -> BuildResult<FilterWithDepth> {
+    if operands.len() <= 1 {
+        return operands.pop().ok_or(BuildError::Wrong);
+    }
+    let later = operands.split_off(operands.len() / 2);
+    combine(combine_balanced(operands, combinator)?, combinator, combine_balanced(later, combinator)?)
+}
+
+/// Returns the exact value of a number if it is an integer that floats confuse with its neighbours.
+/// `text` has no sign.
+fn long_integer(text: &str, value: f64) -> Option<i128> {
+    let magnitude: i128 = text.parse().or_else(|_| number::format_f(value.abs()).parse()).ok()?;
+    (magnitude.unsigned_abs() >= MIN_LONG_INTEGER).then_some(if value < 0.0 { -magnitude } else { magnitude })
 }
 
 /// Returns the depth of a node with two children.

@@ -186,7 +186,6 @@ fn maximum_nesting_fits_the_stack() {
         ("(vector(1) + ", "vector(1)", ")"),
         ("(vector(1) ^ on (a) group_left () ", "vector(1)", ")"),
     ] {
-        let depth = if open.starts_with("label") { super::parser::MAX_REGEXES as usize } else { depth };
         let query = format!("{}{middle}{}", open.repeat(depth), close.repeat(depth));
         let expr = parse(&query).unwrap_or_else(|e| panic!("{open}: {e}"));
         assert_eq!(parse(&expr.to_string()), Ok(expr));
@@ -211,13 +210,16 @@ fn operator_chains_are_limited_by_tree_depth() {
         let printed = expr.clone().to_string();
         assert!(printed.len() > 4 * MAX_DEPTH as usize, "{operator}");
         assert_eq!(expr.clone(), expr);
-        assert_eq!(
-            refusal(&filter(operator, MAX_DEPTH + 1)),
-            "parse error : nested too deeply: more than 500 operators in a row"
-        );
         let longest = (MAX_QUERY_BYTES - 20) / (operator.len() + 3);
-        assert!(refusal(&filter(operator, longest as u32)).contains("nested too deeply"), "{operator}");
+        for count in [MAX_DEPTH + 1, longest as u32] {
+            let printed = parse(&filter(operator, count)).unwrap().to_string();
+            assert_eq!(printed.matches("a==1").count(), count as usize, "{operator}");
+        }
     }
+    assert_eq!(
+        refusal(&filter(" or a=2 and ", MAX_DEPTH + 1)),
+        "parse error : nested too deeply: more than 500 operators in a row"
+    );
     let chain =
         |operator: &str, count: u32| format!("vector(1){}", format!("{operator}vector(1)").repeat(count as usize - 1));
     for operator in ["+", "^", " or "] {
@@ -252,27 +254,34 @@ fn lookahead_work_is_linear() {
 
 #[test]
 fn regexes_per_query_are_limited() {
-    let most = super::parser::MAX_REGEXES as usize;
-    let told = "parse error : too many regular expressions and templates: more than 100";
+    let most = 100;
+    let told = "parse error : too many regular expressions and templates: they would take more than 200 MiB; use fewer or simpler ones";
     for (start, one) in [
-        ("{a=\"b\"}", "|~ \"x\" "),
-        ("{a=\"b\"} !~ \"x\" ", "or \"x\" "),
-        ("{a=\"b\"}", "| regexp \"(?P<a>x)\" "),
-        ("{a=\"b\"}", "| a =~ \"x\" "),
-        ("{a=\"b\"}", "| keep a !~ \"x\" "),
-        ("{a=\"b\"}", "| line_format \"x\" "),
-        ("{a=\"b\"}", "| label_format a=\"x\" "),
+        ("{a=\"b\"}", "|~ \"x.{20}\" "),
+        ("{a=\"b\"} !~ \"x.{20}\" ", "or \"x.{20}\" "),
+        ("{a=\"b\"}", "| regexp \"(?P<a>x.{20})\" "),
+        ("{a=\"b\"}", "| a =~ \"x.{20}\" "),
+        ("{a=\"b\"}", "| keep a !~ \"x.{20}\" "),
+        ("{a=\"b\"}", "| line_format \"x.{20}\" "),
+        ("{a=\"b\"}", "| label_format a=\"x.{20}\" "),
     ] {
         let already = usize::from(start.contains("!~"));
         let query = |count: usize| format!("{start}{}", one.repeat(count - already));
         assert!(parse(&query(most)).is_ok(), "{one}");
         assert_eq!(refusal(&query(most + 1)), told, "{one}");
     }
-    let selector = |count: usize| format!("{{a=\"b\"{}}}", ", a=~\"x\"".repeat(count));
+    let selector = |count: usize| format!("{{a=\"b\"{}}}", ", a=~\"x.{20}\"".repeat(count));
     assert!(parse(&selector(most)).is_ok());
     assert_eq!(refusal(&selector(most + 1)), told);
     // Other errors take precedence.
     assert!(refusal(&format!("{}}}", selector(most + 1))).ends_with("unexpected }"));
+}
+
+#[test]
+fn hundreds_of_small_regexes_compile_and_travel() {
+    let operands: Vec<_> = (0..900).map(|number| format!("a=~`(?i).*word{number}.*`")).collect();
+    let query = crate::LogQuery::parse(&format!(r#"{{job="x"}} | json | {}"#, operands.join(" or "))).unwrap();
+    assert_eq!(crate::LogQuery::from_bytes(&query.to_bytes()).unwrap().canonical(), query.canonical());
 }
 
 #[test]

@@ -59,6 +59,26 @@ pub(crate) fn range(
     }
 }
 
+/// Checks the arguments of `approx_count_distinct`.
+pub(crate) fn count_distinct(
+    label: &str,
+    range_nanos: i64,
+    grouping: Option<&Grouping>,
+    unwrap: Option<&Unwrap>,
+) -> Result<(), Error> {
+    let op = RangeOp::ApproxCountDistinct;
+    let fault = match grouping {
+        _ if unwrap.is_some() => format!("unwrap is not supported for {op}"),
+        _ if range_nanos <= 0 => format!("{op} requires a positive range"),
+        Some(grouping) if grouping.without => format!("without is not supported for {op}; use by"),
+        Some(by) if by.labels.iter().any(|name| name == label) => {
+            format!("{op} cannot group by the counted field {label:?}")
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(fault))
+}
+
 fn may_group(op: RangeOp) -> bool {
     use RangeOp::*;
     matches!(
@@ -71,6 +91,7 @@ fn may_group(op: RangeOp) -> bool {
             | MinOverTime
             | FirstOverTime
             | LastOverTime
+            | ApproxCountDistinct
     )
 }
 
@@ -86,7 +107,7 @@ fn aggregates_lines(op: RangeOp) -> bool {
 /// Checks parameter and grouping of a vector aggregation. Returns the parameter. The unbalanced
 /// parentheses are Loki's.
 pub(crate) fn vector(op: VectorOp, parameter: Option<&str>, grouping: Option<&Grouping>) -> Result<Option<i64>, Error> {
-    let limited = matches!(op, VectorOp::Topk | VectorOp::Bottomk | VectorOp::ApproxTopk);
+    let limited = op.is_ranking();
     let parameter = match parameter {
         Some(text) if limited => match number::atoi(text) {
             Ok(count) if count > 0 => Some(count),

@@ -325,7 +325,7 @@ impl Search<'_> {
         found.bytes += memory_of_lines(&lines);
         known.insert(first.timestamp, lines);
 
-        let limit = self.reader.querier.config().max_lines_bytes();
+        let limit = self.reader.querier.max_response_bytes();
         if found.bytes > limit { Err(LogError::TooLarge { limit }.into()) } else { Ok(()) }
     }
 
@@ -357,7 +357,7 @@ impl Search<'_> {
         }
 
         // The memory ends before this number of lines does.
-        let max_bytes = self.reader.querier.config().max_lines_bytes();
+        let max_bytes = self.reader.querier.max_response_bytes();
         let chunk = self.read(sweep, query, timestamp..=timestamp, max_bytes / size_of::<Line>() + 1).await?;
         if chunk.end.is_some() {
             return Err(LogError::TooLarge { limit: max_bytes }.into());
@@ -398,7 +398,7 @@ impl Search<'_> {
         let tenant_id = &views.tenants().as_slice()[tenant];
         let limits = querier.limits().limits(tenant_id);
 
-        let budget = LineBudget::new(querier.config().query_memory_bytes);
+        let budget = LineBudget::new(querier.allowance());
         let select = |reader: &dyn LogReader, scope| -> LogFuture<_> {
             let log = reader.log_id();
             let response = budget.hold(reader.select(SelectRequest {
@@ -411,7 +411,7 @@ impl Search<'_> {
                 end: Timestamp(range.end().nanos().saturating_add(1)),
                 direction,
                 limit,
-                max_bytes: querier.config().max_lines_bytes(),
+                max_bytes: querier.max_response_bytes(),
             }));
             Box::pin(async move { Ok((log, response.await?)) })
         };

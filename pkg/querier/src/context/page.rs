@@ -26,6 +26,7 @@ use super::neighbours::{Anchors, Neighbours, Search};
 use super::{ContextReader, Line, StreamKey};
 use crate::blocking::run_blocking;
 use crate::query::logs::{tenants_of, visible_stats};
+use crate::run_stoppable;
 use crate::{Error, LogsAnswer, LogsRequest, Querier};
 
 /// Warning on a page that leaves out matches, for a client that pages by time.
@@ -133,7 +134,7 @@ impl Querier {
                 selector = tenants_of(&selector, request.views.tenants())?.0;
             }
             let expr = LogExpr { selector, stages: request.expr.stages.clone() };
-            let Some(query) = run_blocking(|| ContextQuery::compile(&expr))? else {
+            let Some(query) = run_stoppable(move |_| ContextQuery::compile(&expr)).await? else {
                 let answer = self.select_logs_after(request.clone(), place.skip).await?;
                 return Ok(LogsPage::new(answer, &request, place.skip));
             };

@@ -55,10 +55,12 @@ impl WindowAggregates {
         Ok(evaluate(&plan.expr, steps, in_order(found, &plan.compiled.order), limits)?)
     }
 
-    /// Removes all panes that only windows before `step` contain.
+    /// Removes all panes that only windows before `step` contain, and those beyond the lookback.
     pub(super) fn forget_before(&mut self, plan: &StepPlan, step: u32) {
         for (leaf, merged) in self.0.iter_mut().enumerate() {
-            merged.forget_before(plan.grid(leaf, u32::MAX).window(step).start);
+            let grid = plan.grid(leaf, u32::MAX);
+            let oldest_allowed = plan.lookback().cut_window(&grid, step).and_then(|oldest| grid.pane(oldest.nanos()));
+            merged.forget_before(oldest_allowed.map_or(grid.window(step).start, |pane| pane.number));
         }
     }
 }

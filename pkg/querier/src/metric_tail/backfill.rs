@@ -140,6 +140,7 @@ fn frames(
     let (mut frames, mut bytes, mut notices) = (VecDeque::new(), 0, Some(notices));
     for step in steps {
         let value = aggregates.evaluate(plan, step);
+        read_warnings.extend(plan.cut_warning(step));
         let frame =
             step_frame(plan, step, &value, notices.take().unwrap_or_default(), &std::mem::take(&mut read_warnings));
         bytes += frame.len();

@@ -252,6 +252,7 @@ impl StepFeedTask {
             tracing::warn!(lines = notices.trimmed, "a feed of steps fell behind a trimmed log");
         }
         failures.extend(read_warnings);
+        failures.extend(plan.cut_warning(step));
         StepFrame {
             bytes: encode_step(plan.time(step), &value, notices, &failures),
             notices,

@@ -57,6 +57,7 @@ use tokio::sync::watch;
 
 use self::feed::{StepFeed, StepFeedKey, StepFeeds};
 pub use self::session::MetricSession;
+use crate::Lookback;
 use crate::blocking::run_blocking;
 use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
@@ -168,6 +169,18 @@ impl StepPlan {
         self.step_from(Timestamp(now.saturating_sub(self.key.delay).nanos().saturating_add(1)))
     }
 
+    fn lookback(&self) -> Lookback {
+        let tenants = self.key.views.tenants().as_slice();
+        Lookback::new(&Limits::strictest(tenants.iter().map(|tenant| self.limits.limits(tenant))), self.clock.now())
+    }
+
+    /// Returns a warning if `max_query_lookback` cuts a window of the step.
+    fn cut_warning(&self, step: u32) -> Option<String> {
+        let lookback = self.lookback();
+        let mut grids = (0..self.compiled.distinct.len()).map(|leaf| self.grid(leaf, u32::MAX));
+        grids.any(|grid| lookback.cut_window(&grid, step).is_some()).then(|| lookback.warning())
+    }
+
     /// Returns the time for which a step waits for a log.
     fn log_timeout(&self) -> Duration {
         Duration::from_nanos(self.key.step.unsigned_abs()).min(MAX_LOG_TIMEOUT)
@@ -193,6 +206,7 @@ impl StepPlan {
     ) -> SamplesRequest {
         let LeafTenant { leaf, aggregation, tenant } = leaf_tenant;
         let grid = self.grid(leaf, steps.end);
+        let first = Timestamp(grid.span(steps.start).map_or(i64::MAX, |(first, _)| first));
         let limits = self.limits.limits(tenant);
         SamplesRequest {
             view: self.key.views.of(tenant),
@@ -201,7 +215,7 @@ impl StepPlan {
             detect_level: limits.detects_levels(),
             range,
             grid,
-            from: Timestamp(grid.span(steps.start).map_or(i64::MAX, |(first, _)| first)),
+            from: self.lookback().cut(first).unwrap_or(first),
             settled: settled.and_then(|step| grid.span(step)).map(|(_, last)| Timestamp(last)),
             max_bytes,
         }

@@ -99,8 +99,13 @@ fn warnings(frame: &Value) -> Vec<&str> {
 /// Returns the result of a query at a time, in the same form.
 async fn query_samples(querier: &Querier, tenants: &TenantIds, query: &str, time: i64) -> Vec<(String, String)> {
     let steps = Steps::instant(Timestamp(BEGIN + time));
-    let request =
-        MetricRequest { views: Views::unrestricted(tenants.clone()), expr: metric(query), steps, max_series: 0 };
+    let request = MetricRequest {
+        views: Views::unrestricted(tenants.clone()),
+        expr: metric(query),
+        steps,
+        max_series: 0,
+        asked_at: None,
+    };
     let Evaluated::Series(series) = querier.evaluate(&request).await.unwrap().value else { panic!("a number") };
     let text = |value: f64| tailwater_golang::number::format_f(value);
     let labels = |s: &tailwater_logql::metric::Series| {
@@ -228,6 +233,23 @@ async fn failed_step_does_not_end_tail() {
     wait(500).await;
     w.push("n=3");
     assert_eq!(samples(&frame(&mut session).await)[0].1, "3");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_leave_a_window_at_the_lookback() {
+    let mut w = world(1, Config::default());
+    let limits = Limits { max_query_lookback: Duration::from_secs(2), ..limits() };
+    w.querier = querier(&w.logs, &w.clock, Config::default(), limits);
+    let mut session = w.tail(&COUNT.replace("[3s]", "[1m]")).await;
+    wait(300).await;
+    w.push("level=old");
+    let mut series = Vec::new();
+    for _ in 0..6 {
+        let frame = frame(&mut session).await;
+        assert!(frame["warnings"].to_string().contains("max_query_lookback (2s)"), "{frame}");
+        series.push(samples(&frame).len());
+    }
+    assert_eq!((series[0], series[5]), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,7 +37,7 @@ impl Querier {
         Box::pin(async move {
             let mut warnings = Vec::new();
             let mut labels: BTreeMap<String, BTreeSet<Box<str>>> = BTreeMap::new();
-            for (tenant, matchers) in self.selectors_by_tenant(request)? {
+            for (tenant, matchers) in request.selectors_by_tenant().await? {
                 let log_request = SeriesRequest {
                     view: request.views.of(&tenant),
                     scope: tailwater_wire::log::ReadScope::All,

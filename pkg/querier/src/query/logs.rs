@@ -22,7 +22,7 @@ use tailwater_wire::log::{
     BlockScanStats, Direction, LogError, MatchedLine, ScanStats, SelectRequest, add_warnings, memory_of_lines,
 };
 
-use crate::blocking::run_blocking;
+use crate::blocking::run_stoppable;
 use crate::query::line_budget::LineBudget;
 use crate::{Error, Querier};
 
@@ -92,30 +92,15 @@ impl Querier {
     /// compile, or an ingester is unavailable.
     pub fn select_logs(&self, request: LogsRequest) -> BoxFuture<'_, Result<LogsAnswer, Error>> {
         Box::pin(async move {
-            let timeout = self.strictest_timeout(request.views.tenants());
-            match tokio::time::timeout(timeout, self.select_all_tenants(request)).await {
-                Ok(Err(Error::Log(LogError::TooLarge { .. }))) => Err(self.refuse_large_lines()),
-                Ok(answer) => answer,
-                Err(_elapsed) => Err(Error::Timeout),
+            match self.run_limited(request.views.tenants(), || Box::pin(self.select_all_tenants(&request))).await {
+                Err(Error::Log(LogError::TooLarge { .. })) => Err(self.refuse_large_lines()),
+                answer => answer,
             }
         })
     }
 
-    /// Returns the maximum size of the response to a log query, in bytes.
-    #[must_use]
-    pub fn max_response_bytes(&self) -> usize {
-        self.config().max_lines_bytes()
-    }
-
-    /// Counts a log query that needs too much memory, and returns its error.
-    #[must_use]
-    pub fn refuse_large_lines(&self) -> Error {
-        self.metrics().queries_too_large.inc();
-        Error::LinesTooLarge { limit: self.config().max_lines_bytes() }
-    }
-
     pub(crate) fn check_memory(&self, answer: &LogsAnswer) -> Result<(), Error> {
-        if memory_of_lines(&answer.lines) > self.config().max_lines_bytes() {
+        if memory_of_lines(&answer.lines) > self.max_response_bytes() {
             return Err(self.refuse_large_lines());
         }
         Ok(())
@@ -157,7 +142,7 @@ impl Querier {
         Ok((skipped, answer))
     }
 
-    async fn select_all_tenants(&self, request: LogsRequest) -> Result<LogsAnswer, Error> {
+    async fn select_all_tenants(&self, request: &LogsRequest) -> Result<LogsAnswer, Error> {
         let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
         let (expr, tenants) = if is_multi_tenant {
             let (selector, tenants) = tenants_of(&request.expr.selector, request.views.tenants())?;
@@ -165,10 +150,10 @@ impl Querier {
         } else {
             (request.expr.clone(), request.views.tenants().as_slice().to_vec())
         };
-        let query = Arc::new(run_blocking(|| LogQuery::compile(&expr.without_context()))?);
+        let query = Arc::new(run_stoppable(move |_| LogQuery::compile(&expr.without_context())).await?);
         let mut answer = LogsAnswer::default();
         for tenant in tenants {
-            let mut part = self.select_tenant(&tenant, &query, &request).await?;
+            let mut part = self.select_tenant(&tenant, &query, request).await?;
             if is_multi_tenant {
                 label_with_tenant(&mut part.lines, &tenant);
             }
@@ -202,7 +187,7 @@ impl Querier {
         // `start == end` queries a single instant.
         let point = Timestamp(request.start.nanos().saturating_add(1));
         let end = if request.end == request.start { point } else { request.end };
-        let budget = LineBudget::new(self.config().query_memory_bytes);
+        let budget = LineBudget::new(self.allowance());
         let responses = self
             .query_all(tenant, |reader, scope| {
                 budget.hold(reader.select(SelectRequest {
@@ -215,7 +200,7 @@ impl Querier {
                     end,
                     direction: request.direction,
                     limit: request.limit,
-                    max_bytes: self.config().max_lines_bytes(),
+                    max_bytes: self.max_response_bytes(),
                 }))
             })
             .await?;

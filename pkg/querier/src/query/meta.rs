@@ -11,6 +11,7 @@ use tailwater_visibility::Views;
 use tailwater_wire::log::{LabelsRequest, Partial, ReadScope, SeriesRequest, Stats, add_warnings};
 
 use crate::query::logs::{TENANT_LABEL, stream_with_tenant, tenants_of};
+use crate::run_stoppable;
 use crate::{Error, Querier};
 
 /// Streams and time range of a metadata query.
@@ -42,7 +43,7 @@ impl Querier {
         Box::pin(async move {
             let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
             let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
-            for (tenant, selectors) in self.selectors_by_tenant(request)? {
+            for (tenant, selectors) in request.selectors_by_tenant().await? {
                 if is_multi_tenant && name.is_none() {
                     found.insert(TENANT_LABEL.to_owned());
                 }
@@ -88,7 +89,7 @@ impl Querier {
         Box::pin(async move {
             let is_multi_tenant = request.views.tenants().as_slice().len() > 1;
             let (mut found, mut warnings) = (BTreeSet::new(), Vec::new());
-            for (tenant, matchers) in self.selectors_by_tenant(request)? {
+            for (tenant, matchers) in request.selectors_by_tenant().await? {
                 let reader_request = SeriesRequest {
                     view: request.views.of(&tenant),
                     scope: ReadScope::All,
@@ -112,7 +113,7 @@ impl Querier {
     pub fn stats<'a>(&'a self, request: &'a MetaRequest) -> BoxFuture<'a, Result<Partial<Stats>, Error>> {
         Box::pin(async move {
             let (mut sum, mut warnings) = (Stats::default(), Vec::new());
-            for (tenant, matchers) in self.selectors_by_tenant(request)? {
+            for (tenant, matchers) in request.selectors_by_tenant().await? {
                 let reader_request = SeriesRequest {
                     view: request.views.of(&tenant),
                     scope: ReadScope::All,
@@ -153,18 +154,25 @@ impl Querier {
         add_warnings(warnings, responses.warnings);
         Ok(responses.values.into_iter().flat_map(|part| part.into_value(warnings)).collect())
     }
+}
 
+impl MetaRequest {
     /// Compiles the selectors for each tenant that they match. Tenants that match none are omitted.
-    pub(crate) fn selectors_by_tenant(&self, request: &MetaRequest) -> Result<Vec<TenantSelectors>, Error> {
-        let tenants = request.views.tenants().as_slice();
-        if tenants.len() == 1 || request.selectors.is_empty() {
-            let compiled = request.selectors.iter().map(|s| Matchers::new(s).map(Arc::new));
+    pub(crate) async fn selectors_by_tenant(&self) -> Result<Vec<TenantSelectors>, Error> {
+        let request = self.clone();
+        run_stoppable(move |_| request.compile()).await
+    }
+
+    fn compile(&self) -> Result<Vec<TenantSelectors>, Error> {
+        let tenants = self.views.tenants().as_slice();
+        if tenants.len() == 1 || self.selectors.is_empty() {
+            let compiled = self.selectors.iter().map(|s| Matchers::new(s).map(Arc::new));
             let compiled = compiled.collect::<Result<Vec<_>, _>>()?;
             return Ok(tenants.iter().map(|t| (t.clone(), compiled.clone())).collect());
         }
         let mut all: Vec<TenantSelectors> = Vec::new();
-        for selector in &request.selectors {
-            let (rest, tenants) = tenants_of(selector, request.views.tenants())?;
+        for selector in &self.selectors {
+            let (rest, tenants) = tenants_of(selector, self.views.tenants())?;
             let matchers = Arc::new(Matchers::new(&rest)?);
             for tenant in tenants {
                 match all.iter_mut().find(|(t, _)| *t == tenant) {

@@ -14,19 +14,23 @@ use futures_util::future::BoxFuture;
 use tailwater_golang::duration;
 use tailwater_logql::ast::{MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
-    Column, ColumnFull, Evaluated, EvaluationLimits, Grid, MergedSeries, Partition, SampleQuery, Series, Steps, check,
-    evaluate_until, leaves, retain_largest, series_at, series_until,
+    Column, ColumnFull, Evaluated, EvaluationError, EvaluationLimits, Grid, GridPart, MergedSeries, Partition,
+    SampleQuery, Series, Steps, evaluate_until, has_approx_topk, leaves, retain_largest, series_at, series_until,
 };
 use tailwater_model::{Labels, Limits, Seq, SeqRange, TenantId, TenantIds, Timestamp};
 use tailwater_visibility::Views;
-use tailwater_wire::log::{LogError, LogReader, SamplesRequest, ScanStats, add_warnings};
+use tailwater_wire::log::{LogError, ReadScope, SamplesRequest, ScanStats, add_warnings};
 
+use super::range::Lookback;
 use crate::blocking::{run_blocking, run_stoppable};
 use crate::query::logs::{stream_with_tenant, tenants_of, visible_stats};
 use crate::{Error, Querier};
 
 /// Factor by which the series of one part of an evaluation are smaller than the memory limit.
 const PARTS_PER_MEMORY: usize = 4;
+
+/// Usual size of a value in a response, in bytes.
+const RESPONSE_BYTES_PER_VALUE: usize = 24;
 
 /// Response to a result with more series than allowed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,6 +50,8 @@ pub struct MetricRequest {
     pub steps: Steps,
     /// Maximum number of series in the result. 0: unlimited.
     pub max_series: usize,
+    /// The moment from which `max_query_lookback` counts. `None`: now.
+    pub asked_at: Option<Timestamp>,
 }
 
 /// Result of a metric query.
@@ -55,6 +61,8 @@ pub struct MetricAnswer {
     pub value: Evaluated,
     /// Reasons for missing lines. Empty if the result is complete.
     pub warnings: Vec<String>,
+    /// Set if `max_query_lookback` has cut a window. Unlike the other warnings, it does not pass.
+    pub cut_warning: Option<String>,
     /// Amount of data scanned.
     pub scanned: ScanStats,
     /// Number of logs queried, plus one for blocks.
@@ -78,7 +86,7 @@ pub(crate) struct CompiledExpr {
 ///
 /// # Errors
 /// The selector has too many matchers, a range exceeds `max_query_range`, or an operator is not
-/// supported.
+/// enabled.
 pub fn check_metric(expr: &MetricExpr, limits: &Limits) -> Result<(), Error> {
     for leaf in leaves(expr) {
         let RangeAggregation { log, range, .. } = leaf.aggregation;
@@ -93,7 +101,10 @@ pub fn check_metric(expr: &MetricExpr, limits: &Limits) -> Result<(), Error> {
             });
         }
     }
-    Ok(check(expr)?)
+    if has_approx_topk(expr) && !limits.shard_aggregations.iter().any(|name| name == "approx_topk") {
+        return Err(EvaluationError::NoApproxTopk.into());
+    }
+    Ok(())
 }
 
 /// Compiles the range aggregations of an expression.
@@ -164,11 +175,12 @@ impl MergedAggregates {
         self,
         request: &MetricRequest,
         query: &SampleQuery,
+        grid: Grid,
         memory: usize,
         stop: &AtomicBool,
     ) -> Result<Vec<Series>, Error> {
         let partition = Partition::of(&request.expr).ok_or(LogError::TooLarge { limit: memory })?;
-        let grid = query.grid(request.steps);
+
         let count = self.memory_of_series(&grid).div_ceil((memory / PARTS_PER_MEMORY).max(1));
         let count = count.min(self.series.as_slice().len()).max(1);
         let mut parts: Vec<Vec<_>> = std::iter::repeat_with(Vec::new).take(count).collect();
@@ -247,61 +259,27 @@ impl Querier {
     }
 
     async fn evaluate_with(&self, request: &MetricRequest, on_many: OnTooManySeries) -> Result<MetricAnswer, Error> {
-        let timeout = self.strictest_timeout(request.views.tenants());
-        let answer = match tokio::time::timeout(timeout, self.evaluate_in_time(request, on_many)).await {
-            Ok(answer) => answer,
-            Err(_elapsed) => Err(Error::Timeout),
-        };
+        let answer = self.run_limited(request.views.tenants(), || Box::pin(self.evaluate_once(request, on_many))).await;
         if matches!(answer, Err(Error::Log(LogError::TooLarge { .. }))) {
-            self.metrics().queries_too_large.inc();
+            self.count_refusal();
         }
         answer.map(|answer| MetricAnswer { scanned: visible_stats(answer.scanned, &request.views), ..answer })
     }
 
-    async fn evaluate_in_time(&self, request: &MetricRequest, on_many: OnTooManySeries) -> Result<MetricAnswer, Error> {
-        let MetricRequest { views, expr, steps, max_series } = request;
-        let tenants = views.tenants();
-        let compiled = run_blocking(|| compile(expr, tenants))?;
-        let is_multi_tenant = tenants.as_slice().len() > 1;
-        let memory = self.config().query_memory_bytes;
-        let (mut scanned, mut warnings) = (ScanStats::default(), Vec::new());
-        let mut log_count = 0;
+    async fn evaluate_once(&self, request: &MetricRequest, on_many: OnTooManySeries) -> Result<MetricAnswer, Error> {
+        let MetricRequest { views, expr, .. } = request.clone();
+        let compiled = run_stoppable(move |_| compile(&expr, views.tenants())).await?;
+        let memory = self.allowance();
         let too_large = LogError::TooLarge { limit: memory };
+        let mut reading = Reading::new(self, request);
+
         let mut found = Vec::new();
         let mut series_memory_left = memory;
         for (leaf_index, leaf) in compiled.distinct.iter().enumerate() {
-            let grid = leaf.query.grid(*steps);
-            let mut aggregates = MergedAggregates::default();
-            for tenant in &leaf.tenants {
-                let memory_left = memory.saturating_sub(aggregates.memory());
-                let limits = self.limits().limits(tenant);
-                let read_samples = |reader: &dyn LogReader, scope| {
-                    reader.samples(SamplesRequest {
-                        view: views.of(tenant),
-                        scope,
-                        query: Arc::clone(&leaf.query),
-                        detect_level: limits.detects_levels(),
-                        range: SeqRange::new(Seq::BEGINNING, Seq::MAX),
-                        grid,
-                        from: Timestamp::MIN,
-                        settled: None,
-                        max_bytes: memory_left,
-                    })
-                };
-                let found = self.query_all(tenant, read_samples).await.map_err(|error| match error {
-                    // Reports the configured limit instead of the remaining memory.
-                    Error::Log(LogError::TooLarge { .. }) => too_large.clone().into(),
-                    other => other,
-                })?;
-                log_count = log_count.max(found.logs);
-                add_warnings(&mut warnings, found.warnings);
-                for part in found.values {
-                    scanned += part.scanned;
-                    self.count_scanned(tenant, part.scanned);
-                    add_warnings(&mut warnings, part.warnings);
-                    run_blocking(|| aggregates.add(part.series, is_multi_tenant.then_some(tenant), memory))?;
-                }
-            }
+            let split = leaf.query.grid(request.steps).split();
+            let grid = split.windows;
+            let aggregates = reading.read_all(leaf, &split.parts).await?;
+
             // The series of a leaf that occurs several times are copied.
             let places = compiled.order.iter().filter(|of| **of == leaf_index).count();
             let needed = aggregates.memory_of_series(&grid).saturating_mul(places);
@@ -309,22 +287,112 @@ impl Querier {
             if needed > memory && on_many == OnTooManySeries::KeepLargest {
                 let request = request.clone();
                 let largest =
-                    run_stoppable(move |stop| aggregates.largest_in_parts(&request, &query, memory, stop)).await?;
-                return Ok(MetricAnswer { value: Evaluated::Series(largest), warnings, scanned, logs: log_count });
+                    run_stoppable(move |stop| aggregates.largest_in_parts(&request, &query, grid, memory, stop))
+                        .await?;
+                return reading.finish(Evaluated::Series(largest));
             }
             series_memory_left = series_memory_left.checked_sub(needed).ok_or(too_large.clone())?;
             found.push(aggregates.series(query, grid).await?);
         }
+
+        let MetricRequest { expr, steps, max_series, .. } = request.clone();
         let max_query_series = match on_many {
-            OnTooManySeries::Refuse => u32::try_from(*max_series).unwrap_or(u32::MAX),
+            OnTooManySeries::Refuse => u32::try_from(max_series).unwrap_or(u32::MAX),
             OnTooManySeries::KeepLargest => 0,
         };
         let limits = EvaluationLimits { max_query_series };
-        let MetricRequest { expr, steps, .. } = request.clone();
         let order = compiled.order;
         let value =
             run_stoppable(move |stop| evaluate_until(&expr, steps, in_order(found, &order), limits, stop)).await?;
-        Ok(MetricAnswer { value, warnings, scanned, logs: log_count })
+        reading.finish(value)
+    }
+}
+
+/// The reads of one attempt of a metric query.
+struct Reading<'a> {
+    querier: &'a Querier,
+    views: &'a Views,
+    lookback: Lookback,
+    is_cut: bool,
+    warnings: Vec<String>,
+    scanned: ScanStats,
+    logs: u64,
+}
+
+impl<'a> Reading<'a> {
+    fn new(querier: &'a Querier, MetricRequest { views, asked_at, .. }: &'a MetricRequest) -> Self {
+        let limits = Limits::strictest(views.tenants().as_slice().iter().map(|tenant| querier.limits().limits(tenant)));
+        let lookback = Lookback::new(&limits, asked_at.unwrap_or_else(|| querier.clock().now()));
+        Self { querier, views, lookback, is_cut: false, warnings: Vec::new(), scanned: ScanStats::default(), logs: 0 }
+    }
+
+    async fn read_all(&mut self, leaf: &CompiledAggregation, parts: &[GridPart]) -> Result<MergedAggregates, Error> {
+        let cut = parts.first().and_then(|first| self.lookback.cut_window(&first.grid, 0));
+        self.is_cut |= cut.is_some();
+        let from = cut.unwrap_or(Timestamp::MIN);
+
+        let mut aggregates = MergedAggregates::default();
+        for part in parts.iter().filter(|part| part.grid.bounds().is_none_or(|(_, last)| last >= from.nanos())) {
+            for tenant in &leaf.tenants {
+                self.read(&leaf.query, tenant, *part, from, &mut aggregates).await?;
+            }
+        }
+        Ok(aggregates)
+    }
+
+    async fn read(
+        &mut self,
+        query: &Arc<SampleQuery>,
+        tenant: &TenantId,
+        part: GridPart,
+        from: Timestamp,
+        aggregates: &mut MergedAggregates,
+    ) -> Result<(), Error> {
+        let memory = self.querier.allowance();
+        let request = SamplesRequest {
+            view: self.views.of(tenant),
+            scope: ReadScope::All,
+            query: Arc::clone(query),
+            detect_level: self.querier.limits().limits(tenant).detects_levels(),
+            range: SeqRange::new(Seq::BEGINNING, Seq::MAX),
+            grid: part.grid,
+            from,
+            settled: None,
+            max_bytes: memory.saturating_sub(aggregates.memory()),
+        };
+        let responses =
+            self.querier.query_all(tenant, |reader, scope| reader.samples(SamplesRequest { scope, ..request.clone() }));
+        let responses = match responses.await {
+            // Reports the whole limit instead of the remaining memory.
+            Err(error) if error.lacks_memory() => return Err(LogError::TooLarge { limit: memory }.into()),
+            responses => responses?,
+        };
+        self.logs = self.logs.max(responses.logs);
+        add_warnings(&mut self.warnings, responses.warnings);
+
+        let tenant_label = (self.views.tenants().as_slice().len() > 1).then_some(tenant);
+        for mut sampled in responses.values {
+            self.scanned += sampled.scanned;
+            self.querier.count_scanned(tenant, sampled.scanned);
+            add_warnings(&mut self.warnings, sampled.warnings);
+            for (_, column) in &mut sampled.series {
+                column.shift(part.first_pane);
+            }
+            run_blocking(|| aggregates.add(sampled.series, tenant_label, memory))?;
+        }
+        Ok(())
+    }
+
+    fn finish(self, value: Evaluated) -> Result<MetricAnswer, Error> {
+        let Self { querier, lookback, is_cut, warnings, scanned, logs, .. } = self;
+        // A response takes several times the memory of its series.
+        if let Evaluated::Series(series) = &value
+            && querier.can_get_more_memory()
+            && series.iter().flat_map(Series::iter).count() * RESPONSE_BYTES_PER_VALUE > querier.allowance()
+        {
+            return Err(LogError::TooLarge { limit: querier.allowance() }.into());
+        }
+        Ok(MetricAnswer { value, warnings, cut_warning: is_cut.then(|| lookback.warning()), scanned, logs })
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod compare;
 pub(crate) mod detected;
 pub(crate) mod line_budget;
 pub(crate) mod logs;
+mod memory;
 pub(crate) mod meta;
 pub(crate) mod metric;
 pub(crate) mod patterns;

@@ -31,7 +31,7 @@ impl Querier {
         Box::pin(async move {
             let mut warnings = Vec::new();
             let mut found: BTreeMap<(String, String), BTreeMap<i64, u64>> = BTreeMap::new();
-            for (tenant, matchers) in self.selectors_by_tenant(request)? {
+            for (tenant, matchers) in request.selectors_by_tenant().await? {
                 let limits = self.limits().limits(&tenant);
                 let log_request = PatternsRequest {
                     series: SeriesRequest {

@@ -102,7 +102,7 @@ impl Querier {
             // Like Loki, adds up the tenants unless the tenant label is requested.
             let separate_tenants = request.meta.views.tenants().as_slice().len() > 1 && grouping.names(TENANT_LABEL);
             let mut groups: BTreeMap<Labels, BTreeMap<Timestamp, u64>> = BTreeMap::new();
-            for (tenant, matchers) in self.selectors_by_tenant(&request.meta)? {
+            for (tenant, matchers) in request.meta.selectors_by_tenant().await? {
                 let (start, end) = (request.meta.start, request.meta.end);
                 let series =
                     SeriesRequest { view: request.meta.views.of(&tenant), scope: ReadScope::All, matchers, start, end };

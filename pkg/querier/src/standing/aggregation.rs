@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_logql::metric::{Column, SampleKey, SampleQuery, Series, SlidingWindow, Steps};
+use tailwater_memory::{Claim, Demand, Purpose};
 use tailwater_model::{Backoff, Labels, Limits, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{BackfillSpan, LogError, LogReader, Partial, ReadScope, SamplesRequest, add_warnings};
 use tokio::sync::OwnedSemaphorePermit;
@@ -428,11 +429,23 @@ impl Drop for Aggregation {
 
 /// Reads the samples of all blocks and logs up to some positions, as an instant query would.
 async fn load(context: Context, request: SamplesRequest, positions: Positions) -> Result<Loaded, Error> {
+    let querier = &context.querier;
+    let claim =
+        Claim { limit: request.max_bytes, ..querier.claim(context.views.tenants(), Purpose::Rule, Demand::Elastic) };
+    querier
+        .memory()
+        .run(claim, Error::lacks_memory, |max_bytes| {
+            load_once(&context, SamplesRequest { max_bytes, ..request.clone() }, &positions)
+        })
+        .await
+}
+
+async fn load_once(context: &Context, request: SamplesRequest, positions: &Positions) -> Result<Loaded, Error> {
     let read = |reader: &dyn LogReader, scope| {
-        let through = position_of(&positions, reader.log_id()).unwrap_or(Seq::MAX);
+        let through = position_of(positions, reader.log_id()).unwrap_or(Seq::MAX);
         reader.samples(SamplesRequest { scope, range: SeqRange::new(Seq::BEGINNING, through), ..request.clone() })
     };
-    let responses = context.querier.query_as_of(request.view.tenant(), Some(&positions), read).await?;
+    let responses = context.querier.query_as_of(request.view.tenant(), Some(positions), read).await?;
 
     let mut loaded = Partial { value: Vec::new(), warnings: responses.warnings };
     for part in responses.values {

@@ -15,7 +15,8 @@
 //! * A turn at `t` has every line that was accepted before `t`, or warnings.
 //! * The turns of a set ascend. A set that waits for a load or for its consumer skips turns, and
 //!   delays no other set.
-//! * Windows beyond [`crate::Config::standing_memory_bytes`] give way to instant queries.
+//! * Windows beyond [`crate::Config::standing_memory_bytes`] give way to instant queries. So do
+//!   those that `max_query_lookback` cuts.
 
 mod aggregation;
 mod deletes;
@@ -109,6 +110,8 @@ pub struct TurnResult {
     pub value: Result<Evaluated, Error>,
     /// Reasons for missing lines. Empty if the result is complete.
     pub warnings: Vec<String>,
+    /// See [`MetricAnswer::cut_warning`](crate::MetricAnswer::cut_warning).
+    pub cut_warning: Option<String>,
     /// The query has no window in memory, and has read all its lines again.
     pub is_polled: bool,
     /// Lines that have missed their turn.

@@ -23,6 +23,7 @@ use super::feed::{Context, Done, Tasks};
 use super::lateness::Delays;
 use super::mailbox::Mailbox;
 use super::{Lateness, StandingQuery, Turn, TurnResult};
+use crate::Lookback;
 use crate::query::metric::compile;
 use crate::{Error, MetricRequest, check_metric};
 
@@ -32,7 +33,7 @@ pub(super) type WindowResults = HashMap<(AggregationId, u32), WindowResult>;
 struct Query {
     expr: MetricExpr,
     is_early: bool,
-    /// The aggregation of each leaf, left to right. `None` if the query was refused when it began.
+    /// The aggregation of each leaf, left to right. `None` if it was refused or cut when it began.
     leaves: Option<Vec<AggregationId>>,
     /// Sum of [`Aggregation::news`] at the last early evaluation.
     seen_news: u64,
@@ -105,7 +106,7 @@ impl Set {
 
         for StandingQuery { expr, is_early } in queries {
             let compiled = check(context, &expr, &limits).and_then(|()| compile(&expr, context.views.tenants()));
-            let leaves = compiled.ok().map(|compiled| {
+            let leaves = compiled.ok().filter(|_| !is_cut(&expr, cadence, &limits)).map(|compiled| {
                 let share = |leaf: &usize| {
                     aggregations.share(&compiled.distinct[*leaf].query, cadence, next_step, context.now())
                 };
@@ -187,7 +188,7 @@ impl Set {
         for (index, query) in self.queries.iter().enumerate() {
             let is_awaited = query.leaves.iter().flatten().any(|id| turn.awaited.contains_key(id));
             if matches!(turn.slots[index], Slot::Waiting) && !is_awaited {
-                turn.slots[index] = match query.result(context, &limits, time, &turn) {
+                turn.slots[index] = match query.result(context, &limits, self.cadence, &turn) {
                     Some(result) => Slot::Ready(TurnResult { late: self.lateness(query, aggregations), ..result }),
                     None => Slot::Polling { _task: self.poll(context, index, time, tasks) },
                 };
@@ -242,6 +243,7 @@ impl Set {
             let time = self.cadence.steps().time(next_step);
             let value = check(context, &query.expr, &limits).and_then(|()| query.evaluate(&limits, time, leaves));
             if let Ok(value) = value
+                && !is_cut(&query.expr, self.cadence, &limits)
                 && !matches!(&value, Evaluated::Series(series) if series.is_empty())
             {
                 query.evaluated_early_at = Some(now);
@@ -279,6 +281,7 @@ impl Set {
             expr: self.queries[index].expr.clone(),
             steps: Steps::instant(time),
             max_series: context.limits().max_query_series,
+            asked_at: Some(time.saturating_add(self.cadence.offset)),
         };
         let querier = Arc::clone(&context.querier);
         let set = self.id;
@@ -290,6 +293,7 @@ impl Set {
             let answer = if permit.is_ok() { querier.evaluate(&request).await } else { Err(Error::Timeout) };
             drop(permit);
 
+            let cut_warning = answer.as_ref().ok().and_then(|answer| answer.cut_warning.clone());
             let (value, warnings) = match answer {
                 Ok(answer) => (Ok(answer.value), answer.warnings),
                 Err(error) => (Err(error), Vec::new()),
@@ -298,7 +302,7 @@ impl Set {
             Done::Poll {
                 set,
                 index,
-                result: TurnResult { value, warnings, is_polled: true, late: Lateness::default(), took },
+                result: TurnResult { value, warnings, cut_warning, is_polled: true, late: Lateness::default(), took },
             }
         }))
     }
@@ -314,13 +318,15 @@ impl Query {
     }
 
     /// Returns the result over the values that a turn has found, or `None` if it must be polled.
-    fn result(&self, context: &Context, limits: &Limits, time: Timestamp, turn: &OpenTurn) -> Option<TurnResult> {
+    fn result(&self, context: &Context, limits: &Limits, cadence: Cadence, turn: &OpenTurn) -> Option<TurnResult> {
+        let time = cadence.steps().time(turn.step);
         let started_at = Instant::now();
         let mut warnings = Vec::new();
         let mut took = Duration::ZERO;
 
         let value = match (check(context, &self.expr, limits), &self.leaves) {
             (Err(error), _) => Err(error),
+            (Ok(()), _) if is_cut(&self.expr, cadence, limits) => return None,
             // If it compiles, the limits have been raised since the query began.
             (Ok(()), None) => Err(compile(&self.expr, context.views.tenants()).err()?),
             (Ok(()), Some(ids)) => {
@@ -336,13 +342,22 @@ impl Query {
         };
 
         took += started_at.elapsed();
-        Some(TurnResult { value, warnings, is_polled: false, late: Lateness::default(), took })
+        Some(TurnResult { value, warnings, cut_warning: None, is_polled: false, late: Lateness::default(), took })
     }
 
     fn evaluate(&self, limits: &Limits, time: Timestamp, leaves: Vec<Vec<Series>>) -> Result<Evaluated, Error> {
         let max_query_series = u32::try_from(limits.max_query_series).unwrap_or(u32::MAX);
         Ok(evaluate(&self.expr, Steps::instant(time), leaves, EvaluationLimits { max_query_series })?)
     }
+}
+
+/// Returns true if `max_query_lookback` cuts a window of the query. That is the same at every turn.
+fn is_cut(expr: &MetricExpr, cadence: Cadence, limits: &Limits) -> bool {
+    let lookback = Lookback::new(limits, Timestamp(0));
+    tailwater_logql::metric::leaves(expr).iter().any(|leaf| {
+        let end = Timestamp(leaf.aggregation.offset_nanos.saturating_neg()).saturating_sub(cadence.offset);
+        lookback.cut(end.saturating_sub(leaf.aggregation.range)).is_some()
+    })
 }
 
 fn check(context: &Context, expr: &MetricExpr, limits: &Limits) -> Result<(), Error> {

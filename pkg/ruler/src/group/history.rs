@@ -70,10 +70,14 @@ pub(super) async fn evaluate(context: &Context, expr: &MetricExpr, turns: Steps)
     let views = context.views.clone().map_err(Failure::Lasting)?;
     let steps = Steps { start: turns.start.saturating_sub(context.offset), ..turns };
     // The limit of series holds for each turn, and not for all together. Memory bounds the query.
-    let request = MetricRequest { views, expr: expr.clone(), steps, max_series: 0 };
+    let request = MetricRequest { views, expr: expr.clone(), steps, max_series: 0, asked_at: None };
 
     let _permit = context.ruler.replays.acquire().await;
     let answer = context.ruler.environment.querier.evaluate(&request).await?;
+    // The lookback has moved on, so these turns would count less than they did in their time.
+    if let Some(warning) = answer.cut_warning {
+        return Err(Failure::Lasting(warning));
+    }
     if answer.warnings.is_empty() { Ok(answer.value) } else { Err(Failure::Incomplete(answer.warnings.join("; "))) }
 }
 

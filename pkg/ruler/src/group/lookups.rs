@@ -10,7 +10,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::Steps;
 use tailwater_model::Timestamp;
-use tailwater_querier::{LogsRequest, MetricRequest, run_blocking};
+use tailwater_querier::{LogsRequest, Lookback, MetricRequest, run_blocking};
 use tailwater_rules::alerts::Instance;
 use tailwater_rules::alerts::on_lines::DEFAULT_LINE_ALERT_DURATION;
 use tailwater_rules::{CompiledRule, MAX_LINE_BYTES, MAX_LINES, Pairs, SeriesLines, TemplateContext};
@@ -107,10 +107,17 @@ async fn newest_lines(context: &Context, rule: &CompiledRule, series: &Pairs, tu
 
     // A window includes its end and not its start, and a log query the other way round.
     let end = turn.saturating_sub(context.offset + offset).saturating_add(Duration::from_nanos(1));
+    let start = end.saturating_sub(window);
+    let limits = context.ruler.environment.query_limits.limits(&context.id.tenant);
+    let start = Lookback::new(&limits, context.now()).cut(start).unwrap_or(start);
+    if start >= end {
+        return Some(Vec::new());
+    }
+
     let request = LogsRequest {
         views: context.views.clone().ok()?,
         expr: tailwater_logql::parse_log(&query).ok()?,
-        start: end.saturating_sub(window),
+        start,
         end,
         limit: MAX_LINES,
         direction: Direction::Backward,
@@ -210,7 +217,8 @@ async fn run_query(context: &Context, query: &str, time: Timestamp) -> Result<Ve
     tailwater_querier::check_metric(&expr, &limits).map_err(|error| error.to_string())?;
 
     let steps = Steps::instant(time.saturating_sub(context.offset));
-    let request = MetricRequest { views: context.views.clone()?, expr, steps, max_series: context.max_series() };
+    let request =
+        MetricRequest { views: context.views.clone()?, expr, steps, max_series: context.max_series(), asked_at: None };
     let _permit = context.ruler.lookups.acquire().await;
     let answer = context.ruler.environment.querier.evaluate(&request).await;
 

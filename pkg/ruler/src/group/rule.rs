@@ -46,6 +46,7 @@ const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(3);
 struct LastTurn {
     time: Option<Timestamp>,
     error: Option<String>,
+    cut_warning: Option<String>,
     is_incomplete: bool,
     is_polled: bool,
     late: Lateness,
@@ -128,8 +129,8 @@ impl RuleRun {
         let outcome = match (result, &self.compiled) {
             (_, Err(reason)) => Err(Failure::Lasting(reason.clone())),
             (None, _) => self.expire_lines(context, time).await,
-            (Some(TurnResult { value, warnings, is_polled, late, took }), _) => {
-                self.last_turn = LastTurn { is_polled, late, took, ..std::mem::take(&mut self.last_turn) };
+            (Some(TurnResult { value, warnings, cut_warning, is_polled, late, took }), _) => {
+                self.last_turn = LastTurn { cut_warning, is_polled, late, took, ..std::mem::take(&mut self.last_turn) };
                 match value {
                     Ok(value) => self.apply_value(context, time, &value, &warnings).await,
                     Err(error) => Err(error.into()),
@@ -438,7 +439,7 @@ impl RuleRun {
     }
 
     pub(super) fn describe(&self, context: &Context, status: &mut RuleStatus) {
-        let LastTurn { time, error, is_incomplete, is_polled, late, took } = &self.last_turn;
+        let LastTurn { time, error, is_incomplete, cut_warning, is_polled, late, took } = &self.last_turn;
         status.health = match (error, time) {
             (Some(_), _) => Health::Err,
             (None, Some(_)) => Health::Ok,
@@ -451,6 +452,7 @@ impl RuleRun {
         status.evaluation_time = took.as_secs_f64();
         status.incomplete = *is_incomplete;
         status.polled = *is_polled;
+        status.warning.clone_from(cut_warning);
         status.late_lines = late.lines;
         status.suggested_query_offset = late.offset_p99.as_secs_f64();
 

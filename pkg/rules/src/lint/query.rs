@@ -20,8 +20,9 @@ const UNREADABLE_LINE: &[u8] = b"=\"unreadable";
 /// Returns the remarks on a metric query that is evaluated once per `interval`.
 pub(super) fn of_metric(expr: &MetricExpr, interval: Duration) -> Vec<Remark> {
     let mut remarks = Vec::new();
-    if let Err(error) = metric::check(expr) {
-        remarks.push(always_fails(&error));
+    if metric::has_approx_topk(expr) {
+        let text = "approx_topk fails unless limits_config.shard_aggregations lists it; topk gives the same result";
+        remarks.push(Remark::warning(Check::AlwaysFails, text.to_owned()));
     }
 
     for leaf in metric::leaves(expr) {
@@ -108,7 +109,7 @@ fn unhandled_errors(leaf: &Leaf<'_>) -> Option<Remark> {
         return None;
     }
 
-    if let Some(unwrap) = &aggregation.unwrap {
+    if let Some(unwrap) = aggregation.unwrap_stage() {
         let label = &unwrap.label;
         let text = format!(
             "a line whose `{label}` is no number would make the rule fail; if there can be one, write \
@@ -164,7 +165,13 @@ fn unreadable_line(leaf: &Leaf<'_>) -> Fate {
 
 fn can_fail(stage: &Stage) -> bool {
     let converts = |condition: &&LabelFilter| {
-        matches!(condition, LabelFilter::Number { .. } | LabelFilter::Duration { .. } | LabelFilter::Bytes { .. })
+        matches!(
+            condition,
+            LabelFilter::Number { .. }
+                | LabelFilter::Integer { .. }
+                | LabelFilter::Duration { .. }
+                | LabelFilter::Bytes { .. }
+        )
     };
 
     match stage {

@@ -111,7 +111,10 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     tokio::spawn(rpc::serve(
         options.incoming,
         Arc::clone(&host),
-        identity.with_member(membership.watch_me()).with_vitals(Arc::clone(&vitals)),
+        identity
+            .with_member(membership.watch_me())
+            .with_vitals(Arc::clone(&vitals))
+            .with_memory(options.read_memory.clone()),
         options.client_routes.into(),
         serve_metrics.clone(),
         shutdown,

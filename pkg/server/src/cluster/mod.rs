@@ -44,6 +44,7 @@ use tailwater_cluster::subsets::Admitted;
 use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::{Ingester, OwnLogs};
+use tailwater_memory::Budget;
 use tailwater_model::{Clock, LogId, StoreId, TenantId};
 use tailwater_querier::LogSet;
 use tailwater_store::block::BlockVersion;
@@ -133,6 +134,8 @@ pub(crate) struct JoinOptions {
     pub(crate) blocks: Option<(BlockReader, Objects)>,
     /// The part of this process in the limits of the cluster.
     pub(crate) quotas: Option<Arc<Quotas>>,
+    /// Memory for the reads of other members.
+    pub(crate) read_memory: Option<Arc<Budget>>,
     /// `None` if this process takes no part in subsets.
     pub(crate) subset_settings: Option<SubsetSettings>,
     /// `None` if the health of this process does not concern its pushes.
@@ -274,6 +277,7 @@ impl JoinOptions {
             store: storage.identity().and_then(|identity| identity.known()),
             blocks: storage.history.clone().zip(storage.objects().cloned()),
             quotas: None,
+            read_memory: None,
             subset_settings: None,
             push_path: None,
             client_routes,

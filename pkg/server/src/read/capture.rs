@@ -12,11 +12,12 @@ use axum::response::{IntoResponse, Response};
 use tailwater_capture::{Batch, Converter, MemoryCapture};
 use tailwater_logql::ast::Expr;
 use tailwater_logql::syntax;
+use tailwater_memory::Demand;
 use tailwater_querier::{Error, LogsPage, LogsRequest, PagePlace, run_blocking};
 use tailwater_wire::log::Direction;
 
 use super::logs::{allowed_range, check_bytes, check_limits};
-use super::{QueryContext, parse_request, run_limited};
+use super::{QueryContext, parse_request, parse_stoppably, run_limited};
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
@@ -37,13 +38,13 @@ pub(crate) async fn capture(
     request: Request,
 ) -> Result<Response, ApiError> {
     let context = parse_request(&app, &caller, request).await?;
-    run_limited(&app, context, &build).await
+    Ok(run_limited(&app, context, &build, Some(Demand::Whole)).await?.0)
 }
 
 async fn build(app: Arc<App>, context: QueryContext) -> Result<Response, ApiError> {
     let params = RangeParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
     let query = context.form.get("query");
-    let Expr::Log(expr) = run_blocking(|| syntax::parse(query))? else {
+    let Expr::Log(expr) = parse_stoppably(query, syntax::parse).await? else {
         return Err(ApiError::bad_request("a capture holds lines; give a log query"));
     };
 

@@ -9,11 +9,11 @@ use tailwater_logql::tally::{Curve, MAX_CURVE_STEPS, TallyOptions};
 use tailwater_model::Timestamp;
 use tailwater_querier::{
     Best, Change, CompareRequest, Comparison, Condition, Coverage, FieldFinding, MAX_COMPARED_LINES, MessageFinding,
-    Span, run_blocking,
+    Span,
 };
 
 use super::logs::{allowed_range, check_bytes, check_limits};
-use super::{QueryContext, with_warnings};
+use super::{QueryContext, parse_stoppably, with_warnings};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::{parse_positive, parse_step, parse_time, time_range};
@@ -27,7 +27,7 @@ const MAX_EXCLUDED_SPANS: usize = 32;
 /// `/api/v1/compare`
 pub(crate) async fn compare(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let query = context.form.get("query");
-    let Expr::Log(expr) = run_blocking(|| syntax::parse(query))? else {
+    let Expr::Log(expr) = parse_stoppably(query, syntax::parse).await? else {
         return Err(ApiError::bad_request("compare takes a log query such as {app=\"api\"}, not a metric query"));
     };
     check_limits(&context, &expr, 0)?;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tailwater_logql::ast::Expr;
 use tailwater_logql::{parse_selector, syntax};
-use tailwater_querier::{LogsRequest, MetaRequest, run_blocking};
+use tailwater_querier::{LogsRequest, MetaRequest};
 use tailwater_wire::log::{Direction, Partial};
 use tailwater_wire::response;
 
 use super::logs::{allowed_range, check_limits};
-use super::{QueryContext, label_in_path, with_warnings};
+use super::{QueryContext, label_in_path, parse_stoppably, with_warnings};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::{FieldsParams, parse_step, time_range};
@@ -23,7 +23,7 @@ pub(crate) async fn detected_labels(app: Arc<App>, context: QueryContext) -> Res
     let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let selectors = match context.form.get("query") {
         "" => Vec::new(),
-        query => vec![run_blocking(|| parse_selector(query))?],
+        query => vec![parse_stoppably(query, parse_selector).await?],
     };
     let Some((start, end)) = allowed_range(&context, start, end)? else { return Ok(response::detected_labels([])) };
     let request = MetaRequest { views: context.views.clone(), selectors, start, end };
@@ -36,7 +36,7 @@ pub(crate) async fn detected_labels(app: Arc<App>, context: QueryContext) -> Res
 /// `/loki/api/v1/detected_fields`
 pub(crate) async fn detected_fields(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let params = FieldsParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
-    let fields = match lines(&context, &params)? {
+    let fields = match lines(&context, &params).await? {
         Some(lines) => app.querier.detected_fields(lines, params.limit as usize).await?,
         None => Partial::default(),
     };
@@ -47,7 +47,7 @@ pub(crate) async fn detected_fields(app: Arc<App>, context: QueryContext) -> Res
 pub(crate) async fn field_values(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let name = label_in_path(&context.uri)?;
     let params = FieldsParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
-    let values = match lines(&context, &params)? {
+    let values = match lines(&context, &params).await? {
         Some(lines) => app.querier.field_values(lines, &name, params.limit as usize).await?,
         None => Partial::default(),
     };
@@ -55,8 +55,8 @@ pub(crate) async fn field_values(app: Arc<App>, context: QueryContext) -> Result
 }
 
 /// The request for the lines to examine: the newest ones of the query.
-fn lines(context: &QueryContext, params: &FieldsParams) -> Result<Option<LogsRequest>, ApiError> {
-    let Expr::Log(expr) = run_blocking(|| syntax::parse(context.form.get("query")))? else {
+async fn lines(context: &QueryContext, params: &FieldsParams) -> Result<Option<LogsRequest>, ApiError> {
+    let Expr::Log(expr) = parse_stoppably(context.form.get("query"), syntax::parse).await? else {
         return Err(ApiError::bad_request("only log selector is supported"));
     };
     check_limits(context, &expr, params.line_limit)?;
@@ -76,7 +76,7 @@ fn lines(context: &QueryContext, params: &FieldsParams) -> Result<Option<LogsReq
 pub(crate) async fn patterns(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let step = parse_step(&context.form, start, end).map_err(ApiError::bad_request)?;
-    let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
+    let selector = parse_stoppably(context.form.get("query"), parse_selector).await?;
     let Some((start, end)) = allowed_range(&context, start, end)? else { return Ok(response::patterns(&[], &[])) };
     let request = MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end };
     let found = app.querier.patterns(&request, step.max(MIN_PATTERN_STEP)).await?;

@@ -9,13 +9,13 @@ use tailwater_golang::{bytes, duration};
 use tailwater_logql::ast::{Expr, LineFilter, LineOp, LineOperand, LogExpr, Matcher, Stage};
 use tailwater_logql::syntax;
 use tailwater_model::Timestamp;
-use tailwater_querier::{Error, LogsRequest, MetaRequest, PagePlace, check_range, run_blocking};
+use tailwater_querier::{Error, LogsRequest, MetaRequest, PagePlace, check_range};
 use tailwater_wire::frame::TailEncoding;
 use tailwater_wire::log::Direction;
 use tailwater_wire::response::{self, QueryStats, ResultEntry};
 
 use super::cursor::Paging;
-use super::{QueryContext, encoding, is_legacy, metric};
+use super::{QueryContext, encoding, is_legacy, metric, parse_stoppably};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::http::form::Form;
@@ -33,7 +33,7 @@ const SKIP_WITH_CONTEXT: &str =
 /// `/loki/api/v1/query_range`
 pub(crate) async fn range(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let params = RangeParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
-    match run_blocking(|| syntax::parse(context.form.get("query")))? {
+    match parse_stoppably(context.form.get("query"), syntax::parse).await? {
         Expr::Log(expr) => logs(&app, &context, expr, &params, encoding(&context.headers)).await,
         Expr::Metric(expr) => metric::range(&app, &context, expr, &params).await,
     }
@@ -42,7 +42,7 @@ pub(crate) async fn range(app: Arc<App>, context: QueryContext) -> Result<Vec<u8
 /// `/loki/api/v1/query`
 pub(crate) async fn instant(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let params = InstantParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
-    match run_blocking(|| syntax::parse(context.form.get("query")))? {
+    match parse_stoppably(context.form.get("query"), syntax::parse).await? {
         Expr::Log(_) => Err(ApiError::bad_request(
             "log queries are not supported as an instant query type, please change your query to a range query type",
         )),
@@ -53,7 +53,7 @@ pub(crate) async fn instant(app: Arc<App>, context: QueryContext) -> Result<Vec<
 /// `/api/prom/query`: a range query with the legacy parameters and response format.
 pub(crate) async fn legacy_query(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let params = RangeParams::parse(&context.form, context.now).map_err(ApiError::bad_request)?;
-    let mut expr = match run_blocking(|| syntax::parse(context.form.get("query")))? {
+    let mut expr = match parse_stoppably(context.form.get("query"), syntax::parse).await? {
         Expr::Log(expr) => expr,
         Expr::Metric(_) => {
             let text = "rpc error: code = Code(400) desc = legacy endpoints only support streams result type";

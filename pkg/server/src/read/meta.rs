@@ -7,15 +7,15 @@ use parking_lot::Mutex;
 use tailwater_access::BoundedMap;
 use tailwater_golang::bytes;
 use tailwater_logql::ast::Matcher;
-use tailwater_logql::{parse_match, parse_selector};
+use tailwater_logql::parse_selector;
 use tailwater_model::{Digest, Timestamp};
-use tailwater_querier::{MetaRequest, run_blocking};
+use tailwater_querier::MetaRequest;
 use tailwater_visibility::Views;
 use tailwater_wire::log::{Partial, Stats};
 use tailwater_wire::response;
 
 use super::logs::allowed_range;
-use super::{QueryContext, label_in_path, with_warnings};
+use super::{QueryContext, label_in_path, parse_stoppably, with_warnings};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::time_range;
@@ -57,7 +57,7 @@ async fn labels(app: &App, context: &QueryContext, name: Option<&str>) -> Result
     let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
     let selectors = match context.form.get("query") {
         "" => Vec::new(),
-        query => vec![run_blocking(|| parse_selector(query))?],
+        query => vec![parse_stoppably(query, parse_selector).await?],
     };
 
     let Some((start, end)) = coarse_range(context, start, end)? else { return Ok(response::labels::<&str>(&[], &[])) };
@@ -77,7 +77,7 @@ async fn labels(app: &App, context: &QueryContext, name: Option<&str>) -> Result
 /// `/loki/api/v1/series`
 pub(crate) async fn series(app: Arc<App>, context: QueryContext) -> Result<Vec<u8>, ApiError> {
     let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
-    let selectors = matches(&context)?;
+    let selectors = matches(&context).await?;
     let Some((start, end)) = coarse_range(&context, start, end)? else { return Ok(response::series(&[], &[])) };
     let request = MetaRequest { views: context.views.clone(), selectors, start, end };
     let found = app.querier.series(&request).await?;
@@ -100,7 +100,7 @@ fn coarse_range(
 }
 
 /// The selectors of `match` and `match[]`. No selector, or `{}` alone, selects all series.
-fn matches(context: &QueryContext) -> Result<Vec<Vec<Matcher>>, ApiError> {
+async fn matches(context: &QueryContext) -> Result<Vec<Vec<Matcher>>, ApiError> {
     let all: Vec<&str> = context.form.all("match").chain(context.form.all("match[]")).collect();
     if let [one] = all.as_slice()
         && one.split_whitespace().collect::<String>() == "{}"
@@ -108,15 +108,13 @@ fn matches(context: &QueryContext) -> Result<Vec<Vec<Matcher>>, ApiError> {
         return Ok(Vec::new());
     }
 
-    all.into_iter()
-        .map(|text| {
-            let selector = run_blocking(|| parse_match(text))?;
-            // Next to other selectors, `{}` is invalid like any selector whose matchers all match
-            // the empty string.
-            if selector.is_empty() { run_blocking(|| parse_selector(text)) } else { Ok(selector) }
-        })
-        .collect::<Result<_, _>>()
-        .map_err(ApiError::from)
+    let mut selectors = Vec::new();
+    for text in all {
+        // Next to other selectors, `{}` is invalid like any selector whose matchers all match the
+        // empty string.
+        selectors.push(parse_stoppably(text, parse_selector).await?);
+    }
+    Ok(selectors)
 }
 
 /// `/loki/api/v1/index/stats`
@@ -135,7 +133,7 @@ pub(crate) async fn index_shards(app: Arc<App>, context: QueryContext) -> Result
 
 async fn stats(app: &App, context: &QueryContext) -> Result<Partial<Stats>, ApiError> {
     let (start, end) = time_range(&context.form, context.now).map_err(ApiError::bad_request)?;
-    let selector = run_blocking(|| parse_selector(context.form.get("query")))?;
+    let selector = parse_stoppably(context.form.get("query"), parse_selector).await?;
     let Some((start, end)) = allowed_range(context, start, end)? else { return Ok(Partial::default()) };
     let request = MetaRequest { views: context.views.clone(), selectors: vec![selector], start, end };
 

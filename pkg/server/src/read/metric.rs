@@ -1,10 +1,12 @@
 //! Metric queries at `query_range` and `query`.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use axum::http::HeaderMap;
 use tailwater_logql::ast::MetricExpr;
-use tailwater_logql::metric::{Evaluated, Steps, leaves, merge_equal_series};
+use tailwater_logql::metric::{Evaluated, Series, Steps, leaves, merge_equal_series};
 use tailwater_model::{Labels, Timestamp};
-use tailwater_querier::{MetricAnswer, MetricRequest, check_metric};
+use tailwater_querier::{MetricAnswer, MetricRequest, check_metric, run_stoppable};
 use tailwater_wire::response::{self, QueryStats, Sample};
 
 use super::QueryContext;
@@ -49,20 +51,31 @@ pub(super) async fn range(
     params: &RangeParams,
 ) -> Result<Vec<u8>, ApiError> {
     let RangeParams { start, end, step, .. } = params;
-    let steps = Steps::aligned(*start, *end, *step);
+    let mut steps = Steps::aligned(*start, *end, *step);
+    if !leaves(&expr).is_empty()
+        && let Ok(Some((allowed, _))) = allowed_range(context, *start, *end)
+        && allowed > *start
+    {
+        // Steps before `max_query_lookback` are left out.
+        steps = Steps::range(Steps::floor(allowed, *start, *step), steps.end(), *step);
+    }
     let Some(found) = run(app, context, expr, (*start, *end), steps).await? else {
-        return Ok(response::matrix(&[], &[], &stats(context, None, 0)));
+        let no_series: [(&Labels, Vec<Sample>); 0] = [];
+        return Ok(response::matrix(no_series, &[], &stats(context, None, 0)));
     };
 
-    let Evaluated::Series(series) = &found.value else { return Ok(Vec::new()) };
-    let series: Vec<(Labels, Vec<Sample>)> = merge_equal_series(series)
-        .map(|(labels, points)| {
-            let sample = |(step, value)| Sample { timestamp: steps.time(step), value };
-            (labels.clone(), points.map(sample).collect())
-        })
-        .collect();
-    let returned = series.iter().map(|(_, samples)| samples.len()).sum();
-    Ok(response::matrix(&series, &found.warnings, &stats(context, Some(&found), returned)))
+    let stats = stats(context, Some(&found), 0);
+    Ok(run_stoppable(move |stop| encode_matrix(&found, steps, stats, stop)).await)
+}
+
+/// Encodes the answer of a range query. Once `stop` is set, the result is incomplete.
+fn encode_matrix(found: &MetricAnswer, steps: Steps, mut stats: QueryStats, stop: &AtomicBool) -> Vec<u8> {
+    let Evaluated::Series(series) = &found.value else { return Vec::new() };
+    stats.returned = series.iter().flat_map(Series::iter).count() as u64;
+    let series = merge_equal_series(series)
+        .take_while(|_| !stop.load(Ordering::Relaxed))
+        .map(|(labels, points)| (labels, points.map(|(step, value)| Sample { timestamp: steps.time(step), value })));
+    response::matrix(series, &found.warnings, &stats)
 }
 
 /// Runs a query. Returns `None` if the whole range is before `max_query_lookback`.
@@ -71,26 +84,31 @@ async fn run(
     context: &QueryContext,
     expr: MetricExpr,
     (start, end): (Timestamp, Timestamp),
-    mut steps: Steps,
+    steps: Steps,
 ) -> Result<Option<MetricAnswer>, ApiError> {
     check_metric(&expr, &context.limits)?;
     let selectors: Vec<_> = leaves(&expr).iter().map(|leaf| leaf.aggregation.log.selector.clone()).collect();
     if !selectors.is_empty() {
         let Some((allowed, _)) = allowed_range(context, start, end)? else { return Ok(None) };
-        if allowed > start && steps.step > 0 {
-            // Steps before `max_query_lookback` are left out.
-            steps = Steps::range(Steps::floor(allowed, start, steps.step), steps.end(), steps.step);
-        }
+
         let longest = leaves(&expr).iter().map(|leaf| leaf.aggregation.range).max().unwrap_or_default();
         check_bytes(app, context, selectors, allowed.saturating_sub(longest), end).await?;
     }
 
-    let request =
-        MetricRequest { views: context.views.clone(), expr, steps, max_series: context.limits.max_query_series };
-    if is_from_drilldown(&context.headers) {
-        return Ok(Some(app.querier.evaluate_largest(&request).await?));
-    }
-    Ok(Some(app.querier.evaluate(&request).await?))
+    let request = MetricRequest {
+        views: context.views.clone(),
+        expr,
+        steps,
+        max_series: context.limits.max_query_series,
+        asked_at: Some(context.now),
+    };
+    let mut answer = if is_from_drilldown(&context.headers) {
+        app.querier.evaluate_largest(&request).await?
+    } else {
+        app.querier.evaluate(&request).await?
+    };
+    answer.warnings.extend(answer.cut_warning.take());
+    Ok(Some(answer))
 }
 
 /// Reads the tags as Loki does: only the first header counts, case is ignored, and spaces are not.

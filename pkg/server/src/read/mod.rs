@@ -7,6 +7,7 @@ mod cursor;
 mod detected;
 mod logs;
 mod marks;
+pub(crate) mod memory;
 mod meta;
 mod metric;
 pub(crate) mod queue;
@@ -23,6 +24,7 @@ use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
+use tailwater_memory::{Demand, Purpose, Reservation};
 use tailwater_model::{Limits, Timestamp};
 use tailwater_store::scan::{CacheUse, in_slices};
 use tailwater_visibility::Views;
@@ -64,6 +66,7 @@ const SKIP_HEADER: &str = "x-tailwater-skip";
 const LOADING_HEADER: &str = "x-tailwater-loading";
 
 /// A parsed request to a read endpoint.
+#[derive(Clone)]
 pub(crate) struct QueryContext {
     pub(crate) views: Views,
     pub(crate) form: Form,
@@ -77,8 +80,9 @@ pub(crate) struct QueryContext {
     pub(crate) limits: Limits,
 }
 
-/// A route that answers `GET` and `POST` with JSON.
-pub(crate) fn endpoint<H, F>(handler: H) -> MethodRouter<Arc<App>>
+/// A route that answers `GET` and `POST` with JSON. One without a `demand` holds neither lines nor
+/// series, and does not wait for memory.
+pub(crate) fn endpoint<H, F>(handler: H, demand: Option<Demand>) -> MethodRouter<Arc<App>>
 where
     H: Fn(Arc<App>, QueryContext) -> F + Copy + Send + Sync + 'static,
     F: Future<Output = Result<Vec<u8>, ApiError>> + Send + 'static,
@@ -86,12 +90,12 @@ where
     on(
         MethodFilter::GET.or(MethodFilter::POST),
         async move |State(app): State<Arc<App>>, caller: Caller, request: Request| {
-            respond(app, caller, request, handler).await
+            respond(app, caller, request, handler, demand).await
         },
     )
 }
 
-async fn respond<H, F>(app: Arc<App>, caller: Caller, request: Request, handler: H) -> Response
+async fn respond<H, F>(app: Arc<App>, caller: Caller, request: Request, handler: H, demand: Option<Demand>) -> Response
 where
     H: Fn(Arc<App>, QueryContext) -> F,
     F: Future<Output = Result<Vec<u8>, ApiError>>,
@@ -111,28 +115,39 @@ where
     let load = app.load_state.lock().clone().unwrap_or_default();
     let loading = load.progress.map(|_| [(LOADING_HEADER, "1")]);
 
-    match run_limited(&app, context, &handler).await {
-        Ok(mut body) => {
+    match run_limited(&app, context, &handler, demand).await {
+        Ok((mut body, reservation)) => {
             tenant_hint::add(&app, &tenants, &mut body).await;
             response::join_warnings(&mut body, &load.warnings);
-            (skip, loading, response::ok_compressed(response::JSON_UTF8, body.into(), gzip).await).into_response()
+            let body = memory::hold_until_sent(body, reservation);
+            (skip, loading, response::ok_compressed(response::JSON_UTF8, body, gzip).await).into_response()
         }
         Err(error) => error.into_response(),
     }
 }
 
 /// Runs a query within its time limit.
-async fn run_limited<H, F, T>(app: &Arc<App>, context: QueryContext, handler: &H) -> Result<T, ApiError>
+async fn run_limited<H, F, T>(
+    app: &Arc<App>,
+    context: QueryContext,
+    handler: &H,
+    demand: Option<Demand>,
+) -> Result<(T, Option<Reservation>), ApiError>
 where
     H: Fn(Arc<App>, QueryContext) -> F,
     F: Future<Output = Result<T, ApiError>>,
 {
-    let result = tokio::time::timeout(context.limits.query_timeout, run_queued(app, context, handler)).await;
+    let result = tokio::time::timeout(context.limits.query_timeout, run_queued(app, context, handler, demand)).await;
     result.unwrap_or_else(|_elapsed| Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, TIMED_OUT)))
 }
 
-/// Runs a query once the tenants' concurrency limit permits it.
-async fn run_queued<H, F, T>(app: &Arc<App>, mut context: QueryContext, handler: &H) -> Result<T, ApiError>
+/// Runs a query once the tenants' concurrency limit and the budget of memory permit it.
+async fn run_queued<H, F, T>(
+    app: &Arc<App>,
+    context: QueryContext,
+    handler: &H,
+    demand: Option<Demand>,
+) -> Result<(T, Option<Reservation>), ApiError>
 where
     H: Fn(Arc<App>, QueryContext) -> F,
     F: Future<Output = Result<T, ApiError>>,
@@ -144,13 +159,34 @@ where
     let waiting = app.metrics.query_waits();
     let permit = app.query_queue.acquire(context.views.tenants(), width, queue).await;
     drop(waiting);
-    let _permit = permit.map_err(|queue::QueueFull| {
+    let mut permit = permit.map_err(|queue::QueueFull| {
         app.metrics.queries_refused.inc();
         ApiError::new(StatusCode::TOO_MANY_REQUESTS, TOO_MANY_QUERIES)
     })?;
 
-    context.queued = began.elapsed();
-    in_slices(cache_use(&context.headers), handler(Arc::clone(app), context)).await
+    let attempt = || {
+        let context = QueryContext { queued: began.elapsed(), ..context.clone() };
+        Box::pin(in_slices(cache_use(&context.headers), handler(Arc::clone(app), context)))
+    };
+    let Some(demand) = demand else { return Ok((attempt().await?, None)) };
+
+    let claim = app.querier.claim(context.views.tenants(), Purpose::Request, demand);
+    let run = app.querier.memory().run_and_hold(
+        claim,
+        |error: &ApiError| error.lacks_memory,
+        |_| attempt(),
+        || permit.iter_mut().for_each(queue::QueryPermit::make_way),
+    );
+    run.await.map(|(answer, reservation)| (answer, Some(reservation)))
+}
+
+/// Parses a query so that a timeout or a client that leaves ends it.
+async fn parse_stoppably<T: Send + 'static>(
+    text: &str,
+    parse: fn(&str) -> Result<T, tailwater_logql::Error>,
+) -> Result<T, ApiError> {
+    let text = text.to_owned();
+    Ok(tailwater_querier::run_stoppable(move |_| parse(&text)).await?)
 }
 
 /// The use of cached results that the header `Cache-Control` permits.

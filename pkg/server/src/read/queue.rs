@@ -87,6 +87,14 @@ impl QueryQueue {
     }
 }
 
+impl QueryPermit {
+    /// Lets another query run, while this one still counts for the length of the queue. Queries
+    /// that wait for much memory would otherwise keep out the tenant's small ones.
+    pub(crate) fn make_way(&mut self) {
+        self.running = None;
+    }
+}
+
 impl Drop for QueryPermit {
     fn drop(&mut self) {
         self.running.take();

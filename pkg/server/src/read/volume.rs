@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use tailwater_logql::parse_match;
 use tailwater_model::Timestamp;
-use tailwater_querier::{MetaRequest, Volume, VolumeBy, VolumeRequest, run_blocking};
+use tailwater_querier::{MetaRequest, Volume, VolumeBy, VolumeRequest};
 use tailwater_wire::log::Partial;
 use tailwater_wire::response::{self, QueryStats, Sample};
 
-use super::QueryContext;
 use super::logs::allowed_range;
+use super::{QueryContext, parse_stoppably};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::params::VolumeParams;
@@ -32,8 +32,8 @@ pub(crate) async fn index_volume_range(app: Arc<App>, context: QueryContext) -> 
         let first = |v: &Volume| v.steps.first().map(|(at, bytes)| (v.labels.clone(), sample(*at, *bytes)));
         return Ok(response::vector(&found.iter().filter_map(first).collect::<Vec<_>>(), &warnings, &stats));
     }
-    let steps = |v: Volume| (v.labels, v.steps.into_iter().map(|(at, bytes)| sample(at, bytes)).collect());
-    Ok(response::matrix(&found.into_iter().map(steps).collect::<Vec<_>>(), &warnings, &stats))
+    let series = found.iter().map(|v| (&v.labels, v.steps.iter().map(|(at, bytes)| sample(*at, *bytes))));
+    Ok(response::matrix(series, &warnings, &stats))
 }
 
 async fn volumes(app: &App, context: &QueryContext, in_steps: bool) -> Result<Partial<Vec<Volume>>, ApiError> {
@@ -42,7 +42,7 @@ async fn volumes(app: &App, context: &QueryContext, in_steps: bool) -> Result<Pa
     }
 
     let params = VolumeParams::parse(&context.form, context.now, in_steps).map_err(ApiError::bad_request)?;
-    let selector = run_blocking(|| parse_match(context.form.get("query")))?;
+    let selector = parse_stoppably(context.form.get("query"), parse_match).await?;
     let Some((start, end)) = allowed_range(context, params.start, params.end)? else { return Ok(Partial::default()) };
 
     let request = VolumeRequest {

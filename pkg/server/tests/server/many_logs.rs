@@ -144,7 +144,8 @@ impl TestCluster {
         let Ok(Expr::Metric(expr)) = tailwater_logql::parse(text) else { panic!() };
         let tenants = TenantIds::from(tenant());
         let steps = Steps { start: Timestamp(NOW + DAY), step: 1, count: 1 };
-        let request = MetricRequest { views: Views::unrestricted(tenants.clone()), expr, steps, max_series: 0 };
+        let request =
+            MetricRequest { views: Views::unrestricted(tenants.clone()), expr, steps, max_series: 0, asked_at: None };
         let Evaluated::Series(series) = self.querier.evaluate(&request).await.unwrap().value else { panic!() };
         let start = Timestamp(NOW - DAY);
         let end = Timestamp(NOW + DAY);

@@ -76,8 +76,13 @@ fn samples(frame: &[u8]) -> (i64, BTreeMap<String, String>) {
 
 async fn asked(querier: &Querier, query: &str, time: i64) -> BTreeMap<String, String> {
     let steps = Steps::instant(Timestamp(time * 1_000_000_000));
-    let request =
-        MetricRequest { views: Views::unrestricted(tenant().into()), expr: metric(query), steps, max_series: 0 };
+    let request = MetricRequest {
+        views: Views::unrestricted(tenant().into()),
+        expr: metric(query),
+        steps,
+        max_series: 0,
+        asked_at: None,
+    };
     let Evaluated::Series(series) = querier.evaluate(&request).await.unwrap().value else { panic!("a number") };
     let labels = |s: &tailwater_logql::metric::Series| {
         serde_json::to_string(&s.labels.iter().collect::<BTreeMap<_, _>>()).unwrap()

@@ -7,10 +7,11 @@
 //! Deleted lines do not count. Lines are read for that only where a request names their stream and
 //! time, and may leave some of them.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
@@ -249,12 +250,13 @@ impl RunScan {
     /// Calls `f` with runs until none is left. Several threads may do so at once.
     pub(super) fn work(&self, mut f: impl FnMut(MatchedRun<'_>)) {
         let StreamPredicate { times: (start, end), detail, .. } = self.selection;
-        let mut matching: HashMap<u64, bool> = HashMap::new();
+        let mut matching: HashMap<Labels, bool> = HashMap::new();
         let mut visit_entries = |entries: &Entries, f: &mut dyn FnMut(MatchedRun<'_>)| {
             let distinct = self.duplicates.as_ref().and_then(|duplicates| duplicates.lock().distinct(entries));
             if let Some(entries) = distinct.as_ref().map_or(Some(entries), Option::as_ref) {
                 for run in entries.runs.iter().filter(|run| run.overlaps(start, end)) {
-                    if *matching.entry(run.stream.id).or_insert_with(|| self.selection.selects(&run.stream)) {
+                    if *matching.entry(run.stream.labels.clone()).or_insert_with(|| self.selection.selects(&run.stream))
+                    {
                         f(MatchedRun::Run(entries, run));
                     }
                 }
@@ -356,15 +358,16 @@ fn find_streams(
     range: (Timestamp, Timestamp),
     cancel: &Cancel,
 ) -> Result<Partial<BTreeSet<Labels>>, LogError> {
-    let mut found: HashMap<u64, Labels> = HashMap::new();
+    // A stream has another ID in each stripe of each block.
+    let mut found: HashSet<Labels> = HashSet::new();
     let options = (StreamDetail::Presence, source.deletions()?, source.detects_levels());
     let warnings = for_each_run(source, streams, range, options, cancel, |matched| {
         let stream = matched.stream();
-        if !found.contains_key(&stream.id) && matched.has_entry(range.0.nanos(), range.1.nanos()) {
-            found.insert(stream.id, stream.labels.clone());
+        if !found.contains(&stream.labels) && matched.has_entry(range.0.nanos(), range.1.nanos()) {
+            found.insert(stream.labels.clone());
         }
     })?;
-    Ok(Partial { value: found.into_values().collect(), warnings })
+    Ok(Partial { value: found.into_iter().collect(), warnings })
 }
 
 /// Implements [`LogReader::labels`](tailwater_wire::log::LogReader::labels).
@@ -407,7 +410,7 @@ pub fn series(
 /// [`LogError::Unavailable`]: the log or the object store is unavailable.
 pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel) -> Result<Partial<Stats>, LogError> {
     let mut stats = Stats::default();
-    let mut streams: HashMap<u64, Labels> = HashMap::new();
+    let mut streams: HashSet<Labels> = HashSet::new();
     let mut last = None;
     let range = (request.start, request.end);
     let options = (StreamDetail::Size, source.deletions()?, source.detects_levels());
@@ -423,10 +426,10 @@ pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel)
             };
             stats.chunks += u64::from(seq.is_none() || seq != last);
             last = seq;
-            streams.entry(matched.stream().id).or_insert_with(|| matched.stream().labels.clone());
+            streams.insert(matched.stream().labels.clone());
         }
     })?;
-    stats.streams = streams.into_values().collect::<BTreeSet<_>>().len() as u64;
+    stats.streams = streams.len() as u64;
     let is_opaque = request.view.restriction().is_some_and(|restriction| restriction.is_opaque());
     if !is_opaque && (2..=MAX_COMPARED_ENTRIES).contains(&stats.entries) && stats.bytes <= MAX_COMPARED_BYTES {
         subtract_duplicates(source, request, cancel, &mut stats)?;

@@ -1,8 +1,9 @@
 //! Bytes per stream and step in a time range. Results are exact: where page tables do not suffice,
 //! entries are read.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use hashbrown::HashMap;
 use tailwater_logql::metric::Steps;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::log::{LogError, Partial, StreamVolume, VolumeRequest};
@@ -33,7 +34,7 @@ pub fn volume(
 ) -> Result<Partial<Vec<StreamVolume>>, LogError> {
     let series = &request.series;
     let (start, end) = (series.start.nanos(), series.end.nanos());
-    let mut streams: HashMap<u64, (Labels, BTreeMap<i64, u64>)> = HashMap::new();
+    let mut streams: HashMap<Labels, BTreeMap<i64, u64>> = HashMap::new();
     let options = (StreamDetail::Volume(request.step), source.deletions()?, source.detects_levels());
     let warnings = for_each_run(
         source,
@@ -46,7 +47,7 @@ pub fn volume(
             let mut current: Option<(i64, u64)> = None;
             let stream = matched.stream();
             let mut add = |step: i64, bytes: u64| {
-                let (_, steps) = streams.entry(stream.id).or_insert_with(|| (stream.labels.clone(), BTreeMap::new()));
+                let steps = streams.entry(stream.labels.clone()).or_default();
                 *steps.entry(step).or_default() += bytes;
             };
             let mut count = |timestamp: i64, bytes: u64| {
@@ -79,19 +80,11 @@ pub fn volume(
             }
         },
     )?;
-    // The same labels can have several stream IDs.
-    let mut merged: BTreeMap<Labels, BTreeMap<i64, u64>> = BTreeMap::new();
-    for (labels, steps) in streams.into_values() {
-        let of_stream = merged.entry(labels).or_default();
-        for (step, bytes) in steps {
-            *of_stream.entry(step).or_default() += bytes;
-        }
-    }
     let volume = |(labels, steps): (Labels, BTreeMap<i64, u64>)| StreamVolume {
         labels,
         bytes: steps.into_iter().map(|(step, bytes)| (Timestamp(step), bytes)).collect(),
     };
-    Ok(Partial { value: merged.into_iter().map(volume).collect(), warnings })
+    Ok(Partial { value: BTreeMap::from_iter(streams).into_iter().map(volume).collect(), warnings })
 }
 
 #[cfg(test)]

@@ -196,19 +196,23 @@ pub struct Sample {
 /// An instant vector: one sample per series, in the given order.
 #[must_use]
 pub fn vector(samples: &[(Labels, Sample)], warnings: &[String], stats: &QueryStats) -> Vec<u8> {
-    series_result("vector", samples, warnings, stats, write_value)
+    series_result("vector", samples.iter().map(|(labels, sample)| (labels, sample)), warnings, stats, write_value)
 }
 
 /// A range vector. Samples are sorted by time, series are in the given order.
 #[must_use]
-pub fn matrix(series: &[(Labels, Vec<Sample>)], warnings: &[String], stats: &QueryStats) -> Vec<u8> {
+pub fn matrix<'a>(
+    series: impl IntoIterator<Item = (&'a Labels, impl IntoIterator<Item = Sample>)>,
+    warnings: &[String],
+    stats: &QueryStats,
+) -> Vec<u8> {
     series_result("matrix", series, warnings, stats, |out, samples| {
         out.extend_from_slice(br#","values":["#);
-        for (i, sample) in samples.iter().enumerate() {
+        for (i, sample) in samples.into_iter().enumerate() {
             if i > 0 {
                 out.push(b',');
             }
-            write_sample(out, sample);
+            write_sample(out, &sample);
         }
         out.push(b']');
     })
@@ -220,19 +224,23 @@ pub fn scalar(sample: Sample, warnings: &[String], stats: &QueryStats) -> Vec<u8
     metric_result("scalar", warnings, stats, |out| write_sample(out, &sample))
 }
 
-fn series_result<T>(
+fn series_result<'a, T>(
     kind: &str,
-    series: &[(Labels, T)],
+    series: impl IntoIterator<Item = (&'a Labels, T)>,
     warnings: &[String],
     stats: &QueryStats,
-    values: impl Fn(&mut Vec<u8>, &T),
+    values: impl Fn(&mut Vec<u8>, T),
 ) -> Vec<u8> {
     metric_result(kind, warnings, stats, |out| write_series(out, series, values))
 }
 
-fn write_series<T>(out: &mut Vec<u8>, series: &[(Labels, T)], values: impl Fn(&mut Vec<u8>, &T)) {
+fn write_series<'a, T>(
+    out: &mut Vec<u8>,
+    series: impl IntoIterator<Item = (&'a Labels, T)>,
+    values: impl Fn(&mut Vec<u8>, T),
+) {
     out.push(b'[');
-    for (i, (labels, value)) in series.iter().enumerate() {
+    for (i, (labels, value)) in series.into_iter().enumerate() {
         if i > 0 {
             out.push(b',');
         }

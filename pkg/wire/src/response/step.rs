@@ -16,7 +16,9 @@ use crate::json;
 #[must_use]
 pub fn step_vector(time: Timestamp, samples: &[(Labels, Sample)], warnings: &[String]) -> Vec<u8> {
     let mut out = Vec::with_capacity(128 * (samples.len() + 1));
-    write_success(&mut out, "vector", |out| write_series(out, samples, write_value));
+    write_success(&mut out, "vector", |out| {
+        write_series(out, samples.iter().map(|(labels, sample)| (labels, sample)), write_value)
+    });
     out.push(b'}');
     finish(out, time, warnings)
 }

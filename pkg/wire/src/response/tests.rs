@@ -106,7 +106,7 @@ fn samples_have_seconds_and_value_text() {
     assert_eq!(head(body), want);
     let samples =
         vec![sample(1_795_201_800_000_000_000, f64::NAN), sample(1_795_201_800_120_000_000, f64::NEG_INFINITY)];
-    let body = matrix(&[(one, samples)], &["w".to_owned()], &QueryStats::default());
+    let body = matrix([(&one, samples)], &["w".to_owned()], &QueryStats::default());
     let text = String::from_utf8(body.clone()).unwrap();
     assert!(text.contains(r#""values":[[1795201800,"NaN"],[1795201800.12,"-Inf"]]"#), "{text}");
     assert!(text.ends_with(r#","warnings":["w"]}"#));

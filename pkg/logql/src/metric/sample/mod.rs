@@ -245,6 +245,7 @@ impl Extractor {
             Self::Unwrap { conversion: Some(Conversion::Duration | Conversion::DurationSeconds), .. } => {
                 duration::parse_go(text).ok().map(seconds)
             }
+
             Self::Unwrap { conversion, .. } => convert(std::str::from_utf8(text).ok()?, *conversion).ok(),
         }
     }
@@ -439,6 +440,7 @@ impl SampleRunner {
 pub(crate) fn convert(text: &str, conversion: Option<Conversion>) -> Result<f64, String> {
     match conversion {
         None => number::parse_float(text),
+        Some(Conversion::Hash) => Ok(super::distinct::hash(text)),
         Some(Conversion::Duration | Conversion::DurationSeconds) => duration::parse_go(text).map(seconds),
         #[expect(clippy::cast_precision_loss, reason = "as Loki: sizes above 2^53 are rounded")]
         Some(Conversion::Bytes) => bytes::parse_humanize(text).map(|bytes| bytes as f64),

@@ -4,8 +4,8 @@
 //! * The series at a step are those of [`series_at`](super::series_at) over the same lines, up to
 //!   the rounding of sums. The order in which lines are added does not matter.
 //! * A line counts in the pane of its timestamp, if that is in the current window or after it.
-//! * A step takes amortized constant time per series, whatever the range. Quantiles and
-//!   `rate_counter` are the exception: they merge all panes of the window.
+//! * A step takes amortized constant time per series, whatever the range. Quantiles, distinct
+//!   counts and `rate_counter` are the exception: they merge all panes of the window.
 //! * Series without a pane are removed, also from the runner.
 
 mod panes;

@@ -15,6 +15,7 @@ use std::ops::Range;
 use crate::metric::column::{
     Cells, Column, ColumnCells, Count, First, Last, Max, Min, Moments, OrderedSamples, SampleKey, Sum,
 };
+use crate::metric::distinct::Distinct;
 use crate::metric::quantile::ValueCounts;
 use crate::metric::window::{Window, WindowValue};
 
@@ -52,6 +53,7 @@ pub(super) fn panes_like(column: &Column) -> Box<dyn SeriesPanes> {
         ColumnCells::Last(_) => Box::<Panes<Last>>::default(),
         ColumnCells::ValueCounts(_) => Box::<Panes<ValueCounts>>::default(),
         ColumnCells::OrderedSamples(_) => Box::<Panes<OrderedSamples>>::default(),
+        ColumnCells::Distinct(_) => Box::<Panes<Distinct>>::default(),
     }
 }
 
@@ -86,6 +88,7 @@ pane_cell!(Min, cells => cells);
 pane_cell!(Max, cells => cells);
 pane_cell!(First, cells => *cells);
 pane_cell!(Last, cells => *cells);
+pane_cell!(Distinct, cells => cells, const KEEPS_SAMPLES: bool = true;);
 pane_cell!(OrderedSamples, cells => cells, const KEEPS_SAMPLES: bool = true;, fn shrink(&mut self) {
     self.0.shrink_to_fit();
 });

@@ -106,6 +106,9 @@ fn value(of: &RangeAggregation, begin: i64, end: i64, window: &[(i64, f64)]) -> 
         RangeOp::QuantileOverTime => quantile(of.param.unwrap(), values),
         RangeOp::RateCounter => rate_counter(begin, end, secs, window),
         RangeOp::AbsentOverTime => 1.0,
+        RangeOp::ApproxCountDistinct => {
+            values.iter().map(|hash| hash.to_bits()).collect::<std::collections::HashSet<_>>().len() as f64
+        }
     }
 }
 
@@ -186,6 +189,7 @@ impl Entry {
             let text = &**text;
             let read = match unwrap.conversion {
                 None => number::parse_float(text),
+                Some(Conversion::Hash) => Ok(crate::metric::distinct::hash(text)),
                 Some(Conversion::Bytes) => bytes::parse_humanize(text).map(|bytes| bytes as f64),
                 Some(_) => duration::parse_go(text).map(|nanos| nanos as f64 / 1e9),
             };

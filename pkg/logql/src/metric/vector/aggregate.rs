@@ -7,24 +7,19 @@ use std::collections::BTreeMap;
 
 use tailwater_model::Labels;
 
-use super::error::EvaluationError;
 use super::rank;
 use super::rows::{no_labels, restricted};
 use crate::ast::{Grouping, VectorAggregation, VectorOp};
 use crate::metric::{Series, Steps};
 
-pub(super) fn aggregate(
-    of: &VectorAggregation,
-    series: Vec<Series>,
-    steps: Steps,
-) -> Result<Vec<Series>, EvaluationError> {
+pub(super) fn aggregate(of: &VectorAggregation, series: Vec<Series>, steps: Steps) -> Vec<Series> {
     let grouping = of.grouping.as_ref();
-    Ok(match of.op {
+    match of.op {
         VectorOp::Sort | VectorOp::SortDesc => rank::sorted(of.op, series, steps),
-        VectorOp::Topk | VectorOp::Bottomk => {
+        VectorOp::Topk | VectorOp::Bottomk | VectorOp::ApproxTopk => {
             rank::select_top(of.op, rank::count(of), &series, &groups(&series, grouping), steps)
         }
-        VectorOp::ApproxTopk => return Err(EvaluationError::NoApproxTopk),
+
         VectorOp::Sum if is_grouped(&series, grouping) => series,
         VectorOp::Sum
         | VectorOp::Avg
@@ -40,7 +35,7 @@ pub(super) fn aggregate(
             };
             groups.iter().map(one).collect()
         }
-    })
+    }
 }
 
 /// Returns true if each series is a group of its own with the same labels, and in the order of

@@ -47,7 +47,7 @@ pub enum EvaluationError {
     /// The regular expression of `label_replace` cannot be compiled.
     #[error("parse error : invalid regex in label_replace: {0}")]
     Regex(String),
-    /// `approx_topk` is not supported.
+    /// `approx_topk` is not in `limits_config.shard_aggregations`.
     #[error("approx_topk is not enabled. See -limits.shard_aggregations")]
     NoApproxTopk,
     /// Several series on the side that must have one per match.

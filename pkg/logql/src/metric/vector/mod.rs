@@ -39,7 +39,7 @@ impl EvaluationLimits {
         let equal = |a: &Series, b: &Series| !is_instant(steps) && a.labels == b.labels;
         let limit = self.max_query_series;
         if limit > 0 && series.chunk_by(equal).count() > limit as usize {
-            let ranks = |node: &&MetricExpr| matches!(node, MetricExpr::Vector(of) if matches!(of.op, VectorOp::Topk | VectorOp::Bottomk));
+            let ranks = |node: &&MetricExpr| matches!(node, MetricExpr::Vector(of) if of.op.is_ranking());
             return Err(if nodes.iter().any(ranks) {
                 EvaluationError::TooManyRanked { limit }
             } else {
@@ -66,12 +66,11 @@ enum Operand {
     Series(Vec<Series>),
 }
 
-/// Refuses queries that [`evaluate`] would refuse for any input, before lines are read.
-///
-/// # Errors Returns [`EvaluationError::NoApproxTopk`].
-pub fn check(expr: &MetricExpr) -> Result<(), EvaluationError> {
-    let approximate = |node: &&MetricExpr| matches!(node, MetricExpr::Vector(of) if of.op == VectorOp::ApproxTopk);
-    if leaves::nodes(expr).iter().any(approximate) { Err(EvaluationError::NoApproxTopk) } else { Ok(()) }
+/// Returns true if the expression has `approx_topk`, which a tenant must enable. It gives the exact
+/// result of `topk`.
+#[must_use]
+pub fn has_approx_topk(expr: &MetricExpr) -> bool {
+    leaves::nodes(expr).iter().any(|node| matches!(node, MetricExpr::Vector(of) if of.op == VectorOp::ApproxTopk))
 }
 
 /// Evaluates an expression. `leaves` are the series of its range aggregations in the order of
@@ -106,7 +105,6 @@ pub fn evaluate_until(
     limits: EvaluationLimits,
     stop: &AtomicBool,
 ) -> Result<Evaluated, EvaluationError> {
-    check(expr)?;
     let nodes = leaves::nodes(expr);
     let mut leaves = leaves.into_iter();
     let mut values: Vec<Operand> = Vec::new();
@@ -121,7 +119,7 @@ pub fn evaluate_until(
             MetricExpr::Range(_) => Operand::Series(leaf(leaves.next().unwrap_or_default(), &nodes[at + 1..], steps)),
             MetricExpr::Literal(value) => Operand::Scalar(*value),
             MetricExpr::VectorLiteral(value) => Operand::Series(Operand::Scalar(*value).into_series(steps)),
-            MetricExpr::Vector(of) => Operand::Series(aggregate::aggregate(of, operand().into_series(steps), steps)?),
+            MetricExpr::Vector(of) => Operand::Series(aggregate::aggregate(of, operand().into_series(steps), steps)),
             MetricExpr::LabelReplace(of) => Operand::Series(replace::label_replace(of, operand().into_series(steps))?),
             MetricExpr::Binary(of) => {
                 let (right, left) = (operand(), operand());

@@ -11,7 +11,7 @@ use crate::metric::{Series, Steps};
 
 /// Orders two values. NaN is last in both directions.
 fn order(op: VectorOp, a: f64, b: f64) -> Ordering {
-    let descending = matches!(op, VectorOp::Topk | VectorOp::SortDesc);
+    let descending = matches!(op, VectorOp::Topk | VectorOp::SortDesc | VectorOp::ApproxTopk);
     let (first, second) = if descending { (b, a) } else { (a, b) };
     first.partial_cmp(&second).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
 }
@@ -33,7 +33,7 @@ pub(super) fn count(of: &VectorAggregation) -> usize {
 
 /// Returns true for `topk` and `bottomk` with all series in one group.
 pub(super) fn ranks_all(of: &VectorAggregation) -> bool {
-    matches!(of.op, VectorOp::Topk | VectorOp::Bottomk) && of.grouping.is_none()
+    of.op.is_ranking() && of.grouping.is_none()
 }
 
 /// Removes the series that a ranking of all of them selects at no step, whatever their order.

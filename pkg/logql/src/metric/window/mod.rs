@@ -2,8 +2,10 @@
 //!
 //! Invariants: a step has a value exactly if a pane of its window has a sample. Each pane is
 //! combined a constant number of times however much windows overlap (the two-stack queue
-//! algorithm). Cells of [`quantiles`] grow when they are combined, so they slide in another way.
+//! algorithm). Cells of [`quantiles`] and [`distinct_counts`] grow when they are combined, so they
+//! slide in other ways.
 
+mod distinct_counts;
 mod quantiles;
 
 use std::ops::Range;
@@ -14,6 +16,7 @@ use tailwater_model::Labels;
 use super::column::{
     Cell, Cells, Column, ColumnCells, Count, First, Last, Max, Min, Moments, OrderedSamples, SampleKey, Sum,
 };
+use super::distinct::Distinct;
 use super::grid::Grid;
 use super::quantile::ValueCounts;
 use super::sample::{SampleQuery, fatal_error};
@@ -200,6 +203,12 @@ impl WindowValue for ValueCounts {
     }
 }
 
+impl WindowValue for Distinct {
+    fn value(&self, _: &Window<'_>) -> f64 {
+        self.count()
+    }
+}
+
 impl WindowValue for OrderedSamples {
     fn value(&self, window: &Window<'_>) -> f64 {
         self.clone().into_value(window)
@@ -224,6 +233,7 @@ fn values(query: &SampleQuery, grid: &Grid, labels: Labels, column: Column, stop
             let q = query.aggregation().param.unwrap_or(f64::NAN);
             quantiles::slide(&cells, q, grid, stop, &mut out);
         }
+        ColumnCells::Distinct(cells) => distinct_counts::slide(cells, grid, stop, &mut out),
         ColumnCells::OrderedSamples(cells) => slide(&cells.map(Counter::from_samples), query, grid, &mut out),
     }
     out
@@ -244,6 +254,7 @@ fn value_at(window: &Window<'_>, panes: Range<u64>, column: &Column) -> Option<f
         ColumnCells::Moments(cells) => value(cells, panes, window),
         ColumnCells::ValueCounts(cells) => value(cells, panes, window),
         ColumnCells::OrderedSamples(cells) => value(cells, panes, window),
+        ColumnCells::Distinct(cells) => value(cells, panes, window),
     }
 }
 

@@ -15,6 +15,7 @@ use tailwater_wire::log::{LogReader, SamplesRequest, add_warnings};
 use super::{CompareRequest, Coverage};
 use crate::query::logs::tenants_of;
 use crate::query::read_plan::QUERY_REFUSED;
+use crate::run_stoppable;
 use crate::{Error, MetaRequest, Querier, run_blocking};
 
 /// Fewest windows of a sample per span. It has up to twice as many.
@@ -101,6 +102,10 @@ impl Windows {
     }
 }
 
+async fn compile(expr: LogExpr, options: TallyOptions) -> Result<Arc<SampleQuery>, Error> {
+    Ok(Arc::new(run_stoppable(move |_| SampleQuery::of_tally(&expr, options)).await?))
+}
+
 /// Counts the lines of one comparison.
 pub(super) struct Counting<'a> {
     querier: &'a Querier,
@@ -141,7 +146,7 @@ impl<'a> Counting<'a> {
 
         // Filters may leave few of these lines, and rejecting the others is cheap.
         if lines > self.request.max_lines && !self.expr.stages.is_empty() {
-            let query = Arc::new(run_blocking(|| SampleQuery::of_tally(&self.expr, TallyOptions::default()))?);
+            let query = compile(self.expr.clone(), TallyOptions::default()).await?;
             lines = self.tally(&query, &Windows::new(spans, 1.0).grids).await?.lines;
         }
         Ok((self.request.max_lines as f64 / lines.max(1) as f64).min(1.0))
@@ -151,17 +156,17 @@ impl<'a> Counting<'a> {
     pub(super) async fn tallies(&mut self, stages: &[Stage], options: TallyOptions) -> Result<Sides<Tally>, Error> {
         let mut expr = self.expr.clone();
         expr.stages.extend_from_slice(stages);
-        let compile = |options| run_blocking(|| SampleQuery::of_tally(&expr, options)).map(Arc::new);
+        let query = compile(expr.clone(), options).await?;
 
-        let range = self.tally(&compile(options)?, &self.windows.range.grids.clone()).await?;
-        let query = compile(TallyOptions { curve: None, ..options })?;
+        let range = self.tally(&query, &self.windows.range.grids.clone()).await?;
+        let query = compile(expr, TallyOptions { curve: None, ..options }).await?;
         let baseline = self.tally(&query, &self.windows.baseline.grids.clone()).await?;
         Ok(Sides { range, baseline })
     }
 
     async fn tally(&mut self, query: &Arc<SampleQuery>, grids: &[Grid]) -> Result<Tally, Error> {
         // A comparison holds two tallies of all lines, and two of the lines of a symptom.
-        let memory = self.querier.config().query_memory_bytes;
+        let memory = self.querier.allowance();
         let mut sum = TallyBuilder::new(memory / 4);
 
         let of_tenant = |tenant: &TenantId| grids.iter().map(|grid| (tenant.clone(), *grid)).collect::<Vec<_>>();

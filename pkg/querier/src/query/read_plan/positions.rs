@@ -1,8 +1,8 @@
 //! Cache of the flush checkpoints of logs, which queries use as read boundaries.
 //!
 //! Invariant: positions are cached for [`REFRESH_INTERVAL`], or until the set of logs changes: a
-//! log that has left it has just added blocks. One query at a time refreshes them, and waits for each
-//! log at most [`LIVING_TIMEOUT`].
+//! log that has left it has just added blocks. One query at a time refreshes them, and waits for
+//! each log at most [`LIVING_TIMEOUT`].
 
 use std::collections::HashMap;
 use std::sync::Arc;

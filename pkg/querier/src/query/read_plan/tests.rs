@@ -331,7 +331,7 @@ async fn count_lines(querier: &Querier) -> u64 {
     let text = r#"sum(count_over_time({s=~".+"}[1s]))"#;
     let Ok(Expr::Metric(expr)) = tailwater_logql::parse(text) else { panic!() };
     let steps = Steps { start: Timestamp(900_000_000), step: 1, count: 1 };
-    let request = MetricRequest { views: Views::unrestricted(tenants()), expr, steps, max_series: 0 };
+    let request = MetricRequest { views: Views::unrestricted(tenants()), expr, steps, max_series: 0, asked_at: None };
     match querier.evaluate(&request).await.unwrap().value {
         Evaluated::Series(series) => series.first().and_then(|s| s.get(0)).unwrap_or(0.0) as u64,
         Evaluated::Scalar(_) => panic!(),

@@ -324,8 +324,13 @@ impl World {
 
     async fn instant(&self, query: &str, time: Timestamp) -> Result<Evaluated, Error> {
         let max_series = self.limits.limits(&tenant()).max_query_series;
-        let request =
-            MetricRequest { views: self.views.clone(), expr: metric(query), steps: Steps::instant(time), max_series };
+        let request = MetricRequest {
+            views: self.views.clone(),
+            expr: metric(query),
+            steps: Steps::instant(time),
+            max_series,
+            asked_at: None,
+        };
         let answer = self.querier.evaluate(&request).await?;
         assert_eq!(answer.warnings, [""; 0]);
         Ok(answer.value)

@@ -266,3 +266,20 @@ async fn slow_consumer_gets_the_latest_turns() {
     assert_eq!(next_turn(&mut set).await.time, Timestamp(BEGIN + 49 * SECOND));
     assert_eq!(world.metrics().skipped_turns.get(), 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn lookback_cuts_only_longer_windows() {
+    let (world, node) = World::with_node();
+    node.push(&[world.line(-1200, "old"), world.line(-5, "new")]).await;
+    let queries = ["1h", "10m"].map(|range| format!(r#"sum(count_over_time({{app="a"}}[{range}]))"#));
+    let mut earlier = world.stand(&[&queries[0], &queries[1]]);
+    assert_eq!(next_count(&mut earlier).await, 2.0);
+
+    world.change_limits(|limits| limits.max_query_lookback = seconds(600));
+    for mut set in [earlier, world.stand(&[&queries[0], &queries[1]])] {
+        let results = next_turn(&mut set).await.results;
+        let found = results.iter().map(|result| (count(result.value.as_ref().unwrap()), result.cut_warning.is_some()));
+        assert_eq!(Vec::from_iter(found), [(1.0, true), (1.0, false)]);
+        assert_eq!(results[0].warnings, [""; 0], "the rule would hold its alerts for ever");
+    }
+}

@@ -295,7 +295,13 @@ async fn warnings_of_logs_are_reported_once() {
     assert_eq!(w.querier.select_logs(logs).await.unwrap().warnings, want);
     let Ok(tailwater_logql::ast::Expr::Metric(expr)) = tailwater_logql::parse(r#"rate({a="b"}[1m])"#) else { panic!() };
     let steps = tailwater_logql::metric::Steps::instant(end);
-    let metric = crate::MetricRequest { views: Views::unrestricted(tenants.clone()), expr, steps, max_series: 0 };
+    let metric = crate::MetricRequest {
+        views: Views::unrestricted(tenants.clone()),
+        expr,
+        steps,
+        max_series: 0,
+        asked_at: None,
+    };
     assert_eq!(w.querier.evaluate(&metric).await.unwrap().warnings, want);
     let meta = crate::MetaRequest { views: Views::unrestricted(tenants), selectors: vec![], start, end };
     assert_eq!(w.querier.labels(&meta, None).await.unwrap().warnings, want);

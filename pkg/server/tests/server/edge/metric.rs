@@ -132,6 +132,71 @@ async fn metric_query_memory_covers_all_its_parts() {
 }
 
 #[tokio::test]
+async fn queries_that_exceed_the_budget_together_all_answer() {
+    let server = TestServer::start("querier: {memory_budget_mb: 16}\nlimits_config: {max_query_parallelism: 3}").await;
+    let lines: Vec<String> = (0..150).map(|id| format!("id={id}")).collect();
+    server.push(&json!({"app": "a"}), &lines.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    // The series take 12 MB.
+    let end = super::client::now() / 1_000_000_000 + 1;
+    let [start, end] = [end - 10_000, end].map(|time| time.to_string());
+    let query = r#"count(count_over_time({app="a"} | logfmt [1m]))"#;
+    let params = [("query", query), ("start", &start), ("end", &end), ("step", "1")];
+    for answer in futures_util::future::join_all((0..6).map(|_| server.ask(RANGE, &params))).await {
+        assert_eq!(answer.json()["data"]["result"][0]["values"].as_array().unwrap().last().unwrap()[1], "150");
+    }
+    let metrics = server.get("/metrics").await;
+    for name in ["query_memory_refusals_total", "memory_reserved_bytes", "memory_waiting"] {
+        assert!(metrics.text().contains(&format!("tailwater_querier_{name} 0\n")), "{name}");
+    }
+}
+
+/// Pushes one line per age in seconds, and returns the present.
+async fn push_aged(server: &TestServer, ages: &[i64]) -> i64 {
+    let now = super::client::now() / 1_000_000_000;
+    let values: Vec<_> = ages.iter().map(|age| json!([format!("{}000000000", now - age), "x"])).collect();
+    let body = json!({"streams": [{"stream": {"app": "a"}, "values": values}]}).to_string();
+    let json_type = [("Content-Type", "application/json")];
+    assert_eq!(server.send("POST", "/loki/api/v1/push", &json_type, body.as_bytes()).await.status, 204);
+    now
+}
+
+#[tokio::test]
+async fn long_windows_take_memory_by_their_steps() {
+    let server = TestServer::start("querier: {query_memory_mb: 1}").await;
+    let now = push_aged(&server, &[6 * 86_400 + 2, 86_400, 1]).await;
+    let [start, end] = [now - 3, now].map(|time| time.to_string());
+    let params = [("query", r#"count_over_time({app="a"}[6d])"#), ("start", &start), ("end", &end), ("step", "1")];
+    let points = json!([[now - 3, "2"], [now - 2, "1"], [now - 1, "2"], [now, "2"]]);
+    assert_eq!(server.ask(RANGE, &params).await.json()["data"]["result"][0]["values"], points);
+}
+
+#[tokio::test]
+async fn lookback_holds_for_windows_and_offsets() {
+    let server = TestServer::start("limits_config: {max_query_lookback: 1h, max_query_length: 3h}").await;
+    let now = push_aged(&server, &[2 * 86_400, 600]).await;
+    for (window, counts, is_cut) in [("[7d]", &["1"][..], true), ("[1m] offset 2d", &[], true), ("[1h]", &["1"], false)]
+    {
+        let query = format!(r#"count_over_time({{app="a"}}{window})"#);
+        let answer = server.ask(INSTANT, &[("query", &query)]).await.json();
+        assert_eq!(Vec::from_iter(values(&answer).into_iter().map(|(_, count)| count)), counts, "{window}");
+        assert_eq!(answer["warnings"].to_string().contains("max_query_lookback (1h)"), is_cut, "{window}");
+    }
+
+    // The steps that remain of a longer range keep their times.
+    let [start, end] = [now - 7200, now].map(|time| time.to_string());
+    let params = [("query", r#"count_over_time({app="a"}[1s])"#), ("start", &start), ("end", &end), ("step", "1")];
+    assert_eq!(server.ask(RANGE, &params).await.json()["data"]["result"][0]["values"], json!([[now - 600, "1"]]));
+}
+
+#[tokio::test]
+async fn approx_topk_runs_where_it_is_enabled() {
+    let server = TestServer::start("limits_config: {shard_aggregations: [quantile_over_time, approx_topk]}").await;
+    server.push(&json!({"app": "a"}), &["n=1", "n=2", "n=2 again"]).await;
+    let query = r#"approx_topk(1, sum by (n) (count_over_time({app="a"} | logfmt [1h])))"#;
+    assert_eq!(values(&server.ask(INSTANT, &[("query", query)]).await.json()), [(json!({"n": "2"}), "2".to_owned())]);
+}
+
+#[tokio::test]
 async fn metric_query_errors_have_lokis_status_500() {
     let server = TestServer::start("").await;
     server.push(&json!({"app": "a", "n": "1"}), &["x"]).await;

@@ -22,7 +22,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use prometheus_client::registry::Registry;
-use tailwater_model::{Seq, Timestamp};
+use tailwater_model::Seq;
 use tailwater_wire::log::{
     LogFuture, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines, Slice, SliceMembers,
 };
@@ -121,10 +121,12 @@ impl Slicer {
     /// Returns true if the request is one for [`Slicer::samples`].
     #[must_use]
     pub fn takes_samples(request: &SamplesRequest) -> bool {
-        let is_whole =
-            request.range.after == Seq::BEGINNING && request.settled.is_none() && request.from == Timestamp::MIN;
+        let is_whole = request.range.after == Seq::BEGINNING && request.settled.is_none();
         // Panes at the ends of time are shorter than the others.
-        let is_regular = request.grid.bounds().is_some_and(|(first, last)| first > i64::MIN + 1 && last < i64::MAX);
+        let is_regular = request
+            .grid
+            .bounds()
+            .is_some_and(|(first, last)| first > i64::MIN + 1 && (request.from.nanos()..i64::MAX).contains(&last));
         cache_use().is_some() && request.scope == ReadScope::All && is_whole && is_regular
     }
 

@@ -112,7 +112,9 @@ impl Read {
     pub(super) fn times(&self) -> Times {
         match self {
             Self::Lines(request) => (request.start.nanos(), request.end.nanos().saturating_sub(1)),
-            Self::Samples(request) => request.grid.bounds().unwrap_or((0, -1)),
+            Self::Samples(request) => {
+                request.grid.bounds().map_or((0, -1), |(first, last)| (first.max(request.from.nanos()), last))
+            }
         }
     }
 

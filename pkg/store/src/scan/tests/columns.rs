@@ -188,6 +188,7 @@ impl Queries<'_> {
                 format!("{}({logs} {unwrap} [R]) {grouping}", pick(&mut self.rng, &["max_over_time", "last_over_time"]))
             }
             2 => format!("quantile_over_time(0.5, {logs} {unwrap} [R]) {grouping}"),
+            3 => format!("approx_count_distinct(n, {logs} [R]) by ()"),
             _ => format!("sum {grouping} (count_over_time({logs} [R]))"),
         }
     }

@@ -23,7 +23,8 @@ use crate::deletes::Deletion;
 const CACHE_BYTES: usize = 8 << 20;
 
 /// Aggregations whose results do not depend on the order of additions.
-const EXACT: [&str; 9] = [
+const EXACT: [&str; 10] = [
+    r#"approx_count_distinct(v, {app=~".+"} | logfmt [R]) by (app)"#,
     r#"count_over_time({app=~".+"}[R])"#,
     r#"sum by (detected_level) (bytes_over_time({app=~".+"}[R] offset 3ms))"#,
     r#"first_over_time({app=~".+"} | logfmt | unwrap v | __error__="" [R]) by (app)"#,
@@ -207,7 +208,10 @@ proptest! {
             }
             drop(state);
 
-            let request = SamplesRequest { view: view(role), ..aggregation(query, range, (start, step, count)) };
+            let mut request = SamplesRequest { view: view(role), ..aggregation(query, range, (start, step, count)) };
+            if let Some((first, last)) = request.grid.bounds().filter(|_| number % 3 == 1) {
+                request.from = Timestamp(first + (last - first) / 3);
+            }
             let response = SampledSeries { through: Seq::MAX, ..SampledSeries::default() };
             let whole = samples(&*source, &request, response.clone(), 1, &Cancel::default()).unwrap();
             let found = sliced(CacheUse::ReadAndFill, || asked.slicer().samples(search(), request.clone(), response));

@@ -81,12 +81,9 @@ fn numbers_sort_before_nan() {
 }
 
 #[test]
-fn approx_topk_is_refused() {
-    let error = range_of("1 + sum(approx_topk(3, X))", [&[], &[], &[]]).unwrap_err();
-    assert_eq!(error.to_string(), "approx_topk is not enabled. See -limits.shard_aggregations");
-    assert_eq!(error.kind(), EvaluationErrorKind::Internal);
-    assert_eq!(instant_of("approx_topk(3, X)", [&[], &[], &[]]), Err(error.clone()));
-    assert_eq!((check(&parsed("approx_topk(3, X)")), check(&parsed("topk(3, X)"))), (Err(error), Ok(())));
+fn approx_topk_is_found_at_any_depth() {
+    assert!(has_approx_topk(&parsed("1 + sum(approx_topk(3, X))")));
+    assert!(!has_approx_topk(&parsed("topk(3, X)")));
 }
 
 #[test]

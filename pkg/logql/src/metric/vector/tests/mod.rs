@@ -12,7 +12,8 @@ mod order;
 use tailwater_model::{Labels, Timestamp};
 
 use super::{
-    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, check, evaluate, leaves, merge_equal_series,
+    Evaluated, EvaluationError, EvaluationErrorKind, EvaluationLimits, evaluate, has_approx_topk, leaves,
+    merge_equal_series,
 };
 use crate::ast::{Expr, MetricExpr};
 use crate::metric::{Series, Steps};

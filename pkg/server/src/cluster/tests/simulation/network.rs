@@ -129,7 +129,8 @@ impl Network {
         });
     }
 
-    /// Returns the host with a thin link, and the bytes for each of its wires: inwards, and outwards.
+    /// Returns the host with a thin link, and the bytes for each of its wires: inwards, and
+    /// outwards.
     fn thin_shares(&self, busy: &[Arc<Mutex<Connection>>]) -> Option<(usize, [usize; 2])> {
         let Some(LinkFault::Thin { host, bytes }) = *self.fault.lock() else { return None };
         let mut wires = [0; 2];

@@ -1,4 +1,5 @@
-//! One sick ingester among five. A seed chooses the sickness, its victim and the replication factor.
+//! One sick ingester among five. A seed chooses the sickness, its victim and the replication
+//! factor.
 //!
 //! After [`DETOUR_TIME`] no push may fail, and work must have left the victim. Every member must
 //! name it, and none may ever name another. Once it is cured, it gets work again.

@@ -1,0 +1,13 @@
+//! The memory limit of the process, and the budget that its queries share
+//! (docs/adr/0061-query-memory.md).
+
+mod budget;
+mod limit;
+mod metrics;
+mod pool;
+#[cfg(test)]
+mod tests;
+
+pub use budget::{Budget, Claim, Demand, Purpose, allowance};
+pub use limit::process_limit;
+pub use pool::Reservation;

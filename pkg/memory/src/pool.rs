@@ -1,0 +1,170 @@
+//! Memory for which parties wait in turn.
+//!
+//! Invariants:
+//! * A party that runs nothing goes first, and only such a party gets the last quarter of the pool.
+//!   Among equals, the one whose last turn is longest ago goes first.
+//! * No request overtakes the one whose turn it is, so small ones cannot starve a large one.
+//! * A request counts as at most three quarters of the pool, so each one fits at some time.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::budget::Purpose;
+use crate::metrics::Metrics;
+
+/// Requests that share one place in the order of turns.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Party {
+    pub(crate) tenant: Arc<str>,
+    pub(crate) purpose: Purpose,
+    /// A tenant's medium queries do not wait behind all of its largest.
+    pub(crate) is_largest: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Pool {
+    capacity: usize,
+    state: Mutex<State>,
+    metrics: Metrics,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    reserved: usize,
+    /// Orders requests and turns.
+    clock: u64,
+    /// Has only those that run or wait.
+    parties: HashMap<Party, Requests>,
+}
+
+#[derive(Debug)]
+struct Requests {
+    last_turn: u64,
+    running: usize,
+    /// By the time of arrival. The callers bound their number.
+    waiting: BTreeMap<u64, Waiter>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    bytes: usize,
+    admit: oneshot::Sender<()>,
+}
+
+/// Reserved memory, until it is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    pool: Arc<Pool>,
+    /// `None` once the query has ended.
+    party: Option<Party>,
+    arrival: u64,
+    bytes: usize,
+}
+
+impl Pool {
+    pub(crate) fn new(capacity: usize, metrics: Metrics) -> Arc<Self> {
+        Arc::new(Self { capacity, state: Mutex::default(), metrics })
+    }
+
+    pub(crate) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
+    pub(crate) async fn reserve(self: &Arc<Self>, party: Party, bytes: usize) -> Reservation {
+        let (reservation, admitted) = self.enqueue(party, bytes);
+        let _never_closed = admitted.await;
+        reservation
+    }
+
+    /// Reserves memory if it is free, and nobody waits.
+    pub(crate) fn try_reserve(self: &Arc<Self>, party: Party, bytes: usize) -> Option<Reservation> {
+        if self.state.lock().parties.values().any(|requests| !requests.waiting.is_empty()) {
+            return None;
+        }
+        let (reservation, mut admitted) = self.enqueue(party, bytes);
+        admitted.try_recv().is_ok().then_some(reservation)
+    }
+
+    fn enqueue(self: &Arc<Self>, party: Party, bytes: usize) -> (Reservation, oneshot::Receiver<()>) {
+        let bytes = bytes.min(self.common_capacity());
+        let (admit, admitted) = oneshot::channel();
+        let mut state = self.state.lock();
+        let arrival = state.tick();
+        let none = Requests { last_turn: arrival, running: 0, waiting: BTreeMap::new() };
+        state.parties.entry(party.clone()).or_insert(none).waiting.insert(arrival, Waiter { bytes, admit });
+        self.metrics.waiting.inc();
+        self.admit_next(&mut state);
+        (Reservation { pool: Arc::clone(self), party: Some(party), arrival, bytes }, admitted)
+    }
+
+    /// Returns the part of the pool that is open to parties which already run something.
+    fn common_capacity(&self) -> usize {
+        self.capacity - self.capacity / 4
+    }
+
+    fn admit_next(&self, state: &mut State) {
+        loop {
+            let now = state.tick();
+            let waiting = state.parties.values_mut().filter(|requests| !requests.waiting.is_empty());
+            let Some(next) = waiting.min_by_key(|requests| (requests.running > 0, requests.last_turn)) else { return };
+            let capacity = if next.running > 0 { self.common_capacity() } else { self.capacity };
+            let free = capacity.saturating_sub(state.reserved);
+            let Some(first) = next.waiting.first_entry().filter(|first| first.get().bytes <= free) else { return };
+
+            let Waiter { bytes, admit } = first.remove();
+            next.running += 1;
+            next.last_turn = now;
+            state.reserved += bytes;
+            self.metrics.waiting.dec();
+            self.metrics.reserved_bytes.inc_by(bytes as i64);
+            // The reservation of a caller that has left returns the bytes.
+            let _unheard = admit.send(());
+        }
+    }
+}
+
+impl State {
+    fn tick(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+
+    /// Removes a request from its party. Returns true if it was still waiting.
+    fn remove(&mut self, party: &Party, arrival: u64) -> bool {
+        let now = self.tick();
+        let Some(requests) = self.parties.get_mut(party) else { return false };
+        let was_waiting = requests.waiting.remove(&arrival).is_some();
+        if !was_waiting {
+            requests.running -= 1;
+            requests.last_turn = now;
+        }
+        if requests.running == 0 && requests.waiting.is_empty() {
+            self.parties.remove(party);
+        }
+        was_waiting
+    }
+}
+
+impl Reservation {
+    /// Ends the turn of the query, and keeps only the memory of its response.
+    pub fn keep_only(&mut self, bytes: usize) {
+        let mut state = self.pool.state.lock();
+        if self.party.take().is_some_and(|party| state.remove(&party, self.arrival)) {
+            self.pool.metrics.waiting.dec();
+            self.bytes = 0;
+        }
+        state.reserved = state.reserved - self.bytes + bytes;
+        self.pool.metrics.reserved_bytes.inc_by(bytes as i64 - self.bytes as i64);
+        self.bytes = bytes;
+        self.pool.admit_next(&mut state);
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.keep_only(0);
+    }
+}
