@@ -79,6 +79,21 @@ test('a typed query is live, and its tail ends with the view', async (t) => {
   await eventually(async () => assert.doesNotMatch(await server.tails(), /typed/));
 });
 
+test('different values are estimated only if their count does not fit', async (t) => {
+  const small = await new Server({ config: { querier: { query_memory_mb: 1 } } }).start();
+  t.after(() => small.close());
+  const visits = Array.from({ length: 6000 }, (_, number) => `user=u${number} shop=s${number % 7}`);
+  await small.pushTexts('visits', visits, Date.now() - 60_000);
+  const tab = await Tab.create(browser, t);
+  const url = `${small.url}/ui/?q=app=visits&view=chart&chart.show=distinct`;
+
+  await tab.page.goto(`${url}&chart.of=shop`);
+  await seesRows(tab, ['all 7']);
+  await tab.page.goto(`${url}&chart.of=user`);
+  await eventually(async () => assert.match((await legend(tab))[0], /^all ≈ (5,9|6,0)\d\d$/));
+  await tab.page.getByText(/^different values in .*, estimated$/).waitFor();
+});
+
 test('without WebSockets a chart polls, and after an outage it catches up', async (t) => {
   const proxy = await new ReverseProxy(server).start();
   t.after(() => proxy.close());

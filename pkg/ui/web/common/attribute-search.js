@@ -20,7 +20,7 @@ const IS_RECORD = ['severity_number', 'severity_text', 'observed_timestamp', 'sc
   .join(' or ');
 const SAMPLE_LINES = 200;
 const MAX_SAMPLES = 4;
-/** A query may have 100 regular expressions, and each name takes one per text. */
+/** Any 100 regular expressions fit into a query, and each name takes one per text. */
 const MAX_TESTS = 80;
 /** Reading this many lines takes a fraction of a second. */
 const FEW_LINES = 300_000;

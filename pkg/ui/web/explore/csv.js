@@ -18,7 +18,7 @@ const csvOf = (rows) =>
  * @param {Plot} plot
  */
 function withUnit(heading, { unit }) {
-  const name = unit.name + (unit.suffix ?? '');
+  const name = unit.isEstimate ? 'estimated' : unit.name + (unit.suffix ?? '');
   return name ? `${heading} (${name})` : heading;
 }
 

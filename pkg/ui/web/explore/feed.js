@@ -169,7 +169,7 @@ export class Feed {
     this.#staleFrom = Infinity;
     this.#isLoading = true;
     try {
-      const scope = await this.#query(staleFrom);
+      const scope = await this.#query(staleFrom, this.source).catch((error) => this.#estimate(error));
       const rest = restAfter(now() - begin);
       this.failure = null;
       // A slow query of the whole range says nothing about the cost of the newest steps.
@@ -192,16 +192,27 @@ export class Feed {
   }
 
   /**
+   * Queries the whole range with estimates, if the error is a lack of memory for exact numbers.
+   * @param {unknown} error
+   */
+  #estimate(error) {
+    const source = String(error).includes('bytes of memory for its series') && this.source.estimated?.();
+    if (!source) throw error;
+    return this.#query(0, source);
+  }
+
+  /**
    * Queries the steps from a time on, and the values of the range if they are due.
    * @param {number} staleFrom
+   * @param {Source} asked
    * @returns {Promise<'all' | 'steps and range' | 'steps'>}
    */
-  async #query(staleFrom) {
+  async #query(staleFrom, asked) {
     const { from: fixedFrom, to: fixedTo, since } = this.range;
     const length = fixedFrom === undefined ? since : Math.max(1, (fixedTo ?? now()) - fixedFrom);
     const usualSize = Math.max(stepSize(length, HISTOGRAM_STEPS), this.isLive ? SECOND : 0);
-    const size = this.source.stepSize(usualSize, length);
-    const tick = this.source.tick(size);
+    const size = asked.stepSize(usualSize, length);
+    const tick = asked.tick(size);
     const isFollowing = this.tail?.state.kind === 'open' && this.#newestFrame > now() - LATENESS;
     const to = fixedTo ?? Math.max(this.to, isFollowing ? this.#newestFrame : Math.floor(now() / tick) * tick);
     const start = this.#startOf(to, size);
@@ -214,7 +225,7 @@ export class Feed {
     const rangeWarnings = [];
     /** @param {(window: number) => string} query */
     const askRange = (query) => this.#instant(query(to - start), to, (warning) => rangeWarnings.push(warning));
-    const { source, known } = isWhole ? await this.source.ranked(askRange) : { source: this.source, known: [] };
+    const { source, known } = isWhole ? await asked.ranked(askRange) : { source: asked, known: [] };
     const asksRange = isWhole || (!source.isTailEnough && now() >= this.#restedAt);
     const span = { from: isWhole && source.isAtEnds ? from - 1 : from, to };
     const [samples, whole] = await Promise.all([

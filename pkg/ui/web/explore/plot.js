@@ -51,6 +51,7 @@
  * @property {(size: number) => number} tick the time between frames of the tail; it divides `size`
  * @property {(ask: AskRange) => Promise<{ source: Source, known: Sample[] }>} ranked the source
  *   with the series of the range, and those answers to `rangeQuery` that it has learnt on the way
+ * @property {() => Source | null} [estimated] the source with estimates, which need less memory
  * @property {(window: number) => string} stepQuery
  * @property {(tick: number) => string} tailQuery
  * @property {(window: number, known: Sample[]) => string} rangeQuery values that no steps add up

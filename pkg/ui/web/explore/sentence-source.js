@@ -7,6 +7,7 @@
 //   reaches the server's limit of series. Each part of a query reads all lines, so a field with few
 //   values has its lines counted in one part, which is regrouped here.
 // * "Other" is computed from its lines. Lines that lack a field are counted apart.
+// * Different values are estimated only if the server lacks the memory to count them.
 
 import { countable } from '../common/api.js';
 import { addTerms } from '../common/filter.js';
@@ -31,7 +32,7 @@ import { COUNT, PLAIN, unitOf } from './units.js';
 /** @import { Samples } from './samples.js' */
 /** @import { Sentence } from './sentence.js' */
 
-/** @typedef {{ terms: Term[], schema: Schema, sentence: Sentence, form: ValueForm }} Subject */
+/** @typedef {{ terms: Term[], schema: Schema, sentence: Sentence, form: ValueForm, isEstimate?: boolean }} Subject */
 /**
  * `values` are those of `by` that have a series. `isFew` if one answer can hold all values.
  * @typedef {{ values: string[], isFew: boolean, hasOther: boolean }} Ranking
@@ -109,6 +110,12 @@ export class SentenceSource {
 
   tick = () => SECOND;
 
+  estimated() {
+    const { sentence, isEstimate } = this.subject;
+    if (isEstimate || this.measure.reads !== 'values' || sentence.of === sentence.by) return null;
+    return new SentenceSource({ ...this.subject, isEstimate: true }, this);
+  }
+
   /**
    * @param {Term[]} terms
    * @param {string} rest the text after the log query
@@ -134,10 +141,11 @@ export class SentenceSource {
    * @param {string} window
    */
   #value(terms, by, window) {
-    const { sentence, form } = this.subject;
+    const { sentence, form, isEstimate } = this.subject;
     const of = labelOf(sentence.of);
     const grouping = by && ` by (${by}) `;
     if (this.measure.reads === 'lines') return this.#lines(terms, by, window);
+    if (isEstimate) return `approx_count_distinct(${of}, ${this.#logRange(terms, window)}) by (${by})`;
     if (this.measure.reads === 'values')
       return `count${grouping}(${this.#lines(terms, by ? `${by}, ${of}` : of, window)})`;
 
@@ -358,9 +366,10 @@ export class SentenceSource {
    * @returns {Plot}
    */
   plot(samples, steps, whole, size) {
-    const { sentence, form } = this.subject;
+    const { sentence, form, isEstimate } = this.subject;
     const { show, of, by } = sentence;
-    const countUnit = show === 'rate' ? { ...PLAIN, suffix: '/s' } : COUNT;
+    const countUnit = show === 'rate' ? { ...PLAIN, suffix: '/s' } : { ...COUNT, isEstimate };
+    const mark = isEstimate ? ', estimated' : '';
     /** @type {Record<string, string>} */
     const summed = { count: 'lines', distinct: 'different values', sum: 'sum' };
     const without = this.lacking.map(({ name, terms }) => {
@@ -369,9 +378,9 @@ export class SentenceSource {
     });
     return {
       kind: show === 'count' ? 'count' : 'measure',
-      title: sentenceTitle(sentence),
+      title: sentenceTitle(sentence) + mark,
       heading: by ? fieldTitle(by) : measureTitle(sentence),
-      caption: summed[show] ? `${summed[show]} in ${duration(size)}` : '',
+      caption: summed[show] ? `${summed[show]} in ${duration(size)}${mark}` : '',
       unit: this.measure.reads === 'numbers' ? unitOf(of, form) : countUnit,
       steps,
       series: this.#series({ samples, steps, whole }),

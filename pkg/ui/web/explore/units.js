@@ -7,7 +7,7 @@ import { number } from '../page/format.js';
 
 /**
  * `factor` turns a value into seconds or bytes. `name` is the unit of the values themselves.
- * @typedef {{ kind: keyof typeof SCALES, factor: number, name: string, suffix?: string }} Unit
+ * @typedef {{ kind: keyof typeof SCALES, factor: number, name: string, suffix?: string, isEstimate?: boolean }} Unit
  */
 
 /** @typedef {{ size: number, name: string }} Scale */
@@ -127,7 +127,7 @@ function inScale(value, { size, name }, { suffix = '' }) {
  */
 export function formatValue(value, unit) {
   if (value === null) return '–';
-  if (unit.kind === 'count') return number(value);
+  if (unit.kind === 'count') return (unit.isEstimate ? '≈ ' : '') + number(value);
   return inScale(value * unit.factor, scaleOf(value * unit.factor, unit), unit);
 }
 

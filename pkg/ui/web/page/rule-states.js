@@ -38,6 +38,7 @@ import { MINUTE, now, SECOND } from '../common/time.js';
  * @property {string} [mutedUntil]
  * @property {boolean} [incomplete]
  * @property {boolean} [polled]
+ * @property {string} [warning] a lasting reason why it counts fewer lines than its query names
  * @property {number} [lateLines]
  * @property {number} [suggestedQueryOffset]
  */

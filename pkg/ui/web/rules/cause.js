@@ -24,6 +24,6 @@ export function causeOf({ rule, group, verdict }, isStale) {
     return `${isStale ? 'Its last known check was' : 'It was last checked'} at ${moment(Date.parse(lastEvaluation))}.`;
 
   const firesAt = sinceOf(rule, 'pending') + duration * SECOND;
-  if (verdict !== 'pending' || firesAt === Infinity) return '';
+  if (verdict !== 'pending' || firesAt === Infinity) return rule.warning ? `Warning: ${rule.warning}.` : '';
   return firesAt > now() ? `Fires at ${moment(firesAt)} if it stays.` : 'Fires at its next check if it stays.';
 }

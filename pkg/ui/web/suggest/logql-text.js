@@ -38,6 +38,7 @@ export const FUNCTIONS = {
   'rate(': 'lines per second',
   'topk(': 'the largest series',
   'quantile_over_time(': 'a percentile of a field',
+  'approx_count_distinct(': 'different values of a field, estimated',
   'avg_over_time(': 'average of a field',
   'sum_over_time(': 'sum of a field',
   'max_over_time(': 'maximum of a field',
