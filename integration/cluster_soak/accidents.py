@@ -18,8 +18,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from benchmarks.common.servers import LOOPBACK
-
 from .bucket import Bucket
 from .checker import ALERT_WINDOW, TURN
 from .faults import REST_SECONDS, Faults
@@ -144,7 +142,7 @@ class Accidents(Faults):
 
             await self._restart_all(REAL_STORE)
             await self._live_with_it()
-            await self._cluster.operate("storage", "accept-loss", "--addr", f"http://{LOOPBACK}:{member.port}")
+            await self._cluster.operate("storage", "accept-loss", "--addr", member.url)
 
     async def _manifests(self, ledger: Ledger) -> list[str]:
         keys = await self._bucket.keys(f"{REAL_STORE}/{ledger.tenant}/")
@@ -171,7 +169,7 @@ class Accidents(Faults):
 
     @asynccontextmanager
     async def _accident_of_the_store(self) -> AsyncIterator[None]:
-        async with self._cluster.turns[QUERIER]:
+        async with self.turn_of(QUERIER):
             self._cluster.is_store_in_doubt = True
             try:
                 yield

@@ -1,8 +1,10 @@
 """Kills, pauses, adds and removes the members of a cluster under load, and checks its tails, queries
 and rules against the acknowledged lines. It also causes the accidents of operators, with folders,
-names, stores and manifests. It fails if a line is lost without a warning, or repeated.
+names, stores and manifests, and makes members sick. It fails if a line is lost without a warning, or
+repeated.
 
 It needs Linux, Python 3.11 with `websockets`, MinIO and Prometheus. All processes are on loopback.
+Sick members also need root, iproute2, iptables, e2fsprogs and libfaketime.
 A run that fails keeps its folder, with the logs of the members and a journal of all requests.
 """
 
@@ -26,7 +28,8 @@ from benchmarks.common.processes import find_program
 from benchmarks.common.s3 import run_minio
 from benchmarks.common.servers import LOOPBACK
 
-from .accidents import ACCIDENTS, Accidents
+from . import machine
+from .accidents import ACCIDENTS
 from .faults import FAULTS, Faults
 from .ledger import Ledger, Selection
 from .members import INGESTER, QUERIER, Cluster, StuckError
@@ -34,9 +37,10 @@ from .pushes import Sender
 from .queries import Asker
 from .report import Report
 from .rules import Rules
+from .sickness import SICKNESSES, Sicknesses
 from .tails import Tail, open_short_tails
 
-KINDS = FAULTS | ACCIDENTS
+KINDS = FAULTS | ACCIDENTS | SICKNESSES
 SIZES = {INGESTER: 5, QUERIER: 3}
 LARGE_TENANT = "large"
 TENANTS = (LARGE_TENANT, "small-1", "small-2", "small-3")
@@ -163,8 +167,8 @@ class Soak:
         chosen = self._options.faults
         try:
             if role == INGESTER:
-                accidents = Accidents(self._cluster, self._choices(role), self._ledgers)
-                await accidents.run({kind: KINDS[kind] for kind in chosen}, deadline)
+                of_ingesters = Sicknesses(self._cluster, self._choices(role), self._ledgers)
+                await of_ingesters.run({kind: KINDS[kind] for kind in chosen}, deadline)
             else:
                 faults = Faults(self._cluster, role, self._choices(role))
                 await faults.run({kind: FAULTS[kind] for kind in chosen if kind in FAULTS}, deadline)
@@ -236,11 +240,18 @@ def parse_options() -> argparse.Namespace:
     for program in (options.binary.resolve(), options.minio, options.prometheus):
         if not shutil.which(program):
             parser.error(f"{program} is no program")
+    if missing := machine.missing_requirements():
+        if options.faults != list(KINDS) and SICKNESSES.keys() & options.faults:
+            parser.error(f"sick members need {', '.join(missing)}")
+        print(f"No member gets sick, because that needs {', '.join(missing)}.")
+        options.faults = [kind for kind in options.faults if kind not in SICKNESSES]
     return options
 
 
 def main() -> int:
     options = parse_options()
+    if SICKNESSES.keys() & options.faults:
+        machine.enter_namespaces()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.environ["no_proxy"] = LOOPBACK
     folder = Path(tempfile.mkdtemp(prefix="soak-"))

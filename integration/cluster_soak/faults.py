@@ -34,11 +34,14 @@ class Faults:
         while kinds:
             for kind in self._choices.sample(list(kinds), len(kinds)):
                 await self._rest()
-                async with self._cluster.turns[self._role]:
+                async with self.turn_of(self._role):
                     if time.monotonic() > deadline:
                         return
                     await kinds[kind](self, self._choices.choice(self._cluster.of_role(self._role)))
                 self._report.counts[f"faults of {self._role}s: {kind}"] += 1
+
+    def turn_of(self, role: str) -> asyncio.Lock:
+        return self._cluster.turns[role]
 
     async def kill(self, member: Member) -> None:
         await self._interrupt(member, signal.SIGKILL, "is killed")

@@ -106,6 +106,10 @@ class Member:
         self.data = data
         self.log = data.with_suffix(".log")
         self.port = next(ports)
+        self.url = f"http://{LOOPBACK}:{self.port}"
+        self.group = self.port if os.geteuid() == 0 else os.getegid()
+        """Under root, the group of the process tells its packets from those of others."""
+        self.variables: dict[str, str] = {}
         self.grpc = f"{LOOPBACK}:{next(ports)}"
         self.gossip = f"{LOOPBACK}:{next(ports)}"
         self.up_until = -math.inf
@@ -117,7 +121,9 @@ class Member:
 
     def spawn(self, command: list[str], environment: dict[str, str]) -> None:
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment, cwd=self.log.parent)
+            self.process = subprocess.Popen(
+                command, stdout=log, stderr=log, env=environment | self.variables, cwd=self.log.parent, group=self.group
+            )
         self.started_at = time.monotonic()
 
     def interrupt(self, number: int) -> None:
@@ -151,6 +157,8 @@ class Cluster:
         self.store_since = 0
         """Unix nanoseconds at which the store was last swapped."""
         self.full_stops = 0
+        self.failed_pushes: list[tuple[Member, float]] = []
+        """The receiver of each, and the monotonic time at which it was sent."""
         self.is_store_in_doubt = False
         """True from an accident of the whole store until its remedy has worked."""
         self.turns = {INGESTER: asyncio.Lock(), QUERIER: asyncio.Lock()}
@@ -203,8 +211,13 @@ class Cluster:
         """Runs a command of an operator, which must succeed."""
         name = f"tailwater {' '.join(arguments)}"
         self.report.say(name)
+        result = await self.run(*arguments)
+        tell = self.report.fail if result.returncode else self.report.note
+        tell(f"{name} has ended with {result.returncode}: {result.stdout}{result.stderr}".strip())
+
+    async def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         try:
-            result = await asyncio.to_thread(
+            return await asyncio.to_thread(
                 subprocess.run,
                 [str(self._binary), *arguments],
                 capture_output=True,
@@ -214,9 +227,7 @@ class Cluster:
                 timeout=self.patience,
             )
         except subprocess.TimeoutExpired:
-            raise StuckError(f"{name} does not end") from None
-        tell = self.report.fail if result.returncode else self.report.note
-        tell(f"{name} has ended with {result.returncode}: {result.stdout}{result.stderr}".strip())
+            raise StuckError(f"tailwater {' '.join(arguments)} does not end") from None
 
     async def flush(self, member: Member) -> None:
         response = await request(member.port, "/flush", body={}, timeout=self.patience)

@@ -73,6 +73,7 @@ class Sender:
                 self._report.fail(f"{name} is refused by {member.name}: {response}")
                 return
 
+            self._cluster.failed_pushes.append((member, sent_at))
             if not response.was_sent:
                 push.copies -= 1
             self._report.counts[f"pushes retried after {response.status or 'no answer'}"] += 1

@@ -14,6 +14,7 @@ mod backfill;
 mod block_versions;
 mod context;
 mod deaths;
+mod health;
 mod leaving;
 mod limits;
 mod marks;
