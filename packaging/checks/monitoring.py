@@ -4,10 +4,11 @@ import json
 import re
 from pathlib import Path
 
-from .common import LOCAL, TOP, Setup, background, expect, get, report, run, wait_until_ready
+from .common import LOCAL, TOP, Setup, background, expect, get, report, run, wait_for, wait_until_ready
 
 RULES = TOP / "packaging/prometheus/alerts.yaml"
 TESTS = TOP / "packaging/prometheus/alerts.test.yaml"
+AGENT = "127.0.0.1:9080"
 
 # Metrics whose series begin with the first request of a tenant or a route. An alert must not depend
 # on their first increase, which Prometheus cannot see.
@@ -65,6 +66,8 @@ def check(setup: Setup) -> None:
     check_rules()
     text = "\n".join([RULES.read_text(), *dashboard_queries(work)])
     selectors = set(re.findall(r"\b((?:tailwater|process)_\w+)(\{[^}]*\})?", text))
+    of_agent = {selector for selector in selectors if selector[0].startswith("tailwater_agent_")}
+    selectors -= of_agent
 
     run("tar", "-xzf", setup.package("*-linux-*.tar.gz"), "--strip-components=1", cwd=work)
     tailwater = work / "bin/tailwater"
@@ -79,4 +82,6 @@ def check(setup: Setup) -> None:
         run(tailwater, *push, stdin="a line\n")
         absent = missing(selectors, get(f"{LOCAL}/metrics", token))
         expect(not absent, f"after a push, the server lacks {absent}")
+    with background(tailwater, "agent", "--metrics-listen", AGENT, "--state-dir", "agent", "*.log", cwd=work):
+        wait_for("the metrics of an agent", lambda: not missing(of_agent, get(f"http://{AGENT}/metrics")))
     report(f"monitoring: the rules pass their tests, and {len({name for name, _ in selectors})} metrics exist")

@@ -277,6 +277,38 @@ tests:
       - eval_time: 15m
         expr: *firing
         exp_samples: [{labels: '{alertname="TailwaterNameConflict"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'tailwater_member_trouble{kind="clock",job="tailwater",instance="a"}'
+        values: 0x9 1x200
+    promql_expr_test:
+      - eval_time: 11m
+        expr: *firing
+      - eval_time: 12m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="TailwaterMemberSick"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'tailwater_cluster_trouble{kind="store",job="tailwater",instance="a"}'
+        values: 0x9 1x200
+    promql_expr_test:
+      - eval_time: 14m
+        expr: *firing
+      - eval_time: 15m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="TailwaterClusterTrouble"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'tailwater_agent_retries_total{job="tailwater",instance="a"}'
+        values: 0x9 1+1x200
+      - series: 'tailwater_agent_sent_lines_total{job="tailwater",instance="a"}'
+        values: 7x200
+    promql_expr_test:
+      - eval_time: 14m
+        expr: *firing
+      - eval_time: 15m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="TailwaterAgentPushesFailing"}', value: 1}]
   # Other programs, and failures that pass, cause no alert.
   - interval: 1m
     input_series:
@@ -290,6 +322,10 @@ tests:
         values: 0x9 1x200
       - series: 'tailwater_replication_copies_missing{job="tailwater",instance="a"}'
         values: 0x9 1 0x200
+      - series: 'tailwater_agent_retries_total{job="tailwater",instance="a"}'
+        values: 0+1x200
+      - series: 'tailwater_agent_sent_lines_total{job="tailwater",instance="a"}'
+        values: 0+1x200
     promql_expr_test:
       - eval_time: 2h
         expr: max_over_time(ALERTS{alertstate="firing"}[2h])

@@ -167,3 +167,28 @@ groups:
         annotations:
           summary: "Two running members have the same name."
           runbook: docs/monitoring.md, row TailwaterNameConflict
+      - alert: TailwaterMemberSick
+        expr: tailwater_member_trouble > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the trouble {{ $labels.kind }}."
+          runbook: docs/monitoring.md, row TailwaterMemberSick
+      - alert: TailwaterClusterTrouble
+        expr: max by (job, kind) (tailwater_cluster_trouble{kind!="same_name"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has the trouble {{ $labels.kind }}."
+          runbook: docs/monitoring.md, row TailwaterClusterTrouble
+  - name: tailwater-agent
+    rules:
+      - alert: TailwaterAgentPushesFailing
+        expr: |
+          (increase(tailwater_agent_retries_total[5m]) > 0 or increase(tailwater_agent_refused_lines_total[5m]) > 0)
+          unless increase(tailwater_agent_sent_lines_total[5m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The agent {{ $labels.instance }} delivers no lines, because its pushes fail."
+          runbook: docs/monitoring.md, row TailwaterAgentPushesFailing
