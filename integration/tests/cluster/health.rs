@@ -40,6 +40,17 @@ async fn both_sides_name_a_mistyped_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_sides_name_a_missing_secret() {
+    let mut cluster = Cluster::start(S3_SERVER, Settings::new(), 1, 0).await;
+    cluster.tenant("i0", "a").push_ok(&Batch::one(STREAM, "on i0")).await;
+    cluster.define("open", Role::Querier, &Settings::default().set("cluster", "secret: ''"));
+    cluster.run("open").await;
+    for name in ["i0", "open"] {
+        eventually(name, async || command(&cluster, name, &[]).await.1.contains("cluster.secret")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn query_outlasts_a_pause_of_an_ingester() {
     let cluster = Cluster::start(S3_SERVER, with_two_replicas(), 2, 1).await;
     cluster.tenant("i1", "a").push_ok(&Batch::one(STREAM, "on i1")).await;

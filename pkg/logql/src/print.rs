@@ -18,7 +18,7 @@ use crate::ast::{
     LabelFormatValue, LabelReplace, LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Matcher, MetricExpr,
     NameOrMatcher, RangeAggregation, RangeOp, Stage, Text, Unwrap, VectorAggregation, VectorMatching, VectorOp,
 };
-use crate::syntax::{keywords, simple_regex};
+use crate::syntax::{MIN_LONG_INTEGER, keywords, simple_regex};
 
 /// Writes `a,b,c`.
 fn list<T: Display>(f: &mut Formatter<'_>, separator: &str, items: &[T]) -> fmt::Result {
@@ -213,6 +213,10 @@ impl Display for LabelFilter {
                 }
                 _ => matcher.fmt(f),
             },
+            // Without the point, it would be read as an exact integer.
+            Self::Number { name, op, value } if (MIN_LONG_INTEGER as f64..=i128::MAX as f64).contains(&value.abs()) => {
+                write!(f, "{name}{op}{}.0", number::format_f(*value))
+            }
             Self::Number { name, op, value } => write!(f, "{name}{op}{}", number::format_f(*value)),
             Self::Integer { name, op, value } => write!(f, "{name}{op}{value}"),
             Self::Duration { name, op, nanos } => write!(f, "{name}{op}{}", duration::format_go(*nanos)),

@@ -1,11 +1,11 @@
 //! Runs queries within one budget.
 //!
-//! The need of a query is known only when it has run. It gets its whole limit if that is free.
+//! The need of a query is known only when it has run. It gets its whole limit if memory abounds.
 //! Otherwise it gets a small *allowance*, and begins again with a larger one if that is too little.
 //!
 //! Invariants:
 //! * A query holds no memory while it waits for some, so queries cannot deadlock.
-//! * Small attempts have a pool of their own, and never wait for large ones.
+//! * Each size of attempts has a pool of its own, so none waits for a larger one.
 //! * The last attempt has the whole limit, even if that exceeds the budget.
 
 use std::sync::Arc;
@@ -68,17 +68,30 @@ pub struct Claim {
     pub limit: usize,
 }
 
-impl Claim {
-    fn party(&self, allowance: usize) -> Party {
-        Party { tenant: Arc::clone(&self.tenant), purpose: self.purpose, is_largest: allowance > MEDIUM_BYTES }
+/// A size of attempts.
+#[derive(Debug)]
+struct Tier {
+    max_allowance: usize,
+    /// Reserved memory per byte of allowance.
+    factor: usize,
+    pool: Arc<Pool>,
+}
+
+impl Tier {
+    fn allowance(&self, claim: &Claim) -> usize {
+        self.max_allowance.min(claim.limit)
+    }
+
+    fn peak(&self, claim: &Claim) -> usize {
+        self.allowance(claim).saturating_mul(self.factor)
     }
 }
 
 /// See the module documentation.
 #[derive(Debug)]
 pub struct Budget {
-    small: Arc<Pool>,
-    large: Arc<Pool>,
+    /// In ascending order.
+    tiers: [Tier; 3],
     metrics: Metrics,
 }
 
@@ -88,9 +101,12 @@ impl Budget {
     pub fn new(bytes: usize) -> Self {
         let metrics = Metrics::default();
         metrics.budget_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        let small = Pool::new(bytes / 4, metrics.clone());
-        let large = Pool::new(bytes - bytes / 4, metrics.clone());
-        Self { small, large, metrics }
+        let tiers = [
+            Tier { max_allowance: SMALL_BYTES, factor: 1, pool: Pool::new(bytes / 4, metrics.clone()) },
+            Tier { max_allowance: MEDIUM_BYTES, factor: PEAK_FACTOR, pool: Pool::new(bytes / 4, metrics.clone()) },
+            Tier { max_allowance: usize::MAX, factor: PEAK_FACTOR, pool: Pool::new(bytes / 2, metrics.clone()) },
+        ];
+        Self { tiers, metrics }
     }
 
     /// Adds the metrics. `users` names those who share the budget, for the help texts.
@@ -123,33 +139,34 @@ impl Budget {
         mut attempt: impl FnMut(usize) -> F,
         mut on_long_wait: impl FnMut(),
     ) -> Result<(T, Reservation), E> {
-        let mut needed = if claim.demand == Demand::Whole { claim.limit } else { SMALL_BYTES };
+        let mut needed = if claim.demand == Demand::Whole { claim.limit } else { 0 };
         loop {
-            let (allowance, reservation) = self.reserve(&claim, needed.min(claim.limit), &mut on_long_wait).await;
+            let (allowance, reservation) = self.reserve(&claim, needed, &mut on_long_wait).await;
             match ALLOWANCE.scope(allowance, attempt(allowance)).await {
                 Err(error) if allowance < claim.limit && lacks_memory(&error) => {}
                 result => return result.map(|value| (value, reservation)),
             }
             self.metrics.restarts.inc();
-            needed = if allowance < MEDIUM_BYTES { MEDIUM_BYTES } else { claim.limit };
+            needed = allowance + 1;
         }
     }
 
     /// Reserves memory for an allowance of at least `needed` bytes, and returns that allowance.
     async fn reserve(&self, claim: &Claim, needed: usize, on_long_wait: &mut impl FnMut()) -> (usize, Reservation) {
-        let peak = claim.limit.saturating_mul(PEAK_FACTOR);
-        // The load of a rule can take minutes, and must not fill the pool without need.
-        let is_spare = claim.purpose != Purpose::Rule || peak <= self.large.capacity() / 2;
-        if is_spare
-            && claim.limit > SMALL_BYTES
-            && let Some(reservation) = self.large.try_reserve(claim.party(claim.limit), peak)
-        {
-            return (claim.limit, reservation);
+        let party = Party { tenant: Arc::clone(&claim.tenant), purpose: claim.purpose };
+        let least = self.tiers.partition_point(|tier| tier.max_allowance < needed);
+        for (index, tier) in self.tiers.iter().enumerate().skip(least).rev() {
+            // A slow query must not keep out others with memory that it may never need.
+            if (index == least || tier.pool.can_spare(tier.peak(claim)))
+                && let Some(reservation) = tier.pool.try_reserve(party.clone(), tier.peak(claim))
+            {
+                return (tier.allowance(claim), reservation);
+            }
         }
-        if needed <= SMALL_BYTES {
-            return (needed, self.small.reserve(claim.party(needed), needed).await);
+        if least > 0 {
+            on_long_wait();
         }
-        on_long_wait();
-        (needed, self.large.reserve(claim.party(needed), needed.saturating_mul(PEAK_FACTOR)).await)
+        let tier = &self.tiers[least];
+        (tier.allowance(claim), tier.pool.reserve(party, tier.peak(claim)).await)
     }
 }

@@ -1,10 +1,12 @@
 //! Memory for which parties wait in turn.
 //!
 //! Invariants:
-//! * A party that runs nothing goes first, and only such a party gets the last quarter of the pool.
-//!   Among equals, the one whose last turn is longest ago goes first.
+//! * A party that runs nothing goes first, and among equals the one whose last turn is longest ago.
+//! * The last quarter of the pool is only for the first two requests of each party.
 //! * No request overtakes the one whose turn it is, so small ones cannot starve a large one.
 //! * A request counts as at most three quarters of the pool, so each one fits at some time.
+//! * Responses that clients read slowly can stop only their own party, once they fill half the
+//!   pool.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,8 +22,6 @@ use crate::metrics::Metrics;
 pub(crate) struct Party {
     pub(crate) tenant: Arc<str>,
     pub(crate) purpose: Purpose,
-    /// A tenant's medium queries do not wait behind all of its largest.
-    pub(crate) is_largest: bool,
 }
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ struct State {
     reserved: usize,
     /// Orders requests and turns.
     clock: u64,
-    /// Has only those that run or wait.
+    /// Has only those that run, wait or send.
     parties: HashMap<Party, Requests>,
 }
 
@@ -44,6 +44,8 @@ struct State {
 struct Requests {
     last_turn: u64,
     running: usize,
+    /// The bytes of its responses that are being sent.
+    unsent: usize,
     /// By the time of arrival. The callers bound their number.
     waiting: BTreeMap<u64, Waiter>,
 }
@@ -58,9 +60,9 @@ struct Waiter {
 #[derive(Debug)]
 pub struct Reservation {
     pool: Arc<Pool>,
+    party: Party,
     /// `None` once the query has ended.
-    party: Option<Party>,
-    arrival: u64,
+    arrival: Option<u64>,
     bytes: usize,
 }
 
@@ -69,8 +71,9 @@ impl Pool {
         Arc::new(Self { capacity, state: Mutex::default(), metrics })
     }
 
-    pub(crate) fn capacity(&self) -> usize {
-        self.capacity
+    /// Returns true if half of the pool would stay free beside these bytes.
+    pub(crate) fn can_spare(&self, bytes: usize) -> bool {
+        self.state.lock().reserved.saturating_add(bytes) <= self.capacity / 2
     }
 
     pub(crate) async fn reserve(self: &Arc<Self>, party: Party, bytes: usize) -> Reservation {
@@ -93,14 +96,14 @@ impl Pool {
         let (admit, admitted) = oneshot::channel();
         let mut state = self.state.lock();
         let arrival = state.tick();
-        let none = Requests { last_turn: arrival, running: 0, waiting: BTreeMap::new() };
+        let none = Requests { last_turn: arrival, running: 0, unsent: 0, waiting: BTreeMap::new() };
         state.parties.entry(party.clone()).or_insert(none).waiting.insert(arrival, Waiter { bytes, admit });
         self.metrics.waiting.inc();
         self.admit_next(&mut state);
-        (Reservation { pool: Arc::clone(self), party: Some(party), arrival, bytes }, admitted)
+        (Reservation { pool: Arc::clone(self), party, arrival: Some(arrival), bytes }, admitted)
     }
 
-    /// Returns the part of the pool that is open to parties which already run something.
+    /// Returns the part of the pool that is open to parties which run several requests.
     fn common_capacity(&self) -> usize {
         self.capacity - self.capacity / 4
     }
@@ -108,11 +111,18 @@ impl Pool {
     fn admit_next(&self, state: &mut State) {
         loop {
             let now = state.tick();
-            let waiting = state.parties.values_mut().filter(|requests| !requests.waiting.is_empty());
+            let is_idle = state.parties.values().all(|requests| requests.running == 0);
+            let waiting = state
+                .parties
+                .values_mut()
+                .filter(|requests| !requests.waiting.is_empty() && requests.unsent <= self.capacity / 2);
             let Some(next) = waiting.min_by_key(|requests| (requests.running > 0, requests.last_turn)) else { return };
-            let capacity = if next.running > 0 { self.common_capacity() } else { self.capacity };
+
+            let capacity = if next.running > 1 { self.common_capacity() } else { self.capacity };
             let free = capacity.saturating_sub(state.reserved);
-            let Some(first) = next.waiting.first_entry().filter(|first| first.get().bytes <= free) else { return };
+            let Some(first) = next.waiting.first_entry().filter(|first| is_idle || first.get().bytes <= free) else {
+                return;
+            };
 
             let Waiter { bytes, admit } = first.remove();
             next.running += 1;
@@ -131,31 +141,31 @@ impl State {
         self.clock += 1;
         self.clock
     }
-
-    /// Removes a request from its party. Returns true if it was still waiting.
-    fn remove(&mut self, party: &Party, arrival: u64) -> bool {
-        let now = self.tick();
-        let Some(requests) = self.parties.get_mut(party) else { return false };
-        let was_waiting = requests.waiting.remove(&arrival).is_some();
-        if !was_waiting {
-            requests.running -= 1;
-            requests.last_turn = now;
-        }
-        if requests.running == 0 && requests.waiting.is_empty() {
-            self.parties.remove(party);
-        }
-        was_waiting
-    }
 }
 
 impl Reservation {
     /// Ends the turn of the query, and keeps only the memory of its response.
     pub fn keep_only(&mut self, bytes: usize) {
         let mut state = self.pool.state.lock();
-        if self.party.take().is_some_and(|party| state.remove(&party, self.arrival)) {
-            self.pool.metrics.waiting.dec();
-            self.bytes = 0;
+        let now = state.tick();
+        if let Some(requests) = state.parties.get_mut(&self.party) {
+            match self.arrival.take() {
+                None => requests.unsent -= self.bytes,
+                Some(arrival) if requests.waiting.remove(&arrival).is_some() => {
+                    self.pool.metrics.waiting.dec();
+                    self.bytes = 0;
+                }
+                Some(_) => {
+                    requests.running -= 1;
+                    requests.last_turn = now;
+                }
+            }
+            requests.unsent += bytes;
+            if requests.running == 0 && requests.unsent == 0 && requests.waiting.is_empty() {
+                state.parties.remove(&self.party);
+            }
         }
+
         state.reserved = state.reserved - self.bytes + bytes;
         self.pool.metrics.reserved_bytes.inc_by(bytes as i64 - self.bytes as i64);
         self.bytes = bytes;

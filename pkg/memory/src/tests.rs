@@ -115,9 +115,26 @@ async fn cancelled_queries_and_sent_responses_free_their_memory() {
     let [running, waiting, last] = [(); 3].map(|()| world.start(whole.clone(), 1));
     sleep(RUN * 10).await;
     assert!(!running.is_finished());
+    assert_eq!(world.start(claim("b", Purpose::Request), 250).await.unwrap(), Ok(1));
     drop(response);
     sleep(RUN / 2).await;
     waiting.abort();
     running.abort();
-    assert_eq!(last.await.unwrap(), Ok(1));
+    assert_eq!(last.await.unwrap(), Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_small_queries_leave_room_for_others() {
+    let world = World::new(1024);
+    let mut slow = Vec::new();
+    for _ in 0..20 {
+        slow.push(world.budget.run_and_hold(claim("a", Purpose::Request), |_| true, |_| world.attempt(1), || ()).await);
+    }
+    for mebibytes in [1, 60, 250] {
+        tokio::time::timeout(RUN * 2, world.start(claim("b", Purpose::Request), mebibytes))
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap();
+    }
 }

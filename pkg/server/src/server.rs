@@ -160,7 +160,8 @@ impl Server {
                     .await?;
             options.quotas.clone_from(&metering.quotas);
             options.read_memory = Some(memory.budget_for_others(&mut registry));
-            options.push_path = Some(PushPath { disk, distributor: Arc::downgrade(&distributor) });
+            options.push_path =
+                Some(PushPath { disk, folder: config.wal_dir(), distributor: Arc::downgrade(&distributor) });
             options.subset_settings = Some(Box::new(metering.subset_settings(&config)));
             secret = options.secret.as_ref().map(|secret| secret.reveal().to_owned());
             let peer_service =

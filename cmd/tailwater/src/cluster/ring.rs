@@ -3,6 +3,9 @@
 use serde::Deserialize;
 use tailwater_store::catalog::HeldDay;
 
+const HEARS_NOBODY: &str = "warning: this member hears no other; if they run, give none of them up, and check \
+                            cluster.secret, --join and UDP";
+
 /// A log whose owner does not answer.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -108,6 +111,10 @@ impl RingResponse {
         let mut messages: Vec<_> =
             self.troubles.iter().map(|trouble| format!("warning: {}", trouble.message)).collect();
         if !is_shut_out {
+            let has_met_none = self.members.iter().filter(|member| !member.gossip.is_empty()).count() == 1;
+            if has_met_none && self.away_logs.iter().any(|log| !log.away.is_empty()) {
+                messages.push(HEARS_NOBODY.to_owned());
+            }
             messages.extend(self.away_logs.iter().filter_map(|log| log.advice(&self.members)));
             messages.extend(self.block_version.iter().flat_map(BlockVersionStatus::advice));
         }

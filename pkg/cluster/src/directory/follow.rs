@@ -43,6 +43,9 @@ const BUSY_HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest time without an event while the holder sends [`MIN_TRANSFER_BYTES`] per timeout.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The same if another holder could serve the follow. The bytes may be those of other calls.
+const REPLACEABLE_TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
+
 const MIN_TRANSFER_BYTES: u64 = 2048;
 
 /// Lifetime after which a stream counts as stable. The backoff is reset then.
@@ -92,10 +95,11 @@ impl Silence {
     }
 
     /// Moves the deadline. Returns false if the holder has sent too little to deserve that.
-    fn extend(&mut self, received_bytes: u64) -> bool {
+    fn extend(&mut self, received_bytes: u64, is_replaceable: bool) -> bool {
         let limit = match received_bytes.saturating_sub(self.received_bytes) {
             0 => return false,
             1..MIN_TRANSFER_BYTES => BUSY_HOLDER_TIMEOUT,
+            _ if is_replaceable => REPLACEABLE_TRANSFER_TIMEOUT,
             _ => TRANSFER_TIMEOUT,
         };
         self.received_bytes = received_bytes;
@@ -331,7 +335,8 @@ impl RoutedFollow {
                 () = sleep_until(silence.deadline) => {
                     // A holder that is starting answers pings, but has no lines to send.
                     let is_starting = listed.is_some_and(|route| !route.usable && !route.away);
-                    if is_starting || !silence.extend(stream.reader.received_bytes()) {
+                    let is_replaceable = routes.list.iter().filter(|route| route.usable).count() > 1;
+                    if is_starting || !silence.extend(stream.reader.received_bytes(), is_replaceable) {
                         return self.on_broken(&format!("silent for {}s", silence.since.elapsed().as_secs()));
                     }
                 }

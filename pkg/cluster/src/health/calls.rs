@@ -74,10 +74,12 @@ pub struct CallVerdict {
 /// Judges the member `me` by the symptoms of those that it probes, and by the complaints of others.
 pub(super) fn judge(me: &str, members: &Members, probed: &BTreeMap<&str, &Symptoms>) -> CallVerdict {
     let neighbours = neighbours(me, members);
-    let of_neighbours: Vec<_> = neighbours.iter().filter_map(|member| probed.get(member.name.as_str())).collect();
+
     let mut verdict = CallVerdict::default();
 
     for trouble in [Trouble::IncomingCalls, Trouble::Clock, Trouble::SlowLink] {
+        let witnesses = neighbours.iter().filter(|member| !is_blamed_by_another(member, trouble, me, members));
+        let of_neighbours: Vec<_> = witnesses.filter_map(|member| probed.get(member.name.as_str())).collect();
         let is_everywhere = of_neighbours.len() >= WITNESSES && of_neighbours.iter().all(|it| it.has(trouble));
         if !is_everywhere {
             for (name, _) in probed.iter().filter(|(_, symptoms)| symptoms.has_lasting(trouble)) {
@@ -98,4 +100,17 @@ pub(super) fn judge(me: &str, members: &Members, probed: &BTreeMap<&str, &Sympto
         }
     }
     verdict
+}
+
+/// Returns true if a member besides `me` has the trouble with this one, but not with all of its own
+/// neighbours. It then tells nothing about `me`.
+fn is_blamed_by_another(member: &Member, trouble: Trouble, me: &str, members: &Members) -> bool {
+    members.members.iter().filter(|other| other.alive && other.name != me).any(|other| {
+        complains(other, member, trouble)
+            && !neighbours(&other.name, members).iter().all(|it| complains(other, it, trouble))
+    })
+}
+
+fn complains(caller: &Member, called: &Member, trouble: Trouble) -> bool {
+    caller.complaint_of(&called.name).is_some_and(|complaint| complaint.contains(&trouble))
 }

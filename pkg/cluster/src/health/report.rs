@@ -171,6 +171,10 @@ fn describe(member: &Member, trouble: Trouble) -> String {
         Trouble::OutgoingCalls => format!(
             "{name} cannot call other members; let it reach their gRPC ports, and send it no requests until then"
         ),
+        Trouble::Clock if member.has_trouble(Trouble::OutgoingCalls) => format!(
+            "the clock of {name} is so far off that the others refuse its calls; synchronise it, as with NTP, and send \
+             it no requests until then"
+        ),
         Trouble::Clock => {
             format!(
                 "the clock of {name} is more than {CLOCK_TOLERANCE:?} off those of the others; synchronise it, as with NTP"

@@ -68,6 +68,14 @@ fn two_members_that_reach_nobody_take_no_third_out() {
 }
 
 #[test]
+fn sick_neighbours_make_no_member_blame_itself() {
+    let members = settle("a b c x y z", Trouble::IncomingCalls, |_, to| to >= "x");
+    assert_eq!(named(&members), ["x incoming_calls", "y incoming_calls", "z incoming_calls"]);
+    let members = settle("a x y", Trouble::IncomingCalls, |_, to| to >= "x");
+    assert_eq!(named(&members), ["x incoming_calls", "y incoming_calls"]);
+}
+
+#[test]
 fn one_broken_way_concerns_only_its_caller() {
     for names in ["a b", "a b c d"] {
         let members = settle(names, Trouble::IncomingCalls, |from, to| from == "a" && to == "b");

@@ -51,6 +51,7 @@ pub struct MembershipMetrics {
     dropped: Family<ReasonLabels, Counter>,
     /// The sender of foreign gossip that is reported, and when it was last heard.
     foreigner: Arc<Mutex<Option<(SocketAddr, Instant)>>>,
+    last_unsigned_sender: Arc<Mutex<Option<SocketAddr>>>,
 }
 
 impl MembershipMetrics {
@@ -68,8 +69,13 @@ impl MembershipMetrics {
             tracing::warn!(%node, reason, suppressed, "gossip is dropped: {cause}");
         }
 
+        let is_foreign = match dropped {
+            DropReason::Forged | DropReason::OtherCluster => true,
+            // A single one may be from a scanner of ports.
+            DropReason::Malformed => self.last_unsigned_sender.lock().replace(node) == Some(node),
+            DropReason::TooLong => false,
+        };
         // Keeping to one sender spares the cluster a change of this member at each datagram.
-        let is_foreign = matches!(dropped, DropReason::Forged | DropReason::OtherCluster);
         if is_foreign && self.foreign_sender().is_none_or(|reported| reported == node) {
             *self.foreigner.lock() = Some((node, Instant::now()));
         }

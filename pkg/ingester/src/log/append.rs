@@ -195,10 +195,14 @@ impl ArrivalLog {
     /// # Errors
     /// The disk is declared stalled. Each waiting push would otherwise keep its thread and memory.
     pub(crate) fn lock_unless_stalled<'a, T>(&self, lock: &'a Mutex<T>) -> Result<MutexGuard<'a, T>, Error> {
+        let mut is_late = false;
         while !self.is_stalled.load(Ordering::Relaxed) {
-            if let Some(guard) = lock.try_lock_for(STALL_CHECK_INTERVAL) {
+            let wait = || lock.try_lock_for(STALL_CHECK_INTERVAL);
+            // The declaration needs a free worker.
+            if let Some(guard) = if is_late { tailwater_store::wal::leave_worker(wait) } else { wait() } {
                 return Ok(guard);
             }
+            is_late = true;
         }
         Err(Error::Unavailable { what: "the write-ahead log".into(), reason: "its disk does not answer".into() })
     }

@@ -48,7 +48,8 @@ pub(crate) fn hints(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -
     let RangeAggregation { op, log, unwrap, .. } = aggregation;
     let labelling = labelling(aggregation, pushed);
     let counts_bytes = matches!(op, RangeOp::BytesOverTime | RangeOp::BytesRate);
-    let mut stages = without_idle_formats(&log.stages, unwrap.as_ref(), counts_bytes);
+    let groups_by_error = matches!(&labelling, SeriesGrouping::By(grouped) if names_error(grouped));
+    let mut stages = without_idle_formats(&log.stages, unwrap.as_ref(), counts_bytes || groups_by_error);
     let SeriesGrouping::By(grouped) = &labelling else {
         return ExtractionHints { labelling, required: None, preserve_error: false, stages, sees_level: true };
     };
@@ -144,8 +145,8 @@ fn names_of_filter(filter: &LabelFilter, names: &mut Vec<String>) {
 }
 
 /// Removes each `line_format` whose line and error no later stage uses.
-fn without_idle_formats(stages: &[Stage], unwrap: Option<&Unwrap>, counts_bytes: bool) -> Vec<Stage> {
-    let mut is_used = counts_bytes || names_error(&required(&[], unwrap, &[]));
+fn without_idle_formats(stages: &[Stage], unwrap: Option<&Unwrap>, is_used_at_end: bool) -> Vec<Stage> {
+    let mut is_used = is_used_at_end || names_error(&required(&[], unwrap, &[]));
     let mut kept = Vec::new();
     for stage in stages.iter().rev() {
         if is_used || !matches!(stage, Stage::LineFormat(_)) {

@@ -30,7 +30,7 @@ mod validate;
 
 use self::metric::BuiltExpr;
 use self::parser::BuildError;
-pub(crate) use self::parser::MAX_DEPTH;
+pub(crate) use self::parser::{MAX_DEPTH, MIN_LONG_INTEGER};
 use self::token::{Token, TokenKind};
 use crate::ast::{Expr, LogExpr, Matcher};
 use crate::error::Error;

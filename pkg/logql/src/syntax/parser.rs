@@ -13,7 +13,6 @@ use std::sync::Once;
 
 use pest::Parser as _;
 use pest::iterators::{Pair, Pairs};
-use tailwater_golang::number;
 
 use super::checks;
 use super::metric::BuiltExpr;
@@ -29,7 +28,7 @@ use crate::ast::{
 pub(crate) const MAX_DEPTH: u32 = 500;
 
 /// The magnitude from which neighbouring integers are equal as floats.
-const MIN_LONG_INTEGER: u128 = 1 << f64::MANTISSA_DIGITS;
+pub(crate) const MIN_LONG_INTEGER: u128 = 1 << f64::MANTISSA_DIGITS;
 
 /// Maximum number of rules that pest may try. The longest allowed query needs less than a tenth of
 /// it.
@@ -267,11 +266,7 @@ impl Builder<'_> {
                 rest.push((Combinator::Beside, self.comparison(pair)?));
             }
         }
-        if rest.len() >= MAX_DEPTH as usize && rest.iter().all(|(combinator, _)| *combinator == rest[0].0) {
-            let combinator = rest[0].0;
-            let operands = std::iter::once(first).chain(rest.into_iter().map(|(_, operand)| operand));
-            return combine_balanced(operands.collect(), combinator);
-        }
+
         operators::tree(first, rest, |waiting, next| waiting.binds_before(*next), combine)
     }
 
@@ -330,22 +325,50 @@ fn combine(
         Combinator::Or => LabelFilter::Or(left.into(), right.into()),
         Combinator::And | Combinator::Beside => LabelFilter::And(left.into(), right.into()),
     };
-    Ok((filter, deeper(left_depth, right_depth)?))
+    if let Ok(depth) = deeper(left_depth, right_depth) {
+        return Ok((filter, depth));
+    }
+    // A tree that stays deep would be balanced again for each further operand.
+    let (filter, depth) = balance(filter)?;
+    if depth > MAX_DEPTH / 2 { Err(BuildError::Deep) } else { Ok((filter, depth)) }
 }
 
-/// Builds a shallow tree of a chain that is too long for one level per operand.
-fn combine_balanced(mut operands: Vec<FilterWithDepth>, combinator: Combinator) -> BuildResult<FilterWithDepth> {
+/// Makes each run of one operator a shallow tree. The operands keep their order.
+fn balance(filter: LabelFilter) -> BuildResult<FilterWithDepth> {
+    let is_or = match filter {
+        LabelFilter::Or(..) => true,
+        LabelFilter::And(..) => false,
+        _ => return Ok((filter, 1)),
+    };
+    let mut operands = Vec::new();
+    let mut open = vec![filter];
+    while let Some(next) = open.pop() {
+        match (next, is_or) {
+            (LabelFilter::Or(left, right), true) | (LabelFilter::And(left, right), false) => {
+                open.extend([*right, *left])
+            }
+            (operand, _) => operands.push(balance(operand)?),
+        }
+    }
+    join_halves(operands, if is_or { LabelFilter::Or } else { LabelFilter::And })
+}
+
+fn join_halves(
+    mut operands: Vec<FilterWithDepth>,
+    join: fn(Box<LabelFilter>, Box<LabelFilter>) -> LabelFilter,
+) -> BuildResult<FilterWithDepth> {
     if operands.len() <= 1 {
         return operands.pop().ok_or(BuildError::Wrong);
     }
-    let later = operands.split_off(operands.len() / 2);
-    combine(combine_balanced(operands, combinator)?, combinator, combine_balanced(later, combinator)?)
+    let (right, right_depth) = join_halves(operands.split_off(operands.len() / 2), join)?;
+    let (left, left_depth) = join_halves(operands, join)?;
+    Ok((join(left.into(), right.into()), deeper(left_depth, right_depth)?))
 }
 
 /// Returns the exact value of a number if it is an integer that floats confuse with its neighbours.
 /// `text` has no sign.
 fn long_integer(text: &str, value: f64) -> Option<i128> {
-    let magnitude: i128 = text.parse().or_else(|_| number::format_f(value.abs()).parse()).ok()?;
+    let magnitude: i128 = text.parse().ok()?;
     (magnitude.unsigned_abs() >= MIN_LONG_INTEGER).then_some(if value < 0.0 { -magnitude } else { magnitude })
 }
 

@@ -216,10 +216,7 @@ fn operator_chains_are_limited_by_tree_depth() {
             assert_eq!(printed.matches("a==1").count(), count as usize, "{operator}");
         }
     }
-    assert_eq!(
-        refusal(&filter(" or a=2 and ", MAX_DEPTH + 1)),
-        "parse error : nested too deeply: more than 500 operators in a row"
-    );
+    assert!(parse(&filter(" or a=2 and ", 3 * MAX_DEPTH)).is_ok());
     let chain =
         |operator: &str, count: u32| format!("vector(1){}", format!("{operator}vector(1)").repeat(count as usize - 1));
     for operator in ["+", "^", " or "] {
@@ -280,7 +277,9 @@ fn regexes_per_query_are_limited() {
 #[test]
 fn hundreds_of_small_regexes_compile_and_travel() {
     let operands: Vec<_> = (0..900).map(|number| format!("a=~`(?i).*word{number}.*`")).collect();
-    let query = crate::LogQuery::parse(&format!(r#"{{job="x"}} | json | {}"#, operands.join(" or "))).unwrap();
+    let text = format!(r#"{{job="x"}} | json | {}"#, operands.join(" or "));
+    let query = crate::LogQuery::parse(&text).unwrap();
+    assert!(crate::parse_log(&text).unwrap().regex_memory() > 8 << 20);
     assert_eq!(crate::LogQuery::from_bytes(&query.to_bytes()).unwrap().canonical(), query.canonical());
 }
 

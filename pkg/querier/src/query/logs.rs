@@ -150,6 +150,7 @@ impl Querier {
         } else {
             (request.expr.clone(), request.views.tenants().as_slice().to_vec())
         };
+        self.check_regex_memory(vec![expr.clone()]).await?;
         let query = Arc::new(run_stoppable(move |_| LogQuery::compile(&expr.without_context())).await?);
         let mut answer = LogsAnswer::default();
         for tenant in tenants {

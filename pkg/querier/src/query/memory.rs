@@ -1,9 +1,11 @@
 //! The memory of the query that the current task runs.
 
+use tailwater_logql::ast::LogExpr;
 use tailwater_memory::{Claim, Demand, Purpose};
 use tailwater_model::TenantIds;
+use tailwater_wire::log::LogError;
 
-use crate::{Error, Querier};
+use crate::{Error, Querier, run_stoppable};
 
 impl Querier {
     /// Returns the claim of a query on [`Querier::memory`].
@@ -39,6 +41,17 @@ impl Querier {
         if !self.can_get_more_memory() {
             self.metrics().queries_too_large.inc();
         }
+    }
+
+    /// Ends an attempt whose allowance is too small for the regular expressions of these queries.
+    pub(crate) async fn check_regex_memory(&self, queries: Vec<LogExpr>) -> Result<(), LogError> {
+        let limit = self.allowance();
+        if self.can_get_more_memory()
+            && run_stoppable(move |_| queries.iter().map(LogExpr::regex_memory).sum::<usize>()).await > limit
+        {
+            return Err(LogError::TooLarge { limit });
+        }
+        Ok(())
     }
 
     /// Runs a query within its limits of time and memory. The request of a client has its memory

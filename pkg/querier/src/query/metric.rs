@@ -268,6 +268,7 @@ impl Querier {
 
     async fn evaluate_once(&self, request: &MetricRequest, on_many: OnTooManySeries) -> Result<MetricAnswer, Error> {
         let MetricRequest { views, expr, .. } = request.clone();
+        self.check_regex_memory(leaves(&expr).iter().map(|leaf| leaf.aggregation.log.clone()).collect()).await?;
         let compiled = run_stoppable(move |_| compile(&expr, views.tenants())).await?;
         let memory = self.allowance();
         let too_large = LogError::TooLarge { limit: memory };

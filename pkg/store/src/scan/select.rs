@@ -49,12 +49,6 @@ const GROWTH_DIVISOR: usize = 4;
 /// Factor by which the rebuilt share of a row group grows while the limit is not reached.
 const REBUILD_GROWTH: usize = 4;
 
-/// Number of lines between checks for cancellation.
-const LINES_PER_CANCEL_CHECK: u32 = 4096;
-
-/// Number of bytes that count as a line between checks for cancellation.
-const BYTES_PER_LINE: u32 = 64;
-
 /// Matching line that may be part of the result.
 struct Candidate {
     timestamp: i64,
@@ -173,9 +167,8 @@ impl SelectScan<'_> {
         let mut evaluator = Evaluator::without_view(Arc::clone(query), *detect_level);
         let mut column_query = None;
         let mut found = Candidates::default();
-        let mut unchecked_lines = 0;
         let mut visit_entries = |entries: &Entries| {
-            self.visit_entries(entries, &mut evaluator, &mut found, &mut unchecked_lines);
+            self.visit_entries(entries, &mut evaluator, &mut found);
             self.share(&mut found);
             ControlFlow::Continue(())
         };
@@ -229,13 +222,7 @@ impl SelectScan<'_> {
         }
     }
 
-    fn visit_entries(
-        &self,
-        batch: &Entries,
-        evaluator: &mut Evaluator,
-        found: &mut Candidates,
-        unchecked_lines: &mut u32,
-    ) {
+    fn visit_entries(&self, batch: &Entries, evaluator: &mut Evaluator, found: &mut Candidates) {
         let (start, end) = (self.request.start.nanos(), self.request.end.nanos());
         let last = end.saturating_sub(1);
         let backward = self.request.direction == Direction::Backward;
@@ -265,14 +252,11 @@ impl SelectScan<'_> {
                 }
                 scanned.lines += 1;
                 scanned.bytes += u64::from(entry.line_len);
-                // Long lines take longer.
-                *unchecked_lines += 1 + entry.line_len / BYTES_PER_LINE;
-                if *unchecked_lines >= LINES_PER_CANCEL_CHECK {
-                    *unchecked_lines = 0;
-                    if self.scheduler.is_stopped() {
-                        return;
-                    }
+                // Templates can take any time for a line.
+                if self.scheduler.is_stopped() {
+                    return;
                 }
+
                 if let Some(hit) = evaluator.run(run, batch, entry) {
                     scanned.matched += 1;
                     let (line, labels) = (hit.line.into(), hit.labels);

@@ -120,7 +120,7 @@ pub use read::WalRead;
 pub use replica::Origin;
 pub use retire::{FoundLog, RETIRED_FOLDER, RetiredSize, STATE_FILES, retired_dir, retired_logs};
 pub use segment::{Segment, parse_file_name};
-pub use watched_disk::WatchedDisk;
+pub use watched_disk::{WatchedDisk, leave_worker};
 pub use written::{Span, Written, WrittenFile};
 
 /// Minimum of sequence numbers skipped after a crash that may have lost records. (Small in tests,

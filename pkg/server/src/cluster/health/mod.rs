@@ -6,6 +6,7 @@
 mod metrics;
 mod store;
 
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -26,6 +27,9 @@ const TICK: Duration = Duration::from_millis(500);
 /// Ticks after which an operation of the disk is stalled. A sync under load can take seconds.
 const STALL_TICKS: u32 = 14;
 
+/// Ticks without a write after which a disk that has failed is tried.
+const TRIAL_TICKS: u32 = 20;
+
 /// Ticks without enough replicas after which that is a trouble. Replacing one takes fewer.
 const REPLICA_TICKS: u32 = 10;
 
@@ -35,6 +39,8 @@ const STORE_TICKS: u32 = 9;
 /// The parts of a process that store pushes.
 pub(crate) struct PushPath {
     pub(crate) disk: Arc<WatchedDisk>,
+    /// The folder of the write-ahead logs.
+    pub(crate) folder: PathBuf,
     pub(crate) distributor: Weak<Distributor>,
 }
 
@@ -66,6 +72,8 @@ struct Monitor {
     store: StoreWatch,
     oldest_disk_operation: Option<u64>,
     same_disk_operation: Streak,
+    disk_failures: u64,
+    untried_disk: Streak,
     without_replicas: Streak,
     alone_without_store: Streak,
 }
@@ -73,6 +81,7 @@ struct Monitor {
 /// Judges this member at every tick, until it has left its cluster.
 pub(super) async fn monitor(parts: HealthParts) {
     if let Some(path) = &parts.push_path {
+        path.disk.spare_one_worker(&Handle::current());
         keep_runtime_awake(Arc::downgrade(&path.disk));
     }
     let mut monitor = Monitor {
@@ -81,6 +90,8 @@ pub(super) async fn monitor(parts: HealthParts) {
         store: StoreWatch::default(),
         oldest_disk_operation: None,
         same_disk_operation: Streak::default(),
+        disk_failures: 0,
+        untried_disk: Streak::default(),
         without_replicas: Streak::default(),
         alone_without_store: Streak::default(),
     };
@@ -117,13 +128,20 @@ impl Monitor {
     }
 
     fn judge_disk(&mut self, troubles: &mut Troubles) {
-        let Some(PushPath { disk, .. }) = &self.parts.push_path else { return };
+        let Some(PushPath { disk, folder, .. }) = &self.parts.push_path else { return };
         let before = std::mem::replace(&mut self.oldest_disk_operation, disk.oldest_operation());
         if self.same_disk_operation.count(before.is_some() && before == self.oldest_disk_operation) >= STALL_TICKS {
             troubles.insert(Trouble::DiskStalled);
         }
         if disk.is_failing() {
             troubles.insert(Trouble::DiskErrors);
+        }
+
+        let failures_before = std::mem::replace(&mut self.disk_failures, disk.failures());
+        if self.untried_disk.count(disk.is_failing() && failures_before == self.disk_failures) == TRIAL_TICKS {
+            let disk = Arc::clone(disk);
+            let folder = folder.clone();
+            drop(tokio::task::spawn_blocking(move || disk.write_trial(&folder)));
         }
     }
 
@@ -138,7 +156,9 @@ impl Monitor {
             troubles.insert(Trouble::Store);
         }
 
-        let is_alone = fails && others.any(|it| !it.has_trouble(Trouble::Store));
+        // A querier does not notice that writes fail.
+        let is_alone = fails
+            && others.any(|it| !it.has_trouble(Trouble::Store) && (it.role.ingests() || self.store.fails_reads()));
         if self.alone_without_store.count(is_alone) >= STORE_TICKS {
             troubles.insert(Trouble::StoreAlone);
         }
@@ -149,7 +169,9 @@ impl Monitor {
 fn detour(me: &Member, members: &Members) -> Detour {
     let own = me.handicap(Work::Pushes);
     let mut others = members.members.iter().filter(|member| member.accepts_pushes() && member.name != me.name);
-    let has_better = others.clone().any(|member| member.handicap_for(Some(me), Work::Pushes) < own);
+    let has_better = others
+        .clone()
+        .any(|member| member.handicap_for(Some(me), Work::Pushes) < own && !member.has_trouble(Trouble::DiskErrors));
 
     match has_better {
         true if me.has_trouble(Trouble::DiskStalled) => Detour::Always,

@@ -26,6 +26,10 @@ struct FailedCheck {
 }
 
 impl StoreWatch {
+    pub(super) fn fails_reads(&self) -> bool {
+        self.failing == Some(Access::Read)
+    }
+
     /// Starts a check if one is due. Returns true while the store fails this member.
     pub(super) fn update(&mut self, objects: &Objects, needed: Access, fails_others: bool) -> bool {
         if let Some(Ok(result)) = self.running.try_join_next() {

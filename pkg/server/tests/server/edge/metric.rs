@@ -151,7 +151,7 @@ async fn queries_that_exceed_the_budget_together_all_answer() {
 }
 
 /// Pushes one line per age in seconds, and returns the present.
-async fn push_aged(server: &TestServer, ages: &[i64]) -> i64 {
+async fn push_aged(server: &TestServer, ages: &[u128]) -> u128 {
     let now = super::client::now() / 1_000_000_000;
     let values: Vec<_> = ages.iter().map(|age| json!([format!("{}000000000", now - age), "x"])).collect();
     let body = json!({"streams": [{"stream": {"app": "a"}, "values": values}]}).to_string();

@@ -35,12 +35,6 @@ const MAX_RESERVATION: usize = 1 << 20;
 /// reservations small.
 const RESERVATION_DIVISOR: usize = 64;
 
-/// Bytes of lines between checks for cancellation.
-const BYTES_PER_CANCEL_CHECK: u32 = 256 << 10;
-
-/// Cost of a line besides its length, in the unit of [`BYTES_PER_CANCEL_CHECK`].
-const LINE_OVERHEAD: u32 = 64;
-
 /// Minimum number of lines for which the literals of the query are searched in the whole body
 /// first.
 const MIN_LINES_FOR_PREFILTER: u64 = 8;
@@ -100,7 +94,6 @@ pub(super) struct SampleWorker<'a> {
     pane: Pane,
     late: LateLines,
     pub(super) scanned: ScanStats,
-    unchecked_bytes: u32,
 }
 
 /// Early end of the scan.
@@ -156,7 +149,6 @@ impl SampleScan<'_> {
             pane: Pane { number: 0, first: i64::MAX, last: i64::MIN },
             late: LateLines::default(),
             scanned: ScanStats::default(),
-            unchecked_bytes: 0,
         };
         let mut column_query = None;
         self.scheduler.run(&|_| false, &mut |visit| {
@@ -331,13 +323,11 @@ impl SampleScan<'_> {
             return Ok(());
         }
         worker.scan(entry);
-        worker.unchecked_bytes += entry.line_len.saturating_add(LINE_OVERHEAD);
-        if worker.unchecked_bytes >= BYTES_PER_CANCEL_CHECK {
-            worker.unchecked_bytes = 0;
-            if self.scheduler.is_stopped() {
-                return Err(Stopped);
-            }
+        // Templates can take any time for a line.
+        if self.scheduler.is_stopped() {
+            return Err(Stopped);
         }
+
         let timestamp = Timestamp(entry.timestamp);
         if let Some(counter) = &mut worker.counter {
             let passes = worker.runner.tally(counter, timestamp, batch.line(entry), &batch.metadata(entry));
