@@ -110,6 +110,7 @@ async fn dead_querier_holds_version_2_back_until_forgotten() {
     add_block(server).await;
     assert_eq!(listed_versions(&folder), [1].into());
 
+    eventually("gossip to have had time to tell of it", async || command(server, &[]).await.contains("old\t")).await;
     let text = command(server, &[]).await;
     assert!(text.contains("old\taway\t") && text.contains("block version 2 is held back by old"), "{text}");
     assert!(text.contains("tailwater cluster forget old"), "{text}");

@@ -223,8 +223,11 @@ async fn dead_ingester_of_fbbe21d_holds_version_2_back() {
     flush(server).await;
     assert_eq!(listed_versions(&store), [1].into());
 
-    let ring = server.client().get("/ring?format=json").await.json();
-    assert_eq!(ring["block_version"]["held_back_by"][0]["name"], "i1", "{ring}");
+    eventually("i1 to be named", async || {
+        let ring = server.client().get("/ring?format=json").await.json();
+        ring["block_version"]["held_back_by"][0]["name"] == "i1"
+    })
+    .await;
 
     let output = command(["cluster", "forget", "i1", "--addr", &server.url()]).output().await.unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
