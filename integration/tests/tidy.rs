@@ -27,6 +27,7 @@ const MAX_FILE_LINES: usize = 600;
 const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("model", ""),
     ("golang", ""),
+    ("memory", ""),
     ("net", ""),
     ("private", ""),
     ("text", ""),
@@ -40,11 +41,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("sessions", "filter golang logql meaning model"),
     ("access", "logql model visibility yaml"),
     ("wire", "golang logql model visibility"),
-    ("cluster", "logql model visibility wire"),
+    ("cluster", "logql memory model visibility wire"),
     ("store", "bucket logql meaning model private visibility wire"),
     ("capture", "bucket filter golang logql meaning model private text visibility wire"),
     ("ingester", "golang logql model private store visibility wire"),
-    ("querier", "golang logql meaning model visibility wire"),
+    ("querier", "golang logql meaning memory model visibility wire"),
     ("relabel", "golang yaml"),
     ("rules", "golang logql meaning model text yaml"),
     ("notify", "client golang model net private relabel text"),
@@ -52,8 +53,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("config", "access golang ingester logql model notify private relabel store visibility wire yaml"),
     (
         "server",
-        "access capture client cluster config golang ingester logql mcp meaning model net notify oidc private querier \
-         ruler rules sessions store text ui visibility wire",
+        "access capture client cluster config golang ingester logql mcp meaning memory model net notify oidc private \
+         querier ruler rules sessions store text ui visibility wire",
     ),
     ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),

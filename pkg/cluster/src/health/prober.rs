@@ -142,8 +142,13 @@ impl Prober {
             });
         for member in chosen {
             let target = self.targets.entry(member.name.clone()).or_insert_with(|| Target::new(member));
+            let peer = peers.peer(member.grpc);
+            // The verdict takes further probes, each of seconds on such a link.
+            if target.symptoms.has(Trouble::SlowLink) && peer.is_suspect() {
+                peer.divert_pushes();
+            }
+
             if target.running.is_empty() && Instant::now() >= target.due_at {
-                let peer = peers.peer(member.grpc);
                 let doubts_link =
                     doubts_own_link || target.symptoms.has(Trouble::SlowLink) || is_called_slow(member, members);
                 let measures = doubts_link || peer.is_suspect();

@@ -105,6 +105,11 @@ impl Peer {
             || self.bad_calls.any.lock().is_some_and(|at| at.elapsed() < MEMORY)
     }
 
+    /// Makes pushes prefer other peers for a while, as a stalled push does.
+    pub(crate) fn divert_pushes(&self) {
+        *self.bad_calls.stalled_push.lock() = Some(Instant::now());
+    }
+
     /// Returns true if a push has lately waited for seconds. The peer itself may know of no cause.
     #[must_use]
     pub fn stalls_pushes(&self) -> bool {

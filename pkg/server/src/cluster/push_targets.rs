@@ -23,6 +23,10 @@ const LAYOUT_TIMEOUT: Duration = Duration::from_millis(9500);
 /// Time for which a push still waits for an ingester that gossip lists as away or sick.
 const AWAY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time for which a push over a slow link is not given up. A small one gets through once the large
+/// ones before it have gone, and most senders wait ten seconds.
+const SLOW_PUSH_TIMEOUT: Duration = Duration::from_secs(9);
+
 const LAYOUT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the choice among all other members that accept pushes.
@@ -84,8 +88,12 @@ fn disability(name: &str, members: &Members) -> Option<&'static str> {
 
 /// Waits until a member has had a [`disability`] for [`AWAY_TIMEOUT`].
 async fn lasting_disability(name: String, mut members: watch::Receiver<Arc<Members>>) -> &'static str {
+    let began_at = Instant::now();
     while members.wait_for(|members| disability(&name, members).is_some()).await.is_ok() {
         sleep(AWAY_TIMEOUT).await;
+        if members.borrow().get(&name).is_some_and(|member| member.alive && member.has_trouble(Trouble::SlowLink)) {
+            sleep(SLOW_PUSH_TIMEOUT.saturating_sub(began_at.elapsed())).await;
+        }
         if let Some(reason) = disability(&name, &members.borrow()) {
             return reason;
         }

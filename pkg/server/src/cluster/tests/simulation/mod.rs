@@ -8,7 +8,7 @@
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `TAILWATER_TEST_LONG=1` | runs 10, 30, 100 and 300 ingesters, and 200 seeds of each other test |
+//! | `TAILWATER_TEST_LONG=1` | runs 10, 30, 100 and 300 ingesters, and 200 seeds of other tests |
 //! | `TAILWATER_TEST_INGESTERS=10,60` | runs with these sizes |
 //! | `TAILWATER_TEST_SEED=7` | chooses other faults, load and IDs of logs |
 //! | `TAILWATER_TEST_LOG=warn` | prints the log of all members, with this filter |
