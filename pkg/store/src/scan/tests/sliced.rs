@@ -24,7 +24,6 @@ const CACHE_BYTES: usize = 8 << 20;
 
 /// Aggregations whose results do not depend on the order of additions.
 const EXACT: [&str; 10] = [
-    r#"approx_count_distinct(v, {app=~".+"} | logfmt [R]) by (app)"#,
     r#"count_over_time({app=~".+"}[R])"#,
     r#"sum by (detected_level) (bytes_over_time({app=~".+"}[R] offset 3ms))"#,
     r#"first_over_time({app=~".+"} | logfmt | unwrap v | __error__="" [R]) by (app)"#,
@@ -34,6 +33,7 @@ const EXACT: [&str; 10] = [
     r#"sum_over_time({app=~".+"} | logfmt | unwrap v | __error__="" [R])"#,
     r#"count_over_time({app="a"} | json [R])"#,
     r#"count_over_time({app=~".+"} !~ "[0-9]{9}" [R])"#,
+    r#"approx_count_distinct(v, {app=~".+"} | logfmt [R]) by (app)"#,
 ];
 
 /// Index of the aggregation that rebuilds every line. It counts them all, like the first.
