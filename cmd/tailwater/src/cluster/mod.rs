@@ -27,8 +27,8 @@ Examples:
   tailwater cluster usage                             received, stored and scanned bytes per tenant
   tailwater cluster forget ingester-2                 give up a member that is gone for good
 
-Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs. Messages below the table, on standard
-error, name what needs attention, such as an outage of the store.";
+Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs. Messages below the table, on
+standard error, name what needs attention, such as an outage of the store.";
 
 const FORGET_HELP: &str = "\
 An ingester that has died, or has left without a flush, may have lines that are nowhere else. \

@@ -55,8 +55,8 @@ impl StoreStatus {
         let url = &self.url;
         if let Some(error) = &self.error {
             return Some(format!(
-                "warning: the store {url} is unavailable ({error}); new lines wait in the write-ahead logs, and \
-                 queries that need blocks fail"
+                "warning: the store {url} is unavailable ({error}); new lines of this server wait in its \
+                 write-ahead log, and its queries that need blocks fail"
             ));
         }
 

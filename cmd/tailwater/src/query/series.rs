@@ -21,8 +21,8 @@ pub(super) fn rank(result: &mut QueryResult, query: &str, output: OutputFormat) 
     let QueryResult::Vector(series) = result else { return };
 
     let value = |series: &MetricSeries| series.samples.first().map_or(f64::NAN, value_of);
-    match query.trim_start().split(|c: char| !c.is_alphabetic()).next() {
-        Some("topk") => series.sort_by(|a, b| value(b).total_cmp(&value(a))),
+    match query.trim_start().split(|c: char| !c.is_alphabetic() && c != '_').next() {
+        Some("topk" | "approx_topk") => series.sort_by(|a, b| value(b).total_cmp(&value(a))),
         Some("bottomk") => series.sort_by(|a, b| value(a).total_cmp(&value(b))),
         _ => {}
     }
@@ -160,6 +160,7 @@ mod tests {
         for (query, output, expected) in [
             ("topk (3, …)", OutputFormat::Default, ["100", "20", "3"]),
             ("bottomk(3, …)", OutputFormat::Default, ["3", "20", "100"]),
+            ("approx_topk(3, x)", OutputFormat::Default, ["100", "20", "3"]),
             ("topk(3, …)", OutputFormat::Raw, ["20", "100", "3"]),
         ] {
             let mut result = QueryResult::Vector(["20", "100", "3"].map(series).into());

@@ -162,7 +162,8 @@ fn describe(member: &Member, trouble: Trouble) -> String {
         }
         Trouble::Store | Trouble::StoreAlone => {
             format!(
-                "{name} cannot use the store; check its network and credentials, and its log for the store's answer"
+                "{name} cannot use the store; check its network and credentials, and its log for the store's answer, \
+                 and send it no queries until then"
             )
         }
         Trouble::IncomingCalls => format!(
