@@ -88,9 +88,9 @@ test('different values are estimated only if their count does not fit', async (t
   const url = `${small.url}/ui/?q=app=visits&view=chart&chart.show=distinct`;
 
   await tab.page.goto(`${url}&chart.of=shop`);
-  await seesRows(tab, ['all 7']);
+  await seesRows(tab, ['all 7'], '.whole');
   await tab.page.goto(`${url}&chart.of=user`);
-  await eventually(async () => assert.match((await legend(tab))[0], /^all ≈ (5,9|6,0)\d\d$/));
+  await eventually(async () => assert.match((await legend(tab, '.whole'))[0], /^all ≈ (5,9|6,0)\d\d$/));
   await tab.page.getByText(/^different values in .*, estimated$/).waitFor();
 });
 
