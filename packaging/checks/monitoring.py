@@ -82,6 +82,7 @@ def check(setup: Setup) -> None:
         run(tailwater, *push, stdin="a line\n")
         absent = missing(selectors, get(f"{LOCAL}/metrics", token))
         expect(not absent, f"after a push, the server lacks {absent}")
-    with background(tailwater, "agent", "--metrics-listen", AGENT, "--state", "agent.state", "*.log", cwd=work):
+    agent = ["agent", "--addr", LOCAL, "--metrics-listen", AGENT, "--state", "agent.state", "*.log"]
+    with background(tailwater, *agent, cwd=work):
         wait_for("the metrics of an agent", lambda: not missing(of_agent, get(f"http://{AGENT}/metrics")))
     report(f"monitoring: the rules pass their tests, and {len({name for name, _ in selectors})} metrics exist")
