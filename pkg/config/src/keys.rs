@@ -174,6 +174,7 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = key_table! { Config;
     "storage.url" => storage.url: Text,
     "storage.max_bytes" => storage.max_bytes: Size<u64>,
     "storage.block_version" => storage.block_version: OptionalBlockVersion,
+    "storage.derived_data" => storage.derived_data: Flag,
     "storage.cache_mb" => storage.cache_mb: Integer<u32>,
     "storage.request_timeout" => storage.request_timeout: TimeSpan,
     "storage.s3.endpoint" => storage.s3.endpoint: Text,

@@ -85,6 +85,8 @@ pub struct StorageConfig {
     pub max_bytes: u64,
     /// Version of new blocks. `None` means the one that the store remembers.
     pub block_version: Option<BlockVersion>,
+    /// Builds and uses the data that speeds up queries over whole days.
+    pub derived_data: bool,
     /// Cache of queries for blocks, in MiB.
     pub cache_mb: u32,
     /// Longest time for which a request to the object store may make no progress. The time for
@@ -152,6 +154,7 @@ impl Default for StorageConfig {
             url: String::new(),
             max_bytes: 0,
             block_version: None,
+            derived_data: true,
             cache_mb: 64,
             request_timeout: Duration::from_secs(30),
             s3: S3Config::default(),

@@ -9,6 +9,7 @@ pub mod block_version;
 pub mod catalog;
 pub mod compactor;
 pub mod deletes;
+pub mod derived;
 pub mod entries;
 mod error;
 mod group;

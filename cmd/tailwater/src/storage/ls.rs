@@ -11,6 +11,7 @@ use tailwater_model::format::{format_bytes, format_number};
 use tailwater_model::{TenantId, Timestamp};
 use tailwater_store::catalog::names::held_block_path;
 use tailwater_store::catalog::{BlockMeta, Catalog, Day, Held};
+use tailwater_store::derived::Progress;
 use tailwater_terminal::table::{Align, TextTable};
 use tailwater_terminal::{Screen, print_status};
 
@@ -57,7 +58,21 @@ pub(super) async fn run(args: LsArgs) -> Result<(), Error> {
 
     let detail = if args.blocks { HeldDetail::Summary } else { HeldDetail::Full };
     super::print_held(&held, args.tenant.as_ref(), detail);
+
+    match Progress::read(&catalog, args.tenant.as_ref()).await {
+        Ok(Some(progress)) => print_status(&describe_derived(progress)),
+        Ok(None) => {}
+        Err(error) => print_status(&format!("the size of the derived data is unknown: {error}")),
+    }
     Ok(())
+}
+
+fn describe_derived(progress: Progress) -> String {
+    let bytes = format_bytes(progress.bytes);
+    let indexed = format_number(progress.indexed_lines);
+    let waiting = format_number(progress.waiting_lines);
+    let saturated = format_number(progress.saturated_lines);
+    format!("derived data: {bytes} more; lines indexed: {indexed}, waiting: {waiting}, too random: {saturated}")
 }
 
 fn held_blocks<'h>(held: &'h Held, tenant: &TenantId) -> impl Iterator<Item = &'h BlockMeta> + use<'h> {

@@ -130,7 +130,8 @@ impl Pipeline {
                 tests.sort_by_key(LineTest::cost);
             }
         }
-        pipeline.prefilter = Prefilter::new(&pipeline.head, stages, parsed::derive(&pipeline.stages, &names));
+        let unparsed = parsed::derive_unparsed(&pipeline.stages, &names);
+        pipeline.prefilter = Prefilter::new(&pipeline.head, stages, parsed::derive(&pipeline.stages, &names), unparsed);
         pipeline.trial = Trial::new(&pipeline.stages, &names);
         let more = more(&mut names)?;
         pipeline.names = names.into_added();

@@ -35,6 +35,9 @@ pub struct Prefilter {
     /// The line as sent fulfils each of these conditions, unless the condition exempts its stream
     /// or its structured metadata.
     pub parsed: Vec<ParsedLiterals>,
+    /// For each of these, a value of the stream labels or the structured metadata contains one of
+    /// its literals.
+    pub unparsed: Vec<ParsedLiterals>,
 }
 
 /// Alternative literals; a line must contain at least one.
@@ -64,10 +67,15 @@ impl AnyOf {
 impl Prefilter {
     /// Derives the conditions of a pipeline from its stages and from the line tests before the
     /// first change of the line.
-    pub(crate) fn new(head: &[LineTest], stages: &[Stage], parsed: Vec<ParsedLiterals>) -> Self {
+    pub(crate) fn new(
+        head: &[LineTest],
+        stages: &[Stage],
+        parsed: Vec<ParsedLiterals>,
+        unparsed: Vec<ParsedLiterals>,
+    ) -> Self {
         let mut literals = literals::remove_implied(head.iter().flat_map(LineTest::required).collect());
         literals::keep_most_selective(&mut literals, MAX_CLAUSES);
-        Self { literals: literals.into_iter().filter_map(any_of).collect(), fields: fields(stages), parsed }
+        Self { literals: literals.into_iter().filter_map(any_of).collect(), fields: fields(stages), parsed, unparsed }
     }
 
     /// Returns true if there are no conditions that hold for every entry.

@@ -108,7 +108,8 @@ impl ParsedLiterals {
         AnyOf { literals, ignores_case: false }
     }
 
-    fn literals(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns the literals, of which the value of one of the labels has at least one.
+    pub fn literals(&self) -> impl Iterator<Item = &[u8]> {
         self.finders.iter().map(Finder::needle)
     }
 
@@ -155,6 +156,23 @@ pub(crate) fn derive(stages: &[CompiledStage], names: &Names) -> Vec<ParsedLiter
         }
     }
 
+    most_selective(conditions)
+}
+
+/// Derives the conditions of the label filters that come before any stage which sets labels.
+pub(crate) fn derive_unparsed(stages: &[CompiledStage], names: &Names) -> Vec<ParsedLiterals> {
+    let mut conditions = Vec::new();
+    for stage in stages {
+        match stage {
+            CompiledStage::Label(filter) => conditions.extend(required(filter, names, 0)),
+            CompiledStage::Lines(_) | CompiledStage::Drop(_) | CompiledStage::Keep(_) => {}
+            _ => break,
+        }
+    }
+    most_selective(conditions)
+}
+
+fn most_selective(mut conditions: Vec<Condition>) -> Vec<ParsedLiterals> {
     conditions.sort_by_key(|condition| std::cmp::Reverse(selectivity(condition)));
     conditions.into_iter().take(MAX_CONDITIONS).map(ParsedLiterals::new).collect()
 }

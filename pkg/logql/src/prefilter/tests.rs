@@ -49,6 +49,12 @@ fn lacking(prefilter: &Prefilter, stream: &Labels, line: &[u8], metadata: &[(&st
     if let Some(any_of) = prefilter.literals.iter().find(|l| !holds(l)) {
         return Some(print(std::slice::from_ref(any_of)));
     }
+    for condition in &prefilter.unparsed {
+        let mut values = stream.iter().chain(metadata.iter().copied()).map(|(_, value)| value.as_bytes());
+        if !values.any(|value| condition.literals().any(|literal| memchr::memmem::find(value, literal).is_some())) {
+            return Some(format!("{condition:?}"));
+        }
+    }
     let has = |name: &str, value: &str| stream.get(name) == Some(value) || metadata.contains(&(name, value));
     prefilter.fields.iter().find(|(n, v)| !has(n, v)).map(|(n, v)| format!("{n}={v}"))
 }

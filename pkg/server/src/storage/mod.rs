@@ -23,6 +23,7 @@ use tailwater_store::block_version::IngestLoad;
 use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
 use tailwater_store::deletes::Deletes;
+use tailwater_store::derived::DerivedData;
 use tailwater_store::identity::Identity;
 use tailwater_store::objects::{Access, Objects, Obstacle};
 use tailwater_store::scan::SliceSettings;
@@ -159,6 +160,8 @@ impl Storage {
         };
         let history =
             BlockReader::with_slices(Arc::clone(&catalog), deletes.clone(), cache_bytes, Handle::current(), slices);
+        let derived = DerivedData::new(config.storage.derived_data);
+        history.set_derived(derived.clone());
         if let Some(logs) = &logs {
             logs.attach(&history);
             logs.current()
@@ -209,6 +212,7 @@ impl Storage {
             write_version: block_versions.write_version(),
             ingest_load,
             owners: maintenance.owners.clone(),
+            derived,
             follows_earlier_release,
             ..Settings::default()
         };

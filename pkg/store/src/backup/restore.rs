@@ -15,6 +15,7 @@ use super::{Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, Progress, Summary};
 use crate::Error;
 use crate::block_version::MARKER_PATH;
 use crate::catalog::names::{self, RESUME_SECRET_PATH};
+use crate::derived;
 use crate::identity::IDENTITY_PATH;
 use crate::limits_record::LIMITS_PATH;
 use crate::log_record;
@@ -169,7 +170,9 @@ async fn check_empty(store: &Objects, index: &Index, mark: &Bytes) -> Result<(),
         if is_own {
             continue;
         }
-        if !TRACES.contains(&path.as_str()) && !path.starts_with(log_record::FOLDER) {
+        if !TRACES.contains(&path.as_str())
+            && ![log_record::FOLDER, derived::FOLDER].iter().any(|folder| path.starts_with(folder))
+        {
             let reason = format!("{url} is not empty: it has {path}; nothing is overwritten, so name an empty store");
             return Err(Error::Config { reason });
         }

@@ -17,6 +17,7 @@ use super::{BlockReader, BlockRef, BlockScope};
 use crate::block::PageInfo;
 use crate::catalog::BatchRange;
 use crate::deletes::Deletion;
+use crate::derived::keys::Zone;
 use crate::group::{ColumnQuery, GroupInfo, Part, StreamCache, StreamTable};
 use crate::{Error, Stream};
 
@@ -89,6 +90,16 @@ pub struct Block {
     reader: BlockReader,
     pub(super) meta: BlockRef,
     pub(super) scope: BlockScope,
+    narrowing: Narrowing,
+}
+
+/// The answer of the index of keys for a block and one query.
+#[derive(Clone)]
+enum Narrowing {
+    NotAsked,
+    NotIndexed,
+    /// The zones that may have matches, at least one.
+    Zones(Arc<[Zone]>),
 }
 
 /// Level of detail at which a scan reads row groups.
@@ -110,7 +121,31 @@ pub(crate) enum OpenBlock {
 
 impl Block {
     pub(super) fn new(reader: BlockReader, meta: BlockRef, scope: BlockScope) -> Self {
-        Self { reader, meta, scope }
+        Self { reader, meta, scope, narrowing: Narrowing::NotAsked }
+    }
+
+    /// Returns the block with the times and lines of the zones that may have matches, or `None` if
+    /// there are none. `zones` is `None` for a block without an index.
+    pub(super) fn narrowed_to(&self, zones: Option<Vec<Zone>>) -> Option<Self> {
+        let mut meta = self.meta.clone();
+        if let Some(zones) = &zones {
+            meta.min = zones.iter().map(|zone| zone.min).min()?;
+            meta.max = zones.iter().map(|zone| zone.max).max()?;
+            meta.lines = zones.iter().map(|zone| zone.lines).sum();
+        }
+
+        let narrowing = zones.map_or(Narrowing::NotIndexed, |zones| Narrowing::Zones(zones.into()));
+        Some(Self { reader: self.reader.clone(), meta, scope: self.scope.clone(), narrowing })
+    }
+
+    pub(super) fn is_narrowed(&self) -> bool {
+        !matches!(self.narrowing, Narrowing::NotAsked)
+    }
+
+    /// Returns false if the index of keys excludes all entries with these times and batches.
+    pub(super) fn may_match(&self, times: (i64, i64), batches: &[BatchRange]) -> bool {
+        let Narrowing::Zones(zones) = &self.narrowing else { return true };
+        zones.iter().any(|zone| zone.overlaps(times) && zone.shares_batch(batches))
     }
 
     /// Returns a lower bound of the timestamps.
@@ -135,7 +170,7 @@ impl Block {
     /// Returns the block with a scope of the own log only.
     pub(crate) fn without_other_logs(&self) -> Self {
         let scope = BlockScope { other_logs: false, ..self.scope.clone() };
-        Self { reader: self.reader.clone(), meta: self.meta.clone(), scope }
+        Self { reader: self.reader.clone(), meta: self.meta.clone(), scope, narrowing: self.narrowing.clone() }
     }
 
     /// Reads the footer and the indexes that help, and selects the items to read. Blocks the

@@ -22,6 +22,7 @@ use quick_cache::{DefaultHashBuilder, Lifecycle, OptionsBuilder, Weighter};
 use super::metrics::{PartKind, ReaderMetrics};
 use crate::Error;
 use crate::block::{Footer, Grams, Index, StripedFooter};
+use crate::derived::keys::Head;
 use crate::group::{GroupHeader, RunBounds, StreamTable};
 
 /// Maximum number of shards, each with its own lock. Small caches have fewer. With more, the tables
@@ -64,6 +65,10 @@ pub(super) enum BlockPart {
     StoredHeaders(u32),
     /// Time ranges of the streams in a row group, by its number.
     Bounds(u32),
+    /// Head of a day's index of keys.
+    KeyHead,
+    /// Page of a run of keys, by its number.
+    Keys(u32),
     /// Part of a row group.
     OfGroup {
         offset: u64,
@@ -74,7 +79,7 @@ impl BlockPart {
     pub(super) fn kind(self) -> PartKind {
         match self {
             Self::Footer | Self::Header(_) | Self::StoredHeaders(_) => PartKind::Footer,
-            Self::Index | Self::Streams(_) | Self::Bounds(_) => PartKind::Index,
+            Self::Index | Self::Streams(_) | Self::Bounds(_) | Self::KeyHead | Self::Keys(_) => PartKind::Index,
             Self::Grams(_) => PartKind::Grams,
             Self::Columns(_) | Self::OfGroup { .. } => PartKind::Columns,
             Self::Page(_) => PartKind::Page,
@@ -96,6 +101,8 @@ pub(super) enum CachedPart {
     Streams(Arc<StreamTable>),
     Header(Arc<GroupHeader>),
     Bounds(Arc<[RunBounds]>),
+    /// With the time at which it was read.
+    KeyHead(Arc<Head>, tokio::time::Instant),
 }
 
 impl CachedPart {
@@ -106,6 +113,7 @@ impl CachedPart {
             Self::Index(index) => index.memory(),
             Self::Grams(grams) => grams.iter().map(|g| g.as_ref().map_or(0, Grams::memory)).sum(),
             Self::Bytes(bytes) => bytes.len(),
+            Self::KeyHead(head, _) => head.memory(),
             Self::StripedFooter(footer) => footer.memory(),
             Self::Streams(table) => table.memory(),
             Self::Header(header) => header.memory(),

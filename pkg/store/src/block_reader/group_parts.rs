@@ -21,6 +21,7 @@ pub(super) struct GroupParts<'a> {
     pub(super) header: &'a GroupHeader,
     /// Parts that were fetched ahead, sorted, with their bytes.
     pub(super) ahead: (&'a [Part], &'a [Bytes]),
+    pub(super) grams: Option<&'a Bytes>,
     pub(super) counters: &'a ScanCounters,
 }
 
@@ -82,6 +83,10 @@ fn verify_all(parts: &[Bytes], places: &[Range<u64>]) -> Result<Vec<Bytes>, Erro
 impl GroupParts<'_> {
     /// Returns a part that was fetched ahead or is cached.
     fn at_hand(&self, part: Part) -> Option<Bytes> {
+        if part == Part::GRAMS && self.grams.is_some() {
+            return self.grams.cloned();
+        }
+
         let (parts, bytes) = self.ahead;
         if let Some(bytes) = parts.binary_search(&part).ok().and_then(|index| bytes.get(index)) {
             return Some(bytes.clone());

@@ -41,6 +41,8 @@ pub(crate) struct GroupSelection {
     is_whole: bool,
     /// Parts to fetch ahead.
     forecast: Vec<Part>,
+    /// The grams that the forecast has read. A full cache would lose them before the scan.
+    grams: Option<Bytes>,
 }
 
 /// Block with its footer, and the groups selected for a scan in the order of the object.
@@ -93,8 +95,13 @@ impl OpenGroups {
     ) -> Result<(), Error> {
         let footer = Arc::clone(&self.footer);
         let (first, last) = predicate.time_range();
-        let coverage =
-            |group: &GroupInfo| if group.overlaps(first, last) { self.block.covers(&group.logs) } else { None };
+        let coverage = |group: &GroupInfo| {
+            if group.overlaps(first, last) && self.block.may_match((group.min, group.max), &group.logs) {
+                self.block.covers(&group.logs)
+            } else {
+                None
+            }
+        };
         let is_needed = |number: &u32| {
             footer.groups_of(&footer.stripes[*number as usize]).any(|(_, group)| coverage(group).is_some())
         };
@@ -128,6 +135,7 @@ impl OpenGroups {
                 header: None,
                 is_whole,
                 forecast: Vec::new(),
+                grams: None,
             };
 
             if predicate.takes_totals(stripe.times)
@@ -225,17 +233,19 @@ impl OpenGroups {
     fn forecast(&mut self, predicate: &dyn BlockPredicate, counters: &ScanCounters) {
         let mut query = predicate.column_query();
         self.is_sparse = !query.as_ref().is_some_and(ColumnQuery::only_searches_lines);
-        let mut grams = Vec::new();
+
         if query.as_ref().is_some_and(|query| query.uses_grams()) {
             let wanted: Vec<_> = self.selected.iter().map(|selected| (selected, &[Part::GRAMS][..])).collect();
-            grams = self.block.reader().runtime().block_on(self.fetch_parts(&wanted, counters)).unwrap_or_default();
+            let grams = self.block.reader().runtime().block_on(self.fetch_parts(&wanted, counters)).unwrap_or_default();
+            for (selected, grams) in self.selected.iter_mut().zip(grams) {
+                selected.grams = Some(grams);
+            }
         }
 
         let (first, last) = predicate.time_range();
         let mut forecasts = Vec::with_capacity(self.selected.len());
-        for (number, selected) in self.selected.iter().enumerate() {
-            let grams = grams.get(number).map_or(&[][..], std::slice::from_ref);
-            let forecast = self.read(selected, (&[Part::GRAMS], grams), counters, |reader| {
+        for selected in &self.selected {
+            let forecast = self.read(selected, (&[], &[]), counters, |reader| {
                 let mut for_rows = predicate.group_parts(reader.info);
                 for_rows.extend(selected.parts_for_rows(reader.info, first, last));
                 let mut parts = match (&mut query, predicate.group_use()) {
@@ -302,7 +312,7 @@ impl OpenGroups {
         read: impl FnOnce(&GroupReader<'_>) -> T,
     ) -> Option<T> {
         let header = selected.header.as_deref()?;
-        let parts = GroupParts { opened: self, header, ahead, counters };
+        let parts = GroupParts { opened: self, header, ahead, grams: selected.grams.as_ref(), counters };
         Some(read(&GroupReader::new(self.info(selected)?, header, &selected.stripe.table, &parts)))
     }
 
@@ -347,7 +357,7 @@ impl OpenGroups {
             let (selected, group) = groups[*index];
             let wanted = selected.parts_for_bounds();
             let Some(bytes) = rest.split_off(..wanted.len()) else { break };
-            let parts = GroupParts { opened: self, header, ahead: (wanted, bytes), counters };
+            let parts = GroupParts { opened: self, header, ahead: (wanted, bytes), grams: None, counters };
             let reader = GroupReader::new(&self.footer.groups[group as usize], header, &selected.stripe.table, &parts);
 
             let mut rows = (0..reader.info.rows).collect();

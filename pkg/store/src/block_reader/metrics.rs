@@ -40,6 +40,8 @@ pub(super) struct ReaderMetrics {
     fetched_bytes: Counter,
     damaged: Family<ReasonLabels, Counter>,
     unknown_formats: Family<PartLabels, Counter>,
+    pub(super) skipped_lines: Counter,
+    pub(super) failed_lookups: Counter,
 }
 
 impl PartKind {
@@ -132,6 +134,12 @@ impl ReaderMetrics {
             "pages_pruned",
             "Pages that queries skipped, by what excluded them: streams and times, structured metadata (`fields`), or the text index (`grams`)",
             self.pruned.clone(),
+        );
+        r.register("keys_skipped_lines", "Lines that the index of keys spared searches", self.skipped_lines.clone());
+        r.register(
+            "keys_failures",
+            "Look-ups in the index of keys that failed, so that blocks were read",
+            self.failed_lookups.clone(),
         );
         r.register("fetched_bytes", "Bytes that queries fetched from the object store", self.fetched_bytes.clone());
         let damaged = "Damaged or missing parts of blocks and manifests that queries met; responses are partial, and the log names them";

@@ -13,6 +13,7 @@ mod cache;
 mod group_parts;
 mod groups;
 mod metrics;
+mod narrow;
 mod pages;
 mod parts;
 mod slices;
@@ -20,6 +21,7 @@ mod slices;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -33,10 +35,12 @@ pub(crate) use self::block::{BlockPredicate, GroupUse, OpenBlock, Projection};
 use self::cache::PartCache;
 pub(crate) use self::groups::{GroupSelection, OpenGroups};
 use self::metrics::{PartKind, ReaderMetrics};
+pub(crate) use self::narrow::narrow;
 pub(crate) use self::pages::{OpenPages, PageSelection};
 pub(crate) use self::parts::ScanCounters;
 use crate::catalog::{BatchRange, BlockMeta, Catalog, Loss, Losses, Wanted, names};
 use crate::deletes::{Deletes, Deletion};
+use crate::derived::DerivedData;
 use crate::objects::Objects;
 use crate::scan::{Permits, SliceSettings, Slicer, Unit};
 use crate::{Error, ErrorKind};
@@ -69,6 +73,7 @@ struct ReaderInner {
     /// Limit of concurrent reads through [`BlockStore`](tailwater_wire::log::BlockStore).
     read_permits: Arc<Permits>,
     slicer: Arc<Slicer>,
+    derived: OnceLock<DerivedData>,
     /// Random seed for hashes of entries, whose content senders choose.
     seed: u64,
 }
@@ -183,8 +188,14 @@ impl BlockReader {
             damage_logged: Mutex::default(),
             read_permits: Permits::new(cores * MAX_READS_PER_CORE),
             slicer: Slicer::new(slices),
+            derived: OnceLock::new(),
             seed: RandomState::new().hash_one(0),
         }))
+    }
+
+    /// Sets the use of derived data by later queries. Only the first call has an effect.
+    pub fn set_derived(&self, derived: DerivedData) {
+        self.0.derived.get_or_init(|| derived);
     }
 
     /// Same as [`Objects::read_outage`].

@@ -17,6 +17,7 @@ use super::block::{Block, BlockPredicate, Projection};
 use super::cache::BlockPart;
 use super::parts::{PAGES_PER_GRAMS_GROUP, ScanCounters};
 use crate::block::{Columns, Footer, Index, PageInfo, PageSet, Probe, decode_columns, decode_page};
+use crate::catalog::BatchRange;
 use crate::entries::{Entries, EntryPosition};
 use crate::{Error, ErrorKind, Stream};
 
@@ -82,13 +83,16 @@ impl Block {
         Ok(selection)
     }
 
-    /// Returns whether all positions of a page are in scope, or `None` if none is.
+    /// Returns whether all positions of a page are in scope, or `None` if none is or may match.
     fn covers_page(&self, footer: &Footer, page: &PageInfo) -> Option<bool> {
         let Some(covered) = footer.logs.get(usize::from(page.log)) else {
             return self.scope().other_logs.then_some(true);
         };
         let range = self.scope().range_of(covered.log)?;
-        let overlaps = page.max_seq > range.after && page.min_seq <= range.through;
+        let batches = BatchRange { log: covered.log, first: page.min_seq, last: page.max_seq };
+        let overlaps = page.max_seq > range.after
+            && page.min_seq <= range.through
+            && self.may_match((page.min, page.max), &[batches]);
         overlaps.then_some(page.min_seq > range.after && page.max_seq <= range.through)
     }
 

@@ -46,6 +46,17 @@ pub struct BatchRange {
 }
 
 impl BatchRange {
+    /// Widens the range of its log in a list to include it.
+    pub(crate) fn add_to(self, logs: &mut Vec<Self>) {
+        match logs.iter_mut().find(|known| known.log == self.log) {
+            Some(known) => {
+                known.first = known.first.min(self.first);
+                known.last = known.last.max(self.last);
+            }
+            None => logs.push(self),
+        }
+    }
+
     /// Returns true if the two ranges have a batch in common.
     pub(crate) fn overlaps(self, other: Self) -> bool {
         self.log == other.log && self.first.max(other.first) <= self.last.min(other.last)

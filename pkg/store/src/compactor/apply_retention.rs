@@ -16,6 +16,7 @@ use super::rewrite::RewriteFilter;
 use super::{BlockCheck, CompactionWorker, RoundBudget};
 use crate::Error;
 use crate::catalog::{BlockMeta, Day, Manifest, Partition, Root};
+use crate::derived::TenantDay;
 use crate::entries::Run;
 use crate::removals::{DayRetention, Removal, Retention};
 
@@ -69,7 +70,14 @@ impl CompactionWorker {
         let now = self.clock.now();
         let DayRetention::SomeStreams(passed) = retention.day_retention(day, now) else { return Ok(()) };
         let fingerprint = fingerprint(retention, passed);
-        let manifest = self.read_share(tenant, day).await?.joined();
+        let share = self.read_share(tenant, day).await?;
+        let of_tenant = TenantDay { tenant: tenant.clone(), day };
+        self.recall_checks(&of_tenant, &share).await;
+
+        let manifest = share.joined();
+        if !self.has_unchecked(&manifest, retention, passed) {
+            return Ok(());
+        }
         for block in &manifest.blocks {
             if budget.is_done() || self.should_stop() {
                 return Ok(());
@@ -111,6 +119,8 @@ impl CompactionWorker {
                 self.metrics.dropped(DropReason::Retention, dropped.lines, dropped.bytes);
             }
         }
+
+        self.store_checks(&of_tenant, &share).await;
         Ok(())
     }
 

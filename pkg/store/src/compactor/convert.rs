@@ -10,7 +10,8 @@
 //!   left to a later pass.
 //! * A pass works for at most half of the time, and converts at most [`MAX_BYTES_PER_SECOND`]. It
 //!   ends when ingest is busy.
-//! * Manifests do not name versions, so these are read from the ends of the blocks. A day without
+//! * Manifests do not name versions, so these are read from the ends of the blocks, and
+//!   [recorded](super::checks). A day without
 //!   work costs no request until its blocks change.
 
 use std::cmp::Reverse;
@@ -29,10 +30,11 @@ use super::replace::is_damage;
 use super::rewrite::RewriteFilter;
 use super::round::Work;
 use super::summary::DaySummary;
-use super::{CompactionWorker, MAX_CACHED_BLOCKS, RoundBudget};
+use super::{CompactionWorker, RoundBudget};
 use crate::Error;
 use crate::block::{BlockVersion, SequentialReader};
 use crate::catalog::{BlockMeta, Day, DayParts};
+use crate::derived::TenantDay;
 
 /// Maximum size of the lines that are converted per second, in bytes.
 const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
@@ -49,16 +51,14 @@ pub(super) struct Backlog {
 }
 
 /// The way in which a block was written.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BlockFormat {
     pub(super) version: BlockVersion,
     has_outdated_levels: bool,
 }
 
-/// A day of a tenant.
-struct TenantDay {
-    tenant: TenantId,
-    day: Day,
+impl BlockFormat {
+    pub(super) const CURRENT: Self = Self { version: BlockVersion::V2, has_outdated_levels: false };
 }
 
 /// Result of an attempt to convert the next block of a day.
@@ -154,7 +154,7 @@ impl CompactionWorker {
         !self.should_stop() && settings.write_version.get() > BlockVersion::V1 && !settings.ingest_load.is_busy()
     }
 
-    fn days_newest_first(&self, is_wanted: impl Fn(&DaySummary) -> bool) -> Vec<TenantDay> {
+    pub(super) fn days_newest_first(&self, is_wanted: impl Fn(&DaySummary) -> bool) -> Vec<TenantDay> {
         let mut days = Vec::new();
         for (tenant, known) in self.summaries.lock().iter() {
             for (day, summary) in &known.days {
@@ -172,6 +172,9 @@ impl CompactionWorker {
     async fn survey_day(&self, tenant: &TenantId, day: Day, budget: &mut RoundBudget) -> Result<(), Error> {
         let share = self.read_share(tenant, day).await?;
 
+        let of_tenant = TenantDay { tenant: tenant.clone(), day };
+        self.recall_checks(&of_tenant, &share).await;
+
         let unknown: Vec<_> = {
             let cache = self.cache.lock();
             share.blocks().filter(|block| !cache.formats.contains_key(&block.id)).cloned().collect()
@@ -185,6 +188,11 @@ impl CompactionWorker {
             return Ok(());
         }
         self.unconverted_blocks(tenant, day, &share).await?;
+
+        // The blocks of the current day are soon merged.
+        if !unknown.is_empty() && super::is_over(day, self.clock.now()) {
+            self.store_checks(&of_tenant, &share).await;
+        }
         Ok(())
     }
 
@@ -286,11 +294,7 @@ impl CompactionWorker {
             Err(error) => return Err(error),
         };
 
-        let mut cache = self.cache.lock();
-        if cache.formats.len() >= MAX_CACHED_BLOCKS {
-            cache.formats.clear();
-        }
-        cache.formats.insert(block.id, format);
+        self.cache.lock().note_format(block.id, format);
         Ok(format)
     }
 
@@ -318,7 +322,7 @@ impl CompactionWorker {
 }
 
 /// Returns the pause after the conversion of `bytes` of lines, which has taken `took`.
-fn rest_after(bytes: u64, took: Duration) -> Duration {
+pub(super) fn rest_after(bytes: u64, took: Duration) -> Duration {
     let at_max_rate = Duration::from_millis(bytes.saturating_mul(1000) / MAX_BYTES_PER_SECOND);
     took.max(at_max_rate.saturating_sub(took))
 }

@@ -36,6 +36,8 @@ pub(super) enum Job {
     Rewrite(Day),
     /// Names the failures of a conversion, which claims [`Job::Rewrite`].
     Convert(Day),
+    /// Names the failures of work on derived data.
+    Derive(Day),
     Shrink(Day),
     Measure(Ulid),
     Deletes,
@@ -51,6 +53,7 @@ impl Job {
             Self::Expire(day) => format!("expiring {day}"),
             Self::Rewrite(day) => format!("rewriting blocks of {day}"),
             Self::Convert(day) => format!("converting blocks of {day}"),
+            Self::Derive(day) => format!("indexing {day}"),
             Self::Shrink(day) => format!("applying storage.max_bytes to {day}"),
             Self::Measure(id) => format!("reading block {id} for storage.max_bytes"),
             Self::Deletes => "executing delete requests".to_owned(),

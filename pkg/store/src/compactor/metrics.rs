@@ -62,6 +62,46 @@ pub(super) struct CompactorMetrics {
     unconverted_bytes: Gauge,
     dropped_lines: Family<DropLabels, Counter>,
     dropped_bytes: Family<DropLabels, Counter>,
+    pub(super) derived: DerivedMetrics,
+}
+
+/// Metrics of the work on derived data.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DerivedMetrics {
+    pub(super) indexed_lines: Counter,
+    pub(super) saturated_lines: Counter,
+    bytes: Gauge,
+    unindexed_bytes: Gauge,
+}
+
+impl DerivedMetrics {
+    pub(super) fn set_sizes(&self, bytes: u64, unindexed_bytes: u64) {
+        self.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.unindexed_bytes.set(i64::try_from(unindexed_bytes).unwrap_or(i64::MAX));
+    }
+
+    fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "tailwater_housekeeping_derived_bytes",
+            "Size of the derived data of the days that this member maintains",
+            self.bytes.clone(),
+        );
+        registry.register(
+            "tailwater_housekeeping_unindexed_bytes",
+            "Bytes of lines in blocks that wait for the index of keys",
+            self.unindexed_bytes.clone(),
+        );
+        registry.register(
+            "tailwater_housekeeping_indexed_lines",
+            "Lines read for the index of keys",
+            self.indexed_lines.clone(),
+        );
+        registry.register(
+            "tailwater_housekeeping_saturated_lines",
+            "Lines left out of the index of keys because their stripe has too much random text",
+            self.saturated_lines.clone(),
+        );
+    }
 }
 
 impl CompactorMetrics {
@@ -94,6 +134,7 @@ impl CompactorMetrics {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
+        self.derived.register(registry);
         for reason in ["retention", "max_bytes", "deleted", "repeated"] {
             self.dropped_lines.get_or_create(&DropLabels { reason }).inc_by(0);
             self.dropped_bytes.get_or_create(&DropLabels { reason }).inc_by(0);

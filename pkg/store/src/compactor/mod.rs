@@ -12,7 +12,8 @@
 //! Afterwards, the oldest blocks of all tenants are removed while their size exceeds
 //! [`Settings::max_bytes`] (see [`size_limit`]). At [`Settings::audit_interval`], manifests are
 //! compared with their folders (see [`audits`]). Blocks of an earlier version than
-//! [`Settings::write_version`] are converted in the background (see [`convert`]).
+//! [`Settings::write_version`] are converted in the background (see [`convert`]), and derived data
+//! follows the blocks (see [`derive`](mod@derive)).
 //!
 //! In a cluster every ingester has a compactor. Each works on the manifests that it owns (see
 //! [`owners`]), and the one on the maintenance leader also on the store as a whole. Two owners or
@@ -38,10 +39,13 @@
 
 mod apply_retention;
 mod audits;
+mod checks;
 mod compaction;
 mod convert;
 mod cut;
 mod delete;
+mod derive;
+mod index;
 mod jobs;
 mod merge;
 mod metrics;
@@ -85,6 +89,7 @@ use crate::block::{BlockOptions, BlockVersion};
 use crate::block_version::{IngestLoad, WriteVersion};
 use crate::catalog::{BlockMeta, Catalog, Day, DayParts, Manifest};
 use crate::deletes::Deletes;
+use crate::derived::DerivedData;
 
 pub(crate) use self::apply_retention::is_long_past;
 pub use self::owners::Owners;
@@ -164,6 +169,8 @@ pub struct Settings {
     pub ingest_load: IngestLoad,
     /// The members that share the work on manifests.
     pub owners: Owners,
+    /// The use of derived data, shared with the reader of blocks.
+    pub derived: DerivedData,
     /// True if this process replaces one of a release that recorded no reasons for its removals.
     pub follows_earlier_release: bool,
 }
@@ -184,6 +191,7 @@ impl Default for Settings {
             write_version: WriteVersion::default(),
             ingest_load: IngestLoad::default(),
             owners: Owners::default(),
+            derived: DerivedData::default(),
             follows_earlier_release: false,
         }
     }
@@ -225,6 +233,8 @@ pub(super) struct CompactionWorker {
     jobs: Jobs,
     /// Locked while a pass of conversions runs.
     conversion: tokio::sync::Mutex<()>,
+    derivation: derive::Derivation,
+    indexer: index::Indexer,
     /// Locked while a day with partitions is audited, which holds all its names.
     large_audit: tokio::sync::Mutex<()>,
     // Work in one of these pools may wait for a later one, but not for an earlier one or its own.
@@ -262,6 +272,13 @@ impl WorkerCache {
             self.checked.clear();
         }
         self.checked.insert((id, check), fingerprint);
+    }
+
+    fn note_format(&mut self, id: Ulid, format: Option<convert::BlockFormat>) {
+        if self.formats.len() >= MAX_CACHED_BLOCKS {
+            self.formats.clear();
+        }
+        self.formats.insert(id, format);
     }
 
     /// Returns false if a block is known to be damaged, or to have a version above `allowed`.
@@ -345,6 +362,8 @@ impl Compactor {
             last_round: Mutex::default(),
             jobs: Jobs::default(),
             conversion: tokio::sync::Mutex::default(),
+            derivation: derive::Derivation::default(),
+            indexer: index::Indexer::default(),
             tenants: Pool::new(TENANT_SLOTS, USUAL_TIME),
             deletions: Pool::new(DELETION_SLOTS, USUAL_TIME),
             audits: Pool::new(AUDIT_SLOTS, USUAL_TIME),

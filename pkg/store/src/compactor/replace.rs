@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use tailwater_model::TenantId;
 
+use super::index::{Succession, raw_bytes};
 use super::rewrite::{Dropped, Rewrite, RewriteFilter, RewriteOptions};
 use super::{CompactionWorker, SMALL_REWRITE_BYTES};
 use crate::block::{BlockOptions, BuiltBlock, SequentialReader};
 use crate::catalog::{BlockMeta, Change, Committed, Day};
+use crate::derived::TenantDay;
 use crate::entries::Run;
 use crate::removals::Removal;
 use crate::{Error, ErrorKind};
@@ -27,9 +29,15 @@ impl CompactionWorker {
         filter: RewriteFilter,
         reasons: &[Removal],
     ) -> Result<Option<Dropped>, Error> {
-        let bytes = blocks.iter().fold(0_u64, |bytes, block| bytes.saturating_add(block.raw_bytes));
+        let bytes = raw_bytes(blocks);
         let pool = if bytes <= SMALL_REWRITE_BYTES { &self.small_rewrites } else { &self.large_rewrites };
-        pool.run(|| self.replace_now(tenant, day, blocks, filter, reasons)).await
+        let mut succession = self.indexer.begin_succession(blocks);
+        let dropped = pool.run(|| self.replace_now(tenant, day, blocks, filter, reasons, &mut succession)).await?;
+
+        if dropped.is_some_and(|dropped| dropped.lines == dropped.repeated) {
+            Box::pin(self.inherit_index(TenantDay { tenant: tenant.clone(), day }, succession)).await;
+        }
+        Ok(dropped)
     }
 
     async fn replace_now(
@@ -39,6 +47,7 @@ impl CompactionWorker {
         blocks: &[Arc<BlockMeta>],
         filter: RewriteFilter,
         reasons: &[Removal],
+        succession: &mut Succession<'_>,
     ) -> Result<Option<Dropped>, Error> {
         // The wait for a slot may have been long.
         if self.should_stop() {
@@ -77,12 +86,14 @@ impl CompactionWorker {
             self.delete_written(tenant, day, &written).await;
             return Err(error);
         }
+        succession.set_outputs(&written);
         let change = Change { add: written, ..Change::removing(blocks, self.clock.now().nanos()) };
         // After an error the change may have been committed, so the objects are kept. Otherwise
         // they are orphans.
         match self.commit(tenant, day, &change).await? {
             Committed::Done => {
                 self.metrics.written_blocks.inc_by(change.add.len() as u64);
+
                 Ok(Some(dropped))
             }
             Committed::Gone(_) | Committed::Stale(_) => {

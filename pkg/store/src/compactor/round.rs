@@ -132,6 +132,7 @@ impl CompactionWorker {
             }
         }
         self.metrics.finish_round(started.elapsed(), self.jobs.busy_tenants());
+        work.extend(self.start_derivation());
         work.extend(self.start_conversion());
         Ok((more, work))
     }

@@ -25,8 +25,8 @@ use crate::Error;
 /// File that the writing process locks.
 const LOCK_FILE: &str = ".lock";
 
-/// Depth of objects below the folder: tenant, day, object.
-const MAX_DEPTH: usize = 3;
+/// Depth of objects below the folder: tenant, day, object, and one more for derived data.
+const MAX_DEPTH: usize = 4;
 
 /// Number of locks for conditional writes. Objects that share one only wait for each other.
 const WRITE_LOCKS: usize = 1024;
@@ -112,10 +112,12 @@ impl Folder {
         if self.lock.is_some() { self.root.join(LOCK_FILE).exists() } else { self.root.is_dir() }
     }
 
-    /// Returns true if its file system has so little room that pushes or flushes may fail.
-    pub(super) fn is_nearly_full(&self) -> bool {
+    /// Returns true if its file system has so little room that pushes or flushes may fail, once
+    /// `more_bytes` are written.
+    pub(super) fn is_nearly_full(&self, more_bytes: u64) -> bool {
         rustix::fs::statvfs(&self.root).is_ok_and(|disk| {
-            disk.f_bavail < disk.f_blocks / 10 && disk.f_bavail.saturating_mul(disk.f_frsize) < ENOUGH_FREE_BYTES
+            let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(more_bytes);
+            free < (disk.f_blocks / 10).saturating_mul(disk.f_frsize).min(ENOUGH_FREE_BYTES)
         })
     }
 
@@ -175,7 +177,7 @@ fn remove_leftovers(folder: &FilePath, depth: usize) {
 /// Returns true if a file is a temporary file of an object, such as `name#1`.
 fn is_leftover(name: &str) -> bool {
     let Some((name, number)) = name.rsplit_once('#') else { return false };
-    let ours = name.ends_with(".blk") || name.ends_with(".json");
+    let ours = [".blk", ".json", ".keys", ".head"].iter().any(|suffix| name.ends_with(suffix));
     ours && !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit())
 }
 
@@ -203,9 +205,14 @@ mod tests {
         for name in ["1-2-x.blk#1", "manifest.json#12", "1-2-x.blk", "notes#1", "a.blk#b"] {
             std::fs::write(day.join(name), "x").unwrap();
         }
+        let of_index = root.path().join(".derived/t/2024-01-01/x-0.keys#1");
+        std::fs::create_dir_all(of_index.parent().unwrap()).unwrap();
+        std::fs::write(&of_index, "x").unwrap();
+
         drop(Folder::open(root.path(), true).unwrap());
         let mut left: Vec<_> = std::fs::read_dir(&day).unwrap().map(|e| e.unwrap().file_name()).collect();
         left.sort();
         assert_eq!(left, ["1-2-x.blk", "a.blk#b", "notes#1"]);
+        assert!(!of_index.exists());
     }
 }

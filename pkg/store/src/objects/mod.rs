@@ -211,7 +211,12 @@ impl Objects {
 
     /// Returns true if the storage is a folder whose disk is full, or about to be.
     pub(crate) fn is_nearly_full(&self) -> bool {
-        self.0.folder.as_ref().is_some_and(Folder::is_nearly_full)
+        self.is_nearly_full_after(0)
+    }
+
+    /// Same as [`Objects::is_nearly_full`] after a write of this size.
+    pub(crate) fn is_nearly_full_after(&self, bytes: u64) -> bool {
+        self.0.folder.as_ref().is_some_and(|folder| folder.is_nearly_full(bytes))
     }
 
     /// Time since the storage last responded to a read; 0 if no read is under way.

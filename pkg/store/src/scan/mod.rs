@@ -107,4 +107,4 @@ impl Cancel {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

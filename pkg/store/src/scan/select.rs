@@ -30,6 +30,7 @@ use super::queue::ScanOrder;
 use super::view::ScanView;
 use super::{Cancel, EntrySource, Evaluator, SharedStats, Unit, parsed_literals, run_workers};
 use crate::Error;
+use crate::block_reader::narrow;
 use crate::entries::{Entries, EntryPosition, Run};
 use crate::group::{ColumnQuery, RowNumber};
 
@@ -130,6 +131,7 @@ pub fn select(
     let times = (start, end - 1);
     let deletions = source.deletions()?;
     let units = source.collect(SeqRange::new(Seq::BEGINNING, request.as_of), times)?;
+    let units = narrow(units, &request.view, request.query.prefilter(), times, cancel);
     let lines: u64 = units.iter().map(Unit::lines).sum();
     let plan = ScanPlan {
         order: match request.direction {

@@ -76,13 +76,7 @@ impl StripedFooter {
     pub fn logs(&self) -> Vec<BatchRange> {
         let mut logs: Vec<BatchRange> = Vec::new();
         for range in self.groups.iter().flat_map(|group| &group.logs) {
-            match logs.iter_mut().find(|known| known.log == range.log) {
-                Some(known) => {
-                    known.first = known.first.min(range.first);
-                    known.last = known.last.max(range.last);
-                }
-                None => logs.push(*range),
-            }
+            range.add_to(&mut logs);
         }
         logs
     }

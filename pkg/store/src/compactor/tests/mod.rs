@@ -4,6 +4,7 @@ mod accidents;
 mod backups;
 mod convert;
 mod deletes;
+mod derived;
 mod isolation;
 mod many;
 mod owners;

@@ -43,6 +43,7 @@ use super::queue::ScanOrder;
 use super::view::ScanView;
 use super::{Cancel, EntrySource, SharedStats, Unit, run_workers};
 use crate::ByStream;
+use crate::block_reader::narrow;
 use crate::deletes::Deletion;
 use crate::entries::Entries;
 
@@ -211,6 +212,7 @@ impl<'a> Sampler<'a> {
 
         // The first request has no known lines. Later requests know the lines of all other logs.
         if after == Seq::BEGINNING && self.request.settled.is_none() {
+            let new = narrow(new, &self.request.view, self.request.query.prefilter(), times, self.cancel);
             return Ok(Units { times, new, known: Vec::new() });
         }
         let known = self.source.collect(SeqRange::new(Seq::BEGINNING, after), occupied(&new, times))?;

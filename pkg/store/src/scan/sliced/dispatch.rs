@@ -19,6 +19,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
+use tailwater_logql::Prefilter;
 use tailwater_wire::log::{LogError, LogFuture, SliceMember};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Instant, timeout};
@@ -33,6 +34,10 @@ const HEAD_START: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 10
 
 /// Time after which a query with a limit doubles the number of slices that it reads ahead.
 const LOOKAHEAD_DOUBLING: Duration = Duration::from_millis(100);
+
+/// Time for which a query that seeks no text reads further ahead only as slices end. The first
+/// usually has all its lines, but takes several round trips to a bucket.
+const FIRST_SLICE_TIME: Duration = Duration::from_secs(1);
 
 /// Minimum duration of a scan before an idle member starts it too.
 const MIN_OVERDUE: Duration = Duration::from_secs(1);
@@ -228,7 +233,10 @@ impl Dispatcher {
         if !self.is_ordered() {
             return self.tasks.len();
         }
-        let doublings = (self.started.elapsed().as_millis() / LOOKAHEAD_DOUBLING.as_millis()).min(12) as u32;
+        let prefilter = self.query.read.prefilter();
+        let seeks_text = *prefilter != Prefilter::default();
+        let waited = self.started.elapsed().saturating_sub(if seeks_text { Duration::ZERO } else { FIRST_SLICE_TIME });
+        let doublings = (waited.as_millis() / LOOKAHEAD_DOUBLING.as_millis()).min(12) as u32;
         let lookahead = ((1 + self.added) << doublings).min(self.max_results());
 
         // No line is needed from beyond the results that reach the limit.

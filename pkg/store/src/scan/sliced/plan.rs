@@ -15,6 +15,7 @@ use super::cut::{Scale, TimeSlice, lines_within, overlaps};
 use super::read::{Part, Read, Sum};
 use super::sizes::{CELLS_PER_QUERY, Extent};
 use super::{Search, Slicer, Times};
+use crate::block_reader::narrow;
 use crate::deletes::Deletion;
 use crate::scan::{Cancel, EntrySource, Unit};
 
@@ -116,6 +117,7 @@ impl Query {
     ) -> Result<Planned, LogError> {
         let deletions = search.source.deletions()?;
         let units = search.source.collect(SeqRange::new(Seq::BEGINNING, read.through()), read.times())?;
+        let units = narrow(units, read.view(), read.prefilter(), read.times(), cancel);
         let query = Self { slicer, search, read, deletions };
 
         let slice_lines = query.slicer.settings.slice_lines.max(1);

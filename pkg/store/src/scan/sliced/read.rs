@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use tailwater_logql::Prefilter;
 use tailwater_logql::ast::{LabelFormatValue, LineOp, LogExpr, Stage};
 use tailwater_logql::metric::{Column, ColumnFull, Grid, MergedSeries, memory_of_labels};
 use tailwater_logql::parse_log;
@@ -78,6 +79,13 @@ impl Read {
         match self {
             Self::Lines(request) => &request.view,
             Self::Samples(request) => &request.view,
+        }
+    }
+
+    pub(super) fn prefilter(&self) -> &Prefilter {
+        match self {
+            Self::Lines(request) => request.query.prefilter(),
+            Self::Samples(request) => request.query.prefilter(),
         }
     }
 

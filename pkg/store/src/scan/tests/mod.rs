@@ -79,7 +79,7 @@ fn deletions() -> impl Strategy<Value = Vec<Deletion>> {
 /// Returned line: timestamp, position, stream hash, line, labels.
 type Answered = (i64, (Seq, i64, u32), u64, String, String);
 
-fn answered(selected: &SelectedLines) -> Vec<Answered> {
+pub(crate) fn answered(selected: &SelectedLines) -> Vec<Answered> {
     let line = |(line, text): &(tailwater_wire::log::MatchedLine, bytes::Bytes)| {
         let position = (line.seq, line.accepted_at.nanos(), line.index);
         let text = String::from_utf8_lossy(text).into_owned();
@@ -127,7 +127,7 @@ fn naive(batches: &[Batch], request: &SelectRequest, deletions: &[Deletion]) -> 
     found
 }
 
-fn select_request(query: &str) -> SelectRequest {
+pub(crate) fn select_request(query: &str) -> SelectRequest {
     SelectRequest {
         view: View::unrestricted(tenant()),
         scope: ReadScope::All,
@@ -251,7 +251,7 @@ const AGGREGATIONS: [&str; 8] = [
     r#"quantile_over_time(0.5, {app=~".+"} | logfmt | unwrap v [R]) by (app)"#,
 ];
 
-fn sample_query(text: &str, range: i64) -> Arc<SampleQuery> {
+pub(crate) fn sample_query(text: &str, range: i64) -> Arc<SampleQuery> {
     let text = text.replace('R', &format!("{range}ms"));
     let Ok(Expr::Metric(expr)) = tailwater_logql::parse(&text) else { panic!("{text}") };
     let leaf = &leaves(&expr)[0];
@@ -287,7 +287,7 @@ fn samples_request_with(
 }
 
 /// Returns the value of each series and step as text, because NaN is a valid value.
-fn worth(
+pub(crate) fn worth(
     request: &SamplesRequest,
     columns: Vec<(tailwater_model::Labels, tailwater_logql::metric::Column)>,
 ) -> BTreeMap<String, String> {

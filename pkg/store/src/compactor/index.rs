@@ -1,0 +1,193 @@
+//! Changes of the index of keys of a day: new blocks, merged blocks, and merges of its runs.
+//!
+//! Runs are stored before the head names them, and deleted after it has ceased to. All reading of
+//! blocks and runs takes turns, at the rate of [conversions](super::convert).
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until};
+use ulid::Ulid;
+
+use super::convert::rest_after;
+use super::replace::is_damage;
+use super::{CompactionWorker, SMALL_REWRITE_BYTES};
+use crate::Error;
+use crate::catalog::BlockMeta;
+use crate::derived::TenantDay;
+use crate::derived::keys::{Head, IndexBuilder, RunStore, merge_runs};
+
+/// Size of its lines in bytes below which a merged block is indexed anew. It then has one zone in
+/// place of many that each have the same words. Tests have few lines.
+const MIN_INHERITING_BYTES: u64 = if cfg!(test) { 4096 } else { SMALL_REWRITE_BYTES };
+
+/// Most bytes of lines that are indexed for the inheritance of a merged block.
+const MAX_CATCH_UP_BYTES: u64 = 512 << 20;
+
+/// State that all work on indexes shares.
+#[derive(Default)]
+pub(super) struct Indexer {
+    /// Locked during a step. It has the time before which the next must not begin.
+    rests_until: tokio::sync::Mutex<Option<Instant>>,
+    /// The blocks of all [`Succession`]s.
+    merging: Mutex<HashSet<Ulid>>,
+}
+
+/// A merge whose result may inherit the zones of its inputs. Until it is dropped, passes leave its
+/// blocks alone, because the zones look dead from the commit until they are passed on.
+pub(super) struct Succession<'a> {
+    indexer: &'a Indexer,
+    /// Empty if nothing is inherited.
+    inputs: &'a [Arc<BlockMeta>],
+    output: Option<Ulid>,
+}
+
+impl Succession<'_> {
+    /// Zones of several blocks would outlive the deletion of their lines from one.
+    pub(super) fn set_outputs(&mut self, outputs: &[BlockMeta]) {
+        if let [output] = outputs
+            && !self.inputs.is_empty()
+        {
+            self.output = Some(output.id);
+            self.indexer.merging.lock().insert(output.id);
+        }
+    }
+}
+
+impl Drop for Succession<'_> {
+    fn drop(&mut self) {
+        let mut merging = self.indexer.merging.lock();
+        for id in self.inputs.iter().map(|block| block.id).chain(self.output) {
+            merging.remove(&id);
+        }
+    }
+}
+
+impl Indexer {
+    pub(super) fn begin_succession<'a>(&'a self, inputs: &'a [Arc<BlockMeta>]) -> Succession<'a> {
+        // A converted block gets zones that fit its new stripes.
+        let inputs = if inputs.len() > 1 && raw_bytes(inputs) >= MIN_INHERITING_BYTES { inputs } else { &[] };
+        self.merging.lock().extend(inputs.iter().map(|block| block.id));
+        Succession { indexer: self, inputs, output: None }
+    }
+
+    pub(super) fn merging_blocks(&self) -> HashSet<Ulid> {
+        self.merging.lock().clone()
+    }
+
+    /// Runs work that reads `bytes` of lines on a thread that may block, once it is its turn.
+    async fn step<T: Send + 'static>(
+        &self,
+        bytes: u64,
+        work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let mut rests_until = self.rests_until.lock().await;
+        if let Some(until) = *rests_until {
+            sleep_until(until).await;
+        }
+
+        let started = Instant::now();
+        let joined = tokio::task::spawn_blocking(work).await;
+        *rests_until = Instant::now().checked_add(rest_after(bytes, started.elapsed()));
+        joined.map_err(|error| Error::Io { what: "indexing blocks".into(), source: std::io::Error::other(error) })?
+    }
+}
+
+impl CompactionWorker {
+    /// Adds blocks to the index, apart from damaged ones. Returns the new head.
+    pub(super) async fn index_blocks(&self, day: &TenantDay, blocks: &[Arc<BlockMeta>]) -> Result<Head, Error> {
+        let mut builder = IndexBuilder::new(self.run_store(day));
+        let inputs = blocks.to_vec();
+        let step = self.indexer.step(raw_bytes(blocks), move || {
+            let mut damaged = Vec::new();
+            for block in inputs {
+                match builder.add(&block) {
+                    Err(error) if is_damage(&error) => damaged.push((block, error)),
+                    result => result?,
+                }
+            }
+            Ok((builder.finish()?, damaged))
+        });
+        let (built, damaged) = step.await?;
+
+        for (block, error) in damaged {
+            // A merge may have replaced it meanwhile.
+            if self.listed_blocks(day).await?.iter().any(|listed| listed.id == block.id) {
+                self.mark_damaged(&day.tenant, &block, &error);
+            }
+        }
+
+        let head = Head::update(self.catalog.objects(), day, |head| head.append(built.clone())).await?;
+        for zone in built.blocks.values().flatten() {
+            self.metrics.derived.indexed_lines.inc_by(zone.lines);
+            self.metrics.derived.saturated_lines.inc_by(if zone.is_saturated { zone.lines } else { 0 });
+        }
+        Ok(head)
+    }
+
+    /// Replaces some runs of a head by one. Returns the new head.
+    pub(super) async fn merge_key_runs(&self, day: &TenantDay, head: Head, runs: Range<usize>) -> Result<Head, Error> {
+        let objects = self.catalog.objects();
+        let store = self.run_store(day);
+        let inputs = head.runs[runs.clone()].to_vec();
+
+        let output = match self.indexer.step(0, move || merge_runs(&store, &head, &head.runs[runs])).await {
+            Err(error) if is_damage(&error) => {
+                // Another owner may have merged them first.
+                let head = Head::read(objects, day).await?;
+                return if inputs.iter().all(|run| head.has_run(run)) { Err(error) } else { Ok(head) };
+            }
+            result => result?,
+        };
+
+        let head = Head::update(objects, day, |head| head.replace_runs(&inputs, output.clone())).await?;
+        let mut unused = Vec::new();
+        for run in inputs.iter().chain(&output).filter(|run| !head.has_run(run)) {
+            unused.extend(run.paths(day).map(|path| (path, ())));
+        }
+        self.delete_objects(unused, |_, ()| {}).await?;
+        Ok(head)
+    }
+
+    /// Indexes a block that has all entries of the `inputs` with their zones, which spares reading
+    /// its lines once per merge. Where that fails or saves little, a pass indexes it later.
+    pub(super) async fn inherit_index(&self, day: TenantDay, succession: Succession<'_>) {
+        if let Some(output) = succession.output
+            && self.wants_derived()
+            && let Err(error) = self.try_inherit_index(&day, succession.inputs, output).await
+        {
+            self.derivation_failed(&day, error);
+        }
+    }
+
+    async fn try_inherit_index(&self, day: &TenantDay, inputs: &[Arc<BlockMeta>], output: Ulid) -> Result<(), Error> {
+        let objects = self.catalog.objects();
+        let head = Head::read(objects, day).await?;
+
+        // The block whose arrival causes a merge has seldom been indexed.
+        let missing: Vec<_> = inputs.iter().filter(|block| !head.blocks.contains_key(&block.id)).cloned().collect();
+        if !missing.is_empty() {
+            if raw_bytes(&missing) > MAX_CATCH_UP_BYTES || head.is_full() || !self.may_index() {
+                return Ok(());
+            }
+            self.index_blocks(day, &missing).await?;
+        }
+
+        let inputs: Vec<Ulid> = inputs.iter().map(|block| block.id).collect();
+        Head::update(objects, day, |head| head.pass_zones(&inputs, output)).await?;
+        Ok(())
+    }
+
+    fn run_store(&self, day: &TenantDay) -> RunStore {
+        let objects = self.catalog.objects().clone();
+        RunStore { objects, day: day.clone(), runtime: Handle::current(), cancel: Arc::clone(&self.stop) }
+    }
+}
+
+/// Returns the size of the lines of blocks in bytes.
+pub(super) fn raw_bytes(blocks: &[Arc<BlockMeta>]) -> u64 {
+    blocks.iter().fold(0, |bytes, block| block.raw_bytes.saturating_add(bytes))
+}
