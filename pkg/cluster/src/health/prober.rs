@@ -33,6 +33,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// It exceeds the time after which a silent connection fails, so only a slow one reaches it.
 const TIMEOUT: Duration = Duration::from_secs(6);
 
+/// Least time after which a probe confirms that a link is slow, without waiting for its answer.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for which a single complaint of a slow link keeps diverting pushes. A second witness needs
+/// about as long.
+const ACCUSATION_TIME: Duration = Duration::from_secs(10);
+
 /// Maximum number of probed members besides the neighbours.
 const MAX_SUSPECTS: usize = 8;
 
@@ -91,6 +98,8 @@ pub struct Prober {
     vitals: Arc<Vitals>,
     /// By the name of the member.
     targets: BTreeMap<String, Target>,
+    /// The members whose link some member calls slow, with the time since when.
+    accused: BTreeMap<String, Instant>,
 }
 
 /// A member that is probed.
@@ -99,6 +108,8 @@ struct Target {
     symptoms: Symptoms,
     link: Link,
     due_at: Instant,
+    /// True if the last probe was to measure the link.
+    has_measured: bool,
     /// The probe that is under way.
     running: JoinSet<Outcome>,
 }
@@ -109,6 +120,13 @@ struct Link {
     shortest_round_trip: Duration,
     /// The last lag that the member has reported.
     lag: Duration,
+}
+
+impl Link {
+    /// Returns the longest time of a probe that does not show a slow link.
+    fn usual_time(self, vitals: &Vitals) -> Duration {
+        TRANSFER_TIME + (self.shortest_round_trip + self.lag + vitals.lag()) * ROUND_TRIPS
+    }
 }
 
 struct Outcome {
@@ -122,7 +140,7 @@ impl Prober {
     /// Creates a prober that knows of no symptoms.
     #[must_use]
     pub fn new(vitals: Arc<Vitals>) -> Self {
-        Self { vitals, targets: BTreeMap::new() }
+        Self { vitals, targets: BTreeMap::new(), accused: BTreeMap::new() }
     }
 
     /// Takes the results of probes, starts those that are due, and judges this member.
@@ -148,16 +166,44 @@ impl Prober {
                 peer.divert_pushes();
             }
 
-            if target.running.is_empty() && Instant::now() >= target.due_at {
-                let doubts_link =
-                    doubts_own_link || target.symptoms.has(Trouble::SlowLink) || is_called_slow(member, members);
-                let measures = doubts_link || peer.is_suspect();
-                target.running.spawn(examine(peer, Arc::clone(&self.vitals), target.link, measures));
+            let seems_slow = target.symptoms.has(Trouble::SlowLink);
+            let measures = doubts_own_link || seems_slow || is_called_slow(member, members) || peer.is_suspect();
+            let is_due = Instant::now() >= target.due_at || (measures && !target.has_measured);
+            if target.running.is_empty() && is_due {
+                let confirms = seems_slow && !target.symptoms.has_lasting(Trouble::SlowLink);
+                let patience = if confirms {
+                    (target.link.usual_time(&self.vitals) * 2).clamp(CONFIRMATION_TIMEOUT, TIMEOUT)
+                } else {
+                    TIMEOUT
+                };
+                target.has_measured = measures;
+                target.running.spawn(examine(peer, Arc::clone(&self.vitals), target.link, measures, patience));
             }
         }
 
+        self.divert_from_accused(me, members, peers);
+
         let probed = self.targets.iter().map(|(name, target)| (name.as_str(), &target.symptoms)).collect();
         judge(&me.name, members, &probed)
+    }
+
+    /// Only the caller whose connection is congested notices a slow link at once. The pushes of the
+    /// others would fail there before a second witness has measured it.
+    fn divert_from_accused(&mut self, me: &Member, members: &Members, peers: &Peers) {
+        self.accused.retain(|name, _| members.get(name).is_some_and(|member| is_called_slow(member, members)));
+
+        for witness in members.members.iter().filter(|member| member.alive) {
+            for (name, troubles) in witness.health.iter().flat_map(|health| &health.complaints) {
+                let is_credible = troubles.contains(&Trouble::SlowLink)
+                    && !witness.has_trouble(Trouble::SlowLink)
+                    && !is_called_slow(witness, members);
+                if let Some(member) = members.get(name).filter(|member| is_credible && member.name != me.name)
+                    && self.accused.entry(name.clone()).or_insert_with(Instant::now).elapsed() < ACCUSATION_TIME
+                {
+                    peers.peer(member.grpc).divert_pushes();
+                }
+            }
+        }
     }
 
     fn choose<'a>(&self, me: &Member, members: &'a Members, peers: &Peers) -> Vec<&'a Member> {
@@ -189,6 +235,7 @@ impl Target {
             symptoms: Symptoms::default(),
             link: Link { shortest_round_trip: MAX_ROUND_TRIP, lag: Duration::ZERO },
             due_at: Instant::now(),
+            has_measured: false,
             running: JoinSet::new(),
         }
     }
@@ -208,21 +255,21 @@ impl Target {
 }
 
 /// Sends an empty probe. With `measures`, ever larger ones follow until one shows a trouble.
-async fn examine(peer: Arc<Peer>, vitals: Arc<Vitals>, mut link: Link, measures: bool) -> Outcome {
+async fn examine(peer: Arc<Peer>, vitals: Arc<Vitals>, mut link: Link, measures: bool, patience: Duration) -> Outcome {
     let began_at = Instant::now();
-    let mut found = probe(&peer, &vitals, &mut link, 0).await;
+    let mut found = probe(&peer, &vitals, &mut link, 0, patience).await;
     for bytes in PADDING_BYTES {
         if measures && found.is_empty() {
-            found = probe(&peer, &vitals, &mut link, bytes).await;
+            found = probe(&peer, &vitals, &mut link, bytes, patience).await;
         }
     }
     Outcome { found, link, began_at, ended_at: Instant::now() }
 }
 
-async fn probe(peer: &Peer, vitals: &Vitals, link: &mut Link, padding_bytes: usize) -> Troubles {
+async fn probe(peer: &Peer, vitals: &Vitals, link: &mut Link, padding_bytes: usize, patience: Duration) -> Troubles {
     let sent_at = vitals.clock.now();
     let began_at = Instant::now();
-    let result = timeout(TIMEOUT, peer.probe(padding_bytes)).await;
+    let result = timeout(patience, peer.probe(padding_bytes)).await;
     let round_trip = began_at.elapsed();
 
     let mut found = Troubles::new();
@@ -239,7 +286,7 @@ async fn probe(peer: &Peer, vitals: &Vitals, link: &mut Link, padding_bytes: usi
         Ok(Err(ProbeError::TooLarge)) | Err(_) => {}
     }
 
-    if round_trip > TRANSFER_TIME + (link.shortest_round_trip + link.lag + vitals.lag()) * ROUND_TRIPS {
+    if round_trip > link.usual_time(vitals) {
         found.insert(Trouble::SlowLink);
     }
     found
