@@ -4,13 +4,14 @@
 //! tokens with a newline, client certificates of version 1, and a server's own certificate as the
 //! authority. Named certificates are judged as in docs/adr/0027-certificates.md.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderValue};
-use hyper::{Request, Uri};
+use hyper::{Method, Request, Response, Uri};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
@@ -33,6 +34,9 @@ use x509_cert::der::Decode as _;
 use crate::text_file::read_text;
 
 const ADVICE: Advice = Advice { ca_file: "certificate-authority", address: "server or tls-server-name" };
+
+/// Most attempts of a request whose connection ends before the response.
+const MAX_ATTEMPTS: usize = 4;
 
 /// Opens connections to the API server, directly or through a proxy.
 type Transport = BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<TcpStream>>, BoxError>;
@@ -79,6 +83,27 @@ pub(super) fn build(mut config: Config) -> Result<Client, BoxError> {
         .map_err(BoxError::from)
         .service(http);
     Ok(Client::new(service, config.default_namespace).with_valid_until(valid_until))
+}
+
+/// Sends a request. A `GET` is repeated if its connection ends without a response, because a server
+/// may close an idle connection just as it is used again. Other requests may have had an effect.
+pub(super) async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Response<Body>, kube::Error> {
+    let mut attempts_left = if request.method() == Method::GET { MAX_ATTEMPTS } else { 1 };
+    loop {
+        attempts_left -= 1;
+        let attempt = request.clone().map(|body| if body.is_empty() { Body::empty() } else { body.into() });
+        match client.send(attempt).await {
+            Err(error) if attempts_left > 0 && is_lost_connection(&error) => {}
+            result => return result,
+        }
+    }
+}
+
+fn is_lost_connection(error: &(dyn std::error::Error + 'static)) -> bool {
+    let kind = error.downcast_ref().map(std::io::Error::kind);
+    matches!(kind, Some(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof))
+        || error.downcast_ref().is_some_and(hyper::Error::is_incomplete_message)
+        || error.source().is_some_and(is_lost_connection)
 }
 
 /// The innermost cause of a failed request. rustls would print a refusal as a debug value.
@@ -223,7 +248,36 @@ fn transport(config: &Config, tls: &ClientConfig) -> Result<Transport, String> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
     use super::*;
+
+    /// Returns the client of a server that closes its first connections in place of a response.
+    async fn client_of_closing_server(closed: usize) -> Client {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            for number in 0..=closed {
+                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+                while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+                if number == closed {
+                    lines.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+                }
+            }
+        });
+        build(Config::new(url.parse().unwrap())).unwrap()
+    }
+
+    #[tokio::test]
+    async fn only_reads_are_repeated_after_a_lost_connection() {
+        for (method, closed, is_answered) in [("GET", 2, true), ("GET", MAX_ATTEMPTS, false), ("POST", 1, false)] {
+            let client = client_of_closing_server(closed).await;
+            let request = Request::builder().method(method).uri("/").body(Vec::new()).unwrap();
+
+            assert_eq!(send(&client, request).await.is_ok(), is_answered, "{method} {closed}");
+        }
+    }
+
 
     #[test]
     fn token_file_is_trimmed_and_followed() {

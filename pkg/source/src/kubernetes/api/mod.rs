@@ -254,9 +254,9 @@ impl Api {
             SourceError::temporary(format!("cannot reach the cluster at {url}: {}", client::describe(error)))
         };
         let _permit = self.opening.acquire().await;
-        let body = if body.is_empty() { kube::client::Body::empty() } else { body.into() };
+        
         let request = request.body(body).map_err(|error| failed(&error))?;
-        let response = tokio::time::timeout(http::TIMEOUT, self.client().await?.send(request)).await;
+        let response = tokio::time::timeout(http::TIMEOUT, client::send(&self.client().await?, request)).await;
         let response = response.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
 
         if response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
