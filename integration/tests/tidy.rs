@@ -50,7 +50,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("rules", "golang logql meaning model text yaml"),
     ("notify", "client golang model net private relabel text"),
     ("ruler", "golang logql model notify querier rules store text visibility wire"),
-    ("config", "access golang ingester logql model notify private relabel store visibility wire yaml"),
+    ("config", "access golang ingester logql memory model notify private relabel store visibility wire yaml"),
     (
         "server",
         "access capture client cluster config golang ingester logql mcp meaning memory model net notify oidc private \

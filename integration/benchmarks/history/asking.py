@@ -11,10 +11,11 @@ from typing import Any
 from ..common.products import Product
 from ..common.pushes import NANOS
 from ..common.servers import RequestError, Server
-from .corpus import STEP_SECONDS, Period
+from .corpus import Period
 from .questions import Question, Shape
 
 LINE_LIMIT = 100
+MESSAGE_LIMIT = 200
 
 
 @dataclass(frozen=True)
@@ -53,6 +54,8 @@ class Run:
     """Share of the scanned lines that Tailwater answered on columns."""
     traffic: Traffic | None = None
     """What the server asked of the bucket."""
+    peak_mib: float | None = None
+    """Of a process that has answered only this question."""
 
 
 @dataclass(frozen=True)
@@ -69,16 +72,25 @@ def can_answer(product: Product, question: Question) -> bool:
 
 def logql_request(question: Question, period: Period) -> Request:
     parameters: dict[str, str | int] = {"query": question.logql}
+    period = Period(period.start + question.margin_seconds, period.end - question.margin_seconds)
+    bounds = {"start": period.start, "end": period.end}
     match question.shape:
         case Shape.TOTAL:
             return Request("/loki/api/v1/query", parameters | {"time": period.end})
         case Shape.COMPARISON:
             middle = (period.start + period.end) // 2
             return Request("/api/v1/compare", parameters | {"start": middle, "end": period.end})
+        case Shape.MESSAGES:
+            baseline = {"baseline_start": period.start, "baseline_end": period.end}
+            parameters |= {**bounds, **baseline, "only": "messages", "limit": MESSAGE_LIMIT}
+            return Request("/api/v1/compare", parameters)
+        case Shape.LOOK_UP:
+            return Request(f"/loki/api/v1/{question.route}", {**parameters, **bounds, "match[]": question.logql})
         case Shape.LINES:
-            parameters |= {"start": period.start, "end": period.end, "limit": LINE_LIMIT}
+            parameters |= {**bounds, "limit": LINE_LIMIT}
         case Shape.CHART:
-            parameters |= {"start": period.start + STEP_SECONDS, "end": period.end, "step": STEP_SECONDS}
+            step = question.step_seconds
+            parameters |= {"start": period.start + step, "end": period.end, "step": step}
     return Request("/loki/api/v1/query_range", parameters)
 
 
@@ -89,12 +101,16 @@ def logsql_request(question: Question, period: Period) -> Request:
     return Request("/select/logsql/query", parameters)
 
 
-def logql_answer(data: dict[str, Any], shape: Shape, period: Period) -> Answer:
+def logql_answer(data: dict[str, Any] | list[Any], shape: Shape, period: Period) -> Answer:
+    if isinstance(data, list):
+        return Answer(len(data), len(json.dumps(data)))
     result = data.get("result", [])
     match shape:
         case Shape.COMPARISON:
             return Answer.of_values([data["range"]["lines"] + data["baseline"]["lines"]])
-        case Shape.TOTAL:
+        case Shape.MESSAGES:
+            return Answer.of_values(message["lines"] for message in data["messages"])
+        case Shape.TOTAL | Shape.LOOK_UP:
             return Answer.of_values(series["value"][1] for series in result)
         case Shape.CHART:
             return Answer.of_values(sample[1] for series in result for sample in series["values"])
@@ -131,4 +147,5 @@ def ask(server: Server, product: Product, question: Question, period: Period) ->
     if response.get("warnings"):
         raise RequestError(f"{server.name} warns: {response['warnings']}")
     answer = logql_answer(response["data"], question.shape, period)
-    return Run(wall_seconds, cpu_seconds, answer, column_share(response["data"].get("stats", {})))
+    stats = response["data"].get("stats", {}) if isinstance(response["data"], dict) else {}
+    return Run(wall_seconds, cpu_seconds, answer, column_share(stats))

@@ -4,6 +4,7 @@
   bench history import CORPUS LOGS      writes a corpus from the folder LOGS, one service per file
   bench history run CORPUS SERVER…      asks with warm caches and local data
   bench history bucket CORPUS SERVER…   asks Tailwater with cold caches and its blocks in S3
+  bench history month CORPUS SERVER…    does so with the questions for a corpus of many days
 
 A SERVER is tailwater=BINARY, victorialogs=BINARY or loki=BINARY. A suffix tells builds apart, as in
 tailwater-old=BINARY. Each command has --help. The exit code is 1 if a question fails or answers
@@ -23,7 +24,7 @@ from .corpus import Corpus, Period
 from .file_corpus import write_file_corpus
 from .loading import load_once
 from .measuring import Results, measure_cold, measure_warm
-from .questions import questions_for
+from .questions import month_questions, questions_for
 from .report import Report, describe
 from .shop_corpus import Shop, write_shop_corpus
 
@@ -43,7 +44,8 @@ def add_commands(parser: argparse.ArgumentParser) -> None:
     import_logs = commands.add_parser("import")
     run = commands.add_parser("run")
     bucket = commands.add_parser("bucket")
-    for command in (generate, import_logs, run, bucket):
+    month = commands.add_parser("month")
+    for command in (generate, import_logs, run, bucket, month):
         command.add_argument("corpus", type=Path, help="folder of the corpus")
     for command in (generate, import_logs):
         command.add_argument("--hours", type=float, default=2.5, help="time that the lines span (2.5)")
@@ -52,28 +54,32 @@ def add_commands(parser: argparse.ArgumentParser) -> None:
     generate.add_argument("--layout", choices=["uniform", "varied"], default="uniform", help="of JSON (uniform)")
     generate.add_argument("--seed", type=int, default=1)
     import_logs.add_argument("logs", type=Path, help="folder of plain log files")
-    for command, runs in ((run, 5), (bucket, 3)):
+    for command, runs in ((run, 5), (bucket, 3), (month, 3)):
         command.add_argument("servers", type=parse_contender, nargs="+", metavar="SERVER")
         command.add_argument("--data", type=Path, metavar="DIR", help="keep loaded data in DIR/NAME, and reuse it")
         command.add_argument("--runs", type=at_least(1), default=runs, help=f"measured runs per question ({runs})")
         command.add_argument("--only", nargs="+", default=[""], metavar="TEXT", help="questions with TEXT in the name")
         command.add_argument("--json", type=Path, metavar="FILE", help="also write every run to FILE")
-    bucket.add_argument("--delay-ms", type=at_least(0), default=20, help="delay of each request to S3 (20)")
+    for command, delay in ((bucket, 20), (month, 30)):
+        command.add_argument("--delay-ms", type=at_least(0), default=delay, help=f"of each request to S3 ({delay})")
 
 
 def compare(options: argparse.Namespace, data: Path) -> int:
     contenders: list[Contender] = options.servers
     if len({one.name for one in contenders}) < len(contenders):
         raise SystemExit("each server needs its own name, such as tailwater-old and tailwater-new")
-    if options.command == "bucket" and any(one.product is not Product.TAILWATER for one in contenders):
-        raise SystemExit("bucket measures only Tailwater")
+    if options.command != "run" and any(one.product is not Product.TAILWATER for one in contenders):
+        raise SystemExit(f"{options.command} measures only Tailwater")
     corpus = Corpus.open(options.corpus)
-    questions = [one for one in questions_for(corpus.description) if any(text in one.name for text in options.only)]
+    if options.command == "month" and corpus.description.source == "files":
+        raise SystemExit("month needs a generated corpus")
+    questions = month_questions(corpus.description) if options.command == "month" else questions_for(corpus.description)
+    questions = [one for one in questions if any(text in one.name for text in options.only)]
     if not questions:
         raise SystemExit("--only matches no question")
 
     servers = [Results(one, data / one.name, load_once(one, corpus, data / one.name)) for one in contenders]
-    if options.command == "bucket":
+    if options.command != "run":
         measure_cold(servers, corpus, questions, options.runs, options.delay_ms / 1000)
     else:
         measure_warm(servers, corpus, questions, options.runs)
@@ -99,7 +105,7 @@ def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
             period = Period.of_finished_day(options.hours)
             print(describe(write_file_corpus(options.corpus, options.logs, period)))
             return 0
-        case "run" | "bucket":
+        case "run" | "bucket" | "month":
             with tempfile.TemporaryDirectory(prefix="bench-history-") as scratch:
                 return compare(options, (options.data or Path(scratch)).absolute())
         case _:

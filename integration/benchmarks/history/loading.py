@@ -1,6 +1,7 @@
 """Loads a corpus into a server, and saves the figures of the load beside its data."""
 
 import json
+import re
 import sys
 import time
 from dataclasses import asdict, dataclass
@@ -8,9 +9,11 @@ from pathlib import Path
 
 from ..common.processes import LOG_FILE
 from ..common.products import COMPACTOR_WAITS, EAGER_COMPACTOR, Contender, Product, run_contender, store_folder
+from ..common.servers import Server
 from .corpus import Corpus
 
 FIGURES_FILE = "load.json"
+WORK_LEFT = re.compile(rb"^tailwater_housekeeping_(unindexed_bytes|unsummarized_lines) [1-9]", re.MULTILINE)
 
 # The wait for background work is bounded by the size of the corpus.
 MIN_SETTLE_SECONDS = 120
@@ -30,6 +33,17 @@ def settle_seconds(corpus: Corpus) -> float:
     return max(MIN_SETTLE_SECONDS, corpus.description.lines * SETTLE_SECONDS_PER_LINE)
 
 
+def wait_for_derived_data(server: Server, corpus: Corpus) -> None:
+    """The compactor rests between its steps, so an idle server may still have work left."""
+    deadline = time.monotonic() + settle_seconds(corpus)
+    idle_waits = 0
+    while idle_waits < COMPACTOR_WAITS:
+        if time.monotonic() > deadline:
+            raise SystemExit(f"the compactor of {server.name} does not finish")
+        server.settle(settle_seconds(corpus))
+        idle_waits = 0 if WORK_LEFT.search(server.request("/metrics")) else idle_waits + 1
+
+
 def load(contender: Contender, corpus: Corpus, folder: Path) -> Load:
     with run_contender(contender, folder) as server:
         for body in corpus.bodies():
@@ -41,8 +55,7 @@ def load(contender: Contender, corpus: Corpus, folder: Path) -> Load:
     # VictoriaLogs merges at once. Tailwater's compactor would begin only after minutes.
     if contender.product is Product.TAILWATER:
         with run_contender(contender, folder, EAGER_COMPACTOR) as server:
-            for _ in range(COMPACTOR_WAITS):
-                server.settle(settle_seconds(corpus))
+            wait_for_derived_data(server, corpus)
             cpu_seconds += server.cpu_seconds()
             peaks.append(server.peak_mib())
     if None in peaks:

@@ -121,7 +121,7 @@ def ask_cold(results: Results, corpus: Corpus, delay_seconds: float, question: Q
         results.final_peak_mb = max(results.final_peak_mb or 0, server.peak_mib() or 0)
         if question.in_mean:
             results.peak_mb = results.final_peak_mb
-        return replace(run, traffic=bucket.take_traffic())
+        return replace(run, traffic=bucket.take_traffic(), peak_mib=server.peak_mib())
 
 
 def measure_cold(

@@ -1,10 +1,10 @@
 """The questions, in LogQL and in the LogsQL of VictoriaLogs."""
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from .corpus import ABSENT_NUMBER, ABSENT_WORD, Description
+from .corpus import ABSENT_NUMBER, ABSENT_WORD, STEP_SECONDS, Description
 
 ALL = '{cluster="prod"}'
 JSON = '{form="json"}'
@@ -17,17 +17,25 @@ SERVER_ERRORS = '"(cart|order)/[a-z]+ HTTP/1.1. 5"'
 PAGE_SELECTOR = '{service_name=~".+"}'
 PAGE_DROP = "| drop __error__, __error_details__"
 PAGE_RANGE = "[5m] offset 1ns"
+PAGE_ERRORS = '| detected_level=~"fatal|critical|error"'
+
+# People ask for the last 30 days at any time, so that no end falls on the border of a day or a step.
+MONTH_MARGIN_SECONDS = 1043
 
 
 class Shape(Enum):
     LINES = auto()
     """The newest 100 lines."""
     CHART = auto()
-    """Values in steps of 5 minutes."""
+    """Values in steps."""
     TOTAL = auto()
     """Values for the whole period."""
     COMPARISON = auto()
     """The second half of the period against the first. Its answer is the number of lines in both."""
+    MESSAGES = auto()
+    """The most frequent messages of the whole period."""
+    LOOK_UP = auto()
+    """The items of a route for labels, series or volumes."""
 
 
 @dataclass(frozen=True)
@@ -40,6 +48,11 @@ class Question:
     in_mean: bool = True
     tolerance: float = 1e-9
     """Relative difference up to which the answers of two servers agree."""
+    step_seconds: int = STEP_SECONDS
+    route: str = ""
+    """Of a look-up, below `/loki/api/v1/`."""
+    margin_seconds: int = 0
+    """Time that is left out at both ends of the period."""
 
 
 def questions_for(corpus: Description) -> list[Question]:
@@ -48,6 +61,31 @@ def questions_for(corpus: Description) -> list[Question]:
     if corpus.source == "files":
         return [*text_questions(corpus, whole), *overview_questions(whole)]
     return [*shop_questions(corpus, whole), *overview_questions(whole), *page_filter_questions(corpus)]
+
+
+def month_questions(corpus: Description) -> list[Question]:
+    """Returns the questions whose cost should not grow with the lines of a long period."""
+    trace = corpus.terms["trace"]
+    whole = f"[{corpus.period.seconds - 2 * MONTH_MARGIN_SECONDS}s]"
+    page_step = 43_200 if corpus.period.seconds > 86_400 else STEP_SECONDS
+    by_service = "sum by (service_name, detected_level)"
+    first_screen = f"{by_service} (count_over_time({PAGE_SELECTOR} [{page_step}s] offset 1ns))"
+    volume = f"sum by (level, detected_level) (count_over_time({ALL} | drop __error__ [30m]))"
+    questions = [
+        Question("one trace ID", Shape.LINES, f'{ALL} |= "{trace}"', None),
+        Question("one trace ID by field", Shape.LINES, f'{JSON} | json | trace_id="{trace}"', None),
+        Question("absent word", Shape.LINES, f'{ALL} |= "{ABSENT_WORD}"', None),
+        Question("page: counts", Shape.CHART, first_screen, None, step_seconds=page_step),
+        Question("page: list of errors", Shape.MESSAGES, f"{PAGE_SELECTOR} {PAGE_ERRORS}", None),
+        Question("Grafana's volume chart", Shape.CHART, volume, None, step_seconds=1800),
+        Question("totals by service", Shape.TOTAL, f"{by_service} (count_over_time({ALL}{whole}))", None),
+        Question("labels", Shape.LOOK_UP, ALL, None, route="labels"),
+        Question("values of a label", Shape.LOOK_UP, ALL, None, route="label/pod/values"),
+        Question("series", Shape.LOOK_UP, ALL, None, route="series"),
+        Question("volumes", Shape.LOOK_UP, PAGE_SELECTOR, None, route="index/volume"),
+        Question("newest lines of a service", Shape.LINES, '{app="cart-json"}', None),
+    ]
+    return [replace(question, margin_seconds=MONTH_MARGIN_SECONDS) for question in questions]
 
 
 def shop_questions(corpus: Description, whole: str) -> list[Question]:

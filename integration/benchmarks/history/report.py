@@ -101,6 +101,7 @@ class Report:
         if traffic := [run.traffic for run in outcome.runs if run.traffic]:
             parts.append(f"{statistics.median(one.requests for one in traffic):,.0f} requests")
             parts.append(f"{statistics.median(one.fetched_bytes for one in traffic) / 1e6:,.2f} MB")
+            parts.append(f"peak {outcome.median(lambda run: run.peak_mib or 0):,.0f} MiB")
         if (share := outcome.runs[-1].column_share) is not None:
             parts.append(f"{share * 100:.0f} % on columns")
         return "; ".join(parts)

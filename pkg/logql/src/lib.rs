@@ -23,6 +23,7 @@ pub mod tally;
 
 pub use codec::DecodeError;
 pub use error::Error;
+pub use pipeline::names::EXTRACTED_SUFFIX;
 pub use pipeline::{MatchedLine, Runner};
 pub use prefilter::{AnyOf, ParsedLiterals, Prefilter};
 pub use pretty::pretty;

@@ -56,6 +56,12 @@ impl LogQuery {
         &self.canonical
     }
 
+    /// Returns the query as it was parsed.
+    #[must_use]
+    pub fn expr(&self) -> &ast::LogExpr {
+        &self.source
+    }
+
     /// Returns the stream selector.
     #[must_use]
     pub fn matchers(&self) -> &Matchers {

@@ -21,6 +21,7 @@ pub mod objects;
 mod record;
 pub mod removals;
 pub mod scan;
+mod spans;
 mod state_file;
 mod stream;
 pub mod ties;

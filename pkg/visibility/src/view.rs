@@ -276,6 +276,11 @@ impl Restriction {
         Some(Labels::from_pairs(pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect()))
     }
 
+    /// The labels that `select` tests. A label may occur several times.
+    pub fn selecting_labels(&self) -> impl Iterator<Item = &str> {
+        self.select.iter().flat_map(|selector| selector.matchers.iter()).map(|matcher| matcher.name.as_str())
+    }
+
     /// The labels whose original values `select` needs. A label may occur several times.
     pub fn compared_labels(&self) -> impl Iterator<Item = &str> {
         let matchers = self.select.iter().flat_map(|selector| selector.matchers.iter());

@@ -72,7 +72,11 @@ fn describe_derived(progress: Progress) -> String {
     let indexed = format_number(progress.indexed_lines);
     let waiting = format_number(progress.waiting_lines);
     let saturated = format_number(progress.saturated_lines);
-    format!("derived data: {bytes} more; lines indexed: {indexed}, waiting: {waiting}, too random: {saturated}")
+    let summarized = format_number(progress.summarized_lines);
+    format!(
+        "derived data: {bytes} more; lines indexed: {indexed}, waiting: {waiting}, too random: {saturated}; \
+         summarized: {summarized}"
+    )
 }
 
 fn held_blocks<'h>(held: &'h Held, tenant: &TenantId) -> impl Iterator<Item = &'h BlockMeta> + use<'h> {

@@ -153,6 +153,7 @@ fn decode_scanned(scanned: Option<proto::Scanned>) -> ScanStats {
             compressed_bytes: bounded(scanned.compressed_bytes),
             decompressed_bytes: bounded(scanned.decompressed_bytes),
             lines: bounded(scanned.block_lines),
+            ..BlockScanStats::default()
         },
         ..ScanStats::default()
     }

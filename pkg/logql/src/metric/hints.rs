@@ -83,7 +83,7 @@ fn labelling(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -> Serie
 }
 
 /// Returns the labels used by filters, formats, the unwrap and the grouping.
-fn required(stages: &[Stage], unwrap: Option<&Unwrap>, grouped: &[String]) -> Vec<String> {
+pub(crate) fn required(stages: &[Stage], unwrap: Option<&Unwrap>, grouped: &[String]) -> Vec<String> {
     let mut names: Vec<String> = grouped.to_vec();
     for stage in stages {
         match stage {

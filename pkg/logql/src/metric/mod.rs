@@ -36,7 +36,7 @@ mod window;
 pub use column::{Column, ColumnFull, SampleKey};
 pub use grid::{Grid, GridPart, Pane, SplitGrid};
 pub use merge::{MergedSeries, memory_of_labels};
-pub use sample::{SampleQuery, SampleRunner, SeriesNumber};
+pub use sample::{LabelUse, SampleQuery, SampleRunner, SeriesNumber};
 pub use series::{MAX_STEPS, Series, Steps};
 pub use sliding::SlidingWindow;
 pub use vector::{

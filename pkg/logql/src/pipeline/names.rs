@@ -15,7 +15,7 @@ const MAX_NAMES: usize = 16_384;
 /// Maximum total size of names and keys, in bytes.
 const MAX_NAME_BYTES: usize = 1 << 20;
 /// Suffix of a parsed name that the stream or the metadata already have.
-pub(crate) const EXTRACTED_SUFFIX: &str = "_extracted";
+pub const EXTRACTED_SUFFIX: &str = "_extracted";
 
 /// Number of an interned name.
 pub(crate) type NameId = u32;

@@ -117,6 +117,16 @@ impl Counter {
         }
     }
 
+    /// Counts lines with one shape and level. The tally must have neither fields nor a curve.
+    pub fn add_equal_lines(&mut self, shape: &str, level: Level, first: Timestamp, lines: u64) {
+        self.begin_lines(lines);
+        match self.add_message(shape) {
+            Some(number) => self.builder.tally.messages[number as usize].add_many(first, level, lines),
+            None if self.options.messages => self.builder.add_other_lines(lines),
+            None => {}
+        }
+    }
+
     /// Counts lines. The caller then adds their fields and their statements.
     pub fn begin_lines(&mut self, lines: u64) {
         self.builder.tally.lines += lines;

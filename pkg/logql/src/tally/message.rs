@@ -60,12 +60,17 @@ impl MessageTally {
 
     #[inline]
     pub(super) fn add(&mut self, time: Timestamp, level: Level, step: Option<usize>) {
-        self.lines += 1;
-        self.first = self.first.min(time);
-        self.levels[level as usize] += 1;
+        self.add_many(time, level, 1);
         if let Some(count) = step.and_then(|step| self.curve.get_mut(step)) {
             *count = count.saturating_add(1);
         }
+    }
+
+    #[inline]
+    pub(super) fn add_many(&mut self, first: Timestamp, level: Level, lines: u64) {
+        self.lines += lines;
+        self.first = self.first.min(first);
+        self.levels[level as usize] += lines;
     }
 
     pub(super) fn merge(&mut self, other: &Self) {

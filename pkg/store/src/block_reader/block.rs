@@ -15,9 +15,9 @@ use super::pages::OpenPages;
 use super::parts::ScanCounters;
 use super::{BlockReader, BlockRef, BlockScope};
 use crate::block::PageInfo;
-use crate::catalog::BatchRange;
+use crate::catalog::{BatchRange, BlockMeta};
 use crate::deletes::Deletion;
-use crate::derived::keys::Zone;
+use crate::derived::Zone;
 use crate::group::{ColumnQuery, GroupInfo, Part, StreamCache, StreamTable};
 use crate::{Error, Stream};
 
@@ -196,6 +196,11 @@ impl Block {
             }
             _ => Err(Error::corrupt(self.meta.path.as_ref(), "the cache holds something else")),
         }
+    }
+
+    /// Returns its entry in the catalog, if it is known that the scan reads all its entries.
+    pub(crate) fn listing_if_whole(&self) -> Option<&BlockMeta> {
+        self.meta.listing.as_deref().filter(|listing| self.covers(&listing.logs) == Some(true))
     }
 
     /// Returns whether all of these batches are in scope, or `None` if none is.

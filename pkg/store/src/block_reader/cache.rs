@@ -22,7 +22,7 @@ use quick_cache::{DefaultHashBuilder, Lifecycle, OptionsBuilder, Weighter};
 use super::metrics::{PartKind, ReaderMetrics};
 use crate::Error;
 use crate::block::{Footer, Grams, Index, StripedFooter};
-use crate::derived::keys::Head;
+use crate::derived::Head;
 use crate::group::{GroupHeader, RunBounds, StreamTable};
 
 /// Maximum number of shards, each with its own lock. Small caches have fewer. With more, the tables
@@ -65,10 +65,14 @@ pub(super) enum BlockPart {
     StoredHeaders(u32),
     /// Time ranges of the streams in a row group, by its number.
     Bounds(u32),
-    /// Head of a day's index of keys.
-    KeyHead,
+    /// Head of a day's derived data.
+    DayHead,
     /// Page of a run of keys, by its number.
     Keys(u32),
+    /// Table of a summary.
+    OfSummary {
+        offset: u64,
+    },
     /// Part of a row group.
     OfGroup {
         offset: u64,
@@ -79,7 +83,12 @@ impl BlockPart {
     pub(super) fn kind(self) -> PartKind {
         match self {
             Self::Footer | Self::Header(_) | Self::StoredHeaders(_) => PartKind::Footer,
-            Self::Index | Self::Streams(_) | Self::Bounds(_) | Self::KeyHead | Self::Keys(_) => PartKind::Index,
+            Self::Index
+            | Self::Streams(_)
+            | Self::Bounds(_)
+            | Self::DayHead
+            | Self::Keys(_)
+            | Self::OfSummary { .. } => PartKind::Index,
             Self::Grams(_) => PartKind::Grams,
             Self::Columns(_) | Self::OfGroup { .. } => PartKind::Columns,
             Self::Page(_) => PartKind::Page,
@@ -102,7 +111,7 @@ pub(super) enum CachedPart {
     Header(Arc<GroupHeader>),
     Bounds(Arc<[RunBounds]>),
     /// With the time at which it was read.
-    KeyHead(Arc<Head>, tokio::time::Instant),
+    DayHead(Arc<Head>, tokio::time::Instant),
 }
 
 impl CachedPart {
@@ -113,7 +122,7 @@ impl CachedPart {
             Self::Index(index) => index.memory(),
             Self::Grams(grams) => grams.iter().map(|g| g.as_ref().map_or(0, Grams::memory)).sum(),
             Self::Bytes(bytes) => bytes.len(),
-            Self::KeyHead(head, _) => head.memory(),
+            Self::DayHead(head, _) => head.memory(),
             Self::StripedFooter(footer) => footer.memory(),
             Self::Streams(table) => table.memory(),
             Self::Header(header) => header.memory(),

@@ -40,8 +40,9 @@ pub(super) struct ReaderMetrics {
     fetched_bytes: Counter,
     damaged: Family<ReasonLabels, Counter>,
     unknown_formats: Family<PartLabels, Counter>,
-    pub(super) skipped_lines: Counter,
-    pub(super) failed_lookups: Counter,
+    skipped_lines: Counter,
+    summarized_lines: Counter,
+    pub(super) derived_failures: Counter,
 }
 
 impl PartKind {
@@ -97,6 +98,8 @@ impl ReaderMetrics {
     pub(super) fn record_scan(&self, scanned: &BlockScanStats) {
         self.blocks.inc_by(scanned.blocks);
         self.pages.inc_by(scanned.pages);
+        self.skipped_lines.inc_by(scanned.skipped_lines);
+        self.summarized_lines.inc_by(scanned.summarized_lines);
         self.fetched_bytes.inc_by(scanned.fetched_bytes);
         for (reason, pages) in [
             ("streams", scanned.pruned_by_streams),
@@ -136,10 +139,11 @@ impl ReaderMetrics {
             self.pruned.clone(),
         );
         r.register("keys_skipped_lines", "Lines that the index of keys spared searches", self.skipped_lines.clone());
+        r.register("summarized_lines", "Lines that queries took from summaries", self.summarized_lines.clone());
         r.register(
-            "keys_failures",
-            "Look-ups in the index of keys that failed, so that blocks were read",
-            self.failed_lookups.clone(),
+            "derived_failures",
+            "Reads of indexes and summaries that failed, so that blocks were read",
+            self.derived_failures.clone(),
         );
         r.register("fetched_bytes", "Bytes that queries fetched from the object store", self.fetched_bytes.clone());
         let damaged = "Damaged or missing parts of blocks and manifests that queries met; responses are partial, and the log names them";

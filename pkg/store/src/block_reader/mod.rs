@@ -10,6 +10,7 @@
 mod block;
 mod blocks_through;
 mod cache;
+mod derived;
 mod group_parts;
 mod groups;
 mod metrics;
@@ -33,6 +34,7 @@ use tokio::runtime::Handle;
 pub use self::block::Block;
 pub(crate) use self::block::{BlockPredicate, GroupUse, OpenBlock, Projection};
 use self::cache::PartCache;
+pub(crate) use self::derived::DerivedReader;
 pub(crate) use self::groups::{GroupSelection, OpenGroups};
 use self::metrics::{PartKind, ReaderMetrics};
 pub(crate) use self::narrow::narrow;
@@ -362,6 +364,13 @@ impl BlockReader {
     /// Creates units of blocks.
     pub(crate) fn blocks(&self, blocks: impl IntoIterator<Item = BlockRef>, scope: &BlockScope) -> Vec<Unit> {
         blocks.into_iter().map(|of| self.block_unit(of, scope.clone())).collect()
+    }
+
+    /// Creates the unit of all entries of a listed block.
+    pub(crate) fn whole_block(&self, tenant: &TenantId, block: &BlockMeta, own_log: LogId) -> Unit {
+        let range = SeqRange::new(Seq::BEGINNING, Seq::MAX);
+        let scope = BlockScope { own_log, range, other_logs: true, boundaries: Boundaries::default() };
+        self.block_unit(BlockRef::new(block.path(tenant), (block.min, block.max), block.lines), scope)
     }
 
     fn block_unit(&self, of: BlockRef, scope: BlockScope) -> Unit {

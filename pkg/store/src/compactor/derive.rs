@@ -2,7 +2,7 @@
 //! blocks.
 //!
 //! A pass begins at the end of a round and continues beside later rounds. It first removes what
-//! tells of lines that are gone, and then indexes blocks, newest days first.
+//! tells of lines that are gone, and then summarizes and indexes blocks, newest days first.
 //!
 //! Invariants:
 //! * At most one pass runs at a time. It does not index while ingest is busy, but still removes.
@@ -24,13 +24,16 @@ use ulid::Ulid;
 
 use super::index::raw_bytes;
 use super::jobs::Job;
+use super::metrics::DerivedSizes;
 use super::replace::is_damage;
 use super::round::{CONCURRENT_DAYS, Work};
+use super::summarize::{STEP_LINES, SummaryWork};
 use super::summary::IdSet;
 use super::{CompactionWorker, checks, is_over};
 use crate::catalog::BlockMeta;
-use crate::derived::keys::{Head, KeyRun, runs_to_merge};
-use crate::derived::{self, MIN_DAY_BYTES, TenantDay};
+use crate::derived::keys::{KeyRun, runs_to_merge};
+use crate::derived::summary::Outline;
+use crate::derived::{self, Head, MIN_DAY_BYTES, TenantDay};
 use crate::objects::ListedObject;
 use crate::{Error, ErrorKind};
 
@@ -67,19 +70,18 @@ pub(super) struct Derivation {
 struct DayState {
     /// The content for which nothing is left to remove.
     purged_for: Option<DayContent>,
-    /// True if nothing is left to index or merge either.
+    /// True if nothing is left to count, index or merge either.
     is_done: bool,
+    /// See [`SummaryWork::deferred_from`].
+    deferred_from: Option<i64>,
     /// Listed objects that are not known to be in use.
     leftovers: Vec<ListedObject>,
-    /// Runs of which one is damaged.
+    /// Runs or a summary, of which one is damaged.
     suspects: Vec<Ulid>,
     /// True if this process has found damage. It then builds the day whoever owns it.
     is_adopted: bool,
     failed_at: Option<Timestamp>,
-    /// Size of its runs in bytes.
-    bytes: u64,
-    /// Size of the lines that wait for the index, in bytes.
-    unindexed_bytes: u64,
+    sizes: DerivedSizes,
 }
 
 /// Fingerprint of all that the work on a day depends on, according to the last round.
@@ -88,6 +90,8 @@ struct DayContent {
     /// It includes removed blocks, whereas `bytes` does not.
     ids: IdSet,
     bytes: u64,
+    /// A hash of the delete requests.
+    deletions: u64,
     is_over: bool,
 }
 
@@ -103,11 +107,17 @@ struct DayWork {
     day: TenantDay,
     is_over: bool,
     head: Head,
+    /// `None` while a merge is about to pass the summary on.
+    summary: Option<SummaryWork>,
     /// The newest last.
     unindexed: Vec<Arc<BlockMeta>>,
 }
 
 impl DayWork {
+    fn due_summary(&self) -> Option<&SummaryWork> {
+        self.summary.as_ref().filter(|summary| summary.is_due())
+    }
+
     fn is_indexed(&self) -> bool {
         self.unindexed.is_empty() || self.head.is_full()
     }
@@ -145,6 +155,11 @@ impl CompactionWorker {
     /// Returns false if the store should have no derived data now.
     pub(super) fn wants_derived(&self) -> bool {
         self.settings.derived.is_enabled() && !self.is_recent(*self.derivation.disk_full_at.lock(), FULL_DISK_PAUSE)
+    }
+
+    /// Returns false if the last round has found a day too small for derived data.
+    pub(super) fn may_have_derived(&self, day: &TenantDay) -> bool {
+        self.with_summary(&day.tenant, day.day, |summary| summary.bytes >= MIN_DAY_BYTES).unwrap_or(true)
     }
 
     fn is_recent(&self, time: Option<Timestamp>, max_age: Duration) -> bool {
@@ -233,6 +248,7 @@ impl CompactionWorker {
         let is_wanted = self.wants_derived();
         let large_days = self.days_newest_first(|summary| is_wanted && summary.bytes >= MIN_DAY_BYTES);
 
+        let horizon = self.summary_horizon();
         let mut states = self.derivation.days.lock();
         for day in large_days.into_iter().filter(|day| self.owns(&day.tenant, day.day)) {
             states.entry(day).or_default();
@@ -245,10 +261,12 @@ impl CompactionWorker {
         }
 
         let mut days = Vec::new();
-        for (day, state) in states.iter() {
+        for (day, state) in states.iter_mut() {
+            state.is_done &= state.deferred_from.is_none_or(|time| time > horizon);
             let (ids, bytes) =
                 self.with_summary(&day.tenant, day.day, |summary| (summary.ids, summary.bytes)).unwrap_or_default();
-            let content = DayContent { ids, bytes, is_over: is_over(day.day, self.clock.now()) };
+            let deletions = self.deletes.fingerprint(&day.tenant, day.times());
+            let content = DayContent { ids, bytes, deletions, is_over: is_over(day.day, self.clock.now()) };
             let is_purged = is_wanted && state.purged_for == Some(content) && state.leftovers.is_empty();
             let is_resting =
                 (is_purged && state.is_done) || (is_wanted && self.is_recent(state.failed_at, RETRY_DELAY));
@@ -286,41 +304,56 @@ impl CompactionWorker {
 
         let listed: HashSet<Ulid> = blocks.iter().map(|block| block.id).collect();
         let merging = self.indexer.merging_blocks();
-        let gone: HashSet<Ulid> =
-            head.blocks.keys().filter(|id| !listed.contains(id) && !merging.contains(id)).copied().collect();
+        let named = head.blocks.keys().chain(head.summary.iter().flat_map(|outline| outline.sources.blocks.keys()));
+        let is_settled = !named.clone().chain(&listed).any(|id| merging.contains(id));
+        let gone: HashSet<Ulid> = named.filter(|id| !listed.contains(id) && !merging.contains(id)).copied().collect();
         if !gone.is_empty() {
-            // Another member may have left a run with their keys.
+            // Another member may have left an object with their text.
             let leftovers = objects.list(&day.folder()).try_collect().await?;
             self.with_state(day, |state| state.leftovers = leftovers);
             head = Head::update(objects, day, |head| head.blocks.retain(|id, _| !gone.contains(id))).await?;
         }
         self.delete_leftovers(day, &head).await?;
 
-        blocks.retain(|block| !head.blocks.contains_key(&block.id) && !merging.contains(&block.id));
         blocks.retain(|block| !self.cache.lock().damaged.contains_key(&block.id));
+        let mut summary = self.plan_summary(day, &head, &blocks, content.is_over).await?;
+        if summary.gone_blocks().any(|id| !merging.contains(id)) {
+            self.summarize(&summary, 0).await?;
+            head = Head::read(objects, day).await?;
+            summary = self.plan_summary(day, &head, &blocks, content.is_over).await?;
+        }
+        let summary = Some(summary).filter(|summary| summary.gone_blocks().next().is_none());
+
+        blocks.retain(|block| !head.blocks.contains_key(&block.id) && !merging.contains(&block.id));
         blocks.sort_by_key(|block| block.max);
-        let mut work = DayWork { day: day.clone(), is_over: content.is_over, head, unindexed: blocks };
+        let mut work = DayWork { day: day.clone(), is_over: content.is_over, head, summary, unindexed: blocks };
         while let Some(run) = work.head.stale_run().filter(|_| self.wants_derived()) {
             self.merge_step(&mut work, run..run + 1).await?;
         }
 
-        let is_settled = !merging.iter().any(|id| listed.contains(id) || work.head.blocks.contains_key(id));
+        let is_settled = is_settled && work.summary.is_some();
         self.with_state(day, |state| state.purged_for = is_settled.then_some(*content));
         self.note_progress(&work);
         Ok(Some(work))
     }
 
-    /// Reads a head. An index that is damaged or of another version is removed, because deleted
-    /// text could not leave it.
+    /// Reads a head. Data that is damaged or of another version is removed, because deleted text
+    /// could not leave it.
     async fn read_intact_head(&self, day: &TenantDay) -> Result<Head, Error> {
         let suspects = self.with_state(day, |state| std::mem::take(&mut state.suspects));
         match Head::read(self.catalog.objects(), day).await {
             Ok(head) if head.run_ids().iter().any(|id| suspects.contains(id)) => {}
+            Ok(Head { summary: Some(outline), .. }) if suspects.contains(&outline.id) => {
+                let objects = self.catalog.objects();
+                objects.delete(&outline.path(day)).await?;
+                return Head::update(objects, day, |head| drop(head.summary.take_if(|known| known.id == outline.id)))
+                    .await;
+            }
             Err(error) if is_damage(&error) => {}
             result => return result,
         }
 
-        tracing::info!(tenant = %day.tenant, day = %day.day, "an index of keys cannot be read, and is built anew");
+        tracing::info!(tenant = %day.tenant, day = %day.day, "derived data cannot be read, and is built anew");
         derived::remove(self.catalog.objects(), day).await?;
         Ok(Head::default())
     }
@@ -339,6 +372,7 @@ impl CompactionWorker {
     async fn delete_leftovers(&self, day: &TenantDay, head: &Head) -> Result<(), Error> {
         let mut used: HashSet<String> = head.runs.iter().flat_map(|run| run.paths(day)).collect();
         used.extend([Head::path(day), checks::path(day)]);
+        used.extend(head.summary.as_ref().map(|outline| outline.path(day)));
 
         let old = self.with_state(day, |state| {
             state.leftovers.retain(|object| !used.contains(&object.path));
@@ -348,11 +382,18 @@ impl CompactionWorker {
         self.delete_objects(old, |_, ()| {}).await
     }
 
-    /// Indexes blocks and merges runs until the day is done, or the pass must end.
+    /// Counts, indexes and merges until the day is done, or the pass must end.
     async fn index_day(&self, due: &DueDay, deadline: Instant) -> Result<(), Error> {
         let Some(mut work) = Box::pin(self.survey_derived(due)).await? else { return Ok(()) };
         while Instant::now() < deadline && self.may_index() {
             self.publish_derived();
+            if let Some(summary) = work.due_summary() {
+                Box::pin(self.summarize(summary, STEP_LINES)).await?;
+                let Some(left) = Box::pin(self.survey_derived(due)).await? else { break };
+                work = left;
+                continue;
+            }
+
             match work.next_merge() {
                 Some(runs) => self.merge_step(&mut work, runs).await?,
                 None if work.is_indexed() => break,
@@ -396,7 +437,7 @@ impl CompactionWorker {
     }
 
     /// Returns false, and gives up all derived data, if a write of this size may fill the disk.
-    fn ensure_room(&self, bytes: u64) -> bool {
+    pub(super) fn ensure_room(&self, bytes: u64) -> bool {
         if self.catalog.objects().is_nearly_full_after(bytes) {
             self.pause_for_full_disk();
         }
@@ -421,7 +462,7 @@ impl CompactionWorker {
     }
 
     fn note_progress(&self, work: &DayWork) {
-        let is_done = work.is_indexed() && work.next_merge().is_none();
+        let is_done = work.is_indexed() && work.next_merge().is_none() && work.due_summary().is_none();
         if is_done && !self.owns(&work.day.tenant, work.day.day) {
             self.derivation.days.lock().remove(&work.day);
             return;
@@ -430,15 +471,22 @@ impl CompactionWorker {
         self.with_state(&work.day, |state| {
             state.is_done = is_done;
             state.is_adopted &= !is_done;
-            state.bytes = work.head.runs.iter().map(KeyRun::bytes).sum();
-            state.unindexed_bytes = raw_bytes(&work.unindexed);
+            state.deferred_from = work.summary.as_ref().and_then(SummaryWork::deferred_from);
+            state.sizes = DerivedSizes {
+                bytes: work
+                    .head
+                    .runs
+                    .iter()
+                    .map(KeyRun::bytes)
+                    .chain(work.head.summary.iter().map(Outline::bytes))
+                    .sum(),
+                unindexed_bytes: raw_bytes(&work.unindexed),
+                unsummarized_lines: work.due_summary().map_or(0, SummaryWork::waiting_lines),
+            };
         });
     }
 
     fn publish_derived(&self) {
-        let days = self.derivation.days.lock();
-        let bytes = days.values().map(|state| state.bytes).sum();
-        let unindexed_bytes = days.values().fold(0, |bytes, state| state.unindexed_bytes.saturating_add(bytes));
-        self.metrics.derived.set_sizes(bytes, unindexed_bytes);
+        self.metrics.derived.set_sizes(self.derivation.days.lock().values().map(|state| state.sizes));
     }
 }

@@ -17,8 +17,8 @@ use super::replace::is_damage;
 use super::{CompactionWorker, SMALL_REWRITE_BYTES};
 use crate::Error;
 use crate::catalog::BlockMeta;
-use crate::derived::TenantDay;
-use crate::derived::keys::{Head, IndexBuilder, RunStore, merge_runs};
+use crate::derived::keys::{IndexBuilder, RunStore, merge_runs};
+use crate::derived::{Head, TenantDay};
 
 /// Size of its lines in bytes below which a merged block is indexed anew. It then has one zone in
 /// place of many that each have the same words. Tests have few lines.
@@ -36,31 +36,32 @@ pub(super) struct Indexer {
     merging: Mutex<HashSet<Ulid>>,
 }
 
-/// A merge whose result may inherit the zones of its inputs. Until it is dropped, passes leave its
-/// blocks alone, because the zones look dead from the commit until they are passed on.
+/// A rewrite whose result may inherit the derived data of its inputs. Until it is dropped, passes
+/// leave its blocks alone, because their data looks dead from the commit until it is passed on.
 pub(super) struct Succession<'a> {
     indexer: &'a Indexer,
-    /// Empty if nothing is inherited.
     inputs: &'a [Arc<BlockMeta>],
-    output: Option<Ulid>,
+    outputs: Vec<BlockMeta>,
 }
 
 impl Succession<'_> {
-    /// Zones of several blocks would outlive the deletion of their lines from one.
     pub(super) fn set_outputs(&mut self, outputs: &[BlockMeta]) {
-        if let [output] = outputs
-            && !self.inputs.is_empty()
-        {
-            self.output = Some(output.id);
-            self.indexer.merging.lock().insert(output.id);
-        }
+        self.outputs = outputs.to_vec();
+        self.indexer.merging.lock().extend(outputs.iter().map(|block| block.id));
+    }
+
+    /// Zones of several blocks would outlive the deletion of their lines from one. A converted
+    /// block gets zones that fit its new stripes.
+    fn heir_of_zones(&self) -> Option<Ulid> {
+        let [output] = &self.outputs[..] else { return None };
+        (self.inputs.len() > 1 && raw_bytes(self.inputs) >= MIN_INHERITING_BYTES).then_some(output.id)
     }
 }
 
 impl Drop for Succession<'_> {
     fn drop(&mut self) {
         let mut merging = self.indexer.merging.lock();
-        for id in self.inputs.iter().map(|block| block.id).chain(self.output) {
+        for id in self.inputs.iter().map(|block| block.id).chain(self.outputs.iter().map(|block| block.id)) {
             merging.remove(&id);
         }
     }
@@ -68,10 +69,8 @@ impl Drop for Succession<'_> {
 
 impl Indexer {
     pub(super) fn begin_succession<'a>(&'a self, inputs: &'a [Arc<BlockMeta>]) -> Succession<'a> {
-        // A converted block gets zones that fit its new stripes.
-        let inputs = if inputs.len() > 1 && raw_bytes(inputs) >= MIN_INHERITING_BYTES { inputs } else { &[] };
         self.merging.lock().extend(inputs.iter().map(|block| block.id));
-        Succession { indexer: self, inputs, output: None }
+        Succession { indexer: self, inputs, outputs: Vec::new() }
     }
 
     pub(super) fn merging_blocks(&self) -> HashSet<Ulid> {
@@ -79,11 +78,11 @@ impl Indexer {
     }
 
     /// Runs work that reads `bytes` of lines on a thread that may block, once it is its turn.
-    async fn step<T: Send + 'static>(
+    pub(super) async fn step<T: Send + 'static, E: From<Error> + Send + 'static>(
         &self,
         bytes: u64,
-        work: impl FnOnce() -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
+        work: impl FnOnce() -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E> {
         let mut rests_until = self.rests_until.lock().await;
         if let Some(until) = *rests_until {
             sleep_until(until).await;
@@ -109,15 +108,12 @@ impl CompactionWorker {
                     result => result?,
                 }
             }
-            Ok((builder.finish()?, damaged))
+            builder.finish().map(|built| (built, damaged))
         });
         let (built, damaged) = step.await?;
 
         for (block, error) in damaged {
-            // A merge may have replaced it meanwhile.
-            if self.listed_blocks(day).await?.iter().any(|listed| listed.id == block.id) {
-                self.mark_damaged(&day.tenant, &block, &error);
-            }
+            self.mark_damaged_if_listed(day, &block, &error).await?;
         }
 
         let head = Head::update(self.catalog.objects(), day, |head| head.append(built.clone())).await?;
@@ -126,6 +122,19 @@ impl CompactionWorker {
             self.metrics.derived.saturated_lines.inc_by(if zone.is_saturated { zone.lines } else { 0 });
         }
         Ok(head)
+    }
+
+    /// A block that cannot be read may also have been replaced by a merge meanwhile.
+    pub(super) async fn mark_damaged_if_listed(
+        &self,
+        day: &TenantDay,
+        block: &BlockMeta,
+        error: &Error,
+    ) -> Result<(), Error> {
+        if self.listed_blocks(day).await?.iter().any(|listed| listed.id == block.id) {
+            self.mark_damaged(&day.tenant, block, error);
+        }
+        Ok(())
     }
 
     /// Replaces some runs of a head by one. Returns the new head.
@@ -152,18 +161,27 @@ impl CompactionWorker {
         Ok(head)
     }
 
-    /// Indexes a block that has all entries of the `inputs` with their zones, which spares reading
-    /// its lines once per merge. Where that fails or saves little, a pass indexes it later.
-    pub(super) async fn inherit_index(&self, day: TenantDay, succession: Succession<'_>) {
-        if let Some(output) = succession.output
-            && self.wants_derived()
-            && let Err(error) = self.try_inherit_index(&day, succession.inputs, output).await
-        {
+    /// Passes derived data on after a rewrite that has dropped only `repeated` entries. That spares
+    /// reading lines once per merge. Where it fails or saves little, a pass does the work later.
+    pub(super) async fn inherit_derived(&self, day: TenantDay, succession: Succession<'_>, repeated: u64) {
+        if !self.wants_derived() || succession.outputs.is_empty() {
+            return;
+        }
+
+        let inheritance = async {
+            // Volumes include repeated entries. Most days of small tenants have no summary to read.
+            if repeated == 0 && self.may_have_derived(&day) {
+                self.inherit_summary(&day, succession.inputs, &succession.outputs).await?;
+            }
+            let Some(output) = succession.heir_of_zones() else { return Ok(()) };
+            self.inherit_index(&day, succession.inputs, output).await
+        };
+        if let Err(error) = inheritance.await {
             self.derivation_failed(&day, error);
         }
     }
 
-    async fn try_inherit_index(&self, day: &TenantDay, inputs: &[Arc<BlockMeta>], output: Ulid) -> Result<(), Error> {
+    async fn inherit_index(&self, day: &TenantDay, inputs: &[Arc<BlockMeta>], output: Ulid) -> Result<(), Error> {
         let objects = self.catalog.objects();
         let head = Head::read(objects, day).await?;
 

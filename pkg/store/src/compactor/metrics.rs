@@ -65,22 +65,44 @@ pub(super) struct CompactorMetrics {
     pub(super) derived: DerivedMetrics,
 }
 
+/// The derived data of a day, and the work that is left on it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct DerivedSizes {
+    pub(super) bytes: u64,
+    /// Size of the lines that wait for the index.
+    pub(super) unindexed_bytes: u64,
+    pub(super) unsummarized_lines: u64,
+}
+
 /// Metrics of the work on derived data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DerivedMetrics {
     pub(super) indexed_lines: Counter,
     pub(super) saturated_lines: Counter,
+    pub(super) summarized_lines: Counter,
     bytes: Gauge,
     unindexed_bytes: Gauge,
+    unsummarized_lines: Gauge,
 }
 
 impl DerivedMetrics {
-    pub(super) fn set_sizes(&self, bytes: u64, unindexed_bytes: u64) {
-        self.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        self.unindexed_bytes.set(i64::try_from(unindexed_bytes).unwrap_or(i64::MAX));
+    pub(super) fn set_sizes(&self, days: impl Iterator<Item = DerivedSizes> + Clone) {
+        self.bytes.set(days.clone().map(|day| day.bytes).fold(0, i64::saturating_add_unsigned));
+        self.unindexed_bytes.set(days.clone().map(|day| day.unindexed_bytes).fold(0, i64::saturating_add_unsigned));
+        self.unsummarized_lines.set(days.map(|day| day.unsummarized_lines).fold(0, i64::saturating_add_unsigned));
     }
 
     fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "tailwater_housekeeping_unsummarized_lines",
+            "Lines in blocks that are due for the summary of their day",
+            self.unsummarized_lines.clone(),
+        );
+        registry.register(
+            "tailwater_housekeeping_summarized_lines",
+            "Lines counted for summaries",
+            self.summarized_lines.clone(),
+        );
         registry.register(
             "tailwater_housekeeping_derived_bytes",
             "Size of the derived data of the days that this member maintains",

@@ -58,6 +58,7 @@ mod replace;
 mod rewrite;
 mod round;
 mod size_limit;
+mod summarize;
 mod summary;
 #[cfg(test)]
 mod tests;

@@ -34,8 +34,9 @@ impl CompactionWorker {
         let mut succession = self.indexer.begin_succession(blocks);
         let dropped = pool.run(|| self.replace_now(tenant, day, blocks, filter, reasons, &mut succession)).await?;
 
-        if dropped.is_some_and(|dropped| dropped.lines == dropped.repeated) {
-            Box::pin(self.inherit_index(TenantDay { tenant: tenant.clone(), day }, succession)).await;
+        if let Some(dropped) = dropped.filter(|dropped| dropped.lines == dropped.repeated) {
+            let day = TenantDay { tenant: tenant.clone(), day };
+            Box::pin(self.inherit_derived(day, succession, dropped.repeated)).await;
         }
         Ok(dropped)
     }

@@ -133,6 +133,14 @@ impl Deletion {
         self.start <= end && self.end >= start
     }
 
+    /// Returns bytes that are equal only for deletions with the same effect.
+    pub(crate) fn identity(&self) -> Vec<u8> {
+        let accepted_before = self.accepted_before.map_or(i64::MAX, Timestamp::nanos);
+        let mut bytes = [self.start, self.end, accepted_before].map(i64::to_le_bytes).concat();
+        bytes.extend(self.query.to_bytes());
+        bytes
+    }
+
     /// Returns true if lines of a stream in `[start, end]` may be deleted.
     pub(crate) fn names(&self, stream: &Labels, start: i64, end: i64) -> bool {
         self.overlaps(start, end) && self.query.matchers().matches(stream)

@@ -393,6 +393,17 @@ impl Deletes {
         self.cache.lock().get(tenant).is_some_and(|cached| !cached.requests.is_empty())
     }
 
+    /// Returns a hash of the active requests that concern a time range, as far as they are cached.
+    pub(crate) fn fingerprint(&self, tenant: &TenantId, (first, last): (i64, i64)) -> u64 {
+        let requests = self.cache.lock().get(tenant).map(|cached| Arc::clone(&cached.requests)).unwrap_or_default();
+        let now = self.clock.now();
+        let active =
+            requests.iter().filter(|request| request.is_active(now) && request.start <= last && request.end >= first);
+        active.fold(0, |hash, request| {
+            xxhash_rust::xxh3::xxh3_64_with_seed(request.request_id.as_bytes(), hash ^ request.status as u64)
+        })
+    }
+
     /// Returns true if queries of the tenant see `detected_level`, which a request may test.
     #[must_use]
     pub fn detects_levels(&self, tenant: &TenantId) -> bool {

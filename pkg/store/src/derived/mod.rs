@@ -6,8 +6,10 @@
 //!   has happened to the catalog since, and blocks that they do not name are read.
 //! * Any of them may be missing, damaged or of another version at any time.
 
+mod head;
 pub(crate) mod keys;
 mod progress;
+pub(crate) mod summary;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,10 +19,12 @@ use parking_lot::Mutex;
 use tailwater_model::TenantId;
 use ulid::Ulid;
 
+pub(crate) use self::head::{Head, Zone};
 pub use self::progress::Progress;
 use crate::Error;
 use crate::catalog::{BlockMeta, Day, names};
 use crate::objects::{ListedObject, Objects};
+use crate::spans::Times;
 
 /// Folder of all derived data. No tenant's folder begins with a dot.
 pub(crate) const FOLDER: &str = ".derived";
@@ -57,13 +61,13 @@ impl DerivedData {
         self.is_enabled
     }
 
-    /// Asks the compactor of this process to build a day anew, if its head is still unreadable or
-    /// has
-    /// one of these runs. Otherwise another member has done so.
-    pub(crate) fn report_damage(&self, day: &TenantDay, runs: Vec<Ulid>) {
+    /// Asks the compactor of this process to build the index or the summary of a day anew, if its
+    /// head is still unreadable or names one of the `suspects`. Otherwise another member has done
+    /// so.
+    pub(crate) fn report_damage(&self, day: &TenantDay, suspects: Vec<Ulid>) {
         let mut damaged = self.damaged.lock();
         if damaged.len() < MAX_DAMAGED_DAYS {
-            damaged.insert(day.clone(), runs);
+            damaged.insert(day.clone(), suspects);
         }
     }
 
@@ -76,6 +80,10 @@ impl TenantDay {
     /// Returns the folder of its derived data.
     pub(crate) fn folder(&self) -> String {
         format!("{FOLDER}/{}", names::day_folder(&self.tenant, self.day))
+    }
+
+    pub(crate) fn times(&self) -> Times {
+        self.day.range().into_inner()
     }
 
     fn of_path(path: &str) -> Option<Self> {
@@ -107,7 +115,7 @@ pub(crate) async fn remove(objects: &Objects, day: &TenantDay) -> Result<(), Err
     let mut listed: Vec<ListedObject> = objects.list(&day.folder()).try_collect().await?;
 
     // A head without its runs would look like damage.
-    let head = keys::Head::path(day);
+    let head = Head::path(day);
     listed.sort_by_key(|object| object.path != head);
     for object in listed {
         objects.delete(&object.path).await?;

@@ -2,10 +2,10 @@
 
 use tailwater_model::TenantId;
 
-use super::keys::Head;
 use super::{TenantDay, is_worthwhile};
 use crate::Error;
 use crate::catalog::Catalog;
+use crate::derived::Head;
 
 /// The state of the derived data of some days. Days that are too small for any do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub struct Progress {
     pub waiting_lines: u64,
     /// Number of lines that have too many keys for the index.
     pub saturated_lines: u64,
+    /// Approximate number of lines that a summary has counted.
+    pub summarized_lines: u64,
 }
 
 impl Progress {
@@ -51,6 +53,12 @@ impl Progress {
 
         let head = Head::read(catalog.objects(), day).await.unwrap_or_default();
         for block in &manifest.blocks {
+            if let Some(outline) =
+                head.summary.as_ref().filter(|outline| outline.has_block(block.id) && !outline.tables.is_empty())
+            {
+                self.summarized_lines += outline.counted.share_of((block.min, block.max), block.lines);
+            }
+
             let Some(zones) = head.blocks.get(&block.id) else {
                 self.waiting_lines += block.lines;
                 continue;

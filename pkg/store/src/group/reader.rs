@@ -1,6 +1,7 @@
 //! Reader of one row group. It fetches and decodes each part when it is first needed.
 
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -233,6 +234,17 @@ impl<'a> GroupReader<'a> {
         let count = tailwater_meaning::level::Level::ALL.len();
         let decode = || Ok(read_indexes(&mut Decoder::new(&self.part(Part::LEVELS)?), self.rows(), count)?);
         filled(&self.levels, decode).map(Vec::as_slice)
+    }
+
+    /// Same as [`GroupReader::levels`], unless they were found by another rule than today's.
+    pub(crate) fn current_levels(&self) -> Result<Option<&[u8]>, Error> {
+        (self.header.level_rule == tailwater_meaning::level::RULE_VERSION).then(|| self.levels()).transpose()
+    }
+
+    /// Returns the names of the structured metadata of all rows, unless only the rows tell them.
+    pub(crate) fn metadata_names(&self) -> Option<BTreeSet<&str>> {
+        let pieces = self.header.shapes.iter().flat_map(|shape| self.header.metadata_pieces(shape));
+        (!self.header.has_packed_metadata).then(|| pieces.map(|piece| self.header.name(piece)).collect())
     }
 
     pub(crate) fn lengths(&self) -> Result<&Lengths, Error> {

@@ -177,7 +177,7 @@ fn remove_leftovers(folder: &FilePath, depth: usize) {
 /// Returns true if a file is a temporary file of an object, such as `name#1`.
 fn is_leftover(name: &str) -> bool {
     let Some((name, number)) = name.rsplit_once('#') else { return false };
-    let ours = [".blk", ".json", ".keys", ".head"].iter().any(|suffix| name.ends_with(suffix));
+    let ours = [".blk", ".json", ".keys", ".summary", ".head"].iter().any(|suffix| name.ends_with(suffix));
     ours && !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit())
 }
 

@@ -19,6 +19,8 @@ mod samples;
 mod select;
 mod sliced;
 mod streams;
+mod summarize;
+mod summarized;
 mod unit;
 mod view;
 mod volume;
@@ -39,6 +41,9 @@ pub use samples::samples;
 pub use select::select;
 pub use sliced::{CacheUse, Search, SliceSettings, Slicer, in_slices};
 pub use streams::{labels, series, stats};
+pub(crate) use summarize::{Summarizer, SummaryFailure};
+pub(crate) use summarized::touched_times;
+use unit::Snapshot;
 pub use unit::{EntrySource, SegmentEntries, Unit};
 pub use volume::volume;
 
@@ -92,6 +97,12 @@ impl SharedStats {
 /// Cancellation flag of a scan. Clones share the flag.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel(Arc<AtomicBool>);
+
+impl From<Arc<AtomicBool>> for Cancel {
+    fn from(flag: Arc<AtomicBool>) -> Self {
+        Self(flag)
+    }
+}
 
 impl Cancel {
     /// Returns true if the scan is cancelled.

@@ -10,7 +10,7 @@ use tailwater_logql::{LogQuery, Prefilter};
 
 use super::overlaps::OverlapSpans;
 use super::samples::parts_for_panes;
-use super::volume::end_of_step;
+use super::volume::VolumeSteps;
 use crate::block::PageInfo;
 use crate::block_reader::{BlockPredicate, GroupUse, Projection};
 use crate::deletes::Deletion;
@@ -160,8 +160,8 @@ pub(super) enum StreamDetail {
     Presence,
     /// Number of entries and bytes of lines.
     Size,
-    /// Bytes of lines and metadata per step; see [`end_of_step`].
-    Volume(Option<i64>),
+    /// Bytes of lines and metadata per step.
+    Volume(VolumeSteps),
     /// Lines.
     Lines,
 }
@@ -202,9 +202,7 @@ impl BlockPredicate for StreamPredicate {
             StreamDetail::Presence => is_whole && (start <= page.min || page.max <= end),
             StreamDetail::Size => within,
             StreamDetail::Volume(_) | StreamDetail::Lines if page.has_metadata => return Some(Projection::Lines),
-            StreamDetail::Volume(step) => {
-                within && end_of_step(page.min, self.times, step) == end_of_step(page.max, self.times, step)
-            }
+            StreamDetail::Volume(_) => within && !self.detail.has_steps_within(page.min, page.max),
             StreamDetail::Lines => return Some(Projection::Lines),
         };
         Some(if table { Projection::Table } else { Projection::Columns })
@@ -234,7 +232,7 @@ impl BlockPredicate for StreamPredicate {
 
     fn takes_totals(&self, (min, max): (i64, i64)) -> bool {
         let (start, end) = self.times;
-        self.group_use() == GroupUse::Parts && start <= min && max <= end && !self.has_steps_within(min, max)
+        self.group_use() == GroupUse::Parts && start <= min && max <= end && !self.detail.has_steps_within(min, max)
     }
 
     fn group_parts(&self, group: &GroupInfo) -> Vec<Part> {
@@ -242,17 +240,16 @@ impl BlockPredicate for StreamPredicate {
         if self.detail != StreamDetail::Presence {
             parts.push(Part::LENGTHS);
         }
-        if self.has_steps_within(group.min, group.max) {
+        if self.detail.has_steps_within(group.min, group.max) {
             parts.extend([Part::SECONDS, Part::FRACTIONS]);
         }
         parts
     }
 }
 
-impl StreamPredicate {
+impl StreamDetail {
     /// Returns true if the scan tells entries in `[min, max]` apart by their time.
-    pub(super) fn has_steps_within(&self, min: i64, max: i64) -> bool {
-        let StreamDetail::Volume(step) = self.detail else { return false };
-        end_of_step(min, self.times, step) != end_of_step(max, self.times, step)
+    pub(super) fn has_steps_within(self, min: i64, max: i64) -> bool {
+        matches!(self, Self::Volume(steps) if steps.end_of_step(min) != steps.end_of_step(max))
     }
 }

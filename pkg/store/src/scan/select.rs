@@ -130,8 +130,8 @@ pub fn select(
     }
     let times = (start, end - 1);
     let deletions = source.deletions()?;
-    let units = source.collect(SeqRange::new(Seq::BEGINNING, request.as_of), times)?;
-    let units = narrow(units, &request.view, request.query.prefilter(), times, cancel);
+    let mut units = source.collect(SeqRange::new(Seq::BEGINNING, request.as_of), times)?;
+    narrow(&mut units, &request.view, request.query.prefilter(), times, cancel);
     let lines: u64 = units.iter().map(Unit::lines).sum();
     let plan = ScanPlan {
         order: match request.direction {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tailwater_logql::matchers::Matchers;
 use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
 use tailwater_visibility::View;
-use tailwater_wire::log::{LabelsRequest, LogError, Partial, SeriesRequest, Stats};
+use tailwater_wire::log::{LabelsRequest, LogError, Partial, SeriesRequest, Stats, add_warnings};
 
 use super::dedup::{SeenEntries, find_duplicates};
 use super::group_visit::GroupVisit;
@@ -24,13 +24,16 @@ use super::overlaps::{OverlapSpans, find_spans};
 use super::page_scheduler::{PageScheduler, PageVisit, ScanPlan, Visit};
 use super::predicates::{StreamDetail, StreamPredicate};
 use super::queue::ScanOrder;
+use super::sliced::overlaps;
 use super::view::ScanView;
-use super::{Cancel, EntrySource, Unit};
+use super::{Cancel, EntrySource, Snapshot, Unit, summarized};
 use crate::block::{Columns, PageInfo};
 use crate::block_reader::BlockPredicate as _;
 use crate::deletes::Deletion;
+use crate::derived::summary::{Cell, Class};
 use crate::entries::{Entries, Run};
 use crate::group::{RowNumber, StreamTotals};
+use crate::spans::{Spans, Times};
 use crate::{ByStream, Error, Stream};
 
 /// Most entries and bytes of which statistics leave out the duplicates. Finding them means reading
@@ -53,14 +56,16 @@ pub(super) enum MatchedRun<'a> {
 pub(super) struct RunSizes<'a> {
     stream: &'a Stream,
     /// A time that is in the same step as all entries, unless they are listed.
-    pub(super) time: i64,
+    time: i64,
     lines: u64,
     /// Bytes of the lines.
-    pub(super) bytes: u64,
+    bytes: u64,
     /// Bytes of structured metadata.
-    pub(super) metadata_bytes: u64,
+    metadata_bytes: u64,
     /// Timestamp and line length of each entry, if some may be outside the time range or the step.
-    pub(super) entries: Option<&'a Columns>,
+    entries: Option<&'a Columns>,
+    /// True if a summary knows that they all repeat other entries.
+    are_duplicates: bool,
 }
 
 impl MatchedRun<'_> {
@@ -86,6 +91,26 @@ impl MatchedRun<'_> {
         }
     }
 
+    /// Calls `f` with the time and the bytes, metadata included, of the entries in a time range.
+    /// Those of one step may come together.
+    pub(super) fn for_each_size(&self, (start, end): Times, mut f: impl FnMut(i64, u64)) {
+        match self {
+            Self::Run(batch, run) => {
+                for entry in batch.entries(run).iter().filter(|entry| (start..=end).contains(&entry.timestamp)) {
+                    f(entry.timestamp, batch.bytes(entry));
+                }
+            }
+            Self::Sizes(RunSizes { entries: Some(columns), .. }) => {
+                for (time, len) in
+                    columns.times.iter().zip(&columns.lengths).filter(|(time, _)| (start..=end).contains(*time))
+                {
+                    f(*time, (*len).into());
+                }
+            }
+            Self::Sizes(sizes) => f(sizes.time, sizes.bytes + sizes.metadata_bytes),
+        }
+    }
+
     /// Returns true if an entry is in `[start, end]`.
     fn has_entry(&self, start: i64, end: i64) -> bool {
         let inside = |time: &i64| (start..=end).contains(time);
@@ -108,7 +133,13 @@ impl<'a> RunSizes<'a> {
             bytes,
             metadata_bytes: 0,
             entries: page.columns.as_ref(),
+            are_duplicates: false,
         }
+    }
+
+    pub(super) fn of_cell(stream: &'a Stream, class: &Class, cell: &Cell, time: i64) -> Self {
+        let Cell { lines, bytes, metadata_bytes, .. } = *cell;
+        Self { stream, time, lines, bytes, metadata_bytes, entries: None, are_duplicates: class.is_duplicate }
     }
 
     fn of_totals(stream: &'a Stream, totals: StreamTotals, time: i64) -> Self {
@@ -120,6 +151,7 @@ impl<'a> RunSizes<'a> {
             bytes: bytes.into(),
             metadata_bytes: metadata_bytes.into(),
             entries: None,
+            are_duplicates: false,
         }
     }
 }
@@ -133,7 +165,7 @@ fn visit_sizes(
 ) -> Result<(), Error> {
     let reader = group.reader;
     let lengths = if predicate.detail == StreamDetail::Presence { None } else { Some(reader.lengths()?) };
-    let times = if predicate.has_steps_within(reader.info.min, reader.info.max) { reader.times()? } else { &[] };
+    let times = if predicate.detail.has_steps_within(reader.info.min, reader.info.max) { reader.times()? } else { &[] };
     let time_of = |row: RowNumber| times.get(row as usize).copied().unwrap_or(reader.info.min).max(predicate.times.0);
     let runs = reader.runs()?;
     let run_of_row = reader.run_of_row()?;
@@ -142,7 +174,7 @@ fn visit_sizes(
         let Some(stream) = group.stream(runs[usize::from(run_of_row[rows[0] as usize])].stream) else { continue };
         while let [first, later @ ..] = rows {
             let time = time_of(*first);
-            let len = 1 + later.partition_point(|row| !predicate.has_steps_within(time, time_of(*row)));
+            let len = 1 + later.partition_point(|row| !predicate.detail.has_steps_within(time, time_of(*row)));
             let in_step = &rows[..len];
             rows = &rows[len..];
 
@@ -154,6 +186,7 @@ fn visit_sizes(
                 bytes: lengths.map_or(0, |lengths| sum(&lengths.lines)),
                 metadata_bytes: lengths.map_or(0, |lengths| sum(&lengths.metadata)),
                 entries: None,
+                are_duplicates: false,
             }));
         }
     }
@@ -181,18 +214,39 @@ fn rows_to_rebuild(
     Ok(needed)
 }
 
-/// Calls `f` for every run of a [`RunScan`]. Returns warnings about missing parts.
+/// Calls `f` with the sizes that summaries have, and with the runs of a [`RunScan`] of all other
+/// times. It also gets the time range whose entries count in that call. Returns warnings about
+/// missing parts.
 pub(super) fn for_each_run(
     source: &dyn EntrySource,
-    streams: (&View, &[Arc<Matchers>]),
-    range: (Timestamp, Timestamp),
-    options: (StreamDetail, Arc<[Deletion]>, bool),
+    (view, matchers): (&View, &[Arc<Matchers>]),
+    times: Times,
+    detail: StreamDetail,
     cancel: &Cancel,
-    f: impl FnMut(MatchedRun<'_>),
+    mut f: impl FnMut(MatchedRun<'_>, Times),
 ) -> Result<Vec<String>, LogError> {
-    let scan = RunScan::new(source, streams, range, options, cancel)?;
-    scan.work(f);
-    scan.finish()
+    let log = source.log();
+    let detect_level = source.detects_levels();
+    let deletions = source.deletions()?;
+    let units = source.collect(SeqRange::new(Seq::BEGINNING, Seq::MAX), times)?;
+
+    let input = summarized::Input { log, units: &units, deletions: &deletions, detect_level, view, times, cancel };
+    let covered = summarized::visit_sizes(&input, matchers, detail, &mut |matched| f(matched, times))?;
+
+    let lost: Vec<Unit> = units.iter().filter(|unit| matches!(unit, Unit::Lost(_))).cloned().collect();
+    let rest = Spans::of(times).without(&covered);
+    let parts = rest.iter().map(|times| (times, units.iter().filter(|unit| overlaps(unit, times)).cloned().collect()));
+
+    let mut warnings = Vec::new();
+    for (times, units) in std::iter::once((times, lost)).chain(parts).filter(|(_, units)| !units.is_empty()) {
+        let source = Snapshot { log, units, deletions: Arc::clone(&deletions) };
+        let range = (Timestamp(times.0), Timestamp(times.1));
+        let scan =
+            RunScan::new(&source, (view, matchers), range, (detail, Arc::clone(&deletions), detect_level), cancel)?;
+        scan.work(|matched| f(matched, times));
+        add_warnings(&mut warnings, scan.finish()?);
+    }
+    Ok(warnings)
 }
 
 /// Scan of the runs of selected streams that may have entries in a time range.
@@ -360,10 +414,10 @@ fn find_streams(
 ) -> Result<Partial<BTreeSet<Labels>>, LogError> {
     // A stream has another ID in each stripe of each block.
     let mut found: HashSet<Labels> = HashSet::new();
-    let options = (StreamDetail::Presence, source.deletions()?, source.detects_levels());
-    let warnings = for_each_run(source, streams, range, options, cancel, |matched| {
+    let times = (range.0.nanos(), range.1.nanos());
+    let warnings = for_each_run(source, streams, times, StreamDetail::Presence, cancel, |matched, (start, end)| {
         let stream = matched.stream();
-        if !found.contains(&stream.labels) && matched.has_entry(range.0.nanos(), range.1.nanos()) {
+        if !found.contains(&stream.labels) && matched.has_entry(start, end) {
             found.insert(stream.labels.clone());
         }
     })?;
@@ -412,14 +466,14 @@ pub fn stats(source: &dyn EntrySource, request: &SeriesRequest, cancel: &Cancel)
     let mut stats = Stats::default();
     let mut streams: HashSet<Labels> = HashSet::new();
     let mut last = None;
-    let range = (request.start, request.end);
-    let options = (StreamDetail::Size, source.deletions()?, source.detects_levels());
-    let warnings = for_each_run(source, (&request.view, &request.matchers), range, options, cancel, |matched| {
-        let (entries, bytes) = matched.size_within(range.0.nanos(), range.1.nanos());
+    let selection = (&request.view, &request.matchers[..]);
+    let times = (request.start.nanos(), request.end.nanos());
+    let warnings = for_each_run(source, selection, times, StreamDetail::Size, cancel, |matched, (start, end)| {
+        let (entries, bytes) = matched.size_within(start, end);
         if entries > 0 {
             stats.entries += entries;
             stats.bytes += bytes;
-            // All runs of a batch count as one chunk, and so does each page.
+            // All runs of a batch count as one chunk, and so does each page or cell.
             let seq = match &matched {
                 MatchedRun::Run(batch, run) => Some(batch.position(run.first).seq),
                 MatchedRun::Sizes(_) => None,
@@ -443,24 +497,29 @@ fn subtract_duplicates(
     cancel: &Cancel,
     stats: &mut Stats,
 ) -> Result<(), LogError> {
-    let (seen, seed) = (SeenEntries::default(), fastrand::u64(..));
-    let times = request.start.nanos()..=request.end.nanos();
-    let options = (StreamDetail::Lines, source.deletions()?, source.detects_levels());
-    for_each_run(
-        source,
-        (&request.view, &request.matchers),
-        (request.start, request.end),
-        options,
-        cancel,
-        |matched| {
-            let MatchedRun::Run(batch, run) = matched else { return };
+    let seen = SeenEntries::default();
+    let seed = fastrand::u64(..);
+    let selection = (&request.view, &request.matchers[..]);
+    let times = (request.start.nanos(), request.end.nanos());
+    let mut repeated = Stats::default();
+
+    for_each_run(source, selection, times, StreamDetail::Lines, cancel, |matched, (start, end)| match matched {
+        MatchedRun::Sizes(sizes) if sizes.are_duplicates => {
+            repeated.entries += sizes.lines;
+            repeated.bytes += sizes.bytes;
+        }
+        MatchedRun::Sizes(_) => {}
+        MatchedRun::Run(batch, run) => {
             for (i, entry) in batch.entries(run).iter().enumerate() {
-                if times.contains(&entry.timestamp) && !seen.insert(batch, run, (i, entry), seed).0 {
-                    stats.entries = stats.entries.saturating_sub(1);
-                    stats.bytes = stats.bytes.saturating_sub(entry.line_len.into());
+                if (start..=end).contains(&entry.timestamp) && !seen.insert(batch, run, (i, entry), seed).0 {
+                    repeated.entries += 1;
+                    repeated.bytes += u64::from(entry.line_len);
                 }
             }
-        },
-    )?;
+        }
+    })?;
+
+    stats.entries = stats.entries.saturating_sub(repeated.entries);
+    stats.bytes = stats.bytes.saturating_sub(repeated.bytes);
     Ok(())
 }

@@ -11,6 +11,7 @@ use crate::Error;
 use crate::block_reader::Block;
 use crate::deletes::Deletion;
 use crate::entries::Entries;
+use crate::spans::Times;
 
 /// Entries of one tenant that can be scanned.
 pub trait EntrySource: Sync {
@@ -38,6 +39,27 @@ pub trait EntrySource: Sync {
     /// Returns true if deletions see `detected_level`, for scans whose request does not tell.
     fn detects_levels(&self) -> bool {
         true
+    }
+}
+
+/// Units and delete requests as they were when a query began.
+pub(crate) struct Snapshot {
+    pub(crate) log: LogId,
+    pub(crate) units: Vec<Unit>,
+    pub(crate) deletions: Arc<[Deletion]>,
+}
+
+impl EntrySource for Snapshot {
+    fn log(&self) -> LogId {
+        self.log
+    }
+
+    fn collect(&self, _: SeqRange, _: Times) -> Result<Vec<Unit>, LogError> {
+        Ok(self.units.clone())
+    }
+
+    fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
+        Ok(Arc::clone(&self.deletions))
     }
 }
 
@@ -81,6 +103,14 @@ pub trait SegmentEntries: Send + Sync {
 }
 
 impl Unit {
+    pub(crate) fn as_block(&self) -> Option<&Block> {
+        if let Self::Block(block) = self { Some(block) } else { None }
+    }
+
+    pub(super) fn times(&self) -> Times {
+        (self.min(), self.max())
+    }
+
     /// Returns a lower bound of the timestamps.
     pub(super) fn min(&self) -> i64 {
         match self {

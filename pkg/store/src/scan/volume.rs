@@ -4,22 +4,34 @@
 use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
+use smallvec::SmallVec;
 use tailwater_logql::metric::Steps;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::log::{LogError, Partial, StreamVolume, VolumeRequest};
 
 use super::predicates::StreamDetail;
-use super::streams::{MatchedRun, for_each_run};
+use super::streams::for_each_run;
 use super::{Cancel, EntrySource};
+use crate::spans::Times;
 
-/// Returns the end of the step that contains `time`. The range has inclusive ends.
-pub(super) fn end_of_step(time: i64, (start, end): (i64, i64), step: Option<i64>) -> i64 {
-    match step {
-        // The last step includes the end of the range, even if that is a multiple of the step.
-        Some(step) if time < end => {
-            Steps::floor(Timestamp(time), Timestamp(start), step).nanos().saturating_add(step.max(1)).min(end)
+/// The steps of a request, whatever part of its range is scanned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct VolumeSteps {
+    pub(super) range: Times,
+    pub(super) step: Option<i64>,
+}
+
+impl VolumeSteps {
+    /// Returns the end of the step that contains `time`.
+    pub(super) fn end_of_step(self, time: i64) -> i64 {
+        let (start, end) = self.range;
+        match self.step {
+            // The last step includes the end of the range, even if that is a multiple of the step.
+            Some(step) if time < end => {
+                Steps::floor(Timestamp(time), Timestamp(start), step).nanos().saturating_add(step.max(1)).min(end)
+            }
+            _ => end,
         }
-        _ => end,
     }
 }
 
@@ -33,53 +45,27 @@ pub fn volume(
     cancel: &Cancel,
 ) -> Result<Partial<Vec<StreamVolume>>, LogError> {
     let series = &request.series;
-    let (start, end) = (series.start.nanos(), series.end.nanos());
+    let steps = VolumeSteps { range: (series.start.nanos(), series.end.nanos()), step: request.step };
+    let selection = (&series.view, &series.matchers[..]);
     let mut streams: HashMap<Labels, BTreeMap<i64, u64>> = HashMap::new();
-    let options = (StreamDetail::Volume(request.step), source.deletions()?, source.detects_levels());
-    let warnings = for_each_run(
-        source,
-        (&series.view, &series.matchers),
-        (series.start, series.end),
-        options,
-        cancel,
-        |matched| {
+
+    let warnings =
+        for_each_run(source, selection, steps.range, StreamDetail::Volume(steps), cancel, |matched, times| {
             // Consecutive entries are usually in one step, so their bytes are added up first.
-            let mut current: Option<(i64, u64)> = None;
-            let stream = matched.stream();
-            let mut add = |step: i64, bytes: u64| {
-                let steps = streams.entry(stream.labels.clone()).or_default();
-                *steps.entry(step).or_default() += bytes;
-            };
-            let mut count = |timestamp: i64, bytes: u64| {
-                if !(start..=end).contains(&timestamp) {
-                    return;
+            let mut sums: SmallVec<[(i64, u64); 4]> = SmallVec::new();
+            matched.for_each_size(times, |timestamp, bytes| {
+                let step = steps.end_of_step(timestamp);
+                match sums.last_mut() {
+                    Some((last, sum)) if *last == step => *sum += bytes,
+                    _ => sums.push((step, bytes)),
                 }
-                let step = end_of_step(timestamp, (start, end), request.step);
-                match &mut current {
-                    Some((of, sum)) if *of == step => *sum += bytes,
-                    _ => {
-                        if let Some((of, sum)) = current.replace((step, bytes)) {
-                            add(of, sum);
-                        }
-                    }
-                }
-            };
-            match &matched {
-                MatchedRun::Run(batch, run) => {
-                    batch.entries(run).iter().for_each(|e| count(e.timestamp, batch.bytes(e)))
-                }
-                MatchedRun::Sizes(sizes) => match sizes.entries {
-                    None => count(sizes.time, sizes.bytes + sizes.metadata_bytes),
-                    Some(columns) => {
-                        columns.times.iter().zip(&columns.lengths).for_each(|(time, len)| count(*time, (*len).into()));
-                    }
-                },
+            });
+
+            for (step, bytes) in sums {
+                *streams.entry(matched.stream().labels.clone()).or_default().entry(step).or_default() += bytes;
             }
-            if let Some((of, sum)) = current {
-                add(of, sum);
-            }
-        },
-    )?;
+        })?;
+
     let volume = |(labels, steps): (Labels, BTreeMap<i64, u64>)| StreamVolume {
         labels,
         bytes: steps.into_iter().map(|(step, bytes)| (Timestamp(step), bytes)).collect(),
@@ -90,6 +76,10 @@ pub fn volume(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn end_of_step(time: i64, range: Times, step: Option<i64>) -> i64 {
+        VolumeSteps { range, step }.end_of_step(time)
+    }
 
     #[test]
     fn steps_end_at_multiples_or_range_end() {

@@ -148,3 +148,14 @@ test('groups count all errors, not the newest, and tell their first times', asyn
   await tab.page.getByRole('link', { name: 'and 450 other errors' }).click();
   await tab.sees('h1', /^7 patterns in 3,001 lines$/);
 });
+
+test('the first screen does not wait for slow labels or volumes', async (t) => {
+  await pushEvery('api', { from: thisMinute() - MINUTE, to: thisMinute(), every: 1000 }, 'ERROR call failed', 'slow');
+  const tab = await Tab.create(browser, t);
+  await tab.page.route(/\/v1\/(labels|index\/volume)/, () => {});
+
+  await tab.page.goto(`${server.url}/ui/?tenant=slow`);
+  await tab.sees('.trend h1', /^60 errors$/);
+  await tab.sees('.shapes ol', /call failed/);
+  await tab.sees('.newest-lines ol', /call failed/);
+});

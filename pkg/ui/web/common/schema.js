@@ -120,3 +120,18 @@ export async function loadSchema(api, start, end, terms, searched) {
   }
   return { ...schema, ...(await chooseAttributes(api, newest, terms, schema, searched).catch(isInvalid)) };
 }
+
+/**
+ * The schema as the newest line of a service shows it, if there is one that has the `needed` label.
+ * @param {Api} api
+ * @param {Ts} start
+ * @param {Ts} end
+ * @param {string} [needed]
+ * @returns {Promise<Schema | undefined>}
+ */
+export async function guessSchema(api, start, end, needed = SERVICE_NAME) {
+  const query = `{${SERVICE_NAME}=~".+"}`;
+  const { lines } = await api.lines({ query, start, end, limit: 1, direction: 'backward' });
+  const labels = Object.keys(lines[0]?.stream.labels ?? {}).sort();
+  return labels.includes(needed) ? { labels, service: SERVICE_NAME } : undefined;
+}

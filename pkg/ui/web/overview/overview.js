@@ -6,7 +6,7 @@ import { ERROR } from '../common/levels.js';
 import { SERVICE_NAME } from '../common/logql.js';
 import { boundsOf, spanOf } from '../common/range.js';
 import { present } from '../common/runs.js';
-import { loadSchema } from '../common/schema.js';
+import { guessSchema, loadSchema } from '../common/schema.js';
 import { Sources } from '../common/sources.js';
 import { minimumLevel } from '../common/terms.js';
 import { now, SECOND, sleep, toMs } from '../common/time.js';
@@ -26,11 +26,13 @@ import { Services } from './services.js';
 import { Survey } from './survey.js';
 
 /** @import { Failure } from '../common/api.js' */
+/** @import { Schema } from '../common/logql.js' */
 /** @import { Chart } from '../common/steps.js' */
 /** @import { Screen } from '../main.js' */
-/** @import { Group } from './survey.js' */
+/** @import { ErrorGroups, Group } from './survey.js' */
 
 const COUNT_INTERVAL = 15 * SECOND;
+const LABELS_PATIENCE = 200;
 const NEWEST_LINES = 11;
 
 export class Overview {
@@ -53,6 +55,15 @@ export class Overview {
   /** Numbers the counts, so that a late answer for an earlier one is dropped. */
   #turn = 0;
   #hasAllErrors = false;
+  #isCounting = false;
+  /** @type {Promise<Schema> | undefined} */
+  #loadingSchema;
+  /**
+   * The last one that came too late for its count.
+   * @type {Schema | undefined}
+   */
+  #lateSchema;
+  #hasNewLabels = false;
   /**
    * Names of the groups that the last count found.
    * @type {Set<string>}
@@ -148,20 +159,43 @@ export class Overview {
 
   async #refresh() {
     const { api, route } = this.screen;
-    const isDue = now() >= this.#nextCountAt;
+    const isDue = now() >= this.#nextCountAt || (this.#hasNewLabels && !this.#isCounting);
+    this.#firing.refresh(api);
     if (isDue || !this.#survey) {
-      const { start, end } = boundsOf(this.range);
       api.warnings.clear();
-      const schema = await loadSchema(api, start, end, []);
+      this.#hasNewLabels = false;
+      const schema = await this.#findSchema();
       const label = route.by ?? schema.service;
       if (this.#survey?.label === label) this.#survey.schema = schema;
       else this.#survey = new Survey(api, this.range, schema, label);
     }
     const drawing = (isDue || !route.to) && this.#drawNewest(this.#survey);
     // Counting may take long, and the newest lines go on meanwhile.
-    if (isDue) this.#count(this.#survey).catch((error) => this.#fail(error));
-    this.#firing.refresh(api);
+    if (isDue) this.#countAside(this.#survey);
     await drawing;
+  }
+
+  /** If the labels of the whole range take long, the screen goes on with those that are known. */
+  async #findSchema() {
+    const { api, route } = this.screen;
+    const { start, end } = boundsOf(this.range);
+    this.#loadingSchema ??= loadSchema(api, start, end, []).finally(() => {
+      this.#loadingSchema = undefined;
+    });
+    const loading = this.#loadingSchema;
+    const quick = await Promise.race([loading, sleep(LABELS_PATIENCE).then(() => undefined)]);
+    if (quick) return quick;
+
+    const known = this.#lateSchema ?? this.#survey?.schema ?? (await guessSchema(api, start, end, route.by));
+    if (!known) return loading;
+    loading.then(
+      (schema) => {
+        this.#lateSchema = schema;
+        if (schema.labels.join() !== known.labels.join()) this.#hasNewLabels = true;
+      },
+      (error) => this.#fail(error),
+    );
+    return known;
   }
 
   /** @param {Survey} survey */
@@ -196,6 +230,13 @@ export class Overview {
         return view.element;
       }),
     );
+  }
+
+  /** @param {Survey} survey */
+  async #countAside(survey) {
+    this.#isCounting = true;
+    await this.#count(survey).catch((error) => this.#fail(error));
+    this.#isCounting = false;
   }
 
   /** @param {Survey} survey */
@@ -235,21 +276,27 @@ export class Overview {
     const sampling = survey.groupNewestErrors(errors).then((sample) => {
       // Exact counts stay until the next ones arrive.
       if (!(sample.isSample && this.#hasAllErrors)) this.#errors.drawGroups(sample, survey.label);
+      this.#drawAllErrors(survey, sample, turn);
       return sample;
     });
     const [rise, sample] = await Promise.all([finding, sampling]);
     this.#errors.drawRise(counts, rise, sample.newest, survey.label);
 
-    const refine = async () => {
-      const all = sample.isSample && sample.hasShapes ? await survey.groupAllErrors(sample, chooseListed) : undefined;
-      if (turn !== this.#turn) return;
-      this.#hasAllErrors = all !== undefined;
-      this.#errors.drawGroups(all ?? sample, survey.label);
-
-      const explanation = rise && (await survey.rises.explain(rise));
+    Promise.resolve(rise && survey.rises.explain(rise)).then((explanation) => {
       if (turn === this.#turn) this.#errors.drawExplanation(rise, explanation);
-    };
-    refine();
+    });
+  }
+
+  /**
+   * @param {Survey} survey
+   * @param {ErrorGroups} sample
+   * @param {number} turn
+   */
+  async #drawAllErrors(survey, sample, turn) {
+    const all = sample.isSample && sample.hasShapes ? await survey.groupAllErrors(sample, chooseListed) : undefined;
+    if (turn !== this.#turn) return;
+    this.#hasAllErrors = all !== undefined;
+    this.#errors.drawGroups(all ?? sample, survey.label);
   }
 
   /** @param {unknown} error */

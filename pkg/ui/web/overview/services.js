@@ -251,9 +251,20 @@ export class Services {
     this.#more.hidden = !others.length;
     setText(this.#more, `${number(others.length)} more, ${failing ? number(failing) : 'none'} with errors`);
 
+    await Promise.all([this.#drawBytes(survey), this.#drawNewest(survey)]);
+  }
+
+  /** @param {Survey} survey */
+  async #drawBytes(survey) {
     const byteRates = await survey.byteRates().catch(() => new Map());
     for (const row of this.#rows) {
       setText(row.bytes, byteRates.has(row.group.name) ? bytes(byteRates.get(row.group.name)) : '–');
+    }
+  }
+
+  /** @param {Survey} survey */
+  async #drawNewest(survey) {
+    for (const row of this.#rows) {
       for (const line of await survey.newest(row.terms, 1, row.group.errors > 0)) row.drawNewest(line);
     }
   }

@@ -96,6 +96,11 @@ pub struct BlockScanStats {
     pub decompressed_bytes: u64,
     /// Number of the lines in these pages.
     pub lines: u64,
+    /// Lines that indexes of keys have excluded. It is not sent to other members, because the one
+    /// that plans a query counts them.
+    pub skipped_lines: u64,
+    /// Lines that passed the pipeline and were counted from summaries. It is not sent either.
+    pub summarized_lines: u64,
 }
 
 impl std::ops::AddAssign for BlockScanStats {
@@ -111,5 +116,7 @@ impl std::ops::AddAssign for BlockScanStats {
         self.compressed_bytes += more.compressed_bytes;
         self.decompressed_bytes += more.decompressed_bytes;
         self.lines += more.lines;
+        self.skipped_lines += more.skipped_lines;
+        self.summarized_lines += more.summarized_lines;
     }
 }

@@ -99,6 +99,8 @@ impl QueryStats {
                 "fetchedBytes": fetched_bytes,
                 "fetchTime": Duration::from_nanos(fetch_nanos).as_secs_f64(),
                 "cacheHits": cache_hits,
+                "linesPrunedByKeys": self.blocks.skipped_lines,
+                "summarizedLines": self.blocks.summarized_lines,
                 "columnLines": self.column_lines,
                 "textLines": self.lines.saturating_sub(self.column_lines),
             },

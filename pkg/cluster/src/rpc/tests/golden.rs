@@ -252,6 +252,7 @@ fn scanned() -> ScanStats {
         compressed_bytes: 13,
         decompressed_bytes: 14,
         lines: 15,
+        ..BlockScanStats::default()
     };
     ScanStats { lines: 1, bytes: 2, column_lines: 0, matched: 3, batches: 4, blocks, ..ScanStats::default() }
 }

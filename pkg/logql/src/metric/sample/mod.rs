@@ -5,6 +5,7 @@
 //!   `__error__`. Only filters, and an `unwrap` of a missing or empty label, skip lines.
 //! * Series have dense numbers in order of first occurrence, stable for the life of the runner.
 
+mod label_use;
 mod tally;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use tailwater_golang::{bytes, duration, number};
 use tailwater_model::{Labels, Timestamp};
 
+pub use self::label_use::LabelUse;
 use super::column::Column;
 use super::grid::Grid;
 use super::hints::{ExtractionHints, SeriesGrouping, hints};
@@ -314,6 +316,12 @@ impl SampleRunner {
     #[inline]
     pub fn line_value(&self, bytes: u32) -> f64 {
         if matches!(self.query.extractor, Extractor::Bytes) { f64::from(bytes) } else { 1.0 }
+    }
+
+    /// Returns the sum of [`SampleRunner::line_value`] for lines with this total length.
+    #[must_use]
+    pub fn value_of_lines(&self, lines: u64, bytes: u64) -> f64 {
+        if matches!(self.query.extractor, Extractor::Bytes) { bytes as f64 } else { lines as f64 }
     }
 
     /// Processes a line of the current stream. Returns its series and value, or `None` if it is not

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use tailwater_meaning::level::{self, Level};
 use tailwater_model::Timestamp;
 
 use super::{SampleQuery, SampleRunner};
 use crate::Error;
 use crate::ast::{LogExpr, RangeAggregation, RangeOp};
+use crate::pipeline::SHAPE_LABEL;
 use crate::tally::{Counter, TallyOptions};
 
 impl SampleQuery {
@@ -43,6 +45,16 @@ impl SampleQuery {
 }
 
 impl SampleRunner {
+    /// Returns the shape and the level under which lines of the current stream are tallied, or
+    /// `None` if they do not pass. The query must have a [`LabelUse`](super::LabelUse).
+    pub fn message_of<'a>(&'a mut self, shape: &'a str, metadata: &[(&str, &str)]) -> Option<(&'a str, Level)> {
+        self.pipeline_runner.run(&self.query.pipeline, Timestamp(0), &[], metadata)?;
+
+        let labels = &self.pipeline_runner.labels;
+        let level = labels.get_by_name(level::LABEL).map_or(Level::Unknown, Level::of_detected);
+        Some((labels.get_by_name(SHAPE_LABEL).unwrap_or(shape), level))
+    }
+
     /// Counts a line of the current stream. Returns false if it does not pass.
     pub fn tally(&mut self, counter: &mut Counter, time: Timestamp, line: &[u8], metadata: &[(&str, &str)]) -> bool {
         let pipeline = &self.query.pipeline;

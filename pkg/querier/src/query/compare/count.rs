@@ -114,6 +114,8 @@ pub(super) struct Counting<'a> {
     expr: LogExpr,
     tenants: Vec<TenantId>,
     windows: Sides<Windows>,
+    /// The lines that tallies have taken from summaries.
+    summarized_lines: u64,
     warnings: Vec<String>,
 }
 
@@ -128,7 +130,15 @@ impl<'a> Counting<'a> {
             tenants = selected;
         }
 
-        let mut counting = Self { querier, request, expr, tenants, windows: Sides::default(), warnings: Vec::new() };
+        let mut counting = Self {
+            querier,
+            request,
+            expr,
+            tenants,
+            windows: Sides::default(),
+            summarized_lines: 0,
+            warnings: Vec::new(),
+        };
         counting.windows.range = Windows::new(&request.range, counting.fraction(&request.range).await?);
         counting.windows.baseline = Windows::new(&request.baseline, counting.fraction(&request.baseline).await?);
         Ok(counting)
@@ -147,7 +157,14 @@ impl<'a> Counting<'a> {
         // Filters may leave few of these lines, and rejecting the others is cheap.
         if lines > self.request.max_lines && !self.expr.stages.is_empty() {
             let query = compile(self.expr.clone(), TallyOptions::default()).await?;
+            self.summarized_lines = 0;
             lines = self.tally(&query, &Windows::new(spans, 1.0).grids).await?.lines;
+
+            // The summaries that have counted lines have their messages too, so those are not read.
+            let TallyOptions { fields, curve, .. } = self.request.options;
+            if !fields && curve.is_none() && lines.saturating_sub(self.summarized_lines) <= self.request.max_lines {
+                return Ok(1.0);
+            }
         }
         Ok((self.request.max_lines as f64 / lines.max(1) as f64).min(1.0))
     }
@@ -193,6 +210,7 @@ impl<'a> Counting<'a> {
             add_warnings(&mut self.warnings, responses.warnings.into_iter().map(explain));
             for part in responses.values {
                 self.querier.count_scanned(&tenant, part.scanned);
+                self.summarized_lines += part.scanned.blocks.summarized_lines;
                 add_warnings(&mut self.warnings, part.warnings);
                 run_blocking(|| sum.add(part.tally));
             }

@@ -278,7 +278,6 @@ mod tests {
         }
     }
 
-
     #[test]
     fn token_file_is_trimmed_and_followed() {
         let folder = tempfile::tempdir().unwrap();

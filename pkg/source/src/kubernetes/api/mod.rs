@@ -254,7 +254,7 @@ impl Api {
             SourceError::temporary(format!("cannot reach the cluster at {url}: {}", client::describe(error)))
         };
         let _permit = self.opening.acquire().await;
-        
+
         let request = request.body(body).map_err(|error| failed(&error))?;
         let response = tokio::time::timeout(http::TIMEOUT, client::send(&self.client().await?, request)).await;
         let response = response.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;

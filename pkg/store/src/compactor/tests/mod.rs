@@ -40,8 +40,10 @@ pub(super) struct Line {
     pub(super) metadata: Vec<(String, String)>,
 }
 
+/// Further labels may follow the value of `app`, as in `shop,pod=1`.
 pub(super) fn labels(app: &str) -> Labels {
-    Labels::from_pairs(vec![("app".into(), app.into())])
+    let pairs = app.split(',').map(|pair| pair.split_once('=').unwrap_or(("app", pair)));
+    Labels::from_pairs(pairs.map(|(name, value)| (name.into(), value.into())).collect())
 }
 
 /// Builds a block with small pages.

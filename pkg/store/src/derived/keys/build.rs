@@ -6,10 +6,11 @@
 use std::ops::Range;
 
 use super::extract::{for_each_key, has_disguised_character};
-use super::{Head, Key, Posting, RunStore, Zone};
+use super::{Key, Posting, RunStore};
 use crate::Error;
 use crate::block::{BlockFooter, LogEntries, SequentialReader};
 use crate::catalog::{BatchRange, BlockMeta};
+use crate::derived::{Head, Zone};
 
 /// Maximum number of postings that are sorted at once. Tests use few.
 const MAX_POSTINGS: usize = if cfg!(test) { 512 } else { 1 << 21 };

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use hashbrown::HashSet;
 
 use super::run::PAGES_PER_OBJECT;
-use super::{Head, KeyRun, Posting, RunStore};
+use super::{KeyRun, Posting, RunStore};
 use crate::Error;
 use crate::block::frame::verify_checksum;
+use crate::derived::Head;
 
 const MAX_INPUTS: usize = 16;
 

@@ -3,22 +3,21 @@
 //!
 //! A **key** is the hash of a short piece of text ([`extract`]). A **zone** is the entries of one
 //! stripe. A **run** maps keys to the zones that have them, in pages that a key addresses directly
-//! ([`run`], [`page`]). The **head** lists the runs, and the zones of each block ([`head`]).
+//! ([`run`], [`page`]). The **head** lists the runs, and the zones of each block ([`super::head`]).
 //!
 //! Invariant: each entry of a block that the head names is in one of that block's zones. Unless the
 //! zone is saturated, its run has every key of the entry's line, metadata values and label values.
 
 mod build;
 mod extract;
-mod head;
 mod merge;
 mod page;
 mod run;
 mod search;
 
 pub(crate) use self::build::IndexBuilder;
-pub(crate) use self::head::{Head, Zone};
 pub(crate) use self::merge::{merge_runs, runs_to_merge};
+pub(super) use self::run::MAX_PAGES;
 pub(crate) use self::run::{KeyRun, RunStore};
 pub(crate) use self::search::{KeySearch, Postings, ROUNDS};
 

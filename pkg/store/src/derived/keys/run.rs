@@ -19,20 +19,20 @@ use crate::objects::Objects;
 const PAGE_BYTES: u64 = if cfg!(test) { 64 } else { 8 << 10 };
 
 /// Maximum number of pages of a run. Every cold search reads their sizes with the head.
-pub(super) const MAX_PAGES: usize = 1 << 14;
+pub(in crate::derived) const MAX_PAGES: usize = 1 << 14;
 
 pub(super) const PAGES_PER_OBJECT: usize = 256;
 
 /// A run as the head lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyRun {
-    pub(super) id: Ulid,
+    pub(in crate::derived) id: Ulid,
     /// Numbers of its zones.
     pub(crate) zones: Range<u32>,
     /// Number of these zones that belonged to a block when it was written.
-    pub(super) live_zones: u32,
+    pub(in crate::derived) live_zones: u32,
     /// Size of each page in bytes. Their number is a power of two.
-    pub(super) page_sizes: Vec<u32>,
+    pub(in crate::derived) page_sizes: Vec<u32>,
 }
 
 impl KeyRun {

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use tailwater_logql::Prefilter;
 
+use super::Key;
 use super::extract::{for_each_key, has_folded_letter};
-use super::{Key, Zone};
+use crate::derived::Zone;
 
 /// Maximum number of texts that a query looks up.
 const MAX_NEEDLES: usize = 16;

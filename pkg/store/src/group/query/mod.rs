@@ -11,6 +11,7 @@ mod column_search;
 mod labels;
 mod line_search;
 mod needle;
+mod numbered;
 mod series;
 mod tally;
 
@@ -26,6 +27,7 @@ use tailwater_meaning::level;
 use self::labels::Source;
 use self::line_search::{LineSearch, Outlook};
 use self::needle::Needle;
+use self::numbered::NumberedSeries;
 use self::series::SeriesLookup;
 pub(crate) use self::series::{RowSeries, SeriesRun};
 use super::RowNumber;
@@ -140,11 +142,13 @@ struct Tasks<'q> {
 pub(crate) struct ColumnQuery<'q> {
     planner: Planner<'q>,
     lines: LineSearch,
+    /// It holds for one [`Sink::Series`].
+    numbered: NumberedSeries<'q>,
 }
 
 impl<'q> ColumnQuery<'q> {
     pub(crate) fn new(planner: Planner<'q>) -> Self {
-        Self { lines: LineSearch::new(&planner.line_condition()), planner }
+        Self { lines: LineSearch::new(&planner.line_condition()), planner, numbered: NumberedSeries::default() }
     }
 
     /// Returns true if the query may search the grams of groups.
@@ -241,7 +245,9 @@ impl<'q> ColumnQuery<'q> {
             }
             match sink {
                 _ if rows.is_empty() => {}
-                Sink::Series(lookup) => add_samples(reader, &task.sources, sample, rows, lookup, &mut outcome)?,
+                Sink::Series(lookup) => {
+                    add_samples(reader, task, sample, rows, lookup, &mut self.numbered, &mut outcome)?
+                }
                 Sink::Tally(counter) => {
                     tally::count(reader, &task.sources, sample, &rows, counter)?;
                     outcome.tallied += rows.len() as u64;
@@ -422,14 +428,16 @@ fn filter(
     Ok(())
 }
 
-fn add_samples(
+fn add_samples<'q>(
     reader: &GroupReader<'_>,
-    sources: &[Source],
+    task: &Task<'q>,
     plan: &SamplePlan<'_>,
     mut rows: Vec<RowNumber>,
     lookup: &mut SeriesLookup<'_>,
+    numbered: &mut NumberedSeries<'q>,
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
+    let sources = &task.sources;
     let Outcome { undecided, samples, values, .. } = outcome;
     let has_values = plan.value != SampleValue::One;
     if has_values {
@@ -454,7 +462,7 @@ fn add_samples(
     }
     filter(reader, sources, &plan.conditions, &mut rows, undecided)?;
 
-    let series = RowSeries::new(reader, sources, plan, &rows, lookup)?;
+    let series = RowSeries::new(reader, task, plan, &rows, lookup, numbered)?;
     samples.push(Samples { rows, series, has_values });
     Ok(())
 }

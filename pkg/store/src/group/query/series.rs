@@ -4,7 +4,9 @@ use smallvec::SmallVec;
 use tailwater_logql::columnar::SamplePlan;
 use tailwater_logql::metric::SeriesNumber;
 
+use super::Task;
 use super::labels::{Printer, Source, sources_of};
+use super::numbered::NumberedSeries;
 use crate::Error;
 use crate::group::RowNumber;
 use crate::group::reader::GroupReader;
@@ -29,15 +31,17 @@ pub(crate) struct SeriesRun {
 
 impl RowSeries {
     /// Finds the series of rows, given in ascending order.
-    pub(super) fn new(
+    pub(super) fn new<'q>(
         reader: &GroupReader<'_>,
-        sources: &[Source],
+        task: &Task<'q>,
         plan: &SamplePlan<'_>,
         rows: &[RowNumber],
         lookup: &mut SeriesLookup<'_>,
+        numbered: &mut NumberedSeries<'q>,
     ) -> Result<Self, Error> {
+        let sources = &task.sources;
         let mut texts = vec![String::new(); plan.series.len()];
-        let series_of = |printer: &mut Printer<'_>, row| {
+        let mut series_of = |printer: &mut Printer<'_>, row| {
             for (label, text) in plan.series.iter().zip(&mut texts) {
                 text.clear();
                 printer.print(&label.value, row, text);
@@ -49,6 +53,12 @@ impl RowSeries {
         let values = plan.series.iter().map(|label| &label.value);
         let mut printer = Printer::new(reader, sources, values.clone())?;
         let used: Vec<Source> = values.flat_map(|value| sources_of(value, sources)).collect();
+        if let [Source::Column(column)] = used[..]
+            && let Some(series) =
+                numbered.of_rows(reader, &task.plan, column, rows, |row| series_of(&mut printer, row))?
+        {
+            return Ok(Self::Each(series));
+        }
         if !used.iter().all(|source| matches!(source, Source::StreamLabel(_))) {
             return Ok(Self::Each(printer.map(rows, series_of)));
         }

@@ -108,7 +108,7 @@ impl Panes {
 }
 
 /// Removes the rows that are within the overlap spans of their stream, and returns them.
-fn take_rows_in_spans(
+pub(in crate::scan) fn take_rows_in_spans(
     reader: &GroupReader<'_>,
     spans: &ByStream<OverlapSpans>,
     rows: &mut Vec<RowNumber>,
@@ -244,6 +244,10 @@ impl SampleScan<'_> {
         panes: &Panes,
         worker: &mut SampleWorker<'_>,
     ) -> Result<(), Stopped> {
+        if self.has_one_pane() {
+            return self.add_to_totals(series, worker);
+        }
+
         let mut add = |series: u32, pane: usize, count: u32| self.add_count(worker, series, panes.numbers[pane], count);
         let low = series.iter().copied().min().unwrap_or_default();
         let high = series.iter().copied().max().unwrap_or_default();

@@ -31,8 +31,8 @@ use tailwater_logql::tally::TallyBuilder;
 use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{LogError, SampledSeries, SamplesRequest, add_warnings};
 
-pub(super) use self::groups::parts_for_panes;
 use self::groups::visit_spans;
+pub(super) use self::groups::{parts_for_panes, take_rows_in_spans};
 use self::scan::{SampleScan, StreamSelection};
 use self::slices::{Slice, TimeSample};
 use super::dedup::{Partition, SEEN_ENTRY_BYTES, SeenPartition};
@@ -208,11 +208,11 @@ impl<'a> Sampler<'a> {
 
     fn collect(&self, times: (i64, i64)) -> Result<Units, LogError> {
         let after = self.request.range.after;
-        let new = self.source.collect(SeqRange::new(after, self.response.through), times)?;
+        let mut new = self.source.collect(SeqRange::new(after, self.response.through), times)?;
 
         // The first request has no known lines. Later requests know the lines of all other logs.
         if after == Seq::BEGINNING && self.request.settled.is_none() {
-            let new = narrow(new, &self.request.view, self.request.query.prefilter(), times, self.cancel);
+            narrow(&mut new, &self.request.view, self.request.query.prefilter(), times, self.cancel);
             return Ok(Units { times, new, known: Vec::new() });
         }
         let known = self.source.collect(SeqRange::new(Seq::BEGINNING, after), occupied(&new, times))?;

@@ -86,6 +86,9 @@ pub(super) struct SampleWorker<'a> {
     pub(super) counter: Option<Counter>,
     matching: StreamSelection<'a>,
     columns: Vec<Column>,
+    /// Lines of each series that are not in its column yet. With very many series, these numbers
+    /// still fit into the cache of the processor.
+    totals: Vec<u64>,
     /// Number of series whose labels are accounted for.
     charged_series: u32,
     memory: usize,
@@ -142,6 +145,7 @@ impl SampleScan<'_> {
             counter: self.request.query.tally().map(|options| Counter::new(options, tally_bytes)),
             matching: StreamSelection::new(self.request),
             columns: Vec::new(),
+            totals: Vec::new(),
             charged_series: 0,
             memory: 0,
             bounds: self.bounds,
@@ -164,9 +168,35 @@ impl SampleScan<'_> {
             }
             flow(if self.out_of_memory.load(Ordering::Relaxed) { Err(Stopped) } else { Ok(()) })
         });
+        // The scan learns of a lack of memory from its flag.
+        let _stopped = self.flush_totals(&mut worker);
         self.scanned.add(worker.scanned);
         *self.late.lock() += worker.late;
         (worker.runner.into_series(worker.columns), worker.counter.map(Counter::finish).unwrap_or_default())
+    }
+
+    pub(super) fn has_one_pane(&self) -> bool {
+        self.request.grid.pane(self.bounds.0).is_some_and(|pane| pane.contains(self.bounds.1))
+    }
+
+    /// Counts a line for each item, in a scan that [has one pane](Self::has_one_pane).
+    pub(super) fn add_to_totals(&self, series: &[SeriesNumber], worker: &mut SampleWorker<'_>) -> Result<(), Stopped> {
+        let Some(highest) = series.iter().max() else { return Ok(()) };
+        self.charge_series(worker, *highest)?;
+
+        worker.totals.resize(worker.columns.len(), 0);
+        for number in series {
+            worker.totals[*number as usize] += 1;
+        }
+        Ok(())
+    }
+
+    fn flush_totals(&self, worker: &mut SampleWorker<'_>) -> Result<(), Stopped> {
+        worker.enter_pane(self.request, self.bounds.0);
+        for (number, lines) in (0..).zip(std::mem::take(&mut worker.totals)) {
+            self.add_run(worker, number, lines, lines as f64)?;
+        }
+        Ok(())
     }
 
     /// Returns true if the request continues a tail, which no backfill reaches.

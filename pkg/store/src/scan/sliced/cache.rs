@@ -123,13 +123,9 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) fn new(read: &Read, deletions: &[Deletion]) -> Self {
-        let hash = |deletion: &Deletion| {
-            let accepted_before = deletion.accepted_before.map_or(i64::MAX, |time| time.nanos());
-            let mut bytes = [deletion.start, deletion.end, accepted_before].map(i64::to_le_bytes).concat();
-            bytes.extend(deletion.query.to_bytes());
-            ((deletion.start, deletion.end), Digest::of(&bytes))
-        };
-        Self { request: Digest::of(&read.identity()), deletions: deletions.iter().map(hash).collect() }
+        let hashes =
+            deletions.iter().map(|deletion| ((deletion.start, deletion.end), Digest::of(&deletion.identity())));
+        Self { request: Digest::of(&read.identity()), deletions: hashes.collect() }
     }
 
     /// Returns the cell of a time range. `contents` is the sum of [`content_hash`] of its units.

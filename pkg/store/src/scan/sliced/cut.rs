@@ -128,7 +128,7 @@ fn clip(start: i128, length: i128, times: Times) -> Option<Times> {
     (first <= last).then_some((first, last))
 }
 
-pub(super) fn overlaps(unit: &Unit, (first, last): Times) -> bool {
+pub(in crate::scan) fn overlaps(unit: &Unit, (first, last): Times) -> bool {
     unit.min() <= last && unit.max() >= first
 }
 
@@ -138,7 +138,7 @@ pub(super) fn overlap(unit: &Unit, (first, last): Times) -> i128 {
 }
 
 /// Estimates the lines in a time range, as if each unit had its lines at even distances.
-pub(super) fn lines_within<'a>(units: impl IntoIterator<Item = &'a Unit>, times: Times) -> u64 {
+pub(in crate::scan) fn lines_within<'a>(units: impl IntoIterator<Item = &'a Unit>, times: Times) -> u64 {
     let share = |unit: &Unit| {
         unit.lines() as f64 * overlap(unit, times) as f64 / length_of((unit.min(), unit.max())).max(1) as f64
     };

@@ -28,18 +28,18 @@ use tailwater_wire::log::{
 };
 
 use self::cache::ResultCache;
+pub(super) use self::cut::{lines_within, overlaps};
 use self::dispatch::Dispatcher;
 use self::metrics::SliceMetrics;
-use self::plan::{Planned, Query, Snapshot};
+use self::plan::{Planned, Query};
 use self::read::{Part, Read};
+use super::Snapshot;
 use super::{CORES, EntrySource, Permits, Unit, blocking};
 use crate::deletes::Deletion;
+use crate::spans::Times;
 
 /// Maximum number of concurrent scans of slices per core. Some of them wait for the store.
 const SLICES_PER_CORE: usize = 2;
-
-/// First and last timestamp, both inclusive.
-type Times = (i64, i64);
 
 tokio::task_local! {
     static CACHE_USE: CacheUse;

@@ -17,34 +17,14 @@ use super::sizes::{CELLS_PER_QUERY, Extent};
 use super::{Search, Slicer, Times};
 use crate::block_reader::narrow;
 use crate::deletes::Deletion;
-use crate::scan::{Cancel, EntrySource, Unit};
+use crate::scan::{Cancel, EntrySource, Snapshot, Unit, summarized};
+use crate::spans::Spans;
 
 /// Number of steps from which cells alone divide a query finely enough for the cache.
 const MIN_STEPS_FOR_CELLS: u32 = 24;
 
 /// Divisor of the configured lines of a slice that gives the lines which are worth a cell.
 const CELL_LINES_DIVISOR: u64 = 256;
-
-/// Units and delete requests as they were when a query began.
-pub(super) struct Snapshot {
-    pub(super) log: LogId,
-    pub(super) units: Vec<Unit>,
-    pub(super) deletions: Arc<[Deletion]>,
-}
-
-impl EntrySource for Snapshot {
-    fn log(&self) -> LogId {
-        self.log
-    }
-
-    fn collect(&self, _: SeqRange, _: Times) -> Result<Vec<Unit>, LogError> {
-        Ok(self.units.clone())
-    }
-
-    fn deletions(&self) -> Result<Arc<[Deletion]>, LogError> {
-        Ok(Arc::clone(&self.deletions))
-    }
-}
 
 /// A source whose units are collected again, with the delete requests from the start of the query.
 struct Recollected<'a> {
@@ -116,19 +96,23 @@ impl Query {
         cancel: &Cancel,
     ) -> Result<Planned, LogError> {
         let deletions = search.source.deletions()?;
-        let units = search.source.collect(SeqRange::new(Seq::BEGINNING, read.through()), read.times())?;
-        let units = narrow(units, read.view(), read.prefilter(), read.times(), cancel);
+        let mut units = search.source.collect(SeqRange::new(Seq::BEGINNING, read.through()), read.times())?;
         let query = Self { slicer, search, read, deletions };
 
+        let mut sum = Sum::new(&query.read);
+        let rest = query.use_derived(&mut units, &mut sum, cancel)?;
+        let is_whole = rest.contains(query.read.times());
+
         let slice_lines = query.slicer.settings.slice_lines.max(1);
-        let lines = lines_within(&units, query.read.times());
+        let lines: u64 = rest.iter().map(|times| lines_within(&units, times)).sum();
         let uses_cache = may_cache && query.slicer.cache.is_enabled() && lines > slice_lines / CELL_LINES_DIVISOR;
-        if lines <= slice_lines && !uses_cache {
-            return Ok(Planned::Done(Box::new(query.scan_units(&query.read, units, query.read.times(), cancel)?)));
+        if lines <= slice_lines && !uses_cache && is_whole {
+            let mut part = query.scan_units(&query.read, units, query.read.times(), cancel)?;
+            part.scanned += sum.scanned;
+            return Ok(Planned::Done(Box::new(part)));
         }
 
         // The warnings about lost entries are made anew by each query, and belong to no slice.
-        let mut sum = Sum::new(&query.read);
         let (lost, units): (Vec<_>, Vec<_>) = units.into_iter().partition(|unit| matches!(unit, Unit::Lost(_)));
         if !lost.is_empty() {
             sum.add(query.scan_units(&query.read, lost, query.read.times(), cancel)?)?;
@@ -138,8 +122,14 @@ impl Query {
             Some(members) if lines > slice_lines => members.current(),
             _ => Vec::new(),
         };
-        let extent = Extent::new(&units, &query.read, slice_lines);
-        let mut steps = query.steps(&units, extent, &members, uses_cache);
+        let mut steps = Vec::new();
+        for times in rest.iter() {
+            let units: Vec<Unit> = units.iter().filter(|unit| overlaps(unit, times)).cloned().collect();
+            if !units.is_empty() {
+                let extent = Extent::new(&units, &query.read, times, slice_lines);
+                steps.extend(query.steps(&units, extent, &members, uses_cache));
+            }
+        }
         if query.read.direction() == Some(Direction::Backward) {
             steps.reverse();
         }
@@ -148,7 +138,8 @@ impl Query {
             Step::Cached(..) => 0,
             Step::Scan(job) => lines_within(&job.units, job.times),
         });
-        let is_small = lines_left.sum::<u64>() <= slice_lines;
+        // The ends that summaries leave are in different blocks, and wait for the store together.
+        let is_small = lines_left.sum::<u64>() <= slice_lines && is_whole;
         let is_ordered = query.read.direction().is_some() && steps.len() > 1;
 
         let mut pending = Vec::new();
@@ -168,6 +159,40 @@ impl Query {
             return Ok(Planned::Done(Box::new(sum.finish())));
         }
         Ok(Planned::Pending(Box::new(Plan { query: Arc::new(query), steps: pending, sum, members })))
+    }
+
+    /// Adds what summaries answer to the sum, and removes from the units what cannot match. Returns
+    /// the times that are left to scan.
+    fn use_derived(&self, units: &mut Vec<Unit>, sum: &mut Sum, cancel: &Cancel) -> Result<Spans, LogError> {
+        let times = self.read.times();
+        let mut rest = Spans::of(times);
+        if let Read::Samples(request) = &self.read {
+            let (sampled, covered) = summarized::samples(&self.input(units, cancel), request)?;
+            sum.add(Part::of_samples(sampled))?;
+            rest = rest.without(&covered);
+            units.retain(|unit| unit.as_block().is_none() || rest.overlaps(unit.times()));
+        }
+
+        sum.scanned.blocks += narrow(units, self.read.view(), self.read.prefilter(), times, cancel);
+
+        if let Read::Lines(request) = &self.read
+            && let Some(silent) = summarized::silent_times(&self.input(units, cancel), request)
+        {
+            units.retain(|unit| unit.as_block().is_none() || !silent.contains(unit.times()));
+        }
+        Ok(rest)
+    }
+
+    fn input<'a>(&'a self, units: &'a [Unit], cancel: &'a Cancel) -> summarized::Input<'a> {
+        summarized::Input {
+            log: self.search.source.log(),
+            units,
+            deletions: &self.deletions,
+            detect_level: self.read.detects_level(),
+            view: self.read.view(),
+            times: self.read.times(),
+            cancel,
+        }
     }
 
     /// Returns the steps in ascending order of time.

@@ -44,7 +44,7 @@ impl Part {
         Self { lines, warnings, scanned, ..Self::default() }
     }
 
-    fn of_samples(SampledSeries { series, tally, warnings, scanned, .. }: SampledSeries) -> Self {
+    pub(super) fn of_samples(SampledSeries { series, tally, warnings, scanned, .. }: SampledSeries) -> Self {
         Self { series, tally, warnings, scanned, ..Self::default() }
     }
 
@@ -86,6 +86,13 @@ impl Read {
         match self {
             Self::Lines(request) => request.query.prefilter(),
             Self::Samples(request) => request.query.prefilter(),
+        }
+    }
+
+    pub(super) fn detects_level(&self) -> bool {
+        match self {
+            Self::Lines(request) => request.detect_level,
+            Self::Samples(request) => request.detect_level,
         }
     }
 

@@ -60,8 +60,7 @@ pub(super) struct Sizes {
 }
 
 impl Extent {
-    pub(super) fn new(units: &[Unit], read: &Read, slice_lines: u64) -> Self {
-        let (first, last) = read.times();
+    pub(super) fn new(units: &[Unit], read: &Read, (first, last): Times, slice_lines: u64) -> Self {
         let first = units.iter().map(Unit::min).min().unwrap_or(first).max(first);
         let last = units.iter().map(Unit::max).max().unwrap_or(last).min(last);
         let times = (first, last);

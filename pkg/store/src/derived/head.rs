@@ -1,5 +1,5 @@
-//! The head of a day's index: its runs, and the zones of its blocks. It changes by
-//! compare-and-swap.
+//! The head of a day's derived data: the runs of its index, the zones of its blocks, and the
+//! outline of its summary. It changes by compare-and-swap.
 //!
 //! Invariants:
 //! * The zones of the runs ascend and do not overlap.
@@ -11,7 +11,8 @@ use std::ops::Range;
 use tailwater_model::{LogId, Seq, varint};
 use ulid::Ulid;
 
-use super::run::{KeyRun, MAX_PAGES};
+use super::keys::{KeyRun, MAX_PAGES};
+use super::summary::Outline;
 use crate::Error;
 use crate::block::codec::{DecodeError, Decoder, write_signed};
 use crate::block::frame::{PartWriter, read_part};
@@ -19,9 +20,9 @@ use crate::catalog::BatchRange;
 use crate::derived::TenantDay;
 use crate::objects::{Objects, PutOutcome};
 
-const MAGIC: &[u8] = b"TWKI";
+const MAGIC: &[u8] = b"TWDH";
 
-/// Version of the whole index.
+/// Version of the head, and of all objects that it names.
 const VERSION: u8 = 1;
 
 const COMPRESSION_LEVEL: i32 = 3;
@@ -45,6 +46,7 @@ const INVALID: DecodeError = DecodeError("its runs are impossible");
 pub(crate) struct Head {
     pub(crate) runs: Vec<KeyRun>,
     pub(crate) blocks: BTreeMap<Ulid, Vec<Zone>>,
+    pub(crate) summary: Option<Outline>,
 }
 
 /// Entries that were indexed together. Their times and positions find them again after a merge.
@@ -59,7 +61,7 @@ pub(crate) struct Zone {
     pub(super) logs: Vec<BatchRange>,
     /// True if it has too many keys to store them, so that every search reads it.
     pub(crate) is_saturated: bool,
-    /// See [`super::extract::has_disguised_character`].
+    /// True if its text may spell a key in a way that only a parser or case folding reveals.
     pub(super) has_disguises: bool,
 }
 
@@ -75,7 +77,7 @@ impl Zone {
 
 impl Head {
     pub(crate) fn path(day: &TenantDay) -> String {
-        format!("{}/keys.head", day.folder())
+        format!("{}/day.head", day.folder())
     }
 
     /// Reads the head of a day, which is empty if there is none.
@@ -173,7 +175,7 @@ impl Head {
     pub(crate) fn memory(&self) -> usize {
         let zones = self.blocks.values().flatten().map(|zone| size_of::<Zone>() + size_of_val(&zone.logs[..]));
         let runs = self.runs.iter().map(|run| size_of::<KeyRun>() + size_of_val(&run.page_sizes[..]));
-        zones.chain(runs).sum()
+        zones.chain(runs).chain(self.summary.iter().map(Outline::memory)).sum()
     }
 
     fn encode(&self) -> Result<Vec<u8>, Error> {
@@ -198,6 +200,11 @@ impl Head {
             }
         }
 
+        body.push(self.summary.is_some().into());
+        if let Some(outline) = &self.summary {
+            outline.write(&mut body);
+        }
+
         let mut out = [MAGIC, &[VERSION], &(body.len() as u32).to_le_bytes()].concat();
         PartWriter::new(COMPRESSION_LEVEL)?.write(&body, &mut out)?;
         Ok(out)
@@ -206,7 +213,7 @@ impl Head {
     fn decode(content: &[u8], path: &str) -> Result<Self, Error> {
         let Some(([version, len @ ..], part)) = content.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk::<5>)
         else {
-            return Err(Error::corrupt(path, "it is no head of an index"));
+            return Err(Error::corrupt(path, "it is no head of derived data"));
         };
         if *version != VERSION {
             return Err(Error::newer(path, format!("version {version}")));
@@ -238,6 +245,9 @@ impl Head {
             head.blocks.insert(id, zones);
         }
 
+        if input.byte()? != 0 {
+            head.summary = Some(Outline::read(&mut input)?);
+        }
         input.finish()?;
         Ok(head)
     }

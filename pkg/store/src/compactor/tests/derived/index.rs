@@ -1,0 +1,272 @@
+//! The index of keys, and the passes that keep derived data in step with the blocks.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn index_changes_no_answer() {
+    let mut spared = 0;
+    for seed in 0..8 {
+        let mut trial = Trial::new(memory(), seed, true);
+        trial.add(0, BlockVersion::V1).await;
+
+        // Its cache keeps heads and pages that have long been replaced.
+        let mut with = trial.cold_reader();
+
+        for step in 0..24 {
+            let day = trial.random.i64(0..2);
+            let id = trial.any_id();
+            match trial.random.usize(..11) {
+                0 => trial.delete(&id).await,
+                1 => trial.damage().await,
+                2 => trial.store.wait(Duration::from_hours(20)),
+                10 => {
+                    trial.repair_catalog().await;
+                    with = trial.cold_reader();
+                }
+                3..5 => trial.add(day, BlockVersion::V1).await,
+                _ => trial.add(day, trial.store.settings.write_version.get()).await,
+            }
+            if trial.random.usize(..4) > 0 {
+                trial.store.round().await;
+            }
+
+            let without = trial.reader(DerivedData::default(), 1 << 20);
+            for reader in [&with, &trial.cold_reader()] {
+                let query = trial.any_query();
+                let start = trial.yesterday + trial.random.i64(0..2 * HOUR);
+                let request = SelectRequest { start: Timestamp(start), limit: 5, ..request(&query) };
+
+                let found = reader.select(request.clone()).await;
+                let expected = without.select(request).await;
+                assert_eq!(answered(&found), answered(&expected), "seed {seed}, step {step}: {query}");
+                assert_eq!(
+                    reader.count(&query, start).await,
+                    without.count(&query, start).await,
+                    "seed {seed}: {query}"
+                );
+                spared += usize::from(found.scanned.blocks.blocks < expected.scanned.blocks.blocks);
+            }
+        }
+    }
+    assert!(spared > 40, "the index has spared blocks only {spared} times");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disguised_text_and_values_outside_the_line_are_found() {
+    let mut trial = Trial::new(memory(), 1, false);
+    let cases = [
+        ("shop", r#"{"w":"p\u0061nicked"}"#, r#"| json | w="panicked""#),
+        ("shop", "\u{212a}illed", r#"|~ "(?i)killed$""#),
+        ("warehouse", "x", r#"| logfmt | app="warehouse""#),
+        ("shop", "y", r#"| w="hidden-y" |= "y""#),
+    ];
+    for (app, text, stages) in cases {
+        let metadata = Vec::from_iter((text == "y").then(|| ("w".to_owned(), "hidden-y".to_owned())));
+        let line = Line { app: app.into(), text: text.into(), metadata, ..trial.line(trial.yesterday) };
+        trial.store.add("t", &[line]).await;
+        trial.store.round().await;
+        trial.store.round().await;
+
+        let found = trial.cold_reader().select(request(&format!(r#"{{app=~".+"}} {stages}"#))).await;
+        assert_eq!(found.lines.len(), 1, "{stages}");
+        assert_eq!(trial.opened_blocks("absent").await, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_do_not_grow_with_the_blocks() {
+    let mut costs = Vec::new();
+    for blocks in [3, 12] {
+        let bucket = SimulatedBucket::with_slow_paths(&[]);
+        let trial = Trial::indexed(bucket.connect().unwrap(), blocks).await;
+        assert_eq!(trial.opened_blocks(&trial.ids[0]).await, 1);
+
+        let before = bucket.reads();
+        assert_eq!(trial.opened_blocks("0123456789abcdef").await, 0);
+        let of_search = bucket.reads() - before;
+        assert!(of_search <= 3, "{of_search} reads");
+
+        // Retention of streams rewrites the blocks, and then checks the results.
+        trial.store.wait(Duration::from_hours(72));
+        for _ in 0..3 {
+            trial.store.round().await;
+            trial.store.wait(Duration::from_hours(1));
+        }
+
+        let before = bucket.reads();
+        trial.store.again().round().await;
+        costs.push((of_search, bucket.reads() - before));
+    }
+    assert_eq!(costs[0], costs[1], "reads of a search and of a start");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_rounds_make_no_requests_for_derived_data() {
+    let server = Server::start().await;
+    let mut trial = Trial::indexed(server.objects("s3://logs/p"), 2).await;
+
+    let mut costs = Vec::new();
+    for is_enabled in [true, false] {
+        trial.store.settings.derived = DerivedData::new(is_enabled);
+        let store = trial.store.again();
+        store.round().await;
+        store.round().await;
+        assert_eq!(trial.derived_objects().await.is_empty(), !is_enabled);
+
+        let before = server.requests();
+        store.round().await;
+        costs.push(server.requests() - before);
+    }
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_without_index_needs_no_cache_for_its_grams() {
+    let server = Server::start().await;
+    let trial = Trial::indexed(server.objects("s3://logs/p"), 3).await;
+    trial.opened_blocks("absent").await;
+
+    let mut costs = Vec::new();
+    for cache_bytes in [0, 8 << 20] {
+        let before = server.requests();
+        trial.reader(DerivedData::default(), cache_bytes).select(request(&search_for("quizzically"))).await;
+        costs.push(server.requests() - before);
+    }
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filters_on_fields_use_the_index() {
+    let trial = Trial::indexed(memory(), 2).await;
+    for stages in [r#"a="absent""#, r#"a=~".*absent.*" or b=~".*absent.*""#] {
+        let found = trial.cold_reader().select(request(&format!(r#"{{app="shop"}} | {stages}"#))).await;
+        assert_eq!(found.scanned.blocks.blocks, 0, "{stages}");
+        assert_eq!(found.scanned.blocks.skipped_lines, 62);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restricted_view_does_without_the_index() {
+    let trial = Trial::indexed(memory(), 2).await;
+    let role = RestrictionConfig { select: vec![r#"{app="shop"}"#.into()], ..RestrictionConfig::default() };
+    let view = View::new(tenant("t"), Restriction::of_role(&role, &Patterns::default()).unwrap().map(Arc::new));
+
+    let found = trial.cold_reader().select(SelectRequest { view, ..request(&search_for("absent")) }).await;
+    assert_eq!(found.scanned.blocks.blocks, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_and_expired_text_leaves_the_index() {
+    let mut trial = Trial::new(memory(), 1, true);
+    for _ in 0..8 {
+        trial.add(0, BlockVersion::V2).await;
+        trial.store.round().await;
+    }
+    trial.store.round().await;
+    assert!(trial.stores_key_of(&trial.ids[0]).await);
+
+    let leftover = format!("{}/unfinished-0.keys", trial.day().folder());
+    trial.store.objects.put(&leftover, vec!["text".into()]).await.unwrap();
+    trial.delete(&trial.ids[0]).await;
+    trial.store.round().await;
+    assert!(!trial.stores_key_of(&trial.ids[0]).await);
+    assert_eq!(trial.opened_blocks(&trial.ids[0]).await, 0);
+
+    trial.store.wait(Duration::from_hours(300));
+    trial.store.round().await;
+    assert_eq!(trial.derived_objects().await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_round_removes_what_others_have_left() {
+    let trial = Trial::indexed(memory(), 1).await;
+    let in_use = trial.derived_objects().await;
+
+    let day = Day::from_nanos(trial.yesterday);
+    for path in [format!(".derived/t/{day}/unfinished-0.keys"), ".derived/gone/2020-01-01/day.head".to_owned()] {
+        trial.store.objects.put(&path, vec!["text".into()]).await.unwrap();
+    }
+    trial.store.again().round().await;
+    assert_eq!(trial.derived_objects().await, in_use);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_that_searches_meet_is_repaired_once() {
+    let mut trial = Trial::indexed(memory(), 2).await;
+    for suffix in [".keys", ".head"] {
+        for object in trial.derived_objects().await.iter().filter(|object| object.path.ends_with(suffix)) {
+            trial.store.objects.put(&object.path, vec![vec![1; object.size as usize].into()]).await.unwrap();
+        }
+        assert_eq!(trial.opened_blocks("absent").await, 2);
+
+        trial.store.settings.derived = DerivedData::new(true);
+        let other = trial.store.again();
+        assert_eq!(trial.opened_blocks("absent").await, 2);
+
+        trial.store.round().await;
+        assert_eq!(trial.opened_blocks("absent").await, 0);
+        let rebuilt = trial.head().await;
+        other.round().await;
+        assert_eq!(trial.head().await, rebuilt);
+        trial.store = other;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn merged_block_inherits_its_zones() {
+    let mut trial = Trial::indexed(memory(), 8).await;
+    let before = trial.head().await;
+
+    trial.store.settings.compaction = true;
+    trial.store = trial.store.again();
+    trial.store.round().await;
+
+    let after = trial.head().await;
+    assert_eq!((after.blocks.len(), after.runs), (1, before.runs));
+    assert_eq!(trial.opened_blocks("absent").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_text_is_read_instead_of_indexed() {
+    let mut trial = Trial::new(memory(), 1, false);
+    let text: String = (0..50_000).map(|_| trial.random.alphanumeric()).collect();
+    let line = Line { text: text.clone(), ..trial.line(trial.yesterday) };
+    trial.store.add_block("t", build_with(&[line], block_options(BlockVersion::V2))).await;
+    trial.store.round().await;
+
+    trial.add(0, BlockVersion::V2).await;
+    let progress = Progress::read(&trial.store.catalog, None).await.unwrap().unwrap();
+    assert!(matches!(
+        progress,
+        Progress { bytes: ..1000, indexed_lines: 0, waiting_lines: 31, saturated_lines: 1, .. }
+    ));
+    assert_eq!(trial.cold_reader().select(request(&search_for(&text[700..730]))).await.lines.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn busy_ingester_builds_nothing_and_still_removes() {
+    let mut trial = Trial::indexed(memory(), 2).await;
+    trial.add(0, BlockVersion::V2).await;
+    trial.delete(&trial.ids[0]).await;
+    trial.store.settings.ingest_load.report_behind();
+    trial.store.round().await;
+
+    assert!(!trial.stores_key_of(&trial.ids[0]).await);
+    assert_eq!(trial.head().await.blocks.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_disk_goes_without_derived_data_for_a_day() {
+    let folder = tempfile::tempdir().unwrap();
+    let objects = Objects::open(folder.path().to_str().unwrap(), &crate::objects::Options::default()).unwrap();
+    let trial = Trial::indexed(objects, 2).await;
+
+    assert!(!trial.store.compactor.worker.ensure_room(1 << 60));
+    trial.store.round().await;
+    assert_eq!(trial.derived_objects().await, []);
+    assert_eq!(trial.store.lines("t").await.len(), 62);
+
+    trial.store.wait(Duration::from_hours(25));
+    trial.store.round().await;
+    assert_eq!(trial.opened_blocks("absent").await, 0);
+}

@@ -1,0 +1,104 @@
+//! Streams and their sizes from summaries, and the times at which other entries spoil those.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tailwater_logql::matchers::Matchers;
+use tailwater_model::{LogId, Timestamp};
+use tailwater_visibility::View;
+use tailwater_wire::log::LogError;
+
+use super::{Input, Question, Slots, by_stream};
+use crate::Stream;
+use crate::derived::summary::{Cells, Detail, Kind, Outline, Resolution, Row};
+use crate::scan::predicates::StreamDetail;
+use crate::scan::streams::{MatchedRun, RunScan, RunSizes};
+use crate::scan::volume::VolumeSteps;
+use crate::scan::{Cancel, Snapshot, Unit};
+use crate::spans::{Spans, Times};
+
+/// Nanoseconds that a unit may spoil as a whole. Of a longer one, the timestamps are read.
+const MAX_SPOILED_NANOS: u64 = 6 * Resolution::FINEST.nanos().unsigned_abs();
+
+/// Visits the sizes that summaries have of the streams that match any selector, or of all without
+/// one. Returns the times that they are of. Blocks the thread.
+pub(in crate::scan) fn visit_sizes(
+    input: &Input<'_>,
+    matchers: &[Arc<Matchers>],
+    detail: StreamDetail,
+    visit: &mut dyn FnMut(MatchedRun<'_>),
+) -> Result<Spans, LogError> {
+    Ok(input.answer(&mut Sizing { matchers, detail, visit })?.covered)
+}
+
+struct Sizing<'a> {
+    matchers: &'a [Arc<Matchers>],
+    detail: StreamDetail,
+    visit: &'a mut dyn FnMut(MatchedRun<'_>),
+}
+
+impl Question for Sizing<'_> {
+    fn accepts(&self, _: &Outline, detail: &Detail) -> bool {
+        detail.kind != Kind::Errors && detail.omitted.is_empty()
+    }
+
+    fn is_uniform(&self, (first, last): Times) -> bool {
+        !self.detail.has_steps_within(first, last)
+    }
+
+    fn add(&mut self, rows: &[(Row, Cells)], slots: &Slots) -> Result<Option<u64>, LogError> {
+        let mut lines = 0;
+        for (labels, rows) in by_stream(rows) {
+            if !self.matchers.is_empty() && !self.matchers.iter().any(|matchers| matchers.matches(labels)) {
+                continue;
+            }
+
+            let stream = Stream::new(labels.clone());
+            for (row, cells) in rows {
+                for (time, cell) in slots.used(cells) {
+                    lines += cell.lines;
+                    (self.visit)(MatchedRun::Sizes(RunSizes::of_cell(&stream, &row.class, cell, time)));
+                }
+            }
+        }
+        Ok(Some(lines))
+    }
+}
+
+/// Returns times outside of which a view sees no entry of the units, as far as `within` goes. One
+/// late line thus spoils its own minutes of a summary, and not all until now. Blocks the thread.
+pub(crate) fn touched_times(
+    log: LogId,
+    view: &View,
+    units: impl Iterator<Item = Unit>,
+    within: &Spans,
+    cancel: &Cancel,
+) -> Spans {
+    let (long, short): (Vec<Unit>, Vec<Unit>) = units
+        .filter(|unit| within.overlaps(unit.times()))
+        .partition(|unit| Spans::of(unit.times()).intersection(within).nanos() > MAX_SPOILED_NANOS);
+
+    let extent: Spans = long.iter().map(Unit::times).collect();
+    let source = Snapshot { log, units: long, deletions: Arc::default() };
+    let of_long = read_times(&source, view, &extent.intersection(within), cancel).unwrap_or(extent);
+    short.iter().map(Unit::times).chain(of_long.iter()).collect()
+}
+
+/// Returns `None` unless all entries could be read.
+fn read_times(source: &Snapshot, view: &View, within: &Spans, cancel: &Cancel) -> Option<Spans> {
+    let step = Resolution::FINEST.nanos();
+    let times = within.hull_within((i64::MIN, i64::MAX))?;
+    let detail = StreamDetail::Volume(VolumeSteps { range: (i64::MIN, i64::MAX), step: Some(step) });
+    let range = (Timestamp(times.0), Timestamp(times.1));
+    let scan = RunScan::new(source, (view, &[]), range, (detail, Arc::default(), false), cancel).ok()?;
+
+    let mut starts = BTreeSet::new();
+    scan.work(|matched| {
+        matched.for_each_size(times, |time, _| {
+            starts.insert(time.saturating_sub(time.rem_euclid(step)));
+        });
+    });
+
+    let is_complete = scan.finish().ok()?.is_empty() && !cancel.is_set();
+    is_complete.then(|| starts.into_iter().map(|start| (start, start)).collect::<Spans>().widened(step))
+}
