@@ -223,10 +223,10 @@ impl Querier {
 
 /// Returns the part of a scan's cost that says nothing about what the views hide.
 pub(crate) fn visible_stats(scanned: ScanStats, views: &Views) -> ScanStats {
-    // Hidden streams decide when the cache has a result.
+    // Hidden streams decide when the cache has a result, and when a summary spares pages.
     let scanned = scanned.without_cache();
-    let BlockScanStats { pages, compressed_bytes, decompressed_bytes, lines, .. } = scanned.blocks;
-    let blocks = BlockScanStats { pages, compressed_bytes, decompressed_bytes, lines, ..BlockScanStats::default() };
+    let BlockScanStats { decompressed_bytes, lines, .. } = scanned.blocks;
+    let blocks = BlockScanStats { decompressed_bytes, lines, ..BlockScanStats::default() };
     match views.restriction() {
         None => scanned,
         Some(restriction) if restriction.is_opaque() => ScanStats::default(),

@@ -72,8 +72,8 @@ struct DayState {
     purged_for: Option<DayContent>,
     /// True if nothing is left to count, index or merge either.
     is_done: bool,
-    /// See [`SummaryWork::deferred_from`].
-    deferred_from: Option<i64>,
+    /// See [`SummaryWork::deferred_until`].
+    deferred_until: Option<i64>,
     /// Listed objects that are not known to be in use.
     leftovers: Vec<ListedObject>,
     /// Runs or a summary, of which one is damaged.
@@ -262,7 +262,7 @@ impl CompactionWorker {
 
         let mut days = Vec::new();
         for (day, state) in states.iter_mut() {
-            state.is_done &= state.deferred_from.is_none_or(|time| time > horizon);
+            state.is_done &= state.deferred_until.is_none_or(|time| time > horizon);
             let (ids, bytes) =
                 self.with_summary(&day.tenant, day.day, |summary| (summary.ids, summary.bytes)).unwrap_or_default();
             let deletions = self.deletes.fingerprint(&day.tenant, day.times());
@@ -316,21 +316,20 @@ impl CompactionWorker {
         self.delete_leftovers(day, &head).await?;
 
         blocks.retain(|block| !self.cache.lock().damaged.contains_key(&block.id));
-        let mut summary = self.plan_summary(day, &head, &blocks, content.is_over).await?;
-        if summary.gone_blocks().any(|id| !merging.contains(id)) {
-            self.summarize(&summary, 0).await?;
-            head = Head::read(objects, day).await?;
-            summary = self.plan_summary(day, &head, &blocks, content.is_over).await?;
+        let summary = Box::pin(self.purge_summary(day, &mut head, &blocks, content.is_over)).await;
+        if let Some(outline) = head.summary.as_ref().filter(|_| summary.is_err() && !gone.is_empty()) {
+            head = self.remove_summary(day, outline).await?;
         }
-        let summary = Some(summary).filter(|summary| summary.gone_blocks().next().is_none());
 
         blocks.retain(|block| !head.blocks.contains_key(&block.id) && !merging.contains(&block.id));
         blocks.sort_by_key(|block| block.max);
-        let mut work = DayWork { day: day.clone(), is_over: content.is_over, head, summary, unindexed: blocks };
+        let mut work = DayWork { day: day.clone(), is_over: content.is_over, head, summary: None, unindexed: blocks };
         while let Some(run) = work.head.stale_run().filter(|_| self.wants_derived()) {
             self.merge_step(&mut work, run..run + 1).await?;
         }
 
+        // Its failure must not keep deleted text in the runs.
+        work.summary = summary?;
         let is_settled = is_settled && work.summary.is_some();
         self.with_state(day, |state| state.purged_for = is_settled.then_some(*content));
         self.note_progress(&work);
@@ -344,10 +343,7 @@ impl CompactionWorker {
         match Head::read(self.catalog.objects(), day).await {
             Ok(head) if head.run_ids().iter().any(|id| suspects.contains(id)) => {}
             Ok(Head { summary: Some(outline), .. }) if suspects.contains(&outline.id) => {
-                let objects = self.catalog.objects();
-                objects.delete(&outline.path(day)).await?;
-                return Head::update(objects, day, |head| drop(head.summary.take_if(|known| known.id == outline.id)))
-                    .await;
+                return self.remove_summary(day, &outline).await;
             }
             Err(error) if is_damage(&error) => {}
             result => return result,
@@ -391,13 +387,13 @@ impl CompactionWorker {
                 Box::pin(self.summarize(summary, STEP_LINES)).await?;
                 let Some(left) = Box::pin(self.survey_derived(due)).await? else { break };
                 work = left;
-                continue;
             }
 
             match work.next_merge() {
                 Some(runs) => self.merge_step(&mut work, runs).await?,
-                None if work.is_indexed() => break,
-                None => self.index_step(&mut work).await?,
+                None if !work.is_indexed() => self.index_step(&mut work).await?,
+                None if work.due_summary().is_none() => break,
+                None => {}
             }
             self.note_progress(&work);
         }
@@ -471,7 +467,7 @@ impl CompactionWorker {
         self.with_state(&work.day, |state| {
             state.is_done = is_done;
             state.is_adopted &= !is_done;
-            state.deferred_from = work.summary.as_ref().and_then(SummaryWork::deferred_from);
+            state.deferred_until = work.summary.as_ref().and_then(SummaryWork::deferred_until);
             state.sizes = DerivedSizes {
                 bytes: work
                     .head

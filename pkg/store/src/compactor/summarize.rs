@@ -17,9 +17,10 @@ use super::CompactionWorker;
 use crate::Error;
 use crate::block_reader::BlockReader;
 use crate::catalog::BlockMeta;
-use crate::deletes::Deletion;
+use crate::deletes::{ACTIVE_RETENTION, Deletion};
 use crate::derived::summary::{Outline, Resolution, Sources, Summary};
 use crate::derived::{Head, TenantDay};
+use crate::group::SECOND;
 use crate::scan::{Summarizer, SummaryFailure, touched_times};
 use crate::spans::{Spans, Times};
 
@@ -34,8 +35,11 @@ const MAX_WAITING_LINES: u64 = 250_000;
 /// Usual time from the timestamp of a line to its acceptance.
 const SENDING_TIME: Duration = Duration::from_secs(30);
 
-/// Longest wait for lines that are not in blocks yet.
-const MAX_FLUSH_WAIT: Duration = Duration::from_secs(3600);
+/// Time after the last line of a log for which its next block is awaited, in nanoseconds.
+const FLUSH_WAIT: i64 = 35 * 60 * SECOND;
+
+/// Time without a new block after which an import into a large past day seems over, in nanoseconds.
+const IMPORT_PAUSE: i64 = 10 * 60 * SECOND;
 
 /// Size of the cache for footers and tables of streams during a step, in bytes.
 const CACHE_BYTES: usize = 16 << 20;
@@ -52,11 +56,13 @@ pub(super) struct SummaryWork {
     /// The times that should be counted.
     wanted: Times,
     is_over: bool,
+    /// See [`CompactionWorker::summary_horizon`].
+    horizon: i64,
 }
 
 impl SummaryWork {
     /// Returns the blocks that the summary still tells of, although they are gone.
-    pub(super) fn gone_blocks(&self) -> impl Iterator<Item = &Ulid> {
+    fn gone_blocks(&self) -> impl Iterator<Item = &Ulid> {
         let counted = self.stored.iter().flat_map(|outline| outline.sources.blocks.keys());
         counted.filter(|id| !self.sources.blocks.contains_key(id))
     }
@@ -76,28 +82,51 @@ impl SummaryWork {
 
     pub(super) fn is_due(&self) -> bool {
         match &self.stored {
-            Some(outline) if self.is_over => !outline.is_final || self.waiting_lines() > 0,
+            Some(outline) if self.is_over => {
+                !outline.is_final || (self.waiting_lines() > 0 && self.import_ends_at().is_none())
+            }
             Some(outline) => self.waiting_lines() > (outline.bytes() / BYTES_PER_WAITING_LINE).min(MAX_WAITING_LINES),
             None => self.waiting_lines() > 0,
         }
     }
 
-    /// Returns the first time at which blocks may have lines that are too young to be counted.
-    pub(super) fn deferred_from(&self) -> Option<i64> {
-        self.sources.occupied().without(&Spans::of(self.wanted)).iter().next().map(|(first, _)| first)
+    /// Returns the [horizon](CompactionWorker::summary_horizon) at which work that is put off becomes
+    /// due, even if no block changes.
+    pub(super) fn deferred_until(&self) -> Option<i64> {
+        let uncounted = self.sources.occupied().without(&Spans::of(self.wanted));
+        let Some((first, _)) = uncounted.iter().next() else { return self.import_ends_at() };
+        Some(if first > self.horizon { first } else { first.saturating_add(FLUSH_WAIT + Resolution::FINEST.nanos()) })
+    }
+
+    /// Each block of an import may touch its whole day. A large day is therefore counted again only
+    /// when it has grown by a third, or at this horizon.
+    fn import_ends_at(&self) -> Option<i64> {
+        let end = self.blocks.iter().map(|block| block.created).max()?.saturating_add(IMPORT_PAUSE);
+        let is_costly = self.lines() > STEP_LINES && (1..self.lines() / 4).contains(&self.waiting_lines());
+        (self.is_over && is_costly && end > self.horizon).then_some(end)
+    }
+
+    fn lines(&self) -> u64 {
+        self.blocks.iter().map(|block| block.lines).fold(0, u64::saturating_add)
+    }
+
+    /// Returns true if the stored summary has given up detail for a reason that may have passed.
+    fn has_outgrown(&self, outline: &Outline) -> bool {
+        (1..=self.lines() / 2).contains(&outline.final_lines)
+            || (!outline.has_all_kinds() && self.gone_blocks().next().is_some())
     }
 
     /// Returns the new summary, and the number of lines that were counted. Blocks the thread.
     fn run(&self, summarizer: &Summarizer, content: &[u8], max_lines: u64) -> Result<(Summary, u64), SummaryFailure> {
         let mut summary = Summary::default();
         // One that cannot be decoded is counted anew.
-        if let Some(outline) = &self.stored
+        if let Some(outline) = self.stored.as_ref().filter(|outline| !self.has_outgrown(outline))
             && let Ok(stored) = Summary::decode(outline, content, &outline.path(&self.day))
         {
             let Summarizer { log, view, units, cancel, .. } = summarizer;
             let new = self.blocks.iter().zip(units).filter(|(block, _)| !outline.has_block(block.id));
             let valid = outline.valid_times(&self.sources);
-            let touched = touched_times(*log, view, new.map(|(_, unit)| unit.clone()), &valid, cancel);
+            let touched = touched_times(*log, view, new.map(|(_, unit)| unit.clone()), &valid, u64::MAX, cancel);
 
             summary = stored;
             summary.forget(&outline.counted.without(&valid).union(&touched));
@@ -108,24 +137,69 @@ impl SummaryWork {
     }
 }
 
+/// Returns the last time before the cell that a timestamp is in.
+fn end_of_earlier_cells(timestamp: i64) -> i64 {
+    timestamp.saturating_sub(timestamp.rem_euclid(Resolution::FINEST.nanos()) + 1)
+}
+
+/// Returns the time up to which the slowest active log has flushed, at most `horizon`. Each earlier
+/// line that reaches a block afterwards makes a summary count its hour again.
+fn flushed_time(blocks: &[Arc<BlockMeta>], horizon: i64) -> i64 {
+    let mut newest: HashMap<LogId, i64> = HashMap::new();
+    for block in blocks.iter().filter(|block| block.max > horizon.saturating_sub(FLUSH_WAIT)) {
+        for batches in &block.logs {
+            let time = newest.entry(batches.log).or_insert(block.max);
+            *time = block.max.max(*time);
+        }
+    }
+    newest.into_values().map(end_of_earlier_cells).fold(horizon, i64::min)
+}
+
 impl CompactionWorker {
-    /// Returns the last time that summaries count. Earlier lines seldom reach blocks any more, and
-    /// each that does makes a summary count its hour again.
+    /// Returns the last time that summaries may count, because its lines have probably arrived.
     pub(super) fn summary_horizon(&self) -> i64 {
-        let now = self.clock.now();
-        let flushed = (self.flushed_until)().clamp(now.saturating_sub(MAX_FLUSH_WAIT), now);
-        let settled = flushed.saturating_sub(SENDING_TIME).nanos();
-        settled.saturating_sub(settled.rem_euclid(Resolution::FINEST.nanos()) + 1)
+        end_of_earlier_cells(self.clock.now().saturating_sub(SENDING_TIME).nanos())
     }
 
-    pub(super) async fn plan_summary(
+    /// Removes from a summary the lines of blocks that are gone, and returns the rest of its work.
+    /// Returns `None` while a merge is about to pass it on.
+    pub(super) async fn purge_summary(
+        &self,
+        day: &TenantDay,
+        head: &mut Head,
+        blocks: &[Arc<BlockMeta>],
+        is_over: bool,
+    ) -> Result<Option<SummaryWork>, Error> {
+        let mut work = self.plan_summary(day, head, blocks, is_over).await?;
+        let merging = self.indexer.merging_blocks();
+        if work.gone_blocks().any(|id| !merging.contains(id)) {
+            self.summarize(&work, 0).await?;
+            *head = Head::read(self.catalog.objects(), day).await?;
+            work = self.plan_summary(day, head, blocks, is_over).await?;
+        }
+        Ok(Some(work).filter(|work| work.gone_blocks().next().is_none()))
+    }
+
+    /// Returns the new head.
+    pub(super) async fn remove_summary(&self, day: &TenantDay, outline: &Outline) -> Result<Head, Error> {
+        let objects = self.catalog.objects();
+        objects.delete(&outline.path(day)).await?;
+        Head::update(objects, day, |head| drop(head.summary.take_if(|known| known.id == outline.id))).await
+    }
+
+    async fn plan_summary(
         &self,
         day: &TenantDay,
         head: &Head,
         blocks: &[Arc<BlockMeta>],
         is_over: bool,
     ) -> Result<SummaryWork, Error> {
-        let deletions = self.deletes.filter(&day.tenant).await?;
+        // The cached list may have requests that have ended since, and nothing would tell of that later.
+        let now = self.clock.now();
+        let mut deletions = self.deletes.filter(&day.tenant).await?.to_vec();
+        deletions.retain(|deletion| deletion.accepted_before.is_none_or(|time| now.since(time) < ACTIVE_RETENTION));
+
+        let horizon = self.summary_horizon();
         let detect_level = self.deletes.detects_levels(&day.tenant);
         let (first, last) = day.times();
 
@@ -134,9 +208,10 @@ impl CompactionWorker {
             stored: head.summary.clone(),
             blocks: blocks.to_vec(),
             sources: Sources::new(day, blocks.iter().map(Arc::as_ref), &deletions, detect_level),
-            deletions,
+            deletions: deletions.into(),
             detect_level,
-            wanted: (first, if is_over { last } else { last.min(self.summary_horizon()) }),
+            horizon,
+            wanted: (first, if is_over { last } else { last.min(flushed_time(blocks, horizon)) }),
             is_over,
         })
     }
@@ -211,8 +286,9 @@ impl CompactionWorker {
 
         let Summarizer { log, view, units, cancel, .. } = self.summarizer(day, &new);
         let counted = known.counted.clone();
-        let search =
-            tokio::task::spawn_blocking(move || touched_times(log, &view, units.into_iter(), &counted, &cancel));
+        let search = tokio::task::spawn_blocking(move || {
+            touched_times(log, &view, units.into_iter(), &counted, u64::MAX, &cancel)
+        });
         let Ok(touched) = search.await else { return Ok(()) };
 
         let times: HashMap<Ulid, Times> = inputs.iter().map(|block| (block.id, (block.min, block.max))).collect();

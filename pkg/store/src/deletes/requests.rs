@@ -400,7 +400,10 @@ impl Deletes {
         let active =
             requests.iter().filter(|request| request.is_active(now) && request.start <= last && request.end >= first);
         active.fold(0, |hash, request| {
-            xxhash_rust::xxh3::xxh3_64_with_seed(request.request_id.as_bytes(), hash ^ request.status as u64)
+            xxhash_rust::xxh3::xxh3_64_with_seed(
+                request.request_id.as_bytes(),
+                hash ^ request.status as u64 ^ u64::from(self.detects_levels(tenant)) << 1,
+            )
         })
     }
 

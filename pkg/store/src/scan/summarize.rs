@@ -85,14 +85,17 @@ impl Summarizer {
         let mut pending = Vec::from_iter(Spans::of(wanted).without(summary.counted()).iter());
         pending.reverse();
         let mut counted_lines = 0;
+        // Deleted lines take time too.
+        let mut read_lines = 0;
 
-        while counted_lines < max_lines
+        while counted_lines.max(read_lines) < max_lines
             && let Some(times @ (first, last)) = pending.pop()
         {
             let is_large = lines_within(&self.units, times) > MAX_SCAN_LINES && first < last;
             match if is_large { Outcome::TooLarge } else { self.count(&self.units, times)? } {
                 Outcome::Counted(counts) => {
                     counted_lines += counts.rows.values().flat_map(Cells::as_slice).map(|cell| cell.lines).sum::<u64>();
+                    read_lines += lines_within(&self.units, times);
                     summary.add(times, &counts);
                 }
                 Outcome::TooLarge if first < last => {

@@ -55,15 +55,8 @@ export class Overview {
   /** Numbers the counts, so that a late answer for an earlier one is dropped. */
   #turn = 0;
   #hasAllErrors = false;
-  #isCounting = false;
   /** @type {Promise<Schema> | undefined} */
   #loadingSchema;
-  /**
-   * The last one that came too late for its count.
-   * @type {Schema | undefined}
-   */
-  #lateSchema;
-  #hasNewLabels = false;
   /**
    * Names of the groups that the last count found.
    * @type {Set<string>}
@@ -159,11 +152,10 @@ export class Overview {
 
   async #refresh() {
     const { api, route } = this.screen;
-    const isDue = now() >= this.#nextCountAt || (this.#hasNewLabels && !this.#isCounting);
+    const isDue = now() >= this.#nextCountAt;
     this.#firing.refresh(api);
     if (isDue || !this.#survey) {
       api.warnings.clear();
-      this.#hasNewLabels = false;
       const schema = await this.#findSchema();
       const label = route.by ?? schema.service;
       if (this.#survey?.label === label) this.#survey.schema = schema;
@@ -171,7 +163,7 @@ export class Overview {
     }
     const drawing = (isDue || !route.to) && this.#drawNewest(this.#survey);
     // Counting may take long, and the newest lines go on meanwhile.
-    if (isDue) this.#countAside(this.#survey);
+    if (isDue) this.#count(this.#survey).catch((error) => this.#fail(error));
     await drawing;
   }
 
@@ -186,16 +178,23 @@ export class Overview {
     const quick = await Promise.race([loading, sleep(LABELS_PATIENCE).then(() => undefined)]);
     if (quick) return quick;
 
-    const known = this.#lateSchema ?? this.#survey?.schema ?? (await guessSchema(api, start, end, route.by));
-    if (!known) return loading;
+    // Only the label of services is sure to stay the same, whatever other labels there are.
+    const guessing = this.#survey?.schema ?? guessSchema(api, start, end, route.by).catch(() => undefined);
+    const known = await Promise.race([loading, guessing]);
+    if (known?.service !== SERVICE_NAME) return loading;
+
     loading.then(
-      (schema) => {
-        this.#lateSchema = schema;
-        if (schema.labels.join() !== known.labels.join()) this.#hasNewLabels = true;
-      },
-      (error) => this.#fail(error),
+      (schema) => this.#takeLateSchema(schema),
+      (error) => api.addWarning(`the labels cannot be listed: ${failureOf(error).text}`),
     );
     return known;
+  }
+
+  /** @param {Schema} schema */
+  #takeLateSchema(schema) {
+    if (!this.#survey) return;
+    this.#survey.schema = schema;
+    this.services.drawTabs(this.#survey);
   }
 
   /** @param {Survey} survey */
@@ -230,13 +229,6 @@ export class Overview {
         return view.element;
       }),
     );
-  }
-
-  /** @param {Survey} survey */
-  async #countAside(survey) {
-    this.#isCounting = true;
-    await this.#count(survey).catch((error) => this.#fail(error));
-    this.#isCounting = false;
   }
 
   /** @param {Survey} survey */

@@ -198,13 +198,9 @@ export class Services {
     else if (this.#rows.length) go({ terms: this.#rows[0].terms });
   }
 
-  /**
-   * @param {Survey} survey
-   * @param {Group[]} groups
-   */
-  async draw(survey, groups) {
+  /** @param {Survey} survey */
+  drawTabs(survey) {
     const { label, schema } = survey;
-    this.#drawn = { survey, groups };
     const labels = resourceLabels(schema);
     const tree = podTreeButton(survey.api, survey.range, schema);
     if (this.#tabs.children.length !== labels.length + (tree ? 1 : 0)) {
@@ -220,6 +216,16 @@ export class Services {
         tree,
       );
     }
+  }
+
+  /**
+   * @param {Survey} survey
+   * @param {Group[]} groups
+   */
+  async draw(survey, groups) {
+    const { label } = survey;
+    this.#drawn = { survey, groups };
+    this.drawTabs(survey);
     setText(this.#name, labelTitle(label));
 
     const known = new Map(this.#rows.map((row) => [row.group.name, row]));

@@ -35,11 +35,18 @@ pub(crate) struct Summary {
     tables: Vec<Table>,
     counted: Spans,
     metadata_names: NameSet,
+    /// See [`Outline::final_lines`].
+    final_lines: u64,
 }
 
 impl Default for Summary {
     fn default() -> Self {
-        Self { tables: Kind::ALL.map(Table::new).into(), counted: Spans::default(), metadata_names: NameSet::default() }
+        Self {
+            tables: Kind::ALL.map(Table::new).into(),
+            counted: Spans::default(),
+            metadata_names: NameSet::default(),
+            final_lines: 0,
+        }
     }
 }
 
@@ -57,7 +64,12 @@ impl Summary {
                 });
             }
         }
-        Ok(Self { tables, counted: outline.counted.clone(), metadata_names: outline.metadata_names.clone() })
+        Ok(Self {
+            tables,
+            counted: outline.counted.clone(),
+            metadata_names: outline.metadata_names.clone(),
+            final_lines: outline.final_lines,
+        })
     }
 
     /// The times whose lines are in the tables.
@@ -105,6 +117,7 @@ impl Summary {
         let mut tables = Vec::new();
         for table in &mut self.tables {
             if is_final {
+                self.final_lines = if self.final_lines == 0 { table.lines() } else { self.final_lines };
                 table.fit_into_store();
             }
             tables.push(table.encode(&mut content)?);
@@ -117,6 +130,7 @@ impl Summary {
             id: Ulid::generate(),
             rules: outline::RULES,
             is_final,
+            final_lines: self.final_lines,
             sources,
             counted: self.counted,
             outdated: Spans::default(),

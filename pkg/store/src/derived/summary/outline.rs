@@ -30,6 +30,8 @@ pub(crate) struct Outline {
     pub(super) rules: [u8; 2],
     /// True if it was made for a whole day that is over.
     pub(crate) is_final: bool,
+    /// The lines that its day had when it first became final, or 0. Its detail was chosen for them.
+    pub(crate) final_lines: u64,
     pub(crate) sources: Sources,
     /// The times whose lines are in the tables.
     pub(crate) counted: Spans,
@@ -99,6 +101,10 @@ impl Outline {
         self.tables.last().map_or(0, |table| table.place.end)
     }
 
+    pub(crate) fn has_all_kinds(&self) -> bool {
+        Kind::ALL.iter().all(|kind| self.tables.iter().any(|table| table.detail.kind == *kind))
+    }
+
     pub(crate) fn has_block(&self, id: Ulid) -> bool {
         self.sources.blocks.contains_key(&id)
     }
@@ -137,6 +143,7 @@ impl Outline {
         out.extend(self.id.to_bytes());
         out.extend(self.rules);
         out.push(self.is_final.into());
+        varint::write(out, self.final_lines);
         write_sources(&self.sources.blocks, out);
         write_sources(&self.sources.deletions, out);
         for spans in [&self.counted, &self.outdated] {
@@ -160,6 +167,7 @@ impl Outline {
             id: Ulid::from_bytes(input.array()?),
             rules: input.array()?,
             is_final: input.byte()? != 0,
+            final_lines: input.varint()?,
             sources: Sources { blocks: read_sources(input)?, deletions: read_sources(input)? },
             counted: read_spans(input)?,
             outdated: read_spans(input)?,

@@ -59,8 +59,7 @@ impl Table {
 
     /// Makes the table small beside the blocks of its day.
     pub(super) fn fit_into_store(&mut self) {
-        let cells = self.rows.values().flat_map(Cells::as_slice);
-        let lines = cells.fold(0_usize, |lines, cell| lines.saturating_add(cell.lines as usize));
+        let lines = self.lines() as usize;
         let lines_per_cell = if self.detail.kind == Kind::Errors { LINES_PER_ERROR_CELL } else { LINES_PER_CELL };
 
         self.limit_shapes(lines.saturating_mul(SHAPE_BYTES_PER_LINE).max(MIN_SHAPE_BYTES));
@@ -74,6 +73,10 @@ impl Table {
         let wanted = if self.detail.kind == Kind::Services { Resolution::HOUR } else { Resolution::DAY };
         self.coarsen(wanted.max(self.detail.resolution));
         before > FEW_CELLS && self.cell_count() * MIN_ROLL_UP_FACTOR <= before
+    }
+
+    pub(super) fn lines(&self) -> u64 {
+        self.rows.values().flat_map(Cells::as_slice).map(|cell| cell.lines).fold(0, u64::saturating_add)
     }
 
     fn cell_count(&self) -> usize {

@@ -37,6 +37,9 @@ const MIN_QUERY_NANOS: u64 = 4 * Resolution::FINEST.nanos().unsigned_abs();
 const FEW_SPANS: usize = 2;
 const MIN_SPAN_LINES: u64 = if cfg!(test) { 2 } else { 500_000 };
 
+/// Most lines outside of summaries whose timestamps a query reads, to learn which cells they spoil.
+const MAX_PROBED_LINES: u64 = 2_000_000;
+
 /// The entries that a read is about.
 pub(super) struct Input<'a> {
     pub(super) log: LogId,
@@ -108,7 +111,7 @@ impl Input<'_> {
 
         // A new summary replaces the old one at once, so that is damaged only if the head keeps it.
         for _ in 0..2 {
-            let summaries = self.find_summaries(&derived, std::mem::take(&mut days));
+            let summaries = self.find_summaries(&derived, std::mem::take(&mut days), question);
             let chosen: Vec<_> =
                 summaries.iter().filter_map(|summary| Some((summary, self.choose(summary, question)?))).collect();
             let fetches = chosen.iter().map(async |choice| {
@@ -141,7 +144,12 @@ impl Input<'_> {
         !self.slots(day, Resolution::FINEST, &counted, &counted, question).covered.is_empty()
     }
 
-    fn find_summaries<'d>(&self, derived: &DerivedReader<'_>, days: Vec<&'d TenantDay>) -> Vec<DaySummary<'d>> {
+    fn find_summaries<'d>(
+        &self,
+        derived: &DerivedReader<'_>,
+        days: Vec<&'d TenantDay>,
+        question: &dyn Question,
+    ) -> Vec<DaySummary<'d>> {
         let reads = days.into_iter().map(async |day| {
             let blocks = derived.days.get(day)?.values().filter_map(|block| block.listing_if_whole());
             let sources = Sources::new(day, blocks, self.deletions, self.detect_level);
@@ -152,6 +160,7 @@ impl Input<'_> {
             Some(DaySummary { day, outline, valid })
         });
         let mut summaries: Vec<DaySummary<'d>> = derived.run(reads).flatten().collect();
+        summaries.retain(|summary| self.choose(summary, question).is_some());
 
         let counted: HashMap<_, _> = summaries.iter().flat_map(|summary| &summary.outline.sources.blocks).collect();
         let others = self.units.iter().filter(|unit| {
@@ -159,7 +168,7 @@ impl Input<'_> {
             listing.is_none_or(|listing| !counted.contains_key(&listing.id))
         });
         let valid: Spans = summaries.iter().flat_map(|summary| summary.valid.iter()).collect();
-        let touched = touched_times(self.log, self.view, others.cloned(), &valid, self.cancel);
+        let touched = touched_times(self.log, self.view, others.cloned(), &valid, MAX_PROBED_LINES, self.cancel);
 
         for summary in &mut summaries {
             summary.valid = summary.valid.without(&touched);

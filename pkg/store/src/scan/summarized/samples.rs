@@ -34,8 +34,11 @@ pub(in crate::scan) fn samples(
     let answered = input.answer(&mut sampling)?;
 
     // Hidden streams decide whether a summary is used, so a role sees the lines of a scan.
-    let mut scanned =
-        if request.view.restriction().is_some() { sampling.spared.as_reused() } else { ScanStats::default() };
+    let mut spared = sampling.spared;
+    spared.column_lines = spared.lines;
+    spared.blocks.lines = spared.lines;
+    spared.blocks.decompressed_bytes = spared.bytes;
+    let mut scanned = if request.view.restriction().is_some() { spared.as_reused() } else { ScanStats::default() };
     scanned.blocks += answered.stats;
 
     let series = sampling.runner.into_series(sampling.columns).collect();
@@ -142,7 +145,7 @@ impl Sampling<'_> {
             pane = pane.filter(|pane| pane.contains(time)).or_else(|| self.request.grid.pane(time));
             let Some(pane) = pane else { continue };
             self.spared.lines += cell.lines;
-            self.spared.column_lines += cell.lines;
+
             self.spared.bytes += cell.bytes;
 
             let Some(series) = series else { continue };

@@ -66,17 +66,26 @@ impl Question for Sizing<'_> {
 }
 
 /// Returns times outside of which a view sees no entry of the units, as far as `within` goes. One
-/// late line thus spoils its own minutes of a summary, and not all until now. Blocks the thread.
+/// late line thus spoils its own minutes of a summary, and not all until now. The timestamps of at
+/// most `max_lines` are read for that. Blocks the thread.
 pub(crate) fn touched_times(
     log: LogId,
     view: &View,
     units: impl Iterator<Item = Unit>,
     within: &Spans,
+    max_lines: u64,
     cancel: &Cancel,
 ) -> Spans {
-    let (long, short): (Vec<Unit>, Vec<Unit>) = units
-        .filter(|unit| within.overlaps(unit.times()))
-        .partition(|unit| Spans::of(unit.times()).intersection(within).nanos() > MAX_SPOILED_NANOS);
+    let mut units: Vec<Unit> = units.filter(|unit| within.overlaps(unit.times())).collect();
+    units.sort_by_key(Unit::lines);
+
+    let mut lines_left = max_lines;
+    let (long, short): (Vec<Unit>, Vec<Unit>) = units.into_iter().partition(|unit| {
+        let is_read =
+            unit.lines() <= lines_left && Spans::of(unit.times()).intersection(within).nanos() > MAX_SPOILED_NANOS;
+        lines_left -= if is_read { unit.lines() } else { 0 };
+        is_read
+    });
 
     let extent: Spans = long.iter().map(Unit::times).collect();
     let source = Snapshot { log, units: long, deletions: Arc::default() };

@@ -283,7 +283,7 @@ async fn lines_are_counted_once_through_merges() {
         trial.store.wait(Duration::from_hours(1));
         trial.store.round().await;
     }
-    trial.store.wait(Duration::from_mins(6));
+    trial.store.wait(Duration::from_mins(45));
     trial.store.round().await;
 
     assert!(trial.store.compactor.worker.metrics.merged_blocks.get() > 0);
@@ -395,4 +395,24 @@ async fn newest_lines_of_a_silent_service_skip_the_blocks_since() {
 
     let newest = SelectRequest { limit: 5, direction: Direction::Backward, ..request(r#"{app="shop"}"#) };
     assert_eq!(trial.cold_reader().select(newest).await.scanned.blocks.blocks, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_into_a_large_past_day_is_counted_after_a_pause() {
+    let mut trial = Trial::new(memory(), 1, false);
+    trial.add_hour(-24).await;
+    trial.store.round().await;
+    for hour in -23..-18 {
+        trial.add_hour(hour).await;
+    }
+    trial.store.round().await;
+    assert_eq!(trial.head().await.summary.unwrap().final_lines, 360, "its detail is chosen anew");
+
+    trial.add_hour(-10).await;
+    trial.store.round().await;
+    assert_eq!(trial.summarized_lines(&trial.first_screen()).await, 360);
+
+    trial.store.wait(Duration::from_mins(20));
+    trial.store.round().await;
+    assert_eq!(trial.summarized_lines(&trial.first_screen()).await, 420);
 }
