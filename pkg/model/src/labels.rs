@@ -65,6 +65,13 @@ impl Labels {
         Self(text.into())
     }
 
+    /// Size of the text with all names and values, in bytes.
+    #[must_use]
+    #[inline]
+    pub fn heap_bytes(&self) -> usize {
+        self.0.len()
+    }
+
     /// The value of the label `name`. The time grows with the number of labels.
     #[must_use]
     #[inline]

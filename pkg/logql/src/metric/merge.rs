@@ -9,11 +9,11 @@ use tailwater_model::Labels;
 use super::column::{Column, ColumnFull};
 
 /// Memory of a series besides its labels and cells, with its entries in indexes, in bytes.
-const SERIES_OVERHEAD: usize = 256;
+const SERIES_OVERHEAD: usize = 248;
 
 /// Memory of a label besides its text, in bytes. Most of it is taken by the copies in operators and
 /// in messages between members.
-const LABEL_OVERHEAD: usize = 64;
+const LABEL_OVERHEAD: usize = 60;
 
 /// Number of series that are looked up together. Their data still fits into the processor's cache.
 const LOOKUP_BATCH: usize = 128;
@@ -21,8 +21,7 @@ const LOOKUP_BATCH: usize = 128;
 /// Returns the memory of a series without its cells, in bytes.
 #[must_use]
 pub fn memory_of_labels(labels: &Labels) -> usize {
-    let text: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-    SERIES_OVERHEAD + labels.len() * LABEL_OVERHEAD + text
+    SERIES_OVERHEAD + labels.len() * LABEL_OVERHEAD + labels.heap_bytes()
 }
 
 /// Series with distinct labels and their partial aggregates.

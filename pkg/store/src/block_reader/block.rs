@@ -267,6 +267,16 @@ impl OpenBlock {
         }
     }
 
+    /// Returns true for row groups of one stripe, whose parts lie between each other.
+    pub(crate) fn are_interleaved(&self, item: usize, other: usize) -> bool {
+        let Self::Groups(opened) = self else { return false };
+        opened
+            .selected
+            .get(item)
+            .zip(opened.selected.get(other))
+            .is_some_and(|(a, b)| Arc::ptr_eq(&a.stripe, &b.stripe))
+    }
+
     /// Returns true if the scan reads little of each item, so that fetching too many costs little.
     pub(crate) fn is_narrow(&self) -> bool {
         matches!(self, Self::Groups(opened) if opened.is_narrow())

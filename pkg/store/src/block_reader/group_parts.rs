@@ -116,7 +116,7 @@ impl GroupParts<'_> {
                 |part: &Part| *part != Part::GRAMS && !wanted.contains(part) && !self.ahead.0.contains(part);
             places.extend(header.parts().filter(is_unasked).map(|part| header.place(part)));
         }
-        reader.runtime().block_on(opened.fetch_places(&places, true, counters))
+        reader.runtime().block_on(opened.fetch_places(&places, false, counters))
     }
 }
 

@@ -299,7 +299,9 @@ impl OpenGroups {
             let place = |part: Part| selected.header.as_ref().map(|header| header.place(part)).unwrap_or_default();
             places.extend(parts.iter().map(|part| place(*part)));
         }
-        self.fetch_places(&places, self.is_sparse, counters).await
+        // Rebuilding lines takes a piece of each column, and so would take a request for each.
+        let is_rebuilt = wanted.iter().any(|(_, parts)| parts.contains(&Part::POSITIONS));
+        self.fetch_places(&places, self.is_sparse && !is_rebuilt, counters).await
     }
 
     /// Calls `read` with a reader of a group whose header was read. `ahead` are parts with their
@@ -347,7 +349,7 @@ impl OpenGroups {
         for (index, header) in &readable {
             places.extend(groups[*index].0.parts_for_bounds().iter().map(|part| header.place(*part)));
         }
-        let fetched = match self.fetch_places(&places, true, counters).await {
+        let fetched = match self.fetch_places(&places, false, counters).await {
             Err(error) if error.kind() == crate::ErrorKind::Corrupt => Vec::new(),
             result => result.map_err(|error| self.block.damage(error))?,
         };

@@ -90,8 +90,8 @@ impl SummaryWork {
         }
     }
 
-    /// Returns the [horizon](CompactionWorker::summary_horizon) at which work that is put off becomes
-    /// due, even if no block changes.
+    /// Returns the [horizon](CompactionWorker::summary_horizon) at which work that is put off
+    /// becomes due, even if no block changes.
     pub(super) fn deferred_until(&self) -> Option<i64> {
         let uncounted = self.sources.occupied().without(&Spans::of(self.wanted));
         let Some((first, _)) = uncounted.iter().next() else { return self.import_ends_at() };
@@ -194,7 +194,8 @@ impl CompactionWorker {
         blocks: &[Arc<BlockMeta>],
         is_over: bool,
     ) -> Result<SummaryWork, Error> {
-        // The cached list may have requests that have ended since, and nothing would tell of that later.
+        // The cached list may have requests that have ended since, and nothing would tell of that
+        // later.
         let now = self.clock.now();
         let mut deletions = self.deletes.filter(&day.tenant).await?.to_vec();
         deletions.retain(|deletion| deletion.accepted_before.is_none_or(|time| now.since(time) < ACTIVE_RETENTION));

@@ -493,6 +493,8 @@ impl SchedulerShared {
         let mut bytes = len(first).unwrap_or(0);
         let (mut begin, mut end) = (first, first + 1);
         let mut extends = |number: usize, count: usize| {
+            // The groups of a stripe cover about the same time, and share their requests.
+            let max_bytes = if source.opened.are_interleaved(first, number) { MAX_FETCH_BYTES } else { max_bytes };
             let Some(more) = len(number).filter(|more| bytes + more <= max_bytes && count < max_items) else {
                 return false;
             };

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use hashbrown::HashSet;
 use tailwater_logql::columnar::Planner;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::{Grid, SampleQuery};
 use tailwater_logql::{LogQuery, Prefilter};
+use tailwater_model::Labels;
 
 use super::overlaps::OverlapSpans;
 use super::samples::parts_for_panes;
@@ -174,6 +176,20 @@ pub(super) struct StreamPredicate {
     pub(super) times: (i64, i64),
     pub(super) detail: StreamDetail,
     pub(super) deletions: Arc<[Deletion]>,
+    /// Streams that a search for presence has found already. Their row groups need not be read.
+    pub(super) present: Arc<HashSet<Labels>>,
+}
+
+impl StreamPredicate {
+    pub(super) fn new(
+        matchers: &[Arc<Matchers>],
+        times: (i64, i64),
+        detail: StreamDetail,
+        deletions: &[Deletion],
+    ) -> Self {
+        let deletions = deletions.iter().filter(|deletion| deletion.overlaps(times.0, times.1)).cloned().collect();
+        Self { matchers: matchers.to_vec(), times, detail, deletions, present: Arc::default() }
+    }
 }
 
 impl BlockPredicate for StreamPredicate {
@@ -213,6 +229,11 @@ impl BlockPredicate for StreamPredicate {
         for matchers in &self.matchers {
             for (is_selected, matches) in selected.iter_mut().zip(table.select(matchers)) {
                 *is_selected |= matches;
+            }
+        }
+        if !self.present.is_empty() {
+            for (stream, is_selected) in (0..).zip(&mut selected) {
+                *is_selected = *is_selected && !self.present.contains(&table.labels(stream));
             }
         }
         selected

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use tailwater_logql::matchers::Matchers;
-use tailwater_model::{Labels, Seq, SeqRange, Timestamp};
+use tailwater_model::{Labels, LogId, Seq, SeqRange, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{LabelsRequest, LogError, Partial, SeriesRequest, Stats, add_warnings};
 
@@ -26,7 +26,7 @@ use super::predicates::{StreamDetail, StreamPredicate};
 use super::queue::ScanOrder;
 use super::sliced::overlaps;
 use super::view::ScanView;
-use super::{Cancel, EntrySource, Snapshot, Unit, summarized};
+use super::{Cancel, EntrySource, Unit, summarized};
 use crate::block::{Columns, PageInfo};
 use crate::block_reader::BlockPredicate as _;
 use crate::deletes::Deletion;
@@ -231,7 +231,14 @@ pub(super) fn for_each_run(
     let units = source.collect(SeqRange::new(Seq::BEGINNING, Seq::MAX), times)?;
 
     let input = summarized::Input { log, units: &units, deletions: &deletions, detect_level, view, times, cancel };
-    let covered = summarized::visit_sizes(&input, matchers, detail, &mut |matched| f(matched, times))?;
+    let mut present = HashSet::new();
+    let covered = summarized::visit_sizes(&input, matchers, detail, &mut |matched| {
+        if detail == StreamDetail::Presence && !present.contains(&matched.stream().labels) {
+            present.insert(matched.stream().labels.clone());
+        }
+        f(matched, times);
+    })?;
+    let present = Arc::new(present);
 
     let lost: Vec<Unit> = units.iter().filter(|unit| matches!(unit, Unit::Lost(_))).cloned().collect();
     let rest = Spans::of(times).without(&covered);
@@ -239,10 +246,11 @@ pub(super) fn for_each_run(
 
     let mut warnings = Vec::new();
     for (times, units) in std::iter::once((times, lost)).chain(parts).filter(|(_, units)| !units.is_empty()) {
-        let source = Snapshot { log, units, deletions: Arc::clone(&deletions) };
-        let range = (Timestamp(times.0), Timestamp(times.1));
-        let scan =
-            RunScan::new(&source, (view, matchers), range, (detail, Arc::clone(&deletions), detect_level), cancel)?;
+        let selection = StreamPredicate {
+            present: Arc::clone(&present),
+            ..StreamPredicate::new(matchers, times, detail, &deletions)
+        };
+        let scan = RunScan::of_units(log, units, view, selection, detect_level, cancel)?;
         scan.work(|matched| f(matched, times));
         add_warnings(&mut warnings, scan.finish()?);
     }
@@ -270,20 +278,24 @@ impl RunScan {
     ) -> Result<Self, LogError> {
         let times = (start.nanos(), end.nanos());
         let units = source.collect(SeqRange::new(Seq::BEGINNING, Seq::MAX), times)?;
-        let deletions: Arc<[Deletion]> =
-            deletions.iter().filter(|deletion| deletion.overlaps(times.0, times.1)).cloned().collect();
-        let selection = StreamPredicate { matchers: matchers.to_vec(), times, detail, deletions };
+        let selection = StreamPredicate::new(matchers, times, detail, &deletions);
+        Self::of_units(source.log(), units, view, selection, detect_level, cancel)
+    }
+
+    pub(super) fn of_units(
+        log: LogId,
+        units: Vec<Unit>,
+        view: &View,
+        selection: StreamPredicate,
+        detect_level: bool,
+        cancel: &Cancel,
+    ) -> Result<Self, LogError> {
+        let detail = selection.detail;
         let scan_view = scan_view(view, detail);
-        let log = source.log();
 
         let mut duplicates = None;
         if detail != StreamDetail::Presence && scan_view.as_ref().is_some_and(|view| view.reads_lines) {
-            let bounds = StreamPredicate {
-                matchers: matchers.to_vec(),
-                times,
-                detail: StreamDetail::Bounds,
-                deletions: Arc::default(),
-            };
+            let bounds = StreamPredicate::new(&selection.matchers, selection.times, StreamDetail::Bounds, &[]);
             let (spans, ..) = find_spans(units.iter().cloned(), bounds, view, log, cancel)?;
             let filter = DuplicateFilter { spans, seen: SeenEntries::default(), seed: fastrand::u64(..), memory: 0 };
             duplicates = Some(Mutex::new(filter));

@@ -126,8 +126,7 @@ impl Summarizer {
 
     fn count(&self, units: &[Unit], times: Times) -> Result<Outcome, SummaryFailure> {
         let units = units.iter().filter(|unit| overlaps(unit, times)).cloned();
-        let bounds =
-            StreamPredicate { matchers: Vec::new(), times, detail: StreamDetail::Bounds, deletions: Arc::default() };
+        let bounds = StreamPredicate::new(&[], times, StreamDetail::Bounds, &[]);
         let (spans, _, mut warnings) = find_spans(units.clone(), bounds.clone(), &self.view, self.log, &self.cancel)?;
 
         let plan = ScanPlan {

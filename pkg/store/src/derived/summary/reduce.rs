@@ -52,7 +52,7 @@ impl Table {
         self.limit_shapes(MAX_SHAPE_BYTES);
         self.limit_cells(MAX_CELLS);
 
-        let labels = self.streams().into_iter().flat_map(Labels::iter).map(|(name, value)| name.len() + value.len());
+        let labels = self.streams().into_iter().map(Labels::heap_bytes);
         let text_bytes: usize = labels.chain(self.rows.keys().map(|row| row.class.text_bytes())).sum();
         self.rows.len() <= MAX_ROWS && text_bytes <= MAX_TEXT_BYTES
     }

@@ -163,7 +163,7 @@ pub(crate) struct Table {
 
 impl Table {
     pub(super) fn new(kind: Kind) -> Self {
-        let resolution = if kind == Kind::Services { Resolution::FINEST } else { Resolution::HOUR };
+        let resolution = if kind == Kind::Streams { Resolution::HOUR } else { Resolution::FINEST };
         Self { detail: Detail { kind, resolution, omitted: NameSet::default() }, rows: HashMap::new() }
     }
 

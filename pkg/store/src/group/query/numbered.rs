@@ -14,9 +14,9 @@ use crate::group::form::Style;
 use crate::group::header::Payload;
 use crate::group::{GroupReader, RowNumber};
 
-/// Most combinations of a plan and a form, and most numbers that are remembered of each.
+/// Most combinations of a plan and a form, and most small and large numbers of each. Tests use few.
 const MAX_TABLES: usize = 4;
-const MAX_NUMBERS: usize = 1 << 20;
+const MAX_NUMBERS: usize = if cfg!(test) { 256 } else { 1 << 21 };
 
 /// Fewest possible values of a column for which that pays. Tests have few.
 const MIN_VALUES: u64 = if cfg!(test) { 2 } else { 4096 };
@@ -33,7 +33,31 @@ struct Table<'q> {
     prefix: Box<[u8]>,
     style: Style,
     suffix: Box<[u8]>,
-    series: HashMap<i64, SeriesNumber>,
+    series: ByNumber,
+}
+
+/// Small numbers are indexes, which saves a branch and a cache miss for each row.
+#[derive(Debug, Default)]
+struct ByNumber {
+    small: Vec<SeriesNumber>,
+    large: HashMap<i64, SeriesNumber>,
+}
+
+impl ByNumber {
+    #[inline]
+    fn get(&self, number: i64) -> SeriesNumber {
+        self.small.get(number as usize).or_else(|| self.large.get(&number)).copied().unwrap_or(UNKNOWN)
+    }
+
+    fn insert(&mut self, number: i64, series: SeriesNumber) {
+        let index = number as usize;
+        if index < MAX_NUMBERS {
+            self.small.resize(self.small.len().max((index + 1).next_power_of_two()), UNKNOWN);
+            self.small[index] = series;
+        } else if self.large.len() < MAX_NUMBERS {
+            self.large.insert(number, series);
+        }
+    }
 }
 
 impl<'q> NumberedSeries<'q> {
@@ -53,24 +77,17 @@ impl<'q> NumberedSeries<'q> {
         let numbers = rows.iter().map(|row| column.number(index.of(*row)));
 
         // In a loop of their own, the lookups wait for memory together.
-        let mut all: Vec<_> = numbers.clone().map(|number| known.get(&number).copied().unwrap_or(UNKNOWN)).collect();
+        let mut all: Vec<_> = numbers.clone().map(|number| known.get(number)).collect();
         for ((series, row), number) in all.iter_mut().zip(rows).zip(numbers) {
             if *series == UNKNOWN {
                 *series = find(*row);
-                if known.len() < MAX_NUMBERS {
-                    known.insert(number, *series);
-                }
+                known.insert(number, *series);
             }
         }
         Ok(Some(all))
     }
 
-    fn table(
-        &mut self,
-        reader: &GroupReader<'_>,
-        plan: &Arc<Plan<'q>>,
-        column: u32,
-    ) -> Option<&mut HashMap<i64, SeriesNumber>> {
+    fn table(&mut self, reader: &GroupReader<'_>, plan: &Arc<Plan<'q>>, column: u32) -> Option<&mut ByNumber> {
         let info = reader.header.column(column);
         let is_wide = matches!(info.payload, Payload::Numbers { min, max, .. } if max.abs_diff(min) >= MIN_VALUES);
         let mut forms = reader.header.forms(info);
@@ -87,7 +104,7 @@ impl<'q> NumberedSeries<'q> {
                 prefix: form.prefix.into(),
                 style: form.style,
                 suffix: form.suffix.into(),
-                series: HashMap::new(),
+                series: ByNumber::default(),
             });
         }
         Some(&mut self.0.get_mut(index)?.series)

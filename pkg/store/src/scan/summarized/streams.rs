@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tailwater_logql::matchers::Matchers;
-use tailwater_model::{LogId, Timestamp};
+use tailwater_model::LogId;
 use tailwater_visibility::View;
 use tailwater_wire::log::LogError;
 
 use super::{Input, Question, Slots, by_stream};
 use crate::Stream;
 use crate::derived::summary::{Cells, Detail, Kind, Outline, Resolution, Row};
-use crate::scan::predicates::StreamDetail;
+use crate::scan::predicates::{StreamDetail, StreamPredicate};
 use crate::scan::streams::{MatchedRun, RunScan, RunSizes};
 use crate::scan::volume::VolumeSteps;
-use crate::scan::{Cancel, Snapshot, Unit};
+use crate::scan::{Cancel, Unit};
 use crate::spans::{Spans, Times};
 
 /// Nanoseconds that a unit may spoil as a whole. Of a longer one, the timestamps are read.
@@ -88,18 +88,17 @@ pub(crate) fn touched_times(
     });
 
     let extent: Spans = long.iter().map(Unit::times).collect();
-    let source = Snapshot { log, units: long, deletions: Arc::default() };
-    let of_long = read_times(&source, view, &extent.intersection(within), cancel).unwrap_or(extent);
+    let of_long = read_times(log, long, view, &extent.intersection(within), cancel).unwrap_or(extent);
     short.iter().map(Unit::times).chain(of_long.iter()).collect()
 }
 
 /// Returns `None` unless all entries could be read.
-fn read_times(source: &Snapshot, view: &View, within: &Spans, cancel: &Cancel) -> Option<Spans> {
+fn read_times(log: LogId, units: Vec<Unit>, view: &View, within: &Spans, cancel: &Cancel) -> Option<Spans> {
     let step = Resolution::FINEST.nanos();
     let times = within.hull_within((i64::MIN, i64::MAX))?;
     let detail = StreamDetail::Volume(VolumeSteps { range: (i64::MIN, i64::MAX), step: Some(step) });
-    let range = (Timestamp(times.0), Timestamp(times.1));
-    let scan = RunScan::new(source, (view, &[]), range, (detail, Arc::default(), false), cancel).ok()?;
+    let scan =
+        RunScan::of_units(log, units, view, StreamPredicate::new(&[], times, detail, &[]), false, cancel).ok()?;
 
     let mut starts = BTreeSet::new();
     scan.work(|matched| {

@@ -1,5 +1,7 @@
 //! The index of keys, and the passes that keep derived data in step with the blocks.
 
+use tailwater_wire::log::Direction;
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -269,4 +271,21 @@ async fn full_disk_goes_without_derived_data_for_a_day() {
     trial.store.wait(Duration::from_hours(25));
     trial.store.round().await;
     assert_eq!(trial.opened_blocks("absent").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newest_lines_open_only_the_newest_blocks() {
+    let mut costs = Vec::new();
+    for hours in [8, 24] {
+        let bucket = SimulatedBucket::with_slow_paths(&[]);
+        let mut trial = Trial::new(bucket.connect().unwrap(), 1, false);
+        for hour in (24 - hours..24).rev() {
+            let lines: Vec<Line> = (0..60).map(|_| trial.line(trial.yesterday + hour * HOUR)).collect();
+            trial.store.add_block("t", build_with(&lines, block_options(BlockVersion::V2))).await;
+        }
+
+        let newest = SelectRequest { limit: 5, direction: Direction::Backward, ..request(r#"{app="shop"}"#) };
+        costs.push(trial.cold_reader().select(newest).await.scanned.blocks.blocks);
+    }
+    assert!(costs.iter().all(|blocks| *blocks <= 4), "blocks that were opened: {costs:?}");
 }
