@@ -97,6 +97,12 @@ fn check_oidc(oidc: &OidcConfig, roles: &Roles) -> Result<(), Mistake> {
             "it is missing; register this server at the provider, and set the ID that it gets",
         );
     }
+    if oidc.device_client_id.is_empty() && !oidc.device_client_secret_file.as_os_str().is_empty() {
+        return mistake(
+            "device_client_id",
+            "it is missing; set the ID of the client that device_client_secret_file is for",
+        );
+    }
     check_rules(&oidc.provider, roles)
 }
 

@@ -70,6 +70,7 @@ pub(super) const CONFIG_KEYS: &[Key<Config>] = key_table! { Config;
     "auth.oidc.client_id" => auth.oidc.client_id: Text,
     "auth.oidc.client_secret_file" => auth.oidc.client_secret_file: FilePath,
     "auth.oidc.device_client_id" => auth.oidc.device_client_id: Text,
+    "auth.oidc.device_client_secret_file" => auth.oidc.device_client_secret_file: FilePath,
     "auth.oidc.scopes" => auth.oidc.scopes: TextList,
     "auth.oidc.ca_file" => auth.oidc.provider.ca_file: FilePath,
     "auth.oidc.leeway" => auth.oidc.provider.leeway: TimeSpan,

@@ -8,6 +8,7 @@
 mod attempt;
 mod client;
 mod discovery;
+mod habits;
 mod transport;
 
 pub use attempt::Attempt;

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tailwater_client::{ClientError, Endpoint, EndpointOptions, HttpClient, SettingNames, TlsOptions};
 use tailwater_private::url::{hide_secrets, is_loopback};
 
-use crate::Error;
+use crate::{Error, habits};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -127,7 +127,14 @@ impl<'c> AsyncHttpClient<'c> for Transport {
     type Future = Pin<Box<dyn Future<Output = Result<HttpResponse, Error>> + Send + 'c>>;
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
-        Box::pin(self.send(request))
+        Box::pin(async move {
+            let in_form = habits::with_secret_in_form(&request);
+            let mut response = self.send(request).await?;
+            if let Some(request) = in_form.filter(|_| habits::refuses_client(&response)) {
+                response = self.send(request).await?;
+            }
+            Ok(response.map(habits::with_numbers))
+        })
     }
 }
 

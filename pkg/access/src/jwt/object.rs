@@ -40,6 +40,15 @@ impl Object {
         }
     }
 
+    /// Like [`Self::texts`], or the keys of an object, in which Zitadel sends roles. A key with a
+    /// plain value counts only if that is `true`.
+    pub(super) fn names(&self, path: &str) -> Vec<&str> {
+        let Some(Value::Object(members)) = self.get(path) else { return self.texts(path) };
+        let granted =
+            members.iter().filter(|(_, value)| matches!(value, Value::Object(_) | Value::Array(_) | Value::Bool(true)));
+        granted.map(|(name, _)| name.as_str()).collect()
+    }
+
     /// Takes the members of `other` whose names are new.
     pub(super) fn add_missing(&mut self, other: Self) {
         for (name, value) in other.0 {

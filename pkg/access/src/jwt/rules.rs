@@ -78,7 +78,7 @@ impl<'a> Rules<'a> {
 
     /// Returns the first entry of the map that the claims match.
     pub(super) fn mapping(self, claims: &Object) -> Option<&'a RoleMapping> {
-        let claimed = claims.texts(&self.config.role_claim);
+        let claimed = claims.names(&self.config.role_claim);
         self.config.role_map.iter().find(|mapping| claimed.contains(&mapping.claim.as_str()))
     }
 
@@ -104,7 +104,7 @@ impl<'a> Rules<'a> {
 
     /// Without a map, nothing says which of several roles is meant.
     fn claimed_role(self, roles: &'a Roles, claims: &Object) -> Option<&'a Arc<Role>> {
-        let claimed = claims.texts(&self.config.role_claim);
+        let claimed = claims.names(&self.config.role_claim);
         let known: Vec<_> = roles.iter().filter(|role| claimed.contains(&role.name())).collect();
         match known[..] {
             [role] => Some(role),
@@ -114,7 +114,7 @@ impl<'a> Rules<'a> {
 
     fn claimed_tenants(self, claims: &Object, name: &str) -> Result<Tenants, CredentialError> {
         let Self { section, config } = self;
-        match Tenants::parse(&claims.texts(&config.tenants_claim)) {
+        match Tenants::parse(&claims.names(&config.tenants_claim)) {
             Ok(Tenants::All) if !config.allow_all_tenants => Err(CredentialError::NotEntitled(format!(
                 "{name} claims all tenants, and {section}.allow_all_tenants is off"
             ))),

@@ -28,12 +28,17 @@ pub(super) struct Token<'t> {
 }
 
 impl<'t> Token<'t> {
+    /// Parses a token that has come in a header.
     pub(super) fn parse(text: &'t str) -> Result<Self, CredentialError> {
         if text.len() > MAX_TOKEN_BYTES {
             let detail = format!("it has {} bytes; allowed: {MAX_TOKEN_BYTES}", text.len());
             return Err(CredentialError::invalid(Cause::TooLarge, detail));
         }
+        Self::parse_unbounded(text)
+    }
 
+    /// Parses a token whose size the caller has bounded.
+    pub(super) fn parse_unbounded(text: &'t str) -> Result<Self, CredentialError> {
         let malformed = || CredentialError::invalid(Cause::Malformed, "it is neither a token of this server nor a JWT");
         let (message, signature) = text.rsplit_once('.').ok_or_else(malformed)?;
         let (header, claims) = message.split_once('.').ok_or_else(malformed)?;

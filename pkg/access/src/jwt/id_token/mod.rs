@@ -25,8 +25,10 @@ pub struct OidcConfig {
     pub client_id: String,
     /// File with the client's secret. Empty for a public client.
     pub client_secret_file: PathBuf,
-    /// A public client for the device flow. Empty: the same client as for the web page.
+    /// A client for the device flow. Empty: the same client as for the web page.
     pub device_client_id: String,
+    /// The file with its secret. Empty: it is a public client.
+    pub device_client_secret_file: PathBuf,
     /// The scopes beside `openid`. Empty: the usual ones that the provider offers.
     pub scopes: Vec<String>,
 }
@@ -42,6 +44,7 @@ impl Default for OidcConfig {
             client_id: String::new(),
             client_secret_file: PathBuf::new(),
             device_client_id: String::new(),
+            device_client_secret_file: PathBuf::new(),
             scopes: Vec::new(),
         }
     }
@@ -100,7 +103,8 @@ impl<'c> IdToken<'c> {
         nonce: Option<&str>,
         now: Timestamp,
     ) -> Result<Self, CredentialError> {
-        let token = Token::parse(text)?;
+        // It has come in the provider's answer, and never enters a header.
+        let token = Token::parse_unbounded(text)?;
         let claims = &token.claims;
 
         if !config.provider.is_issuer_of(claims) {

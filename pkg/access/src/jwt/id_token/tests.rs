@@ -139,3 +139,15 @@ fn sign_in_ends_only_with_its_own_rule() {
     assert!(!is_kept(|provider| provider.role_map[0] = rule("oncall", "admin", Some("shop"))));
     assert!(!is_kept(|provider| provider.role_map.clear()));
 }
+
+#[test]
+fn groups_may_be_many_or_the_keys_of_an_object() {
+    let mut many: Vec<_> = (0..2000).map(|number| format!("/corp/applications/app-{number}-readers")).collect();
+    many.push("oncall".to_owned());
+
+    for groups in [json!(many), json!({"oncall": {"17": "corp.example"}})] {
+        assert_eq!(identity(&config(), &json!({"groups": groups})).unwrap().role.name(), "admin");
+    }
+    assert!(identity(&config(), &json!({"groups": {"oncall": false}})).is_err());
+    assert!(identity(&config(), &json!({"aud": {"logs": true}})).is_err());
+}

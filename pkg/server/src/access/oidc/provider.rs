@@ -3,6 +3,7 @@
 //! Invariant: only a new sign-in needs the provider. The server starts, and existing sign-ins last,
 //! while it is away.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -84,7 +85,8 @@ impl Provider {
 
         let transport = Transport::new(&config.provider.ca_file, "auth.oidc.ca_file");
         transport.check(&config.provider.issuer).map_err(|error| error_at("issuer", error.to_string()))?;
-        read_secret(config).map_err(|what| error_at("client_secret_file", what))?;
+        read_secret(&config.client_secret_file).map_err(|what| error_at("client_secret_file", what))?;
+        read_secret(&config.device_client_secret_file).map_err(|what| error_at("device_client_secret_file", what))?;
 
         Ok(Self {
             config: config.clone(),
@@ -119,18 +121,23 @@ impl Provider {
         self.published.lock().clone().ok_or_else(|| Error::Unavailable("it has not answered yet".to_owned()))
     }
 
-    fn has_public_client(&self, flow: Flow) -> bool {
+    fn has_own_client(&self, flow: Flow) -> bool {
         flow == Flow::Device && !self.config.device_client_id.is_empty()
     }
 
     fn client_id(&self, flow: Flow) -> &str {
-        if self.has_public_client(flow) { &self.config.device_client_id } else { &self.config.client_id }
+        if self.has_own_client(flow) { &self.config.device_client_id } else { &self.config.client_id }
     }
 
     pub(super) fn client<'a>(&'a self, published: &'a Published, flow: Flow) -> Result<Client<'a>, Error> {
         // The file is read each time, so that a rotated secret needs no restart.
-        let secret = if self.has_public_client(flow) { Ok(None) } else { run_blocking(|| read_secret(&self.config)) };
-        let secret = secret.map_err(|what| Error::Misconfigured(format!("auth.oidc.client_secret_file: {what}")))?;
+        let (key, path) = if self.has_own_client(flow) {
+            ("device_client_secret_file", &self.config.device_client_secret_file)
+        } else {
+            ("client_secret_file", &self.config.client_secret_file)
+        };
+        let secret = run_blocking(|| read_secret(path))
+            .map_err(|what| Error::Misconfigured(format!("auth.oidc.{key}: {what}")))?;
 
         let registration = Registration { id: self.client_id(flow), secret, scopes: &self.config.scopes };
         Ok(Client::new(&self.transport, &published.metadata, registration))
@@ -175,8 +182,7 @@ impl Provider {
 }
 
 /// Returns `None` for a public client. Blocks.
-fn read_secret(config: &OidcConfig) -> Result<Option<String>, String> {
-    let path = &config.client_secret_file;
+fn read_secret(path: &Path) -> Result<Option<String>, String> {
     if path.as_os_str().is_empty() {
         return Ok(None);
     }
