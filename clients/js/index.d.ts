@@ -162,6 +162,8 @@ export interface ExpectOptions {
   count?: number;
   /** Expect no line, and wait all of `withinMs`. */
   none?: boolean;
+  /** Receives the reasons why a lack of lines may mislead. Default: `console.warn`. */
+  onWarning?: (warning: string) => void;
   signal?: AbortSignal;
 }
 

@@ -53,12 +53,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("config", "access golang ingester logql memory model notify private relabel store visibility wire yaml"),
     (
         "server",
-        "access capture client cluster config golang ingester logql mcp meaning memory model net notify oidc private \
-         querier ruler rules sessions store text ui visibility wire",
+        "access capture client cluster config explore golang ingester logql mcp meaning memory model net notify oidc \
+         private querier ruler rules sessions store text ui visibility wire",
     ),
     ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),
-    ("explore", "client filter meaning model text"),
+    ("explore", "client filter logql meaning model text"),
     ("terminal", "client explore filter meaning model text wire"),
     ("mcp", "client explore filter meaning model terminal"),
     ("bench", "client model terminal wire"),

@@ -35,7 +35,7 @@ export async function takeMark(api, options) {
  * @param {ExpectOptions} options
  */
 export async function expectLines(api, query, options) {
-  const { withinMs = DEFAULT_WITHIN_MS, count = 1, none = false, action, signal } = options;
+  const { withinMs = DEFAULT_WITHIN_MS, count = 1, none = false, action, signal, onWarning = warn } = options;
   if (!(Number.isFinite(withinMs) && withinMs >= 0)) throw badRequest('withinMs must be a number from 0');
   if (!(Number.isInteger(count) && count >= 1)) throw badRequest('count must be at least 1; see the option none');
   if (none && options.count !== undefined) throw badRequest('none and count exclude each other');
@@ -45,11 +45,37 @@ export async function expectLines(api, query, options) {
   await action?.();
 
   const lines = await readLines(api, { query, after, count, deadline: performance.now() + withinMs, signal });
+  if (!lines.length) for (const doubt of await findDoubts(api, { query, after }, signal)) onWarning(doubt);
   if (none && lines.length) throw unexpected(`expected no line of ${query}, but got: ${lines[0].line}`, lines);
   if (!none && lines.length < count) {
     throw unexpected(`expected ${count} of ${query} within ${withinMs} ms, but got ${lines.length}`, lines);
   }
   return lines;
+}
+
+/**
+ * Test runners show the console.
+ * @param {string} doubt
+ */
+function warn(doubt) {
+  console.warn(`tailwater: ${doubt}`);
+}
+
+/**
+ * Returns the reasons why a lack of lines may mislead. A server of 0.3.0 knows none.
+ * @param {Api} api
+ * @param {{ query: string, after: string }} parameters
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<string[]>}
+ */
+async function findDoubts(api, parameters, signal) {
+  try {
+    const answer = await api.request({ method: 'POST', path: '/api/v1/doubts', parameters, attempts: 1, signal });
+    return (answer.data?.doubts ?? []).map((/** @type {string} */ doubt) => `${parameters.query}: ${doubt}`);
+  } catch (error) {
+    if (signal?.aborted || !(error instanceof TailwaterError)) throw error;
+    return hasStatus(error, 404) ? [] : [`${parameters.query} could not be checked: ${error.message}`];
+  }
 }
 
 /**

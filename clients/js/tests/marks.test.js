@@ -31,6 +31,17 @@ async function scripted(test, ...answers) {
 describe('marks', CONCURRENT, () => {
   after(() => server.close());
 
+  it('warns of a query that no line can pass', async () => {
+    await client.push({ app: 'doubt' }, ['status=200']);
+    /** @type {string[]} */
+    const warnings = [];
+    for (const query of ['{app="doubt"} | status >= 500', '{app="doubt"} | logfmt | status >= 500']) {
+      await client.expect(query, { none: true, withinMs: 0, onWarning: (warning) => warnings.push(warning) });
+    }
+    assert.equal(warnings.length, 1);
+    assert.match(warnings[0], /needs a parser/);
+  });
+
   it('counts the lines after a mark, page by page', async () => {
     await client.push({ app: 'count' }, ['before']);
     const mark = await client.mark();

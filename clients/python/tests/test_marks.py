@@ -5,7 +5,7 @@ import threading
 import time
 
 from support import ServerCase, numbered
-from tailwater import AsyncClient, TailwaterError, Unavailable, Unexpected
+from tailwater import AsyncClient, ExpectationWarning, TailwaterError, Unavailable, Unexpected
 
 
 class Marks(ServerCase):
@@ -22,12 +22,18 @@ class Marks(ServerCase):
         assert failure.exception.lines == lines
 
     def test_none_waits_all_the_time_or_fails_at_once(self) -> None:
+        self.push("before")
         began = time.monotonic()
         assert self.client.expect(self.selector, none=True, within=0.3) == []
         assert time.monotonic() - began >= 0.3
 
         with self.assertRaisesRegex(Unexpected, "boom"), self.client.expecting(self.selector, none=True, within=3600):
             self.push("boom")
+
+    def test_query_that_no_line_can_pass_warns(self) -> None:
+        self.push("status=200")
+        with self.assertWarnsRegex(ExpectationWarning, "needs a parser"):
+            self.client.expect(f"{self.selector} | status >= 500", none=True, within=0)
 
     def test_failing_block_is_not_judged(self) -> None:
         with self.assertRaises(KeyError), self.client.expecting(self.selector, within=3600):

@@ -24,6 +24,8 @@ class Answer:
     """Lines, or values other than zero."""
     checksum: float
     """Sum of the values. A line counts as its seconds since the start of the period."""
+    is_sample: bool = False
+    """The server says that it has read only a part of the lines."""
 
     @staticmethod
     def of_lines(unix_seconds: list[int], period: Period) -> "Answer":
@@ -36,6 +38,8 @@ class Answer:
         return Answer(len(values), math.fsum(values))
 
     def agrees_with(self, other: "Answer", tolerance: float) -> bool:
+        if self.is_sample or other.is_sample:
+            return self.rows == other.rows
         return self.rows == other.rows and math.isclose(self.checksum, other.checksum, rel_tol=tolerance)
 
 
@@ -107,7 +111,7 @@ def logql_answer(data: dict[str, Any] | list[Any], shape: Shape, period: Period)
     result = data.get("result", [])
     match shape:
         case Shape.COMPARISON:
-            return Answer.of_values([data["range"]["lines"] + data["baseline"]["lines"]])
+            return Answer(1, data["range"]["lines"] + data["baseline"]["lines"], data["sample"] is not None)
         case Shape.MESSAGES:
             return Answer.of_values(message["lines"] for message in data["messages"])
         case Shape.TOTAL | Shape.LOOK_UP:

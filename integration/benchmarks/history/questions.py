@@ -19,7 +19,7 @@ PAGE_DROP = "| drop __error__, __error_details__"
 PAGE_RANGE = "[5m] offset 1ns"
 PAGE_ERRORS = '| detected_level=~"fatal|critical|error"'
 
-# People ask for the last 30 days at any time, so that no end falls on the border of a day or a step.
+# People ask for the last 30 days at any time, so no end falls on the border of a day or a step.
 MONTH_MARGIN_SECONDS = 1043
 
 

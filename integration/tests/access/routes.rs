@@ -37,6 +37,7 @@ const RIGHTS: [(&str, &[&str]); 10] = [
             "/api/v1/compare",
             "/api/v1/mark",
             "/api/v1/arrivals",
+            "/api/v1/doubts",
             "/ws/logs",
         ],
     ),

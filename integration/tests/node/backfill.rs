@@ -223,3 +223,26 @@ async fn lines_beyond_retention_are_refused() {
     let without_compactor = Server::with_config(limits).await;
     marked(&without_compactor, "true").push_ok(&aged(&[(4 * DAY, "kept")])).await;
 }
+
+#[tokio::test]
+async fn backfill_takes_no_place_of_a_live_stream_even_after_a_kill() {
+    let config = ServerConfig::new("limits_config: {max_global_streams_per_user: 2}");
+    let server = config.start().await;
+    let history = server.client().header("x-tailwater-backfill", "true");
+    let now = now_ns();
+    for (pod, hours, status) in [(1, 9, 204), (2, 9, 204), (3, 9, 429), (3, 8, 204), (4, 7, 204)] {
+        let batch = Batch::new().line(&format!(r#"{{pod="{pod}"}}"#), now - hours * 3_600_000_000_000, "old");
+        assert_eq!(history.push(&batch).await.status, status, "{pod}");
+    }
+    server.client().push_ok(&Batch::one(r#"{pod="1"}"#, "live")).await;
+
+    server.kill().await;
+    let server = config.start().await;
+    for (pod, status) in [(5, 204), (2, 429), (1, 204)] {
+        assert_eq!(
+            server.client().push(&Batch::one(&format!(r#"{{pod="{pod}"}}"#), "live")).await.status,
+            status,
+            "{pod}"
+        );
+    }
+}

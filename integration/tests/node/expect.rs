@@ -366,3 +366,24 @@ async fn marks_of_a_project_outlast_its_stream() {
     project.run(&["expect", "second", "--after", &mark, "--within", "0"], 0).await;
     project.run(&["expect", "first", "--after", &mark, "--within", "0", "--none"], 0).await;
 }
+
+#[tokio::test]
+async fn doubtful_absence_passes_with_a_warning() {
+    let server = Server::start().await;
+    let project = project_of(&server.url());
+    let after = mark(&project).await;
+    push(&server, "level=info status=200").await;
+    let old = Batch::new().line(STREAM, now_ns() - 180 * MINUTE, "ERROR boom");
+    server.client().header("x-tailwater-backfill", "auto").push_ok(&old).await;
+
+    for (query, warning) in [
+        ("level>=error", Some("but as backfill")),
+        ("status=5xx", Some("x is no wildcard")),
+        ("service=a level=warn", Some("did you mean service_name?")),
+        ("app=a status=500", None),
+        ("app=a panic", None),
+    ] {
+        let text = project.run(&["expect", query, "--none", "--within", "0", "--after", &after], 0).await.stderr();
+        assert!(warning.map_or(!text.contains("warning"), |part| text.contains(part)), "{query}: {text}");
+    }
+}

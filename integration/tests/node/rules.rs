@@ -219,6 +219,63 @@ async fn silence_during_an_outage_starts_no_alert() {
 }
 
 #[tokio::test]
+async fn restart_ends_no_alert_whose_lines_an_agent_has_kept() {
+    let sink = Sink::start().await;
+    let config = config(&sink, json!({}));
+    let server = config.start().await;
+    let rule = json!({"alert": "Fails", "expr": ERRORS.replace("30m", "10s") + " > 0"});
+    post_group(&server.client(), &group("g", &rule)).await;
+    wait_for(&server.client(), "Fails", "health", "ok").await;
+    let began = now_ns();
+    push(&server.client(), &["failed"]).await;
+    sink.wait_for("Fails", "firing").await;
+    server.terminate().await;
+
+    let server = config.start().await;
+    let client = server.client();
+    assert_eq!(wait_for(&client, "Fails", "incomplete", true).await["state"], "firing");
+
+    let kept = (1..120).fold(Batch::new(), |batch, second| batch.line(SHOP, began + second * SECOND, "failed"));
+    client.push_ok(&kept).await;
+    wait_for_turns(&client, "Fails").await;
+    assert_eq!(sink.alerts("Fails").len(), 1);
+}
+
+#[tokio::test]
+async fn renamed_or_emptied_file_ends_no_alert() {
+    let folder = tempfile::tempdir().unwrap();
+    let [a, b, c] = ["a", "b", "c"].map(|name| folder.path().join("fake").join(name));
+    std::fs::create_dir(folder.path().join("fake")).unwrap();
+    std::fs::write(&a, json!({"groups": [group("g", &json!({"alert": "On", "expr": "vector(1)"}))]}).to_string())
+        .unwrap();
+
+    let sink = Sink::start().await;
+    let storage = json!({"type": "local", "local": {"directory": folder.path()}});
+    let config = config(&sink, json!({"storage": storage, "poll_interval": "1s"}));
+    let server = config.start().await;
+    sink.wait_for("On", "firing").await;
+
+    std::fs::rename(&a, &b).unwrap();
+    let client = server.client();
+    eventually("the new name", async || client.get(STATUS_PATH).await.json()["data"]["groups"][0]["file"] == "b").await;
+    wait_for_turns(&client, "On").await;
+    server.terminate().await;
+
+    std::fs::rename(&b, &c).unwrap();
+    let server = config.start().await;
+    let client = server.client();
+    wait_for_turns(&client, "On").await;
+
+    std::fs::write(&c, "").unwrap();
+    eventually("the problem", async || client.get(STATUS_PATH).await.text().contains("is empty")).await;
+    wait_for_turns(&client, "On").await;
+    assert_eq!(sink.alerts("On").len(), 1);
+
+    std::fs::write(&c, "groups: []").unwrap();
+    sink.wait_for("On", "resolved").await;
+}
+
+#[tokio::test]
 async fn bad_files_and_settings_are_reported_and_stop_nothing_else() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("fake")).unwrap();
@@ -282,4 +339,53 @@ async fn prometheus_and_alertmanager_take_the_results() {
     assert!(samples.array_windows().all(|[(a, _), (b, value)]| b - a == 1.0 && *value == 2.0), "{samples:?}");
     assert_eq!(server.client().send("DELETE", "/loki/api/v1/rules/tests", &[], "").await.status, 202);
     eventually("the end of the alert", async || active().await == json!([])).await;
+}
+
+#[tokio::test]
+async fn every_alert_has_its_line_without_a_search() {
+    let sink = Sink::start().await;
+    let server = config(&sink, json!({})).start().await;
+    let client = server.client();
+    post_group(&client, &group("g", &json!({"alert": "Many", "expr": ERRORS}))).await;
+    wait_for_turns(&client, "Many").await;
+
+    let mut batch = Batch::new();
+    for pod in 0..130 {
+        batch = batch.line(&format!(r#"{{app="shop", pod="{pod}"}}"#), now_ns(), &format!("{pod} failed"));
+    }
+    client.push_ok(&batch).await;
+
+    eventually("all alerts", async || sink.alerts("Many").len() >= 130).await;
+    for alert in sink.alerts("Many") {
+        assert_eq!(alert["lines"], json!([format!("{} failed", alert["labels"]["pod"].as_str().unwrap())]));
+    }
+    wait_for_turns(&client, "Many").await;
+    assert_eq!(metric(&client, "tailwater_ruler_evidence_searches_total").await, Some(0.0));
+
+    post_group(&client, &group("later", &json!({"alert": "Later", "expr": ERRORS.replace("by (pod)", "")}))).await;
+    assert_eq!(items(&sink.wait_for("Later", "firing").await["lines"]).len(), 5);
+    wait_for_turns(&client, "Later").await;
+    assert_eq!(metric(&client, "tailwater_ruler_evidence_searches_total").await, Some(1.0));
+}
+
+#[tokio::test]
+async fn fields_of_later_lines_change_annotations_but_no_label() {
+    let sink = Sink::start().await;
+    let server = config(&sink, json!({})).start().await;
+    let client = server.client();
+    let rule = json!({
+        "alert": "Fatal", "expr": r#"{app="shop"} | logfmt"#,
+        "labels": {"team": "{{ $labels.team }}"}, "annotations": {"user": "{{ $labels.user }}"},
+    });
+    post_group(&client, &group("g", &rule)).await;
+    wait_for(&client, "Fatal", "health", "ok").await;
+
+    push(&client, &["team=pay user=1"]).await;
+    assert_eq!(sink.wait_for("Fatal", "firing").await["annotations"]["user"], "1");
+    push(&client, &["team=mail user=2"]).await;
+
+    eventually("the second line", async || states(&client).await["Fatal"]["alerts"][0]["annotations"]["user"] == "2")
+        .await;
+    wait_for_turns(&client, "Fatal").await;
+    assert_eq!(sink.alerts("Fatal").iter().map(|alert| &alert["labels"]["team"]).collect::<Vec<_>>(), ["pay"]);
 }

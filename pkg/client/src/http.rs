@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode};
+use tailwater_wire::compress::{self, BodyLimits};
 use tailwater_wire::push::PushMode;
 use tokio::time::timeout;
 
@@ -66,6 +67,7 @@ pub struct HttpClient {
     endpoint: Arc<Endpoint>,
     transport: Transport,
     max_response_bytes: usize,
+    accepts_gzip: bool,
     /// The treatment of old lines that its pushes ask for.
     pub(crate) push_mode: PushMode,
     /// The lines that its pushes have stored as backfill, until they are asked for.
@@ -81,6 +83,7 @@ impl HttpClient {
             endpoint,
             transport: Transport::default(),
             max_response_bytes: MAX_RESPONSE_BYTES,
+            accepts_gzip: false,
             push_mode: PushMode::Live,
             backfill_lines: 0,
             deleted_lines: 0,
@@ -94,6 +97,7 @@ impl HttpClient {
             endpoint,
             transport: Transport::dedicated(),
             max_response_bytes: MAX_RESPONSE_BYTES,
+            accepts_gzip: false,
             push_mode: PushMode::Live,
             backfill_lines: 0,
             deleted_lines: 0,
@@ -104,6 +108,12 @@ impl HttpClient {
     #[must_use]
     pub fn with_response_limit(self, max_response_bytes: usize) -> Self {
         Self { max_response_bytes: max_response_bytes.min(self.max_response_bytes), ..self }
+    }
+
+    /// This client for a slow network: it asks for compressed responses.
+    #[must_use]
+    pub fn with_gzip(self, accepts_gzip: bool) -> Self {
+        Self { accepts_gzip, ..self }
     }
 
     /// This client for lines with their own times: its pushes ask the server to store those as
@@ -259,11 +269,34 @@ impl HttpClient {
         }
     }
 
-    async fn exchange(&mut self, request: Request<Bytes>) -> Result<HttpResponse, ClientError> {
+    fn decompress(&self, headers: &HeaderMap, body: Bytes) -> Result<Bytes, ClientError> {
+        if !self.accepts_gzip
+            || body.is_empty()
+            || headers.get(CONTENT_ENCODING).is_none_or(|encoding| encoding != "gzip")
+        {
+            return Ok(body);
+        }
+        match compress::gzip(&body, &BodyLimits { max_body: body.len(), max_decompressed: self.max_response_bytes }) {
+            Ok(body) => Ok(body.into()),
+            Err(tailwater_wire::Error::TooLarge(_)) => Err(ClientError::TooLarge),
+            Err(error) => {
+                Err(ClientError::InvalidResponse { address: self.endpoint.address(), reason: error.to_string() })
+            }
+        }
+    }
+
+    async fn exchange(&mut self, mut request: Request<Bytes>) -> Result<HttpResponse, ClientError> {
+        if self.accepts_gzip {
+            request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+        }
         let (head, body) = self.transport.send(&self.endpoint, request).await?.into_parts();
 
         match Limited::new(body, self.max_response_bytes).collect().await {
-            Ok(body) => Ok(HttpResponse { status: head.status, headers: head.headers, body: body.to_bytes() }),
+            Ok(body) => Ok(HttpResponse {
+                status: head.status,
+                body: self.decompress(&head.headers, body.to_bytes())?,
+                headers: head.headers,
+            }),
             Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge),
             Err(error) => Err(self.endpoint.transport_error(TransportError::of_body(&*error))),
         }

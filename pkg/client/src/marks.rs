@@ -25,6 +25,9 @@ pub const MARK_PATH: &str = "/api/v1/mark";
 /// The route of the lines after a mark.
 pub const ARRIVALS_PATH: &str = "/api/v1/arrivals";
 
+/// The route of the doubts about a lack of lines.
+pub const DOUBTS_PATH: &str = "/api/v1/doubts";
+
 /// The beginning of the refusal of a mark that the server cannot verify.
 pub const INVALID_MARK: &str = "the mark is not valid";
 
@@ -136,6 +139,19 @@ pub async fn arrivals(http: &mut HttpClient, request: ArrivalsRequest<'_>) -> Re
 
     entries.sort_by_key(|entry| entry.timestamp);
     Ok(Arrivals { entries, mark, more, warnings })
+}
+
+/// Returns the reasons that only the server knows why lines after a mark do not count, such as
+/// backfill. They must be escaped for a terminal. A server of 0.3.0 knows none.
+pub async fn doubts(http: &mut HttpClient, query: &str, after: &Mark) -> Vec<String> {
+    match http.get(DOUBTS_PATH, &[("query", query), ("after", after.as_str()), ("check_query", "false")]).await {
+        Ok(body) => {
+            let answer: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+            Vec::deserialize(&answer["data"]["doubts"]).unwrap_or_default()
+        }
+        Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => Vec::new(),
+        Err(error) => vec![format!("the server could not be asked for lines that do not count: {error}")],
+    }
 }
 
 async fn get(http: &mut HttpClient, path: &str, parameters: &[(&str, &str)]) -> Result<bytes::Bytes, Error> {

@@ -176,8 +176,8 @@ impl RefusalCause {
                 "sessions and the list of agents need the right `stream`, which a token of the role `read` has"
             }
             Self::AgentIdTaken => {
-                "take the ID over with a token of `tailwater token create --agent ID`, or choose another with \
-                 --agent-id"
+                "revoke that token and give the new one its name, take the ID over with a token of `tailwater token \
+                 create --agent ID`, or choose another with --agent-id"
             }
             Self::NotLoggedIn => "log in with --username and --password, or --bearer-token",
             Self::HistoryTooLong => "--history takes at most 15m",

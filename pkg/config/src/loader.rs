@@ -261,9 +261,7 @@ impl Loader {
         if !draft.config.ingester.wal.enabled && !draft.is_set("ingester.log_memory_mb") {
             draft.config.ingester.log_memory_mb = MEMORY_ONLY_LOG_MB;
         }
-        if !draft.is_set("storage.cache_mb") {
-            draft.config.storage.cache_mb = crate::storage::default_cache_mb(tailwater_memory::process_limit());
-        }
+
         if draft.is_set("ingester.target_block_mb") && !draft.is_set("ingester.min_block_mb") {
             draft.config.ingester.min_block_mb = draft.config.ingester.target_block_mb;
         }

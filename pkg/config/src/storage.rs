@@ -155,7 +155,7 @@ impl Default for StorageConfig {
             max_bytes: 0,
             block_version: None,
             derived_data: true,
-            cache_mb: default_cache_mb(0),
+            cache_mb: default_cache_mb(tailwater_memory::process_limit()),
             request_timeout: Duration::from_secs(30),
             s3: S3Config::default(),
             backend_options: BTreeMap::new(),
@@ -299,6 +299,6 @@ impl ValueFormat for Secret {
 
 /// Returns the size of the cache for a process with this many bytes of memory. The smallest has
 /// room for the headers of about 6 GB of lines, and queries over more would decode them each time.
-pub(crate) fn default_cache_mb(memory: usize) -> u32 {
+fn default_cache_mb(memory: usize) -> u32 {
     ((memory >> 20) / 32).clamp(64, 512) as u32
 }

@@ -11,11 +11,12 @@ use tailwater_filter::{MatchOp, Matcher, label_name};
 use tailwater_model::format::format_count;
 
 use crate::lookup::Lookup;
+use crate::misreadings;
 use crate::sample::{FieldSample, SampleSize};
 use crate::selection::Selection;
 
 /// Advice is not worth a longer wait.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 const SAMPLE: SampleSize = SampleSize { lines: 500, bytes: 32 << 20 };
 const MAX_LISTED: usize = 8;
 const MAX_JUDGED_LABELS: usize = 4;
@@ -68,61 +69,26 @@ pub fn find_hints(
     })
 }
 
-/// Returns advice if a query seems to have a wrong name, so that no line could ever match. A query
-/// that merely finds nothing gets none, because its writer may expect that.
-pub fn find_misnomers(lookup: Lookup, selection: &Selection, audience: Audience) -> BoxFuture<'_, Vec<String>> {
-    Box::pin(async move {
-        let mut lookup = Lookup { warnings: Warnings::new(|_text| {}), ..lookup };
-        match tokio::time::timeout(TIMEOUT, Box::pin(misnomers(&mut lookup, selection, audience))).await {
-            Ok(Ok(hints)) => hints,
-            Ok(Err(_)) | Err(_) => Vec::new(),
-        }
-    })
-}
-
-async fn misnomers(lookup: &mut Lookup, selection: &Selection, audience: Audience) -> Result<Vec<String>, Error> {
-    let labels = lookup.label_names(None).await?;
-    if labels.is_empty() {
-        return Ok(vec!["this tenant has no stream at all".to_owned()]);
-    }
-
-    let mut hints = Vec::new();
-    for matcher in first_selector(&selection.logql) {
-        hints.extend(judge_matcher(lookup, &matcher, &labels, audience).await?);
-    }
-    for term in &selection.terms {
-        if let Term::Field { name, .. } = term
-            && !labels.contains(name)
-            && let Some(label) = nearest(name, &labels).filter(|label| label.len().abs_diff(name.len()) <= 1)
-        {
-            hints.push(format!("no stream has the label {name}, so it was read as a field; did you mean {label}?"));
-        }
-    }
-    Ok(hints)
-}
-
 async fn hints(
     lookup: &mut Lookup,
     selection: &Selection,
     is_project: bool,
     audience: Audience,
 ) -> Result<Vec<String>, Error> {
-    let is_stage = |term: &Term| term.value_of(Kind::Text).is_some_and(|text| text.starts_with(['|', '~']));
-    if selection.terms.iter().any(is_stage) {
-        return Ok(vec![r#"this was read as a filter; LogQL begins with a selector such as {app="web"}"#.to_owned()]);
-    }
-
     let labels = lookup.label_names(None).await?;
     if labels.is_empty() {
         return Ok(vec!["there is no stream at all in this range".to_owned()]);
     }
 
-    let mut hints = Vec::new();
+    let mut hints = misreadings::of_terms(&selection.terms, &labels);
+    if !hints.is_empty() {
+        return Ok(hints);
+    }
     for matcher in first_selector(&selection.logql) {
         hints.extend(judge_matcher(lookup, &matcher, &labels, audience).await?);
     }
     if hints.is_empty() && selection.kind == QueryKind::Filter {
-        hints = judge_terms(lookup, &selection.terms, labels, audience).await?;
+        hints = judge_terms(lookup, &selection.terms, labels, audience, Rigor::Empty).await?;
     }
     hints.extend(hidden_field(lookup, selection).await?);
     if hints.is_empty() {
@@ -139,7 +105,7 @@ async fn hints(
     Ok(hints)
 }
 
-async fn judge_matcher(
+pub(crate) async fn judge_matcher(
     lookup: &mut Lookup,
     matcher: &Matcher,
     labels: &[String],
@@ -197,28 +163,31 @@ async fn hidden_field(lookup: &Lookup, selection: &Selection) -> Result<Option<S
     Ok(None)
 }
 
+/// The findings that are worth a hint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rigor {
+    /// All that explains an empty result.
+    Empty,
+    /// Only signs of a mistake, because the writer may expect no line.
+    Mistaken,
+}
+
 /// Looks for the fields of a filter in the newest lines of its streams.
-async fn judge_terms(
+pub(crate) async fn judge_terms(
     lookup: &mut Lookup,
     terms: &[Term],
     labels: Vec<String>,
     audience: Audience,
+    rigor: Rigor,
 ) -> Result<Vec<String>, Error> {
-    if terms.iter().any(|term| term.value_of(Kind::Text) == Some("OR")) {
-        return Ok(vec!["OR was searched as a word; it joins only texts, or values of one name".to_owned()]);
-    }
     if let Some((name, value)) = terms.iter().find_map(|term| term.value_of(Kind::Text)?.split_once(':'))
         && name.starts_with(char::is_alphabetic)
         && label_name(name) == name.replace(['.', '-'], "_")
         && value.starts_with(char::is_alphanumeric)
+        && rigor == Rigor::Empty
     {
         let name_meant = nearest(name, &labels).unwrap_or(name);
         return Ok(vec![format!("{name}:{value} was searched as text; did you mean {name_meant}={value}?")]);
-    }
-    if let Some(text) = terms.iter().find_map(|term| term.value_of(Kind::Text))
-        && let Some(wildcard) = status_wildcard(text)
-    {
-        return Ok(vec![format!("{text} was searched as text; did you mean status={wildcard}?")]);
     }
 
     let fields = terms.iter().filter(|term| matches!(term, Term::Field { name, .. } if !is_detected(name)));
@@ -237,12 +206,6 @@ async fn judge_terms(
     let mut hints = Vec::new();
     for term in &of_lines {
         let Term::Field { name, op, values } = term else { continue };
-        if *op == Operator::EQUAL && values.iter().any(|value| status_wildcard(value).is_some()) {
-            let meant: Vec<_> =
-                values.iter().map(|value| status_wildcard(value).unwrap_or_else(|| value.clone())).collect();
-            hints.push(format!("x is no wildcard; did you mean {name}={}?", meant.join(",")));
-            continue;
-        }
 
         match sample.fields.get(name) {
             None if sample.lines > 0 => {
@@ -254,7 +217,9 @@ async fn judge_terms(
             }
             Some(field) if *op == Operator::EQUAL && !values.iter().any(|value| field.values.contains_key(value)) => {
                 let known: Vec<_> = field.values.keys().cloned().collect();
-                hints.push(format!("{subject} {term}; {}", advice(&values.concat(), &known, &lister)));
+                if rigor == Rigor::Empty || nearest(&values.concat(), &known).is_some() {
+                    hints.push(format!("{subject} {term}; {}", advice(&values.concat(), &known, &lister)));
+                }
             }
             _ => {}
         }
@@ -263,14 +228,14 @@ async fn judge_terms(
 }
 
 /// Returns `5*` for a class of status codes such as `5xx` or `50x`.
-fn status_wildcard(text: &str) -> Option<String> {
+pub(crate) fn status_wildcard(text: &str) -> Option<String> {
     let digits = text.trim_end_matches(['x', 'X']);
     let is_class = text.len() == 3 && matches!(digits.as_bytes(), [b'1'..=b'5'] | [b'1'..=b'5', b'0'..=b'9']);
     is_class.then(|| format!("{digits}*"))
 }
 
 /// Names the nearest text, or all of a few, or what lists them.
-fn advice(wanted: &str, known: &[String], lister: &str) -> String {
+pub(crate) fn advice(wanted: &str, known: &[String], lister: &str) -> String {
     match nearest(wanted, known) {
         Some(near) => format!("did you mean {near}?"),
         None if (1..=MAX_LISTED).contains(&known.len()) => format!("there are: {}", known.join(", ")),

@@ -13,6 +13,7 @@ pub mod hints;
 pub mod level;
 pub mod link;
 pub mod lookup;
+pub mod misreadings;
 pub mod request;
 pub mod rise;
 pub mod sample;

@@ -51,11 +51,15 @@ pub fn parse_filter(text: &str, labels: &[String]) -> Result<Vec<Term>, Error> {
 }
 
 impl Selection {
+    /// Takes a text that is known to be LogQL.
+    pub fn of_logql(text: &str) -> Self {
+        Self { kind: QueryKind::of(text), logql: text.to_owned(), terms: Vec::new(), schema: Schema::new(Vec::new()) }
+    }
+
     /// Translates a filter. LogQL needs no request.
     pub async fn translate(text: &str, lookup: &mut Lookup, reach: Reach) -> Result<Self, Error> {
-        let kind = QueryKind::of(text);
-        if kind != QueryKind::Filter {
-            return Ok(Self { kind, logql: text.to_owned(), terms: Vec::new(), schema: Schema::new(Vec::new()) });
+        if QueryKind::of(text) != QueryKind::Filter {
+            return Ok(Self::of_logql(text));
         }
         Self::of_filter(text, lookup, reach).await
     }

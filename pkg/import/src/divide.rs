@@ -32,7 +32,15 @@ pub(crate) fn by_anything(query: &Query, sample: &[LogEntry]) -> Option<[Query; 
 }
 
 pub(crate) fn by_stream(query: &Query, sample: &[LogEntry]) -> Option<[Query; 2]> {
-    let (name, pattern) = dividing_label(sample, Category::Stream)?;
+    by_labels(query, sample.iter().map(|entry| own_labels(entry, Category::Stream)))
+}
+
+/// Divides by the labels of some streams.
+pub(crate) fn by_labels<'a>(
+    query: &Query,
+    sample: impl ExactSizeIterator<Item: Iterator<Item = (&'a str, &'a str)>>,
+) -> Option<[Query; 2]> {
+    let (name, pattern) = dividing_label(sample)?;
     if_short([MatchOp::Re, MatchOp::NotRe].map(|op| query.with_matcher(name, op, &pattern)))
 }
 
@@ -42,7 +50,7 @@ fn by_line(query: &Query, sample: &[LogEntry]) -> Option<[Query; 2]> {
 }
 
 fn by_metadata(query: &Query, sample: &[LogEntry]) -> Option<[Query; 2]> {
-    let (name, pattern) = dividing_label(sample, Category::Metadata)?;
+    let (name, pattern) = dividing_label(sample.iter().map(|entry| own_labels(entry, Category::Metadata)))?;
     let pattern = Text::from(pattern.as_str());
     if_short([MatchOp::Re, MatchOp::NotRe].map(|op| query.with_stage(&format!("| {name}{op}{pattern}"))))
 }
@@ -52,15 +60,18 @@ fn if_short(halves: [Query; 2]) -> Option<[Query; 2]> {
 }
 
 /// A label with many values, and a regular expression for about half of them.
-fn dividing_label(sample: &[LogEntry], category: Category) -> Option<(&str, String)> {
+fn dividing_label<'a>(
+    sample: impl ExactSizeIterator<Item: Iterator<Item = (&'a str, &'a str)>>,
+) -> Option<(&'a str, String)> {
+    let count = sample.len();
     let mut values = BTreeMap::<&str, Vec<&str>>::new();
-    for (name, value) in sample.iter().flat_map(|entry| own_labels(entry, category)) {
+    for (name, value) in sample.flatten() {
         values.entry(name).or_default().push(value);
     }
 
     let mut labels = Vec::new();
     for (name, mut values) in values {
-        if values.len() < sample.len() {
+        if values.len() < count {
             values.push("");
         }
         if !is_keyword(name) {

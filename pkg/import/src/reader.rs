@@ -6,6 +6,7 @@
 //! * A span that the server cannot return, or of which it warns, becomes a [`Gap`]. A server that
 //!   is away or denies access is an error, because all other requests would fail too.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +15,12 @@ use serde::Deserialize;
 use tailwater_client::query::pages::QUERY_RANGE_PATH;
 use tailwater_client::response::{LogEntry, QueryResult, decode_query_response};
 use tailwater_client::{ClientError, Endpoint, HttpClient, RefusalCause, StatusCode, TransportError};
+use tailwater_model::Labels;
 use tailwater_model::parse::parse_duration;
 use tailwater_model::{Backoff, Timestamp};
 use tailwater_wire::response::OTHER_TENANTS_HINT;
 
+use crate::entry::is_internal;
 use crate::error::describe;
 use crate::query::Query;
 use crate::spans::{self, Span};
@@ -25,6 +28,7 @@ use crate::steps::{Limits, Step, Steps};
 use crate::{Error, Progress, Side};
 
 const LABELS_PATH: &str = "/loki/api/v1/labels";
+const SERIES_PATH: &str = "/loki/api/v1/series";
 const QUERY_PATH: &str = "/loki/api/v1/query";
 /// Every release serves this path to readers, and Loki does not.
 const TAILS_PATH: &str = "/api/v1/tails";
@@ -37,6 +41,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 const MAX_WARNING_RETRIES: u32 = 2;
 /// The distance that requests keep from the lookback, for their duration and for the clocks.
 pub(crate) const LOOKBACK_MARGIN: Duration = Duration::from_secs(30);
+/// The status with which Loki answers when it has cancelled a query itself.
+const CANCELLED: u16 = 499;
+
 /// Further gaps widen the last one, until these have been taken.
 const MAX_GAPS: usize = 10;
 
@@ -45,6 +52,8 @@ const MAX_GAPS: usize = 10;
 pub(crate) struct Gap {
     pub(crate) span: Span,
     pub(crate) reason: String,
+    /// True if requests have failed, which some of their streams may have caused.
+    pub(crate) is_fault: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -86,8 +95,10 @@ pub(crate) struct Reader {
     /// The names that the server has listed as labels of streams.
     pub(crate) stream_labels: BTreeSet<String>,
     pub(crate) gaps: Vec<Gap>,
+    /// True if the server has published its lookback, which may be none.
+    pub(crate) knows_lookback: bool,
+    pub(crate) max_retries: u32,
     http: HttpClient,
-    max_retries: u32,
     /// Until the first answer, a failed connection means wrong arguments.
     has_answered: bool,
     /// True once a stored `__error__` has made a count fail.
@@ -116,6 +127,7 @@ impl Reader {
                 answer => break answer.ok().flatten(),
             }
         };
+        reader.knows_lookback = lookback.is_some();
         reader.limits.lookback = lookback.and_then(|text| parse_duration(&text).ok()).filter(|age| !age.is_zero());
         Ok(reader)
     }
@@ -167,8 +179,11 @@ impl Reader {
             limits: Limits::default(),
             progress,
             stream_labels: BTreeSet::new(),
-            http: HttpClient::new(endpoint).with_response_limit(MAX_ANSWER_BYTES),
+            http: HttpClient::new(endpoint)
+                .with_response_limit(MAX_ANSWER_BYTES)
+                .with_gzip(matches!(side, Side::Source)),
             max_retries,
+            knows_lookback: false,
             has_answered: false,
             drops_errors: false,
             gaps: Vec::new(),
@@ -201,7 +216,7 @@ impl Reader {
             Some(last) if is_full || (last.span.end == span.start && last.reason == reason) => {
                 last.span = last.span.start.min(span.start)..last.span.end.max(span.end);
             }
-            _ => self.gaps.push(Gap { span, reason }),
+            _ => self.gaps.push(Gap { span, reason, is_fault: false }),
         }
     }
 
@@ -229,6 +244,26 @@ impl Reader {
     /// The number of lines in the next step, which must be a whole number of milliseconds.
     pub(crate) async fn count(&mut self, query: &Query, steps: &mut Steps) -> Result<Option<(Step, u64)>, Error> {
         self.ask(Question::Count(query), steps, decode_count).await
+    }
+
+    /// The streams of a selector, which the server finds without reading lines. `None` after a
+    /// failure.
+    pub(crate) async fn streams(&mut self, selector: &Query, span: &Span) -> Option<BTreeSet<Labels>> {
+        #[derive(Deserialize)]
+        struct Series {
+            data: Vec<BTreeMap<String, String>>,
+        }
+
+        let [start, end] = [span.start, span.end].map(|time| format_nanos(time.nanos()));
+        let parameters = [("match[]", &*selector.to_string()), ("start", &start), ("end", &end)];
+        let series: Series = serde_json::from_slice(&self.http.get(SERIES_PATH, &parameters).await.ok()?).ok()?;
+
+        let streams = series.data.iter().map(|labels| {
+            Labels::from_sorted(
+                labels.iter().map(|(name, value)| (&**name, &**value)).filter(|(name, _)| !is_internal(name)),
+            )
+        });
+        Some(streams.collect())
     }
 
     /// Asks for the next step until it is answered. The caller moves the steps past the answer.
@@ -272,6 +307,9 @@ impl Reader {
                     skipped = (skipped * 2).max(spans::length(&step.span));
                     let lost = steps.skip_to(step.span.start.saturating_add(skipped));
                     self.add_gap(lost, describe(self.side, &error));
+                    if let Some(gap) = self.gaps.last_mut() {
+                        gap.is_fault = true;
+                    }
                 }
                 Remedy::None => return Err(Error::Query(self.side, error)),
             }
@@ -375,7 +413,7 @@ impl Reader {
         let status = status_of(error);
         // Loki breaks off an answer that it cannot finish.
         let is_unreadable = matches!(error, ClientError::InvalidResponse { .. });
-        let is_temporary = error.is_temporary() || is_unreadable;
+        let is_temporary = error.is_temporary() || is_unreadable || status.is_some_and(|status| status == CANCELLED);
         if !is_temporary || (status.is_none() && !self.has_answered) {
             return Remedy::None;
         }

@@ -16,6 +16,7 @@ use futures_util::future::LocalBoxFuture;
 use tailwater_client::Endpoint;
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
+use tailwater_model::format::format_time;
 use tokio::task::JoinSet;
 
 use crate::reader::{LOOKBACK_MARGIN, Reader};
@@ -113,6 +114,7 @@ pub fn import<'a>(
             run.copy_and_compare(&short_days).await?;
         }
 
+        run.warn_of_unknown_lookback();
         run.state.unfinished = None;
         run.state.save();
         Ok(Report { days: run.days, lacks_beginning })
@@ -151,6 +153,18 @@ struct Run {
 }
 
 impl Run {
+    /// A lookback hides lines from the source's counts too, so the comparison cannot find it.
+    fn warn_of_unknown_lookback(&self) {
+        let last_empty = self.days.iter().take_while(|day| day.source_lines == 0).last();
+        if let Some(day) = last_empty.filter(|_| !self.source.knows_lookback) {
+            self.progress.warn(&format!(
+                "the source shows no line before {}, and its max_query_lookback, which would hide them, cannot be \
+                 read from /config/tenant/v1/limits\n  check that setting before you delete the source's data",
+                format_time(day.span.end)
+            ));
+        }
+    }
+
     async fn copy_and_compare(&mut self, days: &[Span]) -> Result<(), Error> {
         let missing = days.iter().flat_map(|day| self.state.done.missing_of(day));
         self.work(Phase::Copying, missing.map(Job::Plan).collect()).await?;

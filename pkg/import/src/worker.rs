@@ -7,6 +7,7 @@
 //! * A worker has one request in flight, and one page of each server in memory.
 
 use std::collections::HashMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tailwater_client::response::LogEntry;
 use tailwater_model::format::format_count;
 use tailwater_model::{Category, Labels};
 
+use crate::divide;
 use crate::entry::{self, Fingerprint, SERVICE_NAME};
 use crate::query::Query;
 use crate::reader::{Gap, Reader};
@@ -31,6 +33,13 @@ const MIN_SLICE: Duration = Duration::from_secs(1);
 const SLICES_PER_WORKER: u32 = 4;
 /// The size at which a push ends with its next timestamp. It is well below the default burst sizes.
 const PUSH_BYTES: usize = 1 << 20;
+/// Most divisions of a query that keeps failing, per slice. One bad stream of 10,000 takes about
+/// 20.
+const MAX_DIVISIONS: usize = 128;
+
+/// Retries of its parts. The whole has shown that waiting does not help.
+const RETRIES_OF_PARTS: u32 = 1;
+
 const MAX_REFUSAL_CHARS: usize = 1000;
 
 pub(crate) enum Job {
@@ -122,15 +131,51 @@ impl Worker {
     async fn copy(&mut self, span: &Span, queries: &[Query]) -> Result<Done, Error> {
         let mut refused_lines = 0;
         for query in queries {
+            refused_lines += self.copy_around_faults(query, span).await?;
+        }
+        Ok(Done::Copied { refused_lines, has_gap: report_gaps(&mut self.source, "may be missing") })
+    }
+
+    /// Divides a query where it fails, so that one unreadable stream costs no other its lines.
+    /// Returns the number of refused lines.
+    async fn copy_around_faults(&mut self, query: &Query, span: &Span) -> Result<u64, Error> {
+        let mut gaps = self.source.take_gaps();
+        let mut parts = VecDeque::from([(query.clone(), span.clone())]);
+        let mut divisions = 0;
+        let mut refused_lines = 0;
+
+        while let Some((query, span)) = parts.pop_front() {
             let mut scan = Scan::new(query.clone(), span.clone());
             while let Some(page) = scan.next(&mut self.source).await? {
-                self.check_categories(&page.entries, span).await?;
-
+                self.check_categories(&page.entries, &span).await?;
                 let missing = self.missing_entries(page).await?;
                 refused_lines += self.push(&missing).await?;
             }
+
+            for mut gap in self.source.take_gaps() {
+                let streams = if gap.is_fault { self.source.streams(&query, &gap.span).await } else { None };
+                let streams = streams.unwrap_or_default();
+                if divisions < MAX_DIVISIONS
+                    && let Some(halves) = divide::by_labels(&query, streams.iter().map(Labels::iter))
+                {
+                    divisions += 1;
+                    parts.extend(halves.map(|half| (half, gap.span.clone())));
+                    self.source.max_retries = self.max_retries.min(RETRIES_OF_PARTS);
+                    continue;
+                }
+
+                match (streams.first(), streams.len()) {
+                    (None, _) => {}
+                    (Some(only), 1) => gap.reason += &format!("\n  they are of the stream {only}"),
+                    (Some(first), count) => gap.reason += &format!("\n  they are of {count} streams, such as {first}"),
+                }
+                gaps.push(gap);
+            }
         }
-        Ok(Done::Copied { refused_lines, has_gap: report_gaps(&mut self.source, "may be missing") })
+
+        self.source.max_retries = self.max_retries;
+        self.source.gaps = gaps;
+        Ok(refused_lines)
     }
 
     /// Refuses a source that returns metadata as labels, each value of which would be a stream.
@@ -268,7 +313,7 @@ fn encode(entries: &[LogEntry]) -> Option<Body> {
 fn report_gaps(reader: &mut Reader, consequence: &str) -> bool {
     let gaps = reader.take_gaps();
     let of_tenant = reader.endpoint().tenant().map(|tenant| format!(" of {tenant}")).unwrap_or_default();
-    for Gap { span, reason } in &gaps {
+    for Gap { span, reason, .. } in &gaps {
         reader.progress.warn(&format!("lines{of_tenant} {} {consequence}: {reason}", spans::describe(span)));
     }
     !gaps.is_empty()

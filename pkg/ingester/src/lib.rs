@@ -20,6 +20,7 @@ mod match_reader;
 mod meter;
 mod metrics;
 mod own_logs;
+mod past_streams;
 mod push;
 mod push_ack;
 mod push_volume;

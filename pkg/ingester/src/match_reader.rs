@@ -269,7 +269,9 @@ impl MatchReader {
     fn skip_backfill(&mut self, batch: &Batch) {
         let Some(backfill) = &mut self.backfill else { return };
         for run in &batch.runs {
-            if self.evaluator.selects(run) {
+            if self.evaluator.selects(run)
+                && batch.entries(run).iter().any(|entry| self.evaluator.run(run, batch, entry).is_some())
+            {
                 backfill.add(self.evaluator.backfill_span(run));
             }
         }
@@ -280,6 +282,9 @@ impl MatchReader {
         if scan.run == 0 && scan.entry == 0 {
             *budget = budget.saturating_sub(BATCH_COST);
             if batch.has_backfill() {
+                if self.backfill.is_some() {
+                    *budget = budget.saturating_sub(batch.body().len());
+                }
                 self.skip_backfill(&batch);
                 return ScanProgress::Complete;
             }

@@ -51,6 +51,7 @@ pub(crate) struct Metrics {
     received_lines: Family<TenantLabels, Counter>,
     received_bytes: Family<TenantLabels, Counter>,
     streams: Family<TenantLabels, Gauge>,
+    backfill_streams: Family<TenantLabels, Gauge>,
     streams_created: Family<TenantLabels, Counter>,
     discarded_lines: Family<ReasonLabels, Counter>,
     discarded_bytes: Family<ReasonLabels, Counter>,
@@ -81,6 +82,7 @@ pub(crate) struct TenantMetrics {
     pub(crate) received_lines: Counter,
     pub(crate) received_bytes: Counter,
     pub(crate) streams: Gauge,
+    pub(crate) backfill_streams: Gauge,
     pub(crate) streams_created: Counter,
     /// Lines truncated to `max_line_size`.
     pub(crate) truncated_lines: Counter,
@@ -115,6 +117,7 @@ impl Metrics {
             received_lines: self.received_lines.get_or_create_owned(&labels),
             received_bytes: self.received_bytes.get_or_create_owned(&labels),
             streams: self.streams.get_or_create_owned(&labels),
+            backfill_streams: self.backfill_streams.get_or_create_owned(&labels),
             streams_created: self.streams_created.get_or_create_owned(&labels),
             backfill_lines: self.backfill_lines.get_or_create_owned(&labels),
             backfill_bytes: self.backfill_bytes.get_or_create_owned(&labels),
@@ -131,6 +134,11 @@ impl Metrics {
             self.bytes.clone(),
         );
         registry.register("tailwater_ingester_streams", "Active streams", self.streams.clone());
+        registry.register(
+            "tailwater_ingester_backfill_streams",
+            "Streams that have had only backfill lately, and do not count as active",
+            self.backfill_streams.clone(),
+        );
         registry.register("tailwater_ingester_streams_created", "Streams created", self.streams_created.clone());
         registry.register("tailwater_discarded_lines", "Lines refused", self.discarded_lines.clone());
         registry.register(
@@ -191,6 +199,7 @@ impl Metrics {
             family.remove(&labels);
         }
         self.streams.remove(&labels);
+        self.backfill_streams.remove(&labels);
         for pattern in self.patterns.lock().iter().cloned() {
             self.redactions.remove(&PatternLabels { tenant: tenant.to_string(), pattern });
         }

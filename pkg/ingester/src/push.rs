@@ -25,9 +25,11 @@ use crate::batch::Batch;
 use crate::error::{PushError, PushErrorKind};
 use crate::ingester::Ingester;
 use crate::log::{self, AppendObserver as _, Appended};
+use crate::past_streams::Period;
 use crate::push_ack::{PushAck, PushRollback, StreamChange, storage_error};
 use crate::recent_pushes::{Fingerprint, PushId};
 use crate::redact::{PushRedactor, redact};
+use crate::stream::Stream;
 use crate::stream::StreamState;
 use crate::tails::MatchingGroups;
 use crate::tenant::{StreamLookup, Tenant};
@@ -460,16 +462,11 @@ impl<'a> PushValidator<'a> {
     ) -> Option<Run> {
         let CandidateStream { label_text, stream_index, found, first, len } = candidate;
         let stream = match found {
-            StreamLookup::Active(stream) => stream,
-            StreamLookup::New(labels) => {
-                match self.tenant.get_or_create_stream(label_text, &labels, self.limits, self.ingester.seed, self.now) {
-                    Some(stream) => stream,
-                    None => {
-                        self.too_many_streams(stream_index, &labels, first..first + len);
-                        return None;
-                    }
-                }
+            StreamLookup::Active(stream) if stream.is_live() || self.rules.is_backfill => stream,
+            StreamLookup::Active(stream) => {
+                self.admit_stream(label_text, &stream.labels, stream_index, first..first + len)?
             }
+            StreamLookup::New(labels) => self.admit_stream(label_text, &labels, stream_index, first..first + len)?,
             StreamLookup::Refused(..) => return None,
         };
         let mut state = stream.state.lock();
@@ -552,7 +549,21 @@ impl<'a> PushValidator<'a> {
         passed
     }
 
-    fn too_many_streams(&mut self, stream_index: usize, labels: &Labels, entries: Range<usize>) {
+    /// Returns the stream of some entries, or refuses them for the limit of streams.
+    fn admit_stream(
+        &mut self,
+        text: &[u8],
+        labels: &Labels,
+        stream_index: usize,
+        entries: Range<usize>,
+    ) -> Option<Arc<Stream>> {
+        let period = self.rules.is_backfill.then(|| Period::of(Timestamp(self.entries[entries.start].timestamp)));
+        if let Some(stream) =
+            self.tenant.get_or_create_stream(text, labels, period, self.limits, self.ingester.seed, self.now)
+        {
+            return Some(stream);
+        }
+
         let lost = self.sum(entries);
         self.refusals.add(Reason::StreamLimit, stream_index, 0, lost, || {
             format!(
@@ -562,6 +573,7 @@ impl<'a> PushValidator<'a> {
                 self.tenant.id
             )
         });
+        None
     }
 
     fn stream_rate_text(&self, stream: &Labels, entries: Range<usize>, total: usize) -> String {

@@ -215,6 +215,11 @@ impl RecordRestorer {
     fn restore_streams(&mut self, ingester: &Ingester, batch: &Batch) {
         let (id, active_streams) = (PushId::next(), ingester.tenants.active_streams());
         for (run, stream) in batch.runs.iter().zip(&self.streams) {
+            if !batch.has_backfill()
+                && let Some(tenant) = &self.tenant
+            {
+                tenant.restore_live(stream);
+            }
             let mut state = stream.state.lock();
             if !batch.has_backfill() {
                 state.highest = state.highest.max(Some(run.max));

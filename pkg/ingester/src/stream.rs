@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use tailwater_model::{Labels, Timestamp};
@@ -18,6 +18,8 @@ pub(crate) struct Stream {
     pub(crate) shared: Arc<tailwater_store::Stream>,
     /// Time of the last push, in nanoseconds.
     last_used: AtomicI64,
+    /// False while it has had only backfill. It changes under the lock of its tenant's streams.
+    is_live: AtomicBool,
     pub(crate) state: Mutex<StreamState>,
 }
 
@@ -36,8 +38,17 @@ impl Stream {
         Self {
             shared: Arc::new(tailwater_store::Stream::new(labels)),
             last_used: AtomicI64::new(now.nanos()),
+            is_live: AtomicBool::new(false),
             state: Mutex::default(),
         }
+    }
+
+    pub(crate) fn is_live(&self) -> bool {
+        self.is_live.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_live(&self) {
+        self.is_live.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn touch(&self, now: Timestamp) {

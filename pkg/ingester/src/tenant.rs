@@ -6,11 +6,11 @@
 //!   that its streams were validated against.
 //! * A stream is active until it has been idle for [`STREAM_IDLE_TIMEOUT`]. Only active streams are
 //!   registered and count against the limit. Batches keep the labels of removed streams.
+//! * A stream is either live, or one of the [`PastStreams`].
 //! * A tenant is removed once it has no streams, no tails, and no batches in memory or in the
 //!   write-ahead log.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,13 +24,14 @@ use crate::bucket::TokenBucket;
 use crate::log::{Account, ArrivalLog};
 use crate::meter::PushMeter;
 use crate::metrics::{Metrics, TenantMetrics};
+use crate::past_streams::{self, PastStreams, Period};
 use crate::push_ack::TenantPushLock;
 use crate::stream::Stream;
 use crate::tails::Tails;
 use crate::validate::{Reason, stream_labels};
 
 /// Time without pushes after which a stream is removed (Loki's `chunk_idle_period`).
-const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(crate) const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Minimum time between two removals of idle streams for a tenant at its stream limit.
 const FULL_TENANT_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,6 +67,8 @@ pub(crate) struct Tenant {
     streams: RwLock<StreamTable>,
     /// Number of active streams of all tenants.
     active_streams: Arc<AtomicUsize>,
+    /// The same for those that have had only backfill, which it leaves out.
+    past_streams: Arc<AtomicUsize>,
     meter: Option<Arc<dyn PushMeter>>,
 }
 
@@ -78,6 +81,7 @@ struct StreamTable {
     /// Limits that the streams in `by_text` were validated against.
     validated_against: Option<Arc<Limits>>,
     by_labels: HashMap<Labels, Arc<Stream>, foldhash::fast::RandomState>,
+    past: PastStreams,
     /// Time of the last removal of idle streams.
     swept_at: Option<Timestamp>,
 }
@@ -149,18 +153,19 @@ impl Tenant {
             Err((reason, text)) => return StreamLookup::Refused(reason, text),
         };
         let mut table = self.streams.write();
-        let Some(stream) = table.by_labels.get(&labels).cloned() else { return StreamLookup::New(labels) };
+        let Some(stream) = table.get(&labels).cloned() else { return StreamLookup::New(labels) };
         stream.touch(now);
         table.cache(text, &stream, limits, seed);
         StreamLookup::Active(stream)
     }
 
     /// Returns the active stream with the labels, and registers a new one if necessary. `None` if
-    /// that exceeds a stream limit.
+    /// that exceeds a stream limit. `period` is that of the first line of backfill.
     pub(crate) fn get_or_create_stream(
         &self,
         text: &[u8],
         labels: &Labels,
+        period: Option<Period>,
         limits: &Arc<Limits>,
         seed: u64,
         now: Timestamp,
@@ -170,28 +175,58 @@ impl Tenant {
             max => max,
         };
         let mut table = self.streams.write();
-        let is_full = |table: &StreamTable| {
-            table.by_labels.len() >= max || self.active_streams.load(Ordering::Relaxed) >= MAX_STREAMS
-        };
-        if is_full(&table) && table.swept_at.is_none_or(|at| now.since(at) >= FULL_TENANT_SWEEP_INTERVAL) {
+        if self.is_full(&table, period, max)
+            && table.swept_at.is_none_or(|at| now.since(at) >= FULL_TENANT_SWEEP_INTERVAL)
+        {
             self.sweep_table(&mut table, now);
         }
-        let is_full = is_full(&table);
-        let is_admitted = || match &self.meter {
-            Some(meter) => meter.admits_stream(&self.id, labels.loki_hash(), max),
-            None => true,
-        };
-        let stream = match table.by_labels.entry(labels.clone()) {
-            Entry::Occupied(active) => Arc::clone(active.get()),
-            Entry::Vacant(_) if is_full || !is_admitted() => return None,
-            Entry::Vacant(free) => {
-                let stream = Arc::new(Stream::new(labels.clone(), now));
-                self.count_stream(&stream);
-                Arc::clone(free.insert(stream))
+
+        let stream = match (table.get(labels).cloned(), period) {
+            (Some(known), _) if known.is_live() || period.is_some() => known,
+            _ if self.is_full(&table, period, max) => return None,
+            (_, Some(period)) => self.add_past(&mut table, labels.clone(), period, now),
+            _ if self.meter.as_ref().is_some_and(|meter| !meter.admits_stream(&self.id, labels.loki_hash(), max)) => {
+                return None;
+            }
+            (known, None) => {
+                let stream = known.unwrap_or_else(|| Arc::new(Stream::new(labels.clone(), now)));
+                self.add_live(&mut table, &stream);
+                stream
             }
         };
-        table.cache(text, &stream, limits, seed);
+        if table.get(labels).is_some() {
+            table.cache(text, &stream, limits, seed);
+        }
         Some(stream)
+    }
+
+    fn is_full(&self, table: &StreamTable, period: Option<Period>, max: usize) -> bool {
+        match period {
+            Some(period) => table.past.count_in(period) >= max,
+            None => table.by_labels.len() >= max || self.active_streams.load(Ordering::Relaxed) >= MAX_STREAMS,
+        }
+    }
+
+    /// Creates a stream for backfill. It is not registered if other tenants leave no room.
+    fn add_past(&self, table: &mut StreamTable, labels: Labels, period: Period, now: Timestamp) -> Arc<Stream> {
+        if table.past.len() >= past_streams::MAX_OF_TENANT
+            && let Some(median) = table.past.median_use()
+        {
+            self.retain_in_table(table, |stream| stream.is_live() || stream.last_used() > median);
+        }
+
+        let stream = Arc::new(Stream::new(labels, now));
+        if self.past_streams.load(Ordering::Relaxed) < past_streams::MAX_OF_ALL {
+            table.past.insert(period, Arc::clone(&stream));
+            self.past_streams.fetch_add(1, Ordering::Relaxed);
+            self.metrics.backfill_streams.inc();
+        }
+        stream
+    }
+
+    fn uncount_past(&self, count: usize) {
+        self.past_streams.fetch_sub(count, Ordering::Relaxed);
+        self.metrics.backfill_streams.dec_by(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
     /// Charges the bytes of a push to the tenant's rate limit, all or nothing. Returns whether they
@@ -219,7 +254,12 @@ impl Tenant {
         }
     }
 
-    fn count_stream(&self, stream: &Stream) {
+    /// Registers a stream whose labels no live one has.
+    fn add_live(&self, table: &mut StreamTable, stream: &Arc<Stream>) {
+        self.uncount_past(table.past.remove(&stream.labels).is_some().into());
+        stream.set_live();
+        table.by_labels.insert(stream.labels.clone(), Arc::clone(stream));
+
         self.active_streams.fetch_add(1, Ordering::Relaxed);
         self.metrics.streams.inc();
         self.metrics.streams_created.inc();
@@ -234,21 +274,27 @@ impl Tenant {
         self.bucket.lock().refund(bytes as f64);
     }
 
-    /// Returns the stream with the labels, last pushed to at `at`, and registers it as active if
-    /// necessary. Above [`MAX_STREAMS`] the stream is not registered, and the next push to it is
-    /// validated as for a new stream.
+    /// Returns the stream with the labels, last pushed to at `at`. A new one counts as one of
+    /// backfill until [`Tenant::restore_live`].
     pub(crate) fn restore(&self, labels: Labels, at: Timestamp) -> Arc<Stream> {
         let mut table = self.streams.write();
-        if let Some(stream) = table.by_labels.get(&labels) {
+        if let Some(stream) = table.get(&labels) {
             stream.touch(at);
             return Arc::clone(stream);
         }
-        let stream = Arc::new(Stream::new(labels.clone(), at));
-        if self.active_streams.load(Ordering::Relaxed) < MAX_STREAMS {
-            self.count_stream(&stream);
-            table.by_labels.insert(labels, Arc::clone(&stream));
+        self.add_past(&mut table, labels, Period::UNKNOWN, at)
+    }
+
+    /// Makes a restored stream live. Above [`MAX_STREAMS`] it is not, and the next push to it is
+    /// validated as for a new stream.
+    pub(crate) fn restore_live(&self, stream: &Arc<Stream>) {
+        if stream.is_live() || self.active_streams.load(Ordering::Relaxed) >= MAX_STREAMS {
+            return;
         }
-        stream
+        let mut table = self.streams.write();
+        if !table.by_labels.contains_key(&stream.labels) {
+            self.add_live(&mut table, stream);
+        }
     }
 
     fn sweep(&self, now: Timestamp) {
@@ -273,6 +319,7 @@ impl Tenant {
                 meter.remove_stream(&self.id, stream.hash);
             }
         }
+        self.uncount_past(table.past.retain(&keep));
         table.by_text.retain(|_, cached| keep(&cached.stream));
         table.text_bytes = table.by_text.values().map(|cached| cached.text.len()).sum();
 
@@ -281,7 +328,7 @@ impl Tenant {
     }
 
     pub(crate) fn has_lines(&self, log: &ArrivalLog) -> bool {
-        !self.streams.read().by_labels.is_empty() || !log.has_nothing_of(&self.account)
+        self.streams.read().len() > 0 || !log.has_nothing_of(&self.account)
     }
 
     fn is_empty(&self, log: &ArrivalLog) -> bool {
@@ -290,6 +337,14 @@ impl Tenant {
 }
 
 impl StreamTable {
+    fn get(&self, labels: &Labels) -> Option<&Arc<Stream>> {
+        self.by_labels.get(labels).or_else(|| self.past.get(labels))
+    }
+
+    fn len(&self) -> usize {
+        self.by_labels.len() + self.past.len()
+    }
+
     fn is_validated_against(&self, limits: &Arc<Limits>) -> bool {
         self.validated_against.as_ref().is_some_and(|earlier| {
             Arc::ptr_eq(earlier, limits)
@@ -309,7 +364,7 @@ impl StreamTable {
         if text.len() > MAX_TEXT_BYTES {
             return;
         }
-        let is_full = self.by_text.len() >= TEXTS_PER_STREAM * self.by_labels.len() + SPARE_TEXTS
+        let is_full = self.by_text.len() >= TEXTS_PER_STREAM * self.len() + SPARE_TEXTS
             || self.text_bytes + text.len() > MAX_TEXTS_BYTES;
         if is_full || !self.is_validated_against(limits) {
             self.by_text.clear();
@@ -334,18 +389,26 @@ pub(crate) struct Tenants {
     metrics: Metrics,
     /// Number of active streams of all tenants.
     active_streams: Arc<AtomicUsize>,
+    /// The same for those that have had only backfill, which it leaves out.
+    past_streams: Arc<AtomicUsize>,
     all: RwLock<HashMap<TenantId, Arc<Tenant>>>,
     pub(crate) meter: OnceLock<Arc<dyn PushMeter>>,
 }
 
 impl Tenants {
     pub(crate) fn new(metrics: Metrics) -> Self {
-        Self { metrics, active_streams: Arc::default(), all: RwLock::default(), meter: OnceLock::new() }
+        Self {
+            metrics,
+            active_streams: Arc::default(),
+            past_streams: Arc::default(),
+            all: RwLock::default(),
+            meter: OnceLock::new(),
+        }
     }
 
-    /// Number of active streams of all tenants.
+    /// Number of active streams of all tenants, with those of backfill.
     pub(crate) fn active_streams(&self) -> usize {
-        self.active_streams.load(Ordering::Relaxed)
+        self.active_streams.load(Ordering::Relaxed) + self.past_streams.load(Ordering::Relaxed)
     }
 
     pub(crate) fn get(&self, id: &TenantId) -> Option<Arc<Tenant>> {
@@ -368,6 +431,7 @@ impl Tenants {
                 bucket: Mutex::default(),
                 streams: RwLock::default(),
                 active_streams: Arc::clone(&self.active_streams),
+                past_streams: Arc::clone(&self.past_streams),
                 meter: self.meter.get().cloned(),
             })
         };

@@ -108,6 +108,16 @@ impl Matchers {
         self.0.iter().map(|m| (m.source.name.as_str(), |value: &str| m.test.passes(value.as_bytes())))
     }
 
+    /// Returns false if no stream can match both.
+    #[must_use]
+    pub fn may_overlap(&self, other: &Self) -> bool {
+        !self.excludes(other) && !other.excludes(self)
+    }
+
+    fn excludes(&self, other: &Self) -> bool {
+        self.equality().any(|(name, value)| other.tests().any(|(tested, passes)| tested == name && !passes(value)))
+    }
+
     /// Returns the matchers in the order written.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &ast::Matcher> {
         self.0.iter().map(|m| &m.source)

@@ -29,6 +29,7 @@ const MAX_WARNINGS: usize = 100;
 pub(crate) const MAX_HINT_BYTES: usize = 600;
 /// The default of `max_query_length`, which a project's server does not have.
 const MAX_LOOK_BACK: Duration = Duration::from_hours(30 * 24);
+const MAX_LOOK_AHEAD: Duration = Duration::from_hours(24);
 const LOOK_BACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for searching the texts of a filter in all attributes.
 const WIDENING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -176,6 +177,18 @@ impl<'a> Call<'a> {
         let start = if self.connection.is_project { Timestamp(0) } else { range.end.saturating_sub(MAX_LOOK_BACK) };
         // The warnings about other times do not concern this answer.
         let aside = Call::new(self.connection, self.arguments, self.budget);
+
+        let ahead = range.end..range.end.saturating_add(MAX_LOOK_AHEAD);
+        if let Ok(Ok(Some(entry))) =
+            tokio::time::timeout(LOOK_BACK_TIMEOUT, aside.first(&selection.logql, &ahead, "forward")).await
+        {
+            let cause = if entry.timestamp > Timestamp::now() { ", so the clock of their sender is ahead" } else { "" };
+            answer.say(format!(
+                "The query has later lines, the first at {}{cause}; a later to reaches them.",
+                written(entry.timestamp)
+            ));
+            return;
+        }
 
         let newest = tokio::time::timeout(LOOK_BACK_TIMEOUT, aside.newest(&selector, &(start..range.end))).await;
         if let Ok(Ok(Some(entry))) = newest

@@ -1,5 +1,9 @@
 //! Addresses to listen on, as flags give them.
 
+use std::io;
+
+use tokio::net::TcpListener;
+
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenAddr {
@@ -7,6 +11,18 @@ pub struct ListenAddr {
     pub host: String,
     /// 0 picks a free port.
     pub port: u16,
+}
+
+/// Listens on a host, which may be in brackets. `::` means all addresses of both families, or those
+/// of IPv4 on a machine without IPv6.
+pub async fn listen(host: &str, port: u16) -> io::Result<TcpListener> {
+    let host = host.trim_matches(['[', ']']);
+    match TcpListener::bind((host, port)).await {
+        Err(error) if host == "::" && error.kind() != io::ErrorKind::AddrInUse => {
+            TcpListener::bind(("0.0.0.0", port)).await
+        }
+        bound => bound,
+    }
 }
 
 /// Parses `host:port`, `[v6]:port` or `:port` (all addresses).

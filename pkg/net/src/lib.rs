@@ -6,4 +6,4 @@ pub mod http;
 pub mod prometheus;
 pub mod tls;
 
-pub use address::{ListenAddr, parse_listen_addr};
+pub use address::{ListenAddr, listen, parse_listen_addr};

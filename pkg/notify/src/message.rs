@@ -44,6 +44,11 @@ pub struct Alert {
     pub is_announced: bool,
     /// The receivers that were added or changed since the last sending. A firing is new to them.
     pub new_receivers: Vec<String>,
+    /// Set if it is only new again because the process that had sent it is gone. It has the
+    /// receivers that were behind then, each with the time of the earliest change that it lacked.
+    pub lagging: Option<BTreeMap<String, Timestamp>>,
+    /// See [`Origin::is_alone`](crate::settings::Origin::is_alone).
+    pub is_tenant_alone: bool,
     /// True while its rule is muted. That concerns receivers, and not Alertmanagers.
     pub is_muted: bool,
     /// The link for Alertmanagers.
@@ -52,6 +57,22 @@ pub struct Alert {
     pub page_url: String,
     /// The newest lines behind it, oldest first. They are foreign text.
     pub lines: Vec<String>,
+}
+
+impl Alert {
+    pub(crate) fn is_new_to(&self, receiver: &str) -> bool {
+        let changed_at = if self.is_resolved { self.ends_at } else { self.starts_at };
+        (self.is_new && !self.was_delivered(receiver, changed_at))
+            || (!self.is_resolved && self.new_receivers.iter().any(|name| name == receiver))
+    }
+
+    pub(crate) fn is_announced_to(&self, receiver: &str) -> bool {
+        self.is_announced || self.was_delivered(receiver, self.starts_at)
+    }
+
+    fn was_delivered(&self, receiver: &str, changed_at: Timestamp) -> bool {
+        self.lagging.as_ref().is_some_and(|lagging| lagging.get(receiver).is_none_or(|since| changed_at < *since))
+    }
 }
 
 /// One value of a recorded series.

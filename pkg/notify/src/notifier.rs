@@ -16,10 +16,10 @@ use crate::dispatcher::{Context, Dispatchers};
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
 use crate::queue::{Now, with_external_labels};
-use crate::receiver::{self, ReceiverQueue};
+use crate::receiver::ReceiverQueue;
 use crate::remote_write::SampleQueue;
 use crate::request::Url;
-use crate::settings::Destinations;
+use crate::settings::{Destinations, Origin};
 use crate::{Alert, RuleName, Sample};
 
 /// Returns the current destinations of a tenant. It is asked often, and must be cheap.
@@ -93,26 +93,26 @@ impl Notifier {
     }
 
     /// Returns true if the tenant has an Alertmanager, or a receiver that matches these labels.
-    pub fn has_destination(&self, tenant: &TenantId, labels: &BTreeMap<String, String>) -> bool {
-        let all = (self.context.destinations)(tenant);
+    pub fn has_destination(&self, origin: Origin<'_>, labels: &BTreeMap<String, String>) -> bool {
+        let all = (self.context.destinations)(origin.tenant);
         if !all.alertmanagers.urls.is_empty() {
             return true;
         }
 
         let labels = with_external_labels(labels, &all);
-        all.receivers.iter().any(|one| receiver::is_match(one, tenant, &labels))
+        all.receivers.iter().any(|one| one.wants(origin, &labels))
     }
 
     /// Returns the receivers that take only some alerts of a tenant, each with the labels that a
     /// rule has to add.
-    pub fn needed_labels(&self, tenant: &TenantId) -> BTreeMap<String, BTreeMap<String, String>> {
-        let all = (self.context.destinations)(tenant);
+    pub fn needed_labels(&self, origin: Origin<'_>) -> BTreeMap<String, BTreeMap<String, String>> {
+        let all = (self.context.destinations)(origin.tenant);
         let given = with_external_labels(&BTreeMap::new(), &all);
 
         let mut by_receiver = BTreeMap::new();
-        for one in &all.receivers {
+        for one in all.receivers.iter().filter(|one| one.serves(origin)) {
             let mut needed = one.matches.clone();
-            needed.retain(|name, wanted| receiver::value_of(name, tenant, &given) != wanted);
+            needed.retain(|name, wanted| one.value_of(name, origin, &given) != wanted);
             if !needed.is_empty() {
                 by_receiver.insert(one.name.clone(), needed);
             }
@@ -120,15 +120,15 @@ impl Notifier {
         by_receiver
     }
 
-    /// Returns the time of the earliest firing or resolution of a rule that a receiver has yet to
-    /// get.
-    pub fn undelivered_since(&self, tenant: &TenantId, rule: &RuleName) -> Option<Timestamp> {
-        self.receivers.min_of(tenant, |queue| queue.oldest_news(rule))
+    /// Returns the receivers that have yet to get a firing or resolution of a rule, each with the
+    /// time of the earliest.
+    pub fn lagging(&self, tenant: &TenantId, rule: &RuleName) -> BTreeMap<String, Timestamp> {
+        self.receivers.values(tenant, |queue| queue.oldest_news(rule))
     }
 
     /// Returns the time of the samples of a tenant that have waited longest.
     pub fn unwritten_since(&self, tenant: &TenantId) -> Option<Timestamp> {
-        self.remote_write.min_of(tenant, SampleQueue::oldest)
+        self.remote_write.values(tenant, SampleQueue::oldest).into_values().min()
     }
 
     /// Sends the changes of a rule to receivers without waiting for further ones.

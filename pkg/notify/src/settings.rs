@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tailwater_model::TenantId;
 use tailwater_private::Secret;
 use tailwater_relabel::Relabel;
 
@@ -119,12 +120,55 @@ pub struct Receiver {
     pub kind: ReceiverKind,
     /// The address. All of it is a secret.
     pub url: SecretSource,
-    /// Labels that an alert must have. `tenant` is the tenant, unless the alert has such a label.
+    /// The tenants whose alerts it gets. Empty: all.
+    pub tenants: Vec<String>,
+    /// Labels that an alert must have. For `tenant`, see [`Receiver::value_of`].
     pub matches: BTreeMap<String, String>,
     /// Time for which a change waits for others of the same rule.
     pub group_wait: Duration,
     /// Time after which firing alerts are sent again.
     pub repeat: Duration,
+}
+
+/// The name in [`Receiver::matches`] that may stand for the tenant.
+const TENANT_LABEL: &str = "tenant";
+
+/// The tenant that an alert comes from.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin<'a> {
+    /// Its ID.
+    pub tenant: &'a TenantId,
+    /// True if no other tenant has rules.
+    pub is_alone: bool,
+}
+
+impl Receiver {
+    /// Returns true if some alert of a tenant can reach it.
+    #[must_use]
+    pub fn serves(&self, origin: Origin<'_>) -> bool {
+        let tenant = origin.tenant.as_str();
+        if !self.tenants.is_empty() {
+            return self.tenants.iter().any(|listed| listed == tenant);
+        }
+        origin.is_alone || self.matches.get(TENANT_LABEL).is_none_or(|wanted| wanted == tenant)
+    }
+
+    /// Returns true if it wants an alert. The labels include the external ones.
+    pub(crate) fn wants(&self, origin: Origin<'_>, labels: &BTreeMap<String, String>) -> bool {
+        self.serves(origin) && self.matches.iter().all(|(name, wanted)| self.value_of(name, origin, labels) == wanted)
+    }
+
+    /// Returns the value with which `matches` is compared. Any field of a line can become a label,
+    /// so a label `tenant` takes the place of the tenant only where that cannot lead to another's
+    /// receiver.
+    #[must_use]
+    pub fn value_of<'a>(&self, name: &str, origin: Origin<'a>, labels: &'a BTreeMap<String, String>) -> &'a str {
+        let label = labels.get(name).map(String::as_str);
+        if name != TENANT_LABEL {
+            return label.unwrap_or_default();
+        }
+        label.filter(|_| origin.is_alone || !self.tenants.is_empty()).unwrap_or(origin.tenant.as_str())
+    }
 }
 
 /// A client of Prometheus' remote write.

@@ -16,14 +16,19 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    fn of(url: &'a str) -> Self {
+    /// `may_be_password` tells whether the text after a colon in the authority is no port.
+    fn of(url: &'a str, may_be_password: fn(&str) -> bool) -> Self {
         let scheme = url.split_once("://").map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains(['@', '?']));
         let (scheme, rest) = url.split_at(scheme.map_or(0, |scheme| scheme.len() + "://".len()));
 
         let authority = rest.split('/').next().unwrap_or_default();
         let end_of_user = match authority.rfind('@') {
             // Passwords often contain a slash that nobody has escaped.
-            None if has_invalid_port(authority) => rest.rfind('@'),
+            None if !authority.starts_with('[')
+                && authority.split_once(':').is_some_and(|(_, port)| may_be_password(port)) =>
+            {
+                rest.rfind('@')
+            }
             found => found,
         };
 
@@ -34,15 +39,16 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn has_invalid_port(authority: &str) -> bool {
-    let after_ipv6 = authority.rsplit(']').next().unwrap_or_default();
-    after_ipv6.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err())
+fn is_invalid_port(port: &str) -> bool {
+    port.parse::<u16>().is_err()
 }
 
 /// Returns a URL with [`HIDDEN`] in place of its user and password, query values and fragment.
 #[must_use]
 pub fn hide_secrets(url: &str) -> String {
-    let Parts { scheme, user, rest } = Parts::of(url);
+    // A password may begin with digits. An `@` that only the query has is no sign of that.
+    let is_at_in_path = url.split('?').next().is_some_and(|path| path.contains('@'));
+    let Parts { scheme, user, rest } = Parts::of(url, if is_at_in_path { |_| true } else { is_invalid_port });
     let mut shown = scheme.to_owned();
 
     if let Some(user) = user {
@@ -85,7 +91,7 @@ pub fn hide_secrets_in(text: &str) -> String {
 /// Returns a URL without its user and password. Its query stays, so it is not for output.
 #[must_use]
 pub fn without_user(url: &str) -> String {
-    let Parts { scheme, rest, .. } = Parts::of(url);
+    let Parts { scheme, rest, .. } = Parts::of(url, is_invalid_port);
     format!("{scheme}{rest}")
 }
 
@@ -107,6 +113,8 @@ mod tests {
         for (url, shown) in [
             ("http://u:secret@h:1/p", "http://*@h:1/p"),
             ("https://secret@h", "https://*@h"),
+            ("https://u:1234/secret@h/p", "https://*@h/p"),
+            ("https://h:1/p?a=b@c", "https://h:1/p?a=*"),
             ("u:secret@h:1", "*@h:1"),
             ("http://u:se@cr?et@h/a@b", "http://*@h/a@b"),
             ("s3://key:se/cr/et@bucket/x", "s3://*@bucket/x"),

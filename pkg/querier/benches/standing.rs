@@ -86,7 +86,7 @@ impl Server {
                 let text = rule.replace("APP", &format!(r#"{{app="service-{service}"}}"#));
                 let text = text.replace("RANGE", ranges[(service + number) % ranges.len()]);
                 let Ok(Expr::Metric(expr)) = tailwater_logql::parse(&text) else { panic!("{text} is no metric query") };
-                StandingQuery { expr, is_early: has_early_rules && number < EARLY_RULES }
+                StandingQuery { expr, is_early: has_early_rules && number < EARLY_RULES, keeps_lines: true }
             };
             let views = Views::unrestricted(TenantIds::parse("bench").expect("a tenant"));
             let queries = RULES.iter().enumerate().map(query).collect();

@@ -52,7 +52,10 @@ pub use query::patterns::MAX_PATTERNS;
 pub use query::range::{Lookback, check_range};
 pub use query::volume::{Volume, VolumeBy, VolumeRequest};
 pub use shares::{Share, Shares};
-pub use standing::{Lateness, StandingEvent, StandingQuery, StandingRequest, StandingSet, Turn, TurnResult};
+pub use standing::{
+    CountedLine, DELETE_SETTLE_TIME, Lateness, NewestLines, StandingEvent, StandingQuery, StandingRequest, StandingSet,
+    Turn, TurnResult,
+};
 pub use tail::losses::{LostLog, LostLogs};
 pub use tail::request::{OnSlow, ResumeMode, TailRequest, VerifiedToken};
 pub use tail::session::{EndReason, Ledger, Progress, QuerySwitch, Session, SessionEvent, TailInfo};

@@ -41,6 +41,9 @@ pub enum Error {
     /// Other members have changed an object at every attempt.
     #[error("other requests are changing the same rules; try again")]
     Contended,
+    /// A change was not made, because it could not be recorded.
+    #[error("the audit record cannot be written")]
+    Unrecorded,
     /// The store has failed.
     #[error(transparent)]
     Store(#[from] tailwater_store::Error),

@@ -13,6 +13,7 @@ pub(crate) struct Metrics {
     pub(crate) holds: Counter,
     pub(crate) replayed_turns: Counter,
     pub(crate) skipped_turns: Counter,
+    pub(crate) evidence_searches: Counter,
     pub(crate) evidence_failures: Counter,
     pub(crate) state_failures: Counter,
 }
@@ -33,6 +34,7 @@ impl Metrics {
             ("held_evaluations", "Turns of rules that ended no alert, because lines may be missing", &metrics.holds),
             ("replayed_turns", "Missed turns of rules that were evaluated from history", &metrics.replayed_turns),
             ("skipped_turns", "Missed turns of rules that were never evaluated", &metrics.skipped_turns),
+            ("evidence_searches", "Queries for the lines of alerts", &metrics.evidence_searches),
             (
                 "evidence_failures",
                 "Queries for the lines of alerts that failed or were slow",

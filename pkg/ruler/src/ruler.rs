@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_model::{TenantId, Timestamp};
+use tailwater_notify::settings::Origin;
 use tailwater_rules::{RuleGroup, RuleKind};
 use tokio::sync::{Semaphore, watch};
 
@@ -53,6 +54,10 @@ impl Scope {
     }
 }
 
+/// Records a change that has passed all checks, before it is made. Returns false if that has
+/// failed.
+pub type Record<'a> = &'a (dyn Fn() -> bool + Sync);
+
 /// See the [crate].
 pub struct Ruler {
     pub(crate) config: Config,
@@ -67,6 +72,8 @@ pub struct Ruler {
     pub(crate) expansions: Semaphore,
     pub(crate) state_requests: Semaphore,
     pub(crate) started_at: Timestamp,
+    /// The groups that have a saved state and are not among the definitions, once that was needed.
+    pub(crate) orphans: Mutex<Arc<tokio::sync::OnceCell<Vec<GroupId>>>>,
     source: Source,
     /// Held from a reading of the source until its result is published, so that results keep their
     /// order.
@@ -84,6 +91,7 @@ impl Ruler {
             mutes: Mutes::new(environment.objects.clone()),
             definitions: watch::Sender::default(),
             statuses: Mutex::default(),
+            orphans: Mutex::default(),
             replays: Semaphore::new(MAX_REPLAYS),
             lookups: Semaphore::new(MAX_LOOKUPS),
             expansions: Semaphore::new(MAX_THREADS),
@@ -164,6 +172,8 @@ impl Ruler {
             tracing::warn!("{problem}");
         }
         self.metrics.problems.set(definitions.all_problems().count() as i64);
+        let mut orphans = self.orphans.lock();
+        *orphans = Arc::default();
         self.definitions.send_replace(Arc::new(definitions));
     }
 
@@ -203,7 +213,8 @@ impl Ruler {
         })
     }
 
-    /// Creates or replaces a group, which then runs under the caller's role.
+    /// Creates or replaces a group, which runs under the caller's role unless it has a restricted
+    /// one.
     ///
     /// # Errors
     /// The group exceeds a limit or belongs to another role, or the store cannot take it.
@@ -212,6 +223,7 @@ impl Ruler {
         scope: &'a Scope,
         namespace: &'a str,
         mut group: RuleGroup,
+        record: Record<'a>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let bucket = self.source.writable("SetRuleGroup")?;
@@ -236,7 +248,18 @@ impl Ruler {
                 )));
             }
 
-            group.role.clone_from(&scope.role);
+            // Its receivers may have been chosen for redacted lines, so an edit must not widen its
+            // view.
+            let restricted = replaced.map(|(_, known)| known).filter(|known| {
+                (self.environment.views)(self.config.role_of(known), &scope.tenant)
+                    .is_ok_and(|views| views.restriction().is_some())
+            });
+            group.role.clone_from(restricted.map_or(&scope.role, |known| &known.role));
+
+            if !record() {
+                return Err(Error::Unrecorded);
+            }
+
             bucket.put(&scope.tenant, namespace, &group).await?;
             self.announce(&scope.tenant).await;
             Ok(())
@@ -252,6 +275,7 @@ impl Ruler {
         scope: &'a Scope,
         namespace: &'a str,
         name: Option<&'a str>,
+        record: Record<'a>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let bucket = self.source.writable(if name.is_some() { "DeleteRuleGroup" } else { "DeleteNamespace" })?;
@@ -261,6 +285,9 @@ impl Ruler {
                 return Err(if name.is_some() { Error::NoGroup } else { Error::NoNamespace });
             }
 
+            if !record() {
+                return Err(Error::Unrecorded);
+            }
             let mut outcome = Ok(());
             for group in groups {
                 outcome = outcome.and(bucket.delete(&scope.tenant, namespace, &group.name).await);
@@ -279,6 +306,7 @@ impl Ruler {
         scope: &'a Scope,
         name: &'a str,
         until: Option<Timestamp>,
+        record: Record<'a>,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let definitions = self.definitions.borrow().of(&scope.tenant);
@@ -288,6 +316,9 @@ impl Ruler {
                 return Err(Error::NoRule(name.to_owned()));
             }
 
+            if !record() {
+                return Err(Error::Unrecorded);
+            }
             let role = scope.role.as_deref().filter(|_role| scope.is_restricted);
             self.mutes.set(&scope.tenant, name, role, until, self.environment.clock.now()).await?;
             self.announce(&scope.tenant).await;
@@ -332,12 +363,16 @@ impl Ruler {
             problems.extend(self.delivery_problems(tenant, &groups));
 
             let destinations = &limits.destinations;
-            let mut receivers: Vec<String> =
-                destinations.receivers.iter().map(|receiver| receiver.name.clone()).collect();
+            let mut receivers: Vec<String> = destinations
+                .receivers
+                .iter()
+                .filter(|one| one.serves(self.origin(tenant)))
+                .map(|receiver| receiver.name.clone())
+                .collect();
             if !destinations.alertmanagers.urls.is_empty() {
                 receivers.push("Alertmanager".to_owned());
             }
-            let receiver_labels = self.environment.notifier.needed_labels(tenant);
+            let receiver_labels = self.environment.notifier.needed_labels(self.origin(tenant));
             let writable = matches!(self.source, Source::Bucket(_));
             Status { groups, problems, receivers, receiver_labels, writable, may_mute: true }
         })
@@ -384,7 +419,7 @@ impl Ruler {
             let mut status = running.remove(&(namespace.to_owned(), group.name.clone())).unwrap_or_else(|| {
                 let mut unknown = GroupStatus::unknown(&self.config, namespace, group);
                 if is_any_silent {
-                    unknown.fail("the member that evaluates this rule does not answer");
+                    unknown.mark_silent();
                 }
                 unknown
             });
@@ -419,7 +454,8 @@ impl Ruler {
         if destinations.remote_write.is_empty() && rules().any(|rule| rule.alerting.is_none()) {
             problems.push("recorded series are written nowhere; set ruler.remote_write".to_owned());
         }
-        if destinations.receivers.is_empty() && destinations.alertmanagers.urls.is_empty() {
+        let has_receiver = destinations.receivers.iter().any(|one| one.serves(self.origin(tenant)));
+        if !has_receiver && destinations.alertmanagers.urls.is_empty() {
             if rules().any(|rule| rule.alerting.is_some()) {
                 problems.push("alerts are sent nowhere; set ruler.receivers or ruler.alertmanager_url".to_owned());
             }
@@ -428,7 +464,7 @@ impl Ruler {
 
         for rule in rules() {
             let mut alerts = rule.alerting.iter().flat_map(|alerting| &alerting.alerts);
-            if alerts.any(|alert| !self.environment.notifier.has_destination(tenant, &alert.labels)) {
+            if alerts.any(|alert| !self.environment.notifier.has_destination(self.origin(tenant), &alert.labels)) {
                 problems.push(format!("an alert of {:?} matches none of ruler.receivers", rule.name));
             }
         }
@@ -455,6 +491,11 @@ impl Ruler {
                 Report { groups: self.own_statuses(&tenant), problems: self.environment.notifier.problems(&tenant) };
             Ok(serde_json::to_vec(&report).expect("plain data is always JSON").into())
         })
+    }
+
+    pub(crate) fn origin<'a>(&self, tenant: &'a TenantId) -> Origin<'a> {
+        let definitions = self.definitions.borrow();
+        Origin { tenant, is_alone: definitions.is_loaded && definitions.tenants.keys().all(|other| other == tenant) }
     }
 
     /// Returns the name of this member. Empty outside a cluster.

@@ -47,6 +47,9 @@ pub struct GroupStatus {
     pub member: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
+    /// True if its alerts are unknown, because its owner does not answer.
+    #[serde(skip)]
+    pub is_silent: bool,
 }
 
 /// The state of a rule.
@@ -160,15 +163,16 @@ impl GroupStatus {
             evaluation_time: 0.0,
             query_offset: group.query_offset.unwrap_or_default().as_secs_f64(),
             member: None,
+            is_silent: false,
             role: config.role_of(group).map(str::to_owned),
         }
     }
 
-    /// Marks all rules as failing for one reason.
-    pub(crate) fn fail(&mut self, reason: &str) {
+    pub(crate) fn mark_silent(&mut self) {
+        self.is_silent = true;
         for rule in &mut self.rules {
             rule.health = Health::Err;
-            reason.clone_into(&mut rule.last_error);
+            "the member that evaluates this rule does not answer".clone_into(&mut rule.last_error);
         }
     }
 }

@@ -58,7 +58,7 @@ fn run(rule: &CompiledRule) {
         link: &|_| String::new(),
     };
 
-    let instance = rule.instance(series.clone(), 2.0, &["line".to_owned()], &context);
+    let instance = rule.instance(series.clone(), 2.0, &rule.quote("line".to_owned(), &[("a", "b")]), &context);
     assert_eq!(instance.labels["alertname"], rule.rule.name);
 
     // The parser takes stray signs such as `!` for names, which cannot be printed.

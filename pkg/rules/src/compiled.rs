@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tailwater_logql::ast::Expr;
+use tailwater_model::{Category, LabelSet};
 
 use crate::alerts::Instance;
 use crate::lines::{self, SeriesLines};
-use crate::template::{self, TemplateContext, Templates};
+use crate::template::{self, Quotes, TemplateContext, Templates};
 use crate::{Error, Pairs, Rule, RuleGroup, RuleKind, rising};
 
 /// The label that has the name of a metric.
@@ -100,19 +101,36 @@ impl CompiledRule {
         lines::first_aggregation(&self.expr).map_or(Duration::ZERO, lines::offset)
     }
 
-    /// Expands the labels and annotations for a series. `lines` are the oldest first, and only
-    /// annotations see them.
+    /// Returns what templates can read of one line of a log query, with its parsed labels and
+    /// metadata.
     #[must_use]
-    pub fn instance(&self, series: Pairs, value: f64, lines: &[String], context: &TemplateContext<'_>) -> Instance {
+    pub fn quote(&self, line: String, fields: &[(&str, &str)]) -> Quotes {
+        Quotes {
+            lines: vec![line],
+            fields: template::mentioned_fields(&self.rule.annotations, fields.iter().copied()),
+            first_fields: template::mentioned_fields(&self.labels, fields.iter().copied()),
+        }
+    }
+
+    /// Same as [`Self::quote`] for a line with all its labels.
+    #[must_use]
+    pub fn quote_labelled(&self, line: String, labels: &LabelSet) -> Quotes {
+        let fields = labels.pairs().iter().filter(|pair| pair.category != Category::Stream);
+        self.quote(line, &fields.map(|pair| (&*pair.name, &*pair.value)).collect::<Vec<_>>())
+    }
+
+    /// Expands the labels and annotations for a series.
+    #[must_use]
+    pub fn instance(&self, series: Pairs, value: f64, quotes: &Quotes, context: &TemplateContext<'_>) -> Instance {
         let mut labels = series.clone();
         labels.remove(METRIC_NAME);
         // The link changes with the time, and so would the identity of the alert.
         let without_link = TemplateContext { link: &|_| String::new(), ..*context };
-        labels.extend(self.label_templates.expand(&series, value, &[], &without_link));
+        labels.extend(self.label_templates.expand(&series, value, &[], &quotes.first_fields, &without_link));
         labels.insert(ALERT_NAME.to_owned(), self.rule.name.clone());
         labels.retain(|_, value| !value.is_empty());
 
-        let annotations = self.annotation_templates.expand(&series, value, lines, context);
+        let annotations = self.annotation_templates.expand(&series, value, &quotes.lines, &quotes.fields, context);
         Instance { labels, annotations, series, value }
     }
 
@@ -149,7 +167,7 @@ mod tests {
             query: &query,
             link: &|_| String::new(),
         };
-        compile(rule).instance(pairs("job=mail pod=a team=dev"), 4.0, lines, &context)
+        compile(rule).instance(pairs("job=mail pod=a team=dev"), 4.0, &Quotes::of(lines.to_vec()), &context)
     }
 
     #[test]

@@ -25,4 +25,4 @@ pub use file::{
 pub use group::{Pairs, Rule, RuleGroup, RuleKind};
 pub use lines::SeriesLines;
 pub use tailwater_yaml::Position;
-pub use template::{MAX_LINE_BYTES, MAX_LINES, TemplateContext};
+pub use template::{MAX_LINE_BYTES, MAX_LINES, Quotes, TemplateContext};

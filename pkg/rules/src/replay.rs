@@ -8,13 +8,13 @@ use tailwater_model::{Category, LabelSet, Timestamp};
 
 use crate::alerts::on_lines::{self, ActiveStreams, Hits};
 use crate::alerts::{Alert, Alerts, Basis, Instance, Policy, ResultError};
-use crate::{CompiledRule, Pairs, RuleGroup};
+use crate::{CompiledRule, Pairs, Quotes, RuleGroup};
 
 /// The resolution of times.
 pub(crate) const TICK: Duration = Duration::from_nanos(1);
 
 /// Expands the templates for a time, a series, its value and its newest lines.
-pub(crate) type Expand<'a> = &'a dyn Fn(Timestamp, Pairs, f64, &[String]) -> Instance;
+pub(crate) type Expand<'a> = &'a dyn Fn(Timestamp, Pairs, f64, &Quotes) -> Instance;
 
 /// Returns the labels by which lines of a log query belong to one alert.
 pub(crate) fn stream_of(labels: &LabelSet) -> Pairs {
@@ -101,12 +101,12 @@ impl Replay {
     }
 
     /// Applies a line of a log query. Streams beyond the limit share one alert.
-    pub(crate) fn line(&mut self, time: Timestamp, stream: Pairs, text: &str, expand: Expand<'_>) {
+    pub(crate) fn line(&mut self, time: Timestamp, stream: Pairs, quotes: Quotes, expand: Expand<'_>) {
         self.advance(time.saturating_sub(TICK), expand);
 
-        let line = Hits { stream, count: 1, earliest: time, seen_at: time, lines: vec![text.to_owned()] };
-        let Hits { stream, count, lines, .. } = self.streams.add(line, self.max_streams);
-        self.instances.insert(stream.clone(), expand(time, stream.clone(), *count as f64, lines));
+        let line = Hits { stream, count: 1, earliest: time, seen_at: time, quotes };
+        let Hits { stream, count, quotes, .. } = self.streams.add(line, self.max_streams);
+        self.instances.insert(stream.clone(), expand(time, stream.clone(), *count as f64, quotes));
 
         self.apply_streams(time, Basis::Partial);
     }
@@ -121,8 +121,8 @@ impl Replay {
 
             self.streams.expire(time, self.quiet);
             self.instances.clear();
-            for Hits { stream, count, lines, .. } in self.streams.iter() {
-                self.instances.insert(stream.clone(), expand(time, stream.clone(), *count as f64, lines));
+            for Hits { stream, count, quotes, .. } in self.streams.iter() {
+                self.instances.insert(stream.clone(), expand(time, stream.clone(), *count as f64, quotes));
             }
 
             self.apply_streams(time, Basis::Complete);

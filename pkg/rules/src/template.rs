@@ -6,6 +6,7 @@
 
 use std::cell::OnceCell;
 
+use serde::{Deserialize, Serialize};
 use tailwater_golang::template::{AlertData, AlertTemplate, LabelLookup, QueryFunction};
 use tailwater_model::Timestamp;
 
@@ -35,6 +36,47 @@ pub struct TemplateContext<'a> {
     pub query: &'a QueryFunction<'a>,
     /// Returns `$labels.__link__`, the address of a series' lines in the web page.
     pub link: &'a dyn Fn(&Pairs) -> String,
+}
+
+/// The parts of an alert's lines that its templates can read (docs/formats/rule-state.md).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Quotes {
+    /// The newest lines, oldest first. Only annotations see them.
+    pub lines: Vec<String>,
+    /// Parsed labels and metadata of the newest line of a log query, for annotations.
+    #[serde(default, skip_serializing_if = "Pairs::is_empty")]
+    pub fields: Pairs,
+    /// Those of the line that has started the alert, for labels, which are its identity.
+    #[serde(default, skip_serializing_if = "Pairs::is_empty")]
+    pub first_fields: Pairs,
+}
+
+impl Quotes {
+    /// No lines.
+    pub const NONE: &'static Self = &Self::of(Vec::new());
+
+    /// Returns lines without fields.
+    #[must_use]
+    pub const fn of(lines: Vec<String>) -> Self {
+        Self { lines, fields: Pairs::new(), first_fields: Pairs::new() }
+    }
+
+    /// Adds later lines.
+    pub fn append(&mut self, later: Self) {
+        self.fields = later.fields;
+        self.lines.extend(later.lines);
+        self.lines.drain(..self.lines.len().saturating_sub(MAX_LINES));
+    }
+}
+
+/// Returns the fields of a line that some of these texts may use. The others need not be stored.
+pub(crate) fn mentioned_fields<'a>(texts: &Pairs, fields: impl Iterator<Item = (&'a str, &'a str)>) -> Pairs {
+    let mentioned = fields.filter(|(name, _)| texts.values().any(|text| is_template(text) && has_word(text, name)));
+    mentioned.map(|(name, value)| (name.to_owned(), cut(value, MAX_LINE_BYTES).to_owned())).collect()
+}
+
+fn has_word(text: &str, word: &str) -> bool {
+    text.split(|sign: char| !sign.is_alphanumeric() && sign != '_').any(|found| found == word)
 }
 
 /// The value of a label or an annotation.
@@ -81,12 +123,19 @@ impl Templates {
     }
 
     /// Expands all of them. `lines` are the oldest first.
-    pub(crate) fn expand(&self, series: &Pairs, value: f64, lines: &[String], context: &TemplateContext<'_>) -> Pairs {
+    pub(crate) fn expand(
+        &self,
+        series: &Pairs,
+        value: f64,
+        lines: &[String],
+        fields: &Pairs,
+        context: &TemplateContext<'_>,
+    ) -> Pairs {
         let newest = &lines[lines.len().saturating_sub(MAX_LINES)..];
         let shown: Vec<_> =
             newest.iter().map(|line| cut(line.trim_end_matches(['\r', '\n']), MAX_LINE_BYTES)).collect();
         let line = shown.last().unwrap_or(&"");
-        let labels = SeriesLabels { series, line, lines: &shown.join("\n"), link: OnceCell::new(), context };
+        let labels = SeriesLabels { series, fields, line, lines: &shown.join("\n"), link: OnceCell::new(), context };
 
         let data = AlertData {
             labels: &labels,
@@ -118,9 +167,10 @@ fn cut(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }
 
-/// `$labels`. The lines and their link can be asked for by name, but are no members.
+/// `$labels`. The lines, their fields and their link can be asked for by name, but are no members.
 struct SeriesLabels<'a> {
     series: &'a Pairs,
+    fields: &'a Pairs,
     line: &'a str,
     lines: &'a str,
     link: OnceCell<String>,
@@ -134,7 +184,7 @@ impl LabelLookup for SeriesLabels<'_> {
             (None, LINE) => Some(self.line.as_bytes()),
             (None, LINES) => Some(self.lines.as_bytes()),
             (None, LINK) => Some(self.link.get_or_init(|| (self.context.link)(self.series)).as_bytes()),
-            (None, _) => None,
+            (None, _) => self.fields.get(name).map(String::as_bytes),
         }
     }
 

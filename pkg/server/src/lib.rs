@@ -24,6 +24,7 @@ mod losses;
 mod mcp;
 mod metering;
 mod metrics;
+mod own_routes;
 mod params;
 mod pass;
 mod process_metrics;

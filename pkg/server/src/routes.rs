@@ -19,6 +19,7 @@ use futures_util::future::Either;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use tailwater_access::Right;
+use tailwater_client::marks::DOUBTS_PATH;
 use tailwater_memory::Demand;
 use tailwater_model::LogLimiter;
 use tailwater_net::browser::may_be_from_page;
@@ -79,8 +80,8 @@ impl Routes {
 
     /// Answers a request.
     pub(crate) fn call(&self, mut request: Request) -> impl Future<Output = Response> + use<> {
-        // The tools call the other routes. A handler that owned the router would never be dropped.
-        if request.uri().path() == mcp::PATH {
+        // These call the other routes. A handler that owned the router would never be dropped.
+        if [mcp::PATH, DOUBTS_PATH].contains(&request.uri().path()) {
             request.extensions_mut().insert(self.clone());
         }
 
@@ -155,6 +156,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route(mcp::PATH, READ, mcp::route()),
         Route("/api/v1/mark", READ, get(read::mark).post(read::mark)),
         Route("/api/v1/arrivals", READ, get(read::arrivals).post(read::arrivals)),
+        Route(DOUBTS_PATH, READ, get(read::doubts).post(read::doubts)),
         Route("/api/v1/tails", READ, get(tail::list)),
         Route("/prometheus/api/v1/rules", Need::Any, get(rules::status::rules)),
         Route("/prometheus/api/v1/alerts", Need::Any, get(rules::status::alerts)),

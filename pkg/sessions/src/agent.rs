@@ -87,6 +87,9 @@ pub struct Agent {
     /// The issuer of the owner's JWT, as in [`Owner::issuer`](crate::Owner::issuer).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner_issuer: Option<String>,
+    /// The name of the owner's token. Records of 0.3.0 lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner_name: Option<String>,
     /// Version of its program.
     pub version: String,
     /// Labels of all its streams.

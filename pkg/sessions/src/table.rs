@@ -225,9 +225,16 @@ impl Table {
     }
 
     fn merge_agent(&mut self, other: Agent, now: Timestamp) {
-        // A member of release 0.2.0 passes records on without the issuer.
-        let order =
-            |agent: &Agent| (agent.connected_at, agent.is_forgotten, agent.revision, agent.owner_issuer.is_some());
+        // A member of an earlier release passes records on without the issuer or the name.
+        let order = |agent: &Agent| {
+            (
+                agent.connected_at,
+                agent.is_forgotten,
+                agent.revision,
+                agent.owner_issuer.is_some(),
+                agent.owner_name.is_some(),
+            )
+        };
         let known = self.agent_record(&other.tenant, &other.id);
         if !is_outdated(&other, now) && known.is_none_or(|known| order(known) < order(&other)) {
             let key = other.key();

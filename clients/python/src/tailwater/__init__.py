@@ -8,7 +8,7 @@ import logging
 from ._async_client import AsyncClient
 from ._blocking import Pusher, Stream, Tail
 from ._client import Client
-from ._errors import AuthError, Limited, NotFound, TailwaterError, Unavailable, Unexpected
+from ._errors import AuthError, ExpectationWarning, Limited, NotFound, TailwaterError, Unavailable, Unexpected
 from ._pusher import AsyncPusher
 from ._stream import AsyncStream
 from ._tail import AsyncTail
@@ -23,6 +23,7 @@ __all__ = [
     "AuthError",
     "Client",
     "Entry",
+    "ExpectationWarning",
     "Filters",
     "Limited",
     "Line",

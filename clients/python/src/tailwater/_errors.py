@@ -39,6 +39,10 @@ class Unavailable(TailwaterError):
     """5xx or no connection, after all retries, or an incomplete answer to an expectation."""
 
 
+class ExpectationWarning(UserWarning):
+    """No line has arrived, but that may prove nothing, for example because of a mistyped label."""
+
+
 class Unexpected(AssertionError):
     """The lines after a mark are not as expected. `lines` has those that have arrived."""
 

@@ -7,6 +7,7 @@ deadline.
 import asyncio
 import math
 import time
+import warnings
 from dataclasses import dataclass
 from operator import attrgetter
 
@@ -14,7 +15,7 @@ from . import _decode
 from ._api import Api
 from ._decode import Json
 from ._endpoint import Parameters
-from ._errors import TRANSIENT, NotFound, TailwaterError, Unavailable, Unexpected
+from ._errors import TRANSIENT, ExpectationWarning, NotFound, TailwaterError, Unavailable, Unexpected
 from ._types import Line
 
 _PAGE_LINES = 1000
@@ -29,6 +30,13 @@ _NO_MARKS = "the server has no marks; they need Tailwater 0.3.0 or later, and Lo
 
 async def mark(api: Api, *, retry_for: float | None = None) -> str:
     return str((await _ask(api, "/api/v1/mark", {}, retry_for))["data"]["mark"])
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    lines: list[Line]
+    # The reasons why a lack of lines may mislead.
+    doubts: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +56,23 @@ class Expectation:
         if self.none and self.count != 1:
             raise ValueError("none and count exclude each other")
 
-    async def read(self, api: Api, after: str | None) -> list[Line]:
-        """Returns `count` lines, or all that have arrived in time."""
+    async def read(self, api: Api, after: str | None) -> Reading:
         # A mark from after an outage would miss the first lines.
         after = await mark(api, retry_for=0) if after is None else after
+        lines = await self._read_lines(api, after)
+        return Reading(lines, [] if lines else await self._find_doubts(api, after))
+
+    async def _find_doubts(self, api: Api, after: str) -> list[str]:
+        try:
+            answer = await api.get("/api/v1/doubts", {"query": self.query, "after": after}, retry_for=0)
+        except NotFound:  # A server of 0.3.0 knows none.
+            return []
+        except TailwaterError as error:
+            return [f"it could not be checked: {error}"]
+        return list(answer.get("data", {}).get("doubts", []))
+
+    async def _read_lines(self, api: Api, after: str) -> list[Line]:
+        """Returns `count` lines, or all that have arrived in time."""
         deadline = time.monotonic() + self.within
         lines: list[Line] = []
 
@@ -83,9 +104,13 @@ class Expectation:
                 await _pause(deadline)
             after = page["data"]["mark"]
 
-    def judge(self, lines: list[Line]) -> list[Line]:
-        """Returns the result of `read` if it is as expected."""
+    def judge(self, reading: Reading) -> list[Line]:
+        """Returns the lines of `read` if they are as expected."""
         __tracebackhide__ = True
+        for doubt in reading.doubts:
+            warnings.warn(f"{self.query}: {doubt}", ExpectationWarning, stacklevel=3)
+
+        lines = reading.lines
         if self.none and lines:
             raise Unexpected(f"expected no line of {self.query}, but got: {lines[0].line!r}", lines)
         if not self.none and len(lines) < self.count:

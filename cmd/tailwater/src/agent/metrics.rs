@@ -10,7 +10,6 @@ use tailwater_net::ListenAddr;
 use tailwater_net::http::{Limits, Server, text_response};
 use tailwater_net::prometheus::Page;
 use tailwater_source::Sink;
-use tokio::net::TcpListener;
 
 use crate::error::Error;
 
@@ -24,7 +23,7 @@ pub(crate) async fn serve(
 ) -> Result<SocketAddr, Error> {
     let address = format!("{}:{}", listen.host, listen.port);
     let failed = |error| Error::Failed(format!("--metrics-listen: cannot listen on {address}: {error}"));
-    let listener = TcpListener::bind(&address).await.map_err(failed)?;
+    let listener = tailwater_net::listen(&listen.host, listen.port).await.map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
 
     tokio::spawn(Server::plain(listener, LIMITS).serve(move |_, request| {

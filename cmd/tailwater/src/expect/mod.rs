@@ -170,6 +170,7 @@ async fn observe(args: &ExpectArgs, screen: Screen, server: &mut Option<ProjectS
     let within = args.within.min(LONGEST_WAIT);
     let endpoint = project::endpoint_for_reading(&args.server, args.quiet, server).await?;
     let mut watch = Watch::begin(args, endpoint, screen, within).await?;
+    watch.hosts_server = server.as_ref().is_some_and(|server| server.began_as_host);
 
     let Some((program, arguments)) = args.command.split_first() else {
         return watch.count_until(watch.began_at + within).await.map(Outcome::Lines);

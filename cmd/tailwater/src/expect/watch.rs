@@ -14,8 +14,9 @@ use tailwater_client::query::pages::Warnings;
 use tailwater_client::response::LogEntry;
 use tailwater_client::tail::writer::EntryWriter as _;
 use tailwater_client::{ClientError, Endpoint, HttpClient};
-use tailwater_explore::hints::{Audience, find_misnomers};
+use tailwater_explore::hints::Audience;
 use tailwater_explore::lookup::{Lookup, Reach};
+use tailwater_explore::misreadings::find_misreadings;
 use tailwater_explore::selection::Selection;
 use tailwater_filter::query_text::{QueryKind, check_log_query};
 use tailwater_model::Timestamp;
@@ -55,6 +56,8 @@ pub(super) struct Watch<'a> {
     was_mark_valid: bool,
     /// The start of `--within` if there is no command to run.
     pub(super) began_at: Instant,
+    /// True if this command has had to start its project's server.
+    pub(super) hosts_server: bool,
     selection: Selection,
     renderer: EntryRenderer,
     /// Hashes of the lines that have been printed.
@@ -97,6 +100,7 @@ impl<'a> Watch<'a> {
             is_mark_late,
             was_mark_valid,
             began_at,
+            hosts_server: false,
             selection,
             renderer,
             printed: HashSet::new(),
@@ -141,7 +145,7 @@ impl<'a> Watch<'a> {
         }
 
         if lines == 0 && !self.args.quiet {
-            self.warn_of_misnomers().await;
+            self.warn_of_doubts().await;
         }
 
         let find_doubt = async || Ok(self.selection.doubt_about_arrivals(&mut self.http, &self.mark).await?);
@@ -152,11 +156,24 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// A check with a mistyped label would pass for ever.
-    async fn warn_of_misnomers(&self) {
-        let lookup = recent_lookup(self.http.endpoint());
-        for hint in find_misnomers(lookup, &self.selection, Audience::Terminal).await {
-            print_warning(Screen::detect(self.args.output.no_color), &format!("in the last hour, {hint}"));
+    /// A check that no line can fail would pass for ever.
+    async fn warn_of_doubts(&mut self) {
+        let mut doubts = find_misreadings(&self.http, &self.selection, Audience::Terminal).await;
+        doubts.extend(marks::doubts(&mut self.http, &self.selection.logql, &self.mark).await);
+
+        let of_all = ArrivalsRequest {
+            query: r#"{service_name=~".+"}"#,
+            after: &self.mark,
+            limit: Some(1),
+            wait: Duration::ZERO,
+        };
+        if self.hosts_server && marks::arrivals(&mut self.http, of_all).await.is_ok_and(|page| page.entries.is_empty())
+        {
+            doubts.push("no `tailwater stream` was running in this project, and no line at all has arrived".to_owned());
+        }
+
+        for doubt in doubts {
+            print_warning(Screen::detect(self.args.output.no_color), &doubt);
         }
     }
 

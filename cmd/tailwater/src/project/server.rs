@@ -59,6 +59,8 @@ enum Listen {
 pub(crate) struct ProjectServer {
     pub(crate) address: SocketAddr,
     pub(crate) endpoint: Arc<Endpoint>,
+    /// True if no other process ran the server.
+    pub(crate) began_as_host: bool,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -89,9 +91,10 @@ impl ProjectServer {
 
         let endpoint = Arc::new(project.endpoint(address)?);
         let stop = CancellationToken::new();
+        let began_as_host = hosted.is_some();
         let task = tokio::spawn(attend(project.clone(), hosted, address, is_stream, stop.clone()));
 
-        let server = Self { address, endpoint, stop, task };
+        let server = Self { address, endpoint, began_as_host, stop, task };
         server.wait_until_ready(&project, deadline).await?;
         Ok(server)
     }

@@ -112,9 +112,11 @@ fn rows_of<'a>(file: &'a Loaded, args: &CheckArgs) -> Vec<Row<'a>> {
 }
 
 /// Warns of the files that a server skips in a folder, because they are not at `TENANT/FILE`. A
-/// folder without any file at such a place is not taken for that of a server.
+/// folder with neither `fake` nor any file at such a place is not taken for that of a server.
 fn misplaced_files<'a>(folder: &Path, loaded: &'a [Loaded]) -> Vec<Row<'a>> {
-    if !loaded.iter().any(|file| depth_in(folder, &file.path) == Some(TENANT_FILE_DEPTH)) {
+    if !folder.join("fake").is_dir()
+        && !loaded.iter().any(|file| depth_in(folder, &file.path) == Some(TENANT_FILE_DEPTH))
+    {
         return Vec::new();
     }
 

@@ -342,8 +342,7 @@ pub(super) fn configured_url(config: &Config) -> String {
     let server = &config.server;
     let scheme = if server.http_tls.cert_file.as_os_str().is_empty() { "http" } else { "https" };
     let host = match server.http_listen_address.trim_matches(['[', ']']) {
-        "" | "0.0.0.0" => "127.0.0.1".to_owned(),
-        "::" => "[::1]".to_owned(),
+        "" | "0.0.0.0" | "::" => "127.0.0.1".to_owned(),
         host if host.contains(':') => format!("[{host}]"),
         host => host.to_owned(),
     };

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tailwater_integration::{Batch, Client, eventually};
 
 use super::{Agent, Link, Socket, agent_with_status, error, post, refusal, session, setup, start};
-use crate::support::{admin, assert_fields, audited, entry, holder, texts};
+use crate::support::{admin, assert_fields, audited, entry, holder, reload, replace_file, texts};
 
 const OF_AGENTS: &str = r#"{agent_id=~".+"}"#;
 
@@ -323,4 +323,23 @@ async fn counts_take_less_than_ten_kilobytes_an_hour() {
     let (reports, bytes) = (began.elapsed().as_secs() + 1, link.bytes.load(Ordering::Relaxed) - before);
     // An hour has 15 reports, each with TCP, IP, TLS and an acknowledgement.
     assert!(bytes > 0 && 15 * (bytes / (reports - 1) + 126) < 10_240, "{bytes} bytes in {reports} reports");
+}
+
+#[tokio::test]
+async fn replaced_token_leaves_its_ids_to_one_of_its_name() {
+    let old = entry("nodes", "agent", &["shop"]);
+    let setup = setup().tokens(&old);
+    let server = setup.start().await;
+    let mut first = Socket::hello(&holder(&server, "nodes"), "a-1", &json!({})).await;
+    assert_eq!(first.next().await["type"], "welcome");
+
+    let new = entry("new", "agent", &["shop"]).replace("name: new", "name: nodes");
+    replace_file(&setup.tokens_file(), &std::fs::read_to_string(setup.tokens_file()).unwrap().replace(&old, &new));
+    reload(&server).await;
+
+    for (token, status) in [("other-agent", 403), ("new", 204)] {
+        let agent = holder(&server, token).header("X-Tailwater-Agent", "a-1");
+        assert_eq!(agent.push(&Batch::one(r#"{app="a"}"#, "line")).await.status, status, "{token}");
+    }
+    assert_eq!(Socket::hello(&holder(&server, "new"), "a-1", &json!({})).await.next().await["type"], "welcome");
 }

@@ -1,7 +1,9 @@
 //! The alerts of a restricted role equal those of its twin, with their lines and their templates.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
-use tailwater_integration::rules::{items, post_group, states, wait_for};
+use tailwater_integration::rules::{Sink, items, post_group, states, wait_for};
 use tailwater_integration::{Client, eventually_ok, seeds};
 
 use super::entries::Role;
@@ -18,7 +20,7 @@ fn group(name: &str) -> Value {
         {"alert": "Count", "expr": count, "annotations": annotations},
         {"alert": "Line", "expr": ALL, "annotations": {"line": "{{ $labels.__line__ }}"}},
     ]);
-    json!({"name": name, "interval": "1s", "rules": rules})
+    json!({"name": name, "labels": {"of": name},  "interval": "1s", "rules": rules})
 }
 
 /// Returns the alerts of both rules without their times.
@@ -41,13 +43,32 @@ async fn compare(role: &Client, twin: &Client) -> Result<(), String> {
     Err(format!("{:#}", json!({"alerts": of_role.len(), "only the role": only_role, "only its twin": only_twin})))
 }
 
+/// Compares the first messages, which are about the same stored lines.
+fn compare_messages(sinks: &[Sink; 2], role: &str) -> Result<(), String> {
+    let [real, twin] = sinks.each_ref().map(|sink| {
+        let alerts = sink.alerts("Count").into_iter().filter(|alert| alert["labels"]["of"] == role);
+        alerts
+            .map(|alert| json!([alert["labels"], alert["annotations"], alert["lines"]]).to_string())
+            .collect::<BTreeSet<_>>()
+    });
+    if !real.is_empty() && real == twin {
+        Ok(())
+    } else {
+        Err(format!("{:#?}", Vec::from_iter(real.symmetric_difference(&twin))))
+    }
+}
+
 #[tokio::test]
 async fn alerts_of_roles_equal_those_of_their_twins() {
     for seed in seeds::for_test("access-twin-rules") {
-        let setup = setup();
+        let sinks = [Sink::start().await, Sink::start().await];
+        let [real, twin] = sinks.each_ref().map(|sink| {
+            let receiver = json!({"name": "hook", "webhook_url": sink.url("/hook"), "group_wait": "10ms"});
+            setup().set("ruler", &format!("receivers: [{receiver}]"))
+        });
         let mut run = Run::new(seed);
         let mut roles = Role::all();
-        let (real, twin) = tokio::join!(setup.start(), setup.start());
+        let (real, twin) = tokio::join!(real.start(), twin.start());
         push_to_both(&mut roles, &[&real], &[&twin], &run.generator.distinct_pushes()).await;
 
         let pairs: Vec<_> =
@@ -59,6 +80,10 @@ async fn alerts_of_roles_equal_those_of_their_twins() {
         }
         for client in pairs.iter().flat_map(|(_, clients)| clients) {
             wait_for(client, "Line", "health", "ok").await;
+        }
+
+        for (name, _) in &pairs {
+            eventually_ok(&format!("equal messages of the role {name}"), async || compare_messages(&sinks, name)).await;
         }
 
         // `__line__` is the last line of the rule's tail, which sorts by timestamp only the lines

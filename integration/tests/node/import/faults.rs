@@ -57,20 +57,21 @@ async fn pages_of_long_lines_stay_below_the_size_that_loki_loses() {
 
 #[tokio::test]
 async fn passing_faults_of_both_servers_are_retried() {
-    let faulty = || {
+    let faulty = |is_source: bool| {
         let requests = AtomicUsize::new(0);
         move |_: &Seen| match requests.fetch_add(1, Ordering::Relaxed) {
             3 | 20 => Answer::Refuse(429, "too many outstanding requests"),
             5 | 22 => Answer::Refuse(504, "request timed out"),
             7 | 24 => Answer::Cut,
+            11 if is_source => Answer::Refuse(499, "the request was cancelled by the client"),
             9 | 26 => Answer::Refuse(500, "too many unhealthy instances in the ring"),
             _ => Answer::Pass,
         }
     };
     let batch = numbered(APP, midnight() - HOUR, 30 * SECOND, 200);
     let servers = [server_with(SMALL_PAGES, &batch).await, Server::start().await];
-    let source = Proxy::start(&servers[0], faulty()).await;
-    let destination = Proxy::start(&servers[1], faulty()).await;
+    let source = Proxy::start(&servers[0], faulty(true)).await;
+    let destination = Proxy::start(&servers[1], faulty(false)).await;
 
     let outcome = User::new().import(&source.url(), &destination.url(), &["--since", "3d"]).await;
 
@@ -233,7 +234,7 @@ async fn refusals_of_the_destination_are_named_and_counted() {
         .line(APP, at, "fine")
         .line(APP, at, "more than ten bytes")
         .line(r#"{app="a", b="1", c="2"}"#, at, "labels")
-        .line(r#"{app="b"}"#, at + HOUR, "stream");
+        .line(r#"{app="b"}"#, at + MINUTE, "stream");
     let source = server_with("", &batch).await;
     let destination = Server::with_config(
         "compactor: {retention_enabled: true}\nlimits_config: {retention_period: 5d, max_line_size: 10, \
@@ -262,4 +263,48 @@ async fn pushes_are_split_for_the_destination_without_parting_equal_lines() {
 
     assert!(destination.take_seen().iter().filter(|request| request.path.ends_with("/push")).count() > 2);
     assert_has(&servers[1], &batch).await;
+}
+
+#[tokio::test]
+async fn unreadable_stream_costs_no_other_its_lines() {
+    let at = midnight();
+    let healthy = (1..6).fold(Batch::new(), |batch, pod| batch.line(&format!(r#"{{pod="{pod}"}}"#), at, "fine"));
+    let source = server_with("", &healthy).await;
+    store(source.client(), &Batch::new().line(r#"{pod="6"}"#, at, "lost")).await;
+
+    let loki = Proxy::start(&source, move |seen| {
+        // The parts of a query name single digits.
+        let query = seen.parameters.get("query").map_or("", String::as_str);
+        let is_left_out = query.split(", ").any(|part| part.contains('~') && part.contains("=~") != part.contains('6'));
+        let is_broken = seen.reads(at) && !is_left_out;
+        if is_broken { Answer::Refuse(500, "failed to load chunk") } else { Answer::Pass }
+    })
+    .await;
+    let destination = Server::start().await;
+
+    let outcome = User::new().import(&loki.url(), &destination.url(), &["--since", "2d", "--retries", "0"]).await;
+
+    outcome.assert(1, &[r#"they are of the stream {pod="6""#]);
+    assert_has(&destination, &healthy).await;
+    assert!(
+        loki.take_seen()
+            .iter()
+            .filter(|seen| seen.is_for_lines())
+            .all(|seen| seen.headers["accept-encoding"] == "gzip")
+    );
+}
+
+#[tokio::test]
+async fn empty_first_days_warn_of_a_lookback_that_is_not_published() {
+    let source = server_with("limits_config: {max_query_lookback: 3d}", &numbered(APP, midnight(), -DAY, 5)).await;
+    let gateway =
+        Proxy::start(
+            &source,
+            |seen| if seen.path.ends_with("/limits") { Answer::Refuse(404, "") } else { Answer::Pass },
+        )
+        .await;
+    let destination = Server::start().await;
+
+    let outcome = User::new().import(&gateway.url(), &destination.url(), &["--since", "7d"]).await;
+    assert!(outcome.err.contains("its max_query_lookback, which would hide them"), "{}", outcome.err);
 }

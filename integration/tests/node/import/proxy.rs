@@ -141,6 +141,7 @@ async fn serve(
     // Loki cannot page within a timestamp.
     seen.parameters.remove("skip");
     seen.headers.remove("host");
+    seen.headers.remove("accept-encoding");
     let parameters: Vec<_> = seen.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let headers: Vec<_> = seen.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let reply =

@@ -173,6 +173,7 @@ pub(crate) struct ReceiverConfig {
     pub(super) name: String,
     pub(super) webhook: SecretKeys,
     pub(super) slack: SecretKeys,
+    pub(super) tenants: Vec<String>,
     pub(super) matches: BTreeMap<String, String>,
     pub(super) group_wait: Duration,
     pub(super) repeat: Duration,
@@ -184,6 +185,7 @@ impl Default for ReceiverConfig {
             name: String::new(),
             webhook: SecretKeys::default(),
             slack: SecretKeys::default(),
+            tenants: Vec::new(),
             matches: BTreeMap::new(),
             group_wait: Duration::from_secs(5),
             repeat: Duration::from_secs(4 * 3600),
@@ -195,6 +197,7 @@ impl ReceiverConfig {
     pub(super) fn of(receiver: &Receiver) -> Self {
         let mut config = Self {
             name: receiver.name.clone(),
+            tenants: receiver.tenants.clone(),
             matches: receiver.matches.clone(),
             group_wait: receiver.group_wait,
             repeat: receiver.repeat,
@@ -216,6 +219,9 @@ impl ReceiverConfig {
         if self.name.is_empty() {
             return Err("it has no name; give it one".to_owned());
         }
+        for tenant in &self.tenants {
+            tailwater_model::TenantId::parse(tenant).map_err(|error| format!("tenants has {tenant:?}: {error}"))?;
+        }
         if self.repeat.is_zero() {
             return Err("a repeat of 0 is too little; allowed: more than 0s".to_owned());
         }
@@ -228,6 +234,7 @@ impl ReceiverConfig {
             name: self.name,
             kind: if is_slack { ReceiverKind::Slack } else { ReceiverKind::Webhook },
             url: if is_slack { self.slack.source() } else { self.webhook.source() },
+            tenants: self.tenants,
             matches: self.matches,
             group_wait: self.group_wait,
             repeat: self.repeat,

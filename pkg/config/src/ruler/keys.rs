@@ -187,6 +187,7 @@ pub(crate) const RECEIVER: Schema<ReceiverConfig> = Schema {
         "webhook_url_file" => webhook.file: FilePath,
         "slack_url" => slack.text: SecretAddress,
         "slack_url_file" => slack.file: FilePath,
+        "tenants" => tenants: TextList,
         "match" => matches: Labels,
         "group_wait" => group_wait: TimeSpan,
         "repeat" => repeat: TimeSpan,

@@ -194,10 +194,13 @@ pub(super) fn written_values(op: Operator, values: &[String]) -> Vec<String> {
     }
 }
 
-/// Returns `None` unless all values are names of levels.
+/// Returns `None` unless all values are names of levels, or an expression matches some.
 fn read_levels(op: Operator, values: &[String]) -> Option<LevelSet> {
     if op.takes_regex() {
-        return None;
+        let regex = Regex::new(&format!("(?i)^(?:{})$", values.concat())).ok()?;
+        let names = Level::ALL.into_iter().map(Level::name).chain(["warning"]).filter(|name| regex.is_match(name));
+        let op = if op == Operator::Match(MatchOp::Re) { Operator::EQUAL } else { Operator::EQUAL.opposite() };
+        return read_levels(op, &names.map(str::to_owned).collect::<Vec<_>>());
     }
 
     let mut named = Vec::new();

@@ -10,8 +10,9 @@ use std::time::Duration;
 use tailwater_client::marks::{self, ArrivalsRequest, Mark};
 use tailwater_client::response::LogEntry;
 use tailwater_explore::Server as _;
-use tailwater_explore::hints::{Audience, find_misnomers};
+use tailwater_explore::hints::Audience;
 use tailwater_explore::lookup::Reach;
+use tailwater_explore::misreadings::find_misreadings;
 use tailwater_explore::selection::Selection;
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
@@ -123,8 +124,8 @@ struct Reader {
     has_more: bool,
     /// Those of the last page, which repeats all that still apply.
     warnings: Vec<String>,
-    /// Signs of a wrong name in a query without lines.
-    misnomers: Vec<String>,
+    /// Reasons why a lack of lines may mislead.
+    doubts: Vec<String>,
     link: Option<String>,
     /// True if the server ran only for the last request, so that nothing could arrive.
     is_idle: bool,
@@ -141,7 +142,7 @@ impl Reader {
             bytes: 0,
             has_more: false,
             warnings: Vec::new(),
-            misnomers: Vec::new(),
+            doubts: Vec::new(),
             link: None,
             is_idle: false,
         }
@@ -199,7 +200,8 @@ impl Reader {
                 Ok(names) if names.iter().all(|name| selection.schema.attributes.contains(name)) => {
                     self.warnings.extend(selection.doubt_about_arrivals(&mut http, &self.start).await?);
                     if self.entries.is_empty() {
-                        self.misnomers = find_misnomers(call.lookup(&recent()), selection, Audience::Tools).await;
+                        self.doubts = find_misreadings(&http, selection, Audience::Tools).await;
+                        self.doubts.extend(marks::doubts(&mut http, &selection.logql, &self.start).await);
                     }
                     return Ok(());
                 }
@@ -270,8 +272,13 @@ impl Reader {
         }
 
         if self.entries.is_empty() {
-            let rows = self.misnomers.iter().map(|hint| cut(hint, MAX_HINT_BYTES)).collect();
-            answer.add(Section::rows("The query may be wrong. In the last hour:", rows, "hints", "raise max_bytes"));
+            let rows = self.doubts.iter().map(|hint| cut(hint, MAX_HINT_BYTES)).collect();
+            answer.add(Section::rows(
+                "Warning: this may prove nothing, or the query may be wrong:",
+                rows,
+                "hints",
+                "raise max_bytes",
+            ));
         }
 
         let lines = Lines {

@@ -22,8 +22,8 @@ struct Host {
 }
 
 impl Host {
-    fn parse(value: &HeaderValue) -> Self {
-        let host = String::from_utf8_lossy(value.as_bytes());
+    fn parse(value: impl AsRef<[u8]>) -> Self {
+        let host = String::from_utf8_lossy(value.as_ref());
         match host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|b| b.is_ascii_digit())) {
             Some((name, port)) => Self { name: name.to_owned(), port: port.parse().ok() },
             None => Self { name: host.to_string(), port: Some(HTTP_PORT) },
@@ -43,6 +43,10 @@ impl Host {
     fn may_be_public(&self) -> bool {
         self.name.contains('.') && !self.is_fixed()
     }
+}
+
+pub(super) fn may_be_public_origin(origin: &HeaderValue) -> bool {
+    origin.as_bytes().rsplit(|byte| *byte == b'/').next().is_some_and(|host| Host::parse(host).may_be_public())
 }
 
 pub(super) fn normalize(name: &str) -> String {

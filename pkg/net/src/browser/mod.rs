@@ -128,6 +128,21 @@ impl Guard {
         }
     }
 
+    /// Checks `Origin` against DNS rebinding whoever sends it, as MCP demands.
+    ///
+    /// # Errors
+    /// It names a web site at a local listener, and no list allows that.
+    pub fn check_local_origin(&self, headers: &HeaderMap) -> Result<(), String> {
+        let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
+        let is_allowed = self.allowed.hosts.is_some()
+            || self.allows_all_origins()
+            || is_listed_origin(&self.allowed.origins, origin.as_bytes());
+        if self.local_port.is_some() && !is_allowed && host::may_be_public_origin(origin) {
+            return Err(self.origin_refusal(origin.as_bytes()));
+        }
+        Ok(())
+    }
+
     /// Checks a request that changes something.
     ///
     /// # Errors

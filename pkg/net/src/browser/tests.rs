@@ -151,3 +151,11 @@ fn variables_are_lists_with_or_without_brackets() {
     assert_eq!(lists.hosts.unwrap(), ["a.example", "b"]);
     assert_eq!(lists.origins, ["https://app.example", "http://[::1]"]);
 }
+
+#[test]
+fn origin_of_a_site_is_refused_at_a_local_port_unless_listed() {
+    let rebound = headers("host: site.example; origin: http://site.example");
+    assert!(local("", "").check_local_origin(&rebound).is_err());
+    assert!(local("", "http://site.example").check_local_origin(&rebound).is_ok());
+    assert!(local("", "").check_local_origin(&headers("origin: http://127.0.0.1:3100")).is_ok());
+}

@@ -330,8 +330,8 @@ impl<Q: Queue> Lanes<Q> {
     }
 
     /// The queues of the destinations that are in the settings.
-    pub(super) fn queues(&self) -> impl Iterator<Item = &Q> {
-        self.lanes.values().filter(|lane| lane.route.is_some()).map(|lane| &lane.queue)
+    pub(super) fn queues(&self) -> impl Iterator<Item = (&String, &Q)> {
+        self.lanes.iter().filter(|(_, lane)| lane.route.is_some()).map(|(name, lane)| (name, &lane.queue))
     }
 
     pub(super) fn is_idle(&self) -> bool {

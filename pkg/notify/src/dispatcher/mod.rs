@@ -3,7 +3,7 @@
 mod lanes;
 mod task;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -119,10 +119,15 @@ impl<Q: Queue> Dispatchers<Q> {
         problems
     }
 
-    /// Returns the least value that any queue of a tenant has.
-    pub(crate) fn min_of<T: Ord>(&self, tenant: &TenantId, value: impl Fn(&Q) -> Option<T>) -> Option<T> {
-        let shared = self.running.lock().tenants.get(tenant).cloned()?;
-        shared.lanes.lock().queues().filter_map(value).min()
+    /// Returns the values that the queues of a tenant have, by the names of their destinations.
+    pub(crate) fn values<T>(&self, tenant: &TenantId, value: impl Fn(&Q) -> Option<T>) -> BTreeMap<String, T> {
+        let Some(shared) = self.running.lock().tenants.get(tenant).cloned() else { return BTreeMap::new() };
+        shared
+            .lanes
+            .lock()
+            .queues()
+            .filter_map(|(name, queue)| value(queue).map(|value| (name.clone(), value)))
+            .collect()
     }
 
     /// Changes all queues of a tenant.

@@ -24,7 +24,7 @@ use crate::queue::{
     MAX_QUEUE_BYTES, Now, OVERHEAD_BYTES, Pairs, Queue, SAVE_DELAY, Settled, pairs_bytes, with_external_labels,
 };
 use crate::request::{Failure, Request};
-use crate::settings::{Destinations, Receiver, ReceiverKind};
+use crate::settings::{Destinations, Origin, Receiver, ReceiverKind};
 use crate::{Alert, RuleName};
 
 /// Most alerts that a receiver remembers, told ones included.
@@ -47,17 +47,10 @@ impl Route {
     fn receiver(&self) -> &Receiver {
         &self.all.receivers[self.index]
     }
-}
 
-/// Returns true if the receiver wants an alert. The labels include the external ones.
-pub(crate) fn is_match(receiver: &Receiver, tenant: &TenantId, labels: &Pairs) -> bool {
-    receiver.matches.iter().all(|(name, wanted)| value_of(name, tenant, labels) == wanted)
-}
-
-/// Returns the value with which a receiver's `match` is compared.
-pub(crate) fn value_of<'a>(name: &str, tenant: &'a TenantId, labels: &'a Pairs) -> &'a str {
-    let fallback = if name == "tenant" { tenant.as_str() } else { "" };
-    labels.get(name).map_or(fallback, String::as_str)
+    fn wants(&self, labels: &Pairs, is_alone: bool) -> bool {
+        self.receiver().wants(Origin { tenant: &self.tenant, is_alone }, labels)
+    }
 }
 
 /// One firing of an alert, from its start until its resolution is told. Times are Unix nanoseconds.
@@ -75,6 +68,9 @@ pub(crate) struct Entry {
     /// See [`Alert::ended_at`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ended_at: Option<i64>,
+    /// See [`Origin::is_alone`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_tenant_alone: bool,
     /// True if the receiver knows that it has fired.
     is_told: bool,
     /// The time of this process's last message with the firing, or 0.
@@ -96,6 +92,7 @@ impl Entry {
             lines: alert.lines.clone(),
             is_resolved: alert.is_resolved,
             ended_at: alert.ended_at.map(Timestamp::nanos),
+            is_tenant_alone: alert.is_tenant_alone,
             is_told: false,
             told_at: 0,
             received: now.time.nanos(),
@@ -182,7 +179,7 @@ impl Group {
             return;
         }
 
-        let is_new = alert.is_new || (!alert.is_resolved && alert.new_receivers.contains(&receiver.name));
+        let is_new = alert.is_new_to(&receiver.name);
         let known = self.remove(entry.key());
         let was_news = known.as_ref().is_some_and(Entry::is_news);
 
@@ -204,7 +201,7 @@ impl Group {
                 !entry.is_resolved || is_new || !known.is_told || is_told_late
             }
             None if entry.is_resolved => {
-                entry.is_told = alert.is_announced;
+                entry.is_told = alert.is_announced_to(&receiver.name);
                 is_new
             }
             None => {
@@ -363,7 +360,8 @@ impl Queue for ReceiverQueue {
 
     fn routes(tenant: &TenantId, all: &Arc<Destinations>, _: &Discovery) -> BTreeMap<String, Route> {
         let route = |index: usize| Route { tenant: tenant.clone(), all: Arc::clone(all), index };
-        all.receivers.iter().enumerate().map(|(index, receiver)| (receiver.name.clone(), route(index))).collect()
+        let served = all.receivers.iter().enumerate().filter(|(_, one)| one.serves(Origin { tenant, is_alone: true }));
+        served.map(|(index, receiver)| (receiver.name.clone(), route(index))).collect()
     }
 
     fn backoff(_: &Route) -> Backoff {
@@ -373,7 +371,7 @@ impl Queue for ReceiverQueue {
     fn push(&mut self, route: &Route, alerts: &[Alert], now: Now) {
         for alert in alerts {
             let labels = with_external_labels(&alert.labels, &route.all);
-            if is_match(route.receiver(), &route.tenant, &labels) {
+            if route.wants(&labels, alert.is_tenant_alone) {
                 let group = self.groups.entry(alert.rule.clone()).or_default();
                 group.update(Entry::new(alert, labels, now), alert, route.receiver(), now);
             }
@@ -512,7 +510,7 @@ impl Queue for ReceiverQueue {
     }
 
     fn inherit(&mut self, route: &Route, mut saved: Vec<Entry>, now: Now) -> usize {
-        saved.retain(|entry| is_match(route.receiver(), &route.tenant, &entry.labels));
+        saved.retain(|entry| route.wants(&entry.labels, entry.is_tenant_alone));
 
         let count = saved.iter().filter(|entry| entry.is_news()).count();
         self.restore(saved, now);

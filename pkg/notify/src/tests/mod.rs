@@ -223,6 +223,8 @@ fn firing(pod: &str) -> Alert {
         is_announced: true,
         new_receivers: Vec::new(),
         is_muted: false,
+        lagging: None,
+        is_tenant_alone: true,
         generator_url: "https://grafana.example/explore".to_owned(),
         page_url: String::new(),
         lines: Vec::new(),
@@ -256,6 +258,7 @@ fn to_receiver(kind: ReceiverKind, url: &str) -> Destinations {
         kind,
         url: SecretSource::Text(secret(url)),
         matches: Pairs::new(),
+        tenants: Vec::new(),
         group_wait: Duration::ZERO,
         repeat: 4 * HOUR,
     };

@@ -250,9 +250,17 @@ async fn match_selects_by_labels_and_tenant() {
     let rig = Rig::start(all);
     let bank = TenantId::parse("bank").unwrap();
 
-    assert!(rig.notifier.has_destination(&tenant(), &firing("a").labels));
-    assert!(!rig.notifier.has_destination(&tenant(), &firing("b").labels));
-    assert!(!rig.notifier.has_destination(&bank, &firing("a").labels));
+    assert!(
+        rig.notifier
+            .has_destination(crate::settings::Origin { tenant: &tenant(), is_alone: true }, &firing("a").labels)
+    );
+    assert!(
+        !rig.notifier
+            .has_destination(crate::settings::Origin { tenant: &tenant(), is_alone: true }, &firing("b").labels)
+    );
+    assert!(
+        !rig.notifier.has_destination(crate::settings::Origin { tenant: &bank, is_alone: true }, &firing("a").labels)
+    );
 
     rig.notifier.send_alerts(&bank, vec![firing("a")]);
     rig.send([firing("a"), firing("b")]);
@@ -290,4 +298,41 @@ async fn retry_after_is_honoured() {
     let taken = mock.take(1).await.remove(0);
     assert!(taken.at - mock.posts()[0].at >= Duration::from_secs(2));
     assert_eq!(taken.header("x-scope-orgid"), None);
+}
+
+#[tokio::test]
+async fn repeat_after_a_crash_reaches_only_receivers_that_were_behind() {
+    let ended = Alert { is_announced: false, ends_at: START.saturating_add(HOUR), starts_at: START, ..resolved("a") };
+    let cases: [(_, _, &[&str]); 3] =
+        [("other", START, &[]), ("team", ended.ends_at, &["-a"]), ("team", START, &["+a", "-a"])];
+
+    for (receiver, since, messages) in cases {
+        let mut simulation = Simulation::new();
+        simulation.send([Alert { lagging: Some([(receiver.to_owned(), since)].into()), ..ended.clone() }]);
+        assert_eq!(simulation.after(5), messages);
+    }
+}
+
+#[test]
+fn label_tenant_leads_to_no_receiver_of_another_tenant() {
+    let acme = TenantId::parse("acme").unwrap();
+    let labels = [("tenant".to_owned(), "globex".to_owned())].into();
+    let mut receiver = to_receiver(ReceiverKind::Webhook, "unused").receivers.remove(0);
+
+    for (listed, wanted, is_alone, is_sent) in [
+        (None, "globex", false, false),
+        (None, "acme", false, true),
+        (None, "globex", true, true),
+        (None, "acme", true, false),
+        (Some("acme"), "globex", false, true),
+        (Some("globex"), "globex", true, false),
+    ] {
+        receiver.tenants = listed.map(str::to_owned).into_iter().collect();
+        receiver.matches = [("tenant".to_owned(), wanted.to_owned())].into();
+        assert_eq!(
+            receiver.wants(crate::settings::Origin { tenant: &acme, is_alone }, &labels),
+            is_sent,
+            "{receiver:?}"
+        );
+    }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
+use tailwater_wire::log::BackfillSpan;
 use tailwater_wire::log::{Gap, LogReader, MatchedLine, ReadChunk};
 use tokio::time::Instant;
 
@@ -44,6 +45,8 @@ pub(super) struct LogPart {
     /// The read has ended before the head.
     pub(super) has_more: bool,
     pub(super) has_losses: bool,
+    /// See [`super::Arrivals::backfill`].
+    pub(super) backfill: Option<BackfillSpan>,
     /// Reasons why the head may be too low.
     pub(super) warnings: Vec<String>,
 }
@@ -102,7 +105,7 @@ impl LogRead<'_> {
             }
         };
 
-        let mut part = LogPart { lines: Vec::new(), end: start, has_more: false, has_losses, warnings };
+        let mut part = LogPart { lines: Vec::new(), end: start, has_more: false, has_losses, backfill: None, warnings };
         while part.lines.is_empty() && part.end.after < head {
             self.read_on(&holder, &mut part, head).await?;
             if Instant::now() >= scan_until {
@@ -169,6 +172,7 @@ impl LogRead<'_> {
             |line: &MatchedLine| start.precedes(line) && (!start.is_estimated || line.accepted_at >= self.earliest());
         for (index, TenantChunk { chunk, has_losses }) in chunks.iter().enumerate() {
             part.has_losses |= has_losses;
+            part.backfill = part.backfill.take().or_else(|| chunk.backfill.spans().first().cloned());
             for line in chunk.batch.lines.iter().filter(|line| line.seq <= through && is_after_mark(line)) {
                 let text = chunk.batch.line(line);
                 part.lines.push(FoundLine { source: SourceId::new(index), line: line.clone(), text });

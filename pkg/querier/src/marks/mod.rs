@@ -30,6 +30,7 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
 use tailwater_model::{TenantId, TenantIds};
 use tailwater_visibility::Views;
+use tailwater_wire::log::BackfillSpan;
 use tailwater_wire::log::MatchedLine;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
@@ -82,6 +83,8 @@ pub struct Arrivals {
     pub mark: String,
     /// The limit, the size or a long scan has ended the page before the present.
     pub has_more: bool,
+    /// Some matching backfill that was passed. A wait passes it unseen.
+    pub backfill: Option<BackfillSpan>,
     /// Reasons why lines may be missing.
     pub warnings: Vec<String>,
 }
@@ -151,7 +154,8 @@ impl Querier {
             let tenants: Vec<_> = tenants.iter().map(|tenant| self.feed_tenant(&views, tenant)).collect();
 
             let search = Search { querier: self, views, tenants, query, limit: limit.max(1) };
-            let Page { lines, mark, has_more, mut warnings, .. } = Box::pin(search.first_lines(mark, deadline)).await;
+            let Page { lines, mark, has_more, backfill, mut warnings, .. } =
+                Box::pin(search.first_lines(mark, deadline)).await;
 
             if mark.has_losses {
                 warnings.push(LOSS_WARNING.to_owned());
@@ -159,7 +163,13 @@ impl Querier {
             if !warnings.is_empty() {
                 self.metrics().incomplete_arrivals.inc();
             }
-            Ok(Arrivals { lines, mark: mark.encode(search.views.tenants(), self.secret())?, has_more, warnings })
+            Ok(Arrivals {
+                lines,
+                mark: mark.encode(search.views.tenants(), self.secret())?,
+                has_more,
+                backfill,
+                warnings,
+            })
         })
     }
 

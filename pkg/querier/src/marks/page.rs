@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tailwater_model::{LogId, Seq};
+use tailwater_wire::log::BackfillSpan;
 use tailwater_wire::log::{MatchedLine, add_warnings};
 use tokio::time::{Instant, timeout_at};
 
@@ -42,6 +43,8 @@ pub(super) struct Page {
     pub(super) lines: Vec<(MatchedLine, Bytes)>,
     pub(super) mark: Mark,
     pub(super) has_more: bool,
+    /// See [`super::Arrivals::backfill`].
+    pub(super) backfill: Option<BackfillSpan>,
     /// Reasons for missing lines that a later request may find.
     pub(super) warnings: Vec<String>,
     /// The listed logs that were read to their heads, with a source for each tenant.
@@ -52,13 +55,15 @@ pub(super) struct Page {
 pub(super) async fn read(search: &Search<'_>, mark: &Mark) -> Page {
     let survey = Survey::take(search.querier, search.views.tenants(), Some(mark.origin)).await;
     let warnings = Vec::from_iter(survey.doubt.as_ref().map(coverage_warning));
-    let mut page = Page { lines: Vec::new(), mark: mark.clone(), has_more: false, warnings, sources: Vec::new() };
+    let mut page =
+        Page { lines: Vec::new(), mark: mark.clone(), has_more: false, backfill: None, warnings, sources: Vec::new() };
 
     let mut parts = page.read_logs(search, &survey, mark).await;
     page.take_lines(search, &mut parts);
 
     for (log, part) in parts {
         page.has_more |= part.has_more;
+        page.backfill = page.backfill.or(part.backfill);
         page.mark.has_losses |= part.has_losses;
         page.mark.places.insert(log, if part.end.after == Seq::MAX { Place::Abandoned } else { Place::At(part.end) });
         add_warnings(&mut page.warnings, part.warnings);

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use tailwater_logql::metric::{Column, SampleKey, SampleQuery, Series, SlidingWindow, Steps};
 use tailwater_memory::{Claim, Demand, Purpose};
 use tailwater_model::{Backoff, Labels, Limits, Seq, SeqRange, Timestamp};
@@ -31,6 +32,7 @@ use super::feed::{Context, Done, Tasks};
 use super::lateness::Delays;
 use super::logs::Positions;
 use super::memory::Usage;
+use super::newest::NewestLines;
 use super::repeats::Novelty;
 use crate::Error;
 use crate::query::read_plan::position_of;
@@ -132,6 +134,8 @@ pub(super) struct Aggregation {
     /// Latest timestamp of a new line.
     latest: Timestamp,
     pub(super) delays: Delays,
+    /// `None` until a query asks for lines.
+    newest: Option<Arc<NewestLines>>,
 }
 
 impl Aggregation {
@@ -157,6 +161,7 @@ impl Aggregation {
             news: 0,
             latest: Timestamp::MIN,
             delays: Delays::default(),
+            newest: None,
         }
     }
 
@@ -171,6 +176,19 @@ impl Aggregation {
 
     pub(super) fn invalidate(&mut self) {
         self.is_stale = true;
+    }
+
+    /// Keeps the newest lines from now on.
+    pub(super) fn keep_lines(&mut self) -> Arc<NewestLines> {
+        Arc::clone(
+            self.newest.get_or_insert_with(|| Arc::new(NewestLines::new(self.window.query(), self.cadence.step))),
+        )
+    }
+
+    pub(super) fn forget_lines(&self) {
+        if let Some(newest) = &self.newest {
+            newest.clear();
+        }
     }
 
     pub(super) fn on_backfill(&mut self, span: &BackfillSpan, now: Timestamp) {
@@ -205,7 +223,9 @@ impl Aggregation {
         let own_offset = self.query().aggregation().offset_nanos;
         self.window.set_stream(stream);
 
-        for Line { matched, text, metadata, novelty } in lines.iter().filter(|line| line.novelty != Novelty::Repeat) {
+        let mut counted = SmallVec::<[_; 16]>::new();
+        for line in lines.iter().filter(|line| line.novelty != Novelty::Repeat) {
+            let Line { matched, text, metadata, novelty, .. } = line;
             let time = matched.timestamp;
             let Some(sample) = self.window.sample(time, text, metadata) else { continue };
             let delay = matched.accepted_at.nanos().saturating_sub(time.nanos().saturating_add(own_offset));
@@ -224,6 +244,13 @@ impl Aggregation {
             }
             self.news += u64::from(time <= last);
             self.latest = self.latest.max(time);
+            if self.newest.is_some() && !line.may_be_deleted {
+                counted.push((sample.0, line));
+            }
+        }
+
+        if let Some(newest) = self.newest.as_ref().filter(|_| !counted.is_empty()) {
+            newest.add(&self.window, stream, &mut counted);
         }
     }
 
@@ -308,6 +335,9 @@ impl Aggregation {
         if step > self.window.step() {
             let has_waiting_lines = self.window.span().is_some_and(|(_, last)| self.latest > last);
             self.news += u64::from(has_waiting_lines);
+            if let Some(newest) = &self.newest {
+                newest.prune(&self.window);
+            }
             self.window.advance(step);
         }
     }
@@ -338,6 +368,7 @@ impl Aggregation {
     fn evict(&mut self) {
         self.set_absent();
         self.empty_window();
+        self.forget_lines();
         self.is_polled = true;
         self.failure = None;
         self.expires_at = Some(Instant::now() + self.eviction_backoff.next_delay());
@@ -417,7 +448,11 @@ impl Aggregation {
     }
 
     fn memory(&self) -> usize {
-        if self.is_polled { 0 } else { self.window.memory() }
+        if self.is_polled { 0 } else { self.window.memory() + self.memory_of_lines() }
+    }
+
+    fn memory_of_lines(&self) -> usize {
+        self.newest.as_ref().map_or(0, |newest| newest.memory())
     }
 }
 
@@ -535,6 +570,14 @@ impl Aggregations {
             usage.loading += usize::from(matches!(aggregation.load, Load::Queued { .. } | Load::Running { .. }));
         }
         usage
+    }
+
+    /// Returns false if no aggregation keeps a line.
+    pub(super) fn forget_most_lines(&self) -> bool {
+        let keeping = self.all.values().filter(|aggregation| aggregation.memory_of_lines() > 0);
+        let Some(largest) = keeping.max_by_key(|aggregation| aggregation.memory_of_lines()) else { return false };
+        largest.forget_lines();
+        true
     }
 
     pub(super) fn evict_largest(&mut self) {

@@ -11,8 +11,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tailwater_logql::matchers::Matchers;
-use tailwater_logql::metric::SampleQuery;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::log::{ActiveDelete, DELETE_REQUESTS_TTL};
 use tokio::time::Instant;
@@ -22,8 +20,8 @@ use super::dispatch::Line;
 use super::feed::{Context, Done, Tasks};
 use super::repeats::Novelty;
 
-/// Time after which all members know of a change.
-const SETTLE_TIME: Duration = DELETE_REQUESTS_TTL.saturating_add(Duration::from_secs(2));
+/// Time after which all members know of a change of the delete requests.
+pub const SETTLE_TIME: Duration = DELETE_REQUESTS_TTL.saturating_add(Duration::from_secs(2));
 
 /// See the module documentation.
 pub(super) struct DeleteWatch {
@@ -113,14 +111,18 @@ impl DeleteWatch {
             }
             for line in lines.iter_mut().filter(|line| is_in_range(line)) {
                 line.novelty = Novelty::Doubtful;
+                line.may_be_deleted = true;
             }
         }
     }
 
     fn reload(&self, request: &ActiveDelete, aggregations: &mut Aggregations) {
         for aggregation in aggregations.iter_mut() {
-            if aggregation.reaches(request.last) && (self.is_restricted || may_overlap(request, aggregation.query())) {
+            if aggregation.reaches(request.last)
+                && (self.is_restricted || request.query.matchers().may_overlap(aggregation.query().matchers()))
+            {
                 aggregation.invalidate();
+                aggregation.forget_lines();
             }
         }
     }
@@ -129,12 +131,4 @@ impl DeleteWatch {
 /// Returns true if a list does not have the request in this state.
 fn lacks(list: &[ActiveDelete], request: &ActiveDelete) -> bool {
     list.iter().all(|other| other.id != request.id || other.accepted_before != request.accepted_before)
-}
-
-/// Returns false if no stream matches the selectors of both.
-fn may_overlap(request: &ActiveDelete, query: &SampleQuery) -> bool {
-    let excludes = |a: &Matchers, b: &Matchers| {
-        a.equality().any(|(name, value)| b.tests().any(|(tested, passes)| tested == name && !passes(value)))
-    };
-    !excludes(request.query.matchers(), query.matchers()) && !excludes(query.matchers(), request.query.matchers())
 }

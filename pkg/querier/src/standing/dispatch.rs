@@ -5,7 +5,9 @@
 //! * The cache has at most [`MAX_STREAMS`] streams. It is cleared when it is full, and every
 //!   [`CACHE_LIFETIME`] together with those of the windows, so that ended streams take no memory.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -18,6 +20,7 @@ use super::aggregation::{AggregationId, Aggregations};
 use super::deletes::DeleteWatch;
 use super::feed::Context;
 use super::logs::NewLines;
+use super::newest::KeptLine;
 use super::repeats::{Novelty, Repeats};
 
 /// Maximum number of cached streams.
@@ -35,6 +38,9 @@ pub(super) struct Line<'a> {
     pub(super) text: &'a [u8],
     pub(super) metadata: SmallVec<[(&'a str, &'a str); 2]>,
     pub(super) novelty: Novelty,
+    pub(super) may_be_deleted: bool,
+    /// All aggregations that keep the line share this copy.
+    pub(super) copy: OnceCell<Arc<KeptLine>>,
 }
 
 struct CachedStream {
@@ -142,7 +148,14 @@ fn stored_line<'a>(batch: &'a MatchedBatch, matched: &'a MatchedLine) -> Line<'a
     let start = matched.offset as usize;
     let text = batch.text.get(start..start + matched.len as usize).unwrap_or_default();
     let metadata = matched.labels.pairs().iter().filter(|pair| pair.category != Category::Stream).map(as_strs);
-    Line { matched, text, metadata: metadata.collect(), novelty: Novelty::New }
+    Line {
+        matched,
+        text,
+        metadata: metadata.collect(),
+        novelty: Novelty::New,
+        may_be_deleted: false,
+        copy: OnceCell::new(),
+    }
 }
 
 fn as_strs(pair: &LabelPair) -> (&str, &str) {

@@ -338,8 +338,12 @@ impl Feed {
             if !self.context.standing().memory.report(self.id, usage) {
                 return;
             }
-            self.context.metrics().evictions.inc();
-            self.aggregations.evict_largest();
+            if self.aggregations.forget_most_lines() {
+                self.context.metrics().line_evictions.inc();
+            } else {
+                self.context.metrics().evictions.inc();
+                self.aggregations.evict_largest();
+            }
         }
     }
 

@@ -1,12 +1,13 @@
 //! Events that wait for the consumer of a set. The feed never waits for a consumer.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tailwater_logql::metric::Evaluated;
 use tokio::sync::Notify;
 
-use super::{StandingEvent, Turn};
+use super::{NewestLines, StandingEvent, Turn};
 
 /// Maximum number of waiting turns. Beyond it the oldest is dropped.
 pub(super) const MAX_WAITING_TURNS: usize = 16;
@@ -16,6 +17,8 @@ pub(super) const MAX_WAITING_TURNS: usize = 16;
 pub(super) struct Mailbox {
     events: Mutex<Events>,
     changed: Notify,
+    /// The lines of each leaf, for the queries that keep them.
+    pub(super) lines: Mutex<BTreeMap<usize, Vec<Arc<NewestLines>>>>,
 }
 
 #[derive(Default)]

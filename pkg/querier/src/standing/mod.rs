@@ -27,6 +27,7 @@ mod logs;
 mod mailbox;
 mod memory;
 mod metrics;
+mod newest;
 mod repeats;
 mod selectors;
 mod set;
@@ -42,14 +43,17 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tailwater_logql::ast::MetricExpr;
 use tailwater_logql::metric::Evaluated;
-use tailwater_model::Timestamp;
+use tailwater_model::{TenantId, Timestamp};
 use tailwater_visibility::Views;
+use tailwater_wire::log::ActiveDelete;
 use tokio::sync::{Semaphore, mpsc, watch};
 
+pub use self::deletes::SETTLE_TIME as DELETE_SETTLE_TIME;
 use self::feed::{Command, Feed};
 use self::mailbox::Mailbox;
 use self::memory::MemoryBudget;
 use self::metrics::StandingMetrics;
+pub use self::newest::{CountedLine, NewestLines};
 use crate::{Error, Querier};
 
 /// Bounds of the number of concurrent loads and polls, which is that of the cores. A log runs two
@@ -77,6 +81,8 @@ pub struct StandingQuery {
     pub expr: MetricExpr,
     /// New lines are reported before their turn, as [`StandingEvent::Early`].
     pub is_early: bool,
+    /// Its newest lines are kept for [`StandingSet::lines_of`].
+    pub keeps_lines: bool,
 }
 
 /// Result of a [`StandingSet`].
@@ -149,6 +155,13 @@ impl StandingSet {
         }
     }
 
+    /// Returns the lines of each range aggregation of a query, from left to right. Empty before the
+    /// first event, and for a query without windows.
+    #[must_use]
+    pub fn lines_of(&self, index: usize) -> Vec<Arc<NewestLines>> {
+        self.mailbox.lines.lock().get(&index).cloned().unwrap_or_default()
+    }
+
     /// Returns true if no further turn will come, because the querier is closed or has failed.
     #[must_use]
     pub fn has_ended(&self) -> bool {
@@ -197,6 +210,15 @@ impl StandingFeeds {
 }
 
 impl Querier {
+    /// Returns the delete requests that queries of a tenant apply.
+    ///
+    /// # Errors
+    /// The reason why the store cannot be read.
+    pub async fn delete_requests(&self, tenant: &TenantId) -> Result<Vec<ActiveDelete>, String> {
+        let Some(blocks) = self.log_set().catch_up_blocks() else { return Ok(Vec::new()) };
+        blocks.delete_requests(tenant).await
+    }
+
     /// Starts a set of standing queries. Its first turn is the first multiple of the step after
     /// now. Errors are results of turns. Requires a tokio runtime.
     ///

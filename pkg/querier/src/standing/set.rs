@@ -104,7 +104,7 @@ impl Set {
         let mut set =
             Self { id, cadence, first_step, queries: Vec::new(), mailbox, earlier_delays: HashMap::new(), turn: None };
 
-        for StandingQuery { expr, is_early } in queries {
+        for StandingQuery { expr, is_early, keeps_lines } in queries {
             let compiled = check(context, &expr, &limits).and_then(|()| compile(&expr, context.views.tenants()));
             let leaves = compiled.ok().filter(|_| !is_cut(&expr, cadence, &limits)).map(|compiled| {
                 let share = |leaf: &usize| {
@@ -118,6 +118,11 @@ impl Set {
             query.seen_news = query.news(aggregations);
             for (id, aggregation) in query.aggregations(aggregations) {
                 set.earlier_delays.insert(id, aggregation.delays);
+            }
+            if keeps_lines {
+                let lines =
+                    query.leaves.iter().flatten().filter_map(|id| Some(aggregations.get_mut(*id)?.keep_lines()));
+                set.mailbox.lines.lock().insert(set.queries.len(), lines.collect());
             }
             set.queries.push(query);
         }

@@ -39,7 +39,7 @@ impl Listener {
             let kind = if is_denied { ErrorKind::Permission } else { ErrorKind::Failed };
             Error::new(kind, format!("cannot listen on {listen}: {error}; --listen names another address"))
         };
-        let socket = bind_socket(host.trim_matches(['[', ']']), port).await.map_err(failed)?;
+        let socket = tailwater_net::listen(if host.is_empty() { "::" } else { host }, port).await.map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
 
         Ok(Self { socket, address, tls, host: host.to_owned() })
@@ -71,17 +71,5 @@ impl Listener {
             };
             tokio::join!(biased; serving, announcing);
         })
-    }
-}
-
-async fn bind_socket(host: &str, port: u16) -> io::Result<TcpListener> {
-    if !host.is_empty() {
-        return TcpListener::bind((host, port)).await;
-    }
-
-    match TcpListener::bind(("::", port)).await {
-        // The machine has no IPv6.
-        Err(error) if error.kind() != io::ErrorKind::AddrInUse => TcpListener::bind(("0.0.0.0", port)).await,
-        bound => bound,
     }
 }

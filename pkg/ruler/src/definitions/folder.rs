@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tailwater_model::TenantId;
 use tailwater_querier::run_blocking;
+use tailwater_rules::lint::check_empty;
 use tailwater_rules::{MAX_FILE_BYTES, RuleGroup, parse_file};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -140,6 +141,10 @@ impl Folder {
         file.digest = digest;
         let path = path.display();
         file.problems = match parse_file(&text) {
+            // A failed template or a full disk leaves such a file.
+            Ok(parsed) if parsed.groups.is_empty() && check_empty(&text).is_some() => {
+                vec![format!("{path} is empty; {consequence}. Write `groups: []` if it should have none")]
+            }
             Ok(parsed) => {
                 file.groups = parsed.groups.into_iter().map(Arc::new).collect();
                 parsed.notes.iter().map(|note| format!("{path}:{note}")).collect()
@@ -199,7 +204,13 @@ mod tests {
         assert_eq!(namespaces, ["edited.yaml", "good.yaml"]);
 
         let problems: Vec<&String> = definitions.all_problems().collect();
-        let expected = ["/TENANT/stray.yaml", "team is not used", "its rules do not run", "its earlier rules go on"];
+        let expected = [
+            "/TENANT/stray.yaml",
+            "team is not used",
+            "its rules do not run",
+            "its earlier rules go on",
+            "empty.yaml is empty",
+        ];
         assert_eq!(problems.len(), expected.len(), "{problems:?}");
         for (problem, part) in problems.iter().zip(expected) {
             assert!(problem.contains(part), "{problem}");

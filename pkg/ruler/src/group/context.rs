@@ -22,12 +22,14 @@ pub(super) struct Context {
     pub(super) interval: Duration,
     /// Time by which queries and samples lie before their turn.
     pub(super) offset: Duration,
+    /// True if messages show lines, as those of receivers do.
+    pub(super) has_receivers: bool,
     refusal: Option<String>,
 }
 
 impl Context {
     pub(super) fn new(ruler: Arc<Ruler>, id: GroupId, group: Arc<RuleGroup>) -> Self {
-        let Limits { refusal, query_offset, .. } = (ruler.environment.limits)(&id.tenant);
+        let Limits { refusal, query_offset, destinations, .. } = (ruler.environment.limits)(&id.tenant);
         let views = match &refusal {
             Some(reason) => Err(reason.clone()),
             None => (ruler.environment.views)(ruler.config.role_of(&group), &id.tenant),
@@ -35,13 +37,15 @@ impl Context {
 
         let interval = ruler.config.interval_of(&group);
         let offset = group.query_offset.unwrap_or(query_offset);
-        Self { ruler, id, group, views, interval, offset, refusal }
+        Self { ruler, id, group, views, interval, offset, has_receivers: !destinations.receivers.is_empty(), refusal }
     }
 
     /// Returns false if the tenant's settings have changed in a way that needs a new start.
     pub(super) fn is_current(&self) -> bool {
         let limits = self.limits();
-        limits.refusal == self.refusal && self.group.query_offset.unwrap_or(limits.query_offset) == self.offset
+        limits.refusal == self.refusal
+            && limits.destinations.receivers.is_empty() != self.has_receivers
+            && self.group.query_offset.unwrap_or(limits.query_offset) == self.offset
     }
 
     pub(super) fn limits(&self) -> Limits {
@@ -56,6 +60,14 @@ impl Context {
     /// content of that role's lines.
     pub(super) fn sees_alerts_of(&self, role: Option<&str>) -> bool {
         role == self.role() || self.views.as_ref().is_ok_and(|views| views.restriction().is_none())
+    }
+
+    /// Returns a text that changes with the lines that the group sees. Empty if it sees all.
+    pub(super) fn view_digest(&self) -> String {
+        match &self.views {
+            Ok(views) => views.restriction().map(|restriction| restriction.fingerprint().short()).unwrap_or_default(),
+            Err(_) => "none".to_owned(),
+        }
     }
 
     pub(super) fn name_of(&self, rule: &str) -> RuleName {
@@ -76,7 +88,11 @@ impl Context {
 
     /// Returns the most series of a query. 0: no limit.
     pub(super) fn max_series(&self) -> usize {
-        self.ruler.environment.query_limits.limits(&self.id.tenant).max_query_series
+        self.query_limits().max_query_series
+    }
+
+    pub(super) fn query_limits(&self) -> Arc<tailwater_model::Limits> {
+        self.ruler.environment.query_limits.limits(&self.id.tenant)
     }
 
     pub(super) fn interval_nanos(&self) -> i64 {

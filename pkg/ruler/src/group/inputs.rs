@@ -52,10 +52,16 @@ impl Inputs {
 
         for (index, rule) in rules.iter_mut().enumerate() {
             if let Some(expr) = rule.metric_expr() {
-                queries.push(StandingQuery { expr: expr.clone(), is_early: rule.starts_early(context) });
+                queries.push(StandingQuery {
+                    expr: expr.clone(),
+                    is_early: rule.starts_early(context),
+                    keeps_lines: rule.needs_lines(context),
+                });
                 metric_rules.push(index);
-            } else if let Some(expr) = rule.log_expr().cloned() {
-                let tail = line_alerts::Tail::new(context, expr, &mut rule.state.lines).await;
+            } else if let Some(expr) = rule.log_expr().cloned()
+                && let Ok(compiled) = rule.compiled.clone()
+            {
+                let tail = line_alerts::Tail::new(context, compiled, expr, &mut rule.state.lines).await;
                 tails.spawn(tail.follow(index, sender.clone()));
             }
         }
@@ -78,6 +84,14 @@ impl Inputs {
     /// Returns true if the standing queries have ended, so that turns need new inputs.
     pub(super) fn have_ended(&self) -> bool {
         self.standing.as_ref().is_some_and(StandingSet::has_ended)
+    }
+
+    /// Gives the rules access to the lines of their standing queries, once those have begun.
+    pub(super) fn share_lines(&self, rules: &mut [RuleRun]) {
+        let Some(standing) = &self.standing else { return };
+        for (index, rule) in self.metric_rules.iter().enumerate() {
+            rules[*rule].evidence.standing = standing.lines_of(index);
+        }
     }
 
     fn expect_next_turn(&mut self) {

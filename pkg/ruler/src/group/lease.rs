@@ -95,18 +95,33 @@ impl Lease {
         !matches!(self.known, Known::Nothing)
     }
 
+    pub(super) fn is_missing(&self) -> bool {
+        matches!(self.known, Known::Missing)
+    }
+
     pub(super) fn is_healthy(&self) -> bool {
         self.is_healthy
     }
 
     /// Returns the saved state, once its owner has released it or cannot do that.
     pub(super) async fn acquire(&mut self) -> Option<GroupState> {
+        self.acquire_if(false, |_| true).await
+    }
+
+    /// Same as [`Lease::acquire`] for a state that `is_wanted`. That of a removed group may still
+    /// belong to another task of this process.
+    pub(super) async fn acquire_if(
+        &mut self,
+        is_removed: bool,
+        is_wanted: impl Fn(&GroupState) -> bool,
+    ) -> Option<GroupState> {
         let deadline = Instant::now() + HANDOVER_TIMEOUT;
-        let mut document = self.read(FIRST_READ_TIMEOUT).await?;
+        let mut document = self.read(FIRST_READ_TIMEOUT).await.filter(|document| is_wanted(&document.state))?;
+        let is_awaited = is_removed && self.is_own(&document);
 
         let ruler = Arc::clone(&self.ruler);
         let is_alive = |owner: &String| ruler.environment.peers.iter().any(|peers| peers.others().contains(owner));
-        while !document.is_released && is_alive(&document.owner) && Instant::now() < deadline {
+        while !document.is_released && (is_awaited || is_alive(&document.owner)) && Instant::now() < deadline {
             tokio::time::sleep(HANDOVER_POLL).await;
             document = self.read(READ_TIMEOUT).await.unwrap_or(document);
         }
@@ -119,8 +134,11 @@ impl Lease {
         let document = self.read(limit).await?;
 
         // A write whose answer did not come in time may have happened.
-        let is_own = document.owner == self.ruler.member() && document.owner_started_at == self.ruler.started_at;
-        (is_first || !is_own).then(|| self.take_over(document))
+        (is_first || !self.is_own(&document)).then(|| self.take_over(document))
+    }
+
+    fn is_own(&self, document: &Document<GroupState>) -> bool {
+        document.owner == self.ruler.member() && document.owner_started_at == self.ruler.started_at
     }
 
     fn take_over(&self, document: Document<GroupState>) -> GroupState {

@@ -13,14 +13,14 @@ use tailwater_logql::ast::LogExpr;
 use tailwater_model::Timestamp;
 use tailwater_querier::{OnSlow, Querier, ResumeMode, Session, SessionEvent, TailRequest};
 use tailwater_rules::alerts::on_lines::{ActiveStreams, Hits, max_streams};
-use tailwater_rules::{MAX_LINES, Pairs};
-use tailwater_wire::frame::{CATEGORIZE_LABELS, Notice, TailEncoding, TailFrame, decode_tail};
+use tailwater_rules::{CompiledRule, MAX_LINES, Pairs, Quotes};
+use tailwater_wire::frame::{CATEGORIZE_LABELS, Notice, TailEncoding, TailEntry, TailFrame, decode_tail};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::context::Context;
+use super::evidence::shorten;
 use super::history::Vector;
-use super::lookups::shorten;
 
 /// Shortest time between two events of a tail. Lines in between are counted together.
 const EVENT_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,8 +54,8 @@ impl LineState {
         self.streams.iter().map(|hits| (hits.stream.clone(), hits.count as f64)).collect()
     }
 
-    pub(super) fn lines_of(&self, stream: &Pairs) -> &[String] {
-        self.streams.get(stream).map_or(&[], |hits| &hits.lines)
+    pub(super) fn quotes_of(&self, stream: &Pairs) -> &Quotes {
+        self.streams.get(stream).map_or(Quotes::NONE, |hits| &hits.quotes)
     }
 
     pub(super) fn earliest_of(&self, stream: &Pairs) -> Option<Timestamp> {
@@ -82,6 +82,7 @@ impl LineEvent {
 /// The tail of one rule.
 pub(super) struct Tail {
     context: Context,
+    rule: Arc<CompiledRule>,
     request: Result<TailRequest, String>,
     position: Option<String>,
     /// The logs that are unavailable.
@@ -91,7 +92,7 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Prepares a tail after the saved position. Without a valid one it begins now.
-    pub(super) async fn new(context: &Context, expr: LogExpr, state: &mut LineState) -> Self {
+    pub(super) async fn new(context: &Context, rule: Arc<CompiledRule>, expr: LogExpr, state: &mut LineState) -> Self {
         let querier = &context.ruler.environment.querier;
         let request = request(context, &expr);
 
@@ -102,7 +103,7 @@ impl Tail {
             }
         }
         let position = state.position.clone();
-        Self { context: context.clone(), request, position, away: BTreeMap::new(), event: LineEvent::default() }
+        Self { context: context.clone(), rule, request, position, away: BTreeMap::new(), event: LineEvent::default() }
     }
 
     /// Sends events until the group ends.
@@ -173,10 +174,14 @@ impl Tail {
         let limit = max_streams(&self.context.group);
         for stream in frame.streams {
             let Some(earliest) = stream.entries.iter().map(|entry| entry.timestamp).min() else { continue };
-            let newest = &stream.entries[stream.entries.len().saturating_sub(MAX_LINES)..];
-            let lines = newest.iter().map(|entry| shorten(&entry.line)).collect();
+            let Some((first, later)) = stream.entries.split_first() else { continue };
+            let mut quotes = quote(&self.rule, first);
+            for entry in &later[later.len().saturating_sub(MAX_LINES)..] {
+                quotes.append(quote(&self.rule, entry));
+            }
+
             let count = stream.entries.len() as u64;
-            self.event.lines.streams.add(Hits { stream: stream.labels, count, earliest, seen_at: now, lines }, limit);
+            self.event.lines.streams.add(Hits { stream: stream.labels, count, earliest, seen_at: now, quotes }, limit);
         }
 
         self.event.has_lost |= !frame.dropped.is_empty() || frame.resumed == Some(false);
@@ -197,6 +202,11 @@ impl Tail {
             self.move_to(token);
         }
     }
+}
+
+fn quote(rule: &CompiledRule, entry: &TailEntry) -> Quotes {
+    let fields = entry.metadata.iter().chain(&entry.parsed).map(|(name, value)| (name.as_str(), value.as_str()));
+    rule.quote(shorten(&entry.line), &fields.collect::<Vec<_>>())
 }
 
 fn request(context: &Context, expr: &LogExpr) -> Result<TailRequest, String> {

@@ -10,14 +10,17 @@
 //! * The group goes on while the store is away.
 
 mod context;
+mod evidence;
 mod history;
 mod inputs;
 mod lease;
 mod line_alerts;
-mod lookups;
+mod moves;
 mod output;
+mod recheck;
 mod rule;
 mod state;
+mod templates;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +36,7 @@ use self::context::Context;
 use self::inputs::{Input, Inputs};
 use self::lease::Lease;
 pub(crate) use self::lease::find_saved;
+use self::recheck::KnownDeletes;
 use self::rule::RuleRun;
 use self::state::{GroupState, RuleState};
 use crate::Ruler;
@@ -75,14 +79,15 @@ pub(crate) async fn run(ruler: Arc<Ruler>, id: GroupId, mut orders: watch::Recei
             Order::Release => return release(&Context::new(ruler, id, Arc::default()), lease, state).await,
             Order::Remove => {
                 let context = Context::new(Arc::clone(&ruler), id, Arc::default());
-                for rule in state.rules {
-                    output::retire(&context, rule);
-                }
-                return lease.delete().await;
+                return moves::remove(&context, lease, state, inputs.is_some()).await;
             }
         };
 
-        let mut task = GroupTask::new(Context::new(Arc::clone(&ruler), id.clone(), group), &mut lease, state);
+        let context = Context::new(Arc::clone(&ruler), id.clone(), group);
+        if inputs.is_none() && lease.is_missing() {
+            state = Box::pin(moves::inherit(&context)).await;
+        }
+        let mut task = GroupTask::new(context, &mut lease, state);
         // The earlier inputs end after the new ones have begun, so unchanged rules keep their
         // windows.
         let opened = Inputs::open(&task.context, &mut task.rules).await;
@@ -107,13 +112,13 @@ async fn release(context: &Context, mut lease: Lease, mut state: GroupState) {
     }
 
     let deadline = Instant::now() + LAST_DELIVERY_TIMEOUT;
-    while Instant::now() < deadline && names.iter().any(|name| notifier.undelivered_since(tenant, name).is_some()) {
+    while Instant::now() < deadline && names.iter().any(|name| !notifier.lagging(tenant, name).is_empty()) {
         tokio::time::sleep(DELIVERY_POLL).await;
     }
 
     state.unwritten_since = notifier.unwritten_since(tenant);
     for (rule, name) in state.rules.iter_mut().zip(&names) {
-        rule.undelivered_since = notifier.undelivered_since(tenant, name);
+        rule.set_lagging(notifier.lagging(tenant, name));
     }
     if lease.release(&state).await {
         for name in &names {
@@ -132,6 +137,7 @@ struct GroupTask<'a> {
     is_rewound: bool,
     /// The status before the first turn.
     blank_status: GroupStatus,
+    deletes: KnownDeletes,
     last_turn: Option<Timestamp>,
     next_save: Instant,
 }
@@ -162,6 +168,7 @@ impl<'a> GroupTask<'a> {
             receivers,
             is_rewound: false,
             blank_status,
+            deletes: KnownDeletes::default(),
             last_turn: None,
             next_save: Instant::now(),
         }
@@ -176,6 +183,7 @@ impl<'a> GroupTask<'a> {
 
     /// Runs until the order, or a setting of the tenant, changes.
     async fn run(&mut self, inputs: &mut Inputs, orders: &mut watch::Receiver<Order>) {
+        self.recheck().await;
         // The last sendings of the earlier owner may be near the end of their validity.
         self.send(self.context.now()).await;
         self.publish_status();
@@ -196,6 +204,7 @@ impl<'a> GroupTask<'a> {
             };
 
             let needs_new_inputs = matches!(input, Input::Silence) && inputs.have_ended();
+            inputs.share_lines(&mut self.rules);
             let time = self.apply(input).await;
             self.send(time).await;
             self.publish_status();
@@ -234,9 +243,22 @@ impl<'a> GroupTask<'a> {
             rule.apply_turn(&self.context, time, result).await;
         }
         self.last_turn = Some(time);
+        self.recheck().await;
 
         // The validity of a sending counts from its time, so a late turn must not date it back.
         time.max(self.context.now().saturating_sub(self.context.interval))
+    }
+
+    async fn recheck(&mut self) {
+        let has_alerts = self.rules.iter().any(|rule| rule.state.alerts.iter().next().is_some());
+        let deletes = if has_alerts { self.deletes.take_due(&self.context).await } else { Vec::new() };
+
+        let view = self.context.view_digest();
+        for rule in &mut self.rules {
+            rule.doubt_other_view(&view);
+            rule.doubt_deleted(&self.context, &deletes);
+            Box::pin(rule.recheck(&self.context)).await;
+        }
     }
 
     async fn send(&mut self, time: Timestamp) {
@@ -254,7 +276,9 @@ impl<'a> GroupTask<'a> {
     /// Returns the names of the receivers that were added or changed since the last sending.
     fn follow_receivers(&mut self) -> Vec<String> {
         let destinations = self.context.limits().destinations;
-        let current = destinations.receivers.iter().map(|receiver| (receiver.name.clone(), receiver.matches.clone()));
+        let origin = self.context.ruler.origin(&self.context.id.tenant);
+        let served = destinations.receivers.iter().filter(|receiver| receiver.serves(origin));
+        let current = served.map(|receiver| (receiver.name.clone(), receiver.matches.clone()));
         let earlier = std::mem::replace(&mut self.receivers, current.collect());
 
         let new = self.receivers.iter().filter(|(name, matches)| earlier.get(*name) != Some(matches));
@@ -265,9 +289,8 @@ impl<'a> GroupTask<'a> {
     fn note_changes(&mut self) {
         let Context { ruler, id, .. } = &self.context;
         for rule in &mut self.rules {
-            let since =
-                ruler.environment.notifier.undelivered_since(&id.tenant, &self.context.name_of(&rule.state.name));
-            rule.has_changed |= std::mem::replace(&mut rule.state.undelivered_since, since) != since;
+            let lagging = ruler.environment.notifier.lagging(&id.tenant, &self.context.name_of(&rule.state.name));
+            rule.has_changed |= rule.state.set_lagging(lagging);
 
             if std::mem::take(&mut rule.has_changed) && self.lease.is_healthy() {
                 self.next_save = Instant::now();
@@ -291,6 +314,7 @@ impl<'a> GroupTask<'a> {
             }
         }
         self.is_rewound |= is_first;
+        self.recheck().await;
     }
 
     async fn save(&mut self) {

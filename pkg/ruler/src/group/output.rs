@@ -12,7 +12,7 @@ use tailwater_rules::alerts::{Alert, Alerts, Sending};
 
 use super::context::Context;
 use super::history::Vector;
-use super::state::RuleState;
+use super::state::{Repeats, RuleState};
 
 /// A sending is valid for this many times the longer of the interval and the delay of resending.
 const VALIDITY_FACTOR: u32 = 4;
@@ -36,6 +36,7 @@ pub(super) fn send_alerts(
     context: &Context,
     name: &str,
     alerts: &mut Alerts,
+    repeats: Option<&Repeats>,
     time: Timestamp,
     details_of: impl Fn(&Alert) -> Details,
 ) {
@@ -49,11 +50,14 @@ pub(super) fn send_alerts(
     let valid_until =
         time.saturating_add(context.interval.max(ruler.config.resend_delay).saturating_mul(VALIDITY_FACTOR));
     let rule = context.name_of(name);
+    let is_tenant_alone = ruler.origin(&id.tenant).is_alone;
 
     let message = |Sending { alert, is_new }| {
         let Details { generator_url, page_url, lines, new_receivers } = details_of(&alert);
         tailwater_notify::Alert {
             rule: rule.clone(),
+            lagging: repeats.and_then(|repeats| repeats.lagging(&alert)),
+            is_tenant_alone,
             labels: alert.instance.labels,
             annotations: alert.instance.annotations,
             starts_at: alert.fired_at.unwrap_or(alert.active_at),
@@ -107,7 +111,7 @@ pub(super) fn retire(context: &Context, mut state: RuleState) {
     for alerts in [&mut state.alerts, &mut state.failure] {
         alerts.resolve_all(now);
         let page_url = list_url(context);
-        send_alerts(context, &state.name, alerts, now, |_| Details {
+        send_alerts(context, &state.name, alerts, state.repeats.as_ref(), now, |_| Details {
             page_url: page_url.clone(),
             ..Details::default()
         });

@@ -4,6 +4,7 @@
 //! a rising rule starts alerts. The turns of a hold are evaluated from history afterwards.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_logql::ast::{Expr, LogExpr, MetricExpr};
@@ -11,14 +12,15 @@ use tailwater_logql::metric::Evaluated;
 use tailwater_model::Timestamp;
 use tailwater_querier::{Lateness, TurnResult};
 use tailwater_rules::alerts::{Alert, Basis, Instance, Policy, ResultError, State, on_lines};
-use tailwater_rules::{CompiledRule, Pairs, Rule, RuleKind};
+use tailwater_rules::{CompiledRule, Pairs, Quotes, Rule, RuleKind};
 
 use super::context::Context;
+use super::evidence::{Evidence, Fetch, HURRIED_SEARCH_TIMEOUT, SEARCH_TIMEOUT, shorten};
 use super::history::{self, Failure, MissedTurns, Vector, vector_at};
 use super::line_alerts::LineEvent;
-use super::lookups::{self, Evidence, Fetch};
 use super::output::{self, Details};
 use super::state::RuleState;
+use super::templates;
 use crate::status::{AlertStatus, Health, RuleStatus, format_time, format_value};
 
 /// Name of the alert about a rule that fails or holds.
@@ -33,13 +35,11 @@ const LOSS_SHOWN: Duration = Duration::from_mins(5);
 /// Time in which agents send the lines that they have kept during an outage of this process.
 const AGENT_GRACE: Duration = Duration::from_mins(2);
 
+const AGENT_GRACE_REASON: &str = "after a restart, agents have two minutes to send the lines that they have kept";
+
 /// Turns for which missed ones may be incomplete although the present is not. Then they are
 /// skipped.
 const MAX_REPLAY_ATTEMPTS: u32 = 10;
-
-/// Time for which an alert waits for its lines, out of turn and at a turn.
-const EARLY_EVIDENCE_TIMEOUT: Duration = Duration::from_millis(700);
-const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The facts of the last turn.
 #[derive(Default)]
@@ -58,15 +58,17 @@ pub(super) struct RuleRun {
     /// True if the state should be saved soon.
     pub(super) has_changed: bool,
     /// The rule, or the reason why it cannot run.
-    compiled: Result<CompiledRule, String>,
+    pub(super) compiled: Result<Arc<CompiledRule>, String>,
     generator_url: String,
     last_turn: LastTurn,
-    evidence: Evidence,
+    pub(super) evidence: Evidence,
     /// The reason why the lines of a log query may be late.
     line_delay: Option<String>,
     /// The last time at which the tail of a log query has reported lost lines.
     lost_at: Option<Timestamp>,
-    /// The end of the wait for agents.
+    /// True if no process has evaluated the rule since before this one started.
+    follows_outage: bool,
+    /// The end of the wait for agents, for a rule that fires on silence.
     grace_until: Option<Timestamp>,
     replay_attempts: u32,
     was_muted: bool,
@@ -76,7 +78,7 @@ pub(super) struct RuleRun {
 
 impl RuleRun {
     pub(super) fn new(context: &Context, rule: &Rule, state: RuleState) -> Self {
-        let compiled = compile(context, rule);
+        let compiled = compile(context, rule).map(Arc::new);
         let query = compiled.as_ref().map_or_else(|_| rule.expr.clone(), |compiled| compiled.expr.to_string());
         let mut run = Self {
             state,
@@ -87,6 +89,7 @@ impl RuleRun {
             evidence: Evidence::default(),
             line_delay: Some("the tail of the query has not begun".to_owned()),
             lost_at: None,
+            follows_outage: false,
             grace_until: None,
             replay_attempts: 0,
             was_muted: false,
@@ -94,8 +97,8 @@ impl RuleRun {
         };
 
         let started_at = context.ruler.started_at;
-        let follows_outage = run.state.complete_through.is_some_and(|turn| turn < started_at);
-        if follows_outage && run.state.is_alerting && run.metric_expr().is_some_and(history::fires_on_silence) {
+        run.follows_outage = run.state.complete_through.is_some_and(|turn| turn < started_at);
+        if run.follows_outage && run.state.is_alerting && run.metric_expr().is_some_and(history::fires_on_silence) {
             run.grace_until = Some(started_at.saturating_add(AGENT_GRACE));
         }
         run
@@ -117,6 +120,11 @@ impl RuleRun {
 
     pub(super) fn starts_early(&self, context: &Context) -> bool {
         self.compiled.as_ref().is_ok_and(|rule| rule.starts_early(context.offset))
+    }
+
+    pub(super) fn needs_lines(&self, context: &Context) -> bool {
+        self.state.is_alerting
+            && self.compiled.as_ref().is_ok_and(|rule| context.has_receivers || rule.asks_for_lines())
     }
 
     pub(super) fn has_missed_turns(&self, context: &Context, turn: Timestamp) -> bool {
@@ -157,24 +165,41 @@ impl RuleRun {
             return Ok(());
         }
         if self.grace_until.is_some_and(|until| time < until) {
-            let reason = "after a restart, agents have two minutes to send the lines that they have kept";
-            return Err(Failure::Incomplete(reason.to_owned()));
+            return Err(Failure::Incomplete(AGENT_GRACE_REASON.to_owned()));
         }
 
         let vector = vector_at(value, 0);
-        // A group that is behind keeps the lines that it has, so that it can catch up.
-        let fetch = if context.now().since(time) > context.interval {
-            Fetch { turn: time, fresh_since: Timestamp::MIN, timeout: EARLY_EVIDENCE_TIMEOUT }
+        let is_behind = context.now().since(time) > context.interval;
+        let fetch = Fetch { turn: time, timeout: if is_behind { HURRIED_SEARCH_TIMEOUT } else { SEARCH_TIMEOUT } };
+        let caught_up = if !warnings.is_empty() {
+            Err(warnings.join("; "))
+        } else if self.awaits_agents(context, &vector) {
+            Err(AGENT_GRACE_REASON.to_owned())
         } else {
-            Fetch { turn: time, fresh_since: time, timeout: EVIDENCE_TIMEOUT }
+            self.replay(context, time).await
         };
-        let caught_up = if warnings.is_empty() { self.replay(context, time).await } else { Err(warnings.join("; ")) };
         let Err(reason) = caught_up else { return self.apply_complete(context, vector, fetch).await };
 
-        if self.compiled.as_ref().is_ok_and(CompiledRule::is_rising) {
+        if self.compiled.as_ref().is_ok_and(|rule| rule.is_rising()) {
             self.update_alerts(context, time, &vector, Some(fetch), Basis::Partial).await?;
         }
         Err(Failure::Incomplete(reason))
+    }
+
+    /// Returns true if a result lacks an alert from before an outage, whose lines agents may still
+    /// have.
+    fn awaits_agents(&self, context: &Context, vector: &Vector) -> bool {
+        let started_at = context.ruler.started_at;
+        if !self.follows_outage || self.state.is_edited || context.now().since(started_at) >= AGENT_GRACE {
+            return false;
+        }
+
+        let present: BTreeSet<&Pairs> = vector.iter().map(|(series, _)| series).collect();
+        self.state
+            .alerts
+            .active()
+            .filter(|alert| alert.active_at < started_at && alert.missing_since.is_none())
+            .any(|alert| !present.contains(&alert.instance.series) && self.lines_query(alert).is_some())
     }
 
     /// Applies the turns that are missing before one. The error says why that must wait.
@@ -186,10 +211,13 @@ impl RuleRun {
 
         if let Some(turns) = recent {
             match history::evaluate(context, expr, turns).await {
+                Ok(value) if (0..turns.count).any(|step| self.awaits_agents(context, &vector_at(&value, step))) => {
+                    return Err(AGENT_GRACE_REASON.to_owned());
+                }
                 Ok(value) => {
                     for step in 0..turns.count {
                         let turn = turns.time(step);
-                        let fetch = Fetch { turn, fresh_since: Timestamp::MIN, timeout: EARLY_EVIDENCE_TIMEOUT };
+                        let fetch = Fetch { turn, timeout: HURRIED_SEARCH_TIMEOUT };
                         let outcome = self.apply_complete(context, vector_at(&value, step), fetch).await;
                         metrics.failures.inc_by(outcome.is_err().into());
                     }
@@ -240,7 +268,7 @@ impl RuleRun {
     }
 
     /// Applies series to the alerts. Those of a log query have their lines already, and no `fetch`.
-    async fn update_alerts(
+    pub(super) async fn update_alerts(
         &mut self,
         context: &Context,
         time: Timestamp,
@@ -256,11 +284,11 @@ impl RuleRun {
 
         if let Some(fetch) = fetch
             && !vector.is_empty()
-            && (rule.asks_for_lines() || !context.limits().destinations.receivers.is_empty())
+            && self.needs_lines(context)
         {
             self.evidence.fetch(context, rule, vector, fetch).await;
         }
-        let mut instances = lookups::instances(context, rule, time, vector, |series| self.lines_of(series)).await;
+        let mut instances = templates::instances(context, rule, time, vector, |series| self.quotes_of(series)).await;
         if fetch.is_none() {
             on_lines::merge_equal_alerts(&mut instances);
         }
@@ -273,8 +301,8 @@ impl RuleRun {
         Ok(())
     }
 
-    fn lines_of(&self, series: &Pairs) -> &[String] {
-        if self.log_expr().is_some() { self.state.lines.lines_of(series) } else { self.evidence.lines_of(series) }
+    pub(super) fn quotes_of(&self, series: &Pairs) -> &Quotes {
+        if self.log_expr().is_some() { self.state.lines.quotes_of(series) } else { self.evidence.quotes_of(series) }
     }
 
     /// Starts the alerts that the next turn is certain to have.
@@ -289,7 +317,7 @@ impl RuleRun {
 
         vector.retain(|(series, _)| !active.contains(series));
         let turn = context.turn_after(now);
-        let fetch = Fetch { turn, fresh_since: turn, timeout: EARLY_EVIDENCE_TIMEOUT };
+        let fetch = Fetch { turn, timeout: HURRIED_SEARCH_TIMEOUT };
         let _reported_by_the_turn = self.update_alerts(context, now, &vector, Some(fetch), Basis::Partial).await;
     }
 
@@ -313,6 +341,7 @@ impl RuleRun {
     /// Ends the alerts of the streams that have had no line for a while.
     async fn expire_lines(&mut self, context: &Context, time: Timestamp) -> Result<(), Failure> {
         if self.line_delay.is_none()
+            && !self.awaits_agents(context, &Vector::new())
             && let Ok(compiled) = &self.compiled
         {
             self.state.lines.streams.expire(time, on_lines::quiet_period(&compiled.rule));
@@ -384,7 +413,7 @@ impl RuleRun {
         }
 
         let summary = format!("The rule {name} has had no complete evaluation for ten minutes");
-        let annotations = [("summary", summary), ("description", lookups::shorten(error))];
+        let annotations = [("summary", summary), ("description", shorten(error))];
         let annotations = annotations.map(|(key, text)| (key.to_owned(), text)).into();
         Instance { labels, annotations, series: Pairs::new(), value: 1.0 }
     }
@@ -403,19 +432,20 @@ impl RuleRun {
             self.state.failure.repeat_sendings();
         }
 
-        output::send_alerts(context, &self.state.name, &mut alerts, time, |alert| Details {
+        let repeats = if is_muted { None } else { self.state.repeats.take() };
+        output::send_alerts(context, &self.state.name, &mut alerts, repeats.as_ref(), time, |alert| Details {
             generator_url: self.generator_url.clone(),
             page_url: match self.lines_query(alert) {
                 Some(query) => output::lines_url(context, &query, self.lines_from(context, alert), alert.resolved_at),
                 None => output::list_url(context),
             },
-            lines: self.lines_of(&alert.instance.series).to_vec(),
+            lines: self.quotes_of(&alert.instance.series).lines.clone(),
             new_receivers: new_receivers.clone(),
         });
         self.state.alerts = alerts;
 
         let generator_url = &self.generator_url;
-        output::send_alerts(context, &self.state.name, &mut self.state.failure, time, |_| Details {
+        output::send_alerts(context, &self.state.name, &mut self.state.failure, repeats.as_ref(), time, |_| Details {
             generator_url: generator_url.clone(),
             page_url: output::list_url(context),
             lines: Vec::new(),
@@ -423,7 +453,7 @@ impl RuleRun {
         });
     }
 
-    fn lines_query(&self, alert: &Alert) -> Option<String> {
+    pub(super) fn lines_query(&self, alert: &Alert) -> Option<String> {
         let mut series = alert.instance.series.clone();
         if self.log_expr().is_some() {
             series.remove(on_lines::OVERFLOW_LABEL);
@@ -432,7 +462,7 @@ impl RuleRun {
     }
 
     /// Returns the timestamp of the first line that can be behind an alert.
-    fn lines_from(&self, context: &Context, alert: &Alert) -> Timestamp {
+    pub(super) fn lines_from(&self, context: &Context, alert: &Alert) -> Timestamp {
         let window = self.compiled.as_ref().map_or(Duration::ZERO, |rule| rule.window() + rule.offset());
         let of_window = alert.active_at.saturating_sub(window.max(context.interval) + context.offset);
         self.state.lines.earliest_of(&alert.instance.series).unwrap_or(of_window)

@@ -34,12 +34,23 @@ impl GroupState {
             rule.is_alerting == other.is_alerting && rule.name == other.name && rule.labels == other.labels
         };
         let index = self.rules.iter().position(is_like)?;
-        Some(self.rules.remove(index))
+        let known = self.rules.remove(index);
+        let is_edited = !known.expr.is_empty() && known.expr != other.expr;
+        Some(RuleState { expr: other.expr.clone(), is_edited, ..known })
     }
 
     /// Prepares to repeat what the process that has saved this state may not have delivered.
     pub(super) fn repeat_undelivered(&mut self) {
         for rule in &mut self.rules {
+            let told = rule
+                .all_alerts()
+                .filter(|alert| alert.sent_at.is_some() && alert.is_announced == (alert.state() == State::Firing));
+            // A state of 0.3.0 does not name the receivers that are behind.
+            rule.repeats = (!rule.lagging.is_empty()).then(|| Repeats {
+                changes: told.map(change_of).collect(),
+                lagging: rule.lagging.iter().map(|(name, since)| (name.clone(), since.0)).collect(),
+            });
+
             rule.alerts = unsend(&rule.alerts, rule.undelivered_since);
             rule.failure = unsend(&rule.failure, rule.undelivered_since);
         }
@@ -54,6 +65,27 @@ impl GroupState {
         }
     }
 }
+
+/// The changes of alerts that an earlier process had sent, and the receivers that may lack them.
+#[derive(Clone, Debug)]
+pub(super) struct Repeats {
+    changes: BTreeSet<(Pairs, Option<Timestamp>)>,
+    lagging: BTreeMap<String, Timestamp>,
+}
+
+impl Repeats {
+    /// See [`tailwater_notify::Alert::lagging`].
+    pub(super) fn lagging(&self, alert: &Alert) -> Option<BTreeMap<String, Timestamp>> {
+        self.changes.contains(&change_of(alert)).then(|| self.lagging.clone())
+    }
+}
+
+fn change_of(alert: &Alert) -> (Pairs, Option<Timestamp>) {
+    (alert.instance.labels.clone(), alert.resolved_at.or(alert.fired_at))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Since(#[serde(with = "stored::time")] Timestamp);
 
 /// Makes all alerts due, and those new that have fired or ended since a time.
 fn unsend(alerts: &Alerts, since: Option<Timestamp>) -> Alerts {
@@ -75,6 +107,18 @@ pub(super) struct RuleState {
     pub(super) name: String,
     /// As written, with those of the group.
     pub(super) labels: Pairs,
+    /// The query as written. States of 0.3.0 lack it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) expr: String,
+    /// True if the query has changed since the last turn.
+    #[serde(skip)]
+    pub(super) is_edited: bool,
+    /// The [view](super::context::Context::view_digest) from which its alerts have their lines.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) view: String,
+    /// The series whose alerts may have lines that are hidden or deleted by now.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) doubted: BTreeSet<Pairs>,
     /// The last turn that needs no further evaluation.
     #[serde(with = "stored::optional_time")]
     pub(super) complete_through: Option<Timestamp>,
@@ -86,6 +130,12 @@ pub(super) struct RuleState {
     /// The time of the earliest firing or resolution that a receiver has yet to get.
     #[serde(default, with = "stored::optional_time")]
     pub(super) undelivered_since: Option<Timestamp>,
+    /// The same for each receiver that has one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) lagging: BTreeMap<String, Since>,
+    /// Set until the sendings of an earlier process have been repeated.
+    #[serde(skip)]
+    pub(super) repeats: Option<Repeats>,
     /// The series of the last turn that was written. Those that end get a marker.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) written: BTreeSet<Pairs>,
@@ -96,7 +146,30 @@ pub(super) struct RuleState {
 impl RuleState {
     pub(super) fn new(group: &RuleGroup, rule: &Rule) -> Self {
         let is_alerting = rule.kind == RuleKind::Alert;
-        Self { is_alerting, name: rule.name.clone(), labels: group.labels_of(rule), ..Self::default() }
+        Self {
+            is_alerting,
+            name: rule.name.clone(),
+            labels: group.labels_of(rule),
+            expr: rule.expr.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if a group has this rule with the same query, and so will have the same alerts.
+    pub(super) fn is_rule_of(&self, group: &RuleGroup) -> bool {
+        group.rules.iter().any(|rule| {
+            rule.name == self.name
+                && rule.expr == self.expr
+                && (rule.kind == RuleKind::Alert) == self.is_alerting
+                && group.labels_of(rule) == self.labels
+        })
+    }
+
+    /// Records the receivers that are behind. Returns true if that is a change.
+    pub(super) fn set_lagging(&mut self, lagging: BTreeMap<String, Timestamp>) -> bool {
+        self.undelivered_since = lagging.values().min().copied();
+        let lagging = lagging.into_iter().map(|(name, since)| (name, Since(since))).collect();
+        std::mem::replace(&mut self.lagging, lagging) != self.lagging
     }
 
     fn all_alerts(&self) -> impl Iterator<Item = &Alert> {
@@ -125,6 +198,9 @@ impl RuleState {
         self.alerts = merge_alerts(&self.alerts, &other.alerts, is_ahead);
         self.failure = merge_alerts(&self.failure, &other.failure, is_ahead);
         self.lines.streams.merge(other.lines.streams);
+        self.repeats = other.repeats;
+        self.view = other.view;
+        self.doubted.extend(other.doubted);
 
         if is_ahead {
             self.complete_through = other.complete_through;
@@ -218,6 +294,24 @@ mod tests {
 
         let due = taken.rules[0].alerts.take_due(at(30), RESEND, false).remove(0);
         assert!(due.is_new && !due.alert.is_announced && due.alert.resolved_at == Some(at(20)), "{due:?}");
+    }
+
+    #[test]
+    fn repeated_sending_names_the_receivers_that_were_behind() {
+        let lagging = BTreeMap::from([("broken".to_owned(), at(10))]);
+        let mut rule = RuleState { is_alerting: true, ..RuleState::default() };
+        turn(&mut rule, 10, true);
+        rule.alerts.take_due(at(10), RESEND, false);
+        assert!(rule.set_lagging(lagging.clone()));
+
+        let mut taken = reloaded(&GroupState { rules: vec![rule], ..GroupState::default() });
+        taken.repeat_undelivered();
+        let mut rule = taken.rules.remove(0);
+        let repeats = rule.repeats.clone().unwrap();
+        assert_eq!(repeats.lagging(&rule.alerts.take_due(at(20), RESEND, false)[0].alert), Some(lagging));
+
+        turn(&mut rule, 30, false);
+        assert_eq!(repeats.lagging(&rule.alerts.take_due(at(30), RESEND, false)[0].alert), None);
     }
 
     #[test]

@@ -229,6 +229,11 @@ impl Alerts {
         self.replaced.values().chain(self.by_labels.values())
     }
 
+    /// Same as [`Self::iter`]. The labels must not be changed.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Alert> {
+        self.replaced.values_mut().chain(self.by_labels.values_mut())
+    }
+
     /// Returns the alerts that are pending or firing.
     pub fn active(&self) -> impl Iterator<Item = &Alert> {
         self.iter().filter(|alert| alert.state() != State::Resolved)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
 use super::{Instance, Policy, stored};
-use crate::{MAX_LINES, Pairs, Rule, RuleGroup};
+use crate::{Pairs, Quotes, Rule, RuleGroup};
 
 /// Time without a line after which an alert on a log query ends, unless `keep_firing_for` is set.
 pub const DEFAULT_LINE_ALERT_DURATION: Duration = Duration::from_mins(5);
@@ -59,8 +59,9 @@ pub struct Hits {
     /// Time at which the last line was seen.
     #[serde(with = "stored::time")]
     pub seen_at: Timestamp,
-    /// The lines that were seen last, in that order. There are at most [`MAX_LINES`].
-    pub lines: Vec<String>,
+    /// The lines that were seen last, in that order. There are at most [`crate::MAX_LINES`].
+    #[serde(flatten)]
+    pub quotes: Quotes,
 }
 
 /// The streams that have had lines lately, sorted by their labels.
@@ -86,6 +87,16 @@ impl ActiveStreams {
         self.find(stream).ok().map(|index| &self.0[index])
     }
 
+    /// Same as [`Self::get`]. The stream must not be changed.
+    pub fn get_mut(&mut self, stream: &Pairs) -> Option<&mut Hits> {
+        self.find(stream).ok().map(|index| &mut self.0[index])
+    }
+
+    /// Forgets a stream.
+    pub fn remove(&mut self, stream: &Pairs) {
+        self.0.retain(|hits| hits.stream != *stream);
+    }
+
     fn find(&self, stream: &Pairs) -> Result<usize, usize> {
         self.0.binary_search_by(|hits| hits.stream.cmp(stream))
     }
@@ -107,8 +118,7 @@ impl ActiveStreams {
                 known.count += hits.count;
                 known.earliest = known.earliest.min(hits.earliest);
                 known.seen_at = hits.seen_at;
-                known.lines.append(&mut hits.lines);
-                known.lines.drain(..known.lines.len().saturating_sub(MAX_LINES));
+                known.quotes.append(hits.quotes);
                 known
             }
         }
@@ -124,8 +134,10 @@ impl ActiveStreams {
     /// Adds the streams that only another process has seen. The own tail finds the same lines.
     pub fn merge(&mut self, other: Self) {
         for hits in other.0 {
-            if let Err(index) = self.find(&hits.stream) {
-                self.0.insert(index, hits);
+            match self.find(&hits.stream) {
+                Err(index) => self.0.insert(index, hits),
+                // Receivers know the alert by the labels that the other has sent.
+                Ok(index) => self.0[index].quotes.first_fields = hits.quotes.first_fields,
             }
         }
     }
@@ -144,7 +156,13 @@ mod tests {
 
     fn line_at(stream: &str, nanos: i64) -> Hits {
         let time = Timestamp(nanos);
-        Hits { stream: pairs(stream), count: 1, earliest: time, seen_at: time, lines: vec![nanos.to_string()] }
+        Hits {
+            stream: pairs(stream),
+            count: 1,
+            earliest: time,
+            seen_at: time,
+            quotes: Quotes::of(vec![nanos.to_string()]),
+        }
     }
 
     fn counts(streams: &ActiveStreams) -> Vec<(Pairs, u64)> {
@@ -172,7 +190,7 @@ mod tests {
         }
 
         let hits = streams.get(&pairs("pod=a")).unwrap();
-        assert_eq!(hits.lines, ["3", "4", "5", "6", "7"]);
+        assert_eq!(hits.quotes.lines, ["3", "4", "5", "6", "7"]);
         assert_eq!(hits.earliest, Timestamp(1));
     }
 }

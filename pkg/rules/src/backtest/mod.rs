@@ -17,6 +17,7 @@ use tailwater_logql::ast::{Expr, MetricExpr};
 use tailwater_model::format::{format_count, format_number, format_time};
 use tailwater_model::{LabelSet, Timestamp};
 
+use crate::Quotes;
 use crate::alerts::{Basis, Instance, ResultError};
 use crate::compiled::METRIC_NAME;
 use crate::replay::{Replay, recorded_labels, stream_of};
@@ -230,7 +231,8 @@ impl Backtest {
     }
 
     fn alert(&mut self, time: Timestamp, result: &[(&Pairs, f64)]) -> Result<(), ResultError> {
-        let instances = result.iter().map(|(series, value)| expand(&self.rule, time, (*series).clone(), *value));
+        let instances =
+            result.iter().map(|(series, value)| expand(&self.rule, time, (*series).clone(), *value, Quotes::NONE));
         let outcome = self.replay.turn(time, instances.collect(), Basis::Complete);
         self.note_changes();
 
@@ -261,7 +263,12 @@ impl Backtest {
     /// Takes a line of a rule on a log query. Its time stands for its arrival.
     pub fn add_line(&mut self, time: Timestamp, labels: &LabelSet) {
         let rule = &self.rule;
-        self.replay.line(time, stream_of(labels), "", &|time, series, value, _| expand(rule, time, series, value));
+        self.replay.line(
+            time,
+            stream_of(labels),
+            rule.quote_labelled(String::new(), labels),
+            &|time, series, value, quotes| expand(rule, time, series, value, quotes),
+        );
         self.note_changes();
     }
 
@@ -300,7 +307,8 @@ impl Backtest {
     pub fn finish(mut self) -> Report {
         let rule = &self.rule;
         if matches!(self.plan, Plan::Lines { .. }) {
-            self.replay.advance(self.range.end, &|time, series, value, _| expand(rule, time, series, value));
+            self.replay
+                .advance(self.range.end, &|time, series, value, quotes| expand(rule, time, series, value, quotes));
         }
         self.note_changes();
 
@@ -322,7 +330,7 @@ impl Backtest {
     }
 }
 
-fn expand(rule: &CompiledRule, time: Timestamp, series: Pairs, value: f64) -> Instance {
+fn expand(rule: &CompiledRule, time: Timestamp, series: Pairs, value: f64, quotes: &Quotes) -> Instance {
     let query = |_: &str| Err("a backtest runs no queries of templates".to_owned());
     let context = TemplateContext {
         time,
@@ -331,7 +339,7 @@ fn expand(rule: &CompiledRule, time: Timestamp, series: Pairs, value: f64) -> In
         query: &query,
         link: &|_| String::new(),
     };
-    rule.instance(series, value, &[], &context)
+    rule.instance(series, value, quotes, &context)
 }
 
 /// Divides the turns from `start` to `end` among queries.

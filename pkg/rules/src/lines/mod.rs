@@ -29,6 +29,10 @@ pub struct SeriesLines {
     pub window: Duration,
     /// Time by which the window ends before the evaluation.
     pub offset: Duration,
+    /// Number of the range aggregation that counts them, from the left.
+    pub leaf: usize,
+    /// The labels of that aggregation's series that count them. Missing ones have empty values.
+    pub labels: Pairs,
 }
 
 /// The labels whose values in a subexpression are those of the final series.
@@ -147,17 +151,20 @@ impl<'a> Trace<'a> {
         }
     }
 
-    /// Returns a filter for each label that the selector does not decide already.
-    fn filters(&self, log: &LogExpr) -> Vec<LabelFilter> {
-        let names: Vec<&str> = match &self.kept {
+    fn names(&self) -> Vec<&'a str> {
+        match &self.kept {
             Kept::Only(names) => names.iter().copied().collect(),
             Kept::AllExcept(_) => {
                 self.series.keys().map(String::as_str).filter(|name| self.kept.contains(name)).collect()
             }
-        };
+        }
+    }
+
+    /// Returns a filter for each label that the selector does not decide already.
+    fn filters(&self, log: &LogExpr) -> Vec<LabelFilter> {
         let fixed = fixed_labels(log);
 
-        let matchers = names.into_iter().filter(|name| print::is_name(name)).map(|name| Matcher {
+        let matchers = self.names().into_iter().filter(|name| print::is_name(name)).map(|name| Matcher {
             name: name.to_owned(),
             op: MatchOp::Eq,
             value: self.value(name).into(),
@@ -230,7 +237,13 @@ pub(crate) fn of_series(expr: &Expr, series: &Pairs) -> Option<SeriesLines> {
         Expr::Metric(expr) => expr,
         Expr::Log(log) => {
             let query = print::query(log, &Trace::new(series).filters(log));
-            return Some(SeriesLines { query, window: Duration::ZERO, offset: Duration::ZERO });
+            return Some(SeriesLines {
+                query,
+                window: Duration::ZERO,
+                offset: Duration::ZERO,
+                leaf: 0,
+                labels: series.clone(),
+            });
         }
     };
 
@@ -244,7 +257,10 @@ pub(crate) fn of_series(expr: &Expr, series: &Pairs) -> Option<SeriesLines> {
     let mut filters = unwrap.map(unwrap_filters).unwrap_or_default();
     filters.extend(trace.filters(&aggregation.log));
     let query = print::query(&aggregation.log, &filters);
-    Some(SeriesLines { query, window: aggregation.range, offset: offset(aggregation) })
+    let leaf =
+        tailwater_logql::metric::leaves(expr).iter().position(|leaf| std::ptr::eq(leaf.aggregation, *aggregation))?;
+    let labels = trace.names().into_iter().map(|name| (name.to_owned(), trace.value(name).to_owned())).collect();
+    Some(SeriesLines { query, window: aggregation.range, offset: offset(aggregation), leaf, labels })
 }
 
 /// Returns the filters that pass the lines that `unwrap` takes a sample from.

@@ -9,11 +9,10 @@ use std::sync::Arc;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{Expr, LogExpr, MetricExpr};
 use tailwater_logql::metric::{self, Column, Evaluated, EvaluationLimits, Leaf, SampleKey, SampleQuery, Series, Steps};
-use tailwater_model::{Labels, Limits, Timestamp};
+use tailwater_model::{LabelSet, Labels, Limits, Timestamp};
 
 use super::file::InputStream;
 use crate::Pairs;
-use crate::replay::stream_of;
 
 /// Most lines that the queries of one test read, summed over all its turns.
 const MAX_READS: usize = 200_000_000;
@@ -39,7 +38,7 @@ struct Entry<'a> {
 /// A line that has passed a log query.
 pub(super) struct Match {
     pub(super) time: Timestamp,
-    pub(super) stream: Pairs,
+    pub(super) labels: LabelSet,
     pub(super) text: String,
 }
 
@@ -228,7 +227,7 @@ impl<'a> Lines<'a> {
             runner.set_stream(&entry.stream);
             if let Some(matched) = runner.run(entry.time, entry.text.as_bytes(), &entry.metadata) {
                 let text = String::from_utf8_lossy(matched.line).into_owned();
-                matches.push(Match { time: entry.time, stream: stream_of(&matched.labels), text });
+                matches.push(Match { time: entry.time, labels: matched.labels, text });
             }
         }
         matches.reverse();

@@ -10,7 +10,9 @@ use tailwater_model::{EARLY_RESULT_INTERVAL, Timestamp};
 use super::clock_text;
 use super::file::{FiringAlert, Test};
 use super::lines::{Lines, Match};
+use crate::Quotes;
 use crate::alerts::{Alerts, Basis, Instance, State};
+use crate::replay::stream_of;
 use crate::replay::{Replay, TICK, recorded_labels, turn_from};
 use crate::{CompiledRule, MAX_LINES, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
 
@@ -94,9 +96,14 @@ impl<'a> Simulation<'a> {
 
         let subject = &self.subject;
         let Expr::Metric(expr) = &subject.rule.expr else {
-            let expand = |time, series, value, lines: &[String]| subject.instance(time, series, value, lines);
+            let expand = |time, series, value, quotes: &Quotes| subject.instance(time, series, value, quotes);
             while let Some(line) = self.arrivals.pop_front_if(|line| line.time <= end) {
-                self.replay.line(line.time, line.stream, &line.text, &expand);
+                self.replay.line(
+                    line.time,
+                    stream_of(&line.labels),
+                    subject.rule.quote_labelled(line.text, &line.labels),
+                    &expand,
+                );
                 self.replay.take_changes();
             }
             self.replay.advance(end, &expand);
@@ -181,7 +188,7 @@ impl Subject<'_> {
         let mut instances = Vec::new();
         for (series, value) in result {
             let lines = self.evidence(&series, now, turn)?;
-            instances.push(self.instance(now, series, value, &lines));
+            instances.push(self.instance(now, series, value, &Quotes::of(lines)));
         }
         Ok(instances)
     }
@@ -201,7 +208,7 @@ impl Subject<'_> {
         Ok(matches.into_iter().map(|line| line.text).collect())
     }
 
-    fn instance(&self, time: Timestamp, series: Pairs, value: f64, lines: &[String]) -> Instance {
+    fn instance(&self, time: Timestamp, series: Pairs, value: f64, quotes: &Quotes) -> Instance {
         self.lines.set_clock(time);
         let query = |text: &str| self.lines.query(text, time.saturating_sub(self.offset));
         let context = TemplateContext {
@@ -211,7 +218,7 @@ impl Subject<'_> {
             query: &query,
             link: &|_| String::new(),
         };
-        self.rule.instance(series, value, lines, &context)
+        self.rule.instance(series, value, quotes, &context)
     }
 }
 

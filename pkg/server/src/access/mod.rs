@@ -141,6 +141,17 @@ impl Access {
         }
     }
 
+    /// Returns true if a [`Caller::principal`] is a token that is no longer valid, and `new` is a
+    /// token of the same name, as far as that is known.
+    pub(crate) fn replaces_token(&self, new: &Identity, principal: &str, name: Option<&str>) -> bool {
+        let tokens = &self.credentials.borrow().tokens;
+        let is_valid =
+            tokens.hash_of(principal).is_some_and(|hash| tokens.check(principal, &hash, self.clock.now()).is_ok());
+        // The principal of a JWT is a role and a name.
+        let are_tokens = new.method == Method::Token && !principal.contains(' ');
+        are_tokens && !is_valid && name.is_none_or(|name| name == new.name)
+    }
+
     /// Reads the files of credentials. `None` if access control is off.
     ///
     /// # Errors

@@ -75,7 +75,7 @@ pub(crate) async fn bind(host: &str, port: u16) -> Result<TcpListener, Error> {
         "" => "0.0.0.0",
         host => host.trim_start_matches('[').trim_end_matches(']'),
     };
-    let bound = TcpListener::bind((host, port)).await;
+    let bound = tailwater_net::listen(host, port).await;
     bound.map_err(|source| Error::Bind { address: format!("{host}:{port}"), source })
 }
 

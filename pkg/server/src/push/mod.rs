@@ -126,7 +126,7 @@ impl PushReceiver {
 
         let role = caller.credential().map(|caller| &caller.identity.role);
         let mut labels = role.map(|role| role.config().set_labels.clone()).unwrap_or_default();
-        let agent = self.sessions.named_agent(&caller, &tenant, request.headers())?;
+        let agent = self.sessions.named_agent(self.access.as_deref(), &caller, &tenant, request.headers())?;
         // An agent's token must not give its lines the ID of another agent.
         if agent.is_some() || (caller.may(Right::Agent) && !caller.may(Right::Admin)) {
             labels.insert(AGENT_LABEL.to_owned(), agent.as_ref().map(|agent| agent.id.clone()).unwrap_or_default());

@@ -30,7 +30,7 @@ use crate::params;
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// A cached answer would be of another moment.
-const NOT_CACHED: [(axum::http::HeaderName, &str); 1] = [(CACHE_CONTROL, "no-store")];
+pub(super) const NOT_CACHED: [(axum::http::HeaderName, &str); 1] = [(CACHE_CONTROL, "no-store")];
 
 pub(crate) async fn mark(State(app): State<Arc<App>>, caller: Caller, request: Request) -> Result<Response, ApiError> {
     let context = parse_request(&app, &caller, request).await?;
@@ -66,7 +66,7 @@ pub(crate) async fn credential_ended(app: &App, caller: &Caller) -> ApiError {
     }
 }
 
-fn parse_arrivals(context: &QueryContext) -> Result<ArrivalsRequest<'_>, ApiError> {
+pub(super) fn parse_arrivals(context: &QueryContext) -> Result<ArrivalsRequest<'_>, ApiError> {
     let after = context.form.get("after");
     if after.is_empty() {
         return Err(ApiError::bad_request("the parameter after is missing; /api/v1/mark returns a mark for it"));
@@ -106,7 +106,7 @@ fn parse_wait(form: &Form) -> Result<Duration, ApiError> {
 
 /// Encodes the response of a log query, with `mark` and `more` at the end of its `data`.
 fn encode(app: &App, context: &QueryContext, found: &Arrivals) -> Result<Vec<u8>, ApiError> {
-    let Arrivals { lines, mark, has_more, warnings } = found;
+    let Arrivals { lines, mark, has_more, warnings, .. } = found;
     let entries =
         lines.iter().map(|(line, text)| ResultEntry { timestamp: line.timestamp, line: text, labels: &line.labels });
     let stats = QueryStats { returned: lines.len() as u64, took: context.started_at.elapsed(), ..Default::default() };

@@ -139,11 +139,17 @@ pub(crate) async fn set(State(app): State<Arc<App>>, caller: Caller, request: Re
     check_name(&group.name)?;
 
     let rules: Vec<_> = group.rules.iter().map(|rule| Audit::typed(&format!("{}: {}", rule.name, rule.expr))).collect();
-    let names =
-        [("namespace", Audit::typed(&namespace)), ("group", Audit::typed(&group.name)), ("rules", rules.into())];
-    audit(&app, &caller, "rules.set", &scope, &names)?;
-
-    ruler.set_group(&scope, &namespace, group).await.map_err(api_error)?;
+    let names = [
+        ("namespace", Audit::typed(&namespace)),
+        ("group", Audit::typed(&group.name)),
+        ("rules", rules.into()),
+        ("labels", group.rules.iter().map(|rule| audited_pairs(&group.labels_of(rule))).collect()),
+        ("annotations", group.rules.iter().map(|rule| audited_pairs(&rule.annotations)).collect()),
+    ];
+    ruler
+        .set_group(&scope, &namespace, group, &|| audit(&app, &caller, "rules.set", &scope, &names))
+        .await
+        .map_err(api_error)?;
     Ok(accepted())
 }
 
@@ -160,10 +166,15 @@ pub(crate) async fn delete(
     let namespace = namespace.unwrap_or_default();
 
     let names = [("namespace", Audit::typed(&namespace)), ("group", group.as_deref().map(Audit::typed).into())];
-    audit(&app, &caller, "rules.deleted", &scope, &names)?;
-
-    ruler.delete(&scope, &namespace, group.as_deref()).await.map_err(api_error)?;
+    ruler
+        .delete(&scope, &namespace, group.as_deref(), &|| audit(&app, &caller, "rules.deleted", &scope, &names))
+        .await
+        .map_err(api_error)?;
     Ok(accepted())
+}
+
+fn audited_pairs(pairs: &BTreeMap<String, String>) -> serde_json::Value {
+    pairs.iter().map(|(name, text)| (name, Audit::typed(text))).collect()
 }
 
 fn accepted() -> Response {

@@ -197,11 +197,11 @@ fn ruler(app: &App) -> Result<&Ruler, ApiError> {
     app.rules.ruler.as_deref().map_err(|_reason| off())
 }
 
-/// Records a change before it is made.
-fn audit(app: &App, caller: &Caller, event: &str, scope: &Scope, names: &[(&str, Value)]) -> Result<(), ApiError> {
-    let Some(access) = &app.access else { return Ok(()) };
+/// See [`tailwater_ruler::Record`].
+fn audit(app: &App, caller: &Caller, event: &str, scope: &Scope, names: &[(&str, Value)]) -> bool {
+    let Some(access) = &app.access else { return true };
     let fields = [&[("tenant", scope.tenant.as_str().into())], names].concat();
-    access.audit.record(event, caller.credential(), &fields)
+    access.audit.record(event, caller.credential(), &fields).is_ok()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
@@ -212,7 +212,7 @@ fn api_error(error: Error) -> ApiError {
         Error::Folder { .. } | Error::ReadOnly(_) | Error::Unreadable { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         Error::NoGroup | Error::NoNamespace | Error::NoRule(_) => StatusCode::NOT_FOUND,
         Error::OtherRole => StatusCode::FORBIDDEN,
-        Error::Contended | Error::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
+        Error::Contended | Error::Unrecorded | Error::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
     ApiError::new(status, error.to_string())
 }

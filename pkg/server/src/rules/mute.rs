@@ -60,8 +60,8 @@ async fn change(
     let until = duration.map(|duration| app.clock.now().saturating_add(duration));
 
     let event = if until.is_some() { "rules.muted" } else { "rules.unmuted" };
-    audit(app, caller, event, scope, &[("rule", Audit::typed(name)), ("until", until.map(format_time).into())])?;
-    ruler.mute(scope, name, until).await.map_err(api_error)?;
+    let fields = [("rule", Audit::typed(name)), ("until", until.map(format_time).into())];
+    ruler.mute(scope, name, until, &|| audit(app, caller, event, scope, &fields)).await.map_err(api_error)?;
 
     let data = json!({"name": name, "mutedUntil": until.map(format_time)});
     Ok(response::ok("application/json", json!({"status": "success", "data": data}).to_string()))

@@ -23,7 +23,9 @@ pub(crate) async fn rules(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Response, ApiError> {
-    let Some(mut status) = status(&app, &caller, &headers).await? else { return Ok(success(&json!({"groups": []}))) };
+    let Some(mut status) = status(&app, &caller, &headers, &uri).await? else {
+        return Ok(success(&json!({"groups": []})));
+    };
 
     let form = Form::parse(b"", uri.query().unwrap_or_default()).map_err(ApiError::bad_request)?;
     let is_alerting = match form.get("type").to_ascii_lowercase().as_str() {
@@ -51,21 +53,32 @@ pub(crate) async fn alerts(
     State(app): State<Arc<App>>,
     caller: Caller,
     headers: HeaderMap,
+    uri: Uri,
 ) -> Result<Response, ApiError> {
-    let status = status(&app, &caller, &headers).await?.unwrap_or_default();
+    let status = status(&app, &caller, &headers, &uri).await?.unwrap_or_default();
+    let silent = status.groups.iter().filter(|group| group.is_silent);
+    let warnings: Vec<_> = silent
+        .map(|group| {
+            format!("the alerts of {}/{} are missing, because its member does not answer", group.file, group.name)
+        })
+        .collect();
+
     let rules = status.groups.into_iter().flat_map(|group| group.rules);
     let alerts: Vec<_> = rules.filter_map(|rule| rule.alerting).flat_map(|alerting| alerting.alerts).collect();
 
     let mut data = json!({"alerts": alerts});
-    // The list lacks the alerts of a member that does not answer.
+
     if !status.problems.is_empty() {
         data["problems"] = json!(status.problems);
     }
-    Ok(success(&data))
+    if warnings.is_empty() {
+        return Ok(success(&data));
+    }
+    Ok(response::ok("application/json", json!({"status": "success", "data": data, "warnings": warnings}).to_string()))
 }
 
 /// Returns `None` for a caller that may not read. Grafana asks with any credential.
-async fn status(app: &App, caller: &Caller, headers: &HeaderMap) -> Result<Option<Status>, ApiError> {
+async fn status(app: &App, caller: &Caller, headers: &HeaderMap, uri: &Uri) -> Result<Option<Status>, ApiError> {
     if !app.config.ruler.enable_api {
         return Err(ApiError::not_found());
     }
@@ -74,6 +87,12 @@ async fn status(app: &App, caller: &Caller, headers: &HeaderMap) -> Result<Optio
     }
 
     let scope = scope(app, caller, headers)?;
+    // Alerts quote lines.
+    if let Some(audit) = app.audit_of_reads() {
+        let fields = [("tenant", scope.tenant.as_str().into()), ("route", uri.path().into()), ("query", "".into())];
+        audit.record("query", caller.credential(), &fields)?;
+    }
+
     let mut status = match &app.rules.ruler {
         Ok(ruler) => ruler.status(&scope).await,
         Err(_) if scope.is_restricted => Status { problems: vec!["no rule runs".to_owned()], ..Status::default() },

@@ -135,6 +135,7 @@ impl MatchedLines {
     }
 
     fn add_run(&mut self, entries: &Entries, run: &Run, evaluator: &mut Evaluator) {
+        let mut has_backfill = false;
         for (entry, number) in entries.entries(run).iter().zip(run.first..) {
             let position = entries.position(number);
             if position.seq > self.through {
@@ -142,7 +143,11 @@ impl MatchedLines {
             }
             if position.is_backfill() {
                 let time = Timestamp(entry.timestamp);
-                self.backfill.add(BackfillSpan { first: time, last: time, ..evaluator.backfill_span(run) });
+                // The span need only cover the matches, so one of them is enough.
+                has_backfill = has_backfill || evaluator.run(run, entries, entry).is_some();
+                if has_backfill {
+                    self.backfill.add(BackfillSpan { first: time, last: time, ..evaluator.backfill_span(run) });
+                }
                 continue;
             }
             let Some(hit) = evaluator.run(run, entries, entry) else { continue };

@@ -92,14 +92,25 @@ export const writtenOp = ({ op, wildcards }) => (wildcards ? (op === '=~' ? '=' 
 export const writtenValues = ({ op, values, wildcards }) =>
   wildcards ?? values.map(/[<>]/.test(op) ? String : writeValue);
 
+/** @param {string} expression */
+function levelsMatching(expression) {
+  try {
+    const regex = new RegExp(`^(?:${expression.replace('(?i)', '')})$`, 'i');
+    return [...LEVELS, 'critical', 'warning', 'trace'].filter((name) => regex.test(name));
+  } catch {
+    return [];
+  }
+}
+
 /**
  * @param {string} op
  * @param {string[]} values
  * @returns {Term | null}
  */
 function levelTerm(op, values) {
+  if (op.includes('~')) return levelTerm(op === '=~' ? '=' : '!=', levelsMatching(values[0]));
   const names = values.map((value) => value.toLowerCase().replace(/ing$/, ''));
-  if (names.some((name) => rankOf(name) === UNKNOWN && name !== LEVELS[UNKNOWN]) || op.includes('~')) return null;
+  if (names.some((name) => rankOf(name) === UNKNOWN && name !== LEVELS[UNKNOWN]) || !names.length) return null;
   const named = names.map(rankOf);
   const first = severityOf(named[0]);
   /** @param {number} rank */

@@ -16,7 +16,8 @@ pub struct BackfillSpan {
     pub last: Timestamp,
 }
 
-/// Spans that cover every matching line of backfill in the batches of a read.
+/// Spans that cover every matching line of backfill in the batches of a read. Each has one, except
+/// from members of 0.3.0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SkippedBackfill(Vec<BackfillSpan>);
 

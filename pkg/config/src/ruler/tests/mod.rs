@@ -111,6 +111,7 @@ fn settings_become_destinations_in_their_spelling() {
         kind: ReceiverKind::Slack,
         url: SecretSource::Text(secret("https://hooks.example/hush")),
         matches: labels(&[("level", "01")]),
+        tenants: Vec::new(),
         group_wait: Duration::from_secs(5),
         repeat: Duration::from_secs(4 * 3600),
     };
@@ -119,6 +120,7 @@ fn settings_become_destinations_in_their_spelling() {
         kind: ReceiverKind::Webhook,
         url: SecretSource::File("/run/url".into()),
         matches: BTreeMap::new(),
+        tenants: Vec::new(),
         group_wait: Duration::ZERO,
         repeat: Duration::from_secs(3600),
     };

@@ -101,6 +101,12 @@ impl SlidingWindow {
         self.runner.run(time, line, metadata)
     }
 
+    /// Same as [`SampleRunner::labels`].
+    #[must_use]
+    pub fn labels(&self, number: SeriesNumber) -> Option<&Labels> {
+        self.runner.labels(number)
+    }
+
     /// Adds the last sample. Returns false if neither this window nor a later one contains it.
     pub fn add(&mut self, (number, value): (SeriesNumber, f64), key: SampleKey) -> bool {
         if !self.pane.contains(key.timestamp) {

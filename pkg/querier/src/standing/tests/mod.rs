@@ -308,7 +308,11 @@ impl World {
     }
 
     fn request(&self, queries: &[impl AsRef<str>], step: u64) -> StandingRequest {
-        let queries = queries.iter().map(|query| StandingQuery { expr: metric(query.as_ref()), is_early: false });
+        let queries = queries.iter().map(|query| StandingQuery {
+            expr: metric(query.as_ref()),
+            is_early: false,
+            keeps_lines: true,
+        });
         StandingRequest {
             views: self.views.clone(),
             queries: queries.collect(),

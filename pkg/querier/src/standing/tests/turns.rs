@@ -283,3 +283,18 @@ async fn lookback_cuts_only_longer_windows() {
         assert_eq!(results[0].warnings, [""; 0], "the rule would hold its alerts for ever");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn later_lines_do_not_displace_those_of_a_turn() {
+    let (world, node) = World::with_node();
+    let mut set = world.stand(&[r#"sum(count_over_time({app="a"} | line_format "<{{__line__}}>" [10m]))"#]);
+    next_turn(&mut set).await;
+
+    let texts: Vec<_> =
+        (1..=30).map(|second: i64| (second, second.to_string())).filter(|(second, _)| *second != 10).collect();
+    node.push(&texts.iter().map(|(second, text)| world.line(*second, text)).collect::<Vec<_>>()).await;
+    let turn = next_turn(&mut set).await;
+
+    let found = set.lines_of(0)[0].find(&[&std::collections::BTreeMap::new()], &(Timestamp(0)..turn.time), false);
+    assert_eq!(Vec::from_iter(found[0].iter().map(|line| &line.text)), ["<5>", "<6>", "<7>", "<8>", "<9>"]);
+}

@@ -82,7 +82,7 @@ pub(crate) async fn connect(
 ) -> Result<Response, CodedError> {
     let requester = Requester::new(&app, caller, &request)?;
     let tenant = requester.tenant()?.clone();
-    app.sessions.named_agent(&requester.caller, &tenant, request.headers())?;
+    app.sessions.named_agent(app.access.as_deref(), &requester.caller, &tenant, request.headers())?;
     request::check_ready(&app)?;
 
     let response = match tail::accept(request.method(), request.headers()) {
@@ -169,7 +169,8 @@ impl AgentConnection {
         let caller = &self.requester.caller;
 
         let known = state.table.agent(&key.tenant, &key.id);
-        check_id(caller, &key.id, known).map_err(|reason| closed(protocol::CLOSE_FORBIDDEN, reason))?;
+        check_id(self.app.access.as_deref(), caller, &key.id, known)
+            .map_err(|reason| closed(protocol::CLOSE_FORBIDDEN, reason))?;
         let most = config.max_per_tenant;
         if known.is_none() && most > 0 && !state.table.has_room_for_agent(&key.tenant, most) {
             hub.metrics.refused("agents.max_per_tenant");
@@ -182,6 +183,7 @@ impl AgentConnection {
         let agent = state.table.update_agent(key, |agent| {
             agent.connect(hello, hub.member(), config.max_sources, self.app.clock.now());
             agent.owner = caller.principal();
+            agent.owner_name = caller.credential().map(|credential| credential.identity.name.clone());
             agent.owner_issuer = caller.issuer().map(str::to_owned);
             agent.keeps_streams = hello.keeps_streams && hello.always_sends && agent.owner.is_none();
             agent.clone()

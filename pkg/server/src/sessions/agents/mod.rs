@@ -19,6 +19,7 @@ use tailwater_sessions::{Agent, AgentKey, COUNTED_LEVELS, SourceCounts, Table, i
 use super::api::json_response;
 use super::request::Requester;
 use super::{Hub, Urgency, sync};
+use crate::access::Access;
 use crate::access::{Caller, CodedError};
 use crate::api_error::ApiError;
 use crate::app::App;
@@ -27,12 +28,16 @@ use crate::http::response;
 const OTHER_TOKEN: &str = "agent_id belongs to another token";
 
 /// Checks that a caller may use an ID, which `known` has at present. The error is the reason.
-fn check_id(caller: &Caller, id: &str, known: Option<&Agent>) -> Result<(), &'static str> {
+fn check_id(access: Option<&Access>, caller: &Caller, id: &str, known: Option<&Agent>) -> Result<(), &'static str> {
     let Some(credential) = caller.credential() else { return Ok(()) };
     let issuer = known.and_then(|agent| agent.owner_issuer.as_deref());
     match (&credential.identity.agent, known.and_then(|agent| agent.owner.as_ref())) {
         (Some(bound), _) if bound != id => Err("the token is bound to another agent_id"),
-        (None, Some(owner)) if !caller.is(owner, issuer) => Err(OTHER_TOKEN),
+        (None, Some(owner)) if !caller.is(owner, issuer) => {
+            let name = known.and_then(|agent| agent.owner_name.as_deref());
+            let is_successor = access.is_some_and(|access| access.replaces_token(&credential.identity, owner, name));
+            if is_successor && caller.may(Right::Agent) { Ok(()) } else { Err(OTHER_TOKEN) }
+        }
         _ => Ok(()),
     }
 }
@@ -45,6 +50,7 @@ impl Hub {
     /// 400 for an invalid ID, 403 for one that the caller may not use.
     pub(crate) fn named_agent(
         &self,
+        access: Option<&Access>,
         caller: &Caller,
         tenant: &TenantId,
         headers: &HeaderMap,
@@ -56,7 +62,7 @@ impl Hub {
 
         let id = header.to_str().ok().filter(|id| is_agent_id(id));
         let id = id.ok_or_else(|| ApiError::bad_request("X-Tailwater-Agent is no ID of an agent"))?;
-        let checked = self.read(|table| check_id(caller, id, table.agent(tenant.as_str(), id)));
+        let checked = self.read(|table| check_id(access, caller, id, table.agent(tenant.as_str(), id)));
         checked.map_err(|reason| ApiError::new(StatusCode::FORBIDDEN, reason))?;
 
         Ok(caller.may(Right::Agent).then(|| AgentKey::new(tenant.as_str(), id)))
@@ -194,6 +200,7 @@ pub(crate) async fn forget(
         agent.last_seen = app.clock.now();
         agent.owner = None;
         agent.owner_issuer = None;
+        agent.owner_name = None;
         agent.sources = Vec::new();
     };
     hub.change(Urgency::Now, |table| table.update_agent(&agent.key(), forget));

@@ -1,0 +1,67 @@
+//! `/api/v1/doubts`: reasons why a lack of lines after a mark may not mean what it seems to.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse as _, Response};
+use serde_json::json;
+use tailwater_client::HttpClient;
+use tailwater_explore::hints::Audience;
+use tailwater_explore::misreadings::find_misreadings;
+use tailwater_explore::selection::Selection;
+use tailwater_model::format::format_time;
+use tailwater_querier::ArrivalsRequest;
+use tokio::time::timeout;
+
+use super::marks::{NOT_CACHED, parse_arrivals};
+use super::{QueryContext, parse_request};
+use crate::access::Caller;
+use crate::api_error::ApiError;
+use crate::app::App;
+use crate::http::response;
+use crate::own_routes;
+
+const BACKFILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) async fn doubts(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let http = HttpClient::new(own_routes::endpoint(&app, &request)?);
+    let context = parse_request(&app, &caller, request).await?;
+
+    let backfill = timeout(BACKFILL_TIMEOUT, find_backfill(&app, &context)).await;
+    let unfinished = "not all lines after the mark were searched for backfill, which does not count";
+    let mut doubts = Vec::from_iter(backfill.unwrap_or_else(|_elapsed| Ok(Some(unfinished.to_owned())))?);
+
+    if context.form.get("check_query") != "false" {
+        doubts
+            .extend(find_misreadings(&http, &Selection::of_logql(context.form.get("query")), Audience::Terminal).await);
+    }
+
+    let body = json!({ "status": "success", "data": { "doubts": doubts } });
+    Ok((NOT_CACHED, response::ok(response::JSON_UTF8, body.to_string())).into_response())
+}
+
+async fn find_backfill(app: &App, context: &QueryContext) -> Result<Option<String>, ApiError> {
+    let mut after = context.form.get("after").to_owned();
+    loop {
+        let request = ArrivalsRequest { after: &after, wait: Duration::ZERO, ..parse_arrivals(context)? };
+        let page = app.querier.arrivals(request).await?;
+
+        if let Some(span) = page.backfill {
+            let stream = span.stream.map(|stream| format!(" in {stream}")).unwrap_or_default();
+            return Ok(Some(format!(
+                "matching lines were stored after the mark{stream}, but as backfill, which does not count. They date from \
+                 {}; check the clock and the time zone of their program",
+                format_time(span.first)
+            )));
+        }
+        if !page.has_more {
+            return Ok(None);
+        }
+        after = page.mark;
+    }
+}
