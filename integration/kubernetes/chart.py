@@ -13,6 +13,7 @@ import urllib.parse
 import urllib.request
 from base64 import b64decode
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from support import IMAGE, NODE_ADDRESS, PATIENCE_SECONDS, TOP, Namespace, Object, run, wait_for
@@ -44,10 +45,12 @@ def node_values(namespace: Namespace) -> Object:
     }
 
 
-def helm(namespace: Namespace, *values: Object, check: bool = True) -> subprocess.CompletedProcess[str]:
+def helm(
+    namespace: Namespace, *values: Object, check: bool = True, chart: Path = CHART
+) -> subprocess.CompletedProcess[str]:
     """Installs or upgrades the release, without waiting for its pods."""
     text = json.dumps(merged(node_values(namespace), *values))
-    command = ["helm", "upgrade", "--install", RELEASE, str(CHART), "--namespace", namespace.name, "--values", "-"]
+    command = ["helm", "upgrade", "--install", RELEASE, str(chart), "--namespace", namespace.name, "--values", "-"]
     return run(*command, stdin=text, check=check)
 
 

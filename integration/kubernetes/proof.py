@@ -10,6 +10,7 @@ from pathlib import Path
 
 import chart
 from proof_judge import Judge
+from proof_maintenance import Operator
 from support import IMAGE, TOP, Namespace, Object, wait_for
 
 RELEASE = Path(os.environ["TAILWATER_TEST_RELEASE"])
@@ -201,3 +202,22 @@ class Proof(unittest.TestCase):
             self.reinstall_chart(values)
 
         judge.finish(WITHOUT_OUTAGE)
+
+    def maintain(self, bucket: chart.Bucket | None) -> Operator:
+        operator = Operator(self, bucket)
+        operator.install_over(RELEASE / "packaging/helm/tailwater", RELEASE_IMAGE)
+        operator.import_history()
+        operator.begin_incidents()
+        operator.replace_secrets("admin-token", "agent-token", "grafana-token", "metrics-token")
+
+        operator.roll_back()
+        operator.check("roll back")
+        operator.upgrade(CHANGED_VALUES)
+        operator.check("upgrade again")
+        return operator
+
+    def test_maintenance_single(self) -> None:
+        self.maintain(None).enlarge_volume()
+
+    def test_maintenance_cluster(self) -> None:
+        self.maintain(chart.start_minio(self)).replace_secrets("cluster-secret")

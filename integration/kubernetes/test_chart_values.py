@@ -196,6 +196,24 @@ class Values(unittest.TestCase):
         cluster = config_of(render(CLUSTER, {"cluster": {"replicationFactor": 3}}))
         self.assertEqual(cluster["ingester"], {"wal": {"max_mb": 4608}, "copies_max_mb": 13824})
 
+    def test_limits_that_delete_change_only_with_the_pod(self) -> None:
+        own = {"name": "TAILWATER_STORAGE_MAX_BYTES", "value": "1TB"}
+        objects = render({"retention": "30d", "extraEnv": [own]})
+        variables = pod_of(objects, "StatefulSet/tailwater")["spec"]["containers"][0]["env"]
+
+        self.assertIn({"name": "TAILWATER_LIMITS_CONFIG_RETENTION_PERIOD", "value": "30d"}, variables)
+        self.assertEqual([variable for variable in variables if variable["name"] == own["name"]], [own])
+
+    def test_pods_suit_ipv6_and_selinux(self) -> None:
+        context = {"seLinuxOptions": {"type": "spc_t"}}
+        objects = render({"agent": {"podSecurityContext": context}, "podSecurityContext": {"runAsUser": None}})
+        agent = pod_of(objects, "DaemonSet/tailwater-agent")["spec"]
+
+        self.assertEqual(agent["securityContext"], agent["securityContext"] | context | {"runAsUser": 0})
+        self.assertNotIn("runAsUser", pod_of(objects, "StatefulSet/tailwater")["spec"]["securityContext"])
+        self.assertIn("--metrics-listen=[::]:3101", agent["containers"][0]["args"])
+        self.assertEqual(config_of(objects)["server"]["http_listen_address"], "::")
+
     def test_config_sets_any_key_and_text_stays_text(self) -> None:
         labels = {"a": "x: y\n---\nkind: Pod\n", "b": "{{ .Release.Name }}", "c": "007", "d": "no", "e": "' # \""}
         own = {

@@ -1,5 +1,6 @@
 """The plain manifests: they start, and they say the same as the chart."""
 
+import re
 import secrets
 import unittest
 from typing import Any
@@ -34,12 +35,15 @@ CLUSTER: Object = {
 # Keys that only Helm or the API server set, and those that name the ConfigMap and the secrets.
 OWN_KEYS = {
     "app.kubernetes.io/instance",
+    "checksum/cluster-secret",
     "checksum/config",
     "kubectl.kubernetes.io/default-container",
     "clusterIPs",
     "configMap",
     "envFrom",
 }
+# Kustomize names a ConfigMap by its content, so its limits need no variables.
+OWN_VARIABLES = re.compile("secretKeyRef|_RETENTION_|_MAX_BYTES")
 
 
 def kustomize(name: str, namespace: Namespace) -> list[Object]:
@@ -51,12 +55,13 @@ def kustomize(name: str, namespace: Namespace) -> list[Object]:
 
 def comparable(value: Any) -> Any:
     if isinstance(value, list):
-        return [comparable(item) for item in value if "secretKeyRef" not in str(item) or "image" in item]
+        return [comparable(item) for item in value if not OWN_VARIABLES.search(str(item)) or "image" in item]
     if not isinstance(value, dict):
         return value
     if "clusterIP" in value:
         value = {**value, "clusterIP": value["clusterIP"] == "None"}
-    return {key: comparable(inner) for key, inner in value.items() if key not in OWN_KEYS}
+    kept = {key: comparable(inner) for key, inner in value.items() if key not in OWN_KEYS}
+    return {key: inner for key, inner in kept.items() if inner != []}
 
 
 class Manifests(unittest.TestCase):

@@ -147,6 +147,8 @@ agent:
   podLabels: {}
   podAnnotations: {}
   priorityClassName: ""
+  # It is merged into that of the pod. Where SELinux is enforced: {seLinuxOptions: {type: spc_t}}.
+  podSecurityContext: {}
   nodeSelector: {kubernetes.io/os: linux}
   # The default tolerates all taints, so that no node's logs are left out.
   tolerations: [{operator: Exists}]

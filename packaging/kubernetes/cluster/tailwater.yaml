@@ -2,7 +2,7 @@
 data_dir: /var/lib/tailwater
 
 server:
-  http_listen_address: 0.0.0.0
+  http_listen_address: '::'
   http_listen_port: 3100
   grpc_listen_port: 9095
   # Time in which an ingester flushes its log. With the pause of preStop, it must stay below

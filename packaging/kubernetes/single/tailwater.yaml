@@ -1,7 +1,7 @@
 data_dir: /var/lib/tailwater
 
 server:
-  http_listen_address: 0.0.0.0
+  http_listen_address: '::'
   http_listen_port: 3100
   # A time below terminationGracePeriodSeconds.
   graceful_shutdown_timeout: 30s

@@ -110,18 +110,31 @@
 {{- $size := (get .Values $component).persistence.size -}}
 {{- $wanted := include "tailwater.mebibytes" $size | int64 -}}
 {{- $limitsStore := not (or (include "tailwater.storageUrl" .) (hasKey (.Values.config.storage | default dict) "max_bytes")) -}}
+{{- $templates := dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" $namespace $name) -}}
 {{- range $number := until (ternary (int .Values.ingester.replicas) 1 .Values.cluster.enabled) -}}
   {{- $claim := printf "data-%s-%d" $name $number -}}
-  {{- $present := dig "spec" "resources" "requests" "storage" "" (lookup "v1" "PersistentVolumeClaim" $namespace $claim) -}}
+  {{- $found := lookup "v1" "PersistentVolumeClaim" $namespace $claim -}}
+  {{- $present := dig "spec" "resources" "requests" "storage" "" $found -}}
   {{- $mebibytes := include "tailwater.mebibytes" $present | int64 -}}
   {{- if and $mebibytes (lt $mebibytes $wanted) -}}
     {{- fail (printf "The volume %s has only %s. Set %s.persistence.size to that, or enlarge it first: kubectl -n %s patch pvc %s -p '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"%s\"}}}}'" $claim $present $component $namespace $claim $size) -}}
+  {{- end -}}
+  {{- $capacity := dig "status" "capacity" "storage" "" $found -}}
+  {{- $real := include "tailwater.mebibytes" $capacity | int64 -}}
+  {{- if and $real (lt $real $wanted) -}}
+    {{- fail (printf "The volume %s has not grown beyond %s. Wait until it has, or set %s.persistence.size back. This shows why: kubectl -n %s describe pvc %s" $claim $capacity $component $namespace $claim) -}}
+  {{- end -}}
+  {{- /* A claim cannot shrink, so one that has failed to grow must not prevent all upgrades. */ -}}
+  {{- if and $real (lt $real $mebibytes) -}}
+    {{- $present = $capacity -}}
+    {{- range $templates }}{{ $present = .spec.resources.requests.storage }}{{ end -}}
+    {{- $mebibytes = min $real (include "tailwater.mebibytes" $present | int64) -}}
   {{- end -}}
   {{- if and $limitsStore (gt $mebibytes $wanted) -}}
     {{- fail (printf "The volume %s has %s, and the smaller size %s would delete its oldest lines. Set server.persistence.size to %s, or choose the limit in config.storage.max_bytes." $claim $present $size $present) -}}
   {{- end -}}
 {{- end -}}
-{{- range dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" $namespace $name) -}}
+{{- range $templates -}}
   {{- /* Kubernetes rewrites a size such as 2.3Gi in a unit that is unknown here. */ -}}
   {{- $mebibytes := include "tailwater.mebibytes" .spec.resources.requests.storage | int64 -}}
   {{- if and $mebibytes (ne $mebibytes $wanted) -}}

@@ -13,7 +13,7 @@ its structure.
 {{- define "tailwater.config" -}}
 {{- $values := .Values -}}
 {{- $hasBucket := include "tailwater.storageUrl" . -}}
-{{- $server := dict "http_listen_address" "0.0.0.0" "http_listen_port" 3100 -}}
+{{- $server := dict "http_listen_address" "::" "http_listen_port" 3100 -}}
 {{- $_ := set $server "graceful_shutdown_timeout" (ternary "100s" "30s" (not (empty $hasBucket))) -}}
 {{- $config := dict "data_dir" "/var/lib/tailwater" "server" $server -}}
 {{- if ne (include "tailwater.tenant" .) "fake" -}}
@@ -99,4 +99,36 @@ its structure.
 {{- $config := include "tailwater.config" . | fromYaml -}}
 {{- $_ := unset ($config.ingester | default dict) "wal" -}}
 {{- toYaml $config -}}
+{{- end }}
+
+{{/*
+The settings that delete lines, as variables, which take precedence over the file. Helm writes the
+ConfigMap first, so an upgrade or a rollback that then fails would leave its limits to the next
+restart. Takes (list $ CONFIG).
+*/}}
+{{- define "tailwater.deletingLimits" -}}
+{{- $ := first . -}}
+{{- $config := last . -}}
+{{- $limits := $config.limits_config | default dict -}}
+{{- $variables := dict
+  "TAILWATER_STORAGE_MAX_BYTES" (dig "max_bytes" 0 ($config.storage | default dict))
+  "TAILWATER_COMPACTOR_RETENTION_ENABLED" (dig "retention_enabled" false ($config.compactor | default dict))
+  "TAILWATER_LIMITS_CONFIG_RETENTION_PERIOD" (dig "retention_period" "0s" $limits)
+  "TAILWATER_LIMITS_CONFIG_RETENTION_STREAM" (dig "retention_stream" list $limits | toJson) -}}
+
+{{- /* Variables of the user stay in force. */ -}}
+{{- range $.Values.extraEnv }}{{ $_ := unset $variables .name }}{{ end -}}
+{{- range $source := $.Values.extraEnvFrom -}}
+  {{- $kind := ternary "ConfigMap" "Secret" (empty $source.secretRef) -}}
+  {{- $found := lookup "v1" $kind $.Release.Namespace (or $source.secretRef $source.configMapRef).name -}}
+  {{- /* Without a connection, any of them may be in there. */ -}}
+  {{- if not $found }}{{ $variables = dict }}{{ end -}}
+  {{- range keys ($found.data | default dict) }}{{ $_ := unset $variables (print ($source.prefix | default "") .) }}{{ end -}}
+{{- end -}}
+
+{{- range $name, $value := $variables }}
+{{- if not (or (kindIs "invalid" $value) (contains "${" (toString $value))) }}
+- {name: {{ $name }}, value: {{ include "tailwater.text" $value | replace "$" "$$" | toJson }}}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -63,6 +63,14 @@ volumeMounts:
   {{- $_ := set $labels "azure.workload.identity/use" "true" -}}
 {{- end -}}
 {{- $annotations := dict "checksum/config" (sha256sum $text) "kubectl.kubernetes.io/default-container" "tailwater" -}}
+{{- /* A member that started later with a new secret would not hear the others. */ -}}
+{{- if include "tailwater.needsClusterSecret" $ -}}
+  {{- $secret := get (include "tailwater.secrets" $ | fromYaml) "cluster-secret" -}}
+  {{- with $values.existingSecret -}}
+    {{- $secret = dig "data" "cluster-secret" "" (lookup "v1" "Secret" $.Release.Namespace .) | b64dec -}}
+  {{- end -}}
+  {{- $_ := set $annotations "checksum/cluster-secret" (sha256sum $secret | trunc 8) -}}
+{{- end -}}
 {{- /* A pod gets its workload identity when it is created. */ -}}
 {{- with $values.serviceAccount.annotations -}}
   {{- $_ := set $annotations "checksum/account" (toYaml . | sha256sum) -}}
@@ -128,7 +136,8 @@ spec:
         {{- $sources = prepend $sources (dict "secretRef" (dict "name" .)) }}
       {{- end }}
       {{- include "tailwater.present" (dict "envFrom" $sources) | indent 6 }}
-      {{- if or $isMember $values.storage.azure.accountName $values.extraEnv }}
+      {{- $limits := include "tailwater.deletingLimits" (list $ $config) }}
+      {{- if or $limits $isMember $values.storage.azure.accountName $values.extraEnv }}
       env:
         {{- if $isMember }}
         - name: TAILWATER_MEMBERLIST_NODE_NAME
@@ -147,6 +156,7 @@ spec:
         {{- with $values.storage.azure.accountName }}
         - {name: AZURE_STORAGE_ACCOUNT_NAME, value: {{ quote . }}}
         {{- end }}
+        {{- with $limits }}{{ trim . | nindent 8 }}{{ end }}
         {{- with $values.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
       {{- end }}
       ports:

@@ -25,10 +25,8 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 20
       {{- /* Root owns the logs, so it reads them without any capability. */}}
-      securityContext:
-        runAsUser: 0
-        runAsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+      {{- $context := dict "runAsUser" 0 "runAsGroup" 65532 "seccompProfile" (dict "type" "RuntimeDefault") }}
+      securityContext: {{- mergeOverwrite $context ($agent.podSecurityContext | default dict) | toYaml | nindent 8 }}
       {{- include "tailwater.present" (pick .Values "imagePullSecrets") | indent 6 }}
       {{- include "tailwater.present" (pick $agent "priorityClassName" "nodeSelector" "tolerations" "affinity") | indent 6 }}
       containers:
@@ -40,7 +38,9 @@ spec:
             - --addr={{ include "tailwater.pushUrl" . }}
             - {{ print "--org-id=" (include "tailwater.tenant" .) | quote }}
             - --state=/var/lib/tailwater/agent.state
-            - --metrics-listen=0.0.0.0:3101
+            {{- if not (contains "--metrics-listen" (toString $agent.extraArgs)) }}
+            - "--metrics-listen=[::]:3101"
+            {{- end }}
             {{- if .Values.auth.enabled }}
             - --bearer-token-file=/etc/tailwater-token/token
             {{- end }}
