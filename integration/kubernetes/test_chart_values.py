@@ -176,7 +176,8 @@ class Values(unittest.TestCase):
         namespace = Namespace(self)
         objects = render(CLUSTER, namespace=namespace.name, release=f"eu.{'x' * 50}")
 
-        names = [name.partition("/")[2] for name in as_stored(namespace, list(objects.values())) if "Role" not in name]
+        stored = as_stored(namespace, list(objects.values()))
+        names = [name.partition("/")[2] for name in stored if "Role" not in name and "ConfigMap" not in name]
         # A StatefulSet with a longer name is accepted, but gets no pods.
         self.assertEqual(max(map(len, names)), len("-credentials") + 43)
         self.assertEqual([len(name) - len("StatefulSet/") for name in objects if "StatefulSet/" in name], [52])
@@ -197,12 +198,11 @@ class Values(unittest.TestCase):
         self.assertEqual(cluster["ingester"], {"wal": {"max_mb": 4608}, "copies_max_mb": 13824})
 
     def test_limits_that_delete_change_only_with_the_pod(self) -> None:
-        own = {"name": "TAILWATER_STORAGE_MAX_BYTES", "value": "1TB"}
-        objects = render({"retention": "30d", "extraEnv": [own]})
-        variables = pod_of(objects, "StatefulSet/tailwater")["spec"]["containers"][0]["env"]
+        objects = render({"retention": "30d"})
+        mounted = "ConfigMap/" + pod_of(objects, "StatefulSet/tailwater")["spec"]["volumes"][0]["configMap"]["name"]
 
-        self.assertIn({"name": "TAILWATER_LIMITS_CONFIG_RETENTION_PERIOD", "value": "30d"}, variables)
-        self.assertEqual([variable for variable in variables if variable["name"] == own["name"]], [own])
+        self.assertEqual(objects[mounted]["data"], objects["ConfigMap/tailwater"]["data"])
+        self.assertNotIn(mounted, render({"retention": "7d"}))
 
     def test_pods_suit_ipv6_and_selinux(self) -> None:
         context = {"seLinuxOptions": {"type": "spc_t"}}

@@ -1,6 +1,5 @@
 """The plain manifests: they start, and they say the same as the chart."""
 
-import re
 import secrets
 import unittest
 from typing import Any
@@ -42,8 +41,6 @@ OWN_KEYS = {
     "configMap",
     "envFrom",
 }
-# Kustomize names a ConfigMap by its content, so its limits need no variables.
-OWN_VARIABLES = re.compile("secretKeyRef|_RETENTION_|_MAX_BYTES")
 
 
 def kustomize(name: str, namespace: Namespace) -> list[Object]:
@@ -55,13 +52,12 @@ def kustomize(name: str, namespace: Namespace) -> list[Object]:
 
 def comparable(value: Any) -> Any:
     if isinstance(value, list):
-        return [comparable(item) for item in value if not OWN_VARIABLES.search(str(item)) or "image" in item]
+        return [comparable(item) for item in value if "secretKeyRef" not in str(item) or "image" in item]
     if not isinstance(value, dict):
         return value
     if "clusterIP" in value:
         value = {**value, "clusterIP": value["clusterIP"] == "None"}
-    kept = {key: comparable(inner) for key, inner in value.items() if key not in OWN_KEYS}
-    return {key: inner for key, inner in kept.items() if inner != []}
+    return {key: comparable(inner) for key, inner in value.items() if key not in OWN_KEYS}
 
 
 class Manifests(unittest.TestCase):
@@ -77,6 +73,7 @@ class Manifests(unittest.TestCase):
                 # The manifests take the bucket and the cluster's secret from a secret of the user.
                 chart.pop("Secret/tailwater-credentials", None)
                 expected = parse_yaml(chart.pop("ConfigMap/tailwater")["data"]["tailwater.yaml"])
+                chart = {key: item for key, item in chart.items() if not key.startswith("ConfigMap/")}
                 if name == "cluster":
                     del expected["storage"]
                 (config_map,) = [plain.pop(key) for key in list(plain) if key.startswith("ConfigMap/")]

@@ -102,33 +102,9 @@ its structure.
 {{- end }}
 
 {{/*
-The settings that delete lines, as variables, which take precedence over the file. Helm writes the
-ConfigMap first, so an upgrade or a rollback that then fails would leave its limits to the next
-restart. Takes (list $ CONFIG).
+The name of the ConfigMap that pods mount. Takes (list $ TEXT). Helm writes ConfigMaps first, so
+under a fixed name an upgrade that then fails would leave its retention to the next restart.
 */}}
-{{- define "tailwater.deletingLimits" -}}
-{{- $ := first . -}}
-{{- $config := last . -}}
-{{- $limits := $config.limits_config | default dict -}}
-{{- $variables := dict
-  "TAILWATER_STORAGE_MAX_BYTES" (dig "max_bytes" 0 ($config.storage | default dict))
-  "TAILWATER_COMPACTOR_RETENTION_ENABLED" (dig "retention_enabled" false ($config.compactor | default dict))
-  "TAILWATER_LIMITS_CONFIG_RETENTION_PERIOD" (dig "retention_period" "0s" $limits)
-  "TAILWATER_LIMITS_CONFIG_RETENTION_STREAM" (dig "retention_stream" list $limits | toJson) -}}
-
-{{- /* Variables of the user stay in force. */ -}}
-{{- range $.Values.extraEnv }}{{ $_ := unset $variables .name }}{{ end -}}
-{{- range $source := $.Values.extraEnvFrom -}}
-  {{- $kind := ternary "ConfigMap" "Secret" (empty $source.secretRef) -}}
-  {{- $found := lookup "v1" $kind $.Release.Namespace (or $source.secretRef $source.configMapRef).name -}}
-  {{- /* Without a connection, any of them may be in there. */ -}}
-  {{- if not $found }}{{ $variables = dict }}{{ end -}}
-  {{- range keys ($found.data | default dict) }}{{ $_ := unset $variables (print ($source.prefix | default "") .) }}{{ end -}}
-{{- end -}}
-
-{{- range $name, $value := $variables }}
-{{- if not (or (kindIs "invalid" $value) (contains "${" (toString $value))) }}
-- {name: {{ $name }}, value: {{ include "tailwater.text" $value | replace "$" "$$" | toJson }}}
-{{- end }}
-{{- end }}
+{{- define "tailwater.configName" -}}
+{{- printf "%s-config-%s" (include "tailwater.fullname" (first .)) (last . | trim | sha256sum | trunc 10) -}}
 {{- end }}

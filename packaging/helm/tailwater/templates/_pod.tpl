@@ -136,8 +136,7 @@ spec:
         {{- $sources = prepend $sources (dict "secretRef" (dict "name" .)) }}
       {{- end }}
       {{- include "tailwater.present" (dict "envFrom" $sources) | indent 6 }}
-      {{- $limits := include "tailwater.deletingLimits" (list $ $config) }}
-      {{- if or $limits $isMember $values.storage.azure.accountName $values.extraEnv }}
+      {{- if or $isMember $values.storage.azure.accountName $values.extraEnv }}
       env:
         {{- if $isMember }}
         - name: TAILWATER_MEMBERLIST_NODE_NAME
@@ -156,7 +155,6 @@ spec:
         {{- with $values.storage.azure.accountName }}
         - {name: AZURE_STORAGE_ACCOUNT_NAME, value: {{ quote . }}}
         {{- end }}
-        {{- with $limits }}{{ trim . | nindent 8 }}{{ end }}
         {{- with $values.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
       {{- end }}
       ports:
@@ -208,8 +206,7 @@ spec:
   volumes:
     - name: config
       configMap:
-        name: {{ include "tailwater.fullname" $ | quote }}
-        items: [{key: {{ ternary "querier.yaml" "tailwater.yaml" (eq $component "querier") }}, path: tailwater.yaml}]
+        name: {{ include "tailwater.configName" (list $ $text) | quote }}
     {{- if eq $component "querier" }}
     {{- /* Sessions and the public keys of cookies. */}}
     - {name: data, emptyDir: {}}
