@@ -22,7 +22,7 @@ const ROLES: [(&str, &[&str]); 5] = [
 /// first match counts.
 const RIGHTS: [(&str, &[&str]); 10] = [
     ("agent", &["/api/v1/agents/connect"]),
-    ("push", &["/loki/api/v1/push", "/api/prom/push", "/otlp/"]),
+    ("push", &["/loki/api/v1/push", "/api/prom/push", "/otlp/", "/insert/"]),
     ("admin", &["/loki/api/v1/delete", "/api/v1/agents/"]),
     ("stream", &["/api/v1/stream/", "/api/v1/agents"]),
     ("any", &["/loki/api/v1/format_query", "/loki/api/v1/status/", "/prometheus/", "/api/v1/ticket", "/session"]),

@@ -11,6 +11,7 @@ mod columns;
 mod config_import;
 mod context;
 mod deletes;
+mod documents;
 mod drilldown;
 mod equal_entries;
 mod expect;

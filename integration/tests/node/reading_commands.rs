@@ -382,3 +382,20 @@ async fn compare_says_what_fell_or_ended() {
     let stray = text.lines().find(|row| row.ends_with("stray")).unwrap();
     assert_eq!(stray.split_whitespace().collect::<Vec<_>>(), ["0", "0.2", "1", "new", "stray"]);
 }
+
+#[tokio::test]
+async fn compare_finds_slow_lines_in_text() {
+    let shop = Shop::start().await;
+    let mut lines = Batch::new();
+    for n in 0..2000_i64 {
+        let millis = n % 31 + if n >= 1000 && n % 5 < 2 { 900 } else { 10 };
+        lines = lines.line(r#"{app="jobs"}"#, shop.start + n * SECOND * 3 / 10, &format!("INFO job took {millis} ms"));
+    }
+    shop.server.client().push_ok(&lines).await;
+
+    let text = shop.out(&["compare", "app=jobs", "--at", &rfc3339(shop.start + 300 * SECOND)]).await;
+    assert!(text.starts_with("Best explanation: detected_duration>="), "{text}");
+    assert!(text.contains("40 % of the lines after (400)"), "{text}");
+    let slow = shop.out(&["query", "app=jobs detected_duration>=900ms", "--limit=0", "-o", "raw"]).await;
+    assert_eq!(slow.lines().count(), 400);
+}

@@ -276,6 +276,34 @@ async fn renamed_or_emptied_file_ends_no_alert() {
 }
 
 #[tokio::test]
+async fn edited_rule_keeps_its_alert_in_an_existing_group() {
+    let folder = tempfile::tempdir().unwrap();
+    let files = [
+        ("old/a", json!([{"alert": "On", "expr": "vector(1)"}])),
+        ("old/b", json!([{"alert": "Other", "expr": "vector(1)"}])),
+        ("new/b", json!([{"alert": "Other", "expr": "vector(1)"}, {"alert": "On", "expr": "vector(2)"}])),
+    ];
+    for (name, rules) in files {
+        let path = folder.path().join(name.replace('/', "/fake/"));
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, json!({"groups": [{"name": "g", "interval": "1s", "rules": rules}]}).to_string()).unwrap();
+    }
+
+    let sink = Sink::start().await;
+    let config =
+        config(&sink, json!({"storage": {"type": "local", "local": {"directory": folder.path().join("old")}}}));
+    let server = config.start().await;
+    sink.wait_for("On", "firing").await;
+    server.terminate().await;
+
+    std::fs::remove_dir_all(folder.path().join("old")).unwrap();
+    std::fs::rename(folder.path().join("new"), folder.path().join("old")).unwrap();
+    let server = config.start().await;
+    wait_for_turns(&server.client(), "On").await;
+    assert_eq!(sink.alerts("On").len(), 1);
+}
+
+#[tokio::test]
 async fn bad_files_and_settings_are_reported_and_stop_nothing_else() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("fake")).unwrap();

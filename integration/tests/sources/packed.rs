@@ -149,3 +149,54 @@ async fn positions_survive_a_release_that_drops_their_text() {
 
     assert_numbered(&texts(&setup.stored().await), 0..5);
 }
+
+#[tokio::test]
+async fn following_agent_reads_rotations_that_were_compressed_in_its_absence() {
+    let setup = Setup::new().await;
+    setup.project.write("app.log.3.gz", gzip("never wanted\n"));
+    setup.project.write("app.log", numbered(0..3));
+    setup.finish(setup.agent(&["app.log", "--from-start"]), 0..3).await;
+
+    setup.project.write("app.log.2.gz", gzip(numbered(0..5)));
+    setup.project.write("app.log.1.gz", gzip(numbered(5..7)));
+    std::fs::remove_file(setup.project.path("app.log")).unwrap();
+    for end in [8, 9] {
+        setup.project.write("app.log", numbered(7..end));
+        setup.finish(setup.agent(&["app.log"]), 0..end).await;
+    }
+    assert!(setup.stored().await.iter().all(|entry| entry.label("filename").ends_with("app.log")));
+}
+
+#[tokio::test]
+async fn push_takes_folders_and_archives_and_goes_on_after_a_bad_file() {
+    let setup = Setup::new().await;
+    setup.project.write("logs/a.gz", &gzip("lost\n")[..12]);
+    setup.project.write("logs/b.log", numbered(0..2));
+    setup.project.write("logs/c.png", b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR");
+    setup.project.write("member.log", numbered(2..4));
+    shell(&setup.project, "tar czf logs/d.tgz member.log").await;
+
+    let process = setup.project.run(&["push", "--addr", &setup.url, "-l", "app=a", "missing.log", "logs"], 1).await;
+    assert_numbered(&texts(&setup.stored().await), 0..4);
+    assert_contains(
+        &process.stderr(),
+        &["missing.log: ", "a.gz: the compressed data is truncated", "c.png: is binary", "2 inputs not read whole"],
+    );
+}
+
+#[tokio::test]
+async fn rotations_of_a_log_that_was_empty_keep_their_equal_lines() {
+    let setup = Setup::new().await;
+    let line = format!("{:.0} ERROR no answer\n", jiff::Timestamp::now());
+    let args = ["agent", "app.log", "--from-start", "--no-follow", "--time=auto", "--addr", &setup.url];
+    setup.project.write("app.log", "");
+    setup.project.run(&args, 0).await;
+
+    setup.project.write("app.log.2.gz", gzip(line.repeat(3)));
+    setup.project.write("app.log.1.gz", gzip(line.repeat(2)));
+    setup.project.write("app.log", &line);
+    for _ in 0..2 {
+        setup.project.run(&args, 0).await;
+        assert_eq!(setup.stored().await.len(), 6);
+    }
+}

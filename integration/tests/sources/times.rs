@@ -292,3 +292,37 @@ async fn request_has_the_true_order_of_old_files() {
     assert_contains(&lines[0], &["3 lines, 2 services, 3000 ms"]);
     assert_contains(&lines[3], &["+1000 ms", "duplicate key"]);
 }
+
+#[tokio::test]
+async fn clock_keeps_its_day_when_it_is_sent_again_after_a_later_write() {
+    let setup = Setup::new().await;
+    let first = recently() - 2 * 86_400 * SECOND;
+    let line = format!("{} job\n", &clock(first, 0)["2026-01-02 ".len()..]);
+    setup.project.write("app.log", &line);
+    shell(&setup.project, &format!("touch -d @{} app.log", first / SECOND)).await;
+    let args = ["app.log", "--from-start", "--time=auto", "--input-zone=utc"];
+
+    setup.set_fault(Fault::NoAnswer);
+    let mut agent = setup.agent(&args);
+    setup.wait_for(1).await;
+    agent.stop("KILL").await;
+
+    setup.project.append("app.log", &line);
+    setup.set_fault(Fault::None);
+    setup.send_once(&args).await;
+    assert_eq!(offsets(&setup.stored().await, first), [0, 2 * 86_400 * SECOND]);
+}
+
+#[tokio::test]
+async fn push_names_its_assumptions_and_cut_traces_once() {
+    let setup = Setup::new().await;
+    setup.project.write("app.log", "10:00:00 ERROR a\n\tat a.B.c(B.java:1)\n\tat a.B.d(B.java:2)\n");
+
+    for (flag, hint, count) in
+        [("--time=auto", "--last-date", 1), ("--time=read", "--multiline", 1), ("--no-multiline", "--multiline", 0)]
+    {
+        let process =
+            setup.project.run(&["push", "--addr", &setup.url, "-l", "app=a", flag, "app.log", "app.log"], 0).await;
+        assert_eq!(process.stderr().matches(hint).count(), count, "{}", process.stderr());
+    }
+}

@@ -382,6 +382,12 @@ impl Tokens {
     pub fn hash_of(&self, id: &str) -> Option<Digest> {
         self.0.get(id).map(|known| known.identity.anchor)
     }
+
+    /// Returns the name of a listed token, even if it is no longer valid.
+    #[must_use]
+    pub fn name_of(&self, id: &str) -> Option<&str> {
+        self.0.get(id).map(|known| known.identity.name.as_str())
+    }
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tailwater_client::push::{BodyBuilder, BodyFormat};
-use tailwater_meaning::level;
+use tailwater_meaning::{Level, level};
 use tailwater_model::{Labels, Timestamp};
-use tailwater_sessions::{counted_as, level_of, source_of};
+use tailwater_sessions::{counted_as, source_of};
 use tailwater_source::{Detail, Entry, Event, Progress};
 use tailwater_visibility::redact::{Redactor, Scratch};
 
@@ -126,6 +126,8 @@ fn numbered<'a>(mut metadata: Metadata<'a>, line_number: &'a str) -> Metadata<'a
 struct Stream {
     /// The labels that it is sent with.
     labels: Labels,
+    /// The level that they name.
+    level: Option<Level>,
     totals: Totals,
 }
 
@@ -185,7 +187,8 @@ impl Request {
         }
 
         let number = self.builder.add_stream(&sent);
-        self.streams.push(Stream { labels: sent, totals: Totals::default() });
+        let level = level::from_labels(sent.iter()).map(Level::of_detected);
+        self.streams.push(Stream { labels: sent, level, totals: Totals::default() });
         self.numbers.insert(labels.clone(), number);
         number
     }
@@ -194,7 +197,7 @@ impl Request {
     fn push(&mut self, number: usize, time: Timestamp, line: &[u8], metadata: &[(&str, &str)]) {
         if self.tally.is_some() {
             let stream = &mut self.streams[number];
-            let level = level_of(level::detect(&stream.labels, metadata, line));
+            let level = level::of_entry(stream.level, metadata, line);
             stream.totals[0] += line.len() as u64;
             stream.totals[1 + counted_as(level)] += 1;
         }
@@ -214,7 +217,7 @@ impl Request {
         self.numbers.clear();
         self.recent.clear();
 
-        for Stream { labels, totals } in self.streams.drain(..) {
+        for Stream { labels, totals, .. } in self.streams.drain(..) {
             if let Some(tally) = &self.tally {
                 tally.add(source_of(|name| labels.get(name)), &totals);
             }

@@ -74,6 +74,7 @@ pub struct HttpClient {
     pub(crate) backfill_lines: u64,
     /// The same for the lines that a waiting delete request deletes.
     pub(crate) deleted_lines: u64,
+    pub(crate) dropped_lines: u64,
 }
 
 impl HttpClient {
@@ -87,6 +88,7 @@ impl HttpClient {
             push_mode: PushMode::Live,
             backfill_lines: 0,
             deleted_lines: 0,
+            dropped_lines: 0,
         }
     }
 
@@ -101,6 +103,7 @@ impl HttpClient {
             push_mode: PushMode::Live,
             backfill_lines: 0,
             deleted_lines: 0,
+            dropped_lines: 0,
         }
     }
 

@@ -8,6 +8,7 @@ use tailwater_yaml::Yaml;
 use super::Config;
 use super::auth::{Choices, Issuers, Networks, OwnPatterns, RoleConfigs, RoleMap};
 use super::cluster::{RateStrategy, Targets};
+use super::drops::DropRules;
 use super::formats::{
     Choice, FilePath, Flag, GrpcPort, Integer, Keyword, LogLevel, Mebibytes, OptionalFlag, OptionalPort, Size, Text,
     TextList, TimeSpan, ValueFormat,
@@ -244,5 +245,6 @@ pub(super) const LIMIT_KEYS: &[Key<Limits>] = key_table! { Limits;
     "volume_max_series" => volume_max_series: Integer<usize>,
     "retention_period" => retention_period: TimeSpan,
     "retention_stream" => retention_stream: RetentionRules,
+    "drop" => drop: DropRules,
     "deletion_mode" => deletion_mode: Choice<_>,
 };

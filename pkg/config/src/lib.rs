@@ -9,6 +9,7 @@ mod auth;
 mod check;
 mod cluster;
 mod document;
+mod drops;
 mod file;
 mod formats;
 mod hosts;

@@ -30,7 +30,7 @@ fn unit(path: &str, format: &str) -> &'static str {
         "Choice" | "Keyword" | "LogLevel" | "RateStrategy" | "Targets" | "OptionalBlockVersion" => "choice",
         "RoleConfigs" | "Labels" | "Headers" | "Map" => "map",
         "TextList" | "Choices" | "Networks" | "Origins" | "FrameOrigins" | "Hosts" | "Issuers" | "RoleMap"
-        | "OwnPatterns" | "RetentionRules" | "Addresses" | "Relabel" | "List" => "list",
+        | "OwnPatterns" | "RetentionRules" | "DropRules" | "Addresses" | "Relabel" | "List" => "list",
         other => panic!("{path}: the format {other} has no unit"),
     }
 }

@@ -217,8 +217,10 @@ pub(crate) async fn judge_terms(
             }
             Some(field) if *op == Operator::EQUAL && !values.iter().any(|value| field.values.contains_key(value)) => {
                 let known: Vec<_> = field.values.keys().cloned().collect();
-                if rigor == Rigor::Empty || nearest(&values.concat(), &known).is_some() {
-                    hints.push(format!("{subject} {term}; {}", advice(&values.concat(), &known, &lister)));
+                // A check for a value that is absent often names one like those that are present.
+                let wanted = values.concat();
+                if rigor == Rigor::Empty || known.iter().any(|value| value.eq_ignore_ascii_case(&wanted)) {
+                    hints.push(format!("{subject} {term}; {}", advice(&wanted, &known, &lister)));
                 }
             }
             _ => {}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tailwater_client::query::pages::{QUERY_RANGE_PATH, Warnings};
 use tailwater_client::{Error, HttpClient};
-use tailwater_filter::language::{Kind, Operator, Term, is_detected};
+use tailwater_filter::language::{Kind, LevelSet, Operator, Term, is_detected};
 use tailwater_filter::query_text::{QueryKind, first_selector};
 use tailwater_filter::{MatchOp, Matcher, label_name, matcher};
 use tailwater_logql::ast::{LabelFilter, LineOp, LineOperand, LogExpr, Stage};
@@ -47,8 +47,10 @@ pub fn find_misreadings<'a>(
         }
 
         let search = Box::pin(find_wrong_names(&mut lookup, selection, logql, audience));
-        let names = tokio::time::timeout(TIMEOUT, search).await.ok().and_then(Result::ok).unwrap_or_default();
-        names.iter().map(|sign| format!("in the last hour, {sign}")).collect()
+        match tokio::time::timeout(TIMEOUT, search).await {
+            Ok(Ok(names)) => names.iter().map(|sign| format!("in the last hour, {sign}")).collect(),
+            _ => vec!["the names in the query could not be checked against the lines of the last hour".to_owned()],
+        }
     })
 }
 
@@ -65,6 +67,9 @@ pub(crate) fn of_terms(terms: &[Term], labels: &[String]) -> Vec<String> {
             Term::Field { name, op, values } if !is_detected(name) => of_field(name, *op, values),
             _ => None,
         });
+    }
+    if LevelSet::passing(terms).is_empty() {
+        signs.push("no level passes all terms; write level=error,warn for either".to_owned());
     }
     signs.dedup();
     signs
@@ -98,7 +103,7 @@ fn of_word(word: &str, labels: &[String]) -> Option<String> {
         format!("did you mean {name}={value}?")
     } else if name == "level" && !rest.is_empty() {
         level_advice(value)
-    } else if word.contains('=') || matches!(word, "<" | ">") {
+    } else if word.contains(['=', '~']) || matches!(word, "<" | ">") {
         "a comparison is written as name=value or name>=number".to_owned()
     } else if word.contains(['|', '*', '^', '\\']) {
         "a regular expression stands between slashes, as in /failed|panic/".to_owned()
@@ -111,6 +116,13 @@ fn of_word(word: &str, labels: &[String]) -> Option<String> {
 }
 
 fn of_field(name: &str, op: Operator, values: &[String]) -> Option<String> {
+    if op == Operator::Match(MatchOp::Re)
+        && let [word] = values
+        && word.chars().all(char::is_alphabetic)
+        && name != "level"
+    {
+        return Some(format!("=~ matches a whole value; did you mean {name}=*{word}*?"));
+    }
     if op != Operator::EQUAL && name != "level" {
         return None;
     }
@@ -123,6 +135,11 @@ fn of_field(name: &str, op: Operator, values: &[String]) -> Option<String> {
     values.iter().find_map(|value| {
         if value.contains('|') && op == Operator::EQUAL {
             Some(format!("| is a part of the value {value}; did you mean {name}={}?", value.replace('|', ",")))
+        } else if let Some((from, to)) = value.split_once('-')
+            && name.contains("status")
+            && to.parse::<u16>().is_ok()
+        {
+            Some(format!("{value} is no range; did you mean {name}>={from} {name}<={to}?"))
         } else if value.contains('=') && values.len() > 1 {
             Some(format!("{value} was read as a value of {name}; separate terms by spaces alone"))
         } else if value.starts_with(['\'', '`', '“']) {

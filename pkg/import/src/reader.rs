@@ -6,8 +6,7 @@
 //! * A span that the server cannot return, or of which it warns, becomes a [`Gap`]. A server that
 //!   is away or denies access is an error, because all other requests would fail too.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,9 +14,8 @@ use serde::Deserialize;
 use tailwater_client::query::pages::QUERY_RANGE_PATH;
 use tailwater_client::response::{LogEntry, QueryResult, decode_query_response};
 use tailwater_client::{ClientError, Endpoint, HttpClient, RefusalCause, StatusCode, TransportError};
-use tailwater_model::Labels;
 use tailwater_model::parse::parse_duration;
-use tailwater_model::{Backoff, Timestamp};
+use tailwater_model::{Backoff, Labels, Timestamp};
 use tailwater_wire::response::OTHER_TENANTS_HINT;
 
 use crate::entry::is_internal;

@@ -32,6 +32,8 @@ pub struct Day {
     pub destination_lines: u64,
     /// Lines that the destination has refused. It may have some of them from elsewhere.
     pub refused_lines: u64,
+    /// Lines that the destination's rules have dropped.
+    pub dropped_lines: u64,
     /// True if the source could not return all lines.
     pub has_gap: bool,
     /// True if a server could not count all lines.
@@ -45,6 +47,8 @@ pub enum Verdict {
     Equal,
     /// The destination has refused this number of lines.
     Refused(u64),
+    /// The destination lacks only this number of lines, which its rules have dropped.
+    Dropped(u64),
     /// The source could not return all lines.
     Gap,
     /// A server could not count all lines.
@@ -64,14 +68,15 @@ impl Day {
             _ if self.refused_lines > 0 => Verdict::Refused(self.refused_lines),
             _ if self.has_gap => Verdict::Gap,
             _ if self.is_count_partial => Verdict::Unknown,
+            Ordering::Less if difference <= self.dropped_lines => Verdict::Dropped(difference),
             Ordering::Less => Verdict::Fewer(difference),
             Ordering::Greater => Verdict::More(difference),
             Ordering::Equal => Verdict::Equal,
         }
     }
 
-    /// Returns true if the counts differ by the refused lines and no others.
+    /// Returns true if the counts differ by the refused and dropped lines and no others.
     pub(crate) fn adds_up(&self) -> bool {
-        self.source_lines.checked_sub(self.destination_lines) == Some(self.refused_lines)
+        self.source_lines.checked_sub(self.destination_lines) == Some(self.refused_lines + self.dropped_lines)
     }
 }

@@ -15,8 +15,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tailwater_client::Endpoint;
 use tailwater_model::Timestamp;
-use tailwater_model::format::format_count;
-use tailwater_model::format::format_time;
+use tailwater_model::format::{format_count, format_time};
 use tokio::task::JoinSet;
 
 use crate::reader::{LOOKBACK_MARGIN, Reader};
@@ -220,10 +219,11 @@ impl Run {
                 day.has_gap |= has_gap;
                 return slices;
             }
-            Done::Copied { refused_lines, has_gap } => {
+            Done::Copied { refused_lines, dropped_lines, has_gap } => {
                 day.refused_lines += refused_lines;
+                day.dropped_lines += dropped_lines;
                 day.has_gap |= has_gap;
-                if refused_lines == 0 && !has_gap {
+                if refused_lines == 0 && dropped_lines == 0 && !has_gap {
                     self.state.done.insert(span.clone());
                     self.state.save();
                 }

@@ -6,8 +6,7 @@
 //! * Equal entries are in the same push.
 //! * A worker has one request in flight, and one page of each server in memory.
 
-use std::collections::HashMap;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,13 +17,12 @@ use tailwater_client::response::LogEntry;
 use tailwater_model::format::format_count;
 use tailwater_model::{Category, Labels};
 
-use crate::divide;
 use crate::entry::{self, Fingerprint, SERVICE_NAME};
 use crate::query::Query;
 use crate::reader::{Gap, Reader};
 use crate::scan::{Page, Scan};
 use crate::spans::{self, Span};
-use crate::{Error, Options, Progress, Selector, Side, survey};
+use crate::{Error, Options, Progress, Selector, Side, divide, survey};
 
 /// The work that an interruption can undo, per worker.
 const MAX_SLICE: Duration = Duration::from_mins(15);
@@ -58,7 +56,7 @@ impl Job {
 
 pub(crate) enum Done {
     Planned { slices: Vec<Job>, has_gap: bool },
-    Copied { refused_lines: u64, has_gap: bool },
+    Copied { refused_lines: u64, dropped_lines: u64, has_gap: bool },
     Counted { source_lines: u64, destination_lines: u64, is_partial: bool },
 }
 
@@ -133,7 +131,11 @@ impl Worker {
         for query in queries {
             refused_lines += self.copy_around_faults(query, span).await?;
         }
-        Ok(Done::Copied { refused_lines, has_gap: report_gaps(&mut self.source, "may be missing") })
+        let dropped_lines = self.pushes.destination().take_dropped_lines();
+        let mut status = self.progress.update();
+        status.copied_lines = status.copied_lines.saturating_sub(dropped_lines);
+        drop(status);
+        Ok(Done::Copied { refused_lines, dropped_lines, has_gap: report_gaps(&mut self.source, "may be missing") })
     }
 
     /// Divides a query where it fails, so that one unreadable stream costs no other its lines.

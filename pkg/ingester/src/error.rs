@@ -1,5 +1,7 @@
 //! Errors of pushes.
 
+use tailwater_wire::push::RefusedEntries;
+
 /// Class of a [`PushError`]. It determines the HTTP status and whether the sender should retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PushErrorKind {
@@ -30,11 +32,13 @@ pub struct PushError {
     /// Number of entries that were refused one by one. 0 if the push failed as a whole, or if
     /// entries have exceeded a rate, so that a retry may store more.
     pub refused_lines: u64,
+    /// The refused entries, if the push has not failed as a whole.
+    pub refused: Vec<RefusedEntries>,
 }
 
 impl PushError {
     pub(crate) fn new(kind: PushErrorKind, text: impl Into<String>) -> Self {
-        Self { kind, text: text.into(), refused_lines: 0 }
+        Self { kind, text: text.into(), refused_lines: 0, refused: Vec::new() }
     }
 
     /// The error of a push of two parts. It allows a retry if either part does.
@@ -43,6 +47,11 @@ impl PushError {
         let kind = if is_final(self.kind) && other.kind != PushErrorKind::BadRequest { other.kind } else { self.kind };
         let is_counted = self.refused_lines > 0 && other.refused_lines > 0;
         let refused_lines = if is_counted { self.refused_lines + other.refused_lines } else { 0 };
-        Self { kind, text: format!("{}; {}", self.text, other.text), refused_lines }
+        Self {
+            kind,
+            text: format!("{}; {}", self.text, other.text),
+            refused_lines,
+            refused: RefusedEntries::join(&self.refused, &other.refused),
+        }
     }
 }

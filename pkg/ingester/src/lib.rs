@@ -50,4 +50,5 @@ pub use self::quorum::Replication;
 pub use self::recover::RecoveryProgress;
 pub use self::replicas::{ReplicaConfig, ReplicaInfo, ReplicaStore};
 pub use self::replication_source::REPLICATION_NEEDS_WAL;
+pub use self::validate::stored_labels;
 pub use tailwater_store::wal::{Config as WalConfig, SyncPolicy};

@@ -91,6 +91,8 @@ pub enum Stage {
     Pattern(Text),
     /// `| detect`
     Detect,
+    /// `| detect duration`
+    DetectDuration,
     /// `| unpack`
     Unpack,
     /// `| line_format "…"`

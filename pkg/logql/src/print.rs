@@ -101,6 +101,7 @@ impl Display for Stage {
             Self::Regexp(pattern) => write!(f, "| regexp {pattern}"),
             Self::Pattern(pattern) => write!(f, "| pattern {pattern}"),
             Self::Detect => f.write_str("| detect"),
+            Self::DetectDuration => f.write_str("| detect duration"),
             Self::Context(lines) => write!(f, "| context {lines}"),
             Self::Unpack => f.write_str("| unpack"),
             Self::LineFormat(template) => write!(f, "| line_format {template}"),

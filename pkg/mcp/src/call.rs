@@ -178,13 +178,17 @@ impl<'a> Call<'a> {
         // The warnings about other times do not concern this answer.
         let aside = Call::new(self.connection, self.arguments, self.budget);
 
+        for doubt in tailwater_client::marks::doubts(&mut self.http(), &selection.logql, None).await {
+            answer.say(format!("Note: {}.", cut(&doubt, MAX_HINT_BYTES)));
+        }
+
         let ahead = range.end..range.end.saturating_add(MAX_LOOK_AHEAD);
         if let Ok(Ok(Some(entry))) =
             tokio::time::timeout(LOOK_BACK_TIMEOUT, aside.first(&selection.logql, &ahead, "forward")).await
         {
             let cause = if entry.timestamp > Timestamp::now() { ", so the clock of their sender is ahead" } else { "" };
             answer.say(format!(
-                "The query has later lines, the first at {}{cause}; a later to reaches them.",
+                "The query has later lines, the first at {}{cause}; the argument `to` reaches them.",
                 written(entry.timestamp)
             ));
             return;

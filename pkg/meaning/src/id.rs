@@ -5,9 +5,11 @@ use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
 use aho_corasick::{AhoCorasick, MatchKind};
+use memchr::memmem::Finder;
+use wide::u8x16;
 
 use crate::record::Field;
-use crate::scan::{UUID, contains, has_form, split_while, start_of};
+use crate::scan::{UUID, contains, has_form, lanes_within, split_while, start_of};
 use crate::{colour, header};
 
 /// Name of the structured metadata.
@@ -68,8 +70,28 @@ pub fn is_id_byte(byte: u8) -> bool {
 /// Returns the ID that a line without colours names.
 #[must_use]
 pub fn find(line: &[u8]) -> Option<&str> {
-    let id = by_name(line).or_else(|| in_brackets(line)).or_else(|| in_column(line)).or_else(|| in_access_log(line))?;
+    let id = by_name(line).or_else(|| by_form(line))?;
     str::from_utf8(id).ok()
+}
+
+/// Finds an ID without a name.
+fn by_form(line: &[u8]) -> Option<&[u8]> {
+    static PREFIX: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("req-"));
+
+    if !line.starts_with(b"[") && !may_have_hex_id(line) && PREFIX.find(line).is_none() {
+        return None;
+    }
+    in_brackets(line).or_else(|| in_column(line)).or_else(|| in_access_log(line))
+}
+
+/// Returns false if a line has no UUID and no trace ID. These fill a chunk wherever they begin.
+fn may_have_hex_id(line: &[u8]) -> bool {
+    let (chunks, _) = line.as_chunks();
+    chunks.iter().any(|chunk| {
+        let bytes = u8x16::from_array(*chunk);
+        let letters = lanes_within(bytes | u8x16::splat(0x20), b'a', b'f');
+        (letters | lanes_within(bytes, b'-', b'9')).all()
+    })
 }
 
 /// Returns the ID to follow from an entry. An agent's ID comes first, then a label or metadata with
@@ -213,7 +235,10 @@ fn in_brackets(line: &[u8]) -> Option<&[u8]> {
         let id = id_at(content)?;
         let is_whole = id.len() == content.len();
         let is_number = id.iter().all(u8::is_ascii_digit);
-        let is_first = at == 0 && is_whole && (is_number || id.iter().any(u8::is_ascii_alphabetic));
+        // A number is a process if a time follows, and may be the time itself.
+        let is_first = at == 0
+            && is_whole
+            && if is_number { header::find_time(line).is_none() } else { id.iter().any(u8::is_ascii_alphabetic) };
         (is_first || id.starts_with(b"req-") || is_uuid(id)).then_some(id)
     })
 }

@@ -334,6 +334,13 @@ fn is_whole_statement(entry: &[u8], text: &[u8], start: usize) -> bool {
 
 /// Returns the entry from its message on, which some loggers put on a later line than the header.
 fn from_message_on(entry: &[u8]) -> &[u8] {
+    if matches!(Record::of(entry), Some(Record::Json(_))) || is_pairs(first_line(entry)) {
+        return entry;
+    }
+    if let Some(start) = header::json_behind(entry) {
+        return &entry[start..];
+    }
+
     let mut start = level::line_of_header(entry);
     for index in 0..MAX_MESSAGE_LINES {
         let line = first_line(&entry[start..]);

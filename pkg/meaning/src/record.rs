@@ -65,6 +65,17 @@ impl<'a> Field<'a> {
         Self { key, raw, is_quoted, depth: 1, name: Name::new(key), parent: Name::default() }
     }
 
+    /// Returns the small letters and digits of its name.
+    pub(crate) fn name(&self) -> &[u8] {
+        self.name.as_bytes()
+    }
+
+    /// Returns the place of its value in the line that it is a part of.
+    pub(crate) fn span_in(&self, line: &[u8]) -> std::ops::Range<usize> {
+        let start = self.raw.as_ptr().addr().wrapping_sub(line.as_ptr().addr());
+        start..start.wrapping_add(self.raw.len())
+    }
+
     /// Returns the index of its name in a list of small letters and digits.
     pub(crate) fn rank(&self, names: &[&str]) -> Option<usize> {
         self.name.rank(names)

@@ -108,9 +108,7 @@ pub struct RecordValue {
 pub fn record_values(line: &[u8]) -> Option<Vec<RecordValue>> {
     let mut values = Vec::new();
     Record::of(line)?.visit(|field| {
-        // Every value is a part of the line.
-        let start = field.raw.as_ptr().addr().wrapping_sub(line.as_ptr().addr());
-        values.push(RecordValue { span: start..start.wrapping_add(field.raw.len()), role: FieldRole::of_field(field) });
+        values.push(RecordValue { span: field.span_in(line), role: FieldRole::of_field(field) });
     });
     Some(values)
 }

@@ -83,3 +83,9 @@ pub(crate) fn has_form(text: &[u8], form: &[u8]) -> bool {
 
 /// The form of a UUID, for [`has_form`].
 pub(crate) const UUID: &[u8] = b"xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx";
+
+/// Marks the bytes from `first` to `last`.
+#[inline]
+pub(crate) fn lanes_within(bytes: wide::u8x16, first: u8, last: u8) -> wide::u8x16 {
+    bytes.max(first.into()).min(last.into()).simd_eq(bytes)
+}

@@ -4,10 +4,9 @@
 //! * A word is replaced whole or not at all, so two IDs give one shape whatever their characters.
 //! * Status and exit codes stay, because they tell errors apart. So do quoted names.
 
-use crate::Request;
 use crate::scan::{UUID, has_form, is_any, is_name_byte, is_number, split_while};
 use crate::time::Written;
-use crate::trace;
+use crate::{Request, trace};
 
 /// Version of [`crate::Reading::shape`]. Summaries store shapes with this number, and are built
 /// anew for another. Raise it with every change that gives any line another shape.

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde::Deserialize;
-use tailwater_meaning::{Reading, Request, Section, TimeReader, id, level};
+use tailwater_meaning::{Preview, Reading, Request, Section, TimeReader, duration, id, level};
 use tailwater_model::Timestamp;
 
 #[derive(Debug, Deserialize, PartialEq, Eq)]
@@ -74,14 +74,30 @@ fn different_errors_have_different_shapes() {
     }
 }
 
+#[test]
+fn record_without_a_message_stays_whole() {
+    let record = r#"{"time":"2026-12-20T10:00:00Z","level":"error","action":"charge"}"#;
+    assert_eq!(Reading::of(record.as_bytes(), &[]).message, record);
+}
+
 fn ask_everything(text: &[u8]) {
     let reading = Reading::of(text, &[]);
     assert!(reading.signature().len() < 100_000 && reading.shape().len() < 100_000);
     assert!(id::of_entry(text, &[]).is_none_or(|id| id::ID_BYTES.contains(&id.len())));
     assert!(level::of_line(text).is_at_least(level::Level::Trace));
 
+    assert!(duration::find_in(text).is_none_or(|found| duration::to_seconds(found).parse::<f64>().is_ok()));
+
     for last_write in [Timestamp::MIN, Timestamp(1_800_000_000 * 1_000_000_000), Timestamp::MAX] {
-        TimeReader::new(jiff::tz::TimeZone::UTC).read(text, last_write);
+        let mut reader = TimeReader::new(jiff::tz::TimeZone::UTC);
+        let mut preview = Preview::new(&reader, last_write);
+        for line in text.split(|byte| *byte == b'\n') {
+            preview.add(line);
+        }
+        preview.apply_to(&mut reader);
+        for line in text.split(|byte| *byte == b'\n').chain([text]) {
+            reader.read(line, last_write);
+        }
     }
 
     let mut section = Section::COMPLETE;

@@ -89,8 +89,19 @@ pub struct Limits {
     pub retention_period: Duration,
     /// Retention of the lines of selected streams, which overrides `retention_period`.
     pub retention_stream: Vec<StreamRetention>,
+    /// The lines that are acknowledged and not stored.
+    pub drop: Vec<DropRule>,
     /// Effect of delete requests.
     pub deletion_mode: DeletionMode,
+}
+
+/// A rule for lines that are not stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DropRule {
+    /// The name under which they are counted.
+    pub name: String,
+    /// A valid log query.
+    pub query: String,
 }
 
 /// Retention of the streams that a selector matches. If several rules match a stream, the highest
@@ -221,6 +232,7 @@ impl Default for Limits {
             volume_max_series: 1000,
             retention_period: Duration::ZERO,
             retention_stream: Vec::new(),
+            drop: Vec::new(),
             deletion_mode: DeletionMode::FilterAndDelete,
         }
     }

@@ -173,9 +173,9 @@ impl<'a> Client<'a> {
             match request.request_async(self.transport).await.map_err(Error::from) {
                 Ok(response) => Ok(DeviceCode(response)),
                 // No user has taken part yet.
-                Err(Error::Refused(text) | Error::Misconfigured(text)) => {
-                    Err(Error::Misconfigured(format!("{text}; the client must also be allowed the device flow")))
-                }
+                Err(Error::Refused(text) | Error::Misconfigured(text)) => Err(Error::Misconfigured(format!(
+                    "{text}; check the client's secret, and that it is allowed the device flow"
+                ))),
                 Err(error) => Err(error),
             }
         })

@@ -22,6 +22,18 @@ pub(crate) fn with_secret_in_form(request: &HttpRequest) -> Option<HttpRequest> 
     Some(request)
 }
 
+/// Returns a request without the escapes in its header, if that has any.
+pub(crate) fn with_unescaped_secret(request: &HttpRequest) -> Option<HttpRequest> {
+    let mut request = request.clone();
+    let header = request.headers_mut().get_mut(AUTHORIZATION)?;
+    let escaped = STANDARD.decode(header.to_str().ok()?.strip_prefix("Basic ")?).ok()?;
+    let (plain, _) =
+        oauth2::url::form_urlencoded::parse(&escaped).next().filter(|(plain, _)| plain.as_bytes() != escaped)?;
+
+    *header = format!("Basic {}", STANDARD.encode(&*plain)).parse().ok()?;
+    Some(request)
+}
+
 /// Returns true if a provider has not recognized the client.
 pub(crate) fn refuses_client(response: &HttpResponse) -> bool {
     let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();

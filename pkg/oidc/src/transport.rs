@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +26,8 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 pub struct Transport {
     ca_file: PathBuf,
     names: SettingNames,
+    /// The way of sending the secret that has last worked. Providers ban clients that keep failing.
+    secret_form: Arc<AtomicUsize>,
 }
 
 impl Transport {
@@ -33,7 +36,7 @@ impl Transport {
     #[must_use]
     pub fn new(ca_file: &Path, setting: &'static str) -> Self {
         let names = SettingNames { addr: "the address", tls_ca: setting, ..SettingNames::default() };
-        Self { ca_file: ca_file.to_owned(), names }
+        Self { ca_file: ca_file.to_owned(), names, secret_form: Arc::default() }
     }
 
     /// Checks the certificates and the proxy for a URL, without connecting. Blocks.
@@ -128,10 +131,19 @@ impl<'c> AsyncHttpClient<'c> for Transport {
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(async move {
-            let in_form = habits::with_secret_in_form(&request);
-            let mut response = self.send(request).await?;
-            if let Some(request) = in_form.filter(|_| habits::refuses_client(&response)) {
-                response = self.send(request).await?;
+            let forms =
+                [Some(request.clone()), habits::with_secret_in_form(&request), habits::with_unescaped_secret(&request)];
+            let mut forms: Vec<_> = (0..).zip(forms).filter_map(|(number, form)| Some((number, form?))).collect();
+            let known = self.secret_form.load(Ordering::Relaxed);
+            forms.sort_by_key(|(number, _)| *number != known);
+
+            let mut response = HttpResponse::default();
+            for (number, form) in forms {
+                response = self.send(form).await?;
+                if !habits::refuses_client(&response) {
+                    self.secret_form.store(number, Ordering::Relaxed);
+                    break;
+                }
             }
             Ok(response.map(habits::with_numbers))
         })

@@ -13,9 +13,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::job::{JobConfig, Source};
-use crate::relabel;
 use crate::status::RunningJob;
-use crate::{Settings, receivers};
+use crate::{Settings, receivers, relabel};
 
 /// Promtail has no limit. Servers refuse much shorter lines.
 const MAX_LINE_BYTES: usize = 16 << 20;

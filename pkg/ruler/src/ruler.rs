@@ -250,11 +250,14 @@ impl Ruler {
 
             // Its receivers may have been chosen for redacted lines, so an edit must not widen its
             // view.
-            let restricted = replaced.map(|(_, known)| known).filter(|known| {
-                (self.environment.views)(self.config.role_of(known), &scope.tenant)
-                    .is_ok_and(|views| views.restriction().is_some())
-            });
-            group.role.clone_from(restricted.map_or(&scope.role, |known| &known.role));
+            group.role.clone_from(&scope.role);
+            if let Some((_, known)) = replaced {
+                let views =
+                    (self.environment.views)(self.config.role_of(known), &scope.tenant).map_err(Error::Invalid)?;
+                if views.restriction().is_some() {
+                    group.role.clone_from(&known.role);
+                }
+            }
 
             if !record() {
                 return Err(Error::Unrecorded);

@@ -31,13 +31,23 @@ pub(crate) struct ApiError {
     pub(crate) retry_after: Option<u32>,
     /// See [`PushError::refused_lines`].
     pub(crate) refused_lines: u64,
+    /// See [`PushError::refused`].
+    pub(crate) refused: Vec<tailwater_wire::push::RefusedEntries>,
     /// True if the query might succeed with more memory.
     pub(crate) lacks_memory: bool,
 }
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        Self { status, text: text.into(), newline: false, retry_after: None, refused_lines: 0, lacks_memory: false }
+        Self {
+            status,
+            text: text.into(),
+            newline: false,
+            retry_after: None,
+            refused_lines: 0,
+            refused: Vec::new(),
+            lacks_memory: false,
+        }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "used with map_err")]
@@ -131,7 +141,8 @@ impl From<PushError> for ApiError {
             PushErrorKind::NoStreams => StatusCode::UNPROCESSABLE_ENTITY,
             PushErrorKind::Unavailable | PushErrorKind::StorageFailed => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let error = Self { refused_lines: error.refused_lines, ..Self::new(status, error.text) };
+        let error =
+            Self { refused_lines: error.refused_lines, refused: error.refused, ..Self::new(status, error.text) };
         if status == StatusCode::SERVICE_UNAVAILABLE { error.retry_after(RETRY_STORAGE) } else { error }
     }
 }

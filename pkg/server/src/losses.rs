@@ -8,10 +8,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tailwater_model::{LogId, Seq, SeqRange};
-use tailwater_store::ErrorKind;
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::{LineBounds, Loss};
-use tailwater_store::removals;
+use tailwater_store::{ErrorKind, removals};
 
 use crate::api_error::ApiError;
 use crate::app::App;

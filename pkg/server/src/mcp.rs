@@ -10,6 +10,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{MethodRouter, post};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tailwater_client::Endpoint;
 use tailwater_mcp::{Connection, Error, Logs, MAX_MESSAGE_BYTES};
@@ -59,12 +60,17 @@ async fn respond(app: Arc<App>, calls: &Shares, caller: &Caller, request: Reques
 
     let request = Request::from_parts(head, Bytes::copy_from_slice(&message));
 
-    // A `wait` ends with its credential, as a tail does. Its own request is refused at the same
-    // moment, but only a status makes the client renew the credential.
-    tokio::select! {
-        biased;
-        refusal = credential_ended(&app, caller) => Err(refusal),
-        response = tailwater_mcp::answer_http(Arc::new(api), request) => Ok(response.map(Body::new)),
+    // A `wait` ends with its credential, as a tail does.
+    let response = tokio::select! {
+        refusal = credential_ended(&app, caller) => return Err(refusal),
+        response = tailwater_mcp::answer_http(Arc::new(api), request) => response,
+    };
+
+    // The tool's own request may be refused first, but only a status makes the client renew the
+    // credential.
+    match credential_ended(&app, caller).now_or_never() {
+        Some(refusal) => Err(refusal),
+        None => Ok(response.map(Body::new)),
     }
 }
 

@@ -206,7 +206,18 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
             Route(group, RULES, routing::delete(delete)),
         ]
     });
-    pushes.into_iter().chain(others).chain(groups).collect()
+    pushes.into_iter().chain(document_routes(receiver)).chain(others).chain(groups).collect()
+}
+
+fn document_routes(receiver: &Arc<PushReceiver>) -> impl Iterator<Item = Route> {
+    use push::documents::{elastic, lines};
+
+    let of_lines = Arc::clone(receiver);
+    let of_bulks = Arc::clone(receiver);
+    let methods = routing::MethodFilter::GET.or(routing::MethodFilter::POST).or(routing::MethodFilter::PUT);
+    let bulks = routing::on(methods, move |request: Request| elastic::respond(of_bulks, request));
+    let json_lines = Route(lines::PATH, push::NEED, post(move |request: Request| lines::respond(of_lines, request)));
+    elastic::PATHS.map(|path| Route(path, push::NEED, bulks.clone())).into_iter().chain([json_lines])
 }
 
 fn router(app: Arc<App>, receiver: &Arc<PushReceiver>) -> Router {
@@ -261,7 +272,7 @@ async fn fallback(request: Request) -> Response {
 fn route_name(path: &str) -> &str {
     match path.rsplit('/').find(|segment| !segment.is_empty() && !segment.starts_with('{')).unwrap_or_default() {
         _ if path.contains("/ws/") => "tail",
-        "logs" => "push",
+        "logs" | "jsonline" | "elasticsearch" => "push",
         "query_range" => "query",
         name => name,
     }
@@ -376,7 +387,7 @@ mod tests {
         let mut registry = prometheus_client::registry::Registry::default();
         let metrics = crate::metrics::Metrics::register(&mut registry);
         let hub = crate::sessions::Hub::open(&config, &clock, &mut registry);
-        let distributor = push::distributor::Distributor::new(&config, &clock, None);
+        let distributor = push::distributor::Distributor::new(&config, &clock, None, Arc::default());
         let receiver = PushReceiver::new(&config, distributor, None, hub, config.tenant_limits(), metrics).unwrap();
         let describe = |Route(path, need, _)| match need {
             Need::Open => format!("{path} open"),

@@ -9,13 +9,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
-use tailwater_meaning::Section;
+use tailwater_meaning::{Section, TimeRules};
 use tailwater_model::format::{format_bytes, format_duration};
 use tailwater_model::{Labels, Timestamp};
 use tokio::time::Instant;
 
 use crate::context::Context;
+use crate::json_array::JsonArray;
 use crate::{Chunk, Detail, NoticeKind, Stream, lines, multiline, own_times};
 
 const MAX_BEHIND: Duration = Duration::from_secs(3600);
@@ -134,8 +134,10 @@ struct Output<M> {
     marks: Vec<M>,
     first_time: Timestamp,
     last_time: Timestamp,
-    /// The zone, if the lines have the times that their text names.
-    own_times: Option<TimeZone>,
+    /// `None` unless the input is a file or pipe whose lines are joined.
+    array: Option<JsonArray>,
+    /// The rules, if the lines have the times that their text names.
+    own_times: Option<TimeRules>,
     section: Section,
     /// `None` until it is asked for after the last line.
     deadline: Option<Instant>,
@@ -195,17 +197,40 @@ impl<M: Copy> Assembler<M> {
     pub(crate) fn use_own_times(&mut self) {
         for output in &mut self.outputs {
             output.own_times.clone_from(&self.context.options.own_times);
+            output.array =
+                matches!(self.context.options.multiline, crate::Multiline::StackTraces).then(JsonArray::default);
         }
         self.keeps_order = self.context.options.own_times.is_some();
     }
 
     /// Adds a line to an output that [`Self::set_streams`] has created. See [`fit`] for `size`.
     pub(crate) fn push(&mut self, output: usize, time: Timestamp, text: &[u8], size: u64, mark: M) {
+        let held = &mut self.outputs[output];
+        let array = held.array.as_mut().filter(|_array| size <= text.len() as u64);
+        let Some(split) = array.and_then(|array| array.split(text)) else {
+            return self.join(output, time, text, size, mark);
+        };
+        if split.follows_bracket {
+            held.text.clear();
+            self.marks.append(&mut held.marks);
+        }
+
+        for (index, part) in (split.added_before..).zip(split.lines) {
+            let time = own_times::of_array_part(self.outputs[output].own_times.as_ref(), part, time, index);
+            self.join(output, time, part, 0, mark);
+        }
+    }
+
+    fn join(&mut self, output: usize, time: Timestamp, text: &[u8], size: u64, mark: M) {
         let options = &self.context.options;
         let output = &mut self.outputs[output];
         let detail = self.next_detail.take();
         let stream = self.next_stream.take();
         let text = fit(&self.context, &output.stream.name, text, size);
+        if let Some(hint) = options.trace_hint.check(&text) {
+            self.context.sink.notify(NoticeKind::Info, &output.stream.name, hint);
+        }
+
         let has_room = multiline::has_room(&output.text, output.marks.len(), &text, options.max_line_bytes);
 
         if has_room && let Some(section) = options.multiline.follow(output.section, &output.text, &text) {
@@ -333,6 +358,7 @@ impl<M> Output<M> {
             marks: Vec::new(),
             first_time: Timestamp::MIN,
             last_time: Timestamp::MIN,
+            array: None,
             own_times: None,
             section: Section::default(),
             deadline: None,
@@ -343,7 +369,7 @@ impl<M> Output<M> {
         /// Capacity that an idle input keeps.
         const KEPT_BYTES: usize = 4 << 10;
         if !self.marks.is_empty() {
-            let time = own_times::of_record(self.own_times.as_ref(), &self.text, self.last_time);
+            let time = own_times::of_joined(self.own_times.as_ref(), &self.text, self.last_time);
             chunk.push(&self.stream, time.unwrap_or(self.first_time), &self.text);
             chunk.attach(self.detail);
             marks.append(&mut self.marks);

@@ -8,6 +8,7 @@
 //! `own_times`, `unpack`, `timed` (resuming by time), `sink` (full queues) and `context` (labels,
 //! retries).
 
+pub mod archive;
 mod assembler;
 pub mod broker;
 mod checkpoint;
@@ -19,10 +20,12 @@ mod file;
 pub mod fuzzing;
 mod http;
 mod journal;
+mod json_array;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
 mod ledger;
 pub mod lines;
+mod lookahead;
 mod multiline;
 mod notice;
 mod options;
@@ -49,10 +52,11 @@ pub use file::listing::{FileListing, is_binary, list_files};
 pub use file::service_name;
 pub use http::target as request_target;
 pub use ledger::{Counts, Ledger};
-pub use multiline::{Joined, Joiner};
+pub use lookahead::{AssumptionLog, Lookahead};
+pub use multiline::{Joined, Joiner, TraceHint};
 pub use notice::{Notice, NoticeKind};
 pub use options::{ApiServer, DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Start};
-pub use own_times::OwnTimes;
+pub use own_times::{MAX_AHEAD, OwnTimes};
 pub use process::Program;
 pub use queue::{Event, Queue};
 pub use sink::Sink;

@@ -1,12 +1,14 @@
 //! The choice of the rule by which a line continues the entry before it, and the waits for it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use jiff::tz::TimeZone;
-use tailwater_meaning::{Section, is_json};
+use tailwater_meaning::{Section, TimeRules, is_in_trace, is_json};
 use tailwater_model::Timestamp;
 
+use crate::json_array::JsonArray;
 use crate::{Multiline, own_times};
 
 const MAX_LINES: usize = 500;
@@ -47,6 +49,24 @@ pub(crate) fn has_room(entry: &[u8], lines: usize, line: &[u8], max_bytes: usize
     (1..MAX_LINES).contains(&lines) && entry.len() + line.len() < max_bytes
 }
 
+/// The advice to join stack traces, which all its clones give once. The default gives none.
+#[derive(Clone, Debug, Default)]
+pub struct TraceHint(Arc<AtomicBool>);
+
+impl TraceHint {
+    /// Creates the hint, which `is_wanted` if lines stay apart only by default.
+    pub fn new(is_wanted: bool) -> Self {
+        Self(Arc::new(is_wanted.into()))
+    }
+
+    /// Returns the advice if this is the first line of any stack trace.
+    #[inline]
+    pub fn check(&self, line: &[u8]) -> Option<&'static str> {
+        let is_first = self.0.load(Ordering::Relaxed) && is_in_trace(line) && self.0.swap(false, Ordering::Relaxed);
+        is_first.then_some("each line of a stack trace becomes an entry; --multiline joins them")
+    }
+}
+
 /// A complete entry.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Joined {
@@ -66,8 +86,9 @@ pub struct Joiner {
     text: Vec<u8>,
     lines: usize,
     last_time: Timestamp,
-    own_times: Option<TimeZone>,
+    own_times: Option<TimeRules>,
     section: Section,
+    array: JsonArray,
 }
 
 impl Joiner {
@@ -82,16 +103,47 @@ impl Joiner {
             last_time: Timestamp::MIN,
             own_times: None,
             section: Section::default(),
+            array: JsonArray::default(),
         }
     }
 
-    /// Declares the zone of lines that have [their own times](crate::OwnTimes).
-    pub fn with_own_times(self, own_times: Option<TimeZone>) -> Self {
+    /// Declares the rules of lines that have [their own times](crate::OwnTimes).
+    pub fn with_own_times(self, own_times: Option<TimeRules>) -> Self {
         Self { own_times, ..self }
     }
 
     /// Adds a line, and appends the entries that are complete to `entries`.
     pub fn push(&mut self, time: Timestamp, line: Bytes, entries: &mut Vec<Joined>) {
+        let split = if matches!(self.rule, Multiline::StackTraces) { self.array.split(&line) } else { None };
+        let Some(split) = split else { return self.join(time, line, entries) };
+        if split.follows_bracket {
+            self.first = None;
+        }
+        for (index, part) in (split.added_before..).zip(split.lines) {
+            self.join(
+                own_times::of_array_part(self.own_times.as_ref(), part, time, index),
+                line.slice_ref(part),
+                entries,
+            );
+        }
+    }
+
+    /// Returns true if the next line is split into records, so that its length does not matter.
+    pub fn splits(&self, line: &[u8]) -> bool {
+        matches!(self.rule, Multiline::StackTraces)
+            && self
+                .array
+                .clone()
+                .split(line)
+                .is_some_and(|split| split.lines.iter().all(|part| part.len() <= self.max_bytes))
+    }
+
+    /// Begins another input, after [`Self::take`].
+    pub fn begin_input(&mut self) {
+        self.array = JsonArray::default();
+    }
+
+    fn join(&mut self, time: Timestamp, line: Bytes, entries: &mut Vec<Joined>) {
         if let Some(first) = &self.first
             && has_room(self.held(), self.lines, &line, self.max_bytes)
             && let Some(section) = self.rule.follow(self.section, self.held(), &line)
@@ -128,7 +180,7 @@ impl Joiner {
             return Some(first);
         }
 
-        let time = own_times::of_record(self.own_times.as_ref(), &self.text, self.last_time).unwrap_or(first.time);
+        let time = own_times::of_joined(self.own_times.as_ref(), &self.text, self.last_time).unwrap_or(first.time);
         Some(Joined { time, text: std::mem::take(&mut self.text).into() })
     }
 

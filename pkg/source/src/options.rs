@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use std::sync::Arc;
 
-use jiff::tz::TimeZone;
 use regex::bytes::Regex;
+use tailwater_meaning::TimeRules;
 use tailwater_model::Timestamp;
 
 use crate::lines::EncodingChoice;
@@ -111,9 +111,10 @@ pub struct Options {
     pub keep_labels: Vec<String>,
     /// The rule that joins lines.
     pub multiline: Multiline,
-    /// Makes lines of files, pipes and programs keep the times in their text. Times without a zone
-    /// are in this one.
-    pub own_times: Option<TimeZone>,
+    /// The advice for the first stack trace that is not joined.
+    pub trace_hint: crate::TraceHint,
+    /// Makes lines of files, pipes and programs keep the times in their text.
+    pub own_times: Option<TimeRules>,
     /// Longer lines are cut.
     pub max_line_bytes: usize,
     /// The encoding of files and pipes.
@@ -147,6 +148,7 @@ impl Default for Options {
             labels: Vec::new(),
             keep_labels: Vec::new(),
             multiline: Multiline::Off,
+            trace_hint: crate::TraceHint::default(),
             own_times: None,
             max_line_bytes: 256 << 10,
             encoding: EncodingChoice::Auto,

@@ -13,19 +13,18 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
-use tailwater_meaning::TimeReader;
+use tailwater_meaning::{Preview, TimeReader, TimeRules, is_json};
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_duration;
 
 use crate::lines::{EncodingChoice, LineReader};
+use crate::lookahead::{self, SEARCHED_LINE_BYTES};
 
 /// Half of the time by which servers let a line be ahead by default.
-const MAX_AHEAD: Duration = Duration::from_secs(300);
+pub const MAX_AHEAD: Duration = Duration::from_secs(300);
 /// A time that is further ahead has another cause than its zone, and counts as none.
 const MAX_ZONE_ERROR: Duration = Duration::from_hours(26);
-/// The part of each line that a search for times keeps.
-const SEARCHED_LINE_BYTES: usize = 512 << 10;
+
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// Lines between which the input was idle for this long were not written together.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
@@ -88,8 +87,8 @@ pub(crate) struct Run {
 /// The times of the lines of one stream.
 #[derive(Debug)]
 pub struct OwnTimes {
-    zone: TimeZone,
-    reader: TimeReader,
+    rules: TimeRules,
+    pub(crate) reader: TimeReader,
     /// `None` until a line of the input has named a time.
     run: Option<Run>,
     /// Whole seconds repeat most often, so other times do not displace them.
@@ -111,20 +110,20 @@ pub struct OwnTimes {
 }
 
 impl OwnTimes {
-    /// Creates the times of one of many inputs. `zone` applies to times that name none.
-    pub fn new(zone: TimeZone) -> Self {
-        Self::remembering(zone, 1 << 10)
+    /// Creates the times of one of many inputs.
+    pub fn new(rules: TimeRules) -> Self {
+        Self::remembering(rules, 1 << 10)
     }
 
     /// Creates the times of a stream whose inputs may cover the same days. They take up to 20 MB.
-    pub fn for_several_inputs(zone: TimeZone) -> Self {
-        Self::remembering(zone, 200_000)
+    pub fn for_several_inputs(rules: TimeRules) -> Self {
+        Self::remembering(rules, 200_000)
     }
 
-    fn remembering(zone: TimeZone, times: usize) -> Self {
+    fn remembering(rules: TimeRules, times: usize) -> Self {
         Self {
-            reader: TimeReader::new(zone.clone()),
-            zone,
+            reader: TimeReader::new(rules.clone()),
+            rules,
             run: None,
             seconds: Counts::new(times),
             fractions: Counts::new(times),
@@ -148,12 +147,17 @@ impl OwnTimes {
     /// Begins another input of the same stream.
     pub fn begin_input(&mut self) {
         self.save_run();
-        self.reader = TimeReader::new(self.zone.clone());
+        self.reader = TimeReader::new(self.rules.clone());
         self.has_been_ahead = false;
         self.undated = Undated::Follows;
         self.idle = Duration::ZERO;
         self.waited = Duration::ZERO;
         self.has_lagged = false;
+    }
+
+    /// Takes the findings about the coming lines. Returns a message if they rest on assumptions.
+    pub fn adopt(&mut self, preview: &Preview) -> Option<String> {
+        lookahead::describe(&preview.apply_to(&mut self.reader))
     }
 
     /// Returns true if a line of the input has named a time.
@@ -215,7 +219,7 @@ impl OwnTimes {
         let mut reader = self.reader.clone();
         let limit = Timestamp::now().saturating_add(self.max_ahead);
         while let Ok(Some(line)) = lines.next_line() {
-            if let Some(time) = reader.read(&line.text, last_write).filter(|time| time.0 > 0 && *time <= limit) {
+            if let Some(time) = reader.read(&line.text, last_write).filter(|time| *time <= limit) {
                 return Some(time);
             }
         }
@@ -226,7 +230,7 @@ impl OwnTimes {
     ///
     /// `fallback` is the time of the line's arrival, and must grow from line to line.
     pub fn next(&mut self, line: &[u8], last_write: Timestamp, fallback: Timestamp) -> Timestamp {
-        match self.reader.read(line, last_write).filter(|time| time.0 > 0) {
+        match self.reader.read(line, last_write) {
             Some(time) if self.is_ahead(time) => self.replace_time_ahead(time, fallback),
             Some(time) => self.take_time(time),
             None => {}
@@ -336,70 +340,83 @@ impl OwnTimes {
     }
 }
 
-/// The time of an entry that is JSON over several lines, whose first line cannot tell. `last_line`
-/// is the time that its last line got, which keeps equal entries apart.
-pub(crate) fn of_record(zone: Option<&TimeZone>, entry: &[u8], last_line: Timestamp) -> Option<Timestamp> {
+/// The time of an entry that is JSON over several lines, whose first line cannot tell.
+pub(crate) fn of_joined(rules: Option<&TimeRules>, entry: &[u8], last_line: Timestamp) -> Option<Timestamp> {
+    of_record(rules.filter(|_rules| entry.starts_with(b"{\n")), entry, last_line)
+}
+
+/// The time of the part with this `index` of a line in a JSON array.
+pub(crate) fn of_array_part(rules: Option<&TimeRules>, part: &[u8], line: Timestamp, index: usize) -> Timestamp {
+    let numbered = Timestamp(line.0.saturating_add_unsigned(index as u64));
+    of_record(rules.filter(|_rules| is_json(part)), part, numbered).unwrap_or(numbered)
+}
+
+/// `last_line` is the time that the record's last line got, which keeps equal records apart.
+fn of_record(rules: Option<&TimeRules>, entry: &[u8], last_line: Timestamp) -> Option<Timestamp> {
     const NANOS_PER_MILLISECOND: i64 = 1_000_000;
 
-    if !entry.starts_with(b"{\n") {
-        return None;
-    }
+    let mut reader = TimeReader::new(rules?.clone());
     let now = Timestamp::now();
-    let time = TimeReader::new(zone?.clone()).read(entry, now)?;
-    let is_storable = time.0 > 0 && time <= now.saturating_add(MAX_AHEAD);
+    let time = reader.read(entry, now)?;
+    let is_storable = time <= now.saturating_add(MAX_AHEAD);
     is_storable.then(|| Timestamp(time.0 + (last_line.0 - time.0).rem_euclid(NANOS_PER_MILLISECOND)))
 }
 
 #[cfg(test)]
 mod tests {
+    use jiff::tz::TimeZone;
+
     use super::*;
     use crate::{Joiner, Multiline};
 
     const SECOND: i64 = NANOS_PER_SECOND;
-    const FALLBACK: Timestamp = Timestamp(77 * SECOND);
+    /// The start of 1971, from which the results count.
+    const BASE: i64 = 365 * 24 * 3600 * SECOND;
+    const ARRIVAL: i64 = 77 * SECOND;
+    const FALLBACK: Timestamp = Timestamp(BASE + ARRIVAL);
 
     fn read(times: &mut OwnTimes, text: &str) -> Vec<i64> {
         times.begin_input();
         times.look_ahead(text.as_bytes(), EncodingChoice::Auto, Timestamp::now());
-        text.lines().map(|line| times.next(line.as_bytes(), Timestamp::now(), FALLBACK).0).collect()
+        text.lines().map(|line| times.next(line.as_bytes(), Timestamp::now(), FALLBACK).0 - BASE).collect()
     }
 
     #[test]
     fn lines_without_a_time_stay_beside_their_neighbours() {
-        let text = "banner\n1970-01-01T00:00:05Z a\nmore\n1970-01-01T00:00:09Z b";
-        let mut times = OwnTimes::new(TimeZone::UTC);
+        let text = "banner\n1971-01-01T00:00:05Z a\nmore\n1971-01-01T00:00:09Z b";
+        let mut times = OwnTimes::new(TimeZone::UTC.into());
 
         assert_eq!(read(&mut times, text), [5 * SECOND, 5 * SECOND + 1, 5 * SECOND + 2, 9 * SECOND]);
-        assert_eq!(read(&mut times, "no time"), [FALLBACK.0]);
+        assert_eq!(read(&mut times, "no time"), [ARRIVAL]);
     }
 
     /// Reads `text` at the fallback time, after the input was idle.
     fn read_after(times: &mut OwnTimes, idle: Duration, text: &str) -> Vec<i64> {
         times.add_idle(idle);
         times.look_ahead(text.as_bytes(), EncodingChoice::Auto, FALLBACK);
-        text.lines().map(|line| times.next(line.as_bytes(), FALLBACK, FALLBACK).0).collect()
+        text.lines().map(|line| times.next(line.as_bytes(), FALLBACK, FALLBACK).0 - BASE).collect()
     }
 
     #[test]
     fn pauses_part_a_line_from_the_time_before() {
-        let mut times = OwnTimes::new(TimeZone::UTC);
-        read(&mut times, "1970-01-01T00:00:05Z a");
+        let mut times = OwnTimes::new(TimeZone::UTC.into());
+        read(&mut times, "1971-01-01T00:00:05Z a");
 
         assert_eq!(read_after(&mut times, PAUSE / 2, "near"), [5 * SECOND + 1]);
-        assert_eq!(read_after(&mut times, PAUSE / 2, "panic"), [FALLBACK.0]);
-        let dated = read_after(&mut times, PAUSE, "1970-01-01T00:00:05Z b\nmore");
+        assert_eq!(read_after(&mut times, PAUSE / 2, "panic"), [ARRIVAL]);
+        let dated = read_after(&mut times, PAUSE, "1971-01-01T00:00:05Z b\nmore");
         assert_eq!(dated, [5 * SECOND + 3, 5 * SECOND + 4]);
 
         let before = 20 * SECOND - 1_000_000;
-        assert_eq!(read_after(&mut times, PAUSE, "x\nx\n1970-01-01T00:00:20Z c"), [before, before + 2, 20 * SECOND]);
-        assert_eq!(read_after(&mut times, PAUSE, "x\n1970-01-01T00:00:21Z d"), [20 * SECOND + 1, 21 * SECOND]);
+        assert_eq!(read_after(&mut times, PAUSE, "x\nx\n1971-01-01T00:00:20Z c"), [before, before + 2, 20 * SECOND]);
+        assert_eq!(read_after(&mut times, PAUSE, "x\n1971-01-01T00:00:21Z d"), [20 * SECOND + 1, 21 * SECOND]);
     }
 
     #[test]
     fn lag_of_a_followed_pipe_is_reported_once() {
-        let mut times = OwnTimes::new(TimeZone::UTC);
+        let mut times = OwnTimes::new(TimeZone::UTC.into());
         let notices = [PAUSE, Duration::ZERO, PAUSE, PAUSE].map(|idle| {
-            read_after(&mut times, idle, "1970-01-01T00:00:05Z a");
+            read_after(&mut times, idle, "1971-01-01T00:00:05Z a");
             times.check_lag_of_pipe();
             times.take_notice()
         });
@@ -409,8 +426,8 @@ mod tests {
 
     #[test]
     fn alternating_seconds_are_numbered_across_inputs() {
-        let text: String = (10..30).map(|second| format!("1970-01-01T00:00:{second}Z a\n")).collect();
-        let mut times = OwnTimes::new(TimeZone::UTC);
+        let text: String = (10..30).map(|second| format!("1971-01-01T00:00:{second}Z a\n")).collect();
+        let mut times = OwnTimes::new(TimeZone::UTC.into());
         let expected = |number: i64| (10..30).map(move |second| second * SECOND + number);
 
         assert_eq!(read(&mut times, &text.repeat(2)), Vec::from_iter(expected(0).chain(expected(1))));
@@ -419,26 +436,26 @@ mod tests {
 
     #[test]
     fn records_of_several_lines_have_their_own_time() {
-        let record = |second| format!("{{\n  \"time\": \"1970-01-01T00:00:0{second}Z\"\n}}\n");
+        let record = |second| format!("{{\n  \"time\": \"1971-01-01T00:00:0{second}Z\"\n}}\n");
         let text = [5, 9, 9].map(record).concat();
-        let mut joiner = Joiner::new(Multiline::StackTraces, 1000).with_own_times(Some(TimeZone::UTC));
+        let mut joiner = Joiner::new(Multiline::StackTraces, 1000).with_own_times(Some(TimeZone::UTC.into()));
         let mut entries = Vec::new();
-        for (line, time) in text.lines().zip(read(&mut OwnTimes::new(TimeZone::UTC), &text)) {
-            joiner.push(Timestamp(time), line.to_owned().into(), &mut entries);
+        for (line, time) in text.lines().zip(read(&mut OwnTimes::new(TimeZone::UTC.into()), &text)) {
+            joiner.push(Timestamp(BASE + time), line.to_owned().into(), &mut entries);
         }
         entries.extend(joiner.take());
 
-        assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.time.0 / SECOND)), [5, 9, 9]);
+        assert_eq!(Vec::from_iter(entries.iter().map(|entry| (entry.time.0 - BASE) / SECOND)), [5, 9, 9]);
         assert!(entries[1].time < entries[2].time);
     }
 
     #[test]
     fn times_ahead_are_replaced_and_reported_once() {
         let ahead = jiff::Timestamp::now() + Duration::from_hours(2);
-        let text = format!("1970-01-01T00:00:05Z a\n2150-01-01T00:00:00Z b\n{ahead} c\n{ahead} c");
-        let mut times = OwnTimes::new(TimeZone::UTC);
+        let text = format!("1971-01-01T00:00:05Z a\n2150-01-01T00:00:00Z b\n{ahead} c\n{ahead} c");
+        let mut times = OwnTimes::new(TimeZone::UTC.into());
 
-        assert_eq!(read(&mut times, &text), [5 * SECOND, 5 * SECOND + 1, FALLBACK.0, FALLBACK.0 + 1]);
+        assert_eq!(read(&mut times, &text), [5 * SECOND, 5 * SECOND + 1, ARRIVAL, ARRIVAL + 1]);
         assert!(times.take_notice().unwrap().contains("--input-zone"));
         assert_eq!(times.take_notice(), None);
     }

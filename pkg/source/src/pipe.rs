@@ -15,7 +15,7 @@ use crate::assembler::{Assembler, wait_until};
 use crate::context::Context;
 use crate::lines::{EncodingChoice, LineReader};
 use crate::unpack::unpack;
-use crate::{Chunk, NoticeKind, OwnTimes, Stream};
+use crate::{Chunk, Lookahead, NoticeKind, OwnTimes, Stream};
 
 pub(crate) const READ_BYTES: usize = 64 << 10;
 const MAX_QUEUED_READS: usize = 4;
@@ -88,6 +88,10 @@ impl PipeLines {
             reader.push_bytes(bytes);
         }
         if let Some(times) = &mut self.own_times {
+            if self.last_time == Timestamp::MIN {
+                let lines = line_reader(&self.context);
+                times.adopt(&Lookahead::resume(&times.reader, lines, now).read(bytes));
+            }
             times.look_ahead(bytes, self.context.options.encoding, now);
         }
 

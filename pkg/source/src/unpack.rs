@@ -194,7 +194,7 @@ pub fn examine(mut file: &File) -> io::Result<bool> {
         chunk.clear();
         let read = content.by_ref().take(READ_BYTES as u64).read_to_end(&mut chunk);
         if std::mem::take(&mut is_first) && is_tar(&chunk) {
-            let text = "is a tar archive; extract its files, or show them with tailwater open";
+            let text = "is a tar archive; extract its files, or give it to tailwater open or tailwater push";
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
 

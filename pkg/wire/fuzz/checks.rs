@@ -4,7 +4,7 @@ use prost::Message as _;
 use tailwater_model::{Labels, Timestamp};
 use tailwater_wire::compress::{self, BodyLimits};
 use tailwater_wire::push::{self, DecodedPush, NO_TIMESTAMP, Push, PushEndpoint};
-use tailwater_wire::{labels as label_text, otlp as otlp_push};
+use tailwater_wire::{documents, labels as label_text, otlp as otlp_push};
 
 #[path = "oracle.rs"]
 mod oracle;
@@ -91,4 +91,28 @@ fn whole(push: &Push) {
     for stream in push.streams() {
         drop(label_text::parse(push.labels(stream)));
     }
+}
+
+/// Every document that is taken has valid labels, and stays JSON without its ignored fields.
+pub(crate) fn json_lines(data: &[u8]) {
+    for (_, line) in documents::lines(data) {
+        check_document(line, "");
+    }
+}
+
+/// The same for the items of a bulk.
+pub(crate) fn bulk(data: &[u8]) {
+    for item in documents::bulk::parse(data).unwrap_or_default() {
+        check_document(&data[item.document], &item.index.unwrap_or_default());
+    }
+}
+
+fn check_document(line: &[u8], index: &str) {
+    let parameters = [("_stream_fields", "a.b,c"), ("ignore_fields", "secret,a.s*")];
+    let options = documents::Options::parse(parameters, []).expect("the parameters are valid");
+    let Ok(document) = documents::Document::read(line, index, &options, Timestamp(1 << 60)) else { return };
+
+    assert!(label_text::parse(document.labels.as_bytes()).is_ok());
+    let again = documents::Document::read(&document.line, index, &options, Timestamp(1 << 60));
+    assert_eq!(again.expect("the line is a document").line, document.line);
 }

@@ -5,6 +5,7 @@
 //! the caller passes.
 
 pub mod compress;
+pub mod documents;
 mod error;
 pub mod frame;
 mod json;

@@ -128,6 +128,8 @@ pub struct PushResponse {
     pub message: String,
     /// Number of entries that were refused one by one; the others are stored. 0 if it is unknown.
     pub refused_lines: u64,
+    /// The refused entries, if they are known.
+    pub refused: Vec<crate::push::RefusedEntries>,
     /// Number of entries that are stored as backfill.
     pub backfill_lines: u64,
     /// Number of stored entries that a waiting delete request deletes.

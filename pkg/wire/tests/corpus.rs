@@ -45,3 +45,13 @@ fn otlp() {
 fn compressed() {
     replay("compressed", checks::compressed);
 }
+
+#[test]
+fn json_lines() {
+    replay("json_lines", checks::json_lines);
+}
+
+#[test]
+fn bulk() {
+    replay("bulk", checks::bulk);
+}

@@ -36,6 +36,7 @@ struct TenantUsage {
     received_bytes: u64,
     stored_bytes: Option<u64>,
     scanned_bytes: u64,
+    dropped_lines: u64,
     /// `None` if the tenant has no subset.
     ingesters: Option<Vec<String>>,
 }
@@ -51,6 +52,12 @@ impl TenantUsage {
             Some(names) => format!("  {}", escape::message(&names.join(", "))),
             None => String::new(),
         }
+    }
+
+    fn dropped(&self) -> Option<String> {
+        (self.dropped_lines > 0).then(|| {
+            format!("{}: limits_config.drop has dropped {}", self.name(), format_count(self.dropped_lines, "line"))
+        })
     }
 
     fn table_cells(&self) -> [String; 4] {
@@ -76,6 +83,10 @@ pub(super) async fn print_all(http: &mut HttpClient, screen: &Screen, as_json: b
     let mut response = parse(http, &body)?;
     if !screen.out_is_terminal {
         write_tab_separated(&mut out, &response.tenants)?;
+        // Programs rely on the columns.
+        for text in response.tenants.iter().filter_map(TenantUsage::dropped) {
+            print_status(&text);
+        }
     } else if response.tenants.is_empty() {
         print_status("no tenant has lines yet");
     } else {
@@ -154,6 +165,9 @@ fn write_table(out: &mut impl Write, palette: Palette, tenants: &mut [TenantUsag
     writeln!(out, "{}", palette.dim(line(COLUMNS) + last_column))?;
     for (row, usage) in rows.iter().zip(tenants.iter()) {
         writeln!(out, "{}{}", line(row.each_ref().map(String::as_str)), usage.ingesters())?;
+    }
+    for text in tenants.iter().take(max).filter_map(TenantUsage::dropped) {
+        writeln!(out, "  {text}")?;
     }
     if tenants.len() > max {
         writeln!(out, "  {}", palette.dim("`tailwater cluster usage` lists all tenants"))?;

@@ -221,6 +221,7 @@ impl SourceArgs {
 
     /// `default_multiline` applies if no flag says how lines are joined.
     pub(crate) fn options(&self, collect: &CollectArgs, default_multiline: Multiline) -> Options {
+        let multiline = self.multiline.rule(default_multiline);
         let tail = if self.has_start() || collect.no_follow { self.tail } else { Some(DEFAULT_TAIL) };
         let since = self.since.map(|period| Timestamp::now().saturating_sub(period));
 
@@ -231,7 +232,8 @@ impl SourceArgs {
             follow: !collect.no_follow,
             labels: self.labels.clone(),
             keep_labels: self.keep_label.clone(),
-            multiline: self.multiline.rule(default_multiline),
+            trace_hint: self.multiline.hint(&multiline),
+            multiline,
             own_times: self.time.own_times(),
             max_line_bytes: self.max_line_size,
             encoding: self.encoding,

@@ -3,7 +3,8 @@
 use clap::{Args, ValueEnum};
 use jiff::tz::{Offset, TimeZone};
 use regex::bytes::Regex;
-use tailwater_source::Multiline;
+use tailwater_meaning::{DateOrder, TimeRules};
+use tailwater_source::{Multiline, TraceHint};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum TimeChoice {
@@ -22,6 +23,24 @@ pub(crate) struct TimeArgs {
     /// Zone of own times that name none: Europe/Berlin, +02:00, utc or local [default: local]
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
     input_zone: Option<TimeZone>,
+    #[command(flatten)]
+    order: DateOrderArg,
+}
+
+/// The order of the numbers in dates.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct DateOrderArg {
+    /// Order of dates such as 03/04/26: dmy, mdy or ymd [default: as the input shows]
+    #[arg(long, value_name = "ORDER", value_parser = parse_date_order)]
+    pub(crate) date_order: Option<DateOrder>,
+}
+
+/// The end of inputs that are complete.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LastDateArg {
+    /// Date of the last line, if times have no date or year [default: the file's last change]
+    #[arg(long, value_name = "YYYY-MM-DD")]
+    pub(crate) last_date: Option<jiff::civil::Date>,
 }
 
 impl TimeArgs {
@@ -30,14 +49,20 @@ impl TimeArgs {
         self.time == TimeChoice::Auto
     }
 
-    /// The zone of times that name none. `None` if lines get the time of reading.
-    pub(crate) fn own_times(&self) -> Option<TimeZone> {
-        self.is_auto().then(|| self.input_zone.clone().unwrap_or_else(TimeZone::system))
+    /// `None` if lines get the time of reading.
+    pub(crate) fn own_times(&self) -> Option<TimeRules> {
+        self.is_auto().then(|| TimeRules {
+            zone: self.input_zone.clone().unwrap_or_else(TimeZone::system),
+            date_order: self.order.date_order,
+            last_date: None,
+        })
     }
 
     /// A message if the flags do not do what they seem to.
     pub(crate) fn warning(&self) -> Option<&'static str> {
-        (self.input_zone.is_some() && !self.is_auto()).then_some("--input-zone has no effect without --time auto")
+        let of_zone = self.input_zone.as_ref().map(|_zone| "--input-zone has no effect without --time auto");
+        let of_order = self.order.date_order.map(|_order| "--date-order has no effect without --time auto");
+        of_zone.or(of_order).filter(|_warning| !self.is_auto())
     }
 }
 
@@ -65,6 +90,15 @@ impl MultilineArgs {
             None => default,
         }
     }
+
+    /// Returns the advice for a user who has not chosen the `rule` that cuts stack traces.
+    pub(crate) fn hint(&self, rule: &Multiline) -> TraceHint {
+        TraceHint::new(matches!(rule, Multiline::Off) && !self.no_multiline)
+    }
+}
+
+fn parse_date_order(text: &str) -> Result<DateOrder, &'static str> {
+    DateOrder::ALL.into_iter().find(|order| order.name().eq_ignore_ascii_case(text)).ok_or("write dmy, mdy or ymd")
 }
 
 pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {

@@ -159,7 +159,7 @@ impl<'a> Watch<'a> {
     /// A check that no line can fail would pass for ever.
     async fn warn_of_doubts(&mut self) {
         let mut doubts = find_misreadings(&self.http, &self.selection, Audience::Terminal).await;
-        doubts.extend(marks::doubts(&mut self.http, &self.selection.logql, &self.mark).await);
+        doubts.extend(marks::doubts(&mut self.http, &self.selection.logql, Some(&self.mark)).await);
 
         let of_all = ArrivalsRequest {
             query: r#"{service_name=~".+"}"#,

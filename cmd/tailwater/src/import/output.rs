@@ -151,6 +151,7 @@ fn print_table(reports: &[(&Options, Report)], screen: Screen) -> io::Result<()>
             let result = match day.verdict() {
                 Verdict::Equal => "equal".to_owned(),
                 Verdict::Refused(lines) => format!("{} refused", number(lines)),
+                Verdict::Dropped(lines) => format!("{} dropped", number(lines)),
                 Verdict::Gap => "gap".to_owned(),
                 Verdict::Unknown => "unknown".to_owned(),
                 Verdict::Fewer(lines) => format!("{} fewer", number(lines)),
@@ -185,6 +186,7 @@ fn advice(day: &Day) -> Option<&'static str> {
         Verdict::Refused(_) => {
             "refused: raise the destination's limits that are named above, and run the command again"
         }
+        Verdict::Dropped(_) => "dropped: the destination's limits_config.drop matches these lines",
         Verdict::Gap => "gap: the source has not returned the lines that are named above; the same command tries again",
         Verdict::Unknown => "unknown: a server could not count all lines; run the command again once it can",
         Verdict::Fewer(_) => "fewer: the source counts lines that it has not returned, or the destination drops some",

@@ -2,24 +2,22 @@
 //! extracted to disk.
 
 use std::fs::File;
-use std::io::{self, Cursor, Read};
+use std::io::{self, Read};
+use std::ops::ControlFlow;
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use flate2::read::DeflateDecoder;
-use rawzip::time::ZipDateTimeKind;
-use rawzip::{CompressionMethod, RECOMMENDED_BUFFER_SIZE, ZipArchive};
 use tailwater_capture::{Capture, ErrorKind, Faults, Filter, Importer, Period};
 use tailwater_model::Timestamp;
+use tailwater_source::archive::{self, MAX_DEPTH, Member, TAR_HEADER_BYTES};
 use tailwater_source::is_binary;
-use tailwater_source::unpack::{Counted, examine, is_tar, plausible_last_write, unpack};
+use tailwater_source::unpack::{Counted, examine, is_tar, unpack};
 use tokio_util::sync::CancellationToken;
 
 use super::load::{Batch, Message, Worker};
-use super::names::{self, Members};
+use super::names;
 use super::pipe::{Pause, Pipe, WithoutPauses};
 use super::survey::{Input, Kind};
 use super::text::{self, Text};
@@ -28,10 +26,6 @@ use super::text::{self, Text};
 const START_BYTES: u64 = 256 << 10;
 /// Smaller files are checked whole before their lines are used.
 const MAX_EXAMINED_BYTES: u64 = 1 << 20;
-/// Archives within archives are read to this depth.
-const MAX_DEPTH: usize = 3;
-const TAR_HEADER_BYTES: usize = 512;
-const ZIP_SIGNATURE: [u8; 4] = *b"PK\x03\x04";
 
 /// Fails once the command ends, so that skipping a large member does not delay that.
 struct Stoppable<'a, R> {
@@ -45,20 +39,13 @@ impl<R: Read> Read for Stoppable<'_, R> {
     }
 }
 
-/// Gives an error once, after the bytes that were read before it.
-struct Deferred(Option<io::Error>);
-
-impl Read for Deferred {
-    fn read(&mut self, _buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.take().map_or(Ok(0), Err)
-    }
-}
-
 /// A file, or a member of an archive.
 struct Content<'a> {
     name: &'a str,
     /// The path from which its service is named.
     path: &'a Path,
+    /// True if `path` is a file that can be read again.
+    is_file: bool,
     last_write: Timestamp,
     /// `None` unless all of it has been examined.
     is_windows_1252: Option<bool>,
@@ -86,6 +73,7 @@ impl Worker {
             path: if input.kind == Kind::Pipe { Path::new(&input.name) } else { &input.path },
             last_write: input.last_write,
             is_windows_1252: None,
+            is_file: input.kind == Kind::File && input.size > 0,
             depth: 0,
         };
         let file = match input.kind {
@@ -98,12 +86,14 @@ impl Worker {
             return self.read_unpacked(&mut Pipe::start(file, Arc::clone(&self.shared))?, &content);
         }
 
-        let mut signature = [0; 4];
-        if file.read_exact_at(&mut signature, 0).is_ok() && signature == ZIP_SIGNATURE {
-            return self.read_zip(file, &content);
+        if archive::is_zip(&file) {
+            let zone = self.shared.rules.zones.common();
+            return archive::read_zip(file, &zone, &self.shared.read_bytes, &mut |member| {
+                self.read_member(&content, member)
+            });
         }
 
-        let start = start_of(&input.path);
+        let start = archive::start_of(&File::open(&input.path)?);
         if is_snapshot(&start)
             && let Ok(capture) = Capture::open(&input.path)
         {
@@ -134,11 +124,10 @@ impl Worker {
         };
 
         let has_ended = (start.len() as u64) < START_BYTES && Pause::of(&read).is_none();
-        let mut all =
-            Cursor::new(&start).chain(Deferred(read.err())).chain(unpacked.take(if has_ended { 0 } else { u64::MAX }));
+        let mut all = archive::replay(&start, read.err(), unpacked.take(if has_ended { 0 } else { u64::MAX }));
 
         if is_tar(&start) && content.depth < MAX_DEPTH {
-            return self.read_tar(&mut WithoutPauses(all), content);
+            return archive::read_tar(&mut WithoutPauses(all), &mut |member| self.read_member(content, member));
         }
         if is_binary(&start, self.shared.rules.encoding) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "is binary and is skipped"));
@@ -149,104 +138,40 @@ impl Worker {
             _ => names::of_member(content.path),
         };
         let Content { name, last_write, is_windows_1252, .. } = *content;
-        text::read(self, &Text { name, service: &service, last_write, is_windows_1252, start: &start }, &mut all)
+        text::read(
+            self,
+            &Text {
+                name,
+                service: &service,
+                last_write,
+                is_windows_1252,
+                file: content.is_file.then_some(content.path),
+                start: &start,
+            },
+            &mut all,
+        )
     }
 
     fn read_member(
         &self,
         archive: &Content<'_>,
-        members: &mut Members,
-        path: &str,
-        last_write: Timestamp,
-        input: &mut dyn Read,
-    ) {
-        // Such files hold the attributes of others, as macOS packs them.
-        if path.rsplit('/').next().is_some_and(|name| name.starts_with("._") || name == ".DS_Store") {
-            return;
-        }
-
-        let path = path.trim_start_matches("./").trim_start_matches('/');
-        let name = format!("{}/{}", archive.name, members.name_of(path));
+        Member { path, name, last_write, content }: Member<'_>,
+    ) -> ControlFlow<()> {
+        let name = format!("{}/{name}", archive.name);
         let folder = if archive.depth == 0 { None } else { archive.path.parent() };
         let member = Content {
             name: &name,
             path: &folder.unwrap_or(Path::new("")).join(path),
-            last_write: plausible_last_write(last_write),
+            is_file: false,
+            last_write,
             is_windows_1252: None,
             depth: archive.depth + 1,
         };
-        if let Err(error) = self.read_content(input, &member) {
+
+        if let Err(error) = self.read_content(content, &member) {
             self.report(&name, false, &error);
         }
-    }
-
-    fn read_tar(&self, input: &mut dyn Read, content: &Content<'_>) -> io::Result<()> {
-        let damaged = |error: io::Error| io::Error::other(format!("the archive is truncated or damaged ({error})"));
-        let mut archive = tar::Archive::new(input);
-        let mut members = Members::default();
-        for entry in archive.entries().map_err(damaged)? {
-            let mut entry = entry.map_err(damaged)?;
-            let kind = entry.header().entry_type();
-            if kind.is_file() || kind.is_gnu_sparse() {
-                let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-                let seconds = entry.header().mtime().unwrap_or(0);
-                let last_write = Timestamp(0).saturating_add(std::time::Duration::from_secs(seconds));
-                self.read_member(content, &mut members, &path, last_write, &mut entry);
-            }
-        }
-
-        // A whole archive ends with two blocks of zeros, of which one is read. The checksum of the
-        // compression follows them.
-        match io::copy(archive.into_inner(), &mut io::sink())? {
-            0 => Err(io::Error::other("the archive lacks its end, so it may be truncated")),
-            _ => Ok(()),
-        }
-    }
-
-    fn read_zip(&self, file: File, content: &Content<'_>) -> io::Result<()> {
-        let damaged = |error: rawzip::Error| io::Error::other(format!("the archive is truncated or damaged ({error})"));
-        let mut buffer = vec![0; RECOMMENDED_BUFFER_SIZE];
-        let archive = ZipArchive::from_file(file, &mut buffer).map_err(damaged)?;
-
-        let mut members = Members::default();
-        let mut entries = archive.entries(&mut buffer);
-        while let Some(header) = entries.next_entry().map_err(damaged)?
-            && !self.shared.stop.is_cancelled()
-        {
-            if header.is_dir() || header.mode().is_symlink() {
-                continue;
-            }
-
-            let path = String::from_utf8_lossy(header.file_path().as_bytes()).replace('\\', "/");
-            let entry = archive.get_entry(header.wayfinder()).map_err(damaged)?;
-            let stored = Counted::new(entry.reader(), &self.shared.read_bytes);
-            let unpacked: Option<Box<dyn Read>> = match header.compression_method() {
-                _ if header.flags().is_encrypted() => None,
-                CompressionMethod::DEFLATE => Some(Box::new(DeflateDecoder::new(stored))),
-                CompressionMethod::STORE => Some(Box::new(stored)),
-                _ => None,
-            };
-            let Some(unpacked) = unpacked else {
-                let error = io::Error::other("is encrypted, or compressed in a rare way; extract it with unzip");
-                self.report(&format!("{}/{path}", content.name), false, &error);
-                continue;
-            };
-
-            let last_write = self.zip_time(&header.last_modified()).unwrap_or(content.last_write);
-            self.read_member(content, &mut members, &path, last_write, &mut entry.verifying_reader(unpacked));
-        }
-        Ok(())
-    }
-
-    fn zip_time(&self, time: &ZipDateTimeKind) -> Option<Timestamp> {
-        let zone = match time {
-            ZipDateTimeKind::Utc(_) => jiff::tz::TimeZone::UTC,
-            ZipDateTimeKind::Local(_) => self.shared.rules.zones.common(),
-        };
-        let date = jiff::civil::Date::new(time.year() as i16, time.month() as i8, time.day() as i8).ok()?;
-        let clock = jiff::civil::Time::new(time.hour() as i8, time.minute() as i8, time.second() as i8, 0).ok()?;
-        let nanos = zone.to_timestamp(date.to_datetime(clock)).ok()?.as_nanosecond();
-        nanos.try_into().ok().map(Timestamp)
+        if self.shared.stop.is_cancelled() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
     fn read_capture(&self, capture: &Capture, input: &Input) -> io::Result<()> {
@@ -273,15 +198,6 @@ impl Worker {
         }
         Err(io::Error::other("the capture is incomplete; tailwater capture inspect says what it lacks"))
     }
-}
-
-/// The first block of a file's content. It is shorter if the file cannot be read.
-fn start_of(path: &Path) -> Vec<u8> {
-    let mut start = Vec::new();
-    let _reported_later = File::open(path)
-        .and_then(unpack)
-        .and_then(|content| content.take(TAR_HEADER_BYTES as u64).read_to_end(&mut start));
-    start
 }
 
 /// Returns true if the first member of an archive is named as a part of a capture.

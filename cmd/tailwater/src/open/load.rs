@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tailwater_capture::{Period, Time};
 use tailwater_model::Timestamp;
 use tailwater_server::Loader;
+use tailwater_source::AssumptionLog;
 use tailwater_terminal::progress::{self, Share};
 use tailwater_terminal::{Screen, escape, print_status};
 use tokio::runtime::Handle;
@@ -47,6 +48,7 @@ pub(super) enum Message {
 pub(super) struct Shared {
     pub(super) rules: Rules,
     pub(super) services: Mutex<Services>,
+    pub(super) assumptions: Mutex<AssumptionLog>,
     pub(super) read_bytes: AtomicU64,
     pub(super) files: AtomicU64,
     pub(super) stop: CancellationToken,
@@ -97,6 +99,7 @@ impl Load {
         let shared = Shared {
             rules,
             services: Mutex::default(),
+            assumptions: Mutex::default(),
             read_bytes: AtomicU64::new(0),
             files: AtomicU64::new(0),
             stop: stop.child_token(),

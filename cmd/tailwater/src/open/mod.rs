@@ -30,6 +30,7 @@ use std::time::Duration;
 use clap::Args;
 use tailwater_client::EndpointOptions;
 use tailwater_config::{Config, WalSync};
+use tailwater_meaning::{DateOrder, TimeRules};
 use tailwater_net::{ListenAddr, parse_listen_addr};
 use tailwater_server::Server;
 use tailwater_source::Multiline;
@@ -45,7 +46,7 @@ use tokio_util::sync::CancellationToken;
 use self::load::Load;
 use self::status::Status;
 use self::zones::{ZoneRule, Zones};
-use crate::collect::reading::MultilineArgs;
+use crate::collect::reading::{DateOrderArg, LastDateArg, MultilineArgs};
 use crate::error::Error;
 use crate::project::temporary_config;
 
@@ -84,6 +85,10 @@ pub(crate) struct OpenArgs {
     #[arg(long, value_name = "[NAME=]ZONE", value_parser = ZoneRule::parse, allow_hyphen_values = true)]
     input_zone: Vec<ZoneRule>,
     #[command(flatten)]
+    order: DateOrderArg,
+    #[command(flatten)]
+    end: LastDateArg,
+    #[command(flatten)]
     multiline: MultilineArgs,
     /// Encoding: auto, raw (every byte as it is), or a name such as windows-1252
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = EncodingChoice::parse)]
@@ -102,8 +107,16 @@ pub(crate) struct OpenArgs {
 /// The rules by which all inputs are read.
 struct Rules {
     zones: Zones,
+    date_order: Option<DateOrder>,
+    last_date: Option<jiff::civil::Date>,
     multiline: Multiline,
     encoding: EncodingChoice,
+}
+
+impl Rules {
+    fn times_of(&self, file: &str, service: &str) -> TimeRules {
+        TimeRules { zone: self.zones.of(file, service), date_order: self.date_order, last_date: self.last_date }
+    }
 }
 
 /// Runs the command until the user ends it.
@@ -114,6 +127,8 @@ pub(crate) async fn run(args: OpenArgs) -> Result<(), Error> {
     let started = Instant::now();
     let rules = Rules {
         zones: Zones::new(&args.input_zone),
+        date_order: args.order.date_order,
+        last_date: args.end.last_date,
         multiline: args.multiline.rule(Multiline::StackTraces),
         encoding: args.encoding,
     };

@@ -36,21 +36,6 @@ pub(super) fn of_member(path: &Path) -> String {
     parts.join("/")
 }
 
-/// Tells apart the members of an archive that have the same path.
-#[derive(Default)]
-pub(super) struct Members(HashMap<String, u64>);
-
-impl Members {
-    /// The path, with a number from its second occurrence on.
-    pub(super) fn name_of(&mut self, path: &str) -> String {
-        let count = self.0.get(path).map_or(1, |count| count + 1);
-        if count > 1 || self.0.len() < MAX_NAMES {
-            self.0.insert(path.to_owned(), count);
-        }
-        if count > 1 { format!("{path} ({count})") } else { path.to_owned() }
-    }
-}
-
 /// The folders in which each name of a log occurs.
 #[derive(Default)]
 pub(super) struct Services(HashMap<String, BTreeSet<PathBuf>>);

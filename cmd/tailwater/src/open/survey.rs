@@ -7,10 +7,9 @@ use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use tailwater_meaning::TimeReader;
 use tailwater_model::Timestamp;
 use tailwater_source::unpack::{last_write, unpack};
-use tailwater_source::{list_files, service_name};
+use tailwater_source::{Lookahead, list_files, service_name};
 
 use super::Rules;
 
@@ -71,10 +70,9 @@ impl Input {
         let mut bytes = Vec::new();
         content.by_ref().take(SAMPLE_BYTES).read_to_end(&mut bytes)?;
 
-        let mut reader = TimeReader::new(rules.zones.of(&self.name, &service_name(&self.path)));
         let last_write = self.last_write;
-        let mut read = |line| reader.read(line, last_write).filter(|time| time.0 > 0);
-        let Some(first) = bytes.split(|byte| *byte == b'\n').find_map(&mut read) else { return Ok(()) };
+        let times = rules.times_of(&self.name, &service_name(&self.path));
+        let Some((first, mut reader)) = Lookahead::first_time(&times, &bytes, last_write) else { return Ok(()) };
         self.first = first;
         self.last = self.last.max(first);
 

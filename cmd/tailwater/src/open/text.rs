@@ -1,6 +1,8 @@
 //! Turns the text of one file into batches of entries.
 
+use std::fs::File;
 use std::io::{self, Read};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,10 +10,13 @@ use encoding_rs::WINDOWS_1252;
 use tailwater_agent::Enricher;
 use tailwater_capture::{Period, Time};
 use tailwater_client::push::BodyBuilder;
+use tailwater_meaning::Preview;
 use tailwater_model::format::{format_bytes, format_count};
 use tailwater_model::{Labels, Timestamp};
+use tailwater_source::archive::replay;
 use tailwater_source::lines::{EncodingChoice, LineReader};
-use tailwater_source::{Entry, Joined, Joiner, OwnTimes, Stream};
+use tailwater_source::unpack::unpack;
+use tailwater_source::{Entry, Joined, Joiner, Lookahead, OwnTimes, Stream};
 
 use super::load::{Batch, Message, Worker};
 use super::pipe::Pause;
@@ -29,6 +34,8 @@ pub(super) struct Text<'a> {
     pub(super) last_write: Timestamp,
     /// `None` if it has to be judged while it is read.
     pub(super) is_windows_1252: Option<bool>,
+    /// Its file, if that can be read a second time.
+    pub(super) file: Option<&'a Path>,
     /// Its first bytes.
     pub(super) start: &'a [u8],
 }
@@ -85,22 +92,39 @@ impl Encoder {
     }
 }
 
+/// Returns the preview of a text, and its content from the start.
+fn read_ahead(text: &Text<'_>, mut lookahead: Lookahead, mut content: impl Read) -> io::Result<(Preview, impl Read)> {
+    let mut kept = Vec::new();
+    if let Some(path) = text.file {
+        return Ok((lookahead.read(unpack(File::open(path)?)?), replay(kept, None, content)));
+    }
+
+    let error = lookahead.read_and_keep(&mut content, &mut kept).err();
+    Ok((lookahead.finish(), replay(kept, error, content)))
+}
+
 /// Sends the entries of `content`. After an error, those before it have been sent.
 pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> io::Result<()> {
     let rules = &worker.shared.rules;
     let notify = |notice: &str| worker.send(Message::Notice(format!("{}: {notice}", text.name)));
     worker.shared.files.fetch_add(1, Ordering::Relaxed);
 
-    let zone = rules.zones.of(text.name, text.service);
-    let mut times = OwnTimes::for_several_inputs(zone.clone()).keeping_times_ahead();
+    let time_rules = rules.times_of(text.name, text.service);
+    let (preview, mut content) =
+        read_ahead(text, Lookahead::new(&time_rules, rules.encoding, text.last_write), content)?;
+    let mut times = OwnTimes::for_several_inputs(time_rules.clone()).keeping_times_ahead();
+    if let Some(assumption) = times.adopt(&preview).and_then(|text| worker.shared.assumptions.lock().add(text)) {
+        notify(&assumption)?;
+    }
+
     times.look_ahead(text.start, rules.encoding, text.last_write);
     let mut records = Records::of(text.start, &rules.multiline);
-    if records.is_none() && !times.has_time() && !text.start.is_empty() {
+    if records.is_none() && !times.has_time() && !text.start.is_empty() && !text.start.starts_with(b"[{") {
         notify("its first lines name no time, so they are shown at the time of its last change")?;
     }
 
     let mut lines = text.line_reader(rules.encoding);
-    let mut joiner = Joiner::new(rules.multiline.clone(), MAX_ENTRY_BYTES).with_own_times(Some(zone));
+    let mut joiner = Joiner::new(rules.multiline.clone(), MAX_ENTRY_BYTES).with_own_times(Some(time_rules));
     let mut encoder = Encoder::new(text);
     let mut entries = Vec::new();
     let mut bytes = Vec::new();
@@ -109,7 +133,7 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
 
     loop {
         bytes.clear();
-        let read = content.take(batch_bytes).read_to_end(&mut bytes);
+        let read = content.by_ref().take(batch_bytes).read_to_end(&mut bytes);
         let pause = Pause::of(&read);
         let is_last = pause.is_none() && (read.is_err() || (bytes.len() as u64) < batch_bytes);
         batch_bytes = (2 * batch_bytes).min(MAX_BATCH_BYTES);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tailwater_client::HttpClient;
+use tailwater_meaning::TimeRules;
 use tailwater_model::Labels;
 use tailwater_model::parse::parse_duration;
 use tailwater_source::lines::EncodingChoice;
@@ -17,7 +18,7 @@ use tailwater_terminal::signals::stop_on_signal;
 
 use self::read::Reader;
 use self::send::Pusher;
-use crate::collect::reading::{MultilineArgs, TimeArgs};
+use crate::collect::reading::{LastDateArg, MultilineArgs, TimeArgs};
 use crate::error::Error;
 use crate::flags::ServerArgs;
 use crate::project;
@@ -31,9 +32,10 @@ Examples:
   tail -F app.log | tailwater push --label app=web --batch-wait 100ms
 
 All lines go to one stream, with the time at which they are read, or with --time auto their own.
-Equal times are numbered, so order is kept and equal lines stay separate. Input in gzip, zstd or
-bzip2 is unpacked. 429, 5xx and broken connections are retried. Lines that the server refuses (400)
-are reported and counted, and the exit code is 1. With --time auto, old lines are stored as
+Equal times are numbered, so order is kept and equal lines stay separate. Input in gzip, zstd, bzip2,
+tar or zip is unpacked. 429, 5xx and broken connections are retried. Lines that the server refuses
+(400) and files that cannot be read are reported, the rest is sent, and the exit code is 1.
+With --time auto, old lines are stored as
 backfill, which reaches no live tail and needs the right backfill or admin.
 
 Lines are sent as UTF-8. UTF-16 and Windows-1252 are recognised and converted, a byte-order mark and
@@ -53,7 +55,7 @@ const DEFAULT_LINE_LIMIT: usize = 256 << 10;
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PushArgs {
-    /// Files to read; none or - = standard input
+    /// Files, folders and archives to read; none or - = standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// A label of the stream (repeatable)
@@ -64,6 +66,8 @@ pub(crate) struct PushArgs {
     encoding: EncodingChoice,
     #[command(flatten)]
     time: TimeArgs,
+    #[command(flatten)]
+    end: LastDateArg,
     #[command(flatten)]
     multiline: MultilineArgs,
     /// Send a batch when it reaches this size, in KiB
@@ -82,6 +86,12 @@ pub(crate) struct PushArgs {
     server: ServerArgs,
 }
 
+impl PushArgs {
+    fn own_times(&self) -> Option<TimeRules> {
+        self.time.own_times().map(|rules| TimeRules { last_date: self.end.last_date, ..rules })
+    }
+}
+
 /// Pushes until the end of the input or until the user stops it.
 ///
 /// # Errors
@@ -92,15 +102,14 @@ pub(crate) async fn run(args: PushArgs) -> Result<(), Error> {
     let endpoint = Arc::new(project::endpoint_for_push(&args.server)?);
     let stop = stop_on_signal()?;
 
-    let mut files = args.files.clone();
-    if let Some(zone) = args.time.own_times() {
-        input::sort_oldest_first(&mut files, &zone);
-    }
-    let (inputs, progress) =
-        input::start(files, args.encoding).map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;
+    let (inputs, progress) = input::start(&args.files, args.encoding, args.own_times())
+        .map_err(|e| Error::Failed(format!("cannot start a thread: {e}")))?;
 
     let mut pusher = Pusher::new(&args, HttpClient::new(endpoint), labels, progress, stop.clone());
-    if let Some(text) = args.time.warning() {
+    let is_date_unused = args.end.last_date.is_some() && !args.time.is_auto();
+    if let Some(text) =
+        args.time.warning().or(is_date_unused.then_some("--last-date has no effect without --time auto"))
+    {
         pusher.print_notice("tailwater", text);
     }
 

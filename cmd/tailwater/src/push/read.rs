@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 
 use encoding_rs::WINDOWS_1252;
 use tailwater_client::timer::wait_until;
+use tailwater_meaning::TimeRules;
 use tailwater_model::Timestamp;
 use tailwater_source::lines::{EncodingChoice, LineReader, Windows1252Evidence};
-use tailwater_source::{Joined, Joiner, Multiline, OwnTimes};
+use tailwater_source::{AssumptionLog, Joined, Joiner, Lookahead, Multiline, OwnTimes, TraceHint};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::input::{Chunk, Conversion, Input};
+use super::input::{Chunk, Chunks, Conversion, Input, Text};
 use super::send::Pusher;
 use super::{DEFAULT_LINE_LIMIT, MAX_LINE_BYTES, PushArgs};
 use crate::error::Error;
@@ -25,7 +26,8 @@ const LOOKAHEAD_BYTES: usize = 16 << 20;
 const FIRST_TIME_BYTES: usize = 1 << 20;
 const FIRST_TIME_WAIT: Duration = Duration::from_millis(200);
 
-type Chunks = mpsc::Receiver<io::Result<Chunk>>;
+/// A pipe that only copies a file has shorter waits. Others are not read ahead for their format.
+const COPY_WAIT: Duration = Duration::from_millis(10);
 
 pub(super) struct Reader<'a> {
     pusher: &'a mut Pusher,
@@ -34,6 +36,9 @@ pub(super) struct Reader<'a> {
     quiet: bool,
     /// `None` if lines get the time of reading.
     own_times: Option<OwnTimes>,
+    time_rules: Option<TimeRules>,
+    assumptions: AssumptionLog,
+    trace_hint: TraceHint,
     /// The time of the last line that had none of its own.
     last_time: Timestamp,
     /// The time at which the latest chunk was read.
@@ -49,34 +54,36 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(args: &PushArgs, pusher: &'a mut Pusher, stop: CancellationToken) -> Self {
         let default_rule = if args.time.is_auto() { Multiline::StackTraces } else { Multiline::Off };
+        let rule = args.multiline.rule(default_rule);
         Self {
             pusher,
             stop,
             encoding: args.encoding,
             quiet: args.quiet,
-            own_times: args.time.own_times().map(OwnTimes::for_several_inputs),
+            own_times: args.own_times().map(OwnTimes::for_several_inputs),
+            time_rules: args.own_times(),
+            assumptions: AssumptionLog::default(),
+            trace_hint: args.multiline.hint(&rule),
             last_time: Timestamp::MIN,
             read_at: Timestamp::now(),
-            joiner: Joiner::new(args.multiline.rule(default_rule), DEFAULT_LINE_LIMIT)
-                .with_own_times(args.time.own_times()),
+            joiner: Joiner::new(rule, DEFAULT_LINE_LIMIT).with_own_times(args.own_times()),
             entry_deadline: None,
             entries: Vec::new(),
             idle: Duration::ZERO,
         }
     }
 
-    /// Pushes the inputs until one fails.
+    /// Pushes the inputs, and reports those that cannot be read.
     pub(super) async fn run(mut self, mut inputs: mpsc::Receiver<Input>) -> Result<(), Error> {
-        let mut outcome = Ok(());
-        while outcome.is_ok()
-            && let Some(input) = self.receive(&mut inputs).await?
-        {
-            outcome = self.push_input(input).await;
+        while let Some(input) = self.receive(&mut inputs).await? {
+            match input {
+                Input::Text(text, chunks) => self.push_text(text, chunks).await?,
+                Input::Binary { name } => self.pusher.print_notice(&name, "is binary and is skipped"),
+                Input::Unreadable { name, error } => self.pusher.report_unreadable(&name, &error),
+            }
             self.complete_entry().await?;
         }
-
-        self.pusher.send().await?;
-        outcome
+        self.pusher.send().await
     }
 
     /// Waits for the next item, and sends what becomes due. `None` also after a signal.
@@ -103,9 +110,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    async fn push_input(&mut self, input: Input) -> Result<(), Error> {
-        let Input { name, conversion, modified, mut chunks } = input;
-        let unreadable = |e: io::Error| Error::Failed(format!("{name}: {e}"));
+    async fn push_text(&mut self, mut text: Text, mut chunks: Chunks) -> Result<(), Error> {
+        let Text { conversion, modified, .. } = text;
+        self.joiner.begin_input();
         let mut reader = LineReader::new(self.encoding, MAX_LINE_BYTES).skipping_holes();
         if conversion == Conversion::FromWindows1252 {
             reader.assume(WINDOWS_1252);
@@ -117,11 +124,17 @@ impl<'a> Reader<'a> {
         while failure.is_none()
             && let Some(chunk) = self.receive(&mut chunks).await?
         {
-            let chunk = chunk.map_err(unreadable)?;
+            let chunk = match chunk {
+                Ok(chunk) => chunk,
+                Err(error) => {
+                    failure = Some(error);
+                    break;
+                }
+            };
             self.read_at = chunk.read_at;
             let mut chunk = chunk.into_bytes();
             if std::mem::take(&mut is_first) {
-                failure = self.find_first_time(&mut chunk, &mut chunks, modified).await.err();
+                failure = self.find_first_time(&mut text, &mut chunk, &mut chunks).await.err();
             } else if let Some(times) = &mut self.own_times
                 && modified.is_none()
                 && times.has_time()
@@ -138,27 +151,37 @@ impl<'a> Reader<'a> {
                 let ahead = timeout(LOOKAHEAD_TIME, read_ahead(&mut chunks, &mut reader, evidence)).await;
                 failure = failure.or(ahead.unwrap_or(Ok(())).err());
             }
-            self.add_lines(&name, &mut reader, modified).await?;
+            failure = self.add_lines(&text.name, &mut reader, modified).await?.or(failure);
         }
 
-        if let Some(error) = failure {
-            return Err(unreadable(error));
+        if failure.is_none() {
+            reader.end();
+            failure = self.add_lines(&text.name, &mut reader, modified).await?;
         }
-        reader.end();
-        self.add_lines(&name, &mut reader, modified).await
+        if let Some(error) = failure {
+            self.pusher.report_unreadable(&text.name, &error);
+        }
+        Ok(())
     }
 
     /// Extends the `start` of an input until it has a time, which the lines before it then take.
-    async fn find_first_time(
-        &mut self,
-        start: &mut Vec<u8>,
-        chunks: &mut Chunks,
-        modified: Option<Timestamp>,
-    ) -> io::Result<()> {
-        let Some(times) = &mut self.own_times else { return Ok(()) };
+    async fn find_first_time(&mut self, text: &mut Text, start: &mut Vec<u8>, chunks: &mut Chunks) -> io::Result<()> {
+        let Some((times, rules)) = self.own_times.as_mut().zip(self.time_rules.as_ref()) else { return Ok(()) };
+        let modified = text.modified;
         let last_write = modified.unwrap_or_else(Timestamp::now);
         let deadline = modified.is_none().then(|| Instant::now() + FIRST_TIME_WAIT);
         times.begin_input();
+
+        let mut lookahead = Lookahead::new(rules, self.encoding, last_write);
+        let ahead = if text.preview.is_none() { gather(&mut lookahead, start, chunks, deadline).await } else { Ok(()) };
+        let preview = text.preview.take().map_or_else(|| lookahead.finish(), |preview| *preview);
+        if let Some(assumption) = times.adopt(&preview)
+            && !self.quiet
+            && let Some(assumption) = self.assumptions.add(assumption)
+        {
+            self.pusher.print_notice(&text.name, &assumption);
+        }
+        ahead?;
 
         loop {
             times.look_ahead(start, self.encoding, last_write);
@@ -166,26 +189,30 @@ impl<'a> Reader<'a> {
                 return Ok(());
             }
 
-            let chunk = tokio::select! {
-                biased;
-                () = wait_until(deadline) => None,
-                chunk = chunks.recv() => chunk,
-            };
-            let Some(chunk) = chunk else { return Ok(()) };
-            start.extend(chunk?.into_bytes());
+            let Some(bytes) = next_bytes(chunks, deadline).await? else { return Ok(()) };
+            start.extend(bytes);
         }
     }
 
-    /// `modified` is `None` for a pipe.
+    /// `modified` is `None` for a pipe. Returns the error if its text cannot be decoded.
     async fn add_lines(
         &mut self,
         name: &str,
         reader: &mut LineReader,
         modified: Option<Timestamp>,
-    ) -> Result<(), Error> {
-        while let Some(line) = reader.next_line().map_err(|e| Error::Failed(format!("{name}: {e}")))? {
+    ) -> Result<Option<io::Error>, Error> {
+        while let Some(line) = reader.next_line().transpose() {
+            let line = match line {
+                Ok(line) => line,
+                Err(error) => return Ok(Some(io::Error::other(error))),
+            };
+            if let Some(hint) = self.trace_hint.check(&line.text).filter(|_hint| !self.quiet) {
+                self.pusher.print_notice(name, hint);
+            }
+
             let time = self.time_of(&line.text, modified);
-            let is_short = line.text.len() <= DEFAULT_LINE_LIMIT && !line.is_partial;
+            let is_short =
+                !line.is_partial && (line.text.len() <= DEFAULT_LINE_LIMIT || self.joiner.splits(&line.text));
             let text = if is_short { Some(line.text) } else { self.pusher.fit_long_line(name, line).await };
             if let Some(text) = text {
                 self.joiner.push(time, text, &mut self.entries);
@@ -207,7 +234,7 @@ impl<'a> Reader<'a> {
                 self.pusher.print_notice(name, &text);
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn time_of(&mut self, line: &[u8], modified: Option<Timestamp>) -> Timestamp {
@@ -230,6 +257,31 @@ impl<'a> Reader<'a> {
             Some(entry) => self.pusher.add(entry.time, entry.text).await,
             None => Ok(()),
         }
+    }
+}
+
+/// Extends the `start` of an input as far as `lookahead` needs it. Only a pipe has a deadline.
+async fn gather(
+    lookahead: &mut Lookahead,
+    start: &mut Vec<u8>,
+    chunks: &mut Chunks,
+    deadline: Option<Instant>,
+) -> io::Result<()> {
+    lookahead.push(start);
+    while lookahead.wants_more() && start.len() < Lookahead::MAX_KEPT_BYTES {
+        let limit = deadline.map(|deadline| deadline.min(Instant::now() + COPY_WAIT));
+        let Some(bytes) = next_bytes(chunks, limit).await? else { break };
+        lookahead.push(&bytes);
+        start.extend(bytes);
+    }
+    Ok(())
+}
+
+async fn next_bytes(chunks: &mut Chunks, deadline: Option<Instant>) -> io::Result<Option<Vec<u8>>> {
+    tokio::select! {
+        biased;
+        chunk = chunks.recv() => Ok(chunk.transpose()?.map(Chunk::into_bytes)),
+        () = wait_until(deadline) => Ok(None),
     }
 }
 

@@ -35,17 +35,19 @@ struct PushTotals {
     batches: u64,
     backfill_lines: u64,
     deleted_lines: u64,
+    dropped_lines: u64,
     refused_batches: u64,
     refused_lines: u64,
     /// True if `refused_lines` has whole batches that may be stored in part.
     has_uncounted: bool,
     too_long: u64,
     cut: u64,
+    unreadable: u64,
 }
 
 impl PushTotals {
     fn is_clean(&self) -> bool {
-        self.refused_lines == 0 && self.too_long == 0
+        self.refused_lines == 0 && self.too_long == 0 && self.unreadable == 0
     }
 }
 
@@ -160,6 +162,11 @@ impl Pusher {
         Some(line.cut(limit))
     }
 
+    pub(super) fn report_unreadable(&mut self, name: &str, error: &io::Error) {
+        self.totals.unreadable += 1;
+        self.print_failure(&escape::message(&format!("{name}: {error}")));
+    }
+
     pub(super) fn print_notice(&self, name: &str, text: &str) {
         print_status(&self.screen.err.warning(escape::message(&format!("{name}: {text}"))).to_string());
     }
@@ -192,6 +199,7 @@ impl Pusher {
         self.totals.batches += 1;
         self.totals.backfill_lines += self.sender.take_backfill_lines();
         self.record_deleted_lines();
+        self.totals.dropped_lines += self.sender.take_dropped_lines();
         let stored = match outcome {
             PushOutcome::Accepted => lines,
             PushOutcome::Refused(error) => self.record_refusal(lines, &error, ""),
@@ -283,6 +291,12 @@ impl Pusher {
             let deleted = format!("; a delete request deletes {}", format_count(totals.deleted_lines, "line"));
             text.push_str(&palette.warning(deleted).to_string());
         }
+        if totals.dropped_lines > 0 {
+            text.push_str(&format!(
+                "; {} dropped by the server's limits_config.drop",
+                format_number(totals.dropped_lines)
+            ));
+        }
         if totals.has_uncounted {
             let refused = format!(
                 "; not stored, or only in part: {} with {}",
@@ -293,6 +307,11 @@ impl Pusher {
         } else if totals.refused_lines > 0 {
             let refused = format!("; {} refused", format_count(totals.refused_lines, "line"));
             text.push_str(&palette.failure(refused).to_string());
+        }
+        if totals.unreadable > 0 {
+            text.push_str(
+                &palette.failure(format!("; {} not read whole", format_count(totals.unreadable, "input"))).to_string(),
+            );
         }
         if totals.cut > 0 {
             text.push_str(&palette.warning(format!("; {} cut", format_count(totals.cut, "line"))).to_string());

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use tailwater_client::HttpClient;
-use tailwater_client::context;
 use tailwater_client::query::batches::{Direction, QueryBatches};
 use tailwater_client::query::pages::{Pages, decode_response};
 use tailwater_client::response::QueryResult;
 use tailwater_client::tail::writer::EntryWriter as _;
+use tailwater_client::{HttpClient, context};
 use tailwater_explore::fields::without_parsed;
 use tailwater_explore::grid::{Grid, into_series};
 use tailwater_explore::level::{self, Level};

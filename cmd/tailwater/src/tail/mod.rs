@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use tailwater_client::HttpClient;
-use tailwater_client::context;
 use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::reconnect::{ReconnectingTail, TailOptions};
+use tailwater_client::{HttpClient, context};
 use tailwater_explore::level::{self, Level};
 use tailwater_explore::lookup::{Lookup, Reach};
 use tailwater_filter::query_text::QueryKind;

@@ -332,3 +332,34 @@ async fn mistakes_are_named_without_secrets() {
     let stream = ends(setup.stream(&[&source, "--preset=shared"]), 2).await;
     assert_contains(&stream.stderr(), &["not allowed here"]);
 }
+
+#[tokio::test]
+async fn partition_without_a_leader_stops_no_other() {
+    let setup = Setup::new().await;
+    let kafka = Kafka::new(2);
+    kafka.write(&lines(0..100));
+    kafka.mock.partition_leader(TOPIC, 1, None).unwrap();
+
+    let agent = kafka.agent(&setup, &[]);
+    setup.wait_for(50).await;
+    kafka.mock.partition_leader(TOPIC, 1, Some(1)).unwrap();
+    kafka.wait_for_commits(100).await;
+
+    assert_each_once(&setup.stored().await, 0..100);
+    assert_contains(&agent.stderr(), &["partition 1 of logs has no leader"]);
+}
+
+#[tokio::test]
+async fn clock_ahead_and_tombstone_lose_and_add_no_line() {
+    let setup = Setup::new().await;
+    let mut kafka = Kafka::new(1);
+    kafka.time += 3_600_000;
+    kafka.write(&["early"]);
+    let producer: BaseProducer = kafka.config().create().unwrap();
+    producer.send(BaseRecord::<str, str>::to(TOPIC).key("gone")).unwrap();
+    producer.flush(DEADLINE).unwrap();
+
+    ends(setup.agent(&[&kafka.source(), "--no-follow", "--kafka-option=group.protocol=consumer"]), 0).await;
+    assert_eq!(texts(&setup.stored().await), ["early"]);
+    assert_eq!(kafka.committed(GROUP), Some(2));
+}

@@ -337,6 +337,10 @@ async fn replaced_token_leaves_its_ids_to_one_of_its_name() {
     replace_file(&setup.tokens_file(), &std::fs::read_to_string(setup.tokens_file()).unwrap().replace(&old, &new));
     reload(&server).await;
 
+    eventually("the new token", async || {
+        holder(&server, "new").push(&Batch::one(r#"{app="a"}"#, "first")).await.status != 401
+    })
+    .await;
     for (token, status) in [("other-agent", 403), ("new", 204)] {
         let agent = holder(&server, token).header("X-Tailwater-Agent", "a-1");
         assert_eq!(agent.push(&Batch::one(r#"{app="a"}"#, "line")).await.status, status, "{token}");

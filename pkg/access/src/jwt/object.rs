@@ -40,12 +40,15 @@ impl Object {
         }
     }
 
-    /// Like [`Self::texts`], or the keys of an object, in which Zitadel sends roles. A key with a
-    /// plain value counts only if that is `true`.
+    /// Like [`Self::texts`], or the keys of an object, in which Zitadel sends roles. A key counts
+    /// if its value is `true`, or has members.
     pub(super) fn names(&self, path: &str) -> Vec<&str> {
         let Some(Value::Object(members)) = self.get(path) else { return self.texts(path) };
-        let granted =
-            members.iter().filter(|(_, value)| matches!(value, Value::Object(_) | Value::Array(_) | Value::Bool(true)));
+        let granted = members.iter().filter(|(_, value)| match value {
+            Value::Object(members) => !members.is_empty(),
+            Value::Array(items) => !items.is_empty(),
+            plain => plain.as_bool() == Some(true),
+        });
         granted.map(|(name, _)| name.as_str()).collect()
     }
 

@@ -74,6 +74,13 @@ pub(super) fn config(settings: &Kafka) -> Result<ClientConfig, String> {
         config.set(name, value);
     }
 
+    // With the new protocol of groups, the brokers decide the timeout.
+    if config.get("group.protocol") == Some("consumer")
+        && settings.properties.iter().all(|(name, _)| name != "session.timeout.ms")
+    {
+        config.remove("session.timeout.ms");
+    }
+
     // A client without brokers connects to nothing, but it loads the certificates.
     config.create::<BaseConsumer>().map_err(describe_refusal)?;
 

@@ -34,10 +34,11 @@ impl Source {
     fn run(&self, intake: &Intake, runtime: &Handle) {
         let mut backoff = Intake::BACKOFF;
         let mut starts = None;
+        let mut config = self.config.clone();
+        config.set("enable.partition.eof", (!intake.options().follow).to_string());
 
         loop {
-            let result =
-                Client::new(&self.config).and_then(|client| Session::new(self, intake, &client, &mut starts).run());
+            let result = Client::new(&config).and_then(|client| Session::new(self, intake, &client, &mut starts).run());
             let Err(problem) = result else { break };
             if !runtime.block_on(intake.retry(problem, &mut backoff)) {
                 break;

@@ -74,6 +74,27 @@ pub(super) fn ends(client: &Client, ids: &[PartitionId]) -> Result<Offsets, Stri
     at(client, ids, Offset::End)
 }
 
+/// Returns the partitions that have a leader. A request for the offsets of another fails for all.
+pub(super) fn with_leader(client: &Client, ids: &[PartitionId]) -> Result<Vec<PartitionId>, String> {
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let metadata =
+        client.fetch_metadata(None, REQUEST_TIMEOUT).map_err(|error| format!("cannot reach the brokers: {error}"))?;
+    let mut led = BTreeSet::new();
+    for topic in metadata.topics() {
+        led.extend(
+            topic
+                .partitions()
+                .iter()
+                .filter(|partition| partition.leader() >= 0)
+                .map(|partition| (topic.name(), partition.id())),
+        );
+    }
+    Ok(ids.iter().filter(|id| led.contains(&(id.topic.as_str(), id.number))).cloned().collect())
+}
+
 /// A number in `place` is a time in milliseconds.
 fn at(client: &Client, ids: &[PartitionId], place: Offset) -> Result<Offsets, String> {
     if ids.is_empty() {

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use rdkafka::Message as _;
 use rdkafka::message::BorrowedMessage;
 use tailwater_model::Timestamp;
-use tailwater_source::Stream;
 use tailwater_source::broker::{Entries, Intake, Kafka, Message, Receipt, Role};
 use tailwater_source::scrape::{self, Discovered};
+use tailwater_source::{MAX_AHEAD, NoticeKind, Stream};
 
 use super::client::CLIENT_ID;
 use super::offsets::{NANOS_PER_MILLI, PartitionId};
@@ -35,6 +35,7 @@ pub(super) struct Partition<'a> {
     phase: i64,
     /// The time of the last line that has got the time of its reading.
     last_read: Timestamp,
+    has_been_ahead: bool,
     pub(super) entries: Entries,
     /// The offset of the next message to read.
     pub(super) next: i64,
@@ -55,6 +56,7 @@ impl<'a> Partition<'a> {
             key: Vec::new(),
             phase: phase(&id),
             last_read: Timestamp::MIN,
+            has_been_ahead: false,
             id,
             intake,
             settings,
@@ -76,6 +78,8 @@ impl<'a> Partition<'a> {
         }
         self.next = offset.saturating_add(1);
 
+        // A tombstone deletes a key, and is no line.
+        let Some(payload) = message.payload() else { return };
         let key = message.key().unwrap_or_default();
         if self.settings.labels_keys && key != self.key {
             self.key = key.to_vec();
@@ -83,19 +87,36 @@ impl<'a> Partition<'a> {
         }
 
         let millis = message.timestamp().to_millis().filter(|millis| *millis > 0 && self.settings.uses_incoming_time);
-        let time = match millis {
-            Some(millis) => unique_time(millis, offset, self.phase),
-            None => {
+        let time = match millis.map(|millis| unique_time(millis, offset, self.phase)) {
+            Some(time) if !self.is_ahead(time) => time,
+            _ => {
                 self.last_read = Timestamp::now().max(Timestamp(self.last_read.0 + 1));
                 self.last_read
             }
         };
-        let payload = message.payload().unwrap_or_default();
+
         self.entries.push(&Message { number: offset as u64, writer: 0, stream: &self.stream, time, payload });
 
         if self.entries.is_full() {
             self.send();
         }
+    }
+
+    /// Returns true for a time that servers may refuse, and reports the first.
+    fn is_ahead(&mut self, time: Timestamp) -> bool {
+        let is_ahead = time.since(Timestamp::now()) > MAX_AHEAD;
+        if is_ahead && !std::mem::replace(&mut self.has_been_ahead, true) {
+            self.intake.notify(
+                NoticeKind::Warning,
+                "the clock of a producer is ahead, so its lines get the time of their reading",
+            );
+        }
+        is_ahead
+    }
+
+    /// Returns true if a source that does not follow has all its messages.
+    pub(super) fn is_read(&self) -> bool {
+        self.end.is_some_and(|end| self.next >= end)
     }
 
     /// Continues at another offset, because the next message is gone.

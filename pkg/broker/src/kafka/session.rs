@@ -16,6 +16,7 @@ use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::metadata::Metadata;
 use rdkafka::{Message as _, Offset};
+use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
 use tailwater_source::broker::{Intake, Role};
 use tailwater_source::{NoticeKind, Start};
@@ -51,6 +52,13 @@ pub(super) struct Session<'a> {
     /// `None` before the first contact of this session.
     topics: Option<BTreeSet<String>>,
     partitions: BTreeMap<PartitionId, Partition<'a>>,
+    /// Partitions that are taken on once they have a leader.
+    leaderless: BTreeSet<PartitionId>,
+    /// Those of them that `--tail` or `--since` concern, with the time from which they are read.
+    late_starts: BTreeMap<PartitionId, Timestamp>,
+    /// A source that does not follow fetches one topic at a time, because the event for the end of
+    /// a partition names only its number.
+    only_topic: Option<String>,
     /// False while the group divides the partitions.
     has_assignment: bool,
     is_reading: bool,
@@ -76,6 +84,9 @@ impl<'a> Session<'a> {
             starts,
             topics: None,
             partitions: BTreeMap::new(),
+            leaderless: BTreeSet::new(),
+            late_starts: BTreeMap::new(),
+            only_topic: None,
             has_assignment: false,
             is_reading: true,
             may_repeat: false,
@@ -108,8 +119,7 @@ impl<'a> Session<'a> {
     }
 
     fn has_read_all(&self) -> bool {
-        let is_read = |partition: &Partition<'_>| partition.end.is_some_and(|end| partition.next >= end);
-        !self.intake.options().follow && self.has_assignment && self.partitions.values().all(is_read)
+        !self.intake.options().follow && self.has_assignment && self.partitions.values().all(Partition::is_read)
     }
 
     fn read(&mut self) -> Result<(), String> {
@@ -190,12 +200,13 @@ impl Session<'_> {
 
         if self.is_member() {
             self.join(&names)?;
-        } else {
-            ids.retain(|id| !self.partitions.contains_key(id));
-            if !ids.is_empty() {
-                self.add(&ids)?;
-            }
+            ids.retain(|id| self.leaderless.contains(id));
         }
+        ids.retain(|id| !self.partitions.contains_key(id));
+        if !ids.is_empty() {
+            self.add(&ids)?;
+        }
+
         self.has_assignment |= names.is_empty() || !self.is_member();
         self.topics = Some(names);
         Ok(())
@@ -233,15 +244,37 @@ impl Session<'_> {
         }
     }
 
-    fn first_offsets(&self, ids: &[PartitionId]) -> Result<Offsets, String> {
+    fn first_offsets(&mut self, ids: &[PartitionId]) -> Result<Offsets, String> {
         let start = self.intake.options().start;
         if start == Start::default() {
-            Ok(Offsets::new())
-        } else if self.is_member() {
-            offsets::starts(self.client, &offsets::of_unread_topics(self.client, ids)?, start)
-        } else {
-            offsets::starts(self.client, ids, start)
+            return Ok(Offsets::new());
         }
+
+        let unread = if self.is_member() { offsets::of_unread_topics(self.client, ids)? } else { ids.to_vec() };
+        let first = offsets::starts(self.client, &offsets::with_leader(self.client, &unread)?, start)?;
+        let since = start.since.unwrap_or_else(Timestamp::now);
+        self.late_starts.extend(unread.into_iter().filter(|id| !first.contains_key(id)).map(|id| (id, since)));
+        Ok(first)
+    }
+
+    /// Returns the partitions that can be read now, and puts off the others.
+    fn take_led(&mut self, ids: &[PartitionId]) -> Result<Vec<PartitionId>, String> {
+        let led = offsets::with_leader(self.client, ids)?;
+        self.leaderless.extend(ids.iter().cloned());
+        for id in &led {
+            self.leaderless.remove(id);
+            if let Some(since) = self.late_starts.remove(id) {
+                let first =
+                    offsets::starts(self.client, std::slice::from_ref(id), Start { since: Some(since), tail: None })?;
+                self.starts.get_or_insert_default().extend(first);
+            }
+        }
+
+        for id in &self.leaderless {
+            self.intake.notify(NoticeKind::Error, format!("{id} has no leader, so its messages cannot be read now"));
+            self.next_discovery = Instant::now() + MISSING_TOPICS_INTERVAL;
+        }
+        Ok(led)
     }
 
     fn join(&self, topics: &BTreeSet<String>) -> Result<(), String> {
@@ -253,8 +286,13 @@ impl Session<'_> {
         self.client.subscribe(&names).map_err(|error| format!("cannot join the group: {error}"))
     }
 
-    /// Takes on partitions. Fetching is stopped afterwards.
-    fn add(&mut self, ids: &[PartitionId]) -> Result<(), String> {
+    /// Takes on partitions. Fetching is stopped afterwards, unless none of them has a leader.
+    fn add(&mut self, wanted: &[PartitionId]) -> Result<(), String> {
+        let ids = &self.take_led(wanted)?;
+        if ids.is_empty() && !wanted.is_empty() {
+            return Ok(());
+        }
+
         self.stop_fetching()?;
         self.may_repeat = true;
 
@@ -298,7 +336,7 @@ impl Session<'_> {
     fn rebalance(&mut self, rebalance: Rebalance) -> Result<(), String> {
         match rebalance {
             Rebalance::Assigned(ids) => {
-                let added = self.add(&ids);
+                let added = self.stop_fetching().and_then(|()| self.add(&ids));
                 // The group needs its answer in any case.
                 self.client.fetch(&list_of([]))?;
                 added?;
@@ -314,6 +352,7 @@ impl Session<'_> {
                 }
                 for id in &ids {
                     self.partitions.remove(id);
+                    self.leaderless.remove(id);
                 }
 
                 self.has_assignment = false;
@@ -351,9 +390,21 @@ impl Session<'_> {
     }
 
     fn start_fetching(&mut self) -> Result<(), String> {
+        if !self.intake.options().follow {
+            let unread =
+                self.partitions.iter().find(|(_, partition)| !partition.is_read()).map(|(id, _)| id.topic.clone());
+            if std::mem::replace(&mut self.only_topic, unread) != self.only_topic {
+                self.stop_fetching()?;
+            }
+        }
+
         self.may_repeat &= self.intake.has_unconfirmed();
         if self.fetching_since.is_none() && !self.partitions.is_empty() && !self.may_repeat {
-            let offsets = self.partitions.iter().map(|(id, partition)| (id, Offset::Offset(partition.next)));
+            let fetched = self
+                .partitions
+                .iter()
+                .filter(|(id, _)| self.only_topic.as_ref().is_none_or(|topic| id.topic == *topic));
+            let offsets = fetched.map(|(id, partition)| (id, Offset::Offset(partition.next)));
             self.client.fetch(&list_of(offsets))?;
             self.fetching_since = Some(Instant::now());
         }
@@ -432,6 +483,19 @@ impl Session<'_> {
     }
 
     fn handle(&mut self, error: &KafkaError) -> Result<(), String> {
+        if let KafkaError::PartitionEOF(number) = *error {
+            // Compaction may have removed the last messages.
+            let id = self
+                .only_topic
+                .clone()
+                .filter(|_topic| self.fetching_since.is_some())
+                .map(|topic| PartitionId { topic, number });
+            if let Some(partition) = id.and_then(|id| self.partitions.get_mut(&id)) {
+                partition.next = partition.next.max(partition.end.unwrap_or_default());
+            }
+            return Ok(());
+        }
+
         let reason = self.client.reason(error);
         match error.rdkafka_error_code() {
             _ if matches!(error, KafkaError::MessageConsumptionFatal(_)) => return Err(reason),
@@ -457,7 +521,7 @@ impl Session<'_> {
     /// Returns false if there is none. Fetching is stopped afterwards.
     fn return_into_range(&mut self) -> Result<bool, String> {
         self.stop_fetching()?;
-        let ids: Vec<_> = self.partitions.keys().cloned().collect();
+        let ids = offsets::with_leader(self.client, &Vec::from_iter(self.partitions.keys().cloned()))?;
         let beginnings = offsets::beginnings(self.client, &ids)?;
         let ends = offsets::ends(self.client, &ids)?;
         let mut has_moved = false;

@@ -12,7 +12,9 @@ use futures_util::future::maybe_done;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use tailwater_model::Backoff;
-use tailwater_wire::push::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, PushMode, WARNING_HEADER, deleted_lines_in};
+use tailwater_wire::push::{
+    BACKFILL_HEADER, BACKFILL_LINES_HEADER, PushMode, WARNING_HEADER, deleted_lines_in, dropped_lines_in,
+};
 use tokio::time::{sleep, timeout};
 
 use super::sender::PUSH_PATH;
@@ -47,9 +49,15 @@ impl HttpClient {
         std::mem::take(&mut self.deleted_lines)
     }
 
-    fn count_deleted_lines(&mut self, body: &Body, headers: &HeaderMap) {
+    /// The same for the lines that the server's rules have dropped.
+    pub fn take_dropped_lines(&mut self) -> u64 {
+        std::mem::take(&mut self.dropped_lines)
+    }
+
+    fn read_warning(&mut self, body: &Body, headers: &HeaderMap) {
         let warning = headers.get(WARNING_HEADER).and_then(|value| value.to_str().ok());
         self.deleted_lines += body.lines.min(warning.map_or(0, deleted_lines_in));
+        self.dropped_lines += body.lines.min(warning.map_or(0, dropped_lines_in));
     }
 }
 
@@ -58,7 +66,7 @@ impl Destination for HttpClient {
         let content_type = body.format.content_type();
         if self.push_mode == PushMode::Live {
             let response = self.post(PUSH_PATH, content_type, body.bytes.clone()).await?;
-            self.count_deleted_lines(body, &response.headers);
+            self.read_warning(body, &response.headers);
             return PushError::check(&response);
         }
 
@@ -71,7 +79,7 @@ impl Destination for HttpClient {
 
         let lines = response.headers.get(BACKFILL_LINES_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         self.backfill_lines += body.lines.min(lines.unwrap_or(0));
-        self.count_deleted_lines(body, &response.headers);
+        self.read_warning(body, &response.headers);
         PushError::check(&response).map_err(|error| error.with_backfill_advice(&response))
     }
 

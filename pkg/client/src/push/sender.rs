@@ -70,6 +70,11 @@ impl PushSender {
         self.retrier.destination().take_deleted_lines()
     }
 
+    /// Same as [`HttpClient::take_dropped_lines`].
+    pub fn take_dropped_lines(&mut self) -> u64 {
+        self.retrier.destination().take_dropped_lines()
+    }
+
     /// The longest line that the server accepts, or `default` if it does not tell. `None` if it
     /// cannot be asked now.
     pub async fn line_limit(&mut self, default: usize) -> Option<usize> {

@@ -1797,6 +1797,8 @@ pub struct TenantUsage {
     pub scanned_bytes: u64,
     #[prost(uint64, optional, tag = "4")]
     pub stored_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "5")]
+    pub dropped_lines: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitMessage {
@@ -1839,7 +1841,7 @@ pub struct ForwardedPush {
     #[prost(fixed32, optional, tag = "6")]
     pub draw: ::core::option::Option<u32>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushAnswer {
     #[prost(uint32, tag = "1")]
     pub status: u32,
@@ -1851,6 +1853,17 @@ pub struct PushAnswer {
     pub backfill_lines: u64,
     #[prost(uint64, tag = "5")]
     pub deleted_lines: u64,
+    #[prost(message, repeated, tag = "6")]
+    pub refused: ::prost::alloc::vec::Vec<RefusedEntries>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefusedEntries {
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_temporary: bool,
+    #[prost(sfixed64, repeated, tag = "3")]
+    pub timestamps: ::prost::alloc::vec::Vec<i64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProbeRequest {

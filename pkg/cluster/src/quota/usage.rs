@@ -13,6 +13,8 @@ pub struct TenantUsage {
     pub received_bytes: u64,
     /// Lines that queries have read.
     pub scanned_bytes: u64,
+    /// Number of lines that its rules have dropped.
+    pub dropped_lines: u64,
     /// Size of its blocks. Only the tenant's home knows it.
     pub stored_bytes: Option<u64>,
 }
@@ -34,11 +36,8 @@ pub trait UsageSource: Send + Sync + 'static {
 
 impl From<MemberUsage> for proto::UsageAnswer {
     fn from(usage: MemberUsage) -> Self {
-        let encode = |(tenant, TenantUsage { received_bytes, scanned_bytes, stored_bytes })| proto::TenantUsage {
-            tenant,
-            received_bytes,
-            scanned_bytes,
-            stored_bytes,
+        let encode = |(tenant, TenantUsage { received_bytes, scanned_bytes, dropped_lines, stored_bytes })| {
+            proto::TenantUsage { tenant, received_bytes, scanned_bytes, dropped_lines, stored_bytes }
         };
         Self { tenants: usage.tenants.into_iter().map(encode).collect(), store_error: usage.store_error }
     }
@@ -46,8 +45,8 @@ impl From<MemberUsage> for proto::UsageAnswer {
 
 impl From<proto::UsageAnswer> for MemberUsage {
     fn from(answer: proto::UsageAnswer) -> Self {
-        let decode = |proto::TenantUsage { tenant, received_bytes, scanned_bytes, stored_bytes }| {
-            (tenant, TenantUsage { received_bytes, scanned_bytes, stored_bytes })
+        let decode = |proto::TenantUsage { tenant, received_bytes, scanned_bytes, dropped_lines, stored_bytes }| {
+            (tenant, TenantUsage { received_bytes, scanned_bytes, dropped_lines, stored_bytes })
         };
         Self { tenants: answer.tenants.into_iter().map(decode).collect(), store_error: answer.store_error }
     }

@@ -18,7 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use tailwater_model::{LogId, Timestamp};
 use tailwater_wire::log::{LogError, LogFuture, LogReader};
 use tailwater_wire::peer::{FlushOutcome, ForwardedPush, PushResponse, ReplicationStart};
-use tailwater_wire::push::TOO_OLD_FOR_BACKFILL;
+use tailwater_wire::push::{RefusedEntries, TOO_OLD_FOR_BACKFILL};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
@@ -242,6 +242,15 @@ impl Peer {
                 status,
                 message: response.message,
                 refused_lines: response.refused_lines,
+                refused: response
+                    .refused
+                    .into_iter()
+                    .map(|proto::RefusedEntries { reason, is_temporary, timestamps }| RefusedEntries {
+                        reason,
+                        is_temporary,
+                        timestamps,
+                    })
+                    .collect(),
                 backfill_lines: response.backfill_lines,
                 deleted_lines: response.deleted_lines,
             })
@@ -498,7 +507,7 @@ const MAX_RULER_ANSWER_BYTES: usize = 128 << 20;
 const NO_LOG: LogId = LogId::from_u128(0);
 
 fn refusal(status: u16, message: String) -> PushResponse {
-    PushResponse { status, message, refused_lines: 0, backfill_lines: 0, deleted_lines: 0 }
+    PushResponse { status, message, refused_lines: 0, backfill_lines: 0, deleted_lines: 0, refused: Vec::new() }
 }
 
 async fn open(

@@ -14,6 +14,7 @@ use prost::Message as _;
 use tailwater_memory::Purpose;
 use tailwater_wire::log::{self, FollowEvent, FollowStream};
 use tailwater_wire::peer::{self, ReplicaSink};
+use tailwater_wire::push::RefusedEntries;
 use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status, Streaming};
@@ -327,6 +328,15 @@ impl proto::host_server::Host for Services {
             status: response.status.into(),
             message: response.message,
             refused_lines: response.refused_lines,
+            refused: response
+                .refused
+                .into_iter()
+                .map(|RefusedEntries { reason, is_temporary, timestamps }| proto::RefusedEntries {
+                    reason,
+                    is_temporary,
+                    timestamps,
+                })
+                .collect(),
             backfill_lines: response.backfill_lines,
             deleted_lines: response.deleted_lines,
         }))

@@ -42,8 +42,10 @@ pub const REQUEST_FIELDS: [&str; 3] = ["method", "path", "status"];
 pub const SHAPE: &str = SHAPE_LABEL;
 /// The field with the path of a request, without its query and IDs.
 pub const ROUTE: &str = ROUTE_LABEL;
+/// The field with the duration that a line reports, in seconds.
+pub const DURATION: &str = tailwater_logql::pipeline::DURATION_LABEL;
 /// The labels that only `| detect` makes.
-const DETECTED_LABELS: [&str; 5] = [SHAPE, "detected_message", "detected_error", "detected_id", ROUTE];
+const DETECTED_LABELS: [&str; 6] = [DURATION, SHAPE, "detected_message", "detected_error", "detected_id", ROUTE];
 
 /// The use of the stage `| detect`, which is slower than the parsers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,7 +171,8 @@ pub fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
     }
     filter.extend(field_stages);
     if !detected_stages.is_empty() {
-        filter.push(Stage::Detect);
+        let has_duration = terms.iter().any(|term| matches!(term, Term::Field { name, .. } if name == DURATION));
+        filter.push(if has_duration { Stage::DetectDuration } else { Stage::Detect });
     }
     filter.extend(detected_stages);
     filter

@@ -9,8 +9,8 @@ mod syntax;
 use regex::Regex;
 
 pub use self::logql::{
-    Detection, REQUEST_FIELDS, ROUTE, SHAPE, Schema, attribute_patterns, id_in_metadata, is_detected, to_filter,
-    to_logql,
+    DURATION, Detection, REQUEST_FIELDS, ROUTE, SHAPE, Schema, attribute_patterns, id_in_metadata, is_detected,
+    to_filter, to_logql,
 };
 pub use self::operators::{STRAY_OR, has_stray_or};
 pub use self::syntax::{parse, unquote, without_colons, write};
@@ -105,7 +105,8 @@ impl LevelSet {
     }
 
     /// Returns the levels that pass all terms.
-    fn passing(terms: &[Term]) -> Self {
+    #[must_use]
+    pub fn passing(terms: &[Term]) -> Self {
         let mut passing = Self::ALL;
         for term in terms {
             if let Term::Levels(levels) = term {
@@ -113,6 +114,12 @@ impl LevelSet {
             }
         }
         passing
+    }
+
+    /// Tells whether no level is in the set.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
     }
 
     fn contains(self, rank: usize) -> bool {

@@ -194,13 +194,28 @@ pub(super) fn written_values(op: Operator, values: &[String]) -> Vec<String> {
     }
 }
 
-/// Returns `None` unless all values are names of levels, or an expression matches some.
+/// Returns the names of levels that an expression matches. `None` if one of its alternatives
+/// matches none.
+fn levels_matching(expression: &str) -> Option<Vec<String>> {
+    let expression = expression.trim_start_matches("(?i)");
+    let ungrouped = expression.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(expression);
+
+    let mut found = Vec::new();
+    for alternative in ungrouped.split('|') {
+        let regex = Regex::new(&format!("(?i)^(?:{alternative})$")).ok()?;
+        let names = Level::ALL.into_iter().map(Level::name).chain(["warning"]);
+        let mut matching = names.filter(|name| regex.is_match(name)).peekable();
+        matching.peek()?;
+        found.extend(matching.map(str::to_owned));
+    }
+    Some(found)
+}
+
+/// Returns `None` unless all values name levels.
 fn read_levels(op: Operator, values: &[String]) -> Option<LevelSet> {
     if op.takes_regex() {
-        let regex = Regex::new(&format!("(?i)^(?:{})$", values.concat())).ok()?;
-        let names = Level::ALL.into_iter().map(Level::name).chain(["warning"]).filter(|name| regex.is_match(name));
         let op = if op == Operator::Match(MatchOp::Re) { Operator::EQUAL } else { Operator::EQUAL.opposite() };
-        return read_levels(op, &names.map(str::to_owned).collect::<Vec<_>>());
+        return read_levels(op, &levels_matching(&values.concat())?);
     }
 
     let mut named = Vec::new();

@@ -6,11 +6,10 @@ use memchr::memmem::Finder;
 use regex_automata::meta;
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
-use super::error;
 use super::literals::LiteralSet;
 use super::parse::{self, ParseOptions};
-use super::required;
 use super::search::{compile, needs_lossy, to_lossy};
+use super::{error, required};
 use crate::unicode::trim_carriage_return;
 
 /// Patterns with at most this many alternatives compare with a list of texts.

@@ -19,11 +19,10 @@ use tokio::sync::Semaphore;
 use super::append::{Appender, SyncSignal};
 use super::backlog::BacklogIndex;
 use super::flush_checkpoint::FlushCheckpoint;
-use super::payload;
 use super::range_read::UnflushedRange;
 use super::record_buffer::RecordBuffer;
 use super::stream_cache::StreamCache;
-use super::{Account, ArrivalLog, Fetched};
+use super::{Account, ArrivalLog, Fetched, payload};
 use crate::batch::Batch;
 
 /// Bytes of payloads that a fetch reads. (Small in tests, so that several fetches are needed.)

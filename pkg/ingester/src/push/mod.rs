@@ -11,11 +11,13 @@
 //! append leaves no trace. The write-ahead log stores the original body if all of it was accepted
 //! unchanged.
 
+mod streams;
+
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tailwater_model::{Labels, Limits, Seq, TenantId, Timestamp};
+use tailwater_model::{Limits, Seq, TenantId, Timestamp};
 use tailwater_store::entries::Run;
 use tailwater_store::wal::MAX_PAYLOAD_BYTES;
 use tailwater_wire::push::{self, EntrySpan, Push};
@@ -25,21 +27,14 @@ use crate::batch::Batch;
 use crate::error::{PushError, PushErrorKind};
 use crate::ingester::Ingester;
 use crate::log::{self, AppendObserver as _, Appended};
-use crate::past_streams::Period;
 use crate::push_ack::{PushAck, PushRollback, StreamChange, storage_error};
 use crate::recent_pushes::{Fingerprint, PushId};
 use crate::redact::{PushRedactor, redact};
-use crate::stream::Stream;
-use crate::stream::StreamState;
 use crate::tails::MatchingGroups;
 use crate::tenant::{StreamLookup, Tenant};
 use crate::validate::{
-    EntryRules, Reason, Refusals, Verdict, byte_size, entry_bytes, ignored_text, increment_timestamp, oldest_in_order,
-    retain_entries, stream_labels, too_far_behind_text,
+    EntryRules, Reason, Refusals, Verdict, entry_bytes, increment_timestamp, retain_entries, stream_labels,
 };
-
-/// Maximum number of refused entries listed in the error text of a stream.
-const MAX_LISTED: usize = 10;
 
 /// Maximum size of a push in memory, regardless of the size of the log. Rewritten metadata may be
 /// longer, and spans address 4 GiB.
@@ -374,8 +369,10 @@ impl<'a> PushValidator<'a> {
         (entries.len() as u64, entries.iter().map(|e| entry_bytes(self.push, e)).sum())
     }
 
-    fn rate_limited(&self, lines: u64, bytes: u64) -> Refusals {
+    fn rate_limited(&mut self, lines: u64, bytes: u64) -> Refusals {
         let mut refusals = Refusals::default();
+        refusals.keep_names_of(&mut self.refusals);
+        refusals.name(Reason::RateLimited, &self.entries);
         refusals.add(Reason::RateLimited, 0, 0, (lines, bytes), || {
             #[expect(clippy::cast_sign_loss, reason = "a rate is not negative, and the cast saturates")]
             let limit = (self.limits.ingestion_rate_mb * f64::from(1 << 20)) as u64;
@@ -404,6 +401,7 @@ impl<'a> PushValidator<'a> {
                 StreamLookup::Refused(reason, text) => {
                     let entries = push.entries(span);
                     let lost = (entries.len() as u64, entries.iter().map(|e| entry_bytes(push, e)).sum());
+                    self.refusals.name(*reason, entries);
                     self.refusals.add(*reason, stream_index, 0, lost, || text.clone());
                     continue;
                 }
@@ -425,6 +423,7 @@ impl<'a> PushValidator<'a> {
                     Verdict::Keep => {}
                     Verdict::Rewrite => self.rewrite = true,
                     Verdict::Refuse(reason, detail) => {
+                        self.refusals.name(reason, &[entry]);
                         self.refusals.add(reason, stream_index, detail, (1, entry_bytes(push, &entry)), || {
                             let as_sent =
                                 |sent: &Push| stream_labels(sent.labels(&sent.streams[stream_index]), self.limits).ok();
@@ -451,155 +450,4 @@ impl<'a> PushValidator<'a> {
         self.altered |= truncated > 0;
         candidates
     }
-
-    /// Validates the entries of a stream against its state. Moves the passed entries down to index
-    /// `kept` and increases it.
-    fn check_stream(
-        &mut self,
-        candidate: CandidateStream<'a>,
-        kept: &mut usize,
-        groups: Option<&mut MatchingGroups>,
-    ) -> Option<Run> {
-        let CandidateStream { label_text, stream_index, found, first, len } = candidate;
-        let stream = match found {
-            StreamLookup::Active(stream) if stream.is_live() || self.rules.is_backfill => stream,
-            StreamLookup::Active(stream) => {
-                self.admit_stream(label_text, &stream.labels, stream_index, first..first + len)?
-            }
-            StreamLookup::New(labels) => self.admit_stream(label_text, &labels, stream_index, first..first + len)?,
-            StreamLookup::Refused(..) => return None,
-        };
-        let mut state = stream.state.lock();
-        let begin = *kept;
-        let passed = self.check_order(&state, first..first + len, kept);
-        if !passed.too_far_behind.is_empty() {
-            let text = too_far_behind_text(
-                &self.tenant.id,
-                &stream.labels,
-                &passed.too_far_behind,
-                passed.too_far_behind_lines,
-                len,
-            );
-            let lost = (passed.too_far_behind_lines, passed.too_far_behind_bytes);
-            self.refusals.add(Reason::TooFarBehind, stream_index, 0, lost, || text);
-        }
-        if passed.duplicates > 0 {
-            self.tenant.metrics.duplicate_lines.inc_by(passed.duplicates);
-            self.duplicates += passed.duplicates;
-        }
-        if *kept == begin {
-            return None;
-        }
-        let (lines, bytes) = self.sum(begin..*kept);
-        #[expect(clippy::cast_precision_loss, reason = "a push has less than 2^53 bytes, and rates need not be exact")]
-        let (rate, burst, cost) =
-            (self.limits.per_stream_rate_limit as f64, self.limits.per_stream_rate_limit_burst as f64, bytes as f64);
-        if !state.bucket.try_consume(self.now, rate, burst, cost) {
-            let text = self.stream_rate_text(&stream.labels, begin..*kept, len);
-            self.refusals.add(Reason::StreamRateLimit, stream_index, 0, (lines, bytes), || text);
-            *kept = begin;
-            return None;
-        }
-        let before = state.highest;
-        let after = if self.rules.is_backfill { before } else { before.max(Some(passed.max)) };
-        state.highest = after;
-        let fingerprints = self.fingerprints[begin..*kept].iter().map(|fingerprint| fingerprint.unwrap_or_default());
-        state.recent.record(self.id, fingerprints, self.ingester.tenants.active_streams());
-        if let Some(groups) = groups {
-            groups.add(&mut state.tails, &stream.labels);
-        }
-        drop(state);
-        let shared = Arc::clone(&stream.shared);
-        if let Some(changes) = &mut self.changes {
-            changes.push(StreamChange { stream, push: self.id, before, after, cost });
-        }
-        let span = |i: usize| u32::try_from(i).unwrap_or(u32::MAX);
-        let text = self.entries[begin..*kept].iter().map(|e| u64::from(e.line_len)).sum();
-        let (first, len) = (span(begin), span(*kept - begin));
-        Some(Run { stream: shared, first, len, min: passed.min, max: passed.max, bytes: text })
-    }
-
-    /// Drops duplicates and refuses entries before the out-of-order window.
-    fn check_order(&mut self, state: &StreamState, range: Range<usize>, kept: &mut usize) -> OrderedEntries {
-        let mut passed = OrderedEntries { min: i64::MAX, max: i64::MIN, ..OrderedEntries::default() };
-        let mut highest = state.highest;
-        for i in range {
-            let entry = self.entries[i];
-            if self.fingerprints[i].is_none() {
-                passed.duplicates += 1;
-                continue;
-            }
-            let is_behind = !self.rules.is_backfill && highest.is_some_and(|highest| entry.timestamp < highest);
-            let cutoff = if is_behind { oldest_in_order(highest, self.limits.out_of_order_window) } else { None };
-            if let Some(cutoff) = cutoff.filter(|cutoff| entry.timestamp < cutoff.nanos()) {
-                passed.too_far_behind_lines += 1;
-                passed.too_far_behind_bytes += entry_bytes(self.push, &entry);
-                if passed.too_far_behind.len() < MAX_LISTED {
-                    passed.too_far_behind.push((Timestamp(entry.timestamp), cutoff));
-                }
-                continue;
-            }
-            highest = Some(highest.map_or(entry.timestamp, |highest| highest.max(entry.timestamp)));
-            passed.min = passed.min.min(entry.timestamp);
-            passed.max = passed.max.max(entry.timestamp);
-            self.fingerprints[*kept] = self.fingerprints[i];
-            self.entries[*kept] = entry;
-            *kept += 1;
-        }
-        passed
-    }
-
-    /// Returns the stream of some entries, or refuses them for the limit of streams.
-    fn admit_stream(
-        &mut self,
-        text: &[u8],
-        labels: &Labels,
-        stream_index: usize,
-        entries: Range<usize>,
-    ) -> Option<Arc<Stream>> {
-        let period = self.rules.is_backfill.then(|| Period::of(Timestamp(self.entries[entries.start].timestamp)));
-        if let Some(stream) =
-            self.tenant.get_or_create_stream(text, labels, period, self.limits, self.ingester.seed, self.now)
-        {
-            return Some(stream);
-        }
-
-        let lost = self.sum(entries);
-        self.refusals.add(Reason::StreamLimit, stream_index, 0, lost, || {
-            format!(
-                "maximum active stream limit exceeded when trying to create stream {labels}, reduce the number of active streams \
-                 (reduce labels or reduce label values), or contact your Loki administrator to see if the limit can be increased, \
-                 user: '{}'",
-                self.tenant.id
-            )
-        });
-        None
-    }
-
-    fn stream_rate_text(&self, stream: &Labels, entries: Range<usize>, total: usize) -> String {
-        let ignored = entries.len() as u64;
-        let listed = self.entries[entries].iter().take(MAX_LISTED).map(|entry| {
-            let reason = format!(
-                "Per stream rate limit exceeded (limit: {}/sec) while attempting to ingest for stream '{stream}' totaling {}, consider \
-                 splitting a stream via additional labels or contact your Loki administrator to see if the limit can be increased",
-                byte_size(self.limits.per_stream_rate_limit),
-                byte_size(entry_bytes(self.push, entry)),
-            );
-            (Timestamp(entry.timestamp), reason)
-        });
-        ignored_text(&self.tenant.id, stream, listed, ignored, total)
-    }
-}
-
-/// Result of [`PushValidator::check_order`].
-#[derive(Default)]
-struct OrderedEntries {
-    min: i64,
-    max: i64,
-    duplicates: u64,
-    /// Timestamps of the first [`MAX_LISTED`] refused entries, each with the oldest timestamp
-    /// allowed.
-    too_far_behind: Vec<(Timestamp, Timestamp)>,
-    too_far_behind_lines: u64,
-    too_far_behind_bytes: u64,
 }

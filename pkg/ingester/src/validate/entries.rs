@@ -6,8 +6,7 @@ use tailwater_model::format::format_time;
 use tailwater_model::{Labels, Limits, Timestamp};
 use tailwater_wire::push::{EntrySpan, NO_TIMESTAMP, Push};
 
-use super::Reason;
-use super::metadata;
+use super::{Reason, metadata};
 use crate::backfill::BatchRules;
 
 /// Earlier timestamps are missing or in another unit, so backfill does not take them either.

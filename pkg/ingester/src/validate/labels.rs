@@ -37,6 +37,12 @@ pub(crate) fn stream_labels(text: &[u8], limits: &Limits) -> Result<Labels, (Rea
     Ok(Labels::from_pairs(pairs))
 }
 
+/// Returns the labels under which a stream is stored, before redaction. `None` if it is refused.
+#[must_use]
+pub fn stored_labels(text: &[u8], limits: &Limits) -> Option<Labels> {
+    stream_labels(text, limits).ok()
+}
+
 /// Reconstructs the labels that [`stream_labels`] returned earlier, independent of the current
 /// limits. `service_name` is the value that it added.
 ///

@@ -4,6 +4,8 @@
 //! errors like: …`). Texts beyond [`MAX_TEXTS`] are only counted, except the first for a rate,
 //! which tells senders to retry. Each text is truncated to [`MAX_TEXT_BYTES`].
 
+use tailwater_wire::push::{EntrySpan, MAX_NAMED_REFUSALS, RefusedEntries};
+
 use crate::error::{PushError, PushErrorKind};
 use crate::metrics::TenantMetrics;
 
@@ -106,6 +108,8 @@ pub(crate) struct Refusals {
     is_rate_limited: bool,
     /// Refused lines and bytes by reason.
     discarded: Vec<(Reason, u64, u64)>,
+    /// The timestamps of refused lines, up to one more than can be named.
+    named: Vec<(Reason, i64)>,
 }
 
 /// An error text and the number of refusals that have it.
@@ -159,6 +163,41 @@ impl Refusals {
         }
     }
 
+    /// Names the entries that [`Self::add`] counts.
+    pub(crate) fn name(&mut self, reason: Reason, entries: &[EntrySpan]) {
+        let room = MAX_NAMED_REFUSALS + 1 - self.named.len();
+        self.named.extend(entries.iter().take(room).map(|entry| (reason, entry.timestamp)));
+    }
+
+    /// Takes the names of refusals whose texts this replaces.
+    pub(crate) fn keep_names_of(&mut self, earlier: &mut Self) {
+        self.named = std::mem::take(&mut earlier.named);
+    }
+
+    fn refused_entries(&self) -> Vec<RefusedEntries> {
+        let mut groups = Vec::new();
+        for reason in Reason::ALL.into_iter().filter(|_reason| self.named.len() <= MAX_NAMED_REFUSALS) {
+            let timestamps: Vec<_> =
+                self.named.iter().filter(|(own, _)| *own == reason).map(|(_, time)| *time).collect();
+            if timestamps.is_empty() {
+                continue;
+            }
+
+            let text = match self.errors.iter().find(|error| error.key.reason == reason) {
+                Some(example) => {
+                    format!("{} (for example: {})", reason.label(), example.text.lines().next().unwrap_or_default())
+                }
+                None => reason.label().to_owned(),
+            };
+            groups.push(RefusedEntries {
+                reason: text,
+                is_temporary: reason.kind() == PushErrorKind::RateLimited,
+                timestamps,
+            });
+        }
+        groups
+    }
+
     fn exceeds_rate(&self) -> bool {
         self.discarded.iter().any(|(reason, ..)| reason.is_rate())
     }
@@ -178,15 +217,21 @@ impl Refusals {
         let kind = if self.is_rate_limited { PushErrorKind::RateLimited } else { PushErrorKind::BadRequest };
         let refused_lines =
             if self.exceeds_rate() { 0 } else { self.discarded.iter().map(|(_, lines, _)| lines).sum() };
+        let refused = self.refused_entries();
         if self.omitted == 0 && self.errors.len() == 1 {
-            return self.errors.into_iter().next().map(|error| PushError { kind, text: error.text, refused_lines });
+            return self.errors.into_iter().next().map(|error| PushError {
+                kind,
+                text: error.text,
+                refused_lines,
+                refused,
+            });
         }
         let mut parts: Vec<_> =
             self.errors.iter().map(|error| format!("{} errors like: {}", error.count, error.text)).collect();
         if self.omitted > 0 {
             parts.push(format!("{} other errors", self.omitted));
         }
-        Some(PushError { kind, text: parts.join("; "), refused_lines })
+        Some(PushError { kind, text: parts.join("; "), refused_lines, refused })
     }
 }
 

@@ -193,6 +193,7 @@ impl Codec for Stage {
                 filter.encode(out);
             }
             Self::Detect => out.push(12),
+            Self::DetectDuration => out.push(14),
             Self::Context(lines) => {
                 out.push(13);
                 out.extend_from_slice(&lines.to_le_bytes());
@@ -228,6 +229,7 @@ impl Codec for Stage {
             11 => Self::Label(LabelFilter::decode(from)?),
             12 => Self::Detect,
             13 => Self::Context(u16::from_le_bytes([from.byte()?, from.byte()?])),
+            14 => Self::DetectDuration,
             _ => return Err(DecodeError("no such stage")),
         })
     }

@@ -83,14 +83,7 @@ pub(super) fn record(template: &Template<'_>) -> Option<Vec<bool>> {
         return None;
     }
 
-    let mut line = Vec::new();
-    let mut offsets = Vec::new();
-    for piece in template.pieces {
-        line.extend_from_slice(piece.literal);
-        offsets.push(line.len());
-        line.push(RECORD_PLACEHOLDER);
-    }
-    line.extend_from_slice(template.tail);
+    let (line, offsets) = with_placeholders(template);
 
     let Some(values) = record_values(&line) else { return access_line(template) };
     let has_role = |(piece, at): (&Piece<'_>, usize)| {
@@ -108,6 +101,19 @@ pub(super) fn record(template: &Template<'_>) -> Option<Vec<bool>> {
     let is_json = line.trim_ascii_start().starts_with(b"{");
     let is_well_formed = template.pieces.iter().all(|piece| piece.role.is_json() == is_json);
     is_well_formed.then(|| template.pieces.iter().zip(offsets).map(has_role).collect())?
+}
+
+/// Returns the line with one byte for each slot, and the positions of those bytes.
+pub(super) fn with_placeholders(template: &Template<'_>) -> (Vec<u8>, Vec<usize>) {
+    let mut line = Vec::new();
+    let mut offsets = Vec::new();
+    for piece in template.pieces {
+        line.extend_from_slice(piece.literal);
+        offsets.push(line.len());
+        line.push(RECORD_PLACEHOLDER);
+    }
+    line.extend_from_slice(template.tail);
+    (line, offsets)
 }
 
 /// Proves that only the request and the status decide whether lines are

@@ -20,8 +20,8 @@ mod probe;
 
 pub use self::line_condition::LineCondition;
 pub use self::plan::{
-    Binding, Condition, Decoding, Input, LabelCheck, LabelValue, Plan, RecordPlan, SamplePlan, SampleValue,
-    SeriesLabel, StatementPlan, ValuePart, Verdict,
+    Binding, Condition, Decoding, DurationPlan, Input, LabelCheck, LabelValue, Plan, RecordPlan, SamplePlan,
+    SampleValue, SeriesLabel, StatementPlan, ValuePart, Verdict,
 };
 pub use self::planner::{Piece, Planner, Template};
 pub(crate) use self::probe::Sampling;

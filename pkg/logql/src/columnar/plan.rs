@@ -120,6 +120,17 @@ pub struct RecordPlan {
     pub line: LabelValue,
     /// The structured metadata that has a role.
     pub metadata: Vec<SeriesLabel>,
+    /// The place of its duration, besides its message.
+    pub duration: Option<DurationPlan>,
+}
+
+/// The text from which the duration of a line is read.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub enum DurationPlan {
+    /// The value of a field, and the unit of a bare number.
+    Field(LabelValue, Option<tailwater_meaning::duration::Unit>),
+    /// A whole access line.
+    Line(LabelValue),
 }
 
 /// Label of a series.

@@ -4,12 +4,14 @@
 //! to any parser. Each parser gets markers of its own, so a marker also tells how its value is
 //! decoded.
 
-use tailwater_meaning::{FieldRole, level};
+use tailwater_meaning::{FieldRole, duration, level, record_values};
 use tailwater_model::Labels;
 
 use super::inert::{self, NON_ASCII};
-use super::plan::{Condition, Decoding, Input, LabelCheck, LabelValue, Plan, SamplePlan, SampleValue};
-use super::plan::{RecordPlan, SeriesLabel, StatementPlan, ValuePart};
+use super::plan::{
+    Condition, Decoding, DurationPlan, Input, LabelCheck, LabelValue, Plan, RecordPlan, SamplePlan, SampleValue,
+    SeriesLabel, StatementPlan, ValuePart,
+};
 use super::planner::Template;
 use crate::metric::sample::{Extractor, SeriesKey};
 use crate::pipeline::label_filter::LabelTest;
@@ -374,19 +376,13 @@ impl<'a, 'q> Probe<'a, 'q> {
         let template = self.template;
         let has_role = inert::record(template)?;
 
-        let mut line = Vec::new();
-        let mut text = Vec::new();
-        for (index, piece) in template.pieces.iter().enumerate() {
-            text.extend_from_slice(piece.literal);
-            if has_role[index] {
-                line.push(ValuePart::Text(String::from_utf8(std::mem::take(&mut text)).ok()?.into()));
-                line.push(ValuePart::Input(self.input(Input::Slot(index)), Decoding::Lossy));
-            } else {
-                text.push(inert::RECORD_PLACEHOLDER);
-            }
-        }
-        text.extend_from_slice(template.tail);
-        line.push(ValuePart::Text(String::from_utf8(text).ok()?.into()));
+        let (blank, _) = inert::with_placeholders(template);
+        let line = self.fill(0..blank.len(), |slot| has_role[slot])?;
+        let duration = match duration::field_of(&blank) {
+            Some(field) => Some(DurationPlan::Field(self.fill(field.span, |_| true)?, field.unit)),
+            None if record_values(&blank).is_some() => None,
+            None => Some(DurationPlan::Line(self.fill(0..blank.len(), |_| true)?)),
+        };
 
         let mut metadata = Vec::new();
         for (index, name) in template.metadata_names.iter().enumerate() {
@@ -395,7 +391,22 @@ impl<'a, 'q> Probe<'a, 'q> {
                 metadata.push(SeriesLabel { name: (*name).into(), value });
             }
         }
-        Some(RecordPlan { line, metadata })
+        Some(RecordPlan { line, metadata, duration })
+    }
+
+    /// Returns a part of the line [with placeholders](inert::with_placeholders), with the values of
+    /// some slots.
+    fn fill(&mut self, span: std::ops::Range<usize>, is_wanted: impl Fn(usize) -> bool) -> Option<Vec<ValuePart>> {
+        let (blank, offsets) = inert::with_placeholders(self.template);
+        let mut parts = Vec::new();
+        let mut start = span.start;
+        for (slot, at) in offsets.into_iter().enumerate().filter(|(slot, at)| span.contains(at) && is_wanted(*slot)) {
+            parts.push(ValuePart::Text(str::from_utf8(&blank[start..at]).ok()?.into()));
+            parts.push(ValuePart::Input(self.input(Input::Slot(slot)), Decoding::Lossy));
+            start = at + 1;
+        }
+        parts.push(ValuePart::Text(str::from_utf8(&blank[start..span.end]).ok()?.into()));
+        Some(parts)
     }
 }
 

@@ -8,21 +8,18 @@
 //!   before its other stages, and reports them together.
 
 use super::detect::Detect;
-use super::drop_keep;
 use super::format::{self, LineFormat};
-use super::json_expr;
 use super::label_filter::LabelTest;
 use super::labels::Projection;
 use super::line_filter::{self, LineTest};
-use super::logfmt;
 use super::names::{NameId, Names};
 use super::pattern::PatternParser;
 use super::regexp::Regexp;
 use super::trial::Trial;
-use crate::Error;
-use crate::ast;
+use super::{drop_keep, json_expr, logfmt};
 use crate::prefilter::{Prefilter, parsed};
 use crate::syntax::advice;
+use crate::{Error, ast};
 
 /// Compiled stage.
 #[derive(Debug)]
@@ -192,6 +189,7 @@ fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result
         }
         ast::Stage::Pattern(pattern) => CompiledStage::Pattern(PatternParser::new(pattern.as_bytes(), intern)?),
         ast::Stage::Detect => CompiledStage::Detect(Detect::new(intern)),
+        ast::Stage::DetectDuration => CompiledStage::Detect(Detect::with_duration(intern)),
         ast::Stage::Context(_) => return Err(crate::context::NOT_HERE.to_owned()),
         ast::Stage::Unpack => CompiledStage::Unpack,
         ast::Stage::Decolorize => CompiledStage::Decolorize,

@@ -3,7 +3,7 @@
 //! Invariants: the stage sets no error, and no label that the line has already. It computes only
 //! the labels that a metric query uses.
 
-use tailwater_meaning::{Reading, Request, id};
+use tailwater_meaning::{Reading, Request, duration, id};
 
 use super::labels::LineLabels;
 use super::names::NameId;
@@ -13,6 +13,9 @@ pub const ROUTE_LABEL: &str = "detected_route";
 
 /// The label with the message of a line.
 pub const SHAPE_LABEL: &str = "detected_shape";
+
+/// The label with the duration that a line reports, in seconds.
+pub const DURATION_LABEL: &str = "detected_duration";
 
 /// The numbers of the labels that the stage sets.
 #[derive(Debug)]
@@ -25,6 +28,7 @@ pub(crate) struct Detect {
     path: NameId,
     status: NameId,
     route: NameId,
+    duration: Option<NameId>,
 }
 
 impl Detect {
@@ -38,7 +42,12 @@ impl Detect {
             path: intern("path"),
             status: intern("status"),
             route: intern(ROUTE_LABEL),
+            duration: None,
         }
+    }
+
+    pub(crate) fn with_duration(mut intern: impl FnMut(&str) -> NameId) -> Self {
+        Self { duration: Some(intern(DURATION_LABEL)), ..Self::new(intern) }
     }
 
     pub(crate) fn run(&self, line: &[u8], metadata: &[(&str, &str)], labels: &mut LineLabels) {
@@ -71,6 +80,11 @@ impl Detect {
             && let Some(id) = id::of_entry(line, metadata)
         {
             set(self.id, &id, labels);
+        }
+        if let Some(name) = self.duration.filter(|name| is_wanted(*name, labels))
+            && let Some(found) = duration::find_in(line)
+        {
+            set(name, &duration::to_seconds(found), labels);
         }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) enum LabelTest {
     Text { name: NameId, test: ValueTest },
     Number { name: NameId, op: CmpOp, value: f64 },
     Integer { name: NameId, op: CmpOp, value: i128 },
-    Duration { name: NameId, op: CmpOp, nanos: i64 },
+    Duration { name: NameId, op: CmpOp, nanos: i64, parse: fn(&str) -> Result<i64, String> },
     Bytes { name: NameId, op: CmpOp, bytes: u64 },
     Ip { name: NameId, negated: bool, range: IpRange },
     And(Box<[LabelTest]>),
@@ -55,7 +55,9 @@ impl LabelTest {
                 Self::Integer { name: intern(name), op: *op, value: *value }
             }
             ast::LabelFilter::Duration { name, op, nanos } => {
-                Self::Duration { name: intern(name), op: *op, nanos: *nanos }
+                let parse =
+                    if name == super::DURATION_LABEL { parse_seconds } else { |text: &str| duration::parse_go(text) };
+                Self::Duration { name: intern(name), op: *op, nanos: *nanos, parse }
             }
             ast::LabelFilter::Bytes { name, op, bytes } => {
                 Self::Bytes { name: intern(name), op: *op, bytes: printed(*bytes) }
@@ -92,7 +94,7 @@ impl LabelTest {
             Self::Text { test, .. } => Some(test.passes(value.as_bytes())),
             Self::Number { op, value, .. } => Some(holds(*op, &number::parse_float(trimmed).ok()?, value)),
             Self::Integer { op, value, .. } => holds_for_integer(*op, trimmed, *value).ok(),
-            Self::Duration { op, nanos, .. } => Some(holds(*op, &duration::parse_go(trimmed).ok()?, nanos)),
+            Self::Duration { op, nanos, parse, .. } => Some(holds(*op, &parse(trimmed).ok()?, nanos)),
             Self::Bytes { op, bytes, .. } => Some(holds(*op, &bytes::parse_humanize(trimmed).ok()?, bytes)),
             Self::Ip { negated, range, .. } => Some(range.occurs_in(value.as_bytes()) != *negated),
             Self::And(_) | Self::Or(_) => None,
@@ -108,7 +110,7 @@ impl LabelTest {
             Self::Integer { name, op, value } => {
                 compare(labels, *name, |text| holds_for_integer(*op, text, *value), |holds| holds)
             }
-            Self::Duration { name, op, nanos } => compare(labels, *name, duration::parse_go, |v| holds(*op, &v, nanos)),
+            Self::Duration { name, op, nanos, parse } => compare(labels, *name, parse, |v| holds(*op, &v, nanos)),
             Self::Bytes { name, op, bytes } => compare(labels, *name, bytes::parse_humanize, |v| holds(*op, &v, bytes)),
             Self::Ip { .. } if !labels.error().is_empty() => true,
             Self::Ip { name, negated, range } => {
@@ -144,6 +146,15 @@ fn chain<'a>(
             Some((left, right)) => open.extend([right, left]),
             None => out.push(next),
         }
+    }
+}
+
+/// Reads a duration whose unit is seconds unless it names another.
+fn parse_seconds(text: &str) -> Result<i64, String> {
+    if text.ends_with(|c: char| c.is_ascii_digit()) {
+        duration::parse_go(&format!("{text}s"))
+    } else {
+        duration::parse_go(text)
     }
 }
 

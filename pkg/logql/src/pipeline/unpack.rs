@@ -5,9 +5,8 @@
 
 use tailwater_text::json_scan::{self as scan, Member, ValueKind};
 
-use super::json;
 use super::labels::LineLabels;
-use super::{Scratch, StageOutcome};
+use super::{Scratch, StageOutcome, json};
 
 /// Key of the original line.
 const ENTRY: &[u8] = b"_entry";

@@ -7,7 +7,8 @@
 
 use super::token::{self, Token, TokenKind};
 
-/// Turns the keywords that stand for names into identifiers, and finds the stage `context`.
+/// Turns the keywords that stand for names into identifiers, and finds the stages `context` and
+/// `detect duration`.
 pub(super) fn mark_names(tokens: &mut [Token<'_>]) {
     use TokenKind::*;
     let (mut in_label_format, mut after_unwrap) = (false, false);
@@ -24,6 +25,10 @@ pub(super) fn mark_names(tokens: &mut [Token<'_>]) {
         let is_before_count = (before, word, after) == (Pipe, Identifier, Number) && !after_unwrap;
         if is_before_count && tokens[at].text.eq_ignore_ascii_case(Context.name()) {
             tokens[at].kind = Context;
+            continue;
+        }
+        if (before, word) == (Detect, Identifier) && tokens[at].text.eq_ignore_ascii_case("duration") {
+            tokens[at].kind = DurationConv;
             continue;
         }
         if token::keyword(word.name()).is_none() {

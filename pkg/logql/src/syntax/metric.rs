@@ -8,10 +8,9 @@
 use pest::iterators::Pair;
 use tailwater_golang::number;
 
-use super::operators;
 use super::parser::{BuildError, BuildResult, Builder, Rule, deeper, next};
 use super::token::{Token, TokenKind, TokenValue};
-use super::validate;
+use super::{operators, validate};
 use crate::ast::{
     BinOp, BinaryOp, Conversion, Expr, GroupSide, Grouping, LabelReplace, LogExpr, MetricExpr, RangeAggregation,
     RangeOp, Unwrap, VectorAggregation, VectorMatching, VectorOp,

@@ -3,14 +3,16 @@
 //! Reading a line costs far more than counting it. Lines of access logs and records repeat their
 //! statements, so these are read once and remembered.
 
+use std::time::Duration;
+
 use hashbrown::HashMap;
-use tailwater_meaning::{FieldRole, Level, Reading, Request, RequestText, level};
+use tailwater_meaning::{FieldRole, Level, Reading, Request, RequestText, duration, level};
 use tailwater_model::Timestamp;
 
 use super::field::FieldCounter;
-use super::{ITEM_MEMORY, Tally, TallyBuilder, TallyOptions};
+use super::{Histogram, ITEM_MEMORY, Tally, TallyBuilder, TallyOptions, Unit};
 use crate::pipeline::names::sanitize;
-use crate::pipeline::{LineLabels, ROUTE_LABEL, SHAPE_LABEL};
+use crate::pipeline::{DURATION_LABEL, LineLabels, ROUTE_LABEL, SHAPE_LABEL};
 
 /// The labels that `| detect` takes from a request.
 pub const REQUEST_FIELDS: [&str; 4] = [ROUTE_LABEL, "method", "path", "status"];
@@ -29,16 +31,22 @@ const ACCESS_LINE: u8 = 0;
 const RECORD: u8 = 1;
 const SEPARATOR: u8 = 0xff;
 
-/// Tells for each of the [`REQUEST_FIELDS`] whether `| detect` would set it on a line.
+/// Tells for each of the [`REQUEST_FIELDS`] and for the duration whether `| detect duration` would
+/// set it on a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct RequestFields([bool; REQUEST_FIELDS.len()]);
+pub struct RequestFields {
+    of_request: [bool; REQUEST_FIELDS.len()],
+    duration: bool,
+}
 
 impl RequestFields {
     pub(crate) fn of(labels: &mut LineLabels) -> Self {
-        Self(REQUEST_FIELDS.map(|name| {
-            labels.names().find(name).is_none_or(|name| !labels.is_taken(name) && !labels.is_extracted(name))
-        }))
+        Self { of_request: REQUEST_FIELDS.map(|name| is_free(name, labels)), duration: is_free(DURATION_LABEL, labels) }
     }
+}
+
+fn is_free(name: &str, labels: &mut LineLabels) -> bool {
+    labels.names().find(name).is_none_or(|name| !labels.is_taken(name) && !labels.is_extracted(name))
 }
 
 /// The message and the request of a line. It is valid until [`Counter::begin_lines`].
@@ -46,6 +54,8 @@ impl RequestFields {
 pub struct Statement {
     message: Option<u32>,
     request: Option<u32>,
+    /// The duration that it reports. That of a remembered record lacks its field.
+    pub duration: Option<Duration>,
 }
 
 /// A request, and its lines that are not yet in the tally, for each of the [`REQUEST_FIELDS`].
@@ -64,6 +74,8 @@ pub struct Counter {
     statements: HashMap<Box<[u8]>, Option<Statement>>,
     remembered_bytes: usize,
     key: Vec<u8>,
+    /// The durations that are not yet in the tally, in seconds.
+    durations: Histogram,
 }
 
 impl Counter {
@@ -77,6 +89,7 @@ impl Counter {
             statements: HashMap::new(),
             remembered_bytes: 0,
             key: Vec::new(),
+            durations: Histogram::default(),
         }
     }
 
@@ -110,7 +123,9 @@ impl Counter {
             let level = labels.get_by_name(level::LABEL).map_or(Level::Unknown, Level::of_detected);
             let statement = match labels.get_by_name(SHAPE_LABEL) {
                 // The query has `| detect`, and may have changed the line since.
-                Some(shape) => Statement { message: self.add_message(shape), request: None },
+                Some(shape) => {
+                    Statement { message: self.add_message(shape), request: None, duration: self.duration_of(line) }
+                }
                 None => self.read_line(line, metadata),
             };
             self.add_statement(statement, time, level, RequestFields::of(labels));
@@ -145,6 +160,14 @@ impl Counter {
 
     /// Returns the statement of any line.
     pub fn read_line(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> Statement {
+        Statement { duration: self.duration_of(line), ..self.read_message_and_request(line, metadata) }
+    }
+
+    fn duration_of(&self, line: &[u8]) -> Option<Duration> {
+        self.options.fields.then(|| duration::find_in(line))?
+    }
+
+    fn read_message_and_request(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> Statement {
         let has_error = || metadata.iter().any(|(name, _)| FieldRole::of(name.as_bytes()) == Some(FieldRole::Error));
         if let Some(request) = RequestText::of_access_line(line)
             && !has_error()
@@ -154,7 +177,7 @@ impl Counter {
             self.key.extend_from_slice(&request.status.to_le_bytes());
             self.key.extend_from_slice(request.method);
             self.key.extend_from_slice(request.path);
-            if let Some(statement) = self.remember(|| Some(Reading::of(line, &[]))) {
+            if let Some(statement) = self.remember(line, || Some(Reading::of(line, &[]))) {
                 return statement;
             }
         }
@@ -162,7 +185,7 @@ impl Counter {
         if self.options.messages {
             self.statement_of(Reading::of(line, metadata))
         } else {
-            Statement { message: None, request: self.add_request(Request::find(line)) }
+            Statement { message: None, request: self.add_request(Request::find(line)), duration: None }
         }
     }
 
@@ -179,16 +202,21 @@ impl Counter {
 
         // The character may stand for invalid bytes, which are read differently.
         let is_original = || !record.contains(char::REPLACEMENT_CHARACTER);
-        self.remember(|| Reading::of_fields_with_roles(record.as_bytes(), metadata).filter(|_reading| is_original()))
+        self.remember(record.as_bytes(), || {
+            Reading::of_fields_with_roles(record.as_bytes(), metadata).filter(|_reading| is_original())
+        })
     }
 
     /// Returns the statement of the current key, which is read if it is not remembered.
-    fn remember(&mut self, read: impl FnOnce() -> Option<Reading>) -> Option<Statement> {
+    fn remember(&mut self, line: &[u8], read: impl FnOnce() -> Option<Reading>) -> Option<Statement> {
         if let Some(statement) = self.statements.get(self.key.as_slice()) {
             return *statement;
         }
 
-        let statement = read().map(|reading| self.statement_of(reading));
+        let statement = read().map(|reading| Statement {
+            duration: self.options.fields.then(|| duration::in_message_of(line)).flatten(),
+            ..self.statement_of(reading)
+        });
         if self.key.len() <= MAX_KEY_BYTES && self.remembered_bytes <= MAX_REMEMBERED_BYTES {
             self.remembered_bytes += self.key.len() + ITEM_MEMORY;
             self.statements.insert(self.key.as_slice().into(), statement);
@@ -198,7 +226,7 @@ impl Counter {
 
     fn statement_of(&mut self, reading: Reading) -> Statement {
         let message = if self.options.messages { self.add_message(&reading.shape()) } else { None };
-        Statement { message, request: self.add_request(reading.request) }
+        Statement { message, request: self.add_request(reading.request), duration: None }
     }
 
     fn add_message(&mut self, shape: &str) -> Option<u32> {
@@ -219,9 +247,13 @@ impl Counter {
     #[inline]
     pub fn add_statement(&mut self, statement: Statement, time: Timestamp, level: Level, fields: RequestFields) {
         if let Some(pending) = statement.request.and_then(|number| self.requests.get_mut(number as usize)) {
-            for (lines, is_set) in pending.lines.iter_mut().zip(fields.0) {
+            for (lines, is_set) in pending.lines.iter_mut().zip(fields.of_request) {
                 *lines += u64::from(is_set);
             }
+        }
+
+        if let Some(duration) = statement.duration.filter(|_duration| fields.duration) {
+            self.durations.add(duration.as_nanos() as f64 / 1e9, 1);
         }
 
         match statement.message.and_then(|number| self.builder.tally.messages.get_mut(number as usize)) {
@@ -251,6 +283,11 @@ impl Counter {
     #[must_use]
     pub fn finish(mut self) -> Tally {
         self.forget_statements();
+        if self.durations.lines() > 0
+            && let Some(mut field) = self.builder.field(DURATION_LABEL)
+        {
+            field.add_quantities(Unit::Plain, &self.durations);
+        }
         self.builder.finish()
     }
 }

@@ -127,6 +127,13 @@ impl FieldCounter<'_> {
         self.field.histograms[unit as usize].get_or_insert_default()
     }
 
+    /// Counts lines of which only the quantities are known.
+    pub(super) fn add_quantities(&mut self, unit: Unit, histogram: &Histogram) {
+        self.add_lines(histogram.lines());
+        self.histogram(unit).merge(histogram);
+        self.field.is_exact = false;
+    }
+
     /// Records that the quantities of some lines are not counted.
     pub fn skip_quantities(&mut self) {
         self.field.lacks_quantities = true;

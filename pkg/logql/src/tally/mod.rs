@@ -5,8 +5,8 @@
 //! It therefore counts the lines that `count_over_time` counts.
 //!
 //! Invariants:
-//! * The fields of a line are its labels after the pipeline, and those of its request that
-//!   `| detect` would add. Its message is its `detected_shape`.
+//! * The fields of a line are its labels after the pipeline, and those of its request and duration
+//!   that `| detect duration` would add. Its message is its `detected_shape`.
 //! * A count is exact, unless the tally says that it is not: [`FieldTally::is_exact`],
 //!   [`FieldTally::numbers`], [`Tally::lacks_fields`] and [`Tally::other_lines`].
 //! * The memory of a tally has a limit. When it is reached, the rarer half of the fields or of the
@@ -29,8 +29,8 @@ pub use self::field::{FieldCounter, FieldTally};
 pub use self::message::{Curve, MAX_CURVE_STEPS, MessageTally};
 pub use self::quantity::{BOUNDS, Histogram, Quantity, Unit};
 use crate::ast::{NameOrMatcher, Stage};
-use crate::pipeline::ROUTE_LABEL;
 use crate::pipeline::names::{ERROR, ERROR_DETAILS, WELL_KNOWN};
+use crate::pipeline::{DURATION_LABEL, ROUTE_LABEL};
 
 /// Most fields of a tally.
 const MAX_FIELDS: usize = 1024;
@@ -237,7 +237,7 @@ fn median(counts: impl Iterator<Item = u64>) -> u64 {
 
 /// Returns false for the labels that the messages stand for, and for those of errors of parsers.
 fn is_counted(name: &str) -> bool {
-    let is_detected = name.starts_with("detected_") && name != level::LABEL && name != ROUTE_LABEL;
+    let is_detected = name.starts_with("detected_") && ![level::LABEL, ROUTE_LABEL, DURATION_LABEL].contains(&name);
     // An `event` often stands beside a message, and then names its kind.
     let is_message = FieldRole::of(name.as_bytes()) == Some(FieldRole::Message) && name != "event";
     !name.starts_with("__") && !is_detected && !is_message

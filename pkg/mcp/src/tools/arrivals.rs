@@ -201,7 +201,7 @@ impl Reader {
                     self.warnings.extend(selection.doubt_about_arrivals(&mut http, &self.start).await?);
                     if self.entries.is_empty() {
                         self.doubts = find_misreadings(&http, selection, Audience::Tools).await;
-                        self.doubts.extend(marks::doubts(&mut http, &selection.logql, &self.start).await);
+                        self.doubts.extend(marks::doubts(&mut http, &selection.logql, Some(&self.start)).await);
                     }
                     return Ok(());
                 }

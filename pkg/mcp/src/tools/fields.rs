@@ -72,7 +72,8 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     let heading = format!("Fields of {scope} (type, lines, number of values):");
     answer.add(Section::rows(&heading, fields, "fields", ADVICE).with_weight(2));
     answer.say(
-        "Filter by any of these as name=value, and by level, detected_shape and detected_route. measure with by=name \
+        "Filter by any of these as name=value, and by level, detected_shape, detected_route and \
+         detected_duration (seconds). measure with by=name \
          counts the values in all lines.",
     );
     Ok(answer)

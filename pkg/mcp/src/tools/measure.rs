@@ -8,19 +8,18 @@ use tailwater_explore::Server as _;
 use tailwater_explore::grid::{Grid, into_series, value_of};
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::sample::{FieldSample, SampleSize, most_frequent};
-use tailwater_filter::language::{Kind, REQUEST_FIELDS, Term, is_detected};
+use tailwater_filter::language::{DURATION, Kind, REQUEST_FIELDS, Term, is_detected};
 use tailwater_filter::query_text::QueryKind;
 use tailwater_filter::{Condition, MatchOp, Stage, append_stages, label_name, one_of};
 use tailwater_meaning::level;
 use tailwater_model::{LabelSet, Timestamp};
 use tailwater_terminal::metric::{LabelColumns, format_value};
 
-use crate::Error;
 use crate::answer::{Answer, Section, cut};
 use crate::arguments::{Arguments, written, written_range};
 use crate::call::{Call, Figure, count_over, filters_of, length, windowed};
 use crate::lines::{MAX_READ_BYTES, pairs};
-use crate::steps;
+use crate::{Error, steps};
 
 /// It is below the default of `max_query_series`.
 const MAX_SERIES: usize = 400;
@@ -154,7 +153,9 @@ impl Sentence {
         if names.iter().any(|name| !is_detected(name)) {
             stages.push(Stage::ParseFields.to_string());
         }
-        if names.iter().any(|name| is_detected(name) || REQUEST_FIELDS.contains(&name.as_str())) {
+        if names.iter().any(|name| *name == DURATION) {
+            stages.push(Stage::DetectDuration.to_string());
+        } else if names.iter().any(|name| is_detected(name) || REQUEST_FIELDS.contains(&name.as_str())) {
             stages.push(Stage::Detect.to_string());
         }
         stages.retain(|stage| !logql.ends_with(stage));

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * A line begins an entry unless its form shows that it continues one.
+//! * Where a logger writes times, a line without a header continues a failure's entry.
 //! * An exception continues only an entry that reports a failure and has no trace yet.
 //! * Each line is decided when it arrives, without a look at the next.
 
@@ -68,6 +69,10 @@ enum State {
     PythonEnd,
     /// Between two chained tracebacks.
     PythonChain,
+    /// Within the comments that begin an entry of MySQL's slow log.
+    QueryFacts,
+    /// Within the statements after them.
+    QueryText,
 }
 
 impl Section {
@@ -87,6 +92,8 @@ impl Section {
             State::PythonFrames
         } else if trace::is_crash(line) {
             if line.ends_with(b":") { State::MessageFollows } else { State::Frames }
+        } else if begins_query(line) {
+            State::QueryFacts
         } else if trace::is_excerpt_position(line) {
             State::SourcePosition
         } else {
@@ -122,8 +129,16 @@ impl Section {
             State::PythonChain if line.is_empty() => Some(self.0),
             State::PythonChain if trace::is_traceback(line) => Some(State::PythonFrames),
             State::PythonChain => None,
+            State::QueryFacts if line.starts_with(b"# Time: ") => None,
+            State::QueryFacts if line.starts_with(b"#") => Some(self.0),
+            State::QueryFacts | State::QueryText => {
+                let has_header = time::layout(line).is_some() && level::in_header(line).is_some();
+                (!has_header && !begins_query(line)).then_some(State::QueryText)
+            }
         };
-        state.map(Self)
+
+        let may_have_more = matches!(self.0, State::Text | State::PythonEnd | State::Message(_) | State::Frames);
+        state.or_else(|| (may_have_more && entry.has_further_line(self.0, line)).then_some(self.0)).map(Self)
     }
 
     /// Returns true if more lines are likely, so that they are worth waiting for.
@@ -144,10 +159,10 @@ impl Entry<'_> {
             return if trace::is_frame(line) {
                 Some(State::Frames)
             } else {
-                (!has_header(line)).then_some(State::Text)
+                (!self.has_header_like(line)).then_some(State::Text)
             };
         }
-        if is_closing(line) || self.has_part(line) || self.awaits_level(line) {
+        if is_closing(line) || self.has_dump(line) || self.has_part(line) || self.awaits_level(line) {
             return Some(State::Text);
         }
         // The most common case is decided before the entry is examined.
@@ -180,14 +195,71 @@ impl Entry<'_> {
         let is_remark = matches!(line, [b'[', b'A'..=b'z', .., b']'] | [b'(', b'A'..=b'z', .., b')'])
             || first.strip_suffix(b":").is_some_and(|name| is_any(name, &REPORT_PARTS));
         let continues = line.is_empty()
-            || (is_indented(line) && !has_header(line))
+            || (is_indented(line) && !self.has_header_like(line))
             || (is_remark && !is_new_entry(line) && self.has_time());
         continues.then_some(State::PythonEnd)
     }
 
+    /// Returns true for a line without a header that belongs to the message of a failure.
+    fn has_further_line(self, state: State, line: &[u8]) -> bool {
+        if !self.reports_failure()
+            || is_new_entry(line)
+            || names_program(line)
+            || self.has_header_like(line)
+            || trace::is_crash(line)
+            || trace::is_uncaught(line)
+        {
+            return false;
+        }
+
+        // A second trace is another failure, and a message ends with the frames after it.
+        let begins_trace =
+            trace::is_traceback(line) || after_headline(line).is_some() || trace::is_excerpt_position(line);
+        !begins_trace
+            && (state != State::Frames || !trace::has_frames(self.0))
+            && header::find_time(&self.head()).is_some()
+    }
+
+    /// Returns true for the first line of an object or a list that the entry's logger prints.
+    fn has_dump(self, line: &[u8]) -> bool {
+        if !matches!(line.trim_ascii_end(), b"{" | b"[") {
+            return false;
+        }
+
+        let head = self.head();
+        !head.starts_with(b"{") && (head.ends_with(b":") || is_new_entry(&head))
+    }
+
+    /// Returns true for an indented line of a logger that aligns its headers.
+    fn has_header_like(self, line: &[u8]) -> bool {
+        if has_aligned_level(line) {
+            return true;
+        }
+        if !line.starts_with(b" ") || trace::is_frame(line) {
+            return false;
+        }
+
+        let head = self.head();
+        let layout = time::layout(line.trim_ascii_start());
+        let level = level::in_header(start_of(line, header::MAX_HEADER_BYTES));
+        if (layout.is_none() && level.is_none()) || Record::of(line).is_some() {
+            return false;
+        }
+
+        let level_of_head = level::in_header(&head);
+        match (layout, time::layout(head.trim_ascii_start())) {
+            (Some(layout), Some(of_head)) => layout == of_head && (level.is_some() || level_of_head.is_none()),
+            (Some(_), None) => level.is_some() && level_of_head.is_none() && !head.starts_with(b"{"),
+            (None, Some(_)) => false,
+            (None, None) => level
+                .zip(level_of_head)
+                .is_some_and(|(level, of_head)| level.end == of_head.end || level.start == of_head.start),
+        }
+    }
+
     fn is_trace_line(self, line: &[u8]) -> bool {
         if is_indented(line) {
-            return !has_header(line);
+            return !self.has_header_like(line);
         }
         if starts_with_any(line, &TRACE_PARTS) || is_closing(line) {
             return true;
@@ -205,7 +277,7 @@ impl Entry<'_> {
 
     /// Returns true if its logger writes times, so that a line without one is no entry of its own.
     fn has_time(self) -> bool {
-        time::find(&self.head()).is_some()
+        time::layout(&self.head()).is_some()
     }
 
     fn reports_failure(self) -> bool {
@@ -255,8 +327,16 @@ impl Entry<'_> {
         let head = self.head();
         let Some(time) = header::find_time(&head) else { return false };
         let (class, method) = split_word(head[time.end..].trim_ascii());
-        !class.is_empty() && !method.trim_ascii_start().contains(&b' ') && level::of_line(&head) == Level::Unknown
+        !class.is_empty() && !method.trim_ascii_start().contains(&b' ') && level::in_header(&head).is_none()
     }
+}
+
+/// Returns true for `web-1  | text` and `host sshd[7]: text`, the lines of several programs in one
+/// log.
+fn names_program(line: &[u8]) -> bool {
+    let (_, rest) = split_word(line);
+    let (second, _) = split_word(rest.trim_ascii_start());
+    second == b"|" || second.ends_with(b"]:")
 }
 
 fn process_of(header: &[u8]) -> Option<&[u8]> {
@@ -304,14 +384,21 @@ fn is_closing(line: &[u8]) -> bool {
     matches!(line, [b'}' | b')' | b']', ..] | [b'"', b'}', ..]) && line.iter().all(|byte| b"})]\",; [".contains(byte))
 }
 
+/// Returns true for a line that shows a stack trace.
+#[must_use]
+#[inline]
+pub fn is_in_trace(line: &[u8]) -> bool {
+    matches!(line.first(), Some(b' ' | b'\t' | b'#')) && trace::is_frame(line)
+}
+
 /// Returns true for a whole object, which is always an entry of its own.
 #[must_use]
 pub fn is_json(line: &[u8]) -> bool {
     matches!(line.trim_ascii_end(), [b'{', .., b'}'])
 }
 
-/// Returns true for an indented line of a logger that aligns its levels or times.
-fn has_header(line: &[u8]) -> bool {
+/// Returns true for a header that is indented by less than a dump or a frame.
+fn has_aligned_level(line: &[u8]) -> bool {
     let (indent, text) = split_while(line, |byte| byte == b' ');
     let (name, rest) = split_while(text, |byte| byte.is_ascii_uppercase());
     let has_level = rest.starts_with(b" ") && Level::from_text(name).is_some();
@@ -322,9 +409,14 @@ fn has_header(line: &[u8]) -> bool {
 /// Returns true if a line has the time, the level or the fields with which loggers begin entries.
 fn is_new_entry(line: &[u8]) -> bool {
     Record::of(line).is_some()
-        || header::find_time(line).is_some()
+        || time::layout(line).is_some()
         || level::in_header(line).is_some()
         || request::in_line(line).is_some()
+}
+
+/// Returns true for the first line of an entry in MySQL's slow log.
+fn begins_query(line: &[u8]) -> bool {
+    line.starts_with(b"# User@Host: ") || (line.starts_with(b"# Time: ") && time::layout(line).is_some())
 }
 
 #[cfg(test)]

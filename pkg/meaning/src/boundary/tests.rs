@@ -25,7 +25,7 @@ fn a_trace_belongs_to_the_failure_before_it() {
         for failure in
             ["10:00:00 ERROR no luck", "[WARN] retrying", "could not save: it failed", "\x1b[31mERROR\x1b[0m a"]
         {
-            check(&[&format!("{failure}\n{trace}"), "next"]);
+            check(&[&format!("{failure}\n{trace}"), "INFO next"]);
             check(&[&format!("{failure}\r\n\r\n{trace}\n"), "10:00:01 INFO next"]);
         }
     }
@@ -45,7 +45,9 @@ fn messages_of_exceptions_may_have_several_lines() {
     check(&["ERROR a\ncom.shop.pay.Declined: no\n\tat a.B.c(B.java:1)", "plain"]);
     check(&["Error: file not found", "usage: tool FILE"]);
     check(&["java.lang.IllegalStateException: printed without frames", "retrying", "connected"]);
-    check(&[&format!("2026-01-02 10:00:00 ERROR a\n{PYTHON}\n[SQL: select 1]\n(see the manual)"), "plain"]);
+    check(&[&format!("2026-01-02 10:00:00 ERROR a\n{PYTHON}\n[SQL: select 1]\n(see the manual)"), "INFO b"]);
+    check(&[&format!("10:00:00 ERROR a\nsecond line\n{PYTHON}\nprice\n  required\n\nLINE 1: insert\n2 rows"), PYTHON]);
+    check(&["10:00:00 INFO got:\n{\n  \"time\": \"2024-03-04T10:00:00Z\"\n}", "10:00:01 INFO b"]);
 }
 
 #[test]
@@ -95,4 +97,24 @@ fn ordinary_lines_stay_apart() {
         "plain",
         "INFO: a",
     ]);
+}
+
+#[test]
+fn aligned_headers_begin_entries() {
+    check(&[
+        "    INFO 2026-12-20 10:00:00,100 a",
+        "   ERROR 2026-12-20 10:00:01,100 b\n    detail",
+        "CRITICAL 2026-12-20 10:00:02,100 c",
+    ]);
+    check(&[" 9:00:01 a", " 9:00:02 b"]);
+    check(&["   77 2026-12-20 10:00:00 a", "    8 2026-12-20 10:00:00 b"]);
+    check(&["    INFO a", "   ERROR b"]);
+    check(&["2026-12-20 10:00:00 INFO due:\n    2024-03-04 10:00:00 rent"]);
+}
+
+#[test]
+fn slow_query_is_one_entry() {
+    let query = "# User@Host: a[a] @ localhost []\n# Query_time: 2.1\nSET timestamp=1798000000;\nselect\n1;";
+    check(&[&format!("# Time: 261220 10:00:00\n{query}"), query, "2026-12-20T10:00:01Z 0 [ERROR] a"]);
+    check(&["# Time: 12s", "done"]);
 }

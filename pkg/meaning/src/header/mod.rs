@@ -3,9 +3,11 @@
 //! A header has no fixed form, but it is no prose. So it ends before the first two plain words in a
 //! row at the latest.
 
-use crate::scan::{
-    byte_table, first_line, has_form, is_any, is_name_byte, is_number, split_while, split_word, start_of,
-};
+mod time;
+
+pub(crate) use self::time::{HeaderTime, find_time};
+use crate::record::Record;
+use crate::scan::{byte_table, has_form, is_any, is_name_byte, is_number, split_while, start_of};
 use crate::time::Written;
 use crate::{Level, id, level, trace};
 
@@ -17,63 +19,39 @@ const SEPARATORS: [&str; 7] = ["-", "--", "---", ":", "|", ">", "::"];
 /// Further bytes of the names of loggers and threads.
 const NAME_MARKS: [bool; 256] = byte_table(b":/$@#<>");
 
-/// The time in a header.
-pub(crate) struct HeaderTime {
-    pub(crate) time: Written,
-    start: usize,
-    pub(crate) end: usize,
-}
-
-/// Finds the time in the header of a text without colours.
-pub(crate) fn find_time(text: &[u8]) -> Option<HeaderTime> {
-    let line = first_line(start_of(text, 2 * MAX_HEADER_BYTES));
-    let mut plain_words = 0;
-    let mut start = 0;
-    while start < line.len().min(MAX_HEADER_BYTES) {
-        let (before, rest) = line.split_at(start);
-        if let Some((time, len)) = Written::parse(rest).or_else(|| leading_epoch(before, rest)) {
-            let is_own = is_time_of_line(before, &time, &rest[len..]);
-            return is_own.then_some(HeaderTime { time, start, end: start + len });
-        }
-
-        let (word, after) = split_while(rest, |byte| !opens_field(Some(&byte)));
-        plain_words += usize::from(is_plain_word(word));
-        // The user of an access log stands before the time's bracket.
-        if plain_words >= 2 && is_plain_word(word) && !after.starts_with(b" [") {
-            return None;
-        }
-        start += word.len() + 1;
-    }
-    None
-}
-
-/// Reads a number that opens a line, unless it counts something: `1234567890 rows`.
-fn leading_epoch(before: &[u8], text: &[u8]) -> Option<(Written, usize)> {
-    let (time, len) = Written::parse_epoch(text)?;
-    let (number, after) = text.split_at(len);
-    let (next, _) = split_word(after.trim_ascii_start());
-
-    let is_count = is_number(number) && is_plain_word(next) && Level::from_name(next).is_none();
-    let is_first = !before.iter().any(u8::is_ascii_alphabetic);
-    (is_first && opens_field(after.first()) && !is_count).then_some((time, len))
-}
-
-/// Returns false for a time that a word introduces: `Backfilling 2019-03-04 00:00:00`.
-fn is_time_of_line(before: &[u8], time: &Written, after: &[u8]) -> bool {
-    let Some(before) = before.strip_suffix(b" ").map(<[u8]>::trim_ascii) else { return true };
-    let previous = before.rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
-    let word = previous.strip_suffix(b":").unwrap_or(previous);
-    if !is_plain_word(word) || Level::from_name(word).is_some() {
-        return true;
+/// Returns the start of a JSON object that fills the line after a prefix, such as a container's
+/// name.
+pub(crate) fn json_behind(line: &[u8]) -> Option<usize> {
+    if !line.trim_ascii_end().ends_with(b"}") {
+        return None;
     }
 
-    // The name of a program or a protocol may open the line, and then a message follows the time.
-    let is_prefix = previous.len() == before.len() && !word[0].is_ascii_uppercase();
-    is_prefix && time.has_date() && !after.trim_ascii().is_empty()
+    let start = memchr::memchr(b'{', start_of(line, MAX_HEADER_BYTES))?;
+    (Record::of(&line[start..]).is_some() && is_prefix(&line[..start])).then_some(start)
 }
 
-fn opens_field(byte: Option<&u8>) -> bool {
-    matches!(byte, Some(b' ' | b'\t' | b'[' | b']' | b'(' | b'|' | b'>' | b'"' | b','))
+/// Returns the record that follows a prefix.
+pub(crate) fn record_behind(line: &[u8]) -> Option<Record<'_>> {
+    let start = json_behind(line).or_else(|| {
+        let sign = memchr::memchr(b'=', start_of(line, MAX_HEADER_BYTES))?;
+        let start = line[..sign].iter().rposition(|byte| !is_name_byte(*byte))? + 1;
+        is_prefix(&line[..start]).then_some(start)
+    })?;
+    Record::of(&line[start..])
+}
+
+/// Returns true for a text that a collector puts before a line. Unlike a logger's header, it has no
+/// level.
+fn is_prefix(text: &[u8]) -> bool {
+    let mut words = text.trim_ascii().rsplit(u8::is_ascii_whitespace);
+    let last = words.next().unwrap_or_default();
+    let ends_sentence = is_plain_word(last_part(last)) && !(last.ends_with(b":") && find_time(text).is_some());
+    !last.is_empty() && !ends_sentence && !text.contains(&b'\n') && is_header(text) && level::in_header(text).is_none()
+}
+
+/// Returns the word with which a message begins in `LEVEL:logger:word`, or the word itself.
+pub(crate) fn last_part(word: &[u8]) -> &[u8] {
+    word.strip_suffix(b":").unwrap_or(word).rsplit(|byte| *byte == b':').next().unwrap_or_default()
 }
 
 /// Returns true for a word as it stands in a sentence.

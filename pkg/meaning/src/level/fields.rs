@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use memchr::memmem::Finder;
 use tailwater_text::json_scan::{block_end, string_end};
 
-use super::{LEVEL_LABELS, Level};
+use super::{LEVEL_LABELS, Level, headers};
 use crate::record::{Best, ERROR_FIELDS, Field, Record};
 use crate::request::{self, level_of_status};
 use crate::scan::{contains, split_while, start_of};
@@ -30,6 +30,10 @@ struct OtherFields<'a> {
     /// The first numeric `level`.
     number: Option<&'a [u8]>,
     named: Best<Level>,
+    /// The first of Loki's names in an inner object.
+    nested: Option<Level>,
+    /// The severity of syslog, as the journal exports it.
+    priority: Option<Level>,
     /// True for the compact format of .NET's loggers, which leaves the level out if it is info.
     is_compact: bool,
 }
@@ -40,8 +44,10 @@ pub(super) fn in_json(object: &[u8]) -> Option<Level> {
     let mut others = OtherFields::default();
     let Some(value) = json_value(members, &mut others) else {
         // A number is a level only in a log record, which has other fields too.
-        let by_number = others.number.filter(|_number| object.contains(&b',')).and_then(Level::from_value);
-        let named = by_number.or(others.named.value).or(others.is_compact.then_some(Level::Info));
+        let number = others.number.filter(|_number| object.contains(&b','));
+        let of_gelf = number.filter(|_number| contains(object, b"\"short_message\"")).and_then(headers::of_severity);
+        let own = others.named.value.or(number.and_then(Level::from_value)).or(of_gelf).or(others.priority);
+        let named = own.or(others.nested).or(others.is_compact.then_some(Level::Info));
         return named.or_else(|| by_status(object));
     };
 
@@ -83,13 +89,18 @@ pub(super) fn by_status(text: &[u8]) -> Option<Level> {
     Some(if has_error { Level::Error } else { level })
 }
 
-pub(super) fn in_logfmt(line: &[u8]) -> Option<Level> {
-    let value = logfmt_value(line)?;
+/// Returns the level of a pair, and the position of its `=`.
+pub(super) fn in_logfmt(line: &[u8]) -> Option<(Level, usize)> {
+    let (value, sign) = logfmt_value(line)?;
+    Some((of_value(value)?, sign))
+}
+
+fn of_value(value: &[u8]) -> Option<Level> {
     Level::from_value(value).or_else(|| Level::from_text(value))
 }
 
-/// Finds the first string in a JSON object whose key is one of Loki's names. Notes the `others`
-/// that it passes in the outermost object.
+/// Finds the first string of a JSON object itself whose key is one of Loki's names. Notes the
+/// `others` that it passes.
 fn json_value<'a>(object: &'a [u8], others: &mut OtherFields<'a>) -> Option<Range<usize>> {
     let mut at = 0;
     let mut depth = 1;
@@ -121,12 +132,15 @@ fn json_value<'a>(object: &'a [u8], others: &mut OtherFields<'a>) -> Option<Rang
                 let end = string_end(object, value + 1)?;
                 at = end + 1;
                 // All names start with one of these bytes.
-                if !matches!(key.first(), Some(b'l' | b'L' | b's' | b'S' | b'e' | b'@')) {
+                if !matches!(key.first(), Some(b'l' | b'L' | b's' | b'S' | b'e' | b'@' | b'P')) {
                     continue;
                 }
 
                 if depth <= MAX_JSON_DEPTH && LEVEL_LABELS.iter().any(|n| n.as_bytes() == key) {
-                    return Some(value + 1..end);
+                    if depth == 1 {
+                        return Some(value + 1..end);
+                    }
+                    others.nested = others.nested.or_else(|| of_value(&object[value + 1..end]));
                 }
                 if depth == 1 {
                     let name = &object[value + 1..end];
@@ -135,6 +149,9 @@ fn json_value<'a>(object: &'a [u8], others: &mut OtherFields<'a>) -> Option<Rang
                     let rank = rank
                         .filter(|_rank| key.len() > 1 || contains(object, b"\"msg\"") || contains(object, b"\"M\""));
                     others.named.offer(rank, || Level::from_text(name).or_else(|| Level::from_letter(name)));
+                    if key == b"PRIORITY" {
+                        others.priority = headers::of_severity(name);
+                    }
                     others.is_compact |= matches!(key, b"@mt" | b"@m");
                 }
                 continue;
@@ -147,8 +164,8 @@ fn json_value<'a>(object: &'a [u8], others: &mut OtherFields<'a>) -> Option<Rang
     }
 }
 
-/// Returns the logfmt value of the name with the highest precedence.
-fn logfmt_value(line: &[u8]) -> Option<&[u8]> {
+/// Returns the logfmt value of the name with the highest precedence, and the position of its `=`.
+fn logfmt_value(line: &[u8]) -> Option<(&[u8], usize)> {
     let mut best = KEYS.len();
     let mut found = None;
     let mut at = 0;
@@ -173,11 +190,11 @@ fn logfmt_value(line: &[u8]) -> Option<&[u8]> {
             &line[sign + 1..at]
         };
         if let Some(rank) = KEYS[..best].iter().position(|k| *k == key || k.eq_ignore_ascii_case(key)) {
-            found = Some(value);
+            found = Some((value, sign));
             best = rank;
             if rank == 0 {
                 // `level=notice` has no level, as in Loki.
-                return found.filter(|value| *value != b"notice");
+                return found.filter(|(value, _)| *value != b"notice");
             }
         }
     }

@@ -3,6 +3,7 @@
 use super::Level;
 use crate::header;
 use crate::scan::{find, has_form, is_number, split_while, start_of};
+use crate::time::Written;
 
 /// Levels of syslog's severities 0 to 7.
 const SEVERITIES: [Level; 8] =
@@ -12,7 +13,7 @@ const SEVERITIES: [Level; 8] =
 const MAX_PRIORITY: u8 = 191;
 
 /// Number of bytes in which `facility.severity` is searched. It follows the time and the host.
-const MAX_HEADER_BYTES: usize = 64;
+const MAX_HEADER_BYTES: usize = 96;
 
 /// Returns the level of a header with a fixed form, and the end of that header.
 pub(crate) fn fixed(line: &[u8]) -> Option<(Level, usize)> {
@@ -21,6 +22,19 @@ pub(crate) fn fixed(line: &[u8]) -> Option<(Level, usize)> {
         b'0'..=b'9' => redis(line),
         _ => None,
     }
+}
+
+/// Returns the level of such a header after the name or the time that a collector has put first.
+pub(super) fn behind_prefix(line: &[u8]) -> Option<Level> {
+    let gaps = memchr::memchr_iter(b' ', start_of(line, MAX_HEADER_BYTES));
+    let mut starts = gaps.filter(|gap| matches!(line[..*gap], [.., b'|' | b'Z' | b':' | b']']));
+    starts.find_map(|gap| fixed(&line[gap + 1..])).map(|(level, _)| level)
+}
+
+/// Parses one of syslog's severities.
+pub(super) fn of_severity(digit: &[u8]) -> Option<Level> {
+    let [digit @ b'0'..=b'7'] = digit else { return None };
+    Some(SEVERITIES[usize::from(digit - b'0')])
 }
 
 /// Reads `W0102 15:04:05.000000 7 file.go:1] `, the format of klog and glog.
@@ -55,18 +69,35 @@ fn redis(line: &[u8]) -> Option<(Level, usize)> {
 /// Returns the level of an initial next to the time: `[E 15:04:05]`, `15:04:05 [E]`, `15:04:05 E!`,
 /// `15:04:05 E/Tag` or `15:04:05 170 867 E Tag`.
 pub(super) fn letter(before: &[u8], letter: &[u8], after: &[u8]) -> Option<Level> {
-    let level = Level::from_letter(letter).filter(|_level| before.len() <= MAX_HEADER_BYTES)?;
+    let level = match letter {
+        _ if before.len() > MAX_HEADER_BYTES => return None,
+        b"T" => Level::Trace,
+        b"N" => Level::Info,
+        b"C" => Level::Critical,
+        _ => Level::from_letter(letter)?,
+    };
+
+    // The time follows: `E [02/Jan/2026…`, `<E>2026-…` or `[E] 2026-…`.
+    let (signs, rest) = split_while(start_of(after, MAX_HEADER_BYTES), |byte| b" ,[]>".contains(&byte));
+    if matches!(before, [] | [b'['] | [.., b'<']) && !signs.is_empty() && Written::parse(rest).is_some() {
+        return Some(level);
+    }
+
     let (before, numbers) = match (before, after) {
         (b"[", [b' ', b'0'..=b'9', ..]) => return Some(level),
-        ([before @ .., b'['], [b']', ..]) => (before, 0),
-        (_, [b'!', b' ', ..] | [b'/', b'A'..=b'Z', ..] | [b' ', b' ' | b'[', ..]) => (before, 0),
+        ([], [b'/', b'A'..=b'z', ..]) => return find(start_of(after, MAX_HEADER_BYTES), b"): ").map(|_end| level),
+        ([before @ .., b'['], [b']', ..]) | ([before @ .., b'<'], [b'>', ..]) | ([before @ .., b'|'], [b'|', ..]) => {
+            (before, 0)
+        }
+        (_, [b'!', b' ', ..] | [b'/', b'A'..=b'z', b'A'..=b'z', ..] | [b' ', b' ' | b'[', ..]) => (before, 0),
         (_, [b' ', ..]) => (before, 2),
         _ => return None,
     };
 
+    // Android may write the user before the process and the thread.
     let time = header::find_time(before)?;
-    let mut words = before[time.end..].split(|byte| b" ]".contains(byte)).filter(|word| !word.is_empty());
-    (words.clone().count() == numbers && words.all(is_number)).then_some(level)
+    let words = before[time.end..].split(|byte| b" []".contains(byte)).filter(|word| !word.is_empty());
+    ((numbers..=3).contains(&words.clone().count()) && words.rev().take(2).all(is_number)).then_some(level)
 }
 
 /// Returns the level of `<28>…` (RFC 3164, RFC 5424) or `Jan  2 15:04:05 host daemon.warn …`.
@@ -78,9 +109,13 @@ pub(super) fn syslog(line: &[u8]) -> Option<Level> {
             (priority <= MAX_PRIORITY).then(|| SEVERITIES[usize::from(priority % 8)])
         }
         [b'A'..=b'Z', b'a'..=b'z', b'a'..=b'z', b' ', ..] => {
-            memchr::memchr_iter(b'.', &line[..line.len().min(MAX_HEADER_BYTES)]).find_map(|dot| {
-                line[..dot].rsplit(|b| *b == b' ').next().filter(|word| is_facility(word))?;
-                Level::from_name(line[dot + 1..].split(|b| *b == b' ').next()?)
+            memchr::memchr_iter(b'.', start_of(line, MAX_HEADER_BYTES)).find_map(|dot| {
+                let facility = line[..dot].rsplit(|b| b" <[".contains(b)).next()?;
+                let (severity, rest) = split_while(&line[dot + 1..], |b| b.is_ascii_alphanumeric());
+                if is_facility(facility) {
+                    return Level::from_name(severity);
+                }
+                of_severity(severity).filter(|_level| is_number(facility) && rest.starts_with(b"> "))
             })
         }
         _ => None,

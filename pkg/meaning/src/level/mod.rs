@@ -24,7 +24,7 @@ pub const LABEL: &str = "detected_level";
 
 /// Version of [`of_line`]. Blocks store its results with this number, and queries use only those of
 /// the current version. Raise it with every change that gives any line another level.
-pub const RULE_VERSION: u8 = 2;
+pub const RULE_VERSION: u8 = 3;
 
 /// Names of labels, metadata and JSON fields that contain the level. Among labels, earlier names
 /// take precedence.
@@ -55,6 +55,16 @@ pub fn detect<'a>(stream: &'a Labels, metadata: &[(&'a str, &'a str)], line: &[u
         return normalize(value);
     }
     from_labels(stream.iter()).or_else(|| from_metadata(metadata)).unwrap_or_else(|| of_line(line).name())
+}
+
+/// Is [`detect`] for callers that count many entries of a stream. `of_stream` is the level in its
+/// labels.
+#[must_use]
+pub fn of_entry(of_stream: Option<Level>, metadata: &[(&str, &str)], line: &[u8]) -> Level {
+    if let Some((_, value)) = metadata.iter().find(|(name, _)| *name == LABEL) {
+        return Level::of_detected(normalize(value));
+    }
+    of_stream.or_else(|| from_metadata(metadata).map(Level::of_detected)).unwrap_or_else(|| of_line(line))
 }
 
 /// Returns the index of the name whose value [`from_labels`] takes.
@@ -133,8 +143,11 @@ fn of_text(text: &[u8], is_simple: bool) -> Option<Level> {
         return Some(level);
     }
 
-    if !is_simple && let Some(level) = fields::in_logfmt(text) {
+    if let Some(level) = header::json_behind(text).and_then(|start| fields::in_json(&text[start..])) {
         return Some(level);
+    }
+    if !is_simple && let Some((level, start)) = fields::in_logfmt(text) {
+        return Some(before_pair(&text[..start]).unwrap_or(level));
     }
     if let Some(level) = headers::syslog(text) {
         return Some(level);
@@ -153,10 +166,26 @@ fn of_text(text: &[u8], is_simple: bool) -> Option<Level> {
     without_header(text, word, is_simple)
 }
 
+/// Returns the level of a header, after which a pair such as `level=debug` is part of the message.
+fn before_pair(text: &[u8]) -> Option<Level> {
+    let word = in_header(text)?;
+    let before = &text[..word.start];
+    let is_in_pair =
+        before.rsplit(|byte| b" \t]".contains(byte)).next()?.contains(&b'=') || text.get(word.end) == Some(&b'=');
+    // Compose writes the name of a service there, which may be `trace`.
+    let is_service =
+        word.start == 0 && text[0].is_ascii_lowercase() && text[word.end..].trim_ascii_start().starts_with(b"|");
+    (!is_in_pair && !is_service && memchr::memchr2(b'"', b'\n', before).is_none()).then_some(word.level)
+}
+
 /// Returns the level of a text whose first line has no level word in its header.
 fn without_header(text: &[u8], word: Option<Word>, is_simple: bool) -> Option<Level> {
     if let Some(word) = word.filter(|word| word.is_marked && word.start == line_of_header(text)) {
         return Some(word.level);
+    }
+
+    if let Some(level) = headers::behind_prefix(text) {
+        return Some(level);
     }
 
     let has_frames = !is_simple && trace::has_frames(text);

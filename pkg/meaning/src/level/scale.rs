@@ -106,16 +106,18 @@ impl Level {
         // Go's `slog` writes the levels between two names as `WARN+2`.
         let name = match value {
             [name @ .., b'+' | b'-', b'0'..=b'9'] => name,
+            [name @ .., b'1'..=b'9'] if name.eq_ignore_ascii_case(b"debug") => name,
             name => name,
         };
 
         Some(match in_small_letters(name, &mut [0; MAX_NAME_BYTES])? {
             b"trce" | b"trac" | b"vrb" | b"verbose" | b"finer" | b"finest" | b"silly" => Self::Trace,
-            b"dbug" | b"debu" | b"fine" | b"config" => Self::Debug,
-            b"log" | b"note" | b"success" => Self::Info,
-            b"eror" | b"erro" | b"dpanic" => Self::Error,
+            b"dbug" | b"debu" | b"debg" | b"fine" | b"config" => Self::Debug,
+            b"log" | b"note" | b"noti" | b"success" | b"infos" => Self::Info,
+            b"warni" | b"warnung" | b"avertissement" | b"advertencia" => Self::Warn,
+            b"eror" | b"erro" | b"dpanic" | b"schwerwiegend" | b"grave" => Self::Error,
             b"ftl" | b"fata" | b"pnc" | b"pani" => Self::Fatal,
-            b"crt" => Self::Critical,
+            b"crt" | b"criti" => Self::Critical,
             _ => return Self::from_name(name),
         })
     }

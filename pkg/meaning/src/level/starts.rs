@@ -3,12 +3,14 @@
 
 use wide::u8x16;
 
+use crate::scan::lanes_within;
+
 const LANES: usize = 16;
 /// A chunk with the byte before it and two after it.
 const WINDOW: usize = LANES + 3;
 /// The first letters of the level words that may be in small letters.
-const PREFIXES: [[u8; 3]; 11] =
-    [*b"tra", *b"trc", *b"deb", *b"dbu", *b"inf", *b"war", *b"err", *b"fat", *b"fai", *b"cri", *b"ver"];
+const PREFIXES: [[u8; 3]; 12] =
+    [*b"tra", *b"trc", *b"deb", *b"dbu", *b"inf", *b"war", *b"err", *b"fat", *b"fai", *b"cri", *b"ver", *b"not"];
 
 /// Returns the positions of the words that begin with one of the [`PREFIXES`] in any case, that
 /// begin with a capital and no small letter, or that follow a bracket. The first word may be among
@@ -55,21 +57,20 @@ fn in_chunk(line: &[u8], chunk: usize) -> u32 {
 fn in_window(window: &[u8; WINDOW]) -> u32 {
     let shifted = |by: usize| u8x16::from_array(*window[by..].first_chunk().expect("the window has three more bytes"));
     let is = |bytes: u8x16, byte: u8| bytes.simd_eq(u8x16::splat(byte));
-    let is_within =
-        |bytes: u8x16, first: u8, last: u8| bytes.max(u8x16::splat(first)).min(u8x16::splat(last)).simd_eq(bytes);
+
     let small = |bytes: u8x16| bytes | u8x16::splat(0x20);
 
     let before = shifted(0);
     let first = shifted(1);
     let second = shifted(2);
     let third = shifted(3);
-    let mut starts = is_within(first, b'A', b'Z') & !is_within(second, b'a', b'z');
-    starts |= is(before, b'[') & is_within(small(first), b'a', b'z');
+    let mut starts = lanes_within(first, b'A', b'Z') & !lanes_within(second, b'a', b'z');
+    starts |= is(before, b'[') & lanes_within(small(first), b'a', b'z');
     for [a, b, c] in PREFIXES {
         starts |= is(small(first), a) & is(small(second), b) & is(small(third), c);
     }
 
-    let is_inside_word = is_within(small(before), b'a', b'z') | is_within(before, b'0', b'9');
+    let is_inside_word = lanes_within(small(before), b'a', b'z') | lanes_within(before, b'0', b'9');
     (starts & !is_inside_word).to_bitmask()
 }
 
@@ -80,7 +81,7 @@ mod tests {
     #[test]
     fn words_are_found_at_every_offset() {
         for offset in 0..40 {
-            let line = format!("{}Warn terror [a] Note E .", " ".repeat(offset));
+            let line = format!("{}Warn terror [a] Nine E .", " ".repeat(offset));
             let found: Vec<_> = candidates(line.as_bytes()).map(|at| at - offset).collect();
 
             assert_eq!(found, [0, 13, 21]);

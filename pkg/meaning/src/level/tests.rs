@@ -34,7 +34,7 @@ fn severity_numbers_follow_opentelemetry() {
 #[test]
 fn json_level_is_the_first_known_key() {
     assert_eq!(line(r#"{"msg":"level","level":"warn"}"#), "warn");
-    assert_eq!(line(r#" { "a" : {"lvl" : "dbg"} , "level":"error"}"#), "debug");
+    assert_eq!(line(r#" { "a" : {"lvl" : "dbg"} , "level":"error"}"#), "error");
     assert_eq!(line(r#"{"a":{"b":{"level":"TRC"}}}"#), "unknown", "too deep, and TRC is no word");
     assert_eq!(line(r#"{"tags":["level",{"level":"debug"}],"level":"warn"}"#), "warn");
     assert_eq!(line(r#"{"level":50,"x":"y"}"#), "error");
@@ -120,4 +120,40 @@ fn incidental_words_are_no_levels() {
     for text in [r#"{"err":"timeout"}"#, "error: null pointer", "ERROR: 0", "err=0x1f", "warn=0 error=2"] {
         assert_eq!(line(text), "error", "{text}");
     }
+}
+
+#[test]
+fn data_does_not_override_the_level() {
+    for (text, level) in [
+        ("2026-12-20 10:00:00 ERROR could not apply setting level=debug", "error"),
+        ("2026-12-20 10:00:01 INFO forwarded alert severity=critical", "info"),
+        ("10:00:01 state=ERROR level=info", "info"),
+        (r#"10:00:01 ERROR {"level":"debug"}"#, "error"),
+        (r#"{"config":{"level":"debug"},"levelname":"ERROR"}"#, "error"),
+        (r#"{"level":40,"levelname":"ERROR","msg":"failed"}"#, "error"),
+        (r#"2026-12-20T10:00:06Z {"cmd":"debug","level":"error","msg":"x"}"#, "error"),
+        (r#"Dec 20 10:00:05 gw shop: {"error":"timeout","level":"warn"}"#, "warn"),
+        (r#"api-1  | {"level":50,"msg":"boom"}"#, "error"),
+        ("api-1  | I0307 09:15:02.000731 12 a.go:9] an error is rare", "info"),
+    ] {
+        assert_eq!(line(text), level, "{text}");
+    }
+}
+
+#[test]
+fn levels_beside_other_signs_are_headers() {
+    for header in [
+        "[10:00:00] [Server thread/INFO]:",
+        "10:00:00 [shop#info]",
+        "10:00:00 [77]INFO:name:",
+        "I [20/Dec/2026:10:00:00 +0000]",
+        r#"2026-12-20 10:00:00.1 UTC,"ann","shop",7,"idle in transaction",LOG,00000,"#,
+        "<I>2026-12-20 10:00:00",
+        "Dec 20 10:00:00 <auth.info> gw",
+        "[Sun Dec 20 10:00:00 2026] [:notice]",
+        "20.12.2026 10:00:00 *INFO*",
+    ] {
+        assert_eq!(line(&format!("{header} select error from t")), "info", "{header}");
+    }
+    assert_eq!(line("10:00:00 [GET /api/info] I/O is slow"), "unknown");
 }

@@ -47,6 +47,9 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
             previous,
             b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'`' | b'=' | b'|' | b',' | b';' | b'.' | b':'
         );
+    if let Some(word) = beside_signs(before, text) {
+        return Some(word);
+    }
     if !opens_word {
         return None;
     }
@@ -58,12 +61,16 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
         return Some(Word { level, start, end: start + len, is_marked: true });
     }
 
-    let (word, after) = split_while(text, |b| b.is_ascii_alphabetic());
+    let (word, mut after) = split_while(text, |b| b.is_ascii_alphabetic());
+    // Some programs number their levels of debugging.
+    if matches!(after, [b'1'..=b'5', b':' | b' ', ..]) && word.eq_ignore_ascii_case(b"debug") {
+        after = &after[1..];
+    }
     if !after.first().is_none_or(|b| b.is_ascii_whitespace() || (b.is_ascii_punctuation() && *b != b'_')) {
         return None;
     }
 
-    let found = |level, is_marked| Some(Word { level, start, end: start + word.len(), is_marked });
+    let found = |level, is_marked| Some(Word { level, start, end: line.len() - after.len(), is_marked });
     // `channel.ERROR: `
     if before.ends_with(b".") {
         return found(Level::from_name(word).filter(|_level| after.starts_with(b": "))?, true);
@@ -92,10 +99,39 @@ fn word_at(line: &[u8], start: usize) -> Option<Word> {
     let level = match word {
         [_] => headers::letter(before, word, after),
         _ if is_capital => in_capitals(before, word, after),
-        b"verbose" => is_set_apart(before, after).then_some(Level::Trace),
+        b"verbose" | b"notice" | b"Notice" | b"Information" | b"Informational" => {
+            Level::from_text(word).filter(|_level| is_set_apart(before, after))
+        }
         _ => before_category(word, after),
     };
     found(level?, true)
+}
+
+/// Reads the level in `[main/ERROR]`, `[shop#error]`, `[77]INFO:`, `*WARN*`, `<notice>` and
+/// `,LOG,`.
+fn beside_signs(before: &[u8], text: &[u8]) -> Option<Word> {
+    let previous = *before.last().filter(|byte| byte.is_ascii_punctuation() && before.len() <= MAX_HEADER_BYTES)?;
+    let (word, after) = split_while(text, |b| b.is_ascii_alphabetic());
+    let is_capital = word.iter().all(u8::is_ascii_uppercase);
+
+    let level = match (previous, after) {
+        (b'#' | b':' | b'|', [b']', ..]) | (b'<', [b'>', ..]) => Level::from_name(word),
+        _ if !is_capital => None,
+        (b'/' | b'.' | b'-', [b']', ..] | [b' ', b']', ..]) | (b']' | b')' | b'>', [b':' | b' ' | b'[', ..]) => {
+            Level::from_name(word)
+        }
+        (b'*' | b',' | b';' | b'-' | b':', [next, ..])
+            if *next == previous && before.iter().any(u8::is_ascii_digit) =>
+        {
+            Level::from_text(word)
+        }
+        _ => None,
+    }?;
+
+    // The columns of CSV may have any words.
+    let is_in_header =
+        previous == b',' || header::is_header(&before[..memchr::memrchr(b'[', before).unwrap_or(before.len())]);
+    is_in_header.then_some(Word { level, start: before.len(), end: before.len() + word.len(), is_marked: true })
 }
 
 /// Parses the words that name a level even within a sentence.
@@ -141,7 +177,8 @@ fn in_capitals(before: &[u8], word: &[u8], after: &[u8]) -> Option<Level> {
     }
 
     let level = Level::from_text(word)?;
-    let is_english = matches!(word, b"LOG" | b"FINE" | b"CONFIG" | b"NOTE" | b"SUCCESS" | b"VERBOSE");
+    let is_english =
+        matches!(word, b"LOG" | b"FINE" | b"CONFIG" | b"NOTE" | b"SUCCESS" | b"VERBOSE" | b"GRAVE" | b"INFOS");
     let is_column =
         !is_english || before.ends_with(b"  ") || starts_with_any(after, &[": ", "]", " [", " |", "  ", "\t"]);
     let line_start = before.iter().rev().take(MAX_HEADER_BYTES + 1).take_while(|b| **b != b'\n').count();

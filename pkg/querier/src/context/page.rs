@@ -26,8 +26,7 @@ use super::neighbours::{Anchors, Neighbours, Search};
 use super::{ContextReader, Line, StreamKey};
 use crate::blocking::run_blocking;
 use crate::query::logs::{tenants_of, visible_stats};
-use crate::run_stoppable;
-use crate::{Error, LogsAnswer, LogsRequest, Querier};
+use crate::{Error, LogsAnswer, LogsRequest, Querier, run_stoppable};
 
 /// Warning on a page that leaves out matches, for a client that pages by time.
 const CONTEXT_CUT_OFF: &str = "context is cut off at the last match within the limit, and the next page may lack \

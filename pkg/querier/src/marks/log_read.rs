@@ -13,8 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::BackfillSpan;
-use tailwater_wire::log::{Gap, LogReader, MatchedLine, ReadChunk};
+use tailwater_wire::log::{BackfillSpan, Gap, LogReader, MatchedLine, ReadChunk};
 use tokio::time::Instant;
 
 use super::Search;

@@ -30,8 +30,7 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
 use tailwater_model::{TenantId, TenantIds};
 use tailwater_visibility::Views;
-use tailwater_wire::log::BackfillSpan;
-use tailwater_wire::log::MatchedLine;
+use tailwater_wire::log::{BackfillSpan, MatchedLine};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 

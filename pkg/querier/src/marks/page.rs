@@ -15,8 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tailwater_model::{LogId, Seq};
-use tailwater_wire::log::BackfillSpan;
-use tailwater_wire::log::{MatchedLine, add_warnings};
+use tailwater_wire::log::{BackfillSpan, MatchedLine, add_warnings};
 use tokio::time::{Instant, timeout_at};
 
 use super::Search;

@@ -14,11 +14,10 @@ use tailwater_logql::metric::Evaluated;
 use tailwater_model::{LogId, Seq, SeqRange};
 use tailwater_wire::log::{LogError, add_warnings};
 
-use super::StepPlan;
 use super::aggregates::{PartialSeries, WindowAggregates};
 use super::frame::{StepNotices, encode_step};
-use super::ownerless_logs;
 use super::step_buffer::LogPositions;
+use super::{StepPlan, ownerless_logs};
 use crate::Error;
 use crate::blocking::run_blocking;
 

@@ -57,7 +57,6 @@ use tokio::sync::watch;
 
 use self::feed::{StepFeed, StepFeedKey, StepFeeds};
 pub use self::session::MetricSession;
-use crate::Lookback;
 use crate::blocking::run_blocking;
 use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
@@ -65,7 +64,7 @@ use crate::querier::MAX_TAIL_TENANTS;
 use crate::query::meta::MetaRequest;
 use crate::query::metric::{CompiledAggregation, CompiledExpr, check_metric, compile};
 use crate::query::range::{check_range, past_lookback};
-use crate::{Error, Querier};
+use crate::{Error, Lookback, Querier};
 
 /// Maximum number of attempts to read a log that flushes and trims lines meanwhile.
 const MAX_READ_ATTEMPTS: u32 = 3;

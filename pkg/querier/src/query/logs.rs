@@ -242,7 +242,7 @@ type Lines = Vec<(MatchedLine, Bytes)>;
 fn preserves_entries(expr: &LogExpr) -> bool {
     expr.stages.iter().all(|stage| match stage {
         Stage::Line(_) | Stage::Json(_) | Stage::Logfmt { .. } | Stage::Regexp(_) | Stage::Pattern(_) => true,
-        Stage::Detect | Stage::Label(_) | Stage::Context(_) => true,
+        Stage::Detect | Stage::DetectDuration | Stage::Label(_) | Stage::Context(_) => true,
         Stage::Unpack | Stage::LineFormat(_) | Stage::LabelFormat(_) | Stage::Decolorize => false,
         Stage::Drop(_) | Stage::Keep(_) => false,
     })

@@ -11,8 +11,7 @@ use tailwater_visibility::Views;
 use tailwater_wire::log::{LabelsRequest, Partial, ReadScope, SeriesRequest, Stats, add_warnings};
 
 use crate::query::logs::{TENANT_LABEL, stream_with_tenant, tenants_of};
-use crate::run_stoppable;
-use crate::{Error, Querier};
+use crate::{Error, Querier, run_stoppable};
 
 /// Streams and time range of a metadata query.
 #[derive(Clone, Debug)]

@@ -23,9 +23,8 @@ use super::feed::{Context, Done, Tasks};
 use super::lateness::Delays;
 use super::mailbox::Mailbox;
 use super::{Lateness, StandingQuery, Turn, TurnResult};
-use crate::Lookback;
 use crate::query::metric::compile;
-use crate::{Error, MetricRequest, check_metric};
+use crate::{Error, Lookback, MetricRequest, check_metric};
 
 /// The values that windows have given to any set, by step. They are valid until lines are added.
 pub(super) type WindowResults = HashMap<(AggregationId, u32), WindowResult>;

@@ -128,6 +128,11 @@ impl Lease {
         Some(self.take_over(document))
     }
 
+    /// Returns the saved state of a group that stays with its owner.
+    pub(super) async fn peek(mut self) -> Option<GroupState> {
+        Some(self.read(WRITE_TIMEOUT).await?.state)
+    }
+
     /// Returns the state if another process has written it since the last read or write.
     pub(super) async fn read_changes(&mut self, limit: Duration) -> Option<GroupState> {
         let is_first = !self.is_read();

@@ -85,7 +85,10 @@ pub(crate) async fn run(ruler: Arc<Ruler>, id: GroupId, mut orders: watch::Recei
 
         let context = Context::new(Arc::clone(&ruler), id.clone(), group);
         if inputs.is_none() && lease.is_missing() {
-            state = Box::pin(moves::inherit(&context)).await;
+            state.role = context.role().map(str::to_owned);
+        }
+        if lease.is_read() {
+            Box::pin(moves::inherit(&context, &mut state)).await;
         }
         let mut task = GroupTask::new(context, &mut lease, state);
         // The earlier inputs end after the new ones have begun, so unchanged rules keep their

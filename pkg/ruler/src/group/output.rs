@@ -29,6 +29,8 @@ pub(super) struct Details {
     pub(super) page_url: String,
     pub(super) lines: Vec<String>,
     pub(super) new_receivers: Vec<String>,
+    /// See [`RuleState::has_shared_server`].
+    pub(super) has_shared_server: bool,
 }
 
 /// Sends the alerts that are due.
@@ -53,11 +55,11 @@ pub(super) fn send_alerts(
     let is_tenant_alone = ruler.origin(&id.tenant).is_alone;
 
     let message = |Sending { alert, is_new }| {
-        let Details { generator_url, page_url, lines, new_receivers } = details_of(&alert);
+        let Details { generator_url, page_url, lines, new_receivers, has_shared_server } = details_of(&alert);
         tailwater_notify::Alert {
             rule: rule.clone(),
             lagging: repeats.and_then(|repeats| repeats.lagging(&alert)),
-            is_tenant_alone,
+            is_tenant_alone: is_tenant_alone && !has_shared_server,
             labels: alert.instance.labels,
             annotations: alert.instance.annotations,
             starts_at: alert.fired_at.unwrap_or(alert.active_at),
@@ -113,6 +115,7 @@ pub(super) fn retire(context: &Context, mut state: RuleState) {
         let page_url = list_url(context);
         send_alerts(context, &state.name, alerts, state.repeats.as_ref(), now, |_| Details {
             page_url: page_url.clone(),
+            has_shared_server: state.has_shared_server,
             ..Details::default()
         });
     }

@@ -150,13 +150,14 @@ impl RuleRun {
             searches.push(async move {
                 let found = search_labels(context, rule, hits.stream.clone(), hits.earliest, deadline).await;
 
-                // A value that was cut equals that of no line.
+                // A value that was cut cannot be searched for, so the newest line's replaces it.
                 let mut labels = hits.quotes.first_fields.clone();
-                labels.retain(|_, value| value.len() + char::MAX.len_utf8() <= MAX_LINE_BYTES);
+                let is_cut = labels.values().any(|value| value.len() + char::MAX.len_utf8() > MAX_LINE_BYTES);
                 let has_fields = !labels.is_empty();
                 labels.extend(hits.stream.clone());
-                let are_labels_gone =
-                    has_fields && search_labels(context, rule, labels, hits.earliest, deadline).await.proves_none();
+                let are_labels_gone = is_cut
+                    || (has_fields
+                        && search_labels(context, rule, labels, hits.earliest, deadline).await.lines.is_empty());
                 (hits.stream.clone(), found, are_labels_gone)
             });
         }

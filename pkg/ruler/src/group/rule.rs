@@ -180,7 +180,8 @@ impl RuleRun {
         };
         let Err(reason) = caught_up else { return self.apply_complete(context, vector, fetch).await };
 
-        if self.compiled.as_ref().is_ok_and(|rule| rule.is_rising()) {
+        // The wait for one series must not hold back an incident of another.
+        if reason == AGENT_GRACE_REASON || self.compiled.as_ref().is_ok_and(|rule| rule.is_rising()) {
             self.update_alerts(context, time, &vector, Some(fetch), Basis::Partial).await?;
         }
         Err(Failure::Incomplete(reason))
@@ -419,6 +420,11 @@ impl RuleRun {
     }
 
     pub(super) fn send_due(&mut self, context: &Context, time: Timestamp, new_receivers: &[String]) {
+        let has_shared_server = self.state.all_alerts().next().is_some()
+            && (self.state.has_shared_server || !context.ruler.origin(&context.id.tenant).is_alone);
+        self.has_changed |=
+            std::mem::replace(&mut self.state.has_shared_server, has_shared_server) != has_shared_server;
+
         let mut alerts = std::mem::take(&mut self.state.alerts);
         // Receivers learn of a mute, and new ones of an alert, only by a sending.
         let is_muted = context.is_muted(&self.state.name);
@@ -441,6 +447,7 @@ impl RuleRun {
             },
             lines: self.quotes_of(&alert.instance.series).lines.clone(),
             new_receivers: new_receivers.clone(),
+            has_shared_server,
         });
         self.state.alerts = alerts;
 
@@ -450,6 +457,7 @@ impl RuleRun {
             page_url: output::list_url(context),
             lines: Vec::new(),
             new_receivers: new_receivers.clone(),
+            has_shared_server,
         });
     }
 

@@ -28,12 +28,13 @@ pub(super) struct GroupState {
 }
 
 impl GroupState {
+    pub(super) fn has_like(&self, other: &RuleState) -> bool {
+        self.rules.iter().any(|rule| rule.is_like(other))
+    }
+
     /// Removes the state of the first rule with the same kind, name and labels.
     pub(super) fn take_like(&mut self, other: &RuleState) -> Option<RuleState> {
-        let is_like = |rule: &RuleState| {
-            rule.is_alerting == other.is_alerting && rule.name == other.name && rule.labels == other.labels
-        };
-        let index = self.rules.iter().position(is_like)?;
+        let index = self.rules.iter().position(|rule| rule.is_like(other))?;
         let known = self.rules.remove(index);
         let is_edited = !known.expr.is_empty() && known.expr != other.expr;
         Some(RuleState { expr: other.expr.clone(), is_edited, ..known })
@@ -119,6 +120,10 @@ pub(super) struct RuleState {
     /// The series whose alerts may have lines that are hidden or deleted by now.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) doubted: BTreeSet<Pairs>,
+    /// True if a second tenant has had rules during its present alerts. Their receivers must not
+    /// change when those rules are removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_shared_server: bool,
     /// The last turn that needs no further evaluation.
     #[serde(with = "stored::optional_time")]
     pub(super) complete_through: Option<Timestamp>,
@@ -155,14 +160,19 @@ impl RuleState {
         }
     }
 
-    /// Returns true if a group has this rule with the same query, and so will have the same alerts.
-    pub(super) fn is_rule_of(&self, group: &RuleGroup) -> bool {
+    /// Returns true if a group has this rule, which ran in the group `origin`. Under the same name,
+    /// its query may be edited.
+    pub(super) fn is_rule_of(&self, group: &RuleGroup, origin: &str) -> bool {
         group.rules.iter().any(|rule| {
             rule.name == self.name
-                && rule.expr == self.expr
+                && (rule.expr == self.expr || group.name == origin)
                 && (rule.kind == RuleKind::Alert) == self.is_alerting
                 && group.labels_of(rule) == self.labels
         })
+    }
+
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.is_alerting == other.is_alerting && self.name == other.name && self.labels == other.labels
     }
 
     /// Records the receivers that are behind. Returns true if that is a change.
@@ -172,7 +182,7 @@ impl RuleState {
         std::mem::replace(&mut self.lagging, lagging) != self.lagging
     }
 
-    fn all_alerts(&self) -> impl Iterator<Item = &Alert> {
+    pub(super) fn all_alerts(&self) -> impl Iterator<Item = &Alert> {
         self.alerts.iter().chain(self.failure.iter())
     }
 
@@ -200,6 +210,7 @@ impl RuleState {
         self.lines.streams.merge(other.lines.streams);
         self.repeats = other.repeats;
         self.view = other.view;
+        self.has_shared_server |= other.has_shared_server;
         self.doubted.extend(other.doubted);
 
         if is_ahead {

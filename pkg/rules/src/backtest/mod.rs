@@ -17,11 +17,10 @@ use tailwater_logql::ast::{Expr, MetricExpr};
 use tailwater_model::format::{format_count, format_number, format_time};
 use tailwater_model::{LabelSet, Timestamp};
 
-use crate::Quotes;
 use crate::alerts::{Basis, Instance, ResultError};
 use crate::compiled::METRIC_NAME;
 use crate::replay::{Replay, recorded_labels, stream_of};
-use crate::{CompiledRule, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
+use crate::{CompiledRule, Pairs, Quotes, Rule, RuleGroup, RuleKind, TemplateContext};
 
 /// Most steps that servers answer in one range query.
 const MAX_STEPS: i64 = 11_000;

@@ -10,11 +10,9 @@ use tailwater_model::{EARLY_RESULT_INTERVAL, Timestamp};
 use super::clock_text;
 use super::file::{FiringAlert, Test};
 use super::lines::{Lines, Match};
-use crate::Quotes;
 use crate::alerts::{Alerts, Basis, Instance, State};
-use crate::replay::stream_of;
-use crate::replay::{Replay, TICK, recorded_labels, turn_from};
-use crate::{CompiledRule, MAX_LINES, Pairs, Rule, RuleGroup, RuleKind, TemplateContext};
+use crate::replay::{Replay, TICK, recorded_labels, stream_of, turn_from};
+use crate::{CompiledRule, MAX_LINES, Pairs, Quotes, Rule, RuleGroup, RuleKind, TemplateContext};
 
 const MAX_TURNS: u32 = 1_000_000;
 

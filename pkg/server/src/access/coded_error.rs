@@ -16,7 +16,7 @@ use crate::api_error::ApiError;
 /// An [`ApiError`] with a code that tells programs its cause.
 #[derive(Clone, Debug)]
 pub(crate) struct CodedError {
-    error: ApiError,
+    error: Box<ApiError>,
     /// The cause for programs, and the label in `tailwater_auth_failures_total`.
     pub(crate) code: &'static str,
     /// True if the browser should forget its cookie.
@@ -48,7 +48,7 @@ impl CodedError {
     }
 
     pub(crate) fn with_code(error: ApiError, code: &'static str) -> Self {
-        Self { error, code, clears_cookie: false, detail: None }
+        Self { error: Box::new(error), code, clears_cookie: false, detail: None }
     }
 
     pub(crate) fn of_querier(error: tailwater_querier::Error) -> Self {
@@ -85,7 +85,7 @@ impl CodedError {
     /// The response on Loki's routes.
     pub(crate) fn into_text(self) -> Response {
         let cookie = self.clears_cookie.then_some([(SET_COOKIE, EXPIRED_COOKIE)]);
-        (cookie, self.error).into_response()
+        (cookie, *self.error).into_response()
     }
 
     /// The response on routes whose errors are JSON.
@@ -117,7 +117,7 @@ impl From<CredentialError> for CodedError {
 
 impl From<CodedError> for ApiError {
     fn from(coded: CodedError) -> Self {
-        coded.error
+        *coded.error
     }
 }
 

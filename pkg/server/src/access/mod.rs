@@ -149,7 +149,7 @@ impl Access {
             tokens.hash_of(principal).is_some_and(|hash| tokens.check(principal, &hash, self.clock.now()).is_ok());
         // The principal of a JWT is a role and a name.
         let are_tokens = new.method == Method::Token && !principal.contains(' ');
-        are_tokens && !is_valid && name.is_none_or(|name| name == new.name)
+        are_tokens && !is_valid && name.or_else(|| tokens.name_of(principal)).is_none_or(|name| name == new.name)
     }
 
     /// Reads the files of credentials. `None` if access control is off.

@@ -72,7 +72,8 @@ pub(super) fn find(request: &Request, is_socket: bool) -> Result<Presented<'_>, 
 fn of_header(header: &str) -> Presented<'_> {
     let (scheme, value) = header.split_once(' ').unwrap_or((header, ""));
     let value = value.trim_ascii();
-    if scheme.eq_ignore_ascii_case("bearer") {
+    // The clients of Elasticsearch have the second scheme.
+    if scheme.eq_ignore_ascii_case("bearer") || scheme.eq_ignore_ascii_case("apikey") {
         return Presented::token(value.into(), None);
     }
 

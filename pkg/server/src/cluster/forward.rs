@@ -183,7 +183,10 @@ impl PushForwarder {
         Err(if are_all_too_old { Unanswered::TooOld(why) } else { Unanswered::Failed(unreachable(&why)) })
     }
 
-    fn answered(&self, PushResponse { status, message, refused_lines, .. }: PushResponse) -> Result<(), ApiError> {
+    fn answered(
+        &self,
+        PushResponse { status, message, refused_lines, refused, .. }: PushResponse,
+    ) -> Result<(), ApiError> {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
         if status.is_success() {
             self.metrics.forwarded("stored");
@@ -193,6 +196,7 @@ impl PushForwarder {
         self.metrics.forwarded("refused");
         let mut error = ApiError::new(status, message);
         error.refused_lines = refused_lines;
+        error.refused = refused;
         Err(if status == StatusCode::SERVICE_UNAVAILABLE { error.retry_after(RETRY_AFTER_SECONDS) } else { error })
     }
 }
@@ -217,7 +221,14 @@ mod tests {
     type Script = Vec<(&'static str, Result<PushResponse, ForwardError>)>;
 
     fn answer(status: u16, message: &str) -> Result<PushResponse, ForwardError> {
-        Ok(PushResponse { status, message: message.to_owned(), refused_lines: 0, backfill_lines: 0, deleted_lines: 0 })
+        Ok(PushResponse {
+            status,
+            message: message.to_owned(),
+            refused_lines: 0,
+            refused: Vec::new(),
+            backfill_lines: 0,
+            deleted_lines: 0,
+        })
     }
 
     /// Forwards a push with scripted responses. Returns the result for the client, and the members

@@ -10,10 +10,15 @@ use tailwater_model::TenantId;
 /// Maximum number of tenants that are counted by name, lower in tests.
 const MAX_TENANTS: usize = if cfg!(test) { 4 } else { 1 << 16 };
 
+/// Most names of rules per tenant, those of earlier configurations included.
+const MAX_RULES: usize = 1000;
+
 #[derive(Debug, Default)]
 struct Counts {
     received: AtomicU64,
     scanned: AtomicU64,
+    /// Lines by the name of their rule. The empty name has those beyond [`MAX_RULES`].
+    dropped: parking_lot::Mutex<BTreeMap<String, u64>>,
 }
 
 impl Counts {
@@ -22,12 +27,13 @@ impl Counts {
             received_bytes: self.received.load(Ordering::Relaxed),
             scanned_bytes: self.scanned.load(Ordering::Relaxed),
             stored_bytes: None,
+            dropped_lines: self.dropped.lock().values().sum(),
         }
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Counters {
+pub(crate) struct Counters {
     named: RwLock<HashMap<TenantId, Counts>>,
     /// The tenants beyond [`MAX_TENANTS`].
     others: Counts,
@@ -42,6 +48,27 @@ impl Counters {
         self.add(tenant, bytes, |counts| &counts.scanned);
     }
 
+    pub(crate) fn add_dropped(&self, tenant: &TenantId, rule: &str, lines: u64) {
+        self.update(tenant, |counts| {
+            let mut dropped = counts.dropped.lock();
+            let name = if dropped.len() < MAX_RULES || dropped.contains_key(rule) { rule } else { "" };
+            *dropped.entry(name.to_owned()).or_default() += lines;
+        });
+    }
+
+    /// Returns the dropped lines by the labels of their metric.
+    pub(super) fn dropped(&self, names_tenants: bool) -> BTreeMap<[(&'static str, String); 2], u64> {
+        let mut series = BTreeMap::from([([("tenant", String::new()), ("rule", String::new())], 0)]);
+        let named = self.named.read();
+        let tenants = named.iter().map(|(tenant, counts)| (if names_tenants { tenant.as_str() } else { "" }, counts));
+        for (tenant, counts) in tenants.chain([("", &self.others)]) {
+            for (rule, lines) in counts.dropped.lock().iter() {
+                *series.entry([("tenant", tenant.to_owned()), ("rule", rule.clone())]).or_default() += lines;
+            }
+        }
+        series
+    }
+
     /// Returns the counts by tenant. The empty name has the sum of the unnamed ones.
     pub(super) fn usage(&self) -> BTreeMap<String, TenantUsage> {
         let named = self.named.read();
@@ -51,18 +78,22 @@ impl Counters {
 
     fn add(&self, tenant: &TenantId, bytes: u64, counter: fn(&Counts) -> &AtomicU64) {
         // A query may name any tenant, and must not take the place of one that has lines.
-        if bytes == 0 {
-            return;
+        if bytes > 0 {
+            self.update(tenant, |counts| {
+                counter(counts).fetch_add(bytes, Ordering::Relaxed);
+            });
         }
+    }
+
+    fn update(&self, tenant: &TenantId, change: impl FnOnce(&Counts)) {
         if let Some(counts) = self.named.read().get(tenant) {
-            counter(counts).fetch_add(bytes, Ordering::Relaxed);
-            return;
+            return change(counts);
         }
 
         let mut named = self.named.write();
         let has_room = named.len() < MAX_TENANTS || named.contains_key(tenant);
         let counts = if has_room { &*named.entry(tenant.clone()).or_default() } else { &self.others };
-        counter(counts).fetch_add(bytes, Ordering::Relaxed);
+        change(counts);
     }
 }
 

@@ -24,7 +24,7 @@ use tailwater_model::{TenantId, TenantLimits};
 use tailwater_querier::{ReadMeter, TailPlace};
 use tailwater_wire::peer::Draw;
 
-use self::counters::Counters;
+pub(crate) use self::counters::Counters;
 use self::scope::LimitScope;
 use self::stored::StoredBytes;
 use crate::storage::Storage;
@@ -38,7 +38,7 @@ pub(crate) struct Metering {
     limits: Arc<dyn TenantLimits>,
     /// The ingester holds this.
     ingester: Weak<Ingester>,
-    counters: Counters,
+    pub(crate) counters: Arc<Counters>,
     /// `None` if lines are in memory only.
     stored: Option<StoredBytes>,
     has_tenant_metrics: bool,
@@ -71,7 +71,7 @@ impl Metering {
                 shares_rate: !config.cluster.has_local_rate,
                 limits,
                 ingester: storage.ingester.as_ref().map(Arc::downgrade).unwrap_or_default(),
-                counters: Counters::default(),
+                counters: Arc::default(),
                 has_tenant_metrics: config.server.per_tenant_metrics,
             }
         });
@@ -117,7 +117,7 @@ impl Metering {
 }
 
 #[expect(clippy::cast_sign_loss, reason = "a rate is not negative, and the cast saturates")]
-fn mebibytes_to_bytes(mebibytes: f64) -> u64 {
+pub(crate) fn mebibytes_to_bytes(mebibytes: f64) -> u64 {
     (mebibytes * f64::from(1 << 20)) as u64
 }
 
@@ -270,6 +270,13 @@ impl Collector for UsageMetrics {
                     _ => ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX)).encode(encoder)?,
                 }
             }
+        }
+
+        let help = "Lines that a rule of `limits_config.drop` has dropped.";
+        let mut family =
+            encoder.encode_descriptor("tailwater_tenant_dropped_lines", help, None, MetricType::Counter)?;
+        for (labels, lines) in metering.counters.dropped(metering.has_tenant_metrics) {
+            ConstCounter::new(lines).encode(family.encode_family(&labels)?)?;
         }
 
         if metering.quotas.is_some() {

@@ -101,6 +101,7 @@ impl UsageSum {
             let sum = self.tenants.entry(tenant).or_default();
             sum.received_bytes = sum.received_bytes.saturating_add(more.received_bytes);
             sum.scanned_bytes = sum.scanned_bytes.saturating_add(more.scanned_bytes);
+            sum.dropped_lines = sum.dropped_lines.saturating_add(more.dropped_lines);
             // Two members can both take themselves for a tenant's home for a moment.
             sum.stored_bytes = sum.stored_bytes.max(more.stored_bytes);
         }
@@ -113,6 +114,7 @@ impl UsageSum {
                 "received_bytes": usage.received_bytes,
                 "stored_bytes": usage.stored_bytes.or((!self.lacks_sizes).then_some(0)),
                 "scanned_bytes": usage.scanned_bytes,
+                "dropped_lines": usage.dropped_lines,
                 "ingesters": self.ingesters.get(tenant),
             })
         };
@@ -128,7 +130,7 @@ mod tests {
     use super::*;
 
     fn counts(tenant: &str, stored_bytes: Option<u64>) -> Answer {
-        let usage = TenantUsage { received_bytes: 10, scanned_bytes: 3, stored_bytes };
+        let usage = TenantUsage { received_bytes: 10, scanned_bytes: 3, dropped_lines: 1, stored_bytes };
         Answer::Counts(MemberUsage { tenants: [(tenant.to_owned(), usage)].into(), store_error: None })
     }
 
@@ -139,8 +141,7 @@ mod tests {
         sum.add("m2", counts("a", Some(7)));
         sum.add("m3", counts("b", None));
 
-        let first =
-            json!({"tenant": "a", "received_bytes": 20, "stored_bytes": 7, "scanned_bytes": 6, "ingesters": null});
+        let first = json!({"tenant": "a", "received_bytes": 20, "stored_bytes": 7, "scanned_bytes": 6, "dropped_lines": 2, "ingesters": null});
         assert_eq!(sum.to_json(true)["tenants"][0], first);
         assert_eq!(sum.to_json(true)["tenants"][1]["stored_bytes"], 0);
 

@@ -23,20 +23,22 @@ use parking_lot::Mutex;
 use tailwater_cluster::subsets::{Admitted, Subset};
 use tailwater_config::Config;
 use tailwater_ingester::{Ingester, PushAck, PushErrorKind};
-use tailwater_model::{Clock, TenantId, TenantLimits};
-use tailwater_wire::compress::BodyLimits;
+use tailwater_model::{Clock, TenantId, TenantLimits, Timestamp};
+use tailwater_wire::compress::{BodyLimits, Encoding, max_decompressed_size};
 use tailwater_wire::peer::{Draw, ForwardedPush, PushResponse, Routing};
 use tailwater_wire::push::{self, DecodedPush, Push, PushMode};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::drops::{DropQueries, Dropped};
 use super::outcome::PushOutcome;
 use super::split;
 use crate::api_error::ApiError;
 use crate::cluster::forward::{PartOutcome, PushForwarder, SubsetRoute};
 use crate::cluster::push_targets::SubsetTargets;
 use crate::http::body::{BodyMemory, DecodeBudget, MAX_INLINE_DECODE_BYTES, RequestBody};
+use crate::metering::Counters;
 use crate::push::decoder::{DecodeOptions, PushDecoder};
 
 /// The status with which a member refuses a forwarded push before storing any of it. Clients never
@@ -49,6 +51,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) struct Distributor {
     ingester: Option<Arc<Ingester>>,
     limits: Arc<dyn TenantLimits>,
+    pub(crate) drop_queries: DropQueries,
+    pub(super) counters: Arc<Counters>,
     decode_options: DecodeOptions,
     /// Longest time that a push waits for its share of the decode budget.
     decode_timeout: Duration,
@@ -107,6 +111,7 @@ enum Fallback {
 struct DecodedBody {
     decoder: PushDecoder,
     decoded: DecodedPush,
+    dropped: Vec<Dropped>,
     /// See [`Delivery::original_body`].
     original_body: Option<RequestBody>,
 }
@@ -121,10 +126,17 @@ struct Delivery<'a> {
 }
 
 impl Distributor {
-    pub(crate) fn new(config: &Config, clock: &Arc<dyn Clock>, ingester: Option<Arc<Ingester>>) -> Arc<Self> {
+    pub(crate) fn new(
+        config: &Config,
+        clock: &Arc<dyn Clock>,
+        ingester: Option<Arc<Ingester>>,
+        counters: Arc<Counters>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             ingester,
             limits: config.tenant_limits(),
+            drop_queries: DropQueries::default(),
+            counters,
             decode_options: DecodeOptions {
                 caps: BodyLimits {
                     max_body: config.distributor.max_recv_msg_size,
@@ -324,12 +336,18 @@ impl Distributor {
                 status: StatusCode::NO_CONTENT.as_u16(),
                 message: String::new(),
                 refused_lines: 0,
+                refused: Vec::new(),
                 backfill_lines,
                 deleted_lines,
             },
-            Err(ApiError { status, text, refused_lines, .. }) => {
-                PushResponse { status: status.as_u16(), message: text, refused_lines, backfill_lines, deleted_lines }
-            }
+            Err(ApiError { status, text, refused_lines, refused, .. }) => PushResponse {
+                status: status.as_u16(),
+                message: text,
+                refused_lines,
+                refused,
+                backfill_lines,
+                deleted_lines,
+            },
         }
     }
 
@@ -345,7 +363,7 @@ impl Distributor {
         // While the disk delays appends, they must not block the threads that serve tails and
         // queries.
         if max_size <= MAX_INLINE_DECODE_BYTES && !self.ingester.as_ref().is_some_and(|ingester| ingester.is_busy()) {
-            let body = self.decode_body(decoder, body)?;
+            let body = self.decode_body(tenant, decoder, body)?;
             if let Some(refresh) = self.refresh_deletes(tenant, &body) {
                 refresh.await;
             }
@@ -372,17 +390,52 @@ impl Distributor {
         decoder: PushDecoder,
         body: RequestBody,
     ) -> Result<(Vec<Destination>, PushOutcome), ApiError> {
-        let body = self.decode_body(decoder, body)?;
+        let body = self.decode_body(tenant, decoder, body)?;
         if let Some(refresh) = self.refresh_deletes(tenant, &body) {
             Handle::current().block_on(refresh);
         }
         self.deliver_body(tenant, body)
     }
 
-    fn decode_body(&self, mut decoder: PushDecoder, body: RequestBody) -> Result<DecodedBody, ApiError> {
-        let decoded = decoder.decode(&body, &self.decode_options)?;
-        let original_body = if decoded.report.error().is_none() { decoder.original_body(body) } else { None };
-        Ok(DecodedBody { decoder, decoded, original_body })
+    fn decode_body(
+        &self,
+        tenant: &TenantId,
+        mut decoder: PushDecoder,
+        body: RequestBody,
+    ) -> Result<DecodedBody, ApiError> {
+        let mut decoded = decoder.decode(&body, &self.decode_options)?;
+        let dropped = if decoder.is_forwarded() {
+            Vec::new()
+        } else {
+            self.drop_queries.apply(&self.limits.limits(tenant), &mut decoded.push)?
+        };
+
+        let is_as_sent = decoded.report.error().is_none() && dropped.is_empty();
+        let original_body = if is_as_sent { decoder.original_body(body) } else { None };
+        Ok(DecodedBody { decoder, decoded, dropped, original_body })
+    }
+
+    /// Undoes a `Content-Encoding`, within the [`DecodeBudget`].
+    pub(super) async fn decompress(&self, coding: &str, body: RequestBody) -> Result<RequestBody, ApiError> {
+        let encoding = Encoding::parse(coding)
+            .ok_or_else(|| ApiError::bad_request(format!("Content-Encoding {coding:?} not supported")))?;
+        if encoding == Encoding::Identity {
+            return Ok(body);
+        }
+
+        let caps = self.decode_options.caps;
+        let permit =
+            self.decode_budget.acquire(max_decompressed_size(coding, &body, &caps), self.decode_timeout).await?;
+        let memory = Arc::clone(&self.body_memory);
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            RequestBody::from_bytes(encoding.decode(&body, &caps)?.into_owned(), &memory)
+        });
+        task.await.map_err(ApiError::internal)?
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        self.decode_options.clock.now()
     }
 
     fn refresh_deletes(&self, tenant: &TenantId, body: &DecodedBody) -> Option<BoxFuture<'static, ()>> {
@@ -390,16 +443,10 @@ impl Distributor {
     }
 
     fn deliver_body(&self, tenant: &TenantId, body: DecodedBody) -> Result<(Vec<Destination>, PushOutcome), ApiError> {
-        let DecodedBody { decoder, decoded: DecodedPush { push, report }, original_body } = body;
-        let is_whole = report.error().is_none();
-        let outcome = PushOutcome {
-            entries: push.entries.len() as u64,
-            report,
-            stored: Ok(()),
-            mode: decoder.mode,
-            backfill_lines: 0,
-            deleted_lines: 0,
-        };
+        let DecodedBody { decoder, decoded: DecodedPush { push, report }, dropped, original_body } = body;
+        let is_whole = report.error().is_none() && dropped.is_empty();
+        let entries = push.entries.len() as u64 + dropped.iter().map(|dropped| dropped.lines).sum::<u64>();
+        let outcome = PushOutcome { entries, report, dropped, ..PushOutcome::empty(decoder.mode) };
 
         if push.streams.is_empty() && (decoder.allows_empty() || !is_whole) {
             return Ok((Vec::new(), outcome));

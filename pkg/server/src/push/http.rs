@@ -17,7 +17,7 @@ use crate::http::response;
 
 /// The number of lines that a response has not stored: with status 400, and with 429 for the
 /// limit of streams.
-const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
+pub(super) const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
 
 /// The paths that take pushes.
 pub(crate) const ROUTES: [(&str, PushFormat); 3] = [
@@ -83,6 +83,8 @@ pub(crate) fn address_hint(path: &str) -> Option<&'static str> {
     Some(match path.trim_end_matches('/').rsplit('/').next()? {
         "logs" | "otlp" => "OTLP logs go to /otlp/v1/logs; exporters that append /v1/logs need the endpoint /otlp",
         "push" => "Loki pushes go to /loki/api/v1/push; clients that append this path need the address without a path",
+        "_bulk" => "Elasticsearch's clients need the address with the path /insert/elasticsearch",
+        "jsonline" => "JSON lines go to /insert/jsonline",
         "traces" | "metrics" => "This server stores only logs; OTLP logs go to /otlp/v1/logs",
         "" | "loki" | "api" | "v1" => "Loki pushes go to /loki/api/v1/push, OTLP logs to /otlp/v1/logs",
         _ => return None,

@@ -3,6 +3,8 @@
 
 pub(crate) mod decoder;
 pub(crate) mod distributor;
+pub(crate) mod documents;
+pub(crate) mod drops;
 pub(crate) mod grpc;
 pub(crate) mod http;
 pub(crate) mod loader;
@@ -113,7 +115,11 @@ impl PushReceiver {
 
         let mode = sender.mode;
         let stored = self.store(request, &tenant, format, sender).await;
-        let outcome = stored.unwrap_or_else(|error| PushOutcome { mode, ..error.into() });
+        let mut outcome = stored.unwrap_or_else(|error| PushOutcome { mode, ..error.into() });
+        if outcome.is_repeated() {
+            outcome.dropped.clear();
+        }
+        self.count_dropped(&tenant, &outcome);
         self.record(&tenant, &outcome, id);
         outcome
     }
@@ -149,14 +155,7 @@ impl PushReceiver {
 
         let agent = agent.map(|agent| (agent, xxhash_rust::xxh3::xxh3_64(&body)));
         if agent.as_ref().is_some_and(|(agent, hash)| self.sessions.is_last_push(agent, *hash)) {
-            return Ok(PushOutcome {
-                entries: 0,
-                report: Default::default(),
-                stored: Ok(()),
-                mode,
-                backfill_lines: 0,
-                deleted_lines: 0,
-            });
+            return Ok(PushOutcome::empty(mode));
         }
 
         let decoder = PushDecoder::new(format, head.headers).with_labels(labels).with_mode(mode);
@@ -173,6 +172,12 @@ impl PushReceiver {
     fn redacted<'t>(&self, tenant: &TenantId, text: &'t str) -> Cow<'t, str> {
         let redactor = self.patterns.redactor(&self.limits.limits(tenant).redact).ok().flatten();
         redactor.map_or(text.into(), |redactor| redactor.redact_str(text))
+    }
+
+    fn count_dropped(&self, tenant: &TenantId, outcome: &PushOutcome) {
+        for dropped in &outcome.dropped {
+            self.distributor.counters.add_dropped(tenant, &dropped.rule, dropped.lines);
+        }
     }
 
     /// Counts and logs what was changed or refused.

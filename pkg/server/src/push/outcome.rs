@@ -4,8 +4,10 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use tailwater_wire::otlp::OtlpEncoding;
 use tailwater_wire::push::{
     BACKFILL_HEADER, BACKFILL_LINES_HEADER, Flaw, PushMode, PushReport, WARNING_HEADER, deleted_lines_warning,
+    dropped_lines_warning,
 };
 
+use super::drops::Dropped;
 use crate::api_error::ApiError;
 
 pub(crate) struct PushOutcome {
@@ -21,22 +23,37 @@ pub(crate) struct PushOutcome {
     pub(super) backfill_lines: u64,
     /// Number of stored entries that a waiting delete request deletes.
     pub(super) deleted_lines: u64,
+    /// The entries that rules have dropped. They are among `entries`.
+    pub(super) dropped: Vec<Dropped>,
 }
 
 impl From<ApiError> for PushOutcome {
     fn from(error: ApiError) -> Self {
-        Self {
-            entries: 0,
-            report: PushReport::default(),
-            stored: Err(error),
-            mode: PushMode::Live,
-            backfill_lines: 0,
-            deleted_lines: 0,
-        }
+        Self { stored: Err(error), ..Self::empty(PushMode::Live) }
     }
 }
 
 impl PushOutcome {
+    pub(super) fn empty(mode: PushMode) -> Self {
+        Self {
+            entries: 0,
+            report: PushReport::default(),
+            stored: Ok(()),
+            mode,
+            backfill_lines: 0,
+            deleted_lines: 0,
+            dropped: Vec::new(),
+        }
+    }
+
+    /// Returns true if senders repeat the push.
+    pub(super) fn is_repeated(&self) -> bool {
+        self.stored.as_ref().is_err_and(|error| {
+            error.status.is_server_error()
+                || (error.status == StatusCode::TOO_MANY_REQUESTS && error.refused_lines == 0)
+        })
+    }
+
     /// The headers of all protocols, also beside a refusal. They tell that this server knows
     /// backfill, and what has become of the stored lines.
     pub(super) fn common_headers(&self) -> HeaderMap {
@@ -47,7 +64,7 @@ impl PushOutcome {
         if self.backfill_lines > 0 {
             headers.insert(BACKFILL_LINES_HEADER, self.backfill_lines.into());
         }
-        if self.deleted_lines > 0
+        if (self.deleted_lines > 0 || !self.dropped.is_empty())
             && let Ok(warning) = HeaderValue::try_from(self.warning())
         {
             headers.insert(WARNING_HEADER, warning);
@@ -55,9 +72,14 @@ impl PushOutcome {
         headers
     }
 
-    /// The repairs and the deleted lines. Empty if there are none.
+    /// The repairs, and the deleted and dropped lines. Empty if there are none.
     fn warning(&self) -> String {
-        self.with_deleted_lines(self.report.summary())
+        let text = self.with_deleted_lines(self.report.summary());
+        match self.dropped.iter().map(|dropped| dropped.lines).sum() {
+            0 => text,
+            lines if text.is_empty() => dropped_lines_warning(lines),
+            lines => format!("{text}; {}", dropped_lines_warning(lines)),
+        }
     }
 
     fn with_deleted_lines(&self, text: String) -> String {
@@ -97,7 +119,9 @@ impl PushOutcome {
     /// The response message of OTLP. A partial success forbids a retry, so it is used only if the
     /// missing records can never be stored.
     pub(super) fn into_otlp(self, encoding: OtlpEncoding) -> Result<Vec<u8>, ApiError> {
-        let Some(mut error) = self.error() else { return Ok(encoding.response(0, &self.warning())) };
+        let Some(mut error) = self.error() else {
+            return Ok(encoding.response(0, &self.with_deleted_lines(self.report.summary())));
+        };
         let is_counted = self.stored.is_ok() || error.refused_lines > 0;
         if error.status == StatusCode::BAD_REQUEST && is_counted && error.refused_lines < self.entries {
             let rejected = error.refused_lines + self.report.count(Flaw::MalformedEntry);

@@ -47,6 +47,7 @@ pub(super) fn unite(results: Vec<Result<(), ApiError>>) -> Result<(), ApiError> 
     // Senders tell by the texts whether a retry helps, and count the refused lines as their loss.
     // One text about a rate is enough for that.
     for error in errors {
+        united.refused = push::RefusedEntries::join(&united.refused, &error.refused);
         let are_counted = united.refused_lines > 0 && error.refused_lines > 0;
         united.refused_lines = if are_counted { united.refused_lines + error.refused_lines } else { 0 };
         if Urgency::of(&error) != Urgency::RateLimit && united.text.len() < MAX_TEXT_BYTES {

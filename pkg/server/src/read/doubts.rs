@@ -10,6 +10,7 @@ use tailwater_client::HttpClient;
 use tailwater_explore::hints::Audience;
 use tailwater_explore::misreadings::find_misreadings;
 use tailwater_explore::selection::Selection;
+use tailwater_logql::matchers::Matchers;
 use tailwater_model::format::format_time;
 use tailwater_querier::ArrivalsRequest;
 use tokio::time::timeout;
@@ -36,6 +37,7 @@ pub(crate) async fn doubts(
     let unfinished = "not all lines after the mark were searched for backfill, which does not count";
     let mut doubts = Vec::from_iter(backfill.unwrap_or_else(|_elapsed| Ok(Some(unfinished.to_owned())))?);
 
+    doubts.extend(find_drop_rules(&app, &context));
     if context.form.get("check_query") != "false" {
         doubts
             .extend(find_misreadings(&http, &Selection::of_logql(context.form.get("query")), Audience::Terminal).await);
@@ -45,8 +47,34 @@ pub(crate) async fn doubts(
     Ok((NOT_CACHED, response::ok(response::JSON_UTF8, body.to_string())).into_response())
 }
 
+/// A restricted role learns no names, because they may tell of hidden lines.
+fn find_drop_rules(app: &App, context: &QueryContext) -> Option<String> {
+    let selector = Matchers::new(&tailwater_logql::parse_log(context.form.get("query")).ok()?.selector).ok()?;
+    let mut names = Vec::new();
+    for tenant in context.views.tenants().as_slice() {
+        for rule in &app.limits.limits(tenant).drop {
+            if app
+                .distributor
+                .drop_queries
+                .get(&rule.query)
+                .is_some_and(|query| query.matchers().may_overlap(&selector))
+            {
+                names.push(format!("{:?}", rule.name));
+            }
+        }
+    }
+
+    let listed = if context.views.restriction().is_some() { String::new() } else { format!(": {}", names.join(", ")) };
+    (!names.is_empty())
+        .then(|| format!("the server may have dropped lines of these streams, by limits_config.drop{listed}"))
+}
+
 async fn find_backfill(app: &App, context: &QueryContext) -> Result<Option<String>, ApiError> {
     let mut after = context.form.get("after").to_owned();
+    if after.is_empty() {
+        return Ok(None);
+    }
+
     loop {
         let request = ArrivalsRequest { after: &after, wait: Duration::ZERO, ..parse_arrivals(context)? };
         let page = app.querier.arrivals(request).await?;

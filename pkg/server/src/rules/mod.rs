@@ -164,7 +164,7 @@ fn views_of_roles(config: &Config) -> ViewsOf {
         let Some(name) = role else { return Ok(Views::unrestricted(tenants)) };
 
         let role = roles.as_ref().map_err(Clone::clone)?.get(name).ok().filter(|role| role.has(Right::Read));
-        let advice = "restore the role, or post the group again with another one";
+        let advice = "restore the role, or delete the group and post it with another one";
         let role = role.ok_or_else(|| format!("the role '{name}' of this group is gone or may not read; {advice}"))?;
         Ok(role.views(tenants))
     })

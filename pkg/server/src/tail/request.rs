@@ -5,9 +5,8 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::http::header::{ORIGIN, UPGRADE, USER_AGENT};
-use tailwater_logql::LogQuery;
 use tailwater_logql::ast::Expr;
-use tailwater_logql::syntax;
+use tailwater_logql::{LogQuery, syntax};
 use tailwater_querier::{MetricTailRequest, OnSlow, ResumeMode, run_blocking};
 use tailwater_wire::frame::TailEncoding;
 

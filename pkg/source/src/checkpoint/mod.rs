@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 #[cfg(feature = "kubernetes")]
 pub(crate) use self::position::PodLabels;
 pub(crate) use self::position::{
-    FilePosition, Inode, JournalPosition, Naming, Position, SeenLine, StoredText, TimePosition, TimedRange,
+    FilePosition, Inode, JournalPosition, KnownTimes, Naming, Position, SeenLine, StoredText, TimePosition, TimedRange,
 };
 use self::state_file::StateFile;
 use crate::broker::Receipt;
@@ -200,6 +200,7 @@ impl Checkpoints {
                 && saved.found == next.found
             {
                 saved.head = next.head;
+                saved.times = next.times;
                 for range in &next.sent {
                     if saved.sent.last().is_none_or(|last| range.end > last.end) {
                         saved.sent.push(*range);
@@ -219,7 +220,8 @@ impl Checkpoints {
                 // A container's position moves from file to file; `found` tells them apart.
                 (Some(Position::File(mut saved)), Some(Position::File(next))) if saved.found == next.found => {
                     saved.sent.retain(|range| range.end > next.offset);
-                    Some(Position::File(next.with_sent(saved.sent)))
+                    let times = if saved.sent.is_empty() { next.times } else { saved.times };
+                    Some(Position::File(FilePosition { times, ..next.with_sent(saved.sent) }))
                 }
                 (Some(Position::Time(mut saved)), Some(Position::Time(next))) => {
                     saved.recent.extend(&next.recent);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
+use tailwater_meaning::Format;
 
 /// Lines arrive out of order by less than this, because the outputs are stamped independently.
 const OVERLAP_NANOS: i64 = 100_000_000;
@@ -111,6 +112,20 @@ pub(crate) struct FilePosition {
     /// Set by the source `pods:` before the first line of the file is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pod: Option<PodLabels>,
+    /// Set if its lines have their own times.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) times: Option<KnownTimes>,
+}
+
+/// The facts from which the lines before `until` have got their own times. Like `sent`, it is saved
+/// before they are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownTimes {
+    pub(crate) format: Format,
+    pub(crate) until: u64,
+    /// The time of the last of those lines.
+    pub(crate) latest: i64,
+    pub(crate) last_write: i64,
 }
 
 impl FilePosition {

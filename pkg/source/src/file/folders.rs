@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use tailwater_model::Timestamp;
 
 use super::identity::{CLOCK_SLACK, inode, modified};
-use super::names::{file_name, stamp, stem};
-use super::pattern::without_rotation;
+use super::names::{before_compression, file_name, is_date, stamp, stem};
+use super::pattern::{is_rotation_of, without_rotation};
 use crate::checkpoint::Inode;
 
 /// Most folders around a log in which it is searched for.
@@ -178,6 +178,36 @@ impl Folders {
             return Vec::new();
         }
         self.named(folder, &stem(log), |name| stamp(name, log).is_some())
+    }
+
+    /// The rotations of a log whose compression has ended, oldest first.
+    pub(super) fn compressed_rotations(&mut self, log: &Path) -> Vec<Found> {
+        let home = self.enter_parent(log);
+        let mut places = self.inner_folders(&home);
+        places.retain(|folder| !folder.join(&*file_name(log)).exists());
+        places.push(home);
+
+        let mut files = Vec::new();
+        for folder in places {
+            self.read_within_bounds(&folder);
+            files.extend(self.named(&folder, &stem(log), |name| {
+                before_compression(name).is_some_and(|plain| {
+                    let is_rotation = is_rotation_of(&log.with_file_name(plain), log)
+                        || stamp(plain, log).is_some_and(|stamp| is_date(stamp) || stamp.starts_with('.'));
+                    is_rotation && !folder.join(plain).exists()
+                })
+            }));
+        }
+
+        // Some programs compress an old rotation late, so the date in its name decides.
+        files.sort_by_cached_key(|file| {
+            let name = file_name(&file.path);
+            let date = before_compression(&name).and_then(|plain| stamp(plain, log)).filter(|stamp| is_date(stamp));
+            let day: String =
+                date.unwrap_or_default().chars().filter(char::is_ascii_digit).take("20260102".len()).collect();
+            (day, age_order(&file.path, &file.metadata))
+        });
+        files
     }
 
     /// The files of a folder that were created last.

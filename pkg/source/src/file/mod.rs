@@ -161,7 +161,7 @@ impl Files {
         }
 
         // Compressed files have the older lines.
-        self.packed.read_all(&self.sink, &self.tracked);
+        self.packed.read_all(&self.sink, &self.tracked, &mut self.shared.handovers);
         self.prepare_existing_files();
 
         let mut next_scan = Instant::now() + MIN_SCAN_INTERVAL;

@@ -1,11 +1,13 @@
 //! Chooses the compressed files among those that are not followed, and finds out how much of the
 //! text of each is stored: from an earlier run, or from the time before it was compressed.
 //!
+//! A followed log has such files too, if it was rotated and compressed between two runs.
+//!
 //! Invariants:
 //! * Only bytes that are known by their content are left out. In doubt, lines are sent again.
 //! * Logs may begin alike, so the less text is known, the more the names and times must say.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -17,10 +19,12 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::Pattern;
 use super::compressed::key_prefix;
+use super::folders::{Folders, Found};
 use super::identity::{self, HEAD_BYTES, MARK_BYTES, inode, modified};
 use super::packed_reader::Reading;
 use super::reader::has_records;
 use super::service::{service_by, service_name};
+use super::times::Handovers;
 use super::tracked::Tracked;
 use crate::checkpoint::{FilePosition, Inode, Position, StoredText};
 use crate::context::Context;
@@ -35,6 +39,12 @@ pub(super) fn is_read(context: &Context, path: &Path, head: &[u8]) -> bool {
 
 fn unpacks(context: &Context) -> bool {
     !context.options.follow && context.options.job.is_none()
+}
+
+/// Returns true if the rotations of a log that were compressed between two runs are read.
+fn catches_up(plain: &Tracked) -> bool {
+    let options = &plain.context.options;
+    !options.repeats_history && options.job.is_none() && !has_records(&plain.context, plain.origin())
 }
 
 /// The key of the record which says that a run has read the compressed files of a source.
@@ -71,9 +81,35 @@ pub(super) struct Packed {
     head: Vec<u8>,
     /// The position of the file that it was before its compression.
     original: Option<FilePosition>,
+    /// The position of the log whose stream it continues, if it is not read for its own sake.
+    pub(super) log: Option<FilePosition>,
 }
 
 impl Packed {
+    fn new(context: &Arc<Context>, name: String, Found { path, metadata }: Found) -> Self {
+        let mut head = Vec::new();
+        let _reported_by_the_reader =
+            File::open(&path).and_then(unpack).and_then(|text| text.take(HEAD_BYTES as u64).read_to_end(&mut head));
+        Self {
+            context: Arc::clone(context),
+            name,
+            is_named: false,
+            service: service_name(&path),
+            path,
+            metadata,
+            head,
+            original: None,
+            log: None,
+        }
+    }
+
+    /// The time with which the server may already have the line at `offset`.
+    pub(super) fn sent_time(&self, offset: u64) -> Option<Timestamp> {
+        let sent = &self.original.as_ref()?.sent;
+        let range = sent.get(sent.partition_point(|range| range.end <= offset))?;
+        Some(Timestamp(range.time.saturating_add_unsigned(offset.checked_sub(range.start)?)))
+    }
+
     /// Opens the file, unless another has taken its name.
     pub(super) fn open(&self) -> io::Result<File> {
         let file = File::open(&self.path)?;
@@ -85,13 +121,13 @@ impl Packed {
 
     /// The service of its lines. The end of a log keeps the name that its beginning had.
     pub(super) fn stream_service(&self) -> String {
-        match &self.original {
+        match self.original.as_ref().or(self.log.as_ref()) {
             Some(plain) => service_by(plain.naming, Path::new(&plain.path)),
             None => self.service.clone(),
         }
     }
 
-    fn text(&self) -> io::Result<impl Read> {
+    pub(super) fn text(&self) -> io::Result<impl Read> {
         unpack(self.open()?)
     }
 
@@ -171,6 +207,10 @@ pub(super) struct PackedFiles {
     listed: HashSet<Inode>,
     /// Positions from runs that have skipped compressed files, with the keys of their sources.
     before_unpacking: Vec<(String, FilePosition)>,
+    /// The keys of positions that are needed until all files are read.
+    superseded: BTreeSet<Arc<str>>,
+    /// The keys of the rotations that have superseded them.
+    of_rotations: Vec<Arc<str>>,
 }
 
 impl PackedFiles {
@@ -205,18 +245,69 @@ impl PackedFiles {
             return;
         }
 
-        let mut head = Vec::new();
-        let _reported_by_the_reader = unpack(file).and_then(|text| text.take(HEAD_BYTES as u64).read_to_end(&mut head));
-        self.files.push(Packed {
-            context: Arc::clone(context),
-            name: pattern.name_of(&path),
-            is_named: pattern.path == path,
-            service: service_name(&path),
-            path,
-            metadata,
-            head,
-            original: None,
-        });
+        let is_named = pattern.path == path;
+        self.files.push(Packed { is_named, ..Packed::new(context, pattern.name_of(&path), Found { path, metadata }) });
+    }
+
+    /// Searches for a log's file among its compressed rotations. Returns true if its unread end and
+    /// the later rotations will be sent. Its position is removed after that, so an interrupted run
+    /// finds them again.
+    pub(super) fn take_over_rotations(&mut self, plain: &Tracked, folders: &mut Folders) -> bool {
+        if !catches_up(plain) {
+            return false;
+        }
+        if self.supersedes(plain) {
+            return true;
+        }
+
+        let position = &plain.position;
+        let mut is_found = self.take_over(position);
+        if !is_found {
+            let rotations = self.rotations(plain, folders).into_iter();
+            self.files.extend(rotations.skip_while(|file| !file.continues(position).unwrap_or(false)));
+            is_found = self.take_over(position);
+        }
+        if is_found {
+            self.superseded.insert(Arc::clone(&plain.key));
+        }
+        is_found
+    }
+
+    /// Does the same for a log that was empty. Its position fits any file, so times must decide.
+    pub(super) fn take_over_rotations_of_empty(&mut self, plain: &Tracked, folders: &mut Folders) -> bool {
+        if plain.position.head.0 > 0 || plain.position.offset > 0 || !catches_up(plain) {
+            return false;
+        }
+
+        let mut rotations = self.rotations(plain, folders);
+        rotations.retain(|file| modified(&file.metadata) > Timestamp(plain.position.found));
+        if rotations.is_empty() {
+            return false;
+        }
+        self.files.extend(rotations);
+        self.superseded.insert(Arc::clone(&plain.key))
+    }
+
+    /// The compressed rotations of a log that are not yet chosen, the oldest first.
+    fn rotations(&self, plain: &Tracked, folders: &mut Folders) -> Vec<Packed> {
+        // Earlier runs have read the files after one that has ended.
+        if plain.position.ended {
+            return Vec::new();
+        }
+
+        let mut rotations = Vec::new();
+        for file in folders.compressed_rotations(plain.origin()) {
+            if !self.includes(file.inode()) {
+                let packed = Packed::new(&plain.context, plain.name.clone(), file);
+                rotations.push(Packed { log: Some(plain.position.clone()), ..packed });
+            }
+        }
+        rotations
+    }
+
+    /// Returns true if compressed rotations have taken the place of a file.
+    pub(super) fn supersedes(&self, plain: &Tracked) -> bool {
+        self.superseded.contains(&plain.key)
     }
 
     /// Returns true if this run reads a compressed file.
@@ -234,7 +325,7 @@ impl PackedFiles {
     }
 
     /// Reads each file once. It blocks. `plain` are the uncompressed files that this run reads.
-    pub(super) fn read_all(&mut self, sink: &Sink, plain: &[Tracked]) {
+    pub(super) fn read_all(&mut self, sink: &Sink, plain: &[Tracked], handovers: &mut Handovers) {
         let mut saved = self.saved(sink);
         let mut kept = HashSet::new();
         let mut read = HashSet::new();
@@ -255,7 +346,8 @@ impl PackedFiles {
             let content = file.text().map(digest).unwrap_or_default();
             let prefix = key_prefix(context);
             let mut key = format!("{prefix}{:016x}", fastrand::u64(..)).into();
-            let mut stored = file.original.as_ref().map(|plain| plain.first..plain.offset);
+            let mut stored =
+                file.original.as_ref().map(|plain| plain.first..plain.offset).or(file.log.as_ref().map(|_log| 0..0));
 
             let matching = saved.iter_mut().filter(|known| known.is_in(file, content));
             if let Some(known) = matching.max_by_key(|known| (known.text.offset, known.inode == inode(&file.metadata)))
@@ -276,8 +368,11 @@ impl PackedFiles {
                 old_files += 1;
             }
 
-            if Reading::run(file, &key, content, stored) {
+            if Reading::run(file, &key, content, stored, handovers) {
                 read.insert(inode(&file.metadata));
+            }
+            if file.log.is_some() {
+                self.of_rotations.push(Arc::clone(&key));
             }
             kept.insert(key);
         }
@@ -298,11 +393,16 @@ impl PackedFiles {
 
         // No later position can be taken over.
         self.files.clear();
+        self.superseded.clear();
     }
 
     /// The positions of all sources, because a shell makes each name of a rotation a source.
     fn saved(&self, sink: &Sink) -> Vec<Saved> {
-        let positions = if self.sources.is_empty() { Vec::new() } else { sink.checkpoints.with_prefix("") };
+        let positions = if self.sources.is_empty() && self.files.is_empty() {
+            Vec::new()
+        } else {
+            sink.checkpoints.with_prefix("")
+        };
         let saved = positions.into_iter().filter_map(|(key, position)| match position {
             Position::Lines { path, inode, lines, text } if key.starts_with("files ") => {
                 let text = text.or_else(|| self.text_with_hash(inode, lines)).unwrap_or_default();
@@ -335,6 +435,9 @@ impl PackedFiles {
 
     /// Removes the `outdated` positions, and saves that the sources have been unpacked.
     fn finish(&self, sink: &Sink, outdated: &[Saved]) {
+        for key in self.superseded.iter().chain(&self.of_rotations) {
+            sink.send(Progress::removal(key));
+        }
         for known in outdated.iter().filter(|known| self.owns(&known.key)) {
             sink.send(Progress::removal(&known.key));
         }

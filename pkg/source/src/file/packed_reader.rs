@@ -12,12 +12,13 @@ use tokio::runtime::Handle;
 
 use super::identity::inode;
 use super::packed::Packed;
+use super::times::Handovers;
 use crate::assembler::Assembler;
 use crate::checkpoint::{Position, StoredText};
 use crate::lines::EncodingChoice;
 use crate::pipe::{READ_BYTES, line_reader, report_encoding, report_times};
 use crate::unpack::{examine, last_write, unpack};
-use crate::{NoticeKind, OwnTimes, Progress};
+use crate::{Lookahead, NoticeKind, OwnTimes, Progress};
 
 /// The use of a line. All lines of a chunk have the same.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,10 +48,16 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     /// Sends the lines that are not `stored`. Reports a failure, and returns false then.
-    pub(super) fn run(file: &'a Packed, key: &'a Arc<str>, content: (u64, u64), stored: Option<Range<u64>>) -> bool {
+    pub(super) fn run(
+        file: &'a Packed,
+        key: &'a Arc<str>,
+        content: (u64, u64),
+        stored: Option<Range<u64>>,
+        handovers: &mut Handovers,
+    ) -> bool {
         let context = &file.context;
         let service = file.stream_service();
-        let filename = file.path.to_string_lossy();
+        let filename = file.log.as_ref().map_or_else(|| file.path.to_string_lossy(), |log| log.path.as_str().into());
         let labels = [("service_name", &*service), ("job", "files"), ("filename", &filename)];
         let mut assembler = Assembler::new(context);
         assembler.set_streams(&[context.stream(&file.name, &labels, &[])]);
@@ -62,13 +69,16 @@ impl<'a> Reading<'a> {
         let mut reading =
             Self { file, key, text, tail_start: 0, offset: 0, lines: 0, present_use: Use::Skip, assembler };
 
-        let Err(error) = reading.read(is_first_start) else { return true };
-        let text = format!("{error}; {} read", format_count(reading.lines, "line"));
+        let Err(error) = reading.read(is_first_start, handovers) else { return true };
+        let mut text = format!("{error}; {} read", format_count(reading.lines, "line"));
+        if file.log.is_some() {
+            text = format!("{}: {text}", file.path.display());
+        }
         context.sink.notify(NoticeKind::Error, &file.name, text);
         false
     }
 
-    fn read(&mut self, is_first_start: bool) -> io::Result<()> {
+    fn read(&mut self, is_first_start: bool, handovers: &mut Handovers) -> io::Result<()> {
         let packed = self.file;
         let context = &packed.context;
         let options = &context.options;
@@ -90,6 +100,13 @@ impl<'a> Reading<'a> {
         let mut times = options.own_times.clone().map(OwnTimes::for_several_inputs);
         let first_time = Timestamp::now();
         let last_write = last_write(&packed.metadata);
+        if let Some((times, rules)) = times.as_mut().zip(options.own_times.as_ref()) {
+            times.adopt(&Lookahead::new(rules, options.encoding, last_write).read(packed.text()?));
+            if let Some(earlier) = packed.log.as_ref().and_then(|log| handovers.last_of(log)) {
+                times.continue_after(earlier);
+            }
+        }
+
         let mut bytes = Vec::new();
 
         while !context.sink.is_stopped() {
@@ -104,7 +121,9 @@ impl<'a> Reading<'a> {
             }
 
             while let Some(line) = reader.next_line().map_err(io::Error::other)? {
-                let mut time = Timestamp(first_time.0.saturating_add_unsigned(self.lines));
+                let mut time = packed
+                    .sent_time(line.source.start)
+                    .unwrap_or(Timestamp(first_time.0.saturating_add_unsigned(self.lines)));
                 let mut written = last_write;
                 if let Some(times) = &mut times {
                     time = times.next_or_last_write(&line.text, last_write);
@@ -125,6 +144,9 @@ impl<'a> Reading<'a> {
             report_encoding(context, &packed.name, &mut reader);
             if let Some(times) = &mut times {
                 report_times(context, &packed.name, times);
+                if let Some(log) = &packed.log {
+                    handovers.save(log, times);
+                }
             }
             if !matches!(read, Ok(1..)) {
                 if options.repeats_history {

@@ -40,7 +40,7 @@ pub(super) struct Shared {
     pub(super) changes: Changes,
     /// The time after the last line. It keeps the order from a rotated file to the next.
     pub(super) next_time: i64,
-    handovers: Handovers,
+    pub(super) handovers: Handovers,
 }
 
 impl Shared {
@@ -138,9 +138,9 @@ impl FileReader {
         }
         lines.seek(&head, position.offset);
 
-        let zone = if records.is_none() { options.own_times.as_ref() } else { None };
+        let rules = if records.is_none() { options.own_times.as_ref() } else { None };
         Ok(Self {
-            times: zone.map(|zone| FileTimes::new(context, zone, &file, position.offset)).transpose()?,
+            times: rules.map(|rules| FileTimes::new(context, rules, &file, position)).transpose()?,
             last_bytes: identity::before(&file, position.offset)?,
             file,
             watch: None,
@@ -197,7 +197,7 @@ impl FileReader {
         self.push_lines(shared);
         self.advance(position, &shared.buffer[..used]);
         if let Some(times) = &self.times {
-            times.hand_over(&mut shared.handovers, position);
+            shared.handovers.save(position, &times.own);
         }
         if self.is_at_end {
             self.lines.shrink();
@@ -263,7 +263,8 @@ impl FileReader {
                 if let Some(range) = sent {
                     times.own.repeat(range.is_after_pause);
                 }
-                time = times.own.next(&line.text, times.last_write, time);
+                times.reach(&self.context, &self.file, start);
+                time = times.next(&line.text, time);
                 if times.own.is_after_pause() {
                     mark = TimedRange { time: time.0, is_after_pause: true, ..mark };
                 }
@@ -393,6 +394,7 @@ impl FileReader {
 
     /// Moves the position. `recent` are the bytes before the next read.
     fn advance(&self, position: &mut FilePosition, recent: &[u8]) {
+        position.times = self.times.as_ref().and_then(|times| times.known(self.lines.offset()));
         let offset = self.complete_offset();
         if offset <= position.offset {
             return;

@@ -71,6 +71,15 @@ impl Files {
     pub(super) fn scan(&mut self) {
         self.tracked.retain(|file| file.status != Status::Forgotten);
         self.problems.forget_ended();
+        if self.scans == 0 {
+            let mut folders = Folders::default();
+            for file in &mut self.tracked {
+                if self.packed.take_over_rotations_of_empty(file, &mut folders) {
+                    file.status = Status::Replaced;
+                }
+            }
+        }
+
         let mut attempt = 1;
         while !self.try_scan(attempt) {
             Handle::current().block_on(async { tokio::time::sleep(SETTLE_TIME).await });
@@ -108,8 +117,10 @@ impl Files {
         let new_folders: BTreeSet<_> = listed.values().filter_map(|file| file.path.parent()).collect();
         let has_many_folders = new_folders.len() > MAX_NEW_FOLDERS;
         let new_folders: Vec<_> = new_folders.into_iter().take(MAX_NEW_FOLDERS).map(Path::to_owned).collect();
-        missing
-            .retain(|index| !self.tracked[*index].relocate(&mut folders, &new_folders, &mut taken, &mut self.shared));
+        missing.retain(|index| {
+            let file = &mut self.tracked[*index];
+            self.packed.supersedes(file) || !file.relocate(&mut folders, &new_folders, &mut taken, &mut self.shared)
+        });
 
         listed.retain(|inode, _| !taken.contains(inode));
         renewed.extend(listed.values().map(|file| file.path.clone()));
@@ -138,6 +149,9 @@ impl Files {
 
             if file.status != Status::Replaced && may_return {
                 file.absence.get_or_insert_with(Absence::new);
+            } else if self.scans == 0 && self.packed.take_over_rotations(file, &mut folders) {
+                file.reader = None;
+                file.status = Status::Forgotten;
             } else if self.packed.take_over(&file.position) {
                 file.forget();
             } else if file.status == Status::Replaced || !file.await_return(is_unmounted) {
@@ -365,6 +379,7 @@ impl Files {
         if let Some(reason) = identity::skip_reason(&head, context.options.encoding, is_named) {
             if self.skipped.insert(inode(metadata), version(metadata)).is_none()
                 && !packed::is_read(context, path, &head)
+                && !self.packed.includes(inode(metadata))
             {
                 self.sink.notify(if is_named { NoticeKind::Error } else { NoticeKind::Info }, &name, reason);
             }

@@ -1,18 +1,20 @@
 //! The own times of the lines of a file that is read from any offset.
 //!
 //! A reader first goes through the lines before its offset, so it numbers equal times as a reader
-//! from the beginning does. Positions therefore hold only the times that follow from a pause.
+//! from the beginning does. Positions therefore hold only the format, and the times that follow
+//! from a pause.
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
+use tailwater_meaning::{TimeReader, TimeRules};
 use tailwater_model::Timestamp;
 
 use super::identity;
-use crate::checkpoint::FilePosition;
+use crate::Lookahead;
+use crate::checkpoint::{FilePosition, KnownTimes};
 use crate::context::Context;
 use crate::lines::LineReader;
 use crate::own_times::{AFTER_PAUSE_BYTES, OwnTimes, PAUSE, Run};
@@ -32,9 +34,27 @@ const MAX_HANDOVERS: usize = 10_000;
 #[derive(Default)]
 pub(super) struct Handovers(HashMap<String, (i64, Run)>);
 
+impl Handovers {
+    /// The last time of the stream of a log.
+    pub(super) fn last_of(&self, log: &FilePosition) -> Option<Run> {
+        self.0.get(&log.path).map(|(_, run)| *run)
+    }
+
+    pub(super) fn save(&mut self, position: &FilePosition, times: &OwnTimes) {
+        if self.0.len() >= MAX_HANDOVERS {
+            self.0.clear();
+        }
+        if let Some(run) = times.run() {
+            self.0.insert(position.path.clone(), (position.found, run));
+        }
+    }
+}
+
 pub(super) struct FileTimes {
     pub(super) own: OwnTimes,
-    pub(super) last_write: Timestamp,
+    last_write: Timestamp,
+    /// The facts of an earlier reader, until this one has passed its lines.
+    known: Option<KnownTimes>,
     /// The time of the next line if the file has no times.
     pub(super) next_fallback: i64,
     is_at_start: bool,
@@ -51,11 +71,13 @@ fn lines_at(context: &Context, file: &File, start: u64, length: usize) -> io::Re
 }
 
 impl FileTimes {
-    pub(super) fn new(context: &Context, zone: &TimeZone, file: &File, offset: u64) -> io::Result<Self> {
+    pub(super) fn new(context: &Context, rules: &TimeRules, file: &File, position: &FilePosition) -> io::Result<Self> {
+        let offset = position.offset;
         let last_write = last_write(&file.metadata()?);
         let mut times = Self {
-            own: OwnTimes::new(zone.clone()),
+            own: OwnTimes::new(rules.clone()),
             last_write,
+            known: position.times.filter(|known| known.until >= offset),
             next_fallback: 0,
             is_at_start: offset == 0,
             is_followed: false,
@@ -64,7 +86,9 @@ impl FileTimes {
         for length in RECALLED_BYTES {
             // An even offset keeps the units of UTF-16 aligned.
             let start = offset.saturating_sub(length) & !1;
-            times.own = OwnTimes::new(zone.clone());
+            times.own = OwnTimes::new(rules.clone());
+            times.own.reader =
+                TimeReader::resume(rules.clone(), position.times.map(|known| known.format).unwrap_or_default());
             let span = times.recall(context, file, start, offset)?;
             if start == 0 || span > MAX_DISORDER {
                 break;
@@ -92,21 +116,63 @@ impl FileTimes {
         let mut lines = lines_at(context, file, start, (end - start) as usize)?;
         if start > 0 {
             let _incomplete = lines.next_line();
+            self.preview(context, file, lines.offset())?;
         } else {
             self.look_ahead(context, file, 0)?;
         }
 
         let mut first = None;
         while let Ok(Some(line)) = lines.next_line() {
-            self.own.next(&line.text, self.last_write, self.last_write);
+            self.next(&line.text, self.last_write);
             first = first.or(self.own.run());
         }
         Ok(first.zip(self.own.run()).map_or(Duration::ZERO, |(first, last)| last.time.since(first.time)))
     }
 
     fn look_ahead(&mut self, context: &Context, file: &File, start: u64) -> io::Result<()> {
-        self.own.look_through(&mut lines_at(context, file, start, LOOKAHEAD_BYTES)?, self.last_write);
+        self.preview(context, file, start)?;
+        self.own.look_through(&mut lines_at(context, file, start, LOOKAHEAD_BYTES)?, self.written());
         Ok(())
+    }
+
+    /// Reads ahead to the end of the lines that an earlier reader has had, or else of the file.
+    fn preview(&mut self, context: &Context, mut file: &File, start: u64) -> io::Result<()> {
+        let (end, last_write) = match self.known {
+            Some(known) => (known.until, Timestamp(known.latest)),
+            None => (file.metadata()?.len(), self.last_write),
+        };
+
+        let lookahead = Lookahead::resume(&self.own.reader, lines_at(context, file, start, 0)?, last_write);
+        file.seek(SeekFrom::Start(start))?;
+        self.own.adopt(&lookahead.read(file.take(end.saturating_sub(start))));
+        Ok(())
+    }
+
+    /// The last write of the file when its next line was first read.
+    fn written(&self) -> Timestamp {
+        self.known.map_or(self.last_write, |known| Timestamp(known.last_write))
+    }
+
+    /// Prepares for the line at `offset`.
+    pub(super) fn reach(&mut self, context: &Context, file: &File, offset: u64) {
+        if self.known.take_if(|known| offset >= known.until).is_some() {
+            let _met_by_the_next_read = self.preview(context, file, offset);
+        }
+    }
+
+    pub(super) fn next(&mut self, line: &[u8], fallback: Timestamp) -> Timestamp {
+        self.own.next(line, self.written(), fallback)
+    }
+
+    /// Returns the facts to save when the lines before `until` have their times.
+    pub(super) fn known(&self, until: u64) -> Option<KnownTimes> {
+        let latest = self.own.run()?.time.0;
+        Some(self.known.unwrap_or(KnownTimes {
+            format: self.own.reader.format(),
+            until,
+            latest,
+            last_write: self.last_write.0,
+        }))
     }
 
     /// Prepares for the lines from `offset` on, which have just been read. `was_at_end` tells if
@@ -118,6 +184,8 @@ impl FileTimes {
             self.own.add_idle(self.last_write.since(write_before));
         }
         self.next_fallback = self.next_fallback.max(self.last_write.0.saturating_add_unsigned(offset));
+
+        self.reach(context, file, offset);
 
         // Later lines of a file without times must not be searched again and again.
         if !self.own.has_time() && offset < LOOKAHEAD_BYTES as u64 {
@@ -140,15 +208,6 @@ impl FileTimes {
             && *found != position.found
         {
             self.own.continue_after(*run);
-        }
-    }
-
-    pub(super) fn hand_over(&self, handovers: &mut Handovers, position: &FilePosition) {
-        if handovers.0.len() >= MAX_HANDOVERS {
-            handovers.0.clear();
-        }
-        if let Some(run) = self.own.run() {
-            handovers.0.insert(position.path.clone(), (position.found, run));
         }
     }
 }

@@ -12,15 +12,13 @@ use futures_util::stream::{StreamExt as _, TryStreamExt as _, iter};
 use tailwater_model::Timestamp;
 
 use super::{Entry, INDEX_PATH, Index, MAX_CONCURRENT_COPIES, Progress, Summary};
-use crate::Error;
 use crate::block_version::MARKER_PATH;
 use crate::catalog::names::{self, RESUME_SECRET_PATH};
-use crate::derived;
 use crate::identity::IDENTITY_PATH;
 use crate::limits_record::LIMITS_PATH;
-use crate::log_record;
 use crate::objects::Objects;
 use crate::removals::{self, REMOVALS_PATH};
+use crate::{Error, derived, log_record};
 
 /// Object in a store whose restore has not finished.
 pub const RESTORE_MARK: &str = ".restoring";

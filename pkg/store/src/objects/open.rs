@@ -19,9 +19,8 @@ use super::folder::Folder;
 use super::metrics::ObjectMetrics;
 use super::outage::OutageTracker;
 use super::slots::Slots;
-use super::transport;
 use super::url::{Scheme, StorageUrl};
-use super::{Objects, ObjectsInner};
+use super::{Objects, ObjectsInner, transport};
 use crate::Error;
 
 /// Default of [`Options::concurrency`].

@@ -31,8 +31,9 @@ use super::view::{ScanView, ViewPredicate};
 use super::warnings::Warnings;
 use super::{Cancel, Unit};
 use crate::block::{Columns, PageInfo};
-use crate::block_reader::{Block, BlockPredicate, BlockReader, OpenBlock, PageSelection, Projection, ScanCounters};
-use crate::block_reader::{OpenGroups, OpenPages};
+use crate::block_reader::{
+    Block, BlockPredicate, BlockReader, OpenBlock, OpenGroups, OpenPages, PageSelection, Projection, ScanCounters,
+};
 use crate::deletes::Deletion;
 use crate::entries::Entries;
 use crate::group::StreamTotals;

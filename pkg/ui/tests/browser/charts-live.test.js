@@ -212,3 +212,18 @@ test('under open, a chart is incomplete until the files are loaded', async (t) =
   assert.equal(await tab.page.locator('.hatched').count(), 0);
   await leadsTo(tab, () => tab.page.getByRole('link', { name: '/a' }).click(), 2);
 });
+
+test('durations in text are charted and filtered, and their absence is told', async (t) => {
+  await push('texts', 'INFO the query took 12 ms', 3, Date.now() - 60_000);
+  await push('texts', 'INFO finished in 2s', 1, Date.now() - 50_000);
+  await push('wordy', 'INFO nothing to measure', 1, Date.now() - 50_000);
+  const tab = await Tab.create(browser, t);
+  const median = `${server.url}/ui/?view=chart&chart.show=median`;
+
+  await tab.page.goto(`${median}&chart.of=detected_duration&q=app=texts`);
+  await seesRows(tab, ['all 12 ms 4'], '.whole, .final');
+  await tab.page.goto(`${median}&chart.of=detected_duration&q=app=texts detected_duration>500ms`);
+  await seesRows(tab, ['all 2 s 1'], '.whole, .final');
+  await tab.page.goto(`${median}&q=app=wordy`);
+  await tab.sees('.empty', /no duration, size or other measure/);
+});

@@ -95,8 +95,11 @@ export const writtenValues = ({ op, values, wildcards }) =>
 /** @param {string} expression */
 function levelsMatching(expression) {
   try {
-    const regex = new RegExp(`^(?:${expression.replace('(?i)', '')})$`, 'i');
-    return [...LEVELS, 'critical', 'warning', 'trace'].filter((name) => regex.test(name));
+    const ungrouped = expression.replace('(?i)', '').replace(/^\((.*)\)$/, '$1');
+    const regexes = ungrouped.split('|').map((alternative) => new RegExp(`^(?:${alternative})$`, 'i'));
+    const names = [...LEVELS, 'critical', 'warning', 'trace'];
+    const found = regexes.map((regex) => names.filter((name) => regex.test(name)));
+    return found.every((some) => some.length) ? found.flat() : [];
   } catch {
     return [];
   }

@@ -21,9 +21,11 @@ const NAMED =
   /(?<![\w-])([\w-]{1,18}(?:\.|":\{")?id|(?<=")@tr)(?:(\\?["']\s*:|=(?! ))| [=:]|[: ])[ \\[]{0,3}["']?[ \\[]{0,2}(?=([\w.-]{6,130}))/gi;
 const IN_PATH = new RegExp(String.raw`/traces/(${TRACE})(?![\w-])`, 'g');
 const TRACEPARENT = new RegExp(String.raw`00-(${TRACE})-[\da-f]{16}-[\da-f]{2}`, 'g');
+/** A number is a process if a time follows, and may be the time itself. */
+const NUMBER = String.raw`(?![1-3]\d{9}(?:\d{3})*\]|\d+\].{0,40}\d:\d\d:\d\d)\d+`;
 /** Tracers put their ids beside others: `[shop,TRACE,SPAN]`. Dates and threads are no ids. */
 const IN_BRACKETS = new RegExp(
-  String.raw`\[(?:(req-[\w.-]+)|(?:[^\]]{0,95}?[, -])??(${TRACE})[\], -]|(${UUID})(?![\w-])|(?<=^\[)(\d+|(?=[^\]]*[A-Za-z])[\w.-]+)\])`,
+  String.raw`\[(?:(req-[\w.-]+)|(?:[^\]]{0,95}?[, -])??(${TRACE})[\], -]|(${UUID})(?![\w-])|(?<=^\[)(${NUMBER}|(?=[^\]]*[A-Za-z])[\w.-]+)\])`,
   'g',
 );
 /** An id after a plain word belongs to the message. */

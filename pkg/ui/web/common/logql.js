@@ -1,7 +1,7 @@
 // Translation of filters to LogQL. Values enter a query only as quoted strings.
 
 import { DETECTED_LEVELS, LEVELS, UNKNOWN } from './levels.js';
-import { REQUEST_FIELDS } from './request.js';
+import { DURATION, REQUEST_FIELDS } from './request.js';
 import { escapeRegex, ranksOf } from './terms.js';
 
 /** @import { FieldTerm, Term, TextTerm } from './filter.js' */
@@ -30,7 +30,10 @@ const ID_LABELS = [
   'otelTraceID',
 ];
 /** The labels that only `| detect` makes. */
-export const DETECTED_LABEL = /^detected_(shape|message|error|id|route)$/;
+export const DETECTED_LABEL = /^detected_(shape|message|error|id|route|duration)$/;
+
+/** @param {{ name: string }[]} fields */
+export const detectStage = (fields) => (fields.some(({ name }) => name === DURATION) ? '| detect duration' : '| detect');
 
 /** Both parsers, because one field may be JSON in one service and logfmt in the next. */
 export const PARSERS = '| json | logfmt | drop __error__, __error_details__';
@@ -150,6 +153,6 @@ export function toLogql(terms, schema) {
   );
   if (parsed.some(({ name }) => !DETECTED_LABEL.test(name))) stages.push(PARSERS);
   stages.push(...fields.filter((field) => !selecting.includes(field) && !detected.includes(field)).map(fieldStage));
-  if (detected.length) stages.push('| detect', ...detected.map(fieldStage));
+  if (detected.length) stages.push(detectStage(detected), ...detected.map(fieldStage));
   return [written ?? `{${matchers.join(', ')}}`, ...stages].join(written?.includes('#') ? '\n' : ' ');
 }

@@ -10,6 +10,8 @@ import { bestField } from './names.js';
 export const REQUEST_FIELDS = ['method', 'path', 'status'];
 /** The path without its query and IDs. Only the server knows its values. */
 export const ROUTE = 'detected_route';
+/** The seconds that a line reports. Only the server knows its values. */
+export const DURATION = 'detected_duration';
 
 const METHOD_NAMES = 'method requestmethod httpmethod httprequestmethod reqmethod verb'.split(' ');
 const PATH_NAMES = [

@@ -19,7 +19,7 @@ import { baselineOf } from './compare-baselines.js';
 import { pointsCsv, tableCsv } from './csv.js';
 import { ChartCursor, comparing } from './cursor.js';
 import { Feed } from './feed.js';
-import { questionsOf, sampleFields } from './fields.js';
+import { describeFields, questionsOf, sampleFields } from './fields.js';
 import { Graph } from './graph.js';
 import { Legend } from './legend.js';
 import { linesHref, spanOfPlot } from './links.js';
@@ -159,7 +159,10 @@ export class ChartView {
     this.sample.then((sample) => this.#drawQuestions(questionsOf(sample)));
     if (this.lacksField) {
       status.drawState({ style: '', title: 'No field is chosen' });
-      return this.#showEmpty('Choose a field in the sentence above.');
+      const fields = describeFields(await this.sample);
+      const lacksMeasure = measureOf(sentence).reads === 'numbers' && !fields.some((field) => field.isMeasure);
+      const reason = lacksMeasure ? 'A sample of these lines has no duration, size or other measure. ' : '';
+      return this.#showEmpty(`${reason}Choose a field in the sentence above.`);
     }
 
     const named = metric ? lineTerms : withFields(terms, sentence.of, sentence.by);

@@ -3,13 +3,14 @@
 import { fieldsOf, LEVEL_NAMES, requestOf } from '../common/fields.js';
 import { ERROR } from '../common/levels.js';
 import { isMeasure, wordsOf } from '../common/measures.js';
-import { ROUTE } from '../common/request.js';
+import { DURATION, ROUTE } from '../common/request.js';
+import { detectLines } from '../common/shapes.js';
 import { fieldTerm, minimumLevel } from '../common/terms.js';
 import { toTs } from '../common/time.js';
 import { fieldTitle } from './sentence.js';
 import { formOf, unitOf } from './units.js';
 
-/** @import { Api } from '../common/api.js' */
+/** @import { Api, LinesRequest } from '../common/api.js' */
 /** @import { Term } from '../common/filter.js' */
 /** @import { Line } from '../common/line.js' */
 /** @import { ChartChoice } from '../page/route.js' */
@@ -46,18 +47,25 @@ const PERSON_NAMES = [/^(user|customer|account|client)(_id|_name|_ip)?$/, /^(rem
 const DURATION_NAME = /(^|_)(duration|latency|elapsed|took|time)(_|$)/;
 
 /**
+ * @param {string} query
+ * @param {Span} span
+ * @returns {LinesRequest[]}
+ */
+function sampleRequests(query, { from, to }) {
+  const edge = (/** @type {number} */ part) => toTs(from + ((to - from) * part) / SAMPLE_PARTS);
+  const parts = Array.from({ length: SAMPLE_PARTS }, (_, part) => ({ start: edge(part), end: edge(part + 1) }));
+  return parts
+    .filter(({ start, end }) => start < end)
+    .map((part) => ({ query, ...part, limit: LINES_PER_PART, direction: 'backward' }));
+}
+
+/**
  * @param {Api} api
  * @param {string} query
  * @param {Span} span
  */
-export async function sampleLines(api, query, { from, to }) {
-  const edge = (/** @type {number} */ part) => toTs(from + ((to - from) * part) / SAMPLE_PARTS);
-  const parts = Array.from({ length: SAMPLE_PARTS }, (_, part) => ({ start: edge(part), end: edge(part + 1) }));
-  const pages = await Promise.all(
-    parts
-      .filter(({ start, end }) => start < end)
-      .map((part) => api.lines({ query, ...part, limit: LINES_PER_PART, direction: 'backward' })),
-  );
+export async function sampleLines(api, query, span) {
+  const pages = await Promise.all(sampleRequests(query, span).map((request) => api.lines(request)));
   return pages.flatMap((page) => page.lines);
 }
 
@@ -75,7 +83,21 @@ export function chartFieldsOf(line) {
  * @param {string} query
  * @param {Span} span
  */
-export const sampleFields = async (api, query, span) => (await sampleLines(api, query, span)).map(chartFieldsOf);
+export async function sampleFields(api, query, span) {
+  const lines = await sampleLines(api, query, span);
+  const sample = lines.map(chartFieldsOf);
+  const own = numericFields(describeFields(sample)).filter((field) => field.isMeasure && isDuration(field));
+  const lacking = sample.map((fields) => !own.some(({ name }) => fields.has(name)));
+  if (!lacking.includes(true)) return sample;
+
+  // The server's durations are offered only if they add to the fields of the lines.
+  const stages = `| detect duration | line_format "{{.${DURATION}}}" | keep ${DURATION}`;
+  const pages = await Promise.all(sampleRequests(`${query}\n${stages}`, span).map((part) => detectLines(api, part)));
+  const durations = new Map(pages.flatMap((page) => page ?? []).map(({ ts, text }) => [ts, text]));
+  const found = lines.map(({ ts }) => durations.get(ts));
+  if (!found.some((seconds, index) => seconds && lacking[index])) return sample;
+  return sample.map((fields, index) => (found[index] ? fields.set(DURATION, found[index]) : fields));
+}
 
 /**
  * The fields of a sample, the most frequent first.
@@ -160,7 +182,9 @@ const isDuration = ({ name, unit }) => unit?.kind === 'time' || DURATION_NAME.te
 export function numericFields(fields) {
   /** @param {FieldInfo} field */
   const rank = (field) => (field.isMeasure ? Number(!isDuration(field)) : 2);
-  return fields.filter((field) => field.unit).sort((a, b) => rank(a) - rank(b));
+  // A field of the lines' own is quicker to read, so it comes first unless most durations lack it.
+  const weight = (/** @type {FieldInfo} */ field) => (field.name === DURATION ? field.lines / 2 : field.lines);
+  return fields.filter((field) => field.unit).sort((a, b) => rank(a) - rank(b) || weight(b) - weight(a));
 }
 
 /**

@@ -201,7 +201,7 @@ export class Slots {
       const { reads } = measureOf({ show });
       const keepsField = reads === measureOf(this.sentence).reads;
       const guesses = reads === 'numbers' && !keepsField ? numericFields(describeFields(await this.sample)) : [];
-      choose('show', { show, of: (keepsField && this.sentence.of) || guesses[0]?.name });
+      choose('show', { show, of: (keepsField && this.sentence.of) || guesses.find((field) => field.isMeasure)?.name });
     });
   }
 

@@ -48,7 +48,7 @@ const NAMED_UNITS = [
   { words: 'us|usecs?|micros|microseconds?', unit: { kind: 'time', factor: 1e-6, name: 'µs' } },
   { words: 'ms|msecs?|millis|milliseconds?', unit: MILLISECONDS },
   // The times without a unit in their names are those of nginx.
-  { words: 's|secs?|seconds|request_time|upstream_(response|connect|header)_time', unit: SECONDS },
+  { words: 's|secs?|seconds|detected_duration|request_time|upstream_(response|connect|header)_time', unit: SECONDS },
   { words: 'minutes|mins', unit: { kind: 'time', factor: 60, name: 'min' } },
   { words: 'bytes(_[a-z]+)?|(content|request|response|body|file|payload)_(size|length)', unit: BYTES },
   { words: 'kb', unit: { kind: 'size', factor: 1e3, name: 'KB' } },

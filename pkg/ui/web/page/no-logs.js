@@ -51,7 +51,7 @@ export async function explainNoLogs(api) {
       'Send a file, or point Promtail, Alloy or Vector at ',
       h('code', '', `${serverOf(api)}/loki/api/v1/push`),
     ),
-    h('pre', '', `tailwater push${serverFlags(api)} --label app=shop FILE`),
+    h('pre', '', `tailwater push${serverFlags(api)} --label app=shop --multiline FILE`),
     otherTenant,
   ];
 }

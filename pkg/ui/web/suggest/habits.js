@@ -11,7 +11,7 @@ import {
   tokensOf,
   writeFilter,
 } from '../common/filter.js';
-import { DETECTED_LABEL, levelStage, matcher, PARSERS } from '../common/logql.js';
+import { DETECTED_LABEL, detectStage, levelStage, matcher, PARSERS } from '../common/logql.js';
 import { REQUEST_FIELDS } from '../common/request.js';
 import { escapeRegex, ranksOf } from '../common/terms.js';
 import { nearest } from './near.js';
@@ -140,7 +140,7 @@ export function anyOfLogql(query, conditions, { labels }) {
   });
   const stages = [
     fields.length > 0 && !query.includes(PARSERS) && PARSERS,
-    fields.some(({ name }) => REQUEST_FIELDS.includes(name) || DETECTED_LABEL.test(name)) && '| detect',
+    fields.some(({ name }) => REQUEST_FIELDS.includes(name) || DETECTED_LABEL.test(name)) && detectStage(fields),
     `| ${filters.join(' or ')}`,
     fields.some(({ op }) => /[<>]/.test(op)) && '| __error__=""',
   ];

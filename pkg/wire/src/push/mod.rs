@@ -11,6 +11,7 @@ mod decode;
 mod encode;
 mod json;
 mod mode;
+mod refused;
 mod report;
 mod request;
 mod request_builder;
@@ -21,10 +22,13 @@ use bytes::Bytes;
 pub use self::decode::decode_protobuf;
 pub use self::encode::{PushBuilder, PushEntry, encode_request, encode_snappy, extract};
 pub use self::mode::{BACKFILL_HEADER, BACKFILL_LINES_HEADER, FIRST_BACKFILL_INDEX, PushMode, TOO_OLD_FOR_BACKFILL};
+pub use self::refused::{MAX_NAMED_REFUSALS, RefusedEntries};
 pub use self::report::{DecodedPush, Flaw, PushReport};
 pub use self::request::{PushEndpoint, decode_message, decode_request, decode_snappy, is_snappy_protobuf};
 pub use self::request_builder::RequestBuilder;
-pub use self::warning::{WARNING_HEADER, deleted_lines_in, deleted_lines_warning};
+pub use self::warning::{
+    WARNING_HEADER, deleted_lines_in, deleted_lines_warning, dropped_lines_in, dropped_lines_warning,
+};
 
 /// Most streams, entries and pairs of metadata of a push, each. Within the size limits only a push
 /// of empty records exceeds this.

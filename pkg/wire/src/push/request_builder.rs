@@ -5,10 +5,13 @@ use tailwater_model::Timestamp;
 use super::encode::{NANOS_PER_SECOND, bytes_len, integer_len, write_header, write_integer};
 use crate::Error;
 
+/// Room for the key and the length of a stream.
+const HEADER_ROOM: usize = 11;
+
 /// Builds bodies like [`super::encode_request`], from entries whose streams alternate.
 #[derive(Debug, Default)]
 pub struct RequestBuilder {
-    /// The fields of each stream.
+    /// The fields of each stream, after [`HEADER_ROOM`].
     streams: Vec<Vec<u8>>,
     /// The buffer of the largest stream of the last request.
     spare: Vec<u8>,
@@ -24,10 +27,27 @@ fn write_bytes(out: &mut Vec<u8>, key: u8, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Returns the streams as one message. A single stream, as in the backlog of a file, is not copied.
+fn join<'a>(streams: &'a mut [Vec<u8>], buffer: &'a mut Vec<u8>) -> &'a [u8] {
+    buffer.clear();
+    if let [stream] = streams {
+        write_header(buffer, 0x0a, stream.len() - HEADER_ROOM);
+        let start = HEADER_ROOM - buffer.len();
+        stream[start..HEADER_ROOM].copy_from_slice(buffer);
+        return &stream[start..];
+    }
+
+    for stream in streams {
+        write_bytes(buffer, 0x0a, &stream[HEADER_ROOM..]);
+    }
+    buffer
+}
+
 impl RequestBuilder {
     /// Adds a stream with this label text, and returns its number.
     pub fn add_stream(&mut self, labels: &str) -> usize {
         let mut stream = std::mem::take(&mut self.spare);
+        stream.resize(HEADER_ROOM, 0);
         write_bytes(&mut stream, 0x0a, labels.as_bytes());
         self.streams.push(stream);
         self.streams.len() - 1
@@ -63,12 +83,11 @@ impl RequestBuilder {
     /// # Errors
     /// [`Error::TooLarge`] for more than a push can hold.
     pub fn finish(&mut self) -> Result<&[u8], Error> {
-        self.body.clear();
-        self.streams.iter().for_each(|stream| write_bytes(&mut self.body, 0x0a, stream));
+        let body = join(&mut self.streams, &mut self.body);
+        self.compressed.resize(snap::raw::max_compress_len(body.len()).max(self.compressed.len()), 0);
+        let length = snap::raw::Encoder::new().compress(body, &mut self.compressed);
+
         self.spare = self.streams.drain(..).max_by_key(Vec::capacity).unwrap_or_default();
-        self.spare.clear();
-        self.compressed.resize(snap::raw::max_compress_len(self.body.len()).max(self.compressed.len()), 0);
-        let length = snap::raw::Encoder::new().compress(&self.body, &mut self.compressed);
         Ok(&self.compressed[..length.map_err(|error| Error::TooLarge(error.to_string().into()))?])
     }
 }

@@ -5,6 +5,7 @@ pub const WARNING_HEADER: &str = "x-tailwater-warning";
 
 /// Clients look for these words. They tell nothing of the request, whose query may be a secret.
 const DELETED_LINES: &str = "lines that a waiting delete request deletes: ";
+const DROPPED_LINES: &str = "lines that limits_config.drop has dropped: ";
 
 /// Returns the part of a warning about stored lines that a waiting delete request deletes.
 #[must_use]
@@ -15,7 +16,23 @@ pub fn deleted_lines_warning(lines: u64) -> String {
 /// Returns the number of [`deleted_lines_warning`] in a warning, or 0.
 #[must_use]
 pub fn deleted_lines_in(warning: &str) -> u64 {
-    warning.split("; ").find_map(|part| part.strip_prefix(DELETED_LINES)?.parse().ok()).unwrap_or(0)
+    number_after(DELETED_LINES, warning)
+}
+
+/// Returns the part of a warning about lines that are acknowledged and not stored.
+#[must_use]
+pub fn dropped_lines_warning(lines: u64) -> String {
+    format!("{DROPPED_LINES}{lines}")
+}
+
+/// Returns the number of [`dropped_lines_warning`] in a warning, or 0.
+#[must_use]
+pub fn dropped_lines_in(warning: &str) -> u64 {
+    number_after(DROPPED_LINES, warning)
+}
+
+fn number_after(words: &str, warning: &str) -> u64 {
+    warning.split("; ").find_map(|part| part.strip_prefix(words)?.parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]

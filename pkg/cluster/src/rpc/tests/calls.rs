@@ -279,6 +279,7 @@ async fn pushes_are_forwarded() {
             refused_lines: 0,
             backfill_lines: 0,
             deleted_lines: 0,
+            refused: Vec::new(),
             message: format!("one {}", 5 << 20)
         }
     );

@@ -431,6 +431,7 @@ impl PeerService for FixedPeer {
                 refused_lines: 0,
                 backfill_lines: 0,
                 deleted_lines: 0,
+                refused: Vec::new(),
                 message: "slower".to_owned(),
             })
         })
@@ -584,6 +585,7 @@ async fn calls_match_the_release() {
             refused_lines: 0,
             backfill_lines: 0,
             deleted_lines: 0,
+            refused: Vec::new(),
             message: "slower".to_owned()
         }
     );

@@ -253,6 +253,7 @@ impl PeerService for TestPeerService {
             refused_lines: 0,
             backfill_lines: 0,
             deleted_lines: 0,
+            refused: Vec::new(),
             message: format!("{} {}", push.tenant, push.body.len()),
         })
     }

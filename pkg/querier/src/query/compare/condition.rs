@@ -1,7 +1,7 @@
 //! Conditions on one field, and the stages that select their lines.
 
 use tailwater_logql::ast::{CmpOp, LabelFilter, MatchOp, Matcher, Stage};
-use tailwater_logql::pipeline::ROUTE_LABEL;
+use tailwater_logql::pipeline::{DURATION_LABEL, ROUTE_LABEL};
 use tailwater_logql::tally::{Quantity, REQUEST_FIELDS, TallyOptions, Unit};
 use tailwater_meaning::level;
 
@@ -66,7 +66,9 @@ impl Condition {
 
     /// Returns true if some lines have the field only by `| detect`, which is slow.
     pub(super) fn needs_detect(&self, has_requests: bool) -> bool {
-        self.name == ROUTE_LABEL || (has_requests && REQUEST_FIELDS.contains(&self.name.as_str()))
+        self.name == ROUTE_LABEL
+            || self.name == DURATION_LABEL
+            || (has_requests && REQUEST_FIELDS.contains(&self.name.as_str()))
     }
 
     fn append_to(&self, stages: &mut Vec<Stage>) {
@@ -112,7 +114,9 @@ pub(super) fn stages(conditions: &[Condition], has_requests: bool) -> Vec<Stage>
         condition.append_to(&mut stages);
     }
 
-    if !of_request.is_empty() {
+    if of_request.iter().any(|condition| condition.name == DURATION_LABEL) {
+        stages.push(Stage::DetectDuration);
+    } else if !of_request.is_empty() {
         stages.push(Stage::Detect);
     }
     for condition in of_request {

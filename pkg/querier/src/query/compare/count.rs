@@ -15,8 +15,7 @@ use tailwater_wire::log::{LogReader, SamplesRequest, add_warnings};
 use super::{CompareRequest, Coverage};
 use crate::query::logs::tenants_of;
 use crate::query::read_plan::QUERY_REFUSED;
-use crate::run_stoppable;
-use crate::{Error, MetaRequest, Querier, run_blocking};
+use crate::{Error, MetaRequest, Querier, run_blocking, run_stoppable};
 
 /// Fewest windows of a sample per span. It has up to twice as many.
 const MIN_SAMPLE_WINDOWS: i64 = 1000;

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use tailwater_logql::pipeline::ROUTE_LABEL;
+use tailwater_logql::pipeline::{DURATION_LABEL, ROUTE_LABEL};
 use tailwater_logql::tally::{BOUNDS, FieldTally, Histogram, Quantity, Tally, Unit};
 use tailwater_meaning::{Level, is_time, level};
 
@@ -96,6 +96,14 @@ pub(super) fn name_order(name: &str) -> (usize, String) {
     (USUAL.iter().position(|usual| *usual == name).unwrap_or(of_others), name.to_owned())
 }
 
+/// Returns true if the detected durations add nothing to the fields of the lines.
+fn has_durations_in_fields(tally: &Tally) -> bool {
+    let own = tally.fields.iter().filter(|(name, _)| &***name != DURATION_LABEL && Kind::of(name) == Kind::Duration);
+    let histograms = own.flat_map(|(_, field)| Unit::ALL.map(|unit| field.numbers(unit))).flatten();
+    histograms.map(|histogram| histogram.lines()).sum::<u64>()
+        >= tally.fields.get(DURATION_LABEL).map_or(0, |field| field.lines)
+}
+
 /// The result for all fields.
 #[derive(Debug, Default)]
 pub(super) struct FieldRanking {
@@ -125,7 +133,8 @@ impl FieldRanking {
         let mut guesses = Vec::new();
         for name in names {
             let is_unknown = both.iter().any(|tally| tally.lacks_fields && !tally.fields.contains_key(name));
-            if is_unknown || (has_levels && Kind::of(name) == Kind::WrittenLevel) {
+            let is_repeated = name == DURATION_LABEL && both.into_iter().all(has_durations_in_fields);
+            if is_unknown || is_repeated || (has_levels && Kind::of(name) == Kind::WrittenLevel) {
                 continue;
             }
 

@@ -19,8 +19,7 @@ use tailwater_sessions::{Agent, AgentKey, COUNTED_LEVELS, SourceCounts, Table, i
 use super::api::json_response;
 use super::request::Requester;
 use super::{Hub, Urgency, sync};
-use crate::access::Access;
-use crate::access::{Caller, CodedError};
+use crate::access::{Access, Caller, CodedError};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::http::response;

@@ -6,9 +6,9 @@
 use std::ops::Range;
 
 use smallvec::SmallVec;
-use tailwater_logql::columnar::{LabelValue, RecordPlan, SamplePlan, StatementPlan};
+use tailwater_logql::columnar::{DurationPlan, LabelValue, RecordPlan, SamplePlan, StatementPlan};
 use tailwater_logql::tally::{Counter, FieldCounter, Quantity, Statement, Unit};
-use tailwater_meaning::{Level, level};
+use tailwater_meaning::{Level, duration, level};
 use tailwater_model::Timestamp;
 
 use super::labels::{MAX_EXACT, Printer, Source, plain_column, sources_of};
@@ -191,6 +191,11 @@ impl Rows<'_, '_> {
             Some(record) => self.read_records(record, counter)?,
             None => vec![None; self.numbers.len()],
         };
+        if let Some(duration) =
+            plan.record.as_ref().and_then(|record| record.duration.as_ref()).filter(|_plan| counter.options().fields)
+        {
+            self.read_durations(duration, &mut statements)?;
+        }
         self.read_lines(&mut statements, counter)?;
 
         let levels = self.levels(level)?;
@@ -219,6 +224,26 @@ impl Rows<'_, '_> {
             let metadata = plan.metadata.iter().zip(&texts).map(|(pair, text)| (&*pair.name, text.as_str()));
             counter.read_record(&line, &metadata.collect::<SmallVec<[_; 4]>>())
         }))
+    }
+
+    fn read_durations(self, plan: &DurationPlan, statements: &mut [Option<Statement>]) -> Result<(), Error> {
+        let (DurationPlan::Field(value, _) | DurationPlan::Line(value)) = plan;
+        let mut text = String::new();
+        let durations = Printer::new(self.reader, self.sources, [value])?.map(self.numbers, |printer, row| {
+            text.clear();
+            printer.print(value, row, &mut text);
+            match plan {
+                DurationPlan::Field(_, unit) => duration::of_value(text.as_bytes(), *unit),
+                DurationPlan::Line(_) => duration::find_in(text.as_bytes()),
+            }
+        });
+
+        for (statement, duration) in statements.iter_mut().zip(durations) {
+            if let Some(statement) = statement {
+                statement.duration = duration.or(statement.duration);
+            }
+        }
+        Ok(())
     }
 
     /// Rebuilds and reads the rows that have no statement yet.

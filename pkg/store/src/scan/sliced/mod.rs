@@ -33,8 +33,7 @@ use self::dispatch::Dispatcher;
 use self::metrics::SliceMetrics;
 use self::plan::{Planned, Query};
 use self::read::{Part, Read};
-use super::Snapshot;
-use super::{CORES, EntrySource, Permits, Unit, blocking};
+use super::{CORES, EntrySource, Permits, Snapshot, Unit, blocking};
 use crate::deletes::Deletion;
 use crate::spans::Times;
 

@@ -3,11 +3,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use tailwater_logql::Prefilter;
 use tailwater_logql::ast::{LabelFormatValue, LineOp, LogExpr, Stage};
 use tailwater_logql::metric::{Column, ColumnFull, Grid, MergedSeries, memory_of_labels};
-use tailwater_logql::parse_log;
 use tailwater_logql::tally::{Tally, TallyBuilder};
+use tailwater_logql::{Prefilter, parse_log};
 use tailwater_model::{Labels, Seq, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
@@ -164,7 +163,12 @@ impl Read {
             Stage::LabelFormat(items) => items.iter().all(|item| matches!(item.value, LabelFormatValue::Rename(_))),
             Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) => true,
             Stage::Label(_) | Stage::Drop(_) | Stage::Keep(_) | Stage::Context(_) => true,
-            Stage::Regexp(_) | Stage::Detect | Stage::Unpack | Stage::LineFormat(_) | Stage::Decolorize => false,
+            Stage::Regexp(_)
+            | Stage::Detect
+            | Stage::DetectDuration
+            | Stage::Unpack
+            | Stage::LineFormat(_)
+            | Stage::Decolorize => false,
         };
         let is_light = |expr: &LogExpr| expr.stages.iter().all(runs_on_columns);
 
