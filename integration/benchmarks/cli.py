@@ -1,6 +1,7 @@
 """Runs one of the benchmarks of BENCHMARKS.md. Each has --help.
 
   capture   recording, searching and exporting a capture
+  causes    the explanations of planted incidents in the logs of real programs
   cost      one server under steady loads, at growing sizes and in overload
   fleet     idle agents, and the link of an agent
   history   questions over stored lines, beside VictoriaLogs and Loki
@@ -18,6 +19,7 @@ from .common.servers import RequestError
 # The docstring of each module is its help, and its `main(parser, arguments)` returns the exit code.
 MODULES = {
     "capture": ".capture",
+    "causes": ".causes.cli",
     "cost": ".cost",
     "fleet": ".fleet",
     "history": ".history.cli",
