@@ -39,6 +39,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("visibility", "golang logql model"),
     ("filter", "logql meaning"),
     ("sessions", "filter golang logql meaning model"),
+    ("views", "filter logql model visibility yaml"),
     ("access", "logql model visibility yaml"),
     ("wire", "golang logql meaning model text visibility"),
     ("cluster", "logql memory model visibility wire"),
@@ -54,7 +55,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     (
         "server",
         "access capture client cluster config explore golang ingester logql mcp meaning memory model net notify oidc \
-         private querier ruler rules sessions store text ui visibility wire",
+         private querier ruler rules sessions store text ui views visibility wire",
     ),
     ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),
@@ -73,7 +74,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     (
         "tailwater",
         "access agent bench broker capture client config explore filter import kube mcp meaning model net private \
-         promtail recorder rules server sessions source store terminal viewer visibility wire yaml",
+         promtail recorder rules server sessions source store terminal viewer views visibility wire yaml",
     ),
     ("integration", ""),
     ("integration-brokers", ""),
@@ -99,7 +100,8 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
 ];
 
 /// Crates that run without an asynchronous runtime.
-const WITHOUT_TOKIO: &str = "access filter golang logql model private relabel rules sessions text visibility wire yaml";
+const WITHOUT_TOKIO: &str =
+    "access filter golang logql model private relabel rules sessions text views visibility wire yaml";
 
 fn short_name(name: &str) -> &str {
     name.strip_prefix("tailwater-").unwrap_or(name)
@@ -451,7 +453,7 @@ async fn commands_of_documents_exist() {
                 let flags = flags.map(str::to_owned).collect::<Vec<_>>();
                 let name_len = if matches!(
                     ours.first(),
-                    Some(&("capture" | "config" | "kube" | "rules" | "sessions" | "storage"))
+                    Some(&("capture" | "config" | "kube" | "rules" | "sessions" | "storage" | "views"))
                 ) {
                     2
                 } else {

@@ -8,7 +8,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Start", &["demo", "stream", "open", "serve"]),
     ("Read", &["view", "tail", "query", "request", "sessions", "login", "logout"]),
-    ("Explore", &["labels", "series", "fields", "compare", "mcp"]),
+    ("Explore", &["labels", "series", "fields", "compare", "views", "mcp"]),
     ("Test", &["mark", "expect"]),
     ("Alert", &["rules"]),
     ("Send", &["push", "agent", "import"]),

@@ -10,6 +10,7 @@ mod collect;
 mod compare;
 mod config;
 mod demo;
+mod difference;
 mod error;
 mod expect;
 mod flags;
@@ -33,6 +34,7 @@ mod rules;
 mod runtime;
 mod serve;
 mod sessions;
+mod spellings;
 mod storage;
 mod stream;
 mod tail;
@@ -40,6 +42,7 @@ mod tail;
 mod tests;
 mod token;
 mod view;
+mod views;
 
 use std::process::ExitCode;
 
@@ -72,6 +75,8 @@ Examples:
   tailwater cluster                                  the members of a cluster
   tailwater token create --help                      tokens and roles
 
+--json and -o json mean the same. --since, --from and --at take a length (10m) or a time (yesterday).
+
 Exit codes: 0 success, 1 failure, 2 bad usage or configuration, 3 a partial answer with
 --fail-on-partial, or no complete answer for mark and expect.";
 
@@ -102,6 +107,7 @@ enum Command {
     Fields(listing::FieldsArgs),
     Mcp(mcp::McpArgs),
     Rules(Box<rules::RulesArgs>),
+    Views(Box<views::ViewsArgs>),
     Push(push::PushArgs),
     Import(Box<import::ImportArgs>),
     Bench(bench::BenchArgs),
@@ -135,7 +141,9 @@ pub fn run() -> ExitCode {
         return block_on(invocation.run());
     }
 
-    let matches = help::with_groups(Cli::command()).get_matches();
+    let command = help::with_groups(Cli::command());
+    let words = spellings::respell(&command, std::env::args_os().skip(1));
+    let matches = command.get_matches_from(std::env::args_os().take(1).chain(words));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let given = matches.subcommand().map_or(&matches, |(_, given)| given);
     if matches!(cli.command, Command::Serve(_)) {
@@ -162,6 +170,7 @@ pub fn run() -> ExitCode {
             Command::Fields(args) => Box::pin(listing::list_fields(args, &mut project)).await,
             Command::Mcp(args) => Box::pin(mcp::run(args, &mut project)).await,
             Command::Rules(args) => Box::pin(rules::run(*args)).await,
+            Command::Views(args) => Box::pin(views::run(*args)).await,
             Command::Push(args) => push::run(args).await,
             Command::Import(args) => Box::pin(import::run(*args, given)).await,
             Command::Bench(args) => bench::run(args).await,

@@ -28,3 +28,4 @@ mod sessions;
 mod support;
 mod tokens_file;
 mod twin;
+mod views;

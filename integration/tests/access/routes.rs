@@ -15,7 +15,7 @@ const ROLES: [(&str, &[&str]); 5] = [
     ("read", &["read", "stream"]),
     ("agent", &["agent", "push"]),
     ("metrics", &["metrics"]),
-    ("admin", &["push", "read", "stream", "agent", "metrics", "admin", "rules"]),
+    ("admin", &["push", "read", "stream", "agent", "metrics", "admin", "rules", "views"]),
 ];
 
 /// Beginnings of paths and their rights, so that a change of both router and table is noticed. The
@@ -41,7 +41,7 @@ const RIGHTS: [(&str, &[&str]); 10] = [
             "/ws/logs",
         ],
     ),
-    ("read", &["/mcp"]),
+    ("read", &["/mcp", "/api/v1/views"]),
     ("metrics *", &["/metrics"]),
     ("admin *", &["/config", "/services", "/ring", "/usage", "/memberlist", "/log_level", "/flush", "/losses"]),
     ("open", &["/ready", "/ui", "/api/v1/oidc"]),
@@ -109,8 +109,9 @@ fn routes_have_the_intended_rights() {
     for Route { right, method, path } in routes() {
         let intended = RIGHTS.iter().find(|(_, paths)| paths.iter().any(|beginning| path.starts_with(beginning)));
         let is_open = path == "/" || (&*method, &*path) == ("POST", "/session");
-        let intended =
-            if path.contains("/rules/") && method != "GET" { Some("rules") } else { intended.map(|row| row.0) };
+        let changed =
+            ["rules", "views"].into_iter().find(|name| method != "GET" && path.contains(&format!("/{name}/")));
+        let intended = changed.or(intended.map(|row| row.0));
         assert_eq!(Some(&*right), if is_open { Some("open") } else { intended }, "{method} {path}");
     }
 }

@@ -4,6 +4,7 @@
 
 mod backfill;
 mod bad_input;
+mod causes;
 mod certificates;
 mod cli;
 mod client_library;
@@ -23,6 +24,7 @@ mod manual;
 mod metric_tail;
 mod metrics;
 mod monitoring;
+mod new_errors;
 mod other_sites;
 mod partial_pushes;
 mod push;
@@ -35,6 +37,7 @@ mod tail;
 mod tail_clients;
 mod tenancy;
 mod tenant_tails;
+mod views;
 
 /// Converts the lines of a query for the checker.
 fn delivered(lines: Vec<tailwater_integration::client::QueryLine>) -> Vec<tailwater_integration::tail::TailLine> {

@@ -29,11 +29,13 @@ pub enum Right {
     Rules,
     /// Marking a push as backfill, which `Admin` allows too.
     Backfill,
+    /// Changing the saved views of the web page.
+    Views,
 }
 
 impl Right {
     /// All rights with their names.
-    pub const ALL: [(&str, Self); 8] = [
+    pub const ALL: [(&str, Self); 9] = [
         ("push", Self::Push),
         ("read", Self::Read),
         ("stream", Self::Stream),
@@ -42,6 +44,7 @@ impl Right {
         ("admin", Self::Admin),
         ("rules", Self::Rules),
         ("backfill", Self::Backfill),
+        ("views", Self::Views),
     ];
 
     /// The name in the configuration.
@@ -59,6 +62,7 @@ impl Right {
             Self::Admin => "administer",
             Self::Rules => "change rules",
             Self::Backfill => "push backfill",
+            Self::Views => "change views",
             Self::Push | Self::Read | Self::Stream => self.name(),
         }
     }
@@ -69,7 +73,19 @@ const BUILT_IN: [(&str, &[Right]); 5] = [
     ("read", &[Right::Read, Right::Stream]),
     ("agent", &[Right::Agent, Right::Push]),
     ("metrics", &[Right::Metrics]),
-    ("admin", &[Right::Push, Right::Read, Right::Stream, Right::Agent, Right::Metrics, Right::Admin, Right::Rules]),
+    (
+        "admin",
+        &[
+            Right::Push,
+            Right::Read,
+            Right::Stream,
+            Right::Agent,
+            Right::Metrics,
+            Right::Admin,
+            Right::Rules,
+            Right::Views,
+        ],
+    ),
 ];
 
 /// A role as configured.

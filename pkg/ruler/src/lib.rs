@@ -26,4 +26,4 @@ pub use config::{Config, Environment, Limits, ViewsOf};
 pub use definitions::{Namespaces, ReadText, RuleStore};
 pub use error::Error;
 pub use members::Peers;
-pub use ruler::{Record, Ruler, Scope};
+pub use ruler::{Record, Ruler};

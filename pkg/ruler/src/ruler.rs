@@ -11,6 +11,7 @@ use prometheus_client::registry::Registry;
 use tailwater_model::{TenantId, Timestamp};
 use tailwater_notify::settings::Origin;
 use tailwater_rules::{RuleGroup, RuleKind};
+use tailwater_visibility::Scope;
 use tokio::sync::{Semaphore, watch};
 
 use crate::definitions::{Definitions, GroupId, Namespaces, RuleStore, Source, TenantRules};
@@ -35,24 +36,6 @@ const MAX_BUCKET_REQUESTS: usize = 64;
 
 /// Time until the next attempt to read the rules, if that is shorter than the interval.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-
-/// The rules that a caller may see and change.
-#[derive(Clone, Debug)]
-pub struct Scope {
-    /// Its tenant.
-    pub tenant: TenantId,
-    /// Its role. `None` without access control.
-    pub role: Option<String>,
-    /// True if the role sees only some lines. It then has only its own groups, because alerts have
-    /// the content of lines.
-    pub is_restricted: bool,
-}
-
-impl Scope {
-    fn has(&self, role_of_group: Option<&str>) -> bool {
-        !self.is_restricted || role_of_group == self.role.as_deref()
-    }
-}
 
 /// Records a change that has passed all checks, before it is made. Returns false if that has
 /// failed.

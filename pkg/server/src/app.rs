@@ -24,6 +24,7 @@ use crate::push::distributor::Distributor;
 use crate::read::RecentStats;
 use crate::read::queue::QueryQueue;
 use crate::rules::Rules;
+use crate::saved_views::SavedViews;
 use crate::sessions::Hub;
 use crate::storage::Storage;
 use crate::tail::Bookmarks;
@@ -43,6 +44,7 @@ pub(crate) struct App {
     pub(crate) metering: Arc<Metering>,
     pub(crate) querier: Arc<Querier>,
     pub(crate) rules: Rules,
+    pub(crate) saved_views: SavedViews,
     pub(crate) sessions: Arc<Hub>,
     pub(crate) passes: Passes,
     /// The rules for web pages at the HTTP port.
@@ -76,6 +78,7 @@ impl App {
         let PushReceiver { distributor, tenancy, access, sessions, limits, metrics, .. } = receiver.clone();
         Self {
             bookmarks: Bookmarks::load(&config, Arc::clone(&clock), metrics.tail_bookmarks.clone()),
+            saved_views: SavedViews::new(&config, &storage),
             config,
             tenancy,
             access,

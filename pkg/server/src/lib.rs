@@ -33,6 +33,7 @@ mod read;
 mod resume_secret;
 mod routes;
 mod rules;
+mod saved_views;
 mod server;
 mod sessions;
 mod stopped_log;

@@ -38,7 +38,7 @@ use crate::http::request_id::{REQUEST_ID, RequestId};
 use crate::push::PushReceiver;
 use crate::read::{self, endpoint};
 use crate::sessions::{agents, api, viewer};
-use crate::{admin, delete, mcp, push, rules, tail, ui};
+use crate::{admin, delete, mcp, push, rules, saved_views, tail, ui};
 
 const READY_PATH: &str = "/ready";
 
@@ -46,7 +46,8 @@ const READY_PATH: &str = "/ready";
 const FLUSH_PATH: &str = "/flush";
 
 /// The beginnings of the paths whose errors are JSON.
-const JSON_ERRORS: [&str; 5] = [SESSION_PATH, TICKET_PATH, "/api/v1/stream/", "/api/v1/agents", "/ws/logs"];
+const JSON_ERRORS: [&str; 6] =
+    [SESSION_PATH, TICKET_PATH, tailwater_views::PATH, "/api/v1/stream/", "/api/v1/agents", "/ws/logs"];
 
 /// Response header that tells the web page to sign in.
 const ACCESS_HEADER: &str = "x-tailwater-access";
@@ -114,6 +115,7 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
     const TAIL: Need = Need::Socket(Right::Read);
     const STREAM: Need = Need::Right(Right::Stream);
     const RULES: Need = Need::Right(Right::Rules);
+    const VIEWS: Need = Need::Right(Right::Views);
     const SERVER: Need = Need::Global(Right::Admin);
 
     let pushes = push::http::ROUTES.map(|(path, format)| {
@@ -161,6 +163,9 @@ fn table(receiver: &Arc<PushReceiver>) -> Vec<Route> {
         Route("/prometheus/api/v1/rules", Need::Any, get(rules::status::rules)),
         Route("/prometheus/api/v1/alerts", Need::Any, get(rules::status::alerts)),
         Route("/api/v1/rules/mute", RULES, post(rules::mute::set).delete(rules::mute::end)),
+        Route(tailwater_views::PATH, READ, get(saved_views::api::list)),
+        Route(saved_views::api::VIEW_PATH, READ, get(saved_views::api::show)),
+        Route(saved_views::api::VIEW_PATH, VIEWS, routing::put(saved_views::api::set).delete(saved_views::api::delete)),
         Route("/loki/api/v1/delete", Need::Right(Right::Admin), delete),
         Route("/ws/logs", TAIL, get(viewer::all_logs)),
         Route("/api/v1/stream/start", STREAM, post(api::start)),

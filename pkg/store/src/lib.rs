@@ -18,7 +18,7 @@ pub mod inspect;
 pub mod limits_record;
 pub mod log_record;
 pub mod objects;
-mod record;
+pub mod record;
 pub mod removals;
 pub mod scan;
 mod spans;

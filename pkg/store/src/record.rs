@@ -22,9 +22,12 @@ const MAX_ATTEMPTS: usize = 32;
 const RACE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(3), Duration::from_millis(300));
 
 /// A record as an edit finds it.
-pub(crate) enum Stored<T> {
+pub enum Stored<T> {
+    /// There is no object.
     Absent,
+    /// The object is no such record.
     Damaged,
+    /// The content of the record.
     Valid(T),
 }
 
@@ -44,7 +47,7 @@ struct Versioned<T> {
 ///
 /// # Errors
 /// The store fails, or the record is damaged or has a newer version.
-pub(crate) async fn read<T: DeserializeOwned>(objects: &Objects, path: &str) -> Result<Option<T>, Error> {
+pub async fn read<T: DeserializeOwned>(objects: &Objects, path: &str) -> Result<Option<T>, Error> {
     let Some((content, _)) = objects.get(path).await? else { return Ok(None) };
     parse(&objects.url_of(path), &content).map(Some)
 }
@@ -56,6 +59,21 @@ pub(crate) async fn read<T: DeserializeOwned>(objects: &Objects, path: &str) -> 
 pub(crate) async fn update<T: Serialize + DeserializeOwned>(
     objects: &Objects,
     path: &str,
+    edit: impl FnMut(Stored<T>) -> Option<T>,
+) -> Result<(), Error> {
+    match update_known(objects, path, edit).await {
+        Err(error) if error.is_unknown_format() => Ok(()),
+        outcome => outcome,
+    }
+}
+
+/// Replaces a record by the result of `edit`, unless that is `None`.
+///
+/// # Errors
+/// The store fails, or the record has a newer version.
+pub async fn update_known<T: Serialize + DeserializeOwned>(
+    objects: &Objects,
+    path: &str,
     mut edit: impl FnMut(Stored<T>) -> Option<T>,
 ) -> Result<(), Error> {
     let mut backoff = RACE_BACKOFF;
@@ -64,7 +82,7 @@ pub(crate) async fn update<T: Serialize + DeserializeOwned>(
         let stored = match content.map(|content| parse(path, &content)) {
             None => Stored::Absent,
             Some(Ok(record)) => Stored::Valid(record),
-            Some(Err(error)) if error.is_unknown_format() => return Ok(()),
+            Some(Err(error)) if error.is_unknown_format() => return Err(error),
             Some(Err(_)) => Stored::Damaged,
         };
         let Some(content) = edit(stored) else { return Ok(()) };

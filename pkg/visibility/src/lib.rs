@@ -7,8 +7,10 @@
 
 mod marks;
 pub mod redact;
+mod scope;
 mod view;
 
+pub use scope::Scope;
 pub use view::{LineGate, Restriction, RestrictionConfig, View, Views};
 
 /// A selector, stage or pattern that cannot be used. The text says what is wrong.

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
-use similar::TextDiff;
 use tailwater_rules::group_yaml;
 use tailwater_terminal::style::Palette;
-use tailwater_terminal::{Screen, escape, print_status};
+use tailwater_terminal::{Screen, print_status};
 
 use super::api::{Api, GroupName, GroupTexts};
 use super::files::{self, Valid};
 use super::{ReportFormat, conclude, print_json};
+use crate::difference;
 use crate::error::Error;
 use crate::flags::ServerArgs;
 
@@ -68,8 +68,7 @@ impl Change<'_> {
     }
 
     fn difference(&self) -> String {
-        let lines = TextDiff::from_lines(self.stored.unwrap_or_default(), self.wanted.unwrap_or_default());
-        lines.unified_diff().to_string()
+        difference::between(self.stored, self.wanted)
     }
 }
 
@@ -196,16 +195,7 @@ fn print_changes(changes: &[Change<'_>], palette: Palette) -> io::Result<()> {
     for change in changes {
         let GroupName { namespace, group } = change.name;
         let title = format!("{} group {group} of namespace {namespace}", change.action());
-        writeln!(out, "{}", palette.bold(escape::one_line(&title)))?;
-
-        for line in change.difference().lines().map(escape::one_line) {
-            match line.as_bytes().first() {
-                Some(b'+') => writeln!(out, "{}", palette.good(line))?,
-                Some(b'-') => writeln!(out, "{}", palette.failure(line))?,
-                Some(b'@') => writeln!(out, "{}", palette.dim(line))?,
-                _ => writeln!(out, "{line}")?,
-            }
-        }
+        difference::write(&mut out, &title, &change.difference(), palette)?;
     }
     out.flush()
 }

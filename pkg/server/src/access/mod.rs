@@ -16,6 +16,7 @@ mod keyring;
 pub(crate) mod oidc;
 mod presented;
 mod refusals;
+pub(crate) mod scope;
 mod seal;
 pub(crate) mod sign_in;
 mod signed;

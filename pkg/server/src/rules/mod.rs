@@ -18,19 +18,19 @@ use tailwater_config::Config;
 use tailwater_model::{Clock, TenantId, TenantIds};
 use tailwater_notify::{Notifier, OutboxConfig};
 use tailwater_querier::Querier;
-use tailwater_ruler::{Environment, Error, Limits, Ruler, Scope, ViewsOf};
-use tailwater_visibility::Views;
+use tailwater_ruler::{Environment, Error, Limits, Ruler, ViewsOf};
+use tailwater_visibility::{Scope, Views};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub(crate) use self::stores::RuleStores;
 use crate::access::Caller;
+use crate::access::scope::{record_change, scope_of};
 use crate::api_error::ApiError;
 use crate::app::App;
 use crate::cluster::Cluster;
 use crate::push::PushReceiver;
-use crate::tenancy::Tenancy;
 
 /// The folder in the data folder for alerts and samples that are not sent yet.
 const OUTBOX_FOLDER: &str = "outbox";
@@ -175,15 +175,7 @@ fn views_of_roles(config: &Config) -> ViewsOf {
 /// # Errors
 /// The request names no tenant or several, or its caller may not read.
 fn scope(app: &App, caller: &Caller, headers: &HeaderMap) -> Result<Scope, ApiError> {
-    let tenant = Tenancy::single(app.tenancy.claim(caller, headers)?)?;
-    let role = caller.credential().map(|caller| &caller.identity.role);
-    if let Some(role) = role.filter(|role| !role.has(Right::Read)) {
-        let text = format!("the role '{}' may not read, which it needs for rules", role.name());
-        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
-    }
-
-    let is_restricted = role.is_some_and(|role| role.restriction().is_some());
-    Ok(Scope { tenant, role: role.map(|role| role.name().to_owned()), is_restricted })
+    scope_of(app, caller, headers, "rules")
 }
 
 /// Returns the ruler for a route that lists or changes rules.
@@ -199,9 +191,7 @@ fn ruler(app: &App) -> Result<&Ruler, ApiError> {
 
 /// See [`tailwater_ruler::Record`].
 fn audit(app: &App, caller: &Caller, event: &str, scope: &Scope, names: &[(&str, Value)]) -> bool {
-    let Some(access) = &app.access else { return true };
-    let fields = [&[("tenant", scope.tenant.as_str().into())], names].concat();
-    access.audit.record(event, caller.credential(), &fields).is_ok()
+    record_change(app, caller, event, scope, names).is_ok()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]

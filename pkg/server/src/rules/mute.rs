@@ -8,8 +8,8 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use serde_json::json;
 use tailwater_golang::duration::parse_prometheus;
-use tailwater_ruler::Scope;
 use tailwater_ruler::status::format_time;
+use tailwater_visibility::Scope;
 
 use super::{api_error, audit, ruler, scope};
 use crate::access::{Audit, Caller};

@@ -33,10 +33,9 @@ impl RuleStores {
             None => open("memory:", &Options::default())?,
         };
 
-        let is_shared = !config.is_clustered() || (storage.objects().is_some() && !config.is_storage_local());
         let rules = match &config.ruler.storage {
             RuleStorage::Folder(path) => RuleStore::Folder(path.clone(), read_text),
-            RuleStorage::Own if is_shared => RuleStore::Bucket(states.clone(), RULE_GROUPS_FOLDER),
+            RuleStorage::Own if storage.is_shared(config) => RuleStore::Bucket(states.clone(), RULE_GROUPS_FOLDER),
             RuleStorage::Own => RuleStore::None(NOT_SHARED.to_owned()),
             // A folder admits only one writer.
             RuleStorage::Bucket { url, .. } if is_same_folder(url, &states) => {

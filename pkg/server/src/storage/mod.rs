@@ -327,6 +327,11 @@ impl Storage {
         self.stores.as_ref().map(|stores| stores.catalog.objects())
     }
 
+    /// Returns false in a cluster whose members do not see each other's objects.
+    pub(crate) fn is_shared(&self, config: &Config) -> bool {
+        !config.is_clustered() || (self.objects().is_some() && !config.is_storage_local())
+    }
+
     /// The fault of the setup for which the store cannot be used.
     pub(crate) async fn obstacle(&self) -> Option<Obstacle> {
         let access = if self.ingester.is_some() { Access::Write } else { Access::Read };

@@ -28,7 +28,7 @@ use crate::{Error, ErrorKind};
 pub(super) struct Kept {
     /// For the folder of each day, the time in nanoseconds at which a run first reported it.
     pub(super) days: BTreeMap<String, i64>,
-    /// Paths of rules and mutes, and IDs of delete requests, that were lost together with lines.
+    /// Paths of rules, mutes and views, and IDs of delete requests, that were lost with lines.
     documents: BTreeSet<String>,
 }
 
@@ -250,15 +250,15 @@ impl Writer<'_> {
         Ok(block)
     }
 
-    /// Keeps the rules, mutes and waiting delete requests that have vanished together with lines.
+    /// Keeps the rules, mutes, saved views and waiting delete requests that vanished with lines.
     /// Those that vanish between other runs were deleted or cancelled.
     pub(super) async fn keep_lost_documents(&self) -> Result<(), Error> {
         for (path, entry) in &self.previous.objects {
             if let Some(folder) = path.strip_suffix("deletes.json").filter(|_| !path.starts_with('.')) {
                 self.keep_lost_requests(folder, path, entry).await?;
             }
-            let is_of_rules = path.starts_with(names::RULE_GROUPS_FOLDER) || path.starts_with(names::RULE_MUTES_FOLDER);
-            if is_of_rules && !self.state.lock().objects.contains_key(path) && self.keeps_document("", path) {
+            let is_set_up = names::BACKED_UP_FOLDERS.iter().any(|folder| path.starts_with(folder));
+            if is_set_up && !self.state.lock().objects.contains_key(path) && self.keeps_document("", path) {
                 self.state.lock().objects.insert(path.clone(), entry.clone());
             }
         }

@@ -242,9 +242,9 @@ impl Writer<'_> {
         let histories = iter(&tenants).map(|tenant| self.copy_document(names::removals_path(tenant)));
         histories.buffer_unordered(MAX_CONCURRENT_COPIES).try_collect::<()>().await?;
         self.copy_losses().await?;
-        // The states of rules would be outdated.
-        self.copy_folder(names::RULE_GROUPS_FOLDER).await?;
-        self.copy_folder(names::RULE_MUTES_FOLDER).await?;
+        for folder in names::BACKED_UP_FOLDERS {
+            self.copy_folder(folder).await?;
+        }
         self.keep_lost_documents().await?;
         self.copy_document(LIMITS_PATH.to_owned()).await?;
         self.copy_marker().await

@@ -47,6 +47,18 @@ pub const RULE_MUTES_FOLDER: &str = ".rules/mutes";
 /// Folder of the states of groups.
 pub const RULE_STATES_FOLDER: &str = ".rules/states";
 
+/// Folder of the saved views.
+const SAVED_VIEWS_FOLDER: &str = ".views";
+
+/// Folders of what people have set up. The states of rules would be outdated in a backup.
+pub(crate) const BACKED_UP_FOLDERS: [&str; 3] = [RULE_GROUPS_FOLDER, RULE_MUTES_FOLDER, SAVED_VIEWS_FOLDER];
+
+/// Path of the saved views of a tenant.
+#[must_use]
+pub fn saved_views_path(tenant: &TenantId) -> String {
+    format!("{SAVED_VIEWS_FOLDER}/{}.json", tenant_folder(tenant))
+}
+
 /// Path of a held block.
 #[must_use]
 pub fn held_block_path(id: Ulid) -> String {
