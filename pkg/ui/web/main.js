@@ -2,7 +2,7 @@
 
 import { Api } from './common/api.js';
 import { SECOND } from './common/time.js';
-import { Overview } from './overview/overview.js';
+import { forgetOverview, Overview } from './overview/overview.js';
 import { access, accessEvents } from './page/access.js';
 import { Alerts } from './page/alerts.js';
 import { closeDialog } from './page/dialog.js';
@@ -10,7 +10,7 @@ import { closest, fill, h } from './page/dom.js';
 import { dateTime } from './page/format.js';
 import { copyRows, resolveIdLink } from './page/line-view.js';
 import { watchLoading } from './page/loading.js';
-import { loadPart, loadRules } from './page/parts.js';
+import { loadPart, loadRules, withSavedViews } from './page/parts.js';
 import { currentRoute, go, hrefOf, parseRoute, routeEvents, visit } from './page/route.js';
 import { changeSettings, loadSettings } from './page/settings.js';
 import { forgetViews } from './page/views.js';
@@ -60,6 +60,7 @@ async function loadAccess() {
       // Earlier releases stored the names of columns, which this overwrites.
       changeSettings({});
       forgetViews();
+      forgetOverview();
     },
   });
 }
@@ -97,16 +98,19 @@ function show() {
   const { route, problem } = parseRoute(location.search);
   // Without the user and password of the address, which `fetch` refuses.
   const api = new Api(location.origin + location.pathname, route.tenant, onAccess);
+  api.textFields = route.textFields ?? [];
   api.onLoading = watchLoading;
   lifetime.signal.addEventListener('abort', () => api.close());
   const context = { route, problem, api, worker, alerts, signal: lifetime.signal };
   if (route.session !== undefined) {
-    loadPart('sessions').then(
+    loadPart('sessions', { styles: true }).then(
       ({ sessionScreen }) => context.signal.aborted || mount(sessionScreen(context)),
       onLoadError,
     );
   } else if (route.rule !== undefined) {
     loadRules().then(({ rulesScreen }) => context.signal.aborted || mount(rulesScreen(context)), onLoadError);
+  } else if (route.saved && !route.terms) {
+    withSavedViews(api, (part) => part.openByName(context), onLoadError);
   } else if (route.view) {
     loadPart('explore', { styles: true }).then(
       ({ exploreScreen }) => context.signal.aborted || mount(exploreScreen(context)),

@@ -1,6 +1,6 @@
 // Entry of the dialog with the tree of Kubernetes, which is loaded on demand.
 
-import { Api, failureOf } from './common/api.js';
+import { failureOf } from './common/api.js';
 import { writeFilter } from './common/filter.js';
 import { SPELLINGS } from './common/kubernetes.js';
 import { alignedStart, boundsOf, spanOf } from './common/range.js';
@@ -15,6 +15,7 @@ import { Census, errorsAmong } from './pods/census.js';
 import { buildTree, termsOf } from './pods/nodes.js';
 import { TreeView } from './pods/tree-view.js';
 
+/** @import { Api } from './common/api.js' */
 /** @import { Term } from './common/filter.js' */
 /** @import { Schema } from './common/logql.js' */
 /** @import { TimeRange } from './common/range.js' */
@@ -38,7 +39,7 @@ function otherTerms({ labels }) {
  */
 export async function openPods(screenApi, range) {
   // Its own requests end with the dialog, and their warnings are its own.
-  const api = new Api(screenApi.page, screenApi.tenant, screenApi.onAccess);
+  const api = screenApi.fork();
   const input = textInput({
     class: 'input',
     'aria-label': 'Narrow the tree',

@@ -1,9 +1,10 @@
 // Requests to the server. Addresses are relative to the page, so any prefix of a proxy works.
 
 import { byTime, decodeLines } from './line.js';
+import { groupNames } from './logql.js';
 import { adjustClock, toMs } from './time.js';
 
-/** @import { Labels, Line } from './line.js' */
+/** @import { ApiStream, Labels, Line } from './line.js' */
 /** @import { Ts } from './time.js' */
 
 /** @typedef {Record<string, string | number | string[]>} Params */
@@ -55,6 +56,11 @@ export class Api {
   /** Lines keep their parsed labels. Those of the page's own parsers follow from the text. */
   keepsParsed = false;
   /**
+   * The expressions of the screen's fields from text. Lines always keep these fields.
+   * @type {string[]}
+   */
+  textFields = [];
+  /**
    * Called for each response of a server that is still being filled.
    * @type {(() => unknown) | undefined}
    */
@@ -75,6 +81,16 @@ export class Api {
   addWarning = (warning) => {
     if (this.warnings.size < MAX_WARNINGS) this.warnings.add(warning);
   };
+
+  /** A client for the same lines, which is closed by itself and has its own warnings. */
+  fork() {
+    return Object.assign(new Api(this.page, this.tenant, this.onAccess), { textFields: this.textFields });
+  }
+
+  /** @param {ApiStream[]} streams */
+  decode(streams) {
+    return decodeLines(streams, this.keepsParsed, this.textFields.flatMap(groupNames));
+  }
 
   /** Cancels the requests in flight, and all later ones. */
   close() {
@@ -140,6 +156,17 @@ export class Api {
   }
 
   /**
+   * Changes a rule or a view, and returns the body of the response.
+   * @param {'POST' | 'PUT' | 'DELETE'} method
+   * @param {string} path
+   * @param {{ params?: Record<string, string>, type?: string, body?: string }} [request]
+   */
+  async change(method, path, { params, type, body } = {}) {
+    const url = new URL(`../${path}?${new URLSearchParams({ ...params, pass: await this.pass() })}`, this.page);
+    return this.text(url, { method, body, headers: { ...this.tenantHeader, ...(type && { 'Content-Type': type }) } });
+  }
+
+  /**
    * The credential for one WebSocket.
    * @param {string} pass
    * @returns {Promise<string>}
@@ -201,7 +228,7 @@ export class Api {
     const limit = Math.min(request.limit, this.#maxLimit);
     try {
       const body = await this.json('query_range', { ...request, limit, cursor }, onWarning);
-      const lines = decodeLines(body.data.result, this.keepsParsed);
+      const lines = this.decode(body.data.result);
       if (request.direction === 'backward') lines.reverse();
       return { lines: lines.sort(byTime), cursor: body.cursor };
     } catch (error) {

@@ -131,8 +131,9 @@ function withoutLevel(metadata) {
 /**
  * @param {ApiStream[]} streams
  * @param {boolean} [keepsParsed]
+ * @param {string[]} [kept] the parsed labels that are kept in any case
  */
-export function decodeLines(streams, keepsParsed) {
+export function decodeLines(streams, keepsParsed, kept = []) {
   /** @type {Line[]} */
   const lines = [];
   for (const { stream: labels, values } of streams) {
@@ -141,7 +142,10 @@ export function decodeLines(streams, keepsParsed) {
       const metadata = value[2]?.structuredMetadata;
       const level = metadata?.detected_level ?? labels.detected_level ?? 'unknown';
       const line = new Line(value[0].padStart(19, '0'), value[1], stream, level, withoutLevel(metadata));
-      if (keepsParsed) line.parsed = value[2]?.parsed ?? null;
+      const parsed = value[2]?.parsed ?? null;
+      if (keepsParsed) line.parsed = parsed;
+      else if (parsed && kept.length)
+        line.parsed = Object.fromEntries(Object.entries(parsed).filter(([name]) => kept.includes(name)));
       lines.push(line);
     }
   }

@@ -13,6 +13,8 @@ import { escapeRegex, ranksOf } from './terms.js';
  * @property {string} service the label that names a service
  * @property {string[]} [attributes] names of structured metadata in which text filters search too
  * @property {string[]} [checkedAttributes] names left out, since no stored line matches there
+ * @property {string[]} [textFields] regular expressions whose named groups are fields
+ * @property {boolean} [yieldsAll] lines get all of these fields, not only those of the filter
  * @property {boolean} [idInMetadata] some lines have the followed id only as structured metadata
  * @property {'detected' | 'unread'} [accessLines] some lines have a field of the filter only as a
  *   part of their request; `unread` if the server cannot run `| detect`
@@ -33,13 +35,43 @@ const ID_LABELS = [
 export const DETECTED_LABEL = /^detected_(shape|message|error|id|route|duration)$/;
 
 /** @param {{ name: string }[]} fields */
-export const detectStage = (fields) => (fields.some(({ name }) => name === DURATION) ? '| detect duration' : '| detect');
+export const detectStage = (fields) =>
+  fields.some(({ name }) => name === DURATION) ? '| detect duration' : '| detect';
 
 /** Both parsers, because one field may be JSON in one service and logfmt in the next. */
 export const PARSERS = '| json | logfmt | drop __error__, __error_details__';
 
 /** @param {string} text */
 const quote = (text) => JSON.stringify(text);
+
+/** @param {string} regexp */
+export const groupNames = (regexp) => [...regexp.matchAll(/\\.|\(\?P?<(\w+)>/g)].flatMap((match) => match[1] ?? []);
+
+/**
+ * Backticks keep the expression as it is written.
+ * @param {string} regexp
+ */
+export const regexpStage = (regexp) => `| regexp ${/[\x60\r\n]/.test(regexp) ? quote(regexp) : `\x60${regexp}\x60`}`;
+
+/**
+ * The schema for lines that are shown or sampled.
+ * @param {Schema} schema
+ */
+export const withAllFields = (schema) => ({ ...schema, yieldsAll: true });
+
+/** @param {Term[]} terms */
+export const servicesOf = (terms) =>
+  terms.flatMap((term) =>
+    term.kind === 'field' && term.op === '=' && SERVICE_LABELS.includes(term.name) ? term.values : [],
+  );
+
+/**
+ * True if a filter names a field of the expression.
+ * @param {Term[]} terms
+ * @param {string} regexp
+ */
+export const usesField = (terms, regexp) =>
+  terms.some((term) => term.kind === 'field' && groupNames(regexp).includes(term.name));
 
 /** @param {string} id */
 export const metadataHas = (id) => ID_LABELS.map((name) => `${name}=${quote(id)}`).join(' or ');
@@ -147,7 +179,10 @@ export function toLogql(terms, schema) {
 
   const stages = [...terms.flatMap((term) => lineStage(term, schema)), ...levelStage(ranksOf(terms))];
   stages.push(...attributeStages(terms, schema));
-  const parsed = fields.filter(({ name }) => !schema.labels.includes(name));
+  const made = schema.textFields?.filter((regexp) => schema.yieldsAll || usesField(terms, regexp)) ?? [];
+  stages.push(...made.map(regexpStage).filter((stage) => !written?.includes(stage)));
+  const known = [...schema.labels, ...made.flatMap(groupNames)];
+  const parsed = fields.filter(({ name }) => !known.includes(name));
   const detected = parsed.filter(
     ({ name }) => DETECTED_LABEL.test(name) || (schema.accessLines === 'detected' && REQUEST_FIELDS.includes(name)),
   );

@@ -2,7 +2,7 @@
 
 import { chooseAttributes, selectionOf, selectorOf } from './attribute-search.js';
 import { isOnlyDetected } from './fields.js';
-import { followedId, metadataHas, SERVICE_LABELS, SERVICE_NAME, toLogql } from './logql.js';
+import { followedId, groupNames, metadataHas, SERVICE_LABELS, SERVICE_NAME, toLogql } from './logql.js';
 import { REQUEST_FIELDS } from './request.js';
 import { samplesByService } from './sampling.js';
 import { detectLines } from './shapes.js';
@@ -99,12 +99,16 @@ export async function loadSchema(api, start, end, terms, searched) {
   /** @type {Schema} */
   const schema = {
     labels,
+    textFields: api.textFields,
     service: [...SERVICE_LABELS, 'namespace'].find((name) => labels.includes(name)) ?? labels[0],
   };
   // The view reports an invalid filter.
   const isInvalid = (/** @type {{ status?: number }} */ error) =>
     error.status === 400 ? false : Promise.reject(error);
   schema.labels = (await selectedLabels(api, { start, end }, terms, schema).catch(isInvalid)) || labels;
+  // The streams of another service may have a label with the name of a field from text.
+  const made = api.textFields.flatMap(groupNames);
+  schema.labels = schema.labels.filter((name) => !made.includes(name));
 
   /** @type {Newest} */
   const newest = { start, end, direction: 'backward' };

@@ -1,11 +1,10 @@
 // The screen Chart: the sentence, its graph and its table, or the graph above a comparison.
 
 import { BYTE_ORDER_MARK } from '../common/csv.js';
-import { fieldsOf } from '../common/fields.js';
 import { addTerms, metricQueryOf, writeTerm } from '../common/filter.js';
-import { toLogql } from '../common/logql.js';
+import { toLogql, withAllFields } from '../common/logql.js';
 import { startOf } from '../common/range.js';
-import { DAY, HOUR, now, SECOND, toTs } from '../common/time.js';
+import { DAY, HOUR, now, SECOND } from '../common/time.js';
 import { button, fill, h } from '../page/dom.js';
 import { counted, dateTime, duration, notATime, parseTime, period } from '../page/format.js';
 import { ask } from '../page/pickers.js';
@@ -23,16 +22,15 @@ import { describeFields, questionsOf, sampleFields } from './fields.js';
 import { Graph } from './graph.js';
 import { Legend } from './legend.js';
 import { linesHref, spanOfPlot } from './links.js';
-import { highest } from './plot.js';
+import { hasValues } from './plot.js';
 import { QuerySource } from './query-source.js';
 import { LEVEL, measureOf, readSentence, sentenceTitle } from './sentence.js';
-import { SentenceSource, withFields } from './sentence-source.js';
+import { withFields } from './sentence-source.js';
 import { Slots } from './slots.js';
+import { loadSource } from './sources.js';
 import { rangeAround } from './spans.js';
 import { chartState, figuresOf } from './status.js';
-import { formOf } from './units.js';
 
-/** @import { Term } from '../common/filter.js' */
 /** @import { Schema } from '../common/logql.js' */
 /** @import { Origin } from '../rules/subject.js' */
 /** @import { Explorer } from './explorer.js' */
@@ -47,7 +45,6 @@ const QUESTIONS = 4;
  * @type {string[]}
  */
 let askedFilters = [];
-const PROBE_LINES = 100;
 const WIDER_RANGES = [HOUR, DAY, 7 * DAY];
 const RANGE_NAMES = new Map([
   [HOUR, 'hour'],
@@ -106,7 +103,7 @@ export class ChartView {
   /** Without a sample, the blanks still take any name. */
   async #loadSample() {
     const { screen, terms, schema } = this.explorer;
-    return sampleFields(screen.api, toLogql(terms, await schema), this.span).catch(() => []);
+    return sampleFields(screen.api, toLogql(terms, withAllFields(await schema)), this.span).catch(() => []);
   }
 
   #tools() {
@@ -114,6 +111,7 @@ export class ChartView {
       'div',
       'tools',
       button('button', () => this.explorer.commands.saveView.run(), 'Save'),
+      button({ class: 'button', title: 'Show it above the lines' }, () => this.explorer.commands.pin.run(), 'Pin'),
       button('button', () => this.explorer.commands.link.run(), 'Copy link'),
       button({ class: 'button', title: 'Save the points as CSV' }, () => this.save('points'), 'CSV'),
       button('button edged', () => this.askTime(), 'Before and after'),
@@ -170,7 +168,7 @@ export class ChartView {
     const schema = await (named.length > lineTerms.length
       ? this.explorer.loadSchema(named, searched)
       : this.explorer.schema);
-    const source = await this.explorer.persist(() => this.#loadSource(schema));
+    const source = await this.explorer.persist(() => loadSource(screen.api, { terms, schema, sentence }, this.span));
     this.#schema = schema;
     this.#setOrigin(source instanceof QuerySource ? { query: source.query } : source.subject);
     this.#feed = new Feed(screen.api, source, this.range, () => this.#draw());
@@ -180,39 +178,6 @@ export class ChartView {
     document.addEventListener('visibilitychange', () => this.#draw(), { signal });
     settingsEvents.addEventListener('change', () => this.#draw(), { signal });
     await this.#feed.run(signal);
-  }
-
-  /**
-   * The newest lines tell how to read the values of a field, and how exact the times are.
-   * @param {Schema} schema
-   */
-  async #loadSource(schema) {
-    const { screen, terms, lineTerms } = this.explorer;
-    const { sentence, span } = this;
-    /** @param {Term[]} selected */
-    const newest = async (selected) => {
-      const request = {
-        query: toLogql(selected, schema),
-        start: toTs(span.from),
-        end: toTs(span.to),
-        limit: PROBE_LINES,
-      };
-      // The chart's own query reports what is wrong with it.
-      const page = await screen.api
-        .lines({ ...request, direction: 'backward' })
-        .catch((error) => (error.status === 400 ? null : Promise.reject(error)));
-      return page?.lines ?? [];
-    };
-
-    if (this.metric) {
-      const lines = await newest(lineTerms);
-      const hasWholeMilliseconds = 2 * lines.filter(({ ts }) => ts.endsWith('000000')).length > lines.length;
-      return new QuerySource({ terms, schema, top: sentence.top, hasWholeMilliseconds });
-    }
-
-    const lines = measureOf(sentence).reads === 'numbers' ? await newest(withFields(terms, sentence.of)) : [];
-    const form = formOf(lines.map((line) => fieldsOf(line).get(sentence.of) ?? '')) ?? 'number';
-    return new SentenceSource({ terms, schema, sentence, form });
   }
 
   /**
@@ -255,8 +220,7 @@ export class ChartView {
     this.element.classList.add('drawn');
     this.explorer.status.drawFigures(figuresOf(plot, size));
     if (this.compared && !this.#isCompared) this.#compare(this.compared, incomplete);
-    const hasValues = plot.series.some(({ points, lines }) => (lines ? lines.some(Boolean) : highest(points) !== null));
-    if (!hasValues) return this.#explainEmpty(plot);
+    if (!hasValues(plot)) return this.#explainEmpty(plot);
 
     this.#empty.hidden = true;
     this.graph.element.hidden = false;
@@ -314,7 +278,7 @@ export class ChartView {
   async #compare(range, incomplete) {
     this.#isCompared = true;
     const { explorer } = this;
-    const query = toLogql(explorer.lineTerms, await explorer.schema);
+    const query = toLogql(explorer.lineTerms, withAllFields(await explorer.schema));
     const baseline = baselineOf(explorer.screen.route.compare?.with).spanOf(range, this.span);
     /** @param {Span} span */
     const isCovered = (span) => incomplete.some(({ from, to }) => from <= span.from && to >= span.to);

@@ -8,6 +8,7 @@ import { exactTime } from './graph.js';
 import { linesHref } from './links.js';
 import { formatValue } from './units.js';
 
+/** @import { Route } from '../page/route.js' */
 /** @import { Graph } from './graph.js' */
 /** @import { Plot, Series, Span } from './plot.js' */
 
@@ -24,6 +25,11 @@ const STEPS_PER_PAGE = 10;
 export const comparing = (span) => ({ compare: { ...span, with: currentRoute().compare?.with } });
 
 export class ChartCursor {
+  /**
+   * The screen that compares the spans of this chart, if it is not the open one.
+   * @type {Partial<Route>}
+   */
+  screen = {};
   /** @type {Plot | null} */
   #plot = null;
   /** The indexes of steps, which stay the same while a live chart moves on. */
@@ -139,7 +145,7 @@ export class ChartCursor {
     const canCompare = plot.linesOf !== null && (selection !== null || from > plot.steps[0].from);
     setText(this.#compare, selection ? 'Compare this span' : `Compare before and after ${exactTime(from, from)}`);
     update(this.#compare, {
-      href: canCompare && hrefOf(comparing(selection ?? { from })),
+      href: canCompare && hrefOf({ ...this.screen, ...comparing(selection ?? { from }) }),
       hidden: !canCompare,
       class: series && 'second',
     });

@@ -11,10 +11,11 @@ import { copyText } from '../page/clipboard.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';
 import { openMenu } from '../page/dialog.js';
 import { h } from '../page/dom.js';
+import { withSavedViews } from '../page/parts.js';
 import { go, goBack, hrefOf } from '../page/route.js';
 import { filterTitle } from '../viewer/chips.js';
-import { openLogql } from '../viewer/dialogs.js';
-import { openNewRule, searchedFigure } from '../viewer/lazy.js';
+import { openNewRule, searchedFigure, showSavedView } from '../viewer/lazy.js';
+import { openLogql } from '../viewer/query-dialogs.js';
 import { Toolbar } from '../viewer/toolbar.js';
 import { ChartView } from './chart.js';
 import { patterns } from './patterns.js';
@@ -51,6 +52,11 @@ function explorerCommands(explorer) {
     around: onChart('Compare before and after a time', 'c', (chart) => chart.cursor.compareAround() || chart.askTime()),
     points: onChart('Save the points as CSV', 's', (chart) => chart.save('points')),
     table: onChart('Save the table as CSV', '', (chart) => chart.save('table')),
+    pin: onChart(
+      'Pin the chart above the lines',
+      'p',
+      /** @returns {unknown} */ () => withSavedViews(explorer.screen.api, (part) => part.pinChart(explorer)),
+    ),
     newRule: command('Alert on this', '', /** @returns {unknown} */ () => explorer.openNewRule()),
     link: command('Copy link to this view', 'Y', /** @returns {unknown} */ () => explorer.copyLink()),
     logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(explorer, explorer.chart?.logql)),
@@ -102,6 +108,7 @@ export class Explorer {
     alerts.setTitle(`${this.chart?.title ?? 'Patterns'}: ${filterTitle(this.terms)}`);
     bindKeys(Object.values(this.commands), signal);
     accessEvents.addEventListener('resume', () => this.chart?.reload(), { signal });
+    showSavedView(this);
     if (this.chart) return this.chart.start();
 
     this.focusContent();
@@ -162,9 +169,9 @@ export class Explorer {
   /** @param {HTMLElement} anchor */
   openMenu(anchor) {
     const all = this.commands;
-    const chart = this.chart ? [[all.around, all.points, all.table]] : [];
+    const chart = this.chart ? [[all.pin, all.around, all.points, all.table]] : [];
     openMenu(anchor, [
-      [all.range, all.logql, all.link, all.saveView, all.newRule],
+      [all.range, all.logql, all.link, all.saveView, all.views, all.newRule],
       ...chart,
       [all.display, all.palette, all.help],
     ]);

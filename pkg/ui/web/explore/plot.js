@@ -81,6 +81,10 @@ export function highest(points) {
   return values.length ? Math.max(...values) : null;
 }
 
+/** @param {Plot} plot */
+export const hasValues = ({ series }) =>
+  series.some(({ points, lines }) => (lines ? lines.some(Boolean) : highest(points) !== null));
+
 /**
  * Ranks series by their value over the range. Those whose keys are in `placed` keep their places,
  * and others are added to it, up to `top`.

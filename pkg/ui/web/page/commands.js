@@ -4,6 +4,7 @@ import { shifted, zoomedOut } from '../common/range.js';
 import { access, hasTenantChoice, mayStream } from './access.js';
 import { itemButton, openDialog } from './dialog.js';
 import { button, closest, fill, form, h, textInput } from './dom.js';
+import { withSavedViews } from './parts.js';
 import { openDisplay, openRange, openSaveView, openTenant } from './pickers.js';
 import { openPodTree, openResources } from './resources.js';
 import { currentRoute, go, OVERVIEW_SINCE, rulesHref, visit } from './route.js';
@@ -181,7 +182,13 @@ export function withCommonCommands(own, api, range) {
     earlier: { name: 'Earlier range', keys: ['['], isOffered: hasRange, run: () => range && go(shifted(range, -1)) },
     later: { name: 'Later range', keys: [']'], isOffered: hasRange, run: () => range?.to && go(shifted(range, 1)) },
     zoomOut: { name: 'Zoom out', keys: ['-'], isOffered: hasRange, run: () => range && go(zoomedOut(range)) },
-    saveView: { name: 'Save this view', keys: ['b'], isOffered: isView, run: () => isView() && openSaveView() },
+    saveView: { name: 'Save this view', keys: ['b'], isOffered: isView, run: () => isView() && openSaveView(api) },
+    views: {
+      name: 'Saved views',
+      keys: ['B'],
+      isOffered: () => !currentRoute().embed,
+      run: /** @returns {unknown} */ () => currentRoute().embed || withSavedViews(api, (part) => part.openList(api)),
+    },
     display: { name: 'Display: theme, time zone', run: openDisplay },
     tenant: { name: 'Tenant', isOffered: hasTenantChoice, run: openTenant },
     role: { name: 'Role, sign out', isOffered: () => !access.button.hidden, run: () => access.button.click() },

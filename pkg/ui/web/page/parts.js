@@ -3,6 +3,8 @@
 import { openDialog } from './dialog.js';
 import { h } from './dom.js';
 
+/** @import { Api } from '../common/api.js' */
+
 /** @type {Map<string, Promise<unknown>>} */
 const styleSheets = new Map();
 /**
@@ -28,6 +30,19 @@ export async function loadPart(name, { styles = false } = {}) {
  */
 export const loadRules = () => Promise.all([loadPart('rules'), loadStyles('explore')]).then(([part]) => part);
 
+/**
+ * Runs `use` once the part for saved views and fields is there, unless the screen has gone by then.
+ * @param {Api} api
+ * @param {(part: typeof import('../saved-views.js').savedViews) => unknown} use
+ * @param {() => unknown} [onFailure]
+ */
+export function withSavedViews(api, use, onFailure = () => reportUnloaded('Views')) {
+  loadPart('saved-views', { styles: true }).then(
+    (part) => api.closed || use(part.savedViews),
+    () => api.closed || onFailure(),
+  );
+}
+
 /** @param {string} name */
 async function loadScript(name) {
   const attempt = failures.get(name) ?? 0;
@@ -41,7 +56,7 @@ async function loadScript(name) {
 }
 
 /** @param {string} name */
-function loadStyles(name) {
+export function loadStyles(name) {
   const loading =
     styleSheets.get(name) ??
     new Promise((resolve, reject) => {

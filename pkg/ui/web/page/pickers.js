@@ -1,16 +1,16 @@
 // Dialogs of every screen: time range, saving a view, display and tenant.
 
 import { access } from './access.js';
-import { openDialog, radioGroup } from './dialog.js';
+import { openDialog } from './dialog.js';
 import { button, form, h, setText, textInput } from './dom.js';
-import { loadPart, reportUnloaded } from './parts.js';
+import { loadPart, reportUnloaded, withSavedViews } from './parts.js';
 import { currentRoute, go } from './route.js';
-import { changeSettings, settings } from './settings.js';
 import { keepView, MAX_SAVED } from './views.js';
 
+/** @import { Api } from '../common/api.js' */
 /** @import { TimeRange } from '../common/range.js' */
 
-const MAX_NAME_LENGTH = 100;
+export const MAX_NAME_LENGTH = 100;
 
 /**
  * @param {string} label
@@ -19,8 +19,8 @@ const MAX_NAME_LENGTH = 100;
 export const field = (label, control) => h('label', 'field', label, control);
 
 /**
- * Asks for one text.
- * @param {{ title: string, label: string, hint: string, value?: string, action?: string }} texts
+ * Asks for one text, and returns its field.
+ * @param {{ title: string, label: string, hint: string | Node, value?: string, action?: string }} texts
  * @param {(text: string) => string | undefined} accept returns what is wrong
  */
 export function ask({ title, label, hint, value, action = 'Show' }, accept) {
@@ -36,6 +36,7 @@ export function ask({ title, label, hint, value, action = 'Show' }, accept) {
     '',
     form(submit, field(label, input), why, h('footer', '', hint, h('button', 'button main', action))),
   );
+  return input;
 }
 
 /** @param {TimeRange} range */
@@ -47,9 +48,20 @@ export function openRange(range) {
   );
 }
 
-export function openSaveView() {
-  const hint = 'In this browser. The empty search field lists it.';
-  ask({ title: 'Save this view', label: 'Name', hint, action: 'Save' }, (name) => {
+/** @param {Api} api */
+export function openSaveView(api) {
+  if (currentRoute().saved) withSavedViews(api, (part) => part.openForm(api));
+  else openSaveInBrowser(api);
+}
+
+/** @param {Api} api */
+export function openSaveInBrowser(api) {
+  const hint = button(
+    'button edged',
+    () => withSavedViews(api, (part) => part.openForm(api, { name: input.value.trim() })),
+    'For the team …',
+  );
+  const input = ask({ title: 'Save this view', label: 'Name', hint, action: 'In this browser' }, (name) => {
     if (!name) return 'Give the view a name.';
     if (keepView(name.slice(0, MAX_NAME_LENGTH))) return undefined;
     return `The browser has no room for it, or already keeps ${MAX_SAVED} views. Forget one, or bookmark the address.`;
@@ -57,76 +69,9 @@ export function openSaveView() {
 }
 
 export function openDisplay() {
-  const zone = textInput({
-    class: 'input',
-    value: settings.zone,
-    placeholder: 'Local time, or type a city',
-    list: 'zones',
-  });
-  const names = ['UTC', ...Intl.supportedValuesOf('timeZone')];
-  const why = h('p', { class: 'why', role: 'alert' });
-  zone.addEventListener('change', () => {
-    const city = `/${zone.value.trim().toLowerCase().replace(/ /g, '_')}`;
-    const timeZone = names.find((name) => `/${name}`.toLowerCase().endsWith(city)) ?? zone.value.trim();
-    try {
-      if (timeZone) Intl.DateTimeFormat('en', { timeZone });
-      zone.value = timeZone;
-      setText(why, '');
-      changeSettings({ zone: timeZone });
-    } catch {
-      setText(why, 'This zone is unknown. Write UTC or Europe/Berlin, or nothing for local time.');
-    }
-  });
-  /**
-   * @param {string} label
-   * @param {string} value
-   */
-  const preset = (label, value) =>
-    button(
-      'button link',
-      () => {
-        zone.value = value;
-        zone.dispatchEvent(new Event('change'));
-      },
-      label,
-    );
-  /**
-   * @param {'wrap' | 'layout' | 'source' | 'keys'} name
-   * @param {string} label
-   */
-  const toggle = (name, label) => {
-    const input = h('input', { type: 'checkbox', checked: settings[name] });
-    input.addEventListener('change', () => changeSettings({ [name]: input.checked }));
-    return h('label', '', input, label);
-  };
-  openDialog(
-    'Display',
-    'medium inline',
-    h('div', 'choices', preset('Local time', ''), preset('UTC', 'UTC')),
-    field('Time zone', zone),
-    h('datalist', { id: 'zones' }, ...names.map((value) => h('option', { value }))),
-    why,
-    radioGroup(
-      'Time',
-      { clock: 'of day', ago: 'ago', delta: 'since last line', hidden: 'hidden' },
-      settings.time,
-      (time) => changeSettings({ time }),
-    ),
-    radioGroup('Theme', { system: 'system', light: 'light', dark: 'dark' }, settings.theme, (theme) =>
-      changeSettings({ theme }),
-    ),
-    radioGroup('Rows', { compact: 'compact', normal: 'normal', roomy: 'roomy' }, settings.density, (density) =>
-      changeSettings({ density }),
-    ),
-    h(
-      'fieldset',
-      '',
-      h('legend', '', 'Lines'),
-      toggle('wrap', 'wrap'),
-      toggle('layout', 'lay out JSON and logfmt'),
-      toggle('source', 'source'),
-    ),
-    h('fieldset', '', h('legend', '', 'Keyboard'), toggle('keys', 'keys of one character')),
+  loadPart('display').then(
+    (part) => part.openDisplay(),
+    () => reportUnloaded('Display'),
   );
 }
 

@@ -2,7 +2,7 @@
 
 import { labelName } from '../common/fields.js';
 import { hasStrayOr, metricQueryOf, parseFilter, STRAY_OR, writeFilter } from '../common/filter.js';
-import { followedId, SERVICE_LABELS, searchesAttributes } from '../common/logql.js';
+import { followedId, searchesAttributes, servicesOf, usesField } from '../common/logql.js';
 import { isMeasure } from '../common/measures.js';
 import { fieldTerm } from '../common/terms.js';
 import { MINUTE, now, parseDuration, writeDuration } from '../common/time.js';
@@ -29,6 +29,11 @@ import { notATime, parseEnd, parseTime } from './format.js';
  * @property {string[]} [searched] the attributes that text filters search; else a sample decides
  * @property {string[]} [columns] fields that the lines show as columns
  * @property {boolean} [wholeLines] rows keep their other fields beside the columns
+ * @property {string[]} [textFields] regular expressions whose named groups are fields
+ * @property {string[]} [charts] the charts above the lines, each as the query of an address
+ * @property {string} [saved] the name of the team's view that was opened, or '' for not even a
+ *   default. Without terms, that view is still to be loaded
+ * @property {string} [revision] of that view when it was opened
  * @property {boolean} [newestFirst]
  * @property {boolean} [embed] only the log is shown
  * @property {number} [since]
@@ -44,12 +49,13 @@ import { notATime, parseEnd, parseTime } from './format.js';
 
 export const OVERVIEW_SINCE = 15 * MINUTE;
 const OWN_PARAMETERS =
-  /^(q|since|from|to|line|by|sessions?|tenant|utm_.*|text\.in|chart\.(show|of|by|top)|compare\.(from|to|with)|lines\.(columns|text|order))$/;
+  /^(q|since|from|to|line|by|sessions?|tenant|utm_.*|text\.(in|regexp)|view\.(name|revision|chart)|chart\.(show|of|by|top)|compare\.(from|to|with)|lines\.(columns|text|order))$/;
 export const MAX_COLUMNS = 20;
+export const MAX_TEXT_FIELDS = 10;
 const VIEWS = /** @type {const} */ (['chart', 'patterns']);
 const CHART_PARTS = ['show', 'of', 'by', 'top'];
 
-/** Dispatches `leave` before, and `change` after a navigation. */
+/** Dispatches `leave` before, and `change` after a navigation, and `layout` for other columns. */
 export const routeEvents = new EventTarget();
 
 /**
@@ -87,11 +93,12 @@ export function parseRoute(search) {
     ),
   );
   const terms = [...labels, ...parseFilter(params.get('q') ?? '')];
+  const saved = params.get('view.name') ?? undefined;
   const from = time('from');
   const comparedFrom = time('compare.from');
   /** @type {Route} */
   const route = {
-    terms: embed || (rule === undefined && (params.has('q') || labels.length || view)) ? terms : null,
+    terms: (embed && !saved) || (rule === undefined && (params.has('q') || labels.length || view)) ? terms : null,
     view: metricQueryOf(terms) ? 'chart' : embed ? undefined : view,
     chart: Object.fromEntries(CHART_PARTS.map((part) => [part, params.get(`chart.${part}`) ?? undefined])),
     compare:
@@ -101,6 +108,10 @@ export function parseRoute(search) {
     searched: nameList('text.in'),
     columns: [...new Set(columns)].slice(0, MAX_COLUMNS),
     wholeLines: params.get('lines.text') === 'whole',
+    textFields: params.getAll('text.regexp').slice(0, MAX_TEXT_FIELDS),
+    charts: params.getAll('view.chart'),
+    saved,
+    revision: params.get('view.revision') ?? undefined,
     newestFirst: params.get('lines.order') === 'newest',
     embed,
     since: parseDuration(params.get('since') ?? '') || undefined,
@@ -151,15 +162,10 @@ function writeChart(params, { chart = {}, compare }) {
  * @param {Term[]} terms
  */
 function leavesService(old, terms) {
-  /** @param {Term[]} some */
-  const services = (some) =>
-    some.flatMap((term) =>
-      term.kind === 'field' && term.op === '=' && SERVICE_LABELS.includes(term.name) ? term.values : [],
-    );
   if (followedId(terms) && !followedId(old)) return true;
 
-  const before = services(old);
-  const after = services(terms);
+  const before = servicesOf(old);
+  const after = servicesOf(terms);
   return before.length > 0 && after.length > 0 && !after.some((name) => before.includes(name));
 }
 
@@ -172,6 +178,17 @@ function writeLayout(params, { terms, columns, wholeLines, newestFirst, embed })
   if (terms && columns?.length && wholeLines) params.set('lines.text', 'whole');
   if (newestFirst) params.set('lines.order', 'newest');
   if (embed) params.set('embed', '1');
+}
+
+/**
+ * @param {URLSearchParams} params
+ * @param {Route} route
+ */
+function writeSavedView(params, { textFields = [], charts = [], saved, revision }) {
+  for (const regexp of textFields) params.append('text.regexp', regexp);
+  for (const chart of charts) params.append('view.chart', chart);
+  if (saved !== undefined) params.set('view.name', saved);
+  if (saved && revision) params.set('view.revision', revision);
 }
 
 /**
@@ -193,9 +210,12 @@ function staysWithin(current, changes) {
 export function hrefOf(changes) {
   const current = currentRoute();
   // A view that is opened from the overview has its range, so that the counts agree.
-  if (!current.terms && changes.terms) current.since ??= OVERVIEW_SINCE;
+  if (!current.terms && !current.saved && changes.terms) current.since ??= OVERVIEW_SINCE;
   if ('terms' in changes) Object.assign(current, { session: undefined, rule: undefined });
-  if (leavesService(current.terms ?? [], changes.terms ?? [])) current.columns = [];
+  if (leavesService(current.terms ?? [], changes.terms ?? [])) {
+    const textFields = current.textFields?.filter((regexp) => usesField(changes.terms ?? [], regexp));
+    Object.assign(current, { columns: [], textFields, charts: [], saved: undefined });
+  }
   if ('from' in changes) current.compare = undefined;
   if (!staysWithin(current, changes)) current.searched = undefined;
   if (changes.line && !('view' in changes)) current.view = undefined;
@@ -219,6 +239,7 @@ export function hrefOf(changes) {
   if (line) params.set('line', line);
   if (tenant) params.set('tenant', tenant);
   writeLayout(params, route);
+  if (terms) writeSavedView(params, route);
   const search = `${params}`.replace(/%3A|%2C|%3D/g, decodeURIComponent);
   return new URL(search ? `?${search}` : '.', location.href).href;
 }

@@ -1,7 +1,11 @@
-// Recent and saved views. They are kept in the browser, for one person, by server and tenant.
+// Recent and saved views. The browser keeps those of one person, by server and tenant, and the
+// server those of the team.
 
 import { now } from '../common/time.js';
 import { currentRoute, hrefOf } from './route.js';
+
+/** @import { Api } from '../common/api.js' */
+/** @import { Listing } from '../saved-views/content.js' */
 
 /**
  * `search` is the query of the view's address.
@@ -93,4 +97,20 @@ export const forgetViews = () => write({ views: [] });
 export function claimViews(owner) {
   const stored = read();
   if (stored.owner !== owner) write({ owner, views: stored.owner === undefined ? stored.views : [] });
+}
+
+/**
+ * @param {Api} api
+ * @returns {Promise<Listing>}
+ */
+export const loadTeamViews = async (api) =>
+  JSON.parse(await api.text(new URL('../api/v1/views', api.page), { headers: api.tenantHeader }));
+
+/**
+ * The address that opens a view of the team as it is then.
+ * @param {string} name
+ */
+export function teamViewHref(name) {
+  const { tenant } = currentRoute();
+  return new URL(`?${new URLSearchParams({ 'view.name': name, ...(tenant && { tenant }) })}`, location.href).href;
 }

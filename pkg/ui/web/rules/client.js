@@ -19,18 +19,6 @@ const segment = (name) => encodeURIComponent(encodeURIComponent(name).replace(/^
 const groupPath = ({ namespace, group }) => `loki/api/v1/rules/${segment(namespace)}/${segment(group)}`;
 
 /**
- * @param {Api} api
- * @param {'POST' | 'DELETE'} method
- * @param {string} path
- * @param {{ params?: Record<string, string>, body?: string }} [request]
- */
-async function change(api, method, path, { params, body } = {}) {
-  const url = new URL(`../${path}?${new URLSearchParams({ ...params, pass: await api.pass() })}`, api.page);
-  const headers = { ...api.tenantHeader, ...(body && { 'Content-Type': 'application/yaml' }) };
-  await api.text(url, { method, headers, body });
-}
-
-/**
  * The YAML of a group, or null if there is none.
  * @param {Api} api
  * @param {Place} place
@@ -67,27 +55,27 @@ export async function saveGroup(api, place, { seen, yaml }) {
     throw new Error(seen === null ? taken : changed);
   }
 
-  await change(api, 'POST', `loki/api/v1/rules/${segment(place.namespace)}`, { body: yaml });
+  await api.change('POST', `loki/api/v1/rules/${segment(place.namespace)}`, { type: 'application/yaml', body: yaml });
 }
 
 /**
  * @param {Api} api
  * @param {Place} place
  */
-export const deleteGroup = (api, place) => change(api, 'DELETE', groupPath(place));
+export const deleteGroup = (api, place) => api.change('DELETE', groupPath(place));
 
 /**
  * @param {Api} api
  * @param {string} name
  * @param {string} length such as `2h`
  */
-export const mute = (api, name, length) => change(api, 'POST', 'api/v1/rules/mute', { params: { name, for: length } });
+export const mute = (api, name, length) => api.change('POST', 'api/v1/rules/mute', { params: { name, for: length } });
 
 /**
  * @param {Api} api
  * @param {string} name
  */
-export const unmute = (api, name) => change(api, 'DELETE', 'api/v1/rules/mute', { params: { name } });
+export const unmute = (api, name) => api.change('DELETE', 'api/v1/rules/mute', { params: { name } });
 
 /**
  * The reason of a failure, as a sentence.

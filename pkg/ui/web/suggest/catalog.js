@@ -3,9 +3,9 @@
 // Invariant: a request runs once while a field has the focus, and is cancelled as soon as no list
 // waits for it.
 
-import { Api, countQuery } from '../common/api.js';
+import { countQuery } from '../common/api.js';
 import { fieldsOf, isOnlyDetected, jsonFields } from '../common/fields.js';
-import { toLogql } from '../common/logql.js';
+import { toLogql, withAllFields } from '../common/logql.js';
 import { alignedStart, boundsOf } from '../common/range.js';
 import { REQUEST_FIELDS } from '../common/request.js';
 import { samplesByService } from '../common/sampling.js';
@@ -14,6 +14,7 @@ import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { escapeRegex } from '../common/terms.js';
 import { sleep, toMs } from '../common/time.js';
 
+/** @import { Api } from '../common/api.js' */
 /** @import { Term } from '../common/filter.js' */
 /** @import { Labels, Line } from '../common/line.js' */
 /** @import { TimeRange } from '../common/range.js' */
@@ -143,7 +144,7 @@ export class Catalog {
    */
   #start(key, ask) {
     const { api: shared, requests, warnings } = this.#source;
-    const api = new Api(shared.page, shared.tenant, shared.onAccess);
+    const api = shared.fork();
     api.warnings = warnings;
     const result = ask(api).finally(() => {
       request.isDone = true;
@@ -163,7 +164,7 @@ export class Catalog {
   async #queryOf(api, subject) {
     if (typeof subject === 'string') return subject;
     const { start, end } = this.#source.bounds;
-    return toLogql(subject, await loadSchema(api, start, end, subject));
+    return toLogql(subject, withAllFields(await loadSchema(api, start, end, subject)));
   }
 
   schema() {

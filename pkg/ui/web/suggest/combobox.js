@@ -127,7 +127,7 @@ export class Combobox {
       const slow = setTimeout(() => signal.aborted || this.#isCurrent || this.#hide(), STALE_TIME);
       for await (const list of lists) {
         if (signal.aborted) return;
-        const saved = this.#hasViews ? [namedViews(text)] : [];
+        const saved = this.#hasViews ? [namedViews(screen.api, text)] : [];
         this.#draw({ ...list, groups: [...list.groups, ...saved] });
         this.#count(signal);
       }

@@ -1,22 +1,56 @@
 // The list of an empty field: saved and recent views, and the names by which lines can be filtered.
 
 import { writeFilter } from '../common/filter.js';
-import { MINUTE, now } from '../common/time.js';
+import { MINUTE, now, sleep } from '../common/time.js';
 import { h } from '../page/dom.js';
 import { duration } from '../page/format.js';
 import { openSaveView } from '../page/pickers.js';
 import { hrefOf, parseRoute, visit } from '../page/route.js';
-import { forgetView, storedViews } from '../page/views.js';
+import { forgetView, loadTeamViews, storedViews, teamViewHref } from '../page/views.js';
 import { filterLists } from './filter-lists.js';
 import { marked } from './list.js';
 import { containing } from './near.js';
 
+/** @import { Api } from '../common/api.js' */
 /** @import { View } from '../page/views.js' */
+/** @import { SavedView } from '../saved-views/content.js' */
 /** @import { Group, List, Option, Question } from './list.js' */
 
 export const RECENT = 'Recent';
 const MAX_RECENT = 8;
 const MAX_NAMED = 3;
+const MAX_OF_TEAM = 12;
+/** The other suggestions wait this long for a slow store. */
+const TEAM_PATIENCE = 500;
+
+/**
+ * The views of the team, which each screen loads once.
+ * @type {WeakMap<Api, { views: SavedView[], loaded?: Promise<unknown> }>}
+ */
+const teams = new WeakMap();
+
+/** @param {Api} api */
+function teamOf(api) {
+  const team = teams.get(api) ?? { views: [] };
+  teams.set(api, team);
+  team.loaded ??= loadTeamViews(api).then(
+    ({ views }) => team.views.push(...views.map(({ view }) => view)),
+    // The list of views says why.
+    () => {},
+  );
+  return team;
+}
+
+/**
+ * @param {SavedView} view
+ * @returns {Option}
+ */
+const teamOption = ({ name, filter = 'everything' }) => ({
+  label: [h('span', '', name)],
+  note: filter,
+  count: 'team',
+  run: () => visit(teamViewHref(name)),
+});
 
 /**
  * @param {View} view
@@ -46,12 +80,17 @@ function viewOption(view) {
 
 /**
  * The saved views whose names contain a text.
+ * @param {Api} api
  * @param {string} text
  * @returns {Group}
  */
-export function namedViews(text) {
-  const saved = text.trim().length < 2 ? [] : storedViews().filter((view) => view.name);
+export function namedViews(api, text) {
+  const team = teamOf(api).views;
+  if (text.trim().length < 2) return { title: 'Saved', options: [] };
+
+  const saved = storedViews().filter((view) => view.name);
   const options = containing(text.trim(), saved, (view) => view.name ?? '').map(viewOption);
+  options.push(...containing(text.trim(), team, (view) => view.name).map(teamOption));
   return { title: 'Saved', options: options.slice(0, MAX_NAMED) };
 }
 
@@ -60,6 +99,7 @@ export function namedViews(text) {
  * @returns {AsyncGenerator<List>}
  */
 export async function* viewLists(question) {
+  const { api } = question.field.screen;
   const views = storedViews();
   const current = new URL(hrefOf({})).search;
   const saved = views.filter((view) => view.name);
@@ -70,7 +110,10 @@ export async function* viewLists(question) {
     groups: [
       {
         title: 'Saved',
-        options: [...saved.map(viewOption), ...(canSave ? [{ label: ['Save this view …'], run: openSaveView }] : [])],
+        options: [
+          ...saved.map(viewOption),
+          ...(canSave ? [{ label: ['Save this view …'], run: () => openSaveView(api) }] : []),
+        ],
       },
       { title: RECENT, options: recent.map(viewOption) },
     ],
@@ -81,5 +124,12 @@ export async function* viewLists(question) {
     ],
   };
   yield list;
-  for await (const { groups } of filterLists(question)) yield { ...list, groups: [...list.groups, ...groups] };
+
+  const team = teamOf(api);
+  const waited = Promise.race([team.loaded, sleep(TEAM_PATIENCE)]);
+  for await (const { groups } of filterLists(question)) {
+    await waited;
+    const shared = { title: 'Views of the team', options: team.views.slice(0, MAX_OF_TEAM).map(teamOption) };
+    yield { ...list, groups: [list.groups[0], shared, list.groups[1], ...groups] };
+  }
 }

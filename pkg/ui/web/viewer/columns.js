@@ -5,7 +5,7 @@ import { openMenu } from '../page/dialog.js';
 import { button, fill, h, setText, update } from '../page/dom.js';
 import { shorten } from '../page/line-view.js';
 import { loadPart } from '../page/parts.js';
-import { chartHref, currentRoute, hrefOf, MAX_COLUMNS, visit } from '../page/route.js';
+import { chartHref, currentRoute, hrefOf, MAX_COLUMNS, routeEvents, visit } from '../page/route.js';
 import { withReports } from './lazy.js';
 import { viewTabs } from './tabs.js';
 
@@ -71,6 +71,7 @@ export class Columns {
     // The links of the tabs carry the columns.
     this.viewer.toolbar.element.querySelector('.views')?.replaceWith(viewTabs(currentRoute()));
     this.viewer.scroller.relayout();
+    routeEvents.dispatchEvent(new Event('layout'));
   }
 
   /**

@@ -17,8 +17,8 @@ import { go, goBack, hrefOf, visit, widenedRange } from '../page/route.js';
 import { changeSettings, settings } from '../page/settings.js';
 import { filterTitle } from './chips.js';
 import { placeOf } from './cursor.js';
-import { openGoTo, openLogql, openSave } from './dialogs.js';
-import { openNewRule, withReports } from './lazy.js';
+import { openGoTo, openSave } from './dialogs.js';
+import { makeField, openNewRule, withReports } from './lazy.js';
 import { hasTraceViewer, traceLink } from './trace-link.js';
 
 /** @import { Term } from '../common/filter.js' */
@@ -169,7 +169,7 @@ function openLineMenu(viewer, line) {
   if (!target) return;
   if (!cursor.origin) cursor.choose(placeOf(target));
   openMenu(target.element.querySelector('button.more') ?? target.element, [
-    [all.open, all.copy, all.link],
+    [all.open, all.copy, all.link, all.textField],
     [
       all.context,
       ...(line.id ? [{ ...all.follow, name: `Follow ${line.id}` }] : []),
@@ -189,7 +189,7 @@ export function openMainMenu({ commands: all, isLive, toolbar, scroller }, ancho
   scroller.element.focus();
   openMenu(anchor, [
     [...(isNarrow ? [all.range, all.logql] : []), all.errorsOnly, all.fields, all.columns, all.shapes, all.goTo],
-    [all.viewLink, all.saveView, all.copyAll, all.save, all.capture],
+    [all.viewLink, all.saveView, all.views, all.copyAll, all.save, all.capture],
     [all.newRule, all.alert, ...(isLive ? [all.clear, all.stop] : [])],
     [all.order, all.wrap, all.display, all.palette, all.help],
   ]);
@@ -329,6 +329,7 @@ export function viewerCommands(viewer) {
       wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),
       order: command(newestFirst ? 'Oldest first' : 'Newest first', 'o', () => viewer.reverse()),
       columns: command('Choose columns', '', () => viewer.columns.choose()),
+      textField: onLine('Make a field from its text', 'X', (line) => makeField(viewer, line)),
       brief: command('Only the columns, whole lines', 'P', () => viewer.columns.toggleWholeLines()),
       layout: command('Lay out JSON and logfmt', 'p', () => changeSettings({ layout: !settings.layout })),
       time: command('Local, UTC, ago, since last', 'T', () => cycleTime(viewer)),
@@ -336,7 +337,11 @@ export function viewerCommands(viewer) {
       histogram: command('Into the histogram', 'h', () => viewer.chart.focus()),
       table: command('Histogram as a table', '', () => withReports(viewer, (part) => part.openChartTable(viewer))),
       read: command('Read the newest 100 lines', '', () => withReports(viewer, (part) => part.openReader(viewer))),
-      logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(viewer)),
+      logql: command(
+        'LogQL',
+        '',
+        /** @returns {unknown} */ () => withReports(viewer, (part) => part.openLogql(viewer)),
+      ),
       back: command('Close, or take back a step', 'Esc', () => dismiss(viewer)),
       overview: {
         ...command('All services', 'q', () => viewer.screen.route.embed || go({ terms: null })),

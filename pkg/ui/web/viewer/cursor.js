@@ -1,10 +1,15 @@
 // The chosen line and the selection of lines, by keys, mouse and touch.
 
+import { SECOND } from '../common/time.js';
 import { closest, iconButton } from '../page/dom.js';
 
 /** @import { Place } from '../window/store.js' */
 /** @import { DrawnLine } from './scroller.js' */
 /** @import { Viewer } from './viewer.js' */
+
+const FIELD_OFFER_TIME = 20 * SECOND;
+/** This much of the text before a selection tells it from equal texts in its line. */
+const CONTEXT_LENGTH = 60;
 
 /**
  * @param {Place} a
@@ -31,6 +36,11 @@ export class Cursor {
    * @type {Place | null}
    */
   #pressed = null;
+  /**
+   * The text that was last selected within one line. A tap on a button ends the selection itself.
+   * @type {{ ts: string, text: string, before: string } | undefined}
+   */
+  selectedText;
   #more;
 
   /** @param {Viewer} viewer */
@@ -161,5 +171,19 @@ export class Cursor {
     const start = this.#pressed ?? placeOf(this.#lineOf(selection.anchorNode));
     this.origin = start?.id === place.id ? null : start;
     this.viewer.painter.decorate(this.viewer.scroller.lines);
+    this.#offerField(selection.getRangeAt(0));
+  }
+
+  /** @param {Range} range */
+  #offerField(range) {
+    const { statusLine, commands } = this.viewer;
+    const line = this.#lineOf(range.commonAncestorContainer);
+    if (!line) return statusLine.withdrawOffer();
+
+    const before = new Range();
+    before.setStart(line.element, 0);
+    before.setEnd(range.startContainer, range.startOffset);
+    this.selectedText = { ts: line.row.ts, text: String(range), before: String(before).slice(-CONTEXT_LENGTH) };
+    statusLine.offer('Make a field of it', FIELD_OFFER_TIME, commands.textField.run);
   }
 }

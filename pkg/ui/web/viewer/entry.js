@@ -7,7 +7,7 @@ import { counted, dateTime, duration, number, zoneName } from '../page/format.js
 import { requestHref } from '../page/line-view.js';
 import { chartHref, visit } from '../page/route.js';
 import { settings } from '../page/settings.js';
-import { withReports } from './lazy.js';
+import { makeField, withReports } from './lazy.js';
 import { traceLink } from './trace-link.js';
 
 /** @import { Child } from '../page/dom.js' */
@@ -142,7 +142,8 @@ function traceGroup(viewer, { name, value }) {
  * @param {Viewer} viewer
  * @param {Details} details
  */
-function rawGroup(viewer, { ts, text, delay, reference }) {
+function rawGroup(viewer, details) {
+  const { ts, text, delay, reference } = details;
   const arrival = delay === null ? '' : `; arrived ${duration(Math.abs(delay))} ${delay < 0 ? 'earlier' : 'later'}`;
   const time = `${dateTime(toMs(ts)).slice(0, 19)}.${ts.slice(10)}, ${zoneName()}${arrival}`;
   const raw = h(
@@ -153,7 +154,8 @@ function rawGroup(viewer, { ts, text, delay, reference }) {
   );
   const link = button('link', () => viewer.copyLink(ts, reference), 'Copy link');
   const copy = button('link', () => viewer.copy(text, 'the raw text'), 'Copy raw text');
-  return h('div', 'raw', h('p', '', time), raw, h('div', 'offers', copy, link));
+  const field = button('link', () => makeField(viewer, details), 'Make a field');
+  return h('div', 'raw', h('p', '', time), raw, h('div', 'offers', copy, link, field));
 }
 
 /**

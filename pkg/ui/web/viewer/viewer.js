@@ -22,7 +22,7 @@ import { entryElement } from './entry.js';
 import { Facets } from './facets.js';
 import { Histogram } from './histogram.js';
 import { Lanes } from './lanes.js';
-import { withReports } from './lazy.js';
+import { showSavedView, withReports } from './lazy.js';
 import { RowPainter } from './row-painter.js';
 import { Scroller } from './scroller.js';
 import { CONNECT_GRACE, CONNECTING, failureState } from './states.js';
@@ -178,6 +178,7 @@ export class Viewer {
     if (line && history.state?.isOpen) this.#queue(() => this.toggleEntry(this.cursor.place));
     this.#applySettings();
     this.#onVisibility();
+    showSavedView(this);
     // A frame does not take the focus from the page around it.
     if (!route.embed || document.hasFocus()) this.scroller.element.focus();
   }
@@ -203,6 +204,7 @@ export class Viewer {
 
   #applySettings() {
     const { classList } = this.element;
+    classList.toggle('laid-out', settings.layout && settings.wrap);
     classList.toggle('no-wrap', !settings.wrap);
     classList.toggle('no-time', settings.time === 'hidden');
     classList.toggle('no-source', !settings.source);

@@ -5,7 +5,7 @@
 // tail does not join the loaded lines exactly, so those are loaded again.
 
 import { failureOf } from '../common/api.js';
-import { decodeLines, sizeOf } from '../common/line.js';
+import { sizeOf } from '../common/line.js';
 import { earlier, later, MINUTE, nextTs, now, SECOND, toMs, toTs } from '../common/time.js';
 import { Rates } from './rates.js';
 import { Tail } from './tail.js';
@@ -27,6 +27,9 @@ const BACK_NOTICE = 5 * SECOND;
 const HIDDEN_TIMEOUT = MINUTE;
 const POLLING = { interval: 2 * SECOND, limit: 1000 };
 const SAMPLING = { interval: SECOND, limit: 100 };
+
+/** The subject of the notices about the stage `| new`. Any other is a log. */
+const HISTORY_OF_NEW = 'history of new';
 
 export class Feed {
   paused = false;
@@ -99,7 +102,8 @@ export class Feed {
       rates: this.rates.perSecond(),
       quiet: now() - this.#lastLineAt,
       back: now() - this.#back.at < BACK_NOTICE ? this.#back.lines : null,
-      away: [...this.#away.values()],
+      away: [...this.#away].flatMap(([what, member]) => (what === HISTORY_OF_NEW ? [] : member)),
+      lacksHistory: this.#away.has(HISTORY_OF_NEW),
     };
   }
 
@@ -181,7 +185,7 @@ export class Feed {
 
   /** @param {Frame} frame */
   onFrame(frame) {
-    const lines = decodeLines(frame.streams ?? [], this.log.api.keepsParsed);
+    const lines = this.log.api.decode(frame.streams ?? []);
     if (lines.length || frame.resume) this.#pastToken = !frame.resume;
     for (const { type, what, member } of frame.notices ?? []) {
       if (type === 'away') this.#away.set(what, member ?? '');

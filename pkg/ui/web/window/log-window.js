@@ -2,7 +2,7 @@
 
 import { SPELLINGS, WORKLOAD_LABELS } from '../common/kubernetes.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
-import { toLogql } from '../common/logql.js';
+import { toLogql, withAllFields } from '../common/logql.js';
 import { boundsOf } from '../common/range.js';
 import { Sources } from '../common/sources.js';
 import { sum } from '../common/steps.js';
@@ -90,10 +90,11 @@ export class LogWindow {
     const { terms, schema, range, phone } = options;
     const limits = phone ? PHONE : DESKTOP;
     api.keepsParsed = terms.some((term) => term.kind === 'logql');
+    api.textFields = schema.textFields ?? [];
     this.api = api;
     this.options = options;
     this.onStatus = onStatus;
-    this.query = toLogql(terms, schema);
+    this.query = toLogql(terms, withAllFields(schema));
     this.store = new Store(limits.kept);
     this.loader = new Loader(api, this.query, this.store, () => {
       this.store.evict(this.viewed);
