@@ -39,6 +39,7 @@ const PAGES: &[(&str, &str)] = &[
     ("docs/terminal.md", SERVER),
     ("docs/troubleshooting.md", SERVER),
     ("docs/upgrades.md", "echo 'common: {path_prefix: loki}' > loki.yaml"),
+    ("docs/views.md", SERVER),
 ];
 
 /// Each page starts servers, and all of them at once would starve each other.
