@@ -9,9 +9,11 @@ use jiff::tz::TimeZone;
 use tailwater_client::HttpClient;
 use tailwater_client::query::pages::Warnings;
 use tailwater_explore::grid::{Grid, into_series};
+use tailwater_explore::level::{self, Level};
 use tailwater_explore::lookup::Lookup;
 use tailwater_explore::selection::parse_filter;
-use tailwater_filter::language;
+use tailwater_filter::language::{self, Term};
+use tailwater_filter::ranks::rank_of;
 use tailwater_model::Timestamp;
 use tailwater_model::parse::parse_duration;
 use tailwater_terminal::Screen;
@@ -40,6 +42,9 @@ pub(crate) struct ViewArgs {
     /// A filter, a log or metric query, or a link of the web page
     #[arg(value_name = "QUERY|LINK")]
     query: Option<String>,
+    /// Show this level and above; lines without one count as info
+    #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
+    level: Option<Level>,
     /// Show this much of the past [default: 1h, on the first screen 15m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "from")]
     since: Option<Duration>,
@@ -97,6 +102,9 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
         let labels = if text.contains(':') { lookup.label_names(None).await.unwrap_or_default() } else { Vec::new() };
         route.terms = Some(parse_filter(text, &labels)?);
     }
+    if let Some(level) = args.level {
+        route.terms.get_or_insert_default().push(Term::minimum_level(rank_of(level.name())));
+    }
     if let Some(reason) = route.refusal() {
         return Err(Error::Usage(reason));
     }
@@ -123,7 +131,7 @@ pub(crate) async fn run(mut args: ViewArgs, server: &mut Option<ProjectServer>) 
     Ok(show(endpoint, options).await?)
 }
 
-fn is_link(text: &str) -> bool {
+pub(crate) fn is_link(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 

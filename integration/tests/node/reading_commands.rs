@@ -127,6 +127,20 @@ async fn tail_resumes_the_logql_that_it_prints_for_a_filter() {
 }
 
 #[tokio::test]
+async fn other_spellings_give_the_same_answers() {
+    let shop = Shop::start().await;
+    let usual = shop.out(&["query", "-o", "jsonl", "app=checkout level>=error"]).await;
+    assert_eq!(usual.lines().count(), 1);
+    assert_eq!(shop.out(&["query", "--json", "--since", "yesterday", "app=checkout", "level=error"]).await, usual);
+    assert_eq!(shop.out(&["query", "-o", "json", "--from", "2h", "-l", "app=checkout", "-l", "error"]).await, usual);
+
+    assert_eq!(shop.out(&["labels", "pod", r#"{app="checkout"}"#, "--level", "error"]).await, "checkout-1\n");
+    assert_eq!(shop.out(&["view", "app=checkout", "-l", "error", "--until", "now"]).await.lines().count(), 1);
+    let compared = shop.out(&["compare", "app=checkout", "--since", "1h", "--json"]).await;
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&compared).unwrap()["range"]["lines"], 2);
+}
+
+#[tokio::test]
 async fn lines_are_printed_pretty_and_as_csv() {
     let shop = Shop::start().await;
 
@@ -136,7 +150,7 @@ async fn lines_are_printed_pretty_and_as_csv() {
         rows,
         [
             "ERROR checkout   charge failed: db down  user=ada  pod=checkout-1",
-            "INFO  checkout   charged  user=bob  took=12  pod=checkout-2",
+            "INFO  checkout   charged  took=12  user=bob  pod=checkout-2",
             "      mail       not sent: SMTP 421  order=o-7",
         ]
     );

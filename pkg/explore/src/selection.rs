@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use tailwater_client::Error;
 use tailwater_filter::append_stages;
 use tailwater_filter::language::{self, Kind, Schema, Term, attribute_patterns};
-use tailwater_filter::query_text::QueryKind;
+use tailwater_filter::query_text::{QueryKind, check_log_query, insert_before_new};
 
 use crate::level::{self, Level};
 use crate::lookup::{Lookup, Reach};
@@ -36,6 +36,20 @@ pub enum Widening {
     NotFound,
     /// The search has not ended. This is the warning for the user.
     Failed(String),
+}
+
+/// Makes one query of several arguments. A log query may stand beside the terms of a filter.
+pub fn join_words(words: &[String]) -> String {
+    let whole = words.join(" ");
+    if check_log_query(&whole).is_ok() || words.iter().any(|word| word.starts_with('|')) {
+        return whole;
+    }
+
+    let terms = words.iter().map(|word| match check_log_query(word) {
+        Ok(()) => Term::pattern(Kind::Logql, word).to_string(),
+        Err(_) => word.clone(),
+    });
+    terms.collect::<Vec<_>>().join(" ")
 }
 
 /// Reads the filter of an argument.
@@ -69,7 +83,7 @@ impl Selection {
         let Some(text) = text else { return Self::of_filter("", lookup, Reach::Stored).await };
 
         let selection = Self::translate(text, lookup, Reach::Stored).await?;
-        if let Err(reason) = tailwater_filter::query_text::check_log_query(&selection.logql)
+        if let Err(reason) = check_log_query(&selection.logql)
             && selection.kind == QueryKind::Metric
         {
             return Err(Error::Usage(format!(
@@ -130,8 +144,20 @@ impl Selection {
         }
 
         if let Some(stage) = lowest.and_then(level::filter_stage) {
-            self.logql = append_stages(&self.logql, stage);
+            self.logql = insert_before_new(&self.logql, stage).unwrap_or_else(|| append_stages(&self.logql, stage));
         }
+        Ok(())
+    }
+
+    /// Keeps the lines whose kind was absent for a window. It must follow all filters.
+    pub fn keep_new(&mut self, window: Option<Duration>) -> Result<(), Error> {
+        let Some(window) = window else { return Ok(()) };
+        if self.kind == QueryKind::Metric {
+            return Err(Error::Usage(
+                "--new needs a log query; in a metric query, write | new 7d before the range".to_owned(),
+            ));
+        }
+        self.logql = append_stages(&self.logql, &tailwater_logql::ast::Stage::New(window).to_string());
         Ok(())
     }
 

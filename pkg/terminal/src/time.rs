@@ -44,6 +44,24 @@ pub fn parse_time(text: &str, now: Timestamp, zone: &TimeZone) -> Result<Timesta
     })
 }
 
+/// Parses a length, or a local time as the length since then.
+///
+/// # Errors
+/// Describes the forms if `text` is neither.
+pub fn parse_age(text: &str) -> Result<Duration, String> {
+    /// A smaller number is a length that lacks its unit.
+    const MIN_UNIX_TIME: f64 = 1e8;
+
+    parse_duration(text).or_else(|reason| {
+        let now = Timestamp::now();
+        let lacks_unit = text.trim().parse::<f64>().is_ok_and(|number| number < MIN_UNIX_TIME);
+        match parse_time(text, now, &TimeZone::system()) {
+            Ok(time) if !lacks_unit => Ok(now.since(time)),
+            _ => Err(format!("{reason}, or a time such as yesterday")),
+        }
+    })
+}
+
 /// Parses the end of a range. After a start, a clock without a day is the first such time.
 ///
 /// # Errors

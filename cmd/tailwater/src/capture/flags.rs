@@ -4,8 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use jiff::tz::TimeZone;
 use tailwater_capture::Selection;
+use tailwater_model::Timestamp;
+use tailwater_model::format::format_time;
 use tailwater_model::parse::SizeSyntax;
+use tailwater_terminal::time::parse_time;
 
 /// [`super::normalize`] reads these flags.
 #[derive(Args, Debug)]
@@ -61,8 +65,8 @@ impl ScopeArgs {
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         let labels = self.label.into_iter().filter(|label| !label.is_empty()).collect();
         Selection {
-            from: given(self.from),
-            to: given(self.to),
+            from: given(self.from).map(resolve_words),
+            to: given(self.to).map(resolve_words),
             labels,
             grep,
             query: given(self.query),
@@ -94,6 +98,15 @@ pub(crate) struct ReceiverResourceArgs {
     /// Its request of processor time; the limit is twice that [default: 50m, up to 1]
     #[arg(long, value_name = "QUANTITY")]
     pub(crate) receiver_cpu: Option<String>,
+}
+
+/// Resolves `yesterday` or `2h ago` by this machine's clock. Other forms refer to the capture's.
+fn resolve_words(text: String) -> String {
+    let has_words = (text.starts_with(char::is_alphabetic) && !text.starts_with("now")) || text.ends_with(" ago");
+    match parse_time(&text, Timestamp::now(), &TimeZone::system()) {
+        Ok(time) if has_words => format_time(time),
+        _ => text,
+    }
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {

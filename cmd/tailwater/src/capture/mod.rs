@@ -61,7 +61,9 @@ impl Invocation {
 
     pub(crate) fn run(self) -> ExitCode {
         let mut command = command(self.program);
-        let Normalized { arguments, is_json } = normalize(&command, self.arguments);
+        let words =
+            if self.program == LOGTAP { self.arguments } else { crate::spellings::respell(&command, self.arguments) };
+        let Normalized { arguments, is_json } = normalize(&command, words);
 
         let parsed = command.try_get_matches_from_mut(arguments).and_then(|given| match self.program {
             KUBE => KubeArgs::from_arg_matches(&given).map(|args| (Command::Kube(args.command), args.timeout)),

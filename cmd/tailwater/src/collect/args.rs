@@ -9,9 +9,10 @@ use clap::{Args, ValueEnum};
 use regex::bytes::Regex;
 use tailwater_broker::Group;
 use tailwater_model::Timestamp;
-use tailwater_model::parse::{SizeSyntax, parse_duration};
+use tailwater_model::parse::SizeSyntax;
 use tailwater_source::lines::EncodingChoice;
 use tailwater_source::{DockerOptions, FileFormat, KubernetesOptions, Multiline, Options, Program, Sources, Start};
+use tailwater_terminal::time::parse_age;
 
 use super::brokers::BrokerArgs;
 use super::reading::{MultilineArgs, TimeArgs};
@@ -100,7 +101,7 @@ pub(crate) struct SourceArgs {
     #[arg(long, value_name = "N")]
     tail: Option<u64>,
     /// Begin with the lines of this period
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     since: Option<Duration>,
     /// Begin with the first line of each input
     #[arg(long, overrides_with_all = ["tail", "since"])]

@@ -21,7 +21,7 @@ use tailwater_terminal::{Screen, advice, escape, print_status};
 
 use self::report::Report;
 use crate::error::Error;
-use crate::flags::{ServerArgs, ZoneArgs, time_of_flag};
+use crate::flags::{ServerArgs, ZoneArgs, end_of_flag, time_of_flag};
 use crate::partial::PartialArgs;
 use crate::project::{self, ProjectServer};
 
@@ -45,8 +45,14 @@ pub(crate) struct CompareArgs {
     #[arg(value_name = "QUERY")]
     query: Option<String>,
     /// The time of the change: 11:41, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    at: String,
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, required_unless_present = "since")]
+    at: Option<String>,
+    /// As --at, but the span after that time lasts until now, or until --to
+    #[arg(long, alias = "from", value_name = "TIME", allow_hyphen_values = true, conflicts_with_all = ["at", "after"])]
+    since: Option<String>,
+    /// End of the span after that time
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "after")]
+    to: Option<String>,
     /// Length of the span before that time
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_span)]
     before: Duration,
@@ -106,11 +112,21 @@ impl Spans {
         // Whole seconds keep the printed commands short.
         let now = Timestamp(Timestamp::now().nanos() / SECOND_NANOS * SECOND_NANOS);
         let zone = args.zone.get();
-        let at = time_of_flag("--at", &args.at, now, &zone)?;
+        let flag = if args.at.is_some() { "--at" } else { "--since" };
+        let text = args.at.as_deref().or(args.since.as_deref()).unwrap_or_default();
+        let at = time_of_flag(flag, text, now, &zone)?;
+        let latest = now.saturating_add(Duration::from_secs(1));
+        if latest <= at || text.trim() == "now" {
+            return Err(Error::Usage(format!("{flag}: {text:?} is not in the past, so no line is after it")));
+        }
 
-        let end = at.saturating_add(args.after).min(now.saturating_add(Duration::from_secs(1)));
-        if end <= at || args.at.trim() == "now" {
-            return Err(Error::Usage(format!("--at: {:?} is not in the past, so no line is after it", args.at)));
+        let end = match &args.to {
+            Some(to) => end_of_flag(to, Some(at), now, &zone)?.min(latest),
+            None if args.since.is_some() => latest,
+            None => at.saturating_add(args.after).min(latest),
+        };
+        if end <= at {
+            return Err(Error::Usage(format!("the range is invalid: --to is not later than {flag}")));
         }
 
         let mut command = "tailwater query -o pretty".to_owned();

@@ -78,12 +78,13 @@ type Counts = BTreeMap<String, BTreeMap<String, u64>>;
 pub(crate) async fn list_labels(mut args: LabelsArgs, server: &mut Option<ProjectServer>) -> Result<(), Error> {
     let is_name = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "_.-".contains(c));
     if let Some(text) = args.name.take_if(|text| !is_name(text)) {
-        if args.query.is_some() {
+        if args.query.as_deref().is_some_and(is_name) {
             return Err(Error::Usage(format!(
                 "{text:?} is no name of a label; write the name first, and then the query"
             )));
         }
-        args.query = Some(text);
+        let words: Vec<_> = std::iter::once(text).chain(args.query.take()).collect();
+        args.query = Some(tailwater_explore::selection::join_words(&words));
     }
 
     args.list.partial.judge(print_labels(&args, server).await)

@@ -19,11 +19,14 @@ pub enum EvaluationError {
     /// Too many series in the result.
     #[error(
         "maximum number of series ({limit}) reached for a single query; consider reducing query cardinality by adding more \
-         specific stream selectors, reducing the time range, or aggregating results with functions like sum(), count() or topk()"
+         specific stream selectors, reducing the time range, or aggregating results with functions like sum(), count() or topk()\
+         {cause}"
     )]
     TooManySeries {
         /// Maximum number of series.
         limit: u32,
+        /// A clause that names the label with the most values. Clients match the text before it.
+        cause: String,
     },
     /// Too many series in the result of a query with `topk` or `bottomk`.
     #[error(

@@ -16,6 +16,7 @@ mod rank;
 mod replace;
 mod rows;
 
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Series, Steps};
@@ -43,11 +44,28 @@ impl EvaluationLimits {
             return Err(if nodes.iter().any(ranks) {
                 EvaluationError::TooManyRanked { limit }
             } else {
-                EvaluationError::TooManySeries { limit }
+                EvaluationError::TooManySeries { limit, cause: name_multiplier(series) }
             });
         }
         Ok(())
     }
+}
+
+/// Names the label with the most values, from a sample that is spread over the series.
+fn name_multiplier(series: &[Series]) -> String {
+    const MAX_SAMPLE: usize = 10_000;
+
+    let mut values = BTreeMap::<&str, HashSet<&str>>::new();
+    for one in series.iter().step_by(series.len().div_ceil(MAX_SAMPLE).max(1)) {
+        for (name, value) in one.labels.iter() {
+            values.entry(name).or_default().insert(value);
+        }
+    }
+
+    let most = values.iter().rev().max_by_key(|(_, values)| values.len());
+    let Some((name, values)) = most.filter(|(_, values)| values.len() > 1) else { return String::new() };
+    let bound = if series.len() > MAX_SAMPLE { "at least " } else { "" };
+    format!("; the label {name} has {bound}{} values, and sum without ({name}) (...) leaves it out", values.len())
 }
 
 /// Result of a metric query.

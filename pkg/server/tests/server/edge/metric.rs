@@ -84,7 +84,8 @@ async fn metric_query_limits_are_named_in_errors() {
     ask(r#"sum by (app) (count_over_time({app=~".+"}[5m]))"#).await.fails(
         400,
         "maximum number of series (2) reached for a single query; consider reducing query cardinality by adding more specific \
-         stream selectors, reducing the time range, or aggregating results with functions like sum(), count() or topk()",
+         stream selectors, reducing the time range, or aggregating results with functions like sum(), count() or topk(); \
+         the label app has 3 values, and sum without (app) (...) leaves it out",
     );
     assert_eq!(ask(r#"sum(count_over_time({app=~".+"}[5m]))"#).await.status, 200);
     ask(r#"sum(count_over_time({app="a"}[1h]))"#).await.fails(400, "[interval] value exceeds limit: [1h] > [10m]");

@@ -24,7 +24,7 @@ fn result_series_are_limited() {
         limited("X", 1, 3).unwrap_err(),
         "maximum number of series (3) reached for a single query; consider reducing query cardinality by adding more \
          specific stream selectors, reducing the time range, or aggregating results with functions like sum(), count() \
-         or topk()"
+         or topk(); the label n has 4 values, and sum without (n) (...) leaves it out"
     );
     // Operands of an aggregation may have more series.
     assert_eq!(limited("sum(X)", 1, 1), Ok(1));
