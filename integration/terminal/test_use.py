@@ -215,8 +215,28 @@ class Lines(Case):
         now = time.time_ns()
         self.push("java", enumerate(["ERROR boom", *(f"\tat frame{n}" for n in range(5))], now))
         pane = self.view("")
-        pane.sees(r"boom\n +at frame0\n +… 4 more, Enter opens")
+        pane.sees(r"boom\n +at frame0 +… 4 more, Enter opens")
         pane.press("Enter").sees("at frame4")
+
+    def test_a_python_error_shows_message_and_exception(self) -> None:
+        header = "2026-03-01 12:00:05,014 ERROR [req-a33ba74c93] shop.orders.views:"
+        trace = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\nKeyError: 7'
+        self.push("flask", [(time.time_ns(), f"{header} Exception on /orders\n{trace}")])
+        self.view("", size=(100, 24)).sees(r"ERROR flask +Exception on /orders .*\n +KeyError: 7 +… 2 more")
+
+    def test_a_kind_leads_to_its_lines(self) -> None:
+        texts = [f"ERROR Could not load the profile of user jo{letter}" for letter in "abcdefghijklmnopqrst"]
+        self.push("shop", enumerate([*texts, "ERROR disk full"], time.time_ns()))
+        pane = self.view()
+        pane.sees("20  Could not load the profile of user <_>")
+        pane.press("G").sees("shown 21 of 21")
+        pane.press("z", "Enter").sees(r'^like "Could not load the profile of user <_>"[\s\S]*shown 20 of 20')
+
+    def test_words_that_are_no_phrase_become_filters(self) -> None:
+        self.push("shop", enumerate(["Created order 7", "order 7 paid"], time.time_ns()))
+        pane = self.view("")
+        pane.sees("shown 2 of 2")
+        pane.press("/", "order Created", "Enter").sees(r"^order  Created [\s\S]*Created order 7")
 
     def test_scrolling_meets_each_line_of_one_nanosecond_once(self) -> None:
         now = time.time_ns()

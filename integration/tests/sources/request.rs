@@ -85,6 +85,21 @@ async fn timeline_orders_the_lines_of_all_services() {
 }
 
 #[tokio::test]
+async fn whole_second_is_marked_and_not_first() {
+    let setup = Setup::new().await;
+    let second = (now_ns() / 1_000_000_000 - 60) * 1_000_000_000;
+    let mut batch = Batch::new();
+    for (ms, service) in [(0, "nginx"), (208, "api"), (233, "api")] {
+        batch = batch.line(&format!("{{service_name={service:?}}}"), second + ms * 1_000_000, "req-abc-123");
+    }
+    setup.server.client().push_ok(&batch).await;
+
+    let timeline = ends(request(&setup, &["req-abc-123"]), 0).await.stdout();
+    assert_contains(&timeline, &["2 services, 25 ms", "whole seconds", "slowest step: 25 ms"]);
+    assert_contains(timeline.lines().last().unwrap(), &["~0 s", "nginx"]);
+}
+
+#[tokio::test]
 async fn part_of_an_id_must_match_only_one() {
     let setup = orders().await;
     assert_contains(&ends(request(&setup, &["c-1234"]), 0).await.stdout(), &["request req-abc-1234 ", "1 line,"]);

@@ -19,6 +19,7 @@ pub mod rise;
 pub mod sample;
 pub mod selection;
 pub mod steps;
+pub mod timing;
 
 pub use attributes::is_attribute;
 use tailwater_client::HttpClient;

@@ -8,6 +8,7 @@
 //! | When was it written? | [`TimeReader`] |
 //! | Which request does it belong to? | [`id`] |
 //! | What does it say, and which entries say the same? | [`Reading`] |
+//! | Which shapes differ only in a name? | [`kind`] |
 //! | How long did it take? | [`duration`] |
 //! | Is it a line of an access log? | [`Request`] |
 //! | Which of its fields does that depend on? | [`FieldRole`] |
@@ -25,6 +26,7 @@ pub mod colour;
 pub mod duration;
 mod header;
 pub mod id;
+pub mod kind;
 pub mod level;
 mod reading;
 mod record;
@@ -37,7 +39,7 @@ mod trace;
 
 pub use self::boundary::{Section, is_in_trace, is_json};
 pub use self::level::Level;
-pub use self::reading::Reading;
+pub use self::reading::{Reading, TextHeader};
 pub use self::request::{Request, RequestText};
 pub use self::role::{FieldRole, RecordValue, record_values};
 pub use self::time::{Assumption, DateOrder, Format, Preview, TimeReader, TimeRules, is_time, zone_offset};

@@ -1,5 +1,7 @@
 //! The message and the error of an entry, wherever they stand.
 
+use std::ops::Range;
+
 use crate::record::{Best, ERROR_FIELDS, Field, Record, split_pair};
 use crate::request::{self, Request, RequestText};
 use crate::role::{
@@ -34,13 +36,36 @@ pub struct Reading {
     /// The request that the entry reports.
     pub request: Option<Request>,
     /// The name of the error's type, without its package.
-    error_kind: Option<String>,
+    pub error_kind: Option<String>,
     /// The name before a terse message.
     subject: Option<String>,
     /// The value of one of the [`REASON_FIELDS`].
     reason: Option<String>,
     /// The message before its holes were filled.
     template: Option<String>,
+}
+
+/// The places in the header of a text, for rows that begin with the message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TextHeader {
+    /// The start of the message.
+    pub end: usize,
+    /// The time of the entry.
+    pub time: Option<Range<usize>>,
+    /// The word for its level.
+    pub level: Option<Range<usize>>,
+}
+
+impl TextHeader {
+    /// Reads an entry without colours.
+    #[must_use]
+    pub fn of(entry: &[u8]) -> Self {
+        let end = entry.len() - from_message_on(entry).len();
+        let start = level::line_of_header(entry);
+        let level = level::in_header(first_line(&entry[start..])).map(|word| start + word.start..start + word.end);
+        let time = header::find_time(entry).map(|time| time.start..time.end);
+        Self { end, time, level: level.filter(|word| word.end <= end) }
+    }
 }
 
 impl Reading {

@@ -109,6 +109,7 @@ pub(crate) struct App {
     max_lines: usize,
     pub(crate) saving: Option<Task>,
     pub(crate) listing: Option<Task>,
+    pub(crate) trying_words: Option<Task>,
     pub(crate) alert: Option<Task>,
     alerted_at: Option<Instant>,
 }
@@ -144,6 +145,7 @@ impl App {
             max_lines,
             saving: None,
             listing: None,
+            trying_words: None,
             alert: None,
             alerted_at: None,
         }
@@ -193,6 +195,7 @@ impl App {
     }
 
     fn show(&mut self, route: Route) {
+        self.trying_words = None;
         let search = self.log().and_then(|log| log.search.take());
 
         self.screen = Screen::open(&self.backend, route, self.max_lines);
@@ -279,7 +282,9 @@ impl App {
             }
             Screen::Overview(overview) if overview.task.id() == task => overview.handle(event),
             Screen::Metric(metric) if metric.task.id() == task => metric.handle(event),
-            _ if Task::is_among(task, &[&self.saving, &self.listing, &self.alert]) => self.handle_own(event),
+            _ if Task::is_among(task, &[&self.saving, &self.listing, &self.trying_words, &self.alert]) => {
+                self.handle_own(event)
+            }
             _ => {}
         }
     }
@@ -303,6 +308,16 @@ impl App {
                     let term = Term::field(&name, vec![value.clone()]);
                     picker.items.push(Item::new(&name, value, Choice::Filter(term)));
                 }
+            }
+            Event::Words(terms) if matches!(self.mode, Mode::Normal) => {
+                let route = Route { terms: Some(terms), focus: Focus::Newest, ..self.route() };
+                // A search has added no view that this one could replace.
+                if self.log().and_then(|log| log.search.take()).is_some() {
+                    self.visit(route);
+                } else {
+                    self.show(route);
+                }
+                self.say("No line has these words in this order, so each of them is a filter");
             }
             Event::Alert(line) => self.raise_alert(&line),
             Event::Note(text) => self.say(text),

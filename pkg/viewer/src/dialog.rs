@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use tailwater_filter::language::Term;
+use tailwater_filter::language::{Operator, Term};
+use tailwater_filter::{MatchOp, one_of};
 
 use crate::commands::Command;
 use crate::tty::Key;
@@ -117,6 +118,11 @@ pub(crate) struct Picker {
     pub(crate) cursor: usize,
 }
 
+/// Returns the expression for the values of `=` or `=~`.
+fn regex_of(op: Operator, values: &[String]) -> String {
+    if op == Operator::EQUAL { one_of(values) } else { values.concat() }
+}
+
 impl Picker {
     /// Creates a list in which letters are keys.
     pub(crate) fn new(title: impl Into<String>, hint: &'static str, items: Vec<Item>) -> Self {
@@ -148,15 +154,23 @@ impl Picker {
 
     /// Returns one term for each name among the collected fields.
     pub(crate) fn collected_terms(&self) -> Vec<Term> {
-        let mut fields: Vec<(&str, Vec<String>)> = Vec::new();
+        let mut terms: Vec<Term> = Vec::new();
         for item in self.items.iter().filter(|item| item.is_collected) {
-            let Choice::Filter(Term::Field { name, values, .. }) = &item.choice else { continue };
-            match fields.iter_mut().find(|(earlier, _)| *earlier == name.as_str()) {
-                Some((_, earlier_values)) => earlier_values.extend_from_slice(values),
-                None => fields.push((name, values.clone())),
+            let Choice::Filter(term @ Term::Field { name, op, values }) = &item.choice else { continue };
+            let earlier = terms.iter_mut().find(|term| matches!(term, Term::Field { name: own, .. } if own == name));
+            let Some(Term::Field { op: earlier_op, values: earlier_values, .. }) = earlier else {
+                terms.push(term.clone());
+                continue;
+            };
+
+            if *op == Operator::EQUAL && *earlier_op == Operator::EQUAL {
+                earlier_values.extend_from_slice(values);
+            } else {
+                *earlier_values = vec![format!("{}|{}", regex_of(*earlier_op, earlier_values), regex_of(*op, values))];
+                *earlier_op = Operator::Match(MatchOp::Re);
             }
         }
-        fields.into_iter().map(|(name, values)| Term::field(name, values)).collect()
+        terms
     }
 
     pub(crate) fn edit(&mut self, key: &Key, page: isize) {

@@ -16,6 +16,7 @@ mod dialog;
 mod draw;
 mod import;
 mod keys;
+mod kinds;
 mod line;
 mod log;
 mod metric;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tailwater_client::response::LogEntry;
 use tailwater_explore::fields::{self, Field};
+use tailwater_explore::timing::is_whole_second;
 use tailwater_filter::ranks::{ERROR, rank_of};
 use tailwater_meaning::{Level, Reading, id, level};
 use tailwater_model::{Category, LabelSet, Timestamp};
@@ -108,6 +109,11 @@ impl Line {
 
     pub(crate) fn rank(&self) -> usize {
         self.rank.into()
+    }
+
+    /// Returns true if the line may have been written at any time within its second.
+    pub(crate) fn has_whole_second(&self) -> bool {
+        is_whole_second(self.time)
     }
 
     pub(crate) fn is_error(&self) -> bool {

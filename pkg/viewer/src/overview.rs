@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use tailwater_client::Error;
 use tailwater_explore::counting::count_steps;
-use tailwater_explore::counts::{Counts, Steps, errors_of, lines_of, ranked, sum_counts, sum_steps};
+use tailwater_explore::counts::{Counts, Steps, errors_of, lines_of, sum_counts, sum_steps};
 use tailwater_explore::rise::{Rise, RiseSearch};
 use tailwater_explore::steps::{MINUTE, NANOSECOND, SECOND, TimeRange, step_end};
 use tailwater_filter::language::{Term, to_logql};
 use tailwater_filter::ranks::ERROR;
 
 use crate::backend::{Backend, Event, RequestError, Task};
+use crate::kinds::{self, CountedKind};
 use crate::line::Line;
 use crate::route::Route;
 use crate::window::Side;
@@ -20,13 +21,14 @@ const DEFAULT_SINCE: Duration = Duration::from_mins(15);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval while there is nothing to show.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_RANGE_OF_RATES: Duration = Duration::from_hours(1);
 const SAMPLE_LINES: usize = 1000;
-const SHOWN_SHAPES: usize = 3;
+const SHOWN_KINDS: usize = 3;
 
 pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) steps: Steps,
-    errors: u64,
+    pub(crate) errors: u64,
     pub(crate) errors_per_minute: f64,
     pub(crate) lines_per_second: f64,
     pub(crate) newest: Option<Line>,
@@ -40,9 +42,11 @@ pub(crate) struct Summary {
     pub(crate) step: Duration,
     pub(crate) steps: Steps,
     pub(crate) total: Counts,
+    /// True if the range is too long for rates.
+    pub(crate) has_totals: bool,
     pub(crate) rise: Option<Rise>,
-    /// The most frequent shapes of the newest errors, with their counts.
-    pub(crate) shapes: Vec<(String, u64)>,
+    /// The most frequent kinds of the newest errors, with their counts.
+    pub(crate) kinds: Vec<CountedKind>,
     /// The number of those errors, if there are more.
     pub(crate) sample: Option<usize>,
     pub(crate) services: Vec<Service>,
@@ -102,8 +106,8 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
         RiseSearch { all_query: &all_query, error_query: &error_query, service_label: &schema.service, range, step };
     let rise = if errors.lines.is_empty() { None } else { search.run(backend, steps.clone()).await? };
 
-    let mut shapes = ranked(errors.lines.iter().map(|line| line.reading().shape()));
-    shapes.truncate(SHOWN_SHAPES);
+    let mut kinds = kinds::count(errors.lines.iter());
+    kinds.truncate(SHOWN_KINDS);
 
     let total = sum_counts(steps.values());
     let sample = (errors_of(&total) > errors.lines.len() as u64).then_some(errors.lines.len());
@@ -114,8 +118,9 @@ async fn summarize(backend: &Backend, route: &Route) -> Result<Summary, Error> {
         step,
         steps,
         total,
+        has_totals: range.length() > MAX_RANGE_OF_RATES,
         rise,
-        shapes,
+        kinds,
         sample,
         services,
     })

@@ -1,12 +1,13 @@
 //! The lists that commands open: keys, shapes and fields.
 
 use tailwater_explore::counts::ranked;
-use tailwater_filter::MatchOp;
+
 use tailwater_filter::language::Term;
 use tailwater_model::format::capture::{count, number};
 
 use crate::commands;
 use crate::dialog::{Choice, Item, Picker};
+use crate::kinds::{self, CountedKind};
 use crate::line::Line;
 use crate::log::Log;
 
@@ -31,9 +32,8 @@ pub(crate) fn labels() -> Picker {
 
 pub(crate) fn shapes(log: &Log) -> Picker {
     let mut items = Vec::new();
-    for (shape, lines) in ranked(sample(log).map(|line| line.reading().shape())) {
-        let term = Term::shape(MatchOp::Eq, shape.clone());
-        items.push(Item::new(format!("{:>5}", number(lines)), shape, Choice::Filter(term)));
+    for CountedKind { text, lines, term } in kinds::count(sample(log)) {
+        items.push(Item::new(format!("{:>5}", number(lines)), text, Choice::Filter(term)));
     }
 
     let sampled = count(sample(log).count() as u64, "line");

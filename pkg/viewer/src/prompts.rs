@@ -2,15 +2,18 @@
 
 use std::path::PathBuf;
 
+use tailwater_client::Error;
+use tailwater_explore::lookup::Reach;
 use tailwater_explore::steps::{DAY, NANOSECOND, TimeRange};
 use tailwater_filter::language::{self, Kind, Pattern, Term};
 use tailwater_model::Timestamp;
 use tailwater_terminal::time::parse_time;
 
 use crate::app::App;
+use crate::backend::{Backend, Event};
 use crate::dialog::Purpose;
 use crate::log::{Alignment, Search, Sought};
-use crate::route::{Focus, Route};
+use crate::route::{DEFAULT_SINCE, Focus, Route};
 use crate::save::save;
 use crate::time::now;
 use crate::window::Side;
@@ -26,7 +29,12 @@ impl App {
             },
             Purpose::Save => self.submit_path(text),
             Purpose::Find if self.is_logtap => self.submit_search_or_filter(text),
-            Purpose::Find => self.submit_search_or_filter(&language::without_colons(text, self.screen.labels())),
+            Purpose::Find => {
+                let text = language::without_colons(text, self.screen.labels());
+                let before = self.route();
+                self.submit_search_or_filter(&text);
+                self.try_words(language::without_keep_sign(&text), before);
+            }
         }
     }
 
@@ -110,6 +118,22 @@ impl App {
         }
     }
 
+    /// Looks for the words of a phrase that no line has, as the reading commands do.
+    fn try_words(&mut self, text: &str, route: Route) {
+        let words = language::parse(text);
+        let Some(phrase) = language::search_of(text).filter(|_phrase| words.len() > 1) else { return };
+        let range = route.range(DEFAULT_SINCE);
+        let kept = route.terms.filter(|terms| language::metric_query(terms).is_none()).unwrap_or_default();
+        let with_phrase = language::add(&kept, vec![Term::Pattern(phrase)]);
+        let with_words = language::add(&kept, words);
+
+        self.trying_words = Some(self.backend.spawn(|backend| async move {
+            let helps =
+                !has_lines(&backend, &with_phrase, range).await? && has_lines(&backend, &with_words, range).await?;
+            Ok(if helps { Event::Words(with_words) } else { Event::Done })
+        }));
+    }
+
     /// Goes to the newest match, or in logtap to the oldest loaded one.
     fn start_search(&mut self, search: Search) {
         let is_logtap = self.is_logtap;
@@ -123,4 +147,10 @@ impl App {
             None => log.seek(Sought::Match, Side::Older),
         }
     }
+}
+
+async fn has_lines(backend: &Backend, terms: &[Term], range: TimeRange) -> Result<bool, Error> {
+    let schema = Box::pin(backend.schema_for(terms, range, Reach::Stored)).await?;
+    let page = Box::pin(backend.page(&language::to_logql(terms, &schema), range, 1, Side::Older)).await?;
+    Ok(!page.lines.is_empty())
 }

@@ -190,7 +190,7 @@ async fn print_request(args: &RequestArgs, server: &mut Option<ProjectServer>) -
         found = search.find().await?;
     }
 
-    let Request { id, entries, .. } = found;
+    let Request { id, mut entries, .. } = found;
     if entries.is_empty() && !args.follow {
         let hint = if server.is_some() { ", and `tailwater stream --since 1h` collects older lines" } else { "" };
         if args.from.is_some() || args.to.is_some() {
@@ -213,6 +213,6 @@ async fn print_request(args: &RequestArgs, server: &mut Option<ProjectServer>) -
     }
 
     let mut timeline = Timeline::new(screen.out);
-    timeline.write_heading(&mut out, &id, &entries)?;
+    timeline.write_heading(&mut out, &id, &mut entries)?;
     Box::pin(search.print(&id, entries, timeline, out)).await
 }

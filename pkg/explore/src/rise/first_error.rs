@@ -1,13 +1,14 @@
 //! Finds the first error of a rise, in samples of the errors before and after its first step began.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
 
 use super::RiseTimes;
 use crate::counts::ranked;
-use crate::steps::DAY;
+use crate::steps::{DAY, MILLISECOND, SECOND, TimeRange};
+use crate::timing::is_whole_second;
 
 /// Most errors in each of the two samples.
 pub(super) const SAMPLE_LINES: usize = 300;
@@ -51,6 +52,34 @@ pub(super) fn find_first<'a>(
     earlier.find(|line| line.time >= earliest && !known.contains(&line.shape)).or(Some(frequent))
 }
 
+/// Returns the service of the first error, and those whose errors rose within the precision of its
+/// times. `sampled` is the range of both samples.
+pub(super) fn origins(
+    first: &ErrorLine,
+    before: &[ErrorLine],
+    during: &[ErrorLine],
+    sampled: TimeRange,
+) -> Vec<String> {
+    let start = if before.len() >= SAMPLE_LINES { before[0].time } else { sampled.start };
+    let end = during.get(SAMPLE_LINES - 1).map_or(sampled.end, |last| last.time);
+
+    let mut services = BTreeMap::<&String, Vec<Timestamp>>::new();
+    for line in before.iter().chain(during) {
+        services.entry(&line.service).or_default().push(line.time);
+    }
+    let is_coarse = services.get(&first.service).is_some_and(|times| times.iter().copied().all(is_whole_second));
+    let precision = if is_coarse { SECOND } else { MILLISECOND };
+
+    services.retain(|service, times| {
+        let (earlier, later) = times.split_at(times.partition_point(|time| *time < first.time));
+        let has_doubled = later.len() as f64 * first.time.since(start).as_secs_f64()
+            >= 2.0 * earlier.len() as f64 * end.since(first.time).as_secs_f64();
+        let is_as_early = later.first().is_some_and(|time| time.since(first.time) <= precision);
+        **service == first.service || (has_doubled && is_as_early)
+    });
+    services.into_keys().cloned().collect()
+}
+
 fn shapes_until(lines: &[ErrorLine], end: Timestamp) -> BTreeSet<&String> {
     lines.iter().filter(|line| line.time < end).map(|line| &line.shape).collect()
 }
@@ -70,10 +99,20 @@ fn share_of(service: &str, lines: &[ErrorLine]) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::steps::SECOND;
 
     fn error_at(second: i64, service: &str, shape: &str) -> ErrorLine {
         ErrorLine { time: Timestamp(second * 1_000_000_000), shape: shape.to_owned(), service: service.to_owned() }
+    }
+
+    #[test]
+    fn whole_seconds_do_not_tell_the_first_service() {
+        let sampled = TimeRange::new(Timestamp(0), error_at(200, "", "").time);
+        let mut during = [error_at(100, "nginx", "502"), error_at(100, "db", "full"), error_at(105, "mail", "late")];
+        during[1].time = during[1].time.saturating_add(208 * MILLISECOND);
+        assert_eq!(origins(&during[0], &[], &during, sampled), ["db", "nginx"]);
+
+        during[0].time = during[0].time.saturating_add(100 * MILLISECOND);
+        assert_eq!(origins(&during[0], &[], &during, sampled), ["nginx"]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use tailwater_client::query::pages::Pages;
 use tailwater_meaning::{Reading, level};
 use tailwater_model::Timestamp;
 
-use self::first_error::{ErrorLine, LEAD_STEPS, SAMPLE_LINES, find_first};
+use self::first_error::{ErrorLine, LEAD_STEPS, SAMPLE_LINES, find_first, origins};
 use self::series::{HISTORY_STEPS, Series};
 use crate::counting::count_steps;
 use crate::counts::{Counts, Steps, errors_of, lines_of, sum_steps};
@@ -30,8 +30,8 @@ const MAX_SEARCHED_STEPS: u64 = 100 * MAX_STEPS;
 pub struct Rise {
     /// The time of that error. It is before the range if the rise has lasted since.
     pub time: Timestamp,
-    /// The service that has written it.
-    pub service: String,
+    /// The services that may have been the first, by the precision of their times.
+    pub services: Vec<String>,
     /// The end of its last step, once it is over.
     pub end: Option<Timestamp>,
 }
@@ -73,7 +73,12 @@ impl RiseSearch<'_> {
             )?;
 
             let first = find_first(&before, &during, &times, self.step);
-            Ok(first.map(|line| Rise { time: line.time, service: line.service.clone(), end: times.end }))
+            let sampled = TimeRange::new(earlier.start, later.end.min(self.range.end));
+            Ok(first.map(|line| Rise {
+                time: line.time,
+                services: origins(line, &before, &during, sampled),
+                end: times.end,
+            }))
         })
     }
 

@@ -6,7 +6,7 @@ use tailwater_meaning::level;
 use tailwater_meaning::shape::BLANK;
 
 use super::syntax::{is_wildcard, unquote};
-use super::{Kind, LevelSet, Operator, Pattern, Term};
+use super::{Kind, LevelSet, Operator, Pattern, Term, fixed};
 use crate::ranks::{DETECTED_LEVELS, UNKNOWN};
 use crate::{Condition, Filter, MatchOp, Matcher, Stage, TextMatch, escape_regex, matcher, one_of};
 
@@ -129,6 +129,14 @@ pub fn to_filter(terms: &[Term], schema: &Schema) -> Filter {
                 let alternatives: Vec<_> = values.iter().map(|shape| words_of(shape)).collect();
                 let words = TextMatch::Regex(alternatives.join("|"));
                 line_stages.push(if *op == MatchOp::Eq { Stage::Keep(words) } else { Stage::Drop(words) });
+            }
+            Term::Field { name, op: Operator::Match(op), values }
+                if name == SHAPE && schema.detection == Detection::Refused =>
+            {
+                // The expression of a kind has a class for each variable word.
+                let shapes = fixed(r"\[\^(?:\\.|[^\]\\])+\]\+|\\.").replace_all(&values.concat(), BLANK).into_owned();
+                let words = TextMatch::Regex(shapes.split('|').map(words_of).collect::<Vec<_>>().join("|"));
+                line_stages.push(if *op == MatchOp::Re { Stage::Keep(words) } else { Stage::Drop(words) });
             }
             Term::Field { name, op, values } => {
                 let is_label = schema.labels.contains(name);

@@ -299,6 +299,7 @@ mod tests {
 
         assert_eq!(stages(r#"detected_shape!="job <_> failed: timeout""#), r#"!~ "job.*failed""#);
         assert_eq!(stages(r#"detected_shape="GET /a/<_> 502","<_>: up""#), r#"|~ "GET.*a.*502|up""#);
+        assert_eq!(stages(r#"detected_shape=~"user [^ ]+ left|gone""#), r#"|~ "user.*left|gone""#);
         assert!(!stages("status>=500").contains("detect"));
     }
 

@@ -1,6 +1,6 @@
 //! The tool `request`: the timeline of one request over all services.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use tailwater_client::response::LogEntry;
@@ -8,6 +8,7 @@ use tailwater_explore::Server as _;
 use tailwater_explore::level;
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::request::{Request, RequestSearch};
+use tailwater_explore::timing::{Pause, Timing};
 use tailwater_filter::language::{Kind, Term};
 use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
@@ -41,7 +42,7 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
         found = search.find(given).await?;
     }
 
-    let Request { id, entries, is_cut } = found;
+    let Request { id, mut entries, is_cut } = found;
     let mut answer = Answer::default();
     if entries.is_empty() {
         answer.say(format!("No line has this ID {}; since or from look further back.", written_range(&search.range)));
@@ -57,9 +58,16 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     if is_cut {
         answer.say("NOT EXACT: the ID has more lines, and only the first were read. search counts all with id:ID.");
     }
-    answer.say(format!("Searched {}. {}", written_range(&search.range), summary(&entries)));
+    let timing = Timing::arrange(&mut entries);
+    answer.say(format!("Searched {}. {}", written_range(&search.range), summary(&entries, &timing)));
+    let coarse: BTreeSet<_> = entries.iter().filter(|entry| timing.is_coarse(entry)).map(service_of).collect();
+    if !coarse.is_empty() {
+        let title = "Only whole seconds, so a line that stands first may be the last of its second:";
+        answer.add(Section::rows(title, coarse.into_iter().collect(), "services", "raise max_bytes"));
+    }
 
     let lines = Lines {
+        new_errors: Vec::new(),
         entries,
         style: Style::Timeline,
         hides_parsed: selection.hides_parsed_labels(),
@@ -70,22 +78,21 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     Ok(answer)
 }
 
-fn summary(entries: &[LogEntry]) -> String {
+fn summary(entries: &[LogEntry], timing: &Timing) -> String {
     let services: HashSet<_> = entries.iter().map(service_of).collect();
     let errors = entries.iter().filter(|entry| level::of_entry(&entry.labels, &entry.line).is_at_least(Level::Error));
-    let pauses = entries.windows(2).map(|pair| (pair[1].timestamp.since(pair[0].timestamp), pair[1].timestamp));
 
     let mut text = format!(
         "Found: {} of {} within {}, with {}.",
         format_count(entries.len() as u64, "line"),
         format_count(services.len() as u64, "service"),
-        format_duration(pauses.clone().map(|(pause, _)| pause).sum()),
+        format_duration(timing.length),
         format_count(errors.count() as u64, "error")
     );
-    if let Some((pause, end)) = pauses.max()
+    if let Some(Pause { length, end }) = timing.longest_pause
         && entries.len() > 2
     {
-        text += &format!(" The longest pause is {}, before {}.", format_duration(pause), written(end));
+        text += &format!(" The longest pause is {}, before {}.", format_duration(length), written(end));
     }
     text
 }

@@ -12,13 +12,14 @@ use tailwater_explore::level::{self, Level};
 use tailwater_explore::{fields, is_attribute};
 use tailwater_filter::label_name;
 use tailwater_filter::language::is_detected;
+use tailwater_meaning::id::CORRELATION_ID;
 use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use super::context::{self, ContextGroups};
-use super::pretty::{Layout, lay_out};
+use super::row::{RowText, sort_fields};
 use super::style::{Palette, SourceColour, SourceColours};
-use super::{OutputFormat, Screen, csv, escape};
+use super::{OutputFormat, Screen, csv, escape, terminal_width};
 
 /// The width up to which the column of sources grows with the longest name seen.
 const MAX_SOURCE_CELLS: usize = 24;
@@ -26,6 +27,8 @@ const MIN_SOURCE_CELLS: usize = 10;
 /// The text in place of an unknown time, as wide as a time of day.
 const UNDATED: &str = "     earlier";
 const LEVEL_CELLS: usize = 5;
+/// The lines of a terminal that the fields of a pretty row may fill. A pipe gets all fields.
+const PRETTY_LINES: usize = 2;
 /// Labels that may name the source, in order of preference.
 const SOURCE_LABELS: [&str; 9] =
     ["service_name", "service", "app", "container", "component", "job", "pod", "filename", "host"];
@@ -122,6 +125,8 @@ pub struct EntryRenderer {
     /// Set if the entries are matches with their context.
     pub context: Option<ContextGroups>,
     needs_header: bool,
+    /// The cells after which the fields of a pretty row are cut.
+    row_cells: usize,
     source_cells: usize,
     source_colours: SourceColours,
     text: String,
@@ -139,8 +144,10 @@ impl EntryRenderer {
             LabelDisplay::Source
         };
 
+        let width = terminal_width().filter(|_width| screen.out_is_terminal && !options.include_common_labels);
         Self {
             output: options.format,
+            row_cells: width.map_or(usize::MAX, |width| PRETTY_LINES * width),
             label_display,
             labels_in_json: !options.no_labels,
             palette: screen.out,
@@ -280,25 +287,23 @@ impl EntryRenderer {
         };
 
         let line = entry.line.trim_end();
-        let layout = lay_out(line, &fields::metadata(&entry.labels));
-        let Layout { statement, mut fields } =
-            layout.unwrap_or_else(|| Layout { statement: line.to_owned(), fields: Vec::new() });
+        let row = RowText::of(line, &fields::metadata(&entry.labels));
+        let statement = row.headline();
+        let RowText { context, mut fields, below, .. } = row;
         for pair in self.pretty_labels(&entry.labels, line) {
             let is_shown = fields.iter().any(|(name, value)| *value == *pair.value && label_name(name) == *pair.name);
             if !is_shown && !statement.ends_with(&format!(": {}", pair.value)) {
                 fields.push((pair.name.to_string(), pair.value.to_string()));
             }
         }
+        sort_fields(&mut fields);
         let (blocks, fields): (Vec<_>, Vec<_>) = fields.iter().partition(|(_, value)| value.trim_end().contains('\n'));
 
-        let statement = displayed(&statement, indent);
+        let statement = displayed(&format!("{statement}\n{below}"), indent);
         let (first, rest) = statement.split_at(statement.find('\n').unwrap_or(statement.len()));
         let _infallible = write!(self.text, "{}", palette.line(level, first));
-        for (index, (name, value)) in fields.into_iter().enumerate() {
-            let gap = if index == 0 && first.is_empty() { "" } else { "  " };
-            let name = palette.dim(escape::one_line(name) + "=");
-            let _infallible = write!(self.text, "{gap}{name}{}", displayed(value, 0));
-        }
+        let used = indent + first.width();
+        self.pretty_details(&fields, &context, first.is_empty(), self.row_cells.saturating_sub(used));
 
         if !rest.is_empty() {
             let _infallible = write!(self.text, "{}", palette.line(level, rest));
@@ -309,6 +314,30 @@ impl EntryRenderer {
         }
     }
 
+    /// Appends fields and context as far as they fit into `cells`.
+    fn pretty_details(&mut self, fields: &[&fields::Field], context: &str, is_first: bool, mut cells: usize) {
+        let named = fields.iter().map(|(name, value)| (escape::one_line(name) + "=", value.trim_end()));
+        let context = (!context.is_empty()).then(|| (escape::one_line(context), ""));
+
+        let mut gap = if is_first { "" } else { "  " };
+        for (name, value) in named.chain(context) {
+            let mut shown = String::new();
+            escape::display(value, 0, &mut shown);
+
+            // A further detail needs room for its gap and an ellipsis.
+            let width = gap.len() + name.width() + shown.width();
+            if width + "  …".width() > cells {
+                let cut = cut_to_cells(&format!("{name}{shown}  …"), cells.saturating_sub(gap.len()));
+                let _infallible = write!(self.text, "{gap}{}", self.palette.dim(cut));
+                return;
+            }
+
+            let _infallible = write!(self.text, "{gap}{}{shown}", self.palette.dim(name));
+            cells -= width;
+            gap = "  ";
+        }
+    }
+
     /// Returns the labels that follow the fields: those of the entry itself, and its instance.
     fn pretty_labels<'a>(&self, labels: &'a LabelSet, line: &str) -> Vec<&'a LabelPair> {
         // Most labels of a parser repeat what the row already says.
@@ -316,7 +345,9 @@ impl EntryRenderer {
         let written = if has_parsed { fields::parse(line).fields } else { Vec::new() };
         let is_repeated = |pair: &LabelPair| {
             let own = pair.name.trim_end_matches("_extracted");
-            is_detected(own) || written.iter().any(|(name, value)| *value == *pair.value && label_name(name) == own)
+            is_detected(own)
+                || (own == CORRELATION_ID && line.contains(&*pair.value))
+                || written.iter().any(|(name, value)| *value == *pair.value && label_name(name) == own)
         };
 
         let instance = INSTANCE_LABELS.into_iter().find(|name| labels.get(name).is_some());

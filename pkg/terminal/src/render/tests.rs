@@ -135,3 +135,25 @@ fn times_use_the_given_zone() {
     assert_eq!(times.rfc3339_nano(Timestamp(1)), "1970-01-01T02:00:00.000000001+02:00");
     assert_eq!(times.rfc3339_nano(Timestamp(i64::MIN)).len(), "1677-09-21T02:12:43.145224192+02:00".len());
 }
+
+#[test]
+fn pretty_text_begins_with_message_and_exception() {
+    let line =
+        "2026-01-02 10:00:00,123 ERROR [req-12345] not saved\nTraceback (most recent call last):\n  x\nKeyError: 'a'";
+    let id = LabelPair { name: CORRELATION_ID.into(), value: "req-12345".into(), category: Category::Metadata };
+    let entry = LogEntry { labels: LabelSet::from_pairs(vec![id]), ..entry(&[], line) };
+    let shown = text(&mut renderer(OutputFormat::Pretty, false), &entry);
+
+    assert_eq!(shown.lines().next().unwrap(), "00:00:01.500 ERROR -          not saved: KeyError: 'a'  [req-12345]");
+    assert_eq!(shown.lines().count(), 4);
+}
+
+#[test]
+fn pretty_fields_end_with_their_room() {
+    let mut pretty = renderer(OutputFormat::Pretty, false);
+    for cells in 40..80 {
+        pretty.row_cells = cells;
+        let shown = text(&mut pretty, &entry(&[], &format!("msg=done{}", " name=value".repeat(20))));
+        assert!(shown.ends_with("…\n") && shown.trim_end().width() <= cells, "{shown}");
+    }
+}

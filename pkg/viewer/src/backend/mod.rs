@@ -12,7 +12,7 @@ use tailwater_client::tail::event::TailEvent;
 use tailwater_client::{ClientError, Endpoint, Error, HttpClient};
 use tailwater_explore::Server;
 use tailwater_explore::counts::{Counts, Steps};
-use tailwater_filter::language::Schema;
+use tailwater_filter::language::{Schema, Term};
 use tailwater_terminal::Screen;
 use tailwater_terminal::report::print_warning;
 use tokio::sync::mpsc;
@@ -81,6 +81,8 @@ pub(crate) enum Event {
         values: Vec<String>,
     },
     Alert(Box<Line>),
+    /// No line has a typed phrase, but these terms with its words find some.
+    Words(Vec<Term>),
     /// A sentence for the status line.
     Note(String),
     Failed(RequestError),

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tailwater_explore::steps::{SECOND, round_down};
+use tailwater_model::Timestamp;
 use tailwater_model::format::capture::{count, number};
 use tailwater_terminal::render::source_name;
+use tailwater_terminal::row::RowText;
 use tailwater_terminal::style::SourceColour;
 
 use super::pretty::laid_out;
@@ -20,16 +22,15 @@ use crate::time::now;
 const MAX_SHOWN_BYTES: usize = 16 << 10;
 /// The display limit of an opened line.
 const MAX_OPENED_BYTES: usize = 256 << 10;
+/// A longer entry is shown as it is written, because each frame reads it again.
+const MAX_READ_BYTES: usize = 64 << 10;
 const MIN_SOURCE_CELLS: usize = 4;
 const MAX_SOURCE_CELLS: usize = 16;
 const COLUMN_CELLS: usize = 12;
 const MAX_COLUMN_BYTES: usize = 200;
 /// The lines around the view whose sources decide the width of that column.
 const SAMPLE_LINES: usize = 500;
-/// The lines of a closed entry that are always shown.
-const LEADING_LINES: usize = 2;
-/// The rows of a closed entry up to which it also shows the lines that match the search.
-const MAX_HIT_ROWS: usize = 8;
+
 const LOSS: Style = coloured(AnsiColor::Red).bold();
 
 // The widths from which a screen shows these parts.
@@ -196,54 +197,51 @@ impl<'a> Layout<'a> {
         with_rules
     }
 
-    /// Lays out the text of an entry. A closed one shows its first lines and those with a match.
+    /// Lays out the text of an entry. A closed one has two rows at most, unless lines are wrapped.
     fn entry_text(&self, entry: Range<usize>, cells: usize, is_opened: bool) -> Vec<Row> {
         let metadata = self.log.window.lines[entry.start].metadata();
         let lines = self.log.window.lines.range(entry);
         // An empty line has one part too.
-        let parts = lines.flat_map(|line| line.text.lines().chain(line.text.is_empty().then_some("")));
-        let is_hit = |part: &str| self.log.search.as_ref().is_some_and(|search| search.regex.is_match(part));
-
-        let mut rows = Vec::new();
-        let mut hidden = 0;
-        for (index, part) in parts.enumerate() {
-            if is_opened || index < LEADING_LINES || (rows.len() < MAX_HIT_ROWS && is_hit(part)) {
-                let metadata = if index == 0 { &metadata[..] } else { &[] };
-                rows.extend(self.text_rows(part, metadata, cells, is_opened));
-            } else {
-                hidden += 1;
-            }
+        let parts: Vec<_> =
+            lines.flat_map(|line| line.text.lines().chain(line.text.is_empty().then_some(""))).collect();
+        if is_opened {
+            let rows = parts.iter().map(|part| self.highlighted(as_written(part, MAX_OPENED_BYTES)));
+            return rows.flat_map(|row| row.wrapped(cells)).collect();
         }
 
-        if !is_opened && rows.len() > self.height.max(2) - 1 {
-            let kept = self.height.max(3) - 2;
-            hidden += rows.len() - kept;
-            rows.truncate(kept);
+        // One row needs only the start of a line, even with wide signs and colour codes.
+        let Settings { wraps, lays_out, scroll, .. } = *self.settings;
+        let max_bytes = if wraps { MAX_SHOWN_BYTES } else { (8 * (scroll + cells) + 200).min(MAX_SHOWN_BYTES) };
+        let is_readable = lays_out && parts.iter().map(|part| part.len()).sum::<usize>() <= MAX_READ_BYTES;
+        let text = is_readable.then(|| RowText::of(&parts.join("\n"), &metadata));
+        let (first, further) = match &text {
+            Some(text) => (laid_out(text, max_bytes), text.below.lines().collect()),
+            None => (as_written(parts[0], max_bytes), parts[1..].to_vec()),
+        };
+
+        let first = self.highlighted(first);
+        let mut rows = if wraps { first.wrapped(cells) } else { vec![first.scrolled(scroll).cut(cells)] };
+        if rows.len() > self.height.max(2) - 1 {
+            let cut = rows.split_off(self.height.max(3) - 2);
+            rows.push(Row::of(&more_text(cut.len() + further.len(), cells), DIM));
+            return rows;
         }
-        if hidden > 0 {
-            rows.push(Row::of(&format!("… {} more, Enter opens", number(hidden as u64)), DIM));
+
+        let hit = self.log.search.as_ref().and_then(|search| further.iter().find(|part| search.regex.is_match(part)));
+        let exception = text.as_ref().and_then(|text| text.exception.as_deref());
+        if let Some(second) = hit.copied().or(exception).or(further.first().copied()) {
+            let second = self.highlighted(as_written(second, max_bytes)).scrolled(scroll);
+            let more = Row::of(&more_text(further.len().saturating_sub(1), cells.saturating_sub(second.width())), DIM);
+            rows.push(second.cut(cells.saturating_sub(more.width())).then(more));
         }
         rows
     }
 
-    fn text_rows(&self, text: &str, metadata: &[(&str, &str)], cells: usize, is_opened: bool) -> Vec<Row> {
-        let Settings { wraps, lays_out, scroll, .. } = *self.settings;
-        let max_bytes = if is_opened {
-            MAX_OPENED_BYTES
-        } else if wraps {
-            MAX_SHOWN_BYTES
-        } else {
-            // One row needs only the start of a line, even with wide signs and colour codes.
-            (8 * (scroll + cells) + 200).min(MAX_SHOWN_BYTES)
-        };
-
-        let pretty = if lays_out && !is_opened { laid_out(text, metadata, max_bytes) } else { None };
-        let mut row = pretty.unwrap_or_else(|| as_written(text, max_bytes));
-        if let Some(search) = &self.log.search {
-            row = row.highlighted(&search.regex);
+    fn highlighted(&self, row: Row) -> Row {
+        match &self.log.search {
+            Some(search) => row.highlighted(&search.regex),
+            None => row,
         }
-
-        if wraps || is_opened { row.wrapped(cells) } else { vec![row.scrolled(scroll).cut(cells)] }
     }
 
     /// Lays out the columns before the text.
@@ -272,14 +270,21 @@ impl<'a> Layout<'a> {
     fn time(&self, index: usize) -> String {
         let lines = &self.log.window.lines;
         let time = lines[index].time;
-        let after = |earlier: usize| {
-            let text = format!("+{:.3} s", time.since(lines[earlier].time).as_secs_f64());
+        let after = |earlier: Timestamp| {
+            let text = format!("+{:.3} s", time.since(earlier).as_secs_f64());
             format!("{text:>12}")
         };
 
         match self.settings.clock {
-            Clock::Local if self.log.followed_id().is_some() && !self.log.window.has_older => after(0),
-            Clock::SinceLast => after(index.saturating_sub(1)),
+            Clock::Local if self.log.followed_id().is_some() && !self.log.window.has_older => {
+                let start = self.log.request_start().unwrap_or(time);
+                if lines[index].has_whole_second() {
+                    format!("{:>12}", format!("~{:.0} s", time.since(start).as_secs_f64()))
+                } else {
+                    after(start)
+                }
+            }
+            Clock::SinceLast => after(lines[index.saturating_sub(1)].time),
             Clock::Ago => format!("{:>12}", short_length(now().since(time)) + " ago"),
             _ if self.width < MILLISECONDS_WIDTH => self.settings.format(time, "%T"),
             _ => {
@@ -342,6 +347,16 @@ impl<'a> Layout<'a> {
             rows.push(rule(&format!("new day, {day}"), BOLD));
         }
         rows
+    }
+}
+
+/// Counts hidden lines, in a short form if `cells` have no room for the long one.
+fn more_text(lines: usize, cells: usize) -> String {
+    let long = format!("  … {} more, Enter opens", number(lines as u64));
+    match lines {
+        0 => String::new(),
+        _ if long.chars().count() <= cells => long,
+        _ => format!("  +{}", number(lines as u64)),
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) use self::row::Charset;
 use self::row::{BOLD, DIM, PLAIN, Row, coloured};
 pub(crate) use self::settings::{Clock, Settings};
 use crate::app::{App, Mode, Screen};
+use crate::kinds;
 use crate::log::Log;
 use crate::route::DEFAULT_SINCE;
 use crate::tty::Size;
@@ -125,6 +126,9 @@ fn term_text(term: &Term, service_label: &str) -> String {
         Term::Field { name, op: Operator::EQUAL, values } if name == service_label => values.join(" "),
         Term::Field { name, op: Operator::Match(op @ (MatchOp::Eq | MatchOp::Neq)), values } if name == SHAPE => {
             format!("{}like \"{}\"", if *op == MatchOp::Eq { "" } else { "not " }, values.join("\", \""))
+        }
+        Term::Field { name, op: Operator::Match(op), values } if name == SHAPE => {
+            format!("{}like \"{}\"", if *op == MatchOp::Re { "" } else { "not " }, kinds::title(&values.concat()))
         }
         Term::Pattern(pattern) if pattern.kind == Kind::Anywhere => {
             format!("{}: /{}", if pattern.is_negated { "HIDE" } else { "GREP" }, pattern.value)

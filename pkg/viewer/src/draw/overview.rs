@@ -4,12 +4,13 @@ use tailwater_explore::counts::{errors_of, lines_of};
 use tailwater_explore::rise::Rise;
 use tailwater_filter::ranks::ERROR;
 use tailwater_model::format::capture::{count, number};
-use tailwater_terminal::pretty::statement;
+use tailwater_terminal::row::RowText;
 
 use super::chart::{Chart, legend};
 use super::dialog::marks;
 use super::row::{BOLD, DIM, PLAIN, Row};
 use super::{LEVEL_STYLES, Settings, length_text};
+use crate::line::Line;
 use crate::overview::{Overview, Service, Summary};
 
 const MAX_NAME_CELLS: usize = 24;
@@ -43,7 +44,8 @@ pub(super) fn draw(overview: &Overview, settings: &Settings, width: usize, heigh
     let widest_name = summary.services.iter().map(|service| Row::of(&service.name, PLAIN).width()).max().unwrap_or(0);
     let name_cells = widest_name.max(summary.label.len()).min(MAX_NAME_CELLS).min(width / 3);
     let label = Row::of(&summary.label, DIM).fitted(name_cells);
-    rows.push(Row::of("   ", PLAIN).then(label).with("  errors/min  lines/s", DIM));
+    let titles = if summary.has_totals { "      errors        lines" } else { "  errors/min  lines/s" };
+    rows.push(Row::of("   ", PLAIN).then(label).with(titles, DIM));
 
     // On a low screen, the first rows make room for one service.
     let excess = (rows.len() + 1).saturating_sub(height).min(rows.len());
@@ -72,11 +74,16 @@ fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize)
         let curve = Chart::new(&summary.steps, summary.range, summary.step, width / 4).row(errors_of, None);
         let time = |time| settings.format(time, "%T");
         let rise = match &summary.rise {
-            Some(Rise { time: first, service, end: None }) => {
-                format!("a rise since {}, first in {service}", time(*first))
+            Some(Rise { time: first, services, end: None }) => {
+                format!("a rise since {}, first in {}", time(*first), origins(services))
             }
-            Some(Rise { time: first, service, end: Some(end) }) => {
-                format!("a rise from {} to about {} is over; it began in {service}", time(*first), time(*end))
+            Some(Rise { time: first, services, end: Some(end) }) => {
+                format!(
+                    "a rise from {} to about {} is over; it began in {}",
+                    time(*first),
+                    time(*end),
+                    origins(services)
+                )
             }
             None => String::new(),
         };
@@ -89,8 +96,8 @@ fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize)
             rows.extend([head, rise]);
         }
 
-        for (shape, lines) in &summary.shapes {
-            rows.push(Row::of(&format!("{:>7}  ", number(*lines)), DIM).with(shape, PLAIN));
+        for kind in &summary.kinds {
+            rows.push(Row::of(&format!("{:>7}  ", number(kind.lines)), DIM).with(&kind.text, PLAIN));
         }
         if let Some(sample) = summary.sample {
             rows.push(Row::of(&format!("{:7}  among the newest {}", "", number(sample as u64)), DIM));
@@ -104,17 +111,34 @@ fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize)
     rows
 }
 
+fn origins(services: &[String]) -> String {
+    match services {
+        [others @ .., last] if !others.is_empty() => format!("{} and {last} together", others.join(", ")),
+        _ => services.concat(),
+    }
+}
+
 /// Draws the rates of a service, its curve and its newest line.
 fn figures(service: &Service, summary: &Summary, width: usize) -> Row {
     let error_style = if service.errors_per_minute > 0.0 { LEVEL_STYLES[ERROR] } else { DIM };
-    let rates = Row::of(&format!("{:>12}", rate(service.errors_per_minute)), error_style)
-        .with(&format!("{:>9}  ", rate(service.lines_per_second)), PLAIN);
+    let rates = if summary.has_totals {
+        let lines = number(service.steps.values().map(lines_of).sum());
+        Row::of(&format!("{:>12}", number(service.errors)), error_style).with(&format!("{lines:>13}  "), PLAIN)
+    } else {
+        Row::of(&format!("{:>12}", rate(service.errors_per_minute)), error_style)
+            .with(&format!("{:>9}  ", rate(service.lines_per_second)), PLAIN)
+    };
 
     let chart = Chart::of_whole_bars(&service.steps, summary.range, summary.step, CURVE_CELLS);
     let curve = chart.row(lines_of, None).fitted(CURVE_CELLS);
 
-    let text = service.newest.as_ref().map(|line| statement(&line.reading())).unwrap_or_default();
+    let text = service.newest.as_ref().map(newest_text).unwrap_or_default();
     rates.then(curve).with("  ", PLAIN).with(&text[..text.floor_char_boundary(4 * width)], DIM)
+}
+
+fn newest_text(line: &Line) -> String {
+    let headline = RowText::of(&line.text, &line.metadata()).headline();
+    if headline.is_empty() { line.reading().message } else { headline }
 }
 
 fn rate(value: f64) -> String {

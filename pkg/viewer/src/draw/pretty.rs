@@ -1,33 +1,33 @@
 //! Rows for reading: the message first, then the error, then the other fields.
 
-use tailwater_terminal::pretty::{Layout, lay_out};
+use tailwater_terminal::row::RowText;
 
 use super::lines::prefix;
 use super::row::{DIM, PLAIN, Row};
 
-/// Returns `None` if the text stays as it is. The row ends at about `max_bytes`.
-pub(super) fn laid_out(text: &str, metadata: &[(&str, &str)], max_bytes: usize) -> Option<Row> {
-    let Layout { statement, fields } = lay_out(text, metadata)?;
+/// Returns the first row of an entry, which ends at about `max_bytes`.
+pub(super) fn laid_out(text: &RowText, max_bytes: usize) -> Row {
+    let RowText { statement, fields, context, .. } = text;
 
-    let shown = prefix(&statement, max_bytes);
+    let shown = prefix(statement, max_bytes);
     let mut row = Row::of(shown, PLAIN);
     if shown.len() < statement.len() {
-        return Some(row.with(" …", DIM));
+        return row.with(" …", DIM);
     }
 
-    for (name, value) in &fields {
+    for (name, value) in fields {
         if row.width() > max_bytes {
-            return Some(row.with(" …", DIM));
+            return row.with(" …", DIM);
         }
 
         let gap = if row.width() == 0 { "" } else { "  " };
         let shown = prefix(value, max_bytes);
         row = row.with(&format!("{gap}{name}="), DIM).with(shown, PLAIN);
         if shown.len() < value.len() {
-            return Some(row.with(" …", DIM));
+            return row.with(" …", DIM);
         }
     }
-    Some(row)
+    if context.is_empty() { row } else { row.with("  ", PLAIN).with(prefix(context, max_bytes), DIM) }
 }
 
 #[cfg(test)]
@@ -35,8 +35,8 @@ mod tests {
     use super::*;
     use crate::draw::Charset;
 
-    fn shown(text: &str, metadata: &[(&str, &str)]) -> Option<String> {
-        laid_out(text, metadata, 1000).map(|row| row.encode(1000, Charset::MONOCHROME))
+    fn shown(text: &str, metadata: &[(&str, &str)]) -> String {
+        laid_out(&RowText::of(text, metadata), 1000).encode(1000, Charset::MONOCHROME)
     }
 
     #[test]
@@ -52,13 +52,13 @@ mod tests {
             (r#"{"t":{"$date":"2023-11-14T22:13:20Z"},"msg":"not saved: full","err":"full"}"#, "not saved: full"),
             ("level=info a=1 b=2", "a=1  b=2"),
         ] {
-            assert_eq!(shown(text, &[]).unwrap(), row);
+            assert_eq!(shown(text, &[]), row);
         }
     }
 
     #[test]
     fn text_gets_the_error_of_its_metadata() {
-        assert_eq!(shown("mail failed", &[("exception_message", "SMTP 421")]).unwrap(), "mail failed: SMTP 421");
-        assert_eq!(shown("mail failed", &[]), None);
+        assert_eq!(shown("mail failed", &[("exception_message", "SMTP 421")]), "mail failed: SMTP 421");
+        assert_eq!(shown("mail failed", &[]), "mail failed");
     }
 }

@@ -131,7 +131,7 @@ fn without_following(log: &Log, settings: &Settings) -> Option<Row> {
 
     let lines = count(log.matched(), "line");
     if let Some(id) = log.followed_id()
-        && let Some((first, last)) = log.window.edge(Side::Older).zip(log.window.edge(Side::Newer))
+        && let Some((first, last)) = log.request_start().zip(log.window.edge(Side::Newer))
     {
         return Some(Row::of(&format!("{id}: {lines} in {:.3} s", last.since(first).as_secs_f64()), BOLD));
     }
