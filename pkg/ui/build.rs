@@ -60,7 +60,7 @@ fn build() -> Result<(), Box<dyn Error>> {
         scripts.extend(link::scripts(Entries { bases: &[worker], parts: &[] }, &read)?);
     }
     for (name, script) in scripts {
-        files.insert(name, link::without_blanks(&script));
+        files.insert(name, link::compact(&script));
     }
 
     let mut hasher = Xxh3::new();

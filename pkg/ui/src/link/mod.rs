@@ -1,12 +1,13 @@
 //! The linker of the build script. It turns many small sources into few files, so that the page
 //! loads with few requests. It reads lines, not a grammar, and refuses forms that it does not know.
 
-mod blanks;
+mod compact;
 mod module;
 mod script;
 mod style;
+mod tokens;
 
-pub(crate) use self::blanks::without_blanks;
+pub(crate) use self::compact::compact;
 pub(crate) use self::script::{Entries, scripts};
 pub(crate) use self::style::style_sheet;
 

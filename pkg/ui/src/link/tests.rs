@@ -92,13 +92,17 @@ fn code_that_resembles_comments_or_imports_stays() {
 }
 
 #[test]
-fn blanks_go_only_where_they_mean_nothing() {
+fn compact_scripts_keep_their_tokens() {
     for (script, expected) in [
-        ("const a = f(b - -1, {\nc: 'x, \\' = \"',\n});\n", "const a=f(b - -1,{c:'x, \\' = \"',});"),
-        ("if (a) return\nb ? c : d\n", "if(a)return\nb?c:d\n"),
-        ("a = / , '/; // b,\nc = `d = ${e} `;\n", "a=/ , '/; // b,\nc=`d = ${e} `;\n"),
+        ("f(\n'a , \\' b',\n/** c */ (d), [ , ],\n);\n", "f('a , \\' b',(d),[,]);"),
+        ("a = b + +c - -d / (2);\nreturn\ne\n.f", "a=b+ +c- -d/(2);return\ne.f"),
+        ("a = / , [/]'/g; // b,\nc = `d = ${e ? `f ${g}` : { h }} `;", "a=/ , [/]'/g;c=`d = ${e?`f ${g}`:{h}} `;"),
+        (
+            "(() => { const A = 1; const B = `A${A}`; f(...A, c.A, this.#long); return { B }; })(); A",
+            "(()=>{const $0=1;const B=`A${$0}`;f(...$0,c.A,this.#$0);return{B};})();A",
+        ),
     ] {
-        assert_eq!(without_blanks(script), expected);
+        assert_eq!(compact(script), expected);
     }
 }
 
