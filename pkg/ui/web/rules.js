@@ -2,6 +2,7 @@
 
 import { openRuleForm } from './rules/form.js';
 import { RuleList } from './rules/list.js';
+import { openNewErrors } from './rules/new-errors.js';
 import { subjectOf } from './rules/subject.js';
 
 /** @import { Api } from './common/api.js' */
@@ -16,3 +17,5 @@ export const rulesScreen = (screen) => new RuleList(screen);
  * @param {Origin} origin
  */
 export const alertOn = (api, origin) => openRuleForm(api, subjectOf(origin));
+
+export const tellOfNewErrors = openNewErrors;

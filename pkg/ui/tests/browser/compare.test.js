@@ -189,6 +189,34 @@ test('another baseline stays in the link', async (t) => {
   await tab.sees('.headline', /^There are no lines here, but [\d,]+ in /);
 });
 
+test('young logs are compared from their first line, and the page says so', async (t) => {
+  const tab = await Tab.create(browser, t);
+  await openComparison(tab, 'none', { from: end - 60 * MINUTE });
+  await tab.sees('.headline', HEADLINES.none);
+  await tab.sees('.comparison .banner', /^These logs begin at .*, so the time before is left out\.$/);
+});
+
+test('routes with names are one row, which leads to its lines', async (t) => {
+  /** @type {Value[]} */
+  const values = Array.from({ length: 1200 }, (_, n) => {
+    const ms = range.from + 1000 * n;
+    const name = [n % 11, n % 7].map((letter) => 'ghjklmnpqrs'[letter]).join('u');
+    const path = n % 4 ? '/' : `/users/${name}/cart`;
+    const status = path !== '/' && ms >= incident.from && ms < incident.to ? 500 : 200;
+    return [nanos(ms), `10.0.0.1 - - [01/Mar/2026:10:00:00 +0000] "GET ${path} HTTP/1.1" ${status} 13 "-" "curl"`];
+  });
+  await server.push('web', values, 'carts');
+
+  const tab = await Tab.create(browser, t);
+  await openComparison(tab, 'carts');
+  await tab.sees('.headline', /^Most of all URL=\/users\/…\/cart and level=error: /);
+  await tab.page.locator('tr.chosen').getByRole('button', { name: 'not this' }).click();
+  await tab.sees('.status', /here180 lines/);
+  await openComparison(tab, 'carts');
+  await tab.page.locator('tr.chosen a').click();
+  await hasLines(tab, 60);
+});
+
 test('samples, warnings and failures are told', async (t) => {
   const tab = await Tab.create(browser, t);
   await tab.page.route(COMPARE, async (route) => {
@@ -276,7 +304,7 @@ test('live patterns stay fresh with few requests, and keep the focus', async (t)
 test('rarer patterns are counted, and listed on request', async (t) => {
   const word = (/** @type {number} */ n) =>
     [n % 12, Math.floor(n / 12)].map((letter) => 'ghjklmnpqrst'[letter]).join('u');
-  const texts = Array.from({ length: 130 }, (_, n) => `task ${word(n)} is late`);
+  const texts = Array.from({ length: 130 }, (_, n) => Array(4).fill(word(n)).join(' '));
   await server.push(
     'tasks',
     texts.map((text) => [nanos(end - 1000), text]),

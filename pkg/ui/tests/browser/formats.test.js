@@ -63,14 +63,14 @@ async function logqlOf(tab) {
 
 test('one error is one group in any format, and leads to its lines', async (t) => {
   const tab = await (await Tab.create(browser, t)).overview(server);
-  await tab.sees('.shapes li', /^3\w+ \+1charge … failed: db downfrom .*\n/);
-  await tab.sees('.shapes li', /^1paycharge … failed: card declinedfrom /m);
-  await tab.sees('.shapes li', /^1mailemail not sent: SMTP busyfrom /m);
-  await tab.sees('.services .newest', /ERROR GET \/cart 502$/m);
+  await tab.sees('.shapes li', /^3\w+ \+1newcharge … failed: db downfrom .*\n/);
+  await tab.sees('.shapes li', /^1paynewcharge … failed: card declinedfrom /m);
+  await tab.sees('.shapes li', /^1mailnewemail not sent: SMTP busyfrom /m);
+  await tab.sees('.services .newest', /ERROR GET \/cart 502 /m);
   await tab.page.locator('.shapes li a').first().click();
   await tab.shows(3);
   await tab.sees('.chip', /like “charge … failed: db down”/);
-  await tab.sees('.log .text', /^charge 1 failed: db down hostname=pay-1\nerr.stack: Error: lost/m);
+  await tab.sees('.log .text', /^charge 1 failed: db down hostname=pay-1$/m);
 });
 
 test('hiding takes the shape of the chosen line', async (t) => {

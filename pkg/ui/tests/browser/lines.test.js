@@ -32,7 +32,8 @@ async function scrollThrough(last) {
     for (const { row, text, box } of rows.slice(known + 1)) {
       const above = row.previousElementSibling?.getBoundingClientRect().bottom ?? box.top;
       const content = /** @type {Element} */ (row.querySelector('.text'));
-      if (Math.abs(above - box.top) > 0.5 || content.scrollHeight > content.clientHeight + 4)
+      const isFull = content.clientHeight >= 2 * Number.parseFloat(getComputedStyle(content).lineHeight) - 1;
+      if (Math.abs(above - box.top) > 0.5 || (!isFull && content.scrollHeight > content.clientHeight + 4))
         faults.push(`misplaced: ${text}`);
       texts.push(text);
       waited = 0;
@@ -129,7 +130,7 @@ test('hostile lines and labels stay text', async (t) => {
     .on(
       'request',
       (request) =>
-        /^\/(ui|loki|prometheus)\//.test(new URL(request.url()).pathname) || tab.problems.push(request.url()),
+        /^\/(ui|api|loki|prometheus)\//.test(new URL(request.url()).pathname) || tab.problems.push(request.url()),
     );
   const isHarmless = async () => {
     assert.equal(
@@ -223,7 +224,7 @@ test('a stack trace stays together, and opens whole under a level filter', async
   );
   await server.pushTexts({ app: 'other', kind: 'trace' }, ['in between'], time - 47);
   const tab = await (await Tab.create(browser, t)).follow(server, 'kind=trace');
-  await tab.sees('.text, .unfold', /^failed\n {2}at one\n3 more lines\nin between$/);
+  await tab.sees('.text, .unfold', /^failed\n4 more lines\nin between$/);
   await tab.press('1');
   await tab.shows(1);
   await tab.press('Enter');

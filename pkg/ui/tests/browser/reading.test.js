@@ -103,7 +103,7 @@ test('columns stay in the link, replace the other fields, and belong to their se
   await tab.sees('.log .line:last-child :is(.cells, .text)', /^\/r0 2494 \nserved$/);
   await assertAccessible(tab);
   await tab.click('Whole lines');
-  await tab.sees('.log .line:last-child .text', /^served n=2499 route=\/r0 took=2494$/);
+  await tab.sees('.log .line:last-child .text', /^served took=2494 n=2499 route=\/r0$/);
   assert.equal(paramsOf(tab).get('lines.text'), 'whole');
 
   await tab.click('took');

@@ -142,8 +142,8 @@ test('groups count all errors, not the newest, and tell their first times', asyn
 
   const tab = await Tab.create(browser, t);
   await tab.page.goto(`${server.url}/ui/?tenant=many`);
-  await tab.sees('.shapes li', new RegExp(`^1,500diskdisk is fullfrom .*${clock(start)}\n400apicart failed`));
-  await tab.sees('.shapes li', /^1dbFATALout of memory/m);
+  await tab.sees('.shapes li', new RegExp(`^1,500disknewdisk is fullfrom .*${clock(start)}\n400apinewcart failed`));
+  await tab.sees('.shapes li', /^1dbnewFATALout of memory/m);
   await tab.sees('.shapes h2', /^What they say$/);
   await tab.page.getByRole('link', { name: 'and 450 other errors' }).click();
   await tab.sees('h1', /^7 patterns in 3,001 lines$/);

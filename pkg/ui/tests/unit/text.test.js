@@ -1,7 +1,7 @@
 // Layout, colours and ids of lines.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { escapeControls, safeJson } from '../../web/common/controls.js';
 import { csvCell } from '../../web/common/csv.js';
@@ -22,12 +22,32 @@ const runsOf = (text) => present([lineOf(text)], { layout: true, maxLines: 9, ma
 test('a folded traceback of Python shows its exception', () => {
   const frames = ['  File "a.py", line 1, in f', '    g()', '  File "a.py", line 5, in g'];
   /** @param {string[]} lines */
-  const folded = (lines) => present([lineOf(lines.join('\n'))], { layout: true, maxLines: 2, maxLength: 999 });
+  const folded = (lines) => present([lineOf(lines.join('\n'))], { layout: true, maxLines: 1, maxLength: 999 });
 
   const python = folded(['Traceback (most recent call last):', ...frames, 'KeyError: 1']);
-  assert.equal(textOf(python.runs), 'Traceback (most recent call last):\nKeyError: 1');
-  assert.equal(python.hiddenLines, 3);
-  assert.equal(textOf(folded(['failed', ...frames, 'done']).runs), `failed\n${frames[0]}`);
+  assert.equal(textOf(python.runs), 'Traceback (most recent call last): KeyError: 1');
+  assert.equal(python.hiddenLines, 4);
+  assert.equal(textOf(folded(['failed', ...frames, 'done']).runs), 'failed');
+});
+
+test('rows begin as in the terminal', () => {
+  for (const { line, start, rest } of JSON.parse(readFileSync(new URL('../row-cases.json', import.meta.url), 'utf8'))) {
+    assert.equal(textOf(runsOf(line)).split('\n')[0], `${start} ${rest}`.trim());
+  }
+});
+
+test('rows of common formats begin with their message', () => {
+  const folder = new URL('../../../../integration/formats/', import.meta.url);
+  for (const name of readdirSync(folder).filter((file) => file.endsWith('.json'))) {
+    const { text, entries } = JSON.parse(readFileSync(new URL(name, folder), 'utf8'));
+    const lines = text.split('\n');
+    for (const { lines: count, message, error } of entries) {
+      const [row] = textOf(runsOf(lines.splice(0, count).join('\n'))).split('\n');
+      // A message may have quotes or a level of its own, and a crash has only its error.
+      const at = row.indexOf((message ?? '').replace(/^WARNING /, ''));
+      assert(at === 0 || at === 1 || (message === error && at > 0), `${name}: ${row}`);
+    }
+  }
 });
 
 test('the layout puts the message first and changes no value', () => {

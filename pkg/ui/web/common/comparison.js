@@ -1,6 +1,7 @@
 // The server's comparison of two spans of time. docs/api.md describes the response.
 
 import { ROUTE } from './request.js';
+import { shapeTitle } from './shapes.js';
 import { SECOND, toTs } from './time.js';
 
 /** @import { Api } from './api.js' */
@@ -9,12 +10,15 @@ import { SECOND, toTs } from './time.js';
  * The milliseconds from `from` to before `to`.
  * @typedef {{ from: number, to: number }} Span
  */
-/** @typedef {{ name: string, op: '=' | '!=' | '>=' | '<', value: string }} Condition */
+/** @typedef {{ name: string, op: '=' | '=~' | '!=' | '>=' | '<', value: string, text?: string }} Condition */
+/** @typedef {{ seconds: number, lines: number, start?: string }} Side */
 /** @typedef {{ lines: number, baseline_lines: number, query: string }} Counted */
-/** @typedef {Counted & { conditions: Condition[] }} FieldRow */
+/** @typedef {Counted & { conditions: Condition[], weak?: boolean }} FieldRow */
 /**
  * @typedef {Counted & {
  *   shape: string,
+ *   pattern?: string | null,
+ *   new?: boolean | null,
  *   level: string,
  *   change: 'new' | 'more' | 'fewer' | 'gone' | 'same',
  *   first: string | null,
@@ -25,8 +29,8 @@ import { SECOND, toTs } from './time.js';
 
 /**
  * @typedef {object} Comparison
- * @property {{ seconds: number, lines: number }} range
- * @property {{ seconds: number, lines: number }} baseline
+ * @property {Side} range
+ * @property {Side} baseline
  * @property {{ list: 'fields' | 'messages', index: number } | null} best
  * @property {FieldRow[]} fields
  * @property {string[]} same_fields
@@ -46,6 +50,7 @@ import { SECOND, toTs } from './time.js';
  * @property {Span[]} [exclude]
  * @property {number} [limit]
  * @property {number} [step]
+ * @property {string} [new] marks the kinds that did not occur for so long before
  * @property {'fields' | 'messages'} [only]
  */
 
@@ -64,7 +69,17 @@ export async function compare(api, { range, baseline, exclude = [], step, ...res
     exclude: exclude.map(({ from, to }) => `${toTs(from)},${toTs(to)}`),
   };
   const { data, warnings = [] } = await api.json('../../../api/v1/compare', params, () => {});
-  return { ...data, warnings };
+  const { kinds, kinds_total, best } = data;
+  if (!kinds) return { ...data, warnings };
+
+  // Kinds take the place of shapes, unless the server is too old to have them.
+  return {
+    ...data,
+    warnings,
+    messages: kinds,
+    messages_total: kinds_total,
+    best: best && { ...best, index: best.kind ?? best.index },
+  };
 }
 
 /**
@@ -80,4 +95,6 @@ export const fieldName = ({ name }) => (name === 'detected_level' ? 'level' : na
 
 /** @param {FieldRow} row */
 export const conditionsTitle = ({ conditions }) =>
-  conditions.map(({ name, op, value }) => fieldName({ name }) + op + (value || '""')).join(' and ');
+  conditions
+    .map(({ name, op, value, text }) => fieldName({ name }) + (text ? `=${shapeTitle(text)}` : op + (value || '""')))
+    .join(' and ');

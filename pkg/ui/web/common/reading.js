@@ -11,12 +11,13 @@ const MESSAGE_NAMES = 'msg message m renderedmessage shortmessage event body tex
 const TEMPLATE_NAMES = ['mt', 'messagetemplate'];
 const ERROR = /^(err|error|exception|exc|ex|excinfo|thrown|throwable)$/;
 const ERROR_MESSAGE = /^((err|error)(message|msg)|exceptionmessage)$/;
-export const TRACEBACK = 'Traceback (most recent call last):';
+const TRACEBACK = 'Traceback (most recent call last):';
 const TRACE = /^(stack|stacktrace|traceback|backtrace|errorstack|(error|exception)stacktrace)$/;
 /** Values that say that there is no error, and lists. */
 const NO_ERROR = /^(|null|nil|<nil>|None|false|true|0|-|\{\}|\[\]|\[["{].*\])$/s;
 const HEADLINE =
   /^(?:[\w.$\\:]{0,200}[.$\\:])?(\w{0,80}(?:Exception|Error|Throwable|Fault|Interrupt|Failure))(?: ?[([][^)\]]*[)\]])?(?:: (.*)|:?)$/;
+const AFTER_FRAMES = /^(?:[\w.]{1,200}\.)?(\w+)(?:: (.*))?$/m;
 const HOLE = /\{\{|\}\}|\{[@$]?([^{}:,]*)(?:[:,][^{}]*)?\}/g;
 const MAX_HEADLINE_LINES = 12;
 const MAX_HOLES = 32;
@@ -37,15 +38,25 @@ const parentOf = ([name, , key]) =>
   );
 
 /**
- * The message of the exception in a text, or else its type.
+ * The type of the exception in a text, and its message if it has one.
  * @param {string} text
  */
-function headline(text) {
-  // Python names it after the frames.
-  const lines = text.includes(TRACEBACK) ? text.split('\n').reverse() : text.trim().split('\n', MAX_HEADLINE_LINES);
-  const [, kind, message] = lines.map((line) => HEADLINE.exec(line.trimEnd())).find(Boolean) ?? [];
-  return message || kind;
+export function exceptionIn(text) {
+  // Python names it after the frames, and any name may be that of an exception there.
+  const traceback = text.lastIndexOf(TRACEBACK);
+  const found =
+    traceback >= 0
+      ? AFTER_FRAMES.exec(text.slice(traceback))
+      : text
+          .trim()
+          .split('\n', MAX_HEADLINE_LINES)
+          .map((line) => HEADLINE.exec(line.trim()))
+          .find(Boolean);
+  return found?.slice(1).filter(Boolean) ?? [];
 }
+
+/** @param {string} text */
+const headline = (text) => exceptionIn(text).at(-1);
 
 /**
  * @param {Field[]} all

@@ -67,3 +67,12 @@ export function requestInText(text) {
   const written = REQUEST_LINE.exec(request);
   return written ? { method: written[1], path: written[2] ?? '', status } : { method: '', path: request, status };
 }
+
+/**
+ * True for a field that has only a part of the request.
+ * @param {Field} field
+ * @param {Request} request
+ */
+export const isOfRequest = (field, request) =>
+  Object.values(request).includes(field[1]) &&
+  bestField([field], [...METHOD_NAMES, ...PATH_NAMES, ...STATUS_NAMES]) !== undefined;

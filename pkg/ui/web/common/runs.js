@@ -1,13 +1,9 @@
 // The displayed text of a line as runs: pieces of text with one style each.
 
-import { originOf } from './attributes.js';
 import { CONTROL, escapeControls } from './controls.js';
-import { jsonFields, LEVEL_NAMES, logfmtFields } from './fields.js';
 import { idsOf } from './ids.js';
-import { levelWord } from './levels.js';
-import { errorOfMetadata, readFields, TRACEBACK } from './reading.js';
+import { rowText } from './row-text.js';
 
-/** @import { Field } from './fields.js' */
 /** @import { Line } from './line.js' */
 
 /** @typedef {{ text: string, style: string, url?: string, id?: string, found?: boolean, redacted?: boolean }} Run */
@@ -17,15 +13,10 @@ import { errorOfMetadata, readFields, TRACEBACK } from './reading.js';
 const MAX_STYLED_RUNS = 16;
 const MAX_LINKS = 4;
 const MAX_REDACTED = 8;
-const MAX_ATTRIBUTE_LENGTH = 200;
 
 const SPECIAL = new RegExp(String.raw`\x1b\[([\d;:]*)m|${CONTROL.source}`, 'g');
 const URL_PATTERN = /\bhttps?:\/\/[^\s"'<>\\]*[^\s"'<>\\.,;:!?)\]}]/g;
 const REDACTED = /\[REDACTED:[\w-]+\]/g;
-const TIME_NAMES = /^(@?t|ts|@?time(stamp|_?millis)?|asctime|datetime|t\.\$date)$/i;
-/** A date or a Unix time, and no duration. */
-const TIME_VALUE = /^(\d{4}[-/]\d\d|\d{10})/;
-const LEADING_LEVEL = /^(?:\x1b\[[\d;]*m ?([A-Z]+) ?\x1b\[(?:0|39)?m|\[(\w+)\]|([A-Z]+):? ) */;
 const COLOURS = ['dim', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', ''];
 
 /**
@@ -116,113 +107,25 @@ export function overlay(runs, [start, end], properties) {
   });
 }
 
-/** @param {Field | [name: string, value: string]} field */
-export const writeField = ([name, value]) => `${name}=${/^$|^[^[{].*\s/.test(value) ? JSON.stringify(value) : value}`;
-
-/**
- * @param {string} message
- * @param {string} error
- */
-export function withError(message, error) {
-  if (!error || message.includes(error)) return message;
-  return message.trim() ? `${message.trimEnd().replace(/:$/, '')}: ${error}` : error;
-}
-
-/**
- * Puts the message first, then the error, the other fields after them and stack traces below. Level
- * and time have their columns.
- * @param {Line} line
- * @param {string} text
- * @param {boolean} [isBrief] a record without a message does not take its fields for one
- * @returns {[message: string, rest: string]}
- */
-function layOut(line, text, isBrief) {
-  const word = levelWord(line.level);
-  let fields = jsonFields(text);
-  let below = '';
-  if (!fields) {
-    const [first] = text.split('\n', 1);
-    const pairs = logfmtFields(first);
-    if (pairs.start > 0) {
-      const [lead = '', ...names] = LEADING_LEVEL.exec(text) ?? [];
-      const repeatsLevel = word && [word, `${word}ING`].includes(names.join('').toUpperCase());
-      const message = text.slice(repeatsLevel ? lead.length : 0, pairs.start);
-      const error = errorOfMetadata(line.metadata);
-      if (!error || text.includes(error)) return [message, text.slice(pairs.start)];
-      return [withError(message, error), text.slice(message.trimEnd().length + pairs.start - message.length)];
-    }
-    [fields, below] = [pairs.fields, text.slice(first.length)];
-  }
-  const { message, error, said } = readFields(fields, line.metadata);
-  const time = fields.find(([name, value]) => TIME_NAMES.test(name) && TIME_VALUE.test(value));
-  const others = fields.filter((field) => !said.has(field) && field !== time && !(word && LEVEL_NAMES.test(field[0])));
-  const inline = others
-    .filter(([, value]) => !value.includes('\n'))
-    .map(writeField)
-    .join(' ');
-  const blocks =
-    others.map(([name, value]) => (value.includes('\n') ? `\n${name}: ${value.trimEnd()}` : '')).join('') + below;
-  if (!message && isBrief) return ['', ''];
-  if (!message) return inline ? [inline, blocks] : [text, ''];
-  const [title] = message.split(/\r?\n/, 1);
-  return [withError(title, error), (inline && ` ${inline}`) + message.slice(title.length).trimEnd() + blocks];
-}
-
-/**
- * Adds the attributes of the record to the first line of its row. Those that the message has told
- * and stack traces are left to the opened line.
- * @param {Line} line
- * @param {[message: string, rest: string]} parts
- * @returns {[message: string, rest: string]}
- */
-function withAttributes({ metadata }, [message, rest]) {
-  if (!metadata) return [message, rest];
-  const error = errorOfMetadata(metadata);
-  const attributes = Object.entries(metadata)
-    .filter(([name, value]) => originOf(name) === 'line' && !value.trim().includes('\n') && value.trim() !== error)
-    .filter(([name]) => !(error && /^exception_(type|escaped)$/.test(name)) && !LEVEL_NAMES.test(name))
-    .map(([name, value]) => [name, value.trim()])
-    .map(([name, value]) => [
-      name,
-      value.length > MAX_ATTRIBUTE_LENGTH ? `${value.slice(0, MAX_ATTRIBUTE_LENGTH)}…` : value,
-    ])
-    .map(([name, value]) => ` ${writeField([name, value])}`);
-  if (!attributes.length) return [message, rest];
-
-  const whole = message + rest;
-  const [first] = whole.split(/\r?\n/, 1);
-  const end = Math.min(message.length, first.length);
-  return [message.slice(0, end), first.slice(end) + attributes.join('') + whole.slice(first.length)];
-}
-
-/**
- * The lines that a row shows. Python names the exception after the frames, so it takes the last
- * place.
- * @param {string[]} lines
- * @param {number} count
- */
-function fold(lines, count) {
-  const shown = lines.slice(0, count);
-  const last = lines[lines.length - 1];
-  const isTraceback = shown.some((line) => line.trimEnd().endsWith(TRACEBACK));
-
-  return isTraceback && count > 1 && /^\S/.test(last) ? [...shown.slice(0, -1), last] : shown;
-}
-
 /**
  * The runs of an entry, and how much of it they leave out.
  * @param {Line[]} entry a line and those that continue it
  * @param {{ layout: boolean, isBrief?: boolean, maxLines: number, maxLength: number }} options
- *   a brief row has only the message and the error
+ *   a brief row has only what it begins with
  */
 export function present([line, ...following], { layout, isBrief, maxLines, maxLength }) {
   const source = line.text.replace(/\r?\n$|\r$/, '');
-  const parts = layout ? layOut(line, source, isBrief) : null;
-  const [message, rest] = !parts ? [source, ''] : isBrief ? [parts[0], ''] : withAttributes(line, parts);
-  const lines = [message + rest, ...following.map((next) => next.text.trimEnd())].join('\n').split(/\r?\n/);
-  // The button that unfolds takes a row, so a single further line is shown instead.
-  const hiddenLines = lines.length > maxLines + 1 ? lines.length - maxLines : 0;
-  const whole = fold(lines, lines.length - hiddenLines).join('\n');
+  const texts = [source, ...following.map((next) => next.text.trimEnd())].join('\n').split(/\r?\n/);
+  const ids = [line, ...following.slice(0, MAX_LINKS)].flatMap(idsOf);
+  const { statement, details, below } = layout
+    ? rowText(line, texts, ids[0])
+    : { statement: texts[0], details: [], below: texts.slice(1) };
+  const first = isBrief ? statement : [statement, ...details].filter(Boolean).join(' ') || texts[0];
+  const message = layout ? statement || first : source;
+
+  // The button that unfolds takes room too, so a single further line is shown instead.
+  const hiddenLines = below.length > maxLines ? below.length + 1 - maxLines : 0;
+  const whole = [first, ...below.slice(0, below.length - hiddenLines)].join('\n');
   const shown = whole.slice(0, maxLength);
 
   /** @type {Run[]} */
@@ -233,7 +136,6 @@ export function present([line, ...following], { layout, isBrief, maxLines, maxLe
   for (const { 0: url, index } of [...text.matchAll(URL_PATTERN)].slice(0, MAX_LINKS)) {
     runs = overlay(runs, [index, index + url.length], { url });
   }
-  const ids = [line, ...following.slice(0, MAX_LINKS)].flatMap(idsOf);
   for (const id of ids.slice(0, MAX_LINKS).reverse()) {
     const at = text.indexOf(id);
     if (at >= 0) runs = overlay(runs, [at, at + id.length], { id });

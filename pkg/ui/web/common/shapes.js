@@ -18,6 +18,14 @@ const REFUSED_BY_MEMBER = 'the query is refused';
 export const shapeTerm = (shape, not) => fieldTerm(SHAPE, [shape], not ? '!=' : '=');
 
 /**
+ * The filter for a row of a list: one shape, or the pattern for all shapes of a kind.
+ * @param {string} shape
+ * @param {string | null | undefined} pattern
+ */
+export const kindTerm = (shape, pattern, not = false) =>
+  pattern ? fieldTerm(SHAPE, [pattern], not ? '!~' : '=~') : shapeTerm(shape, not);
+
+/**
  * A shape for people, with an ellipsis for each blank.
  * @param {string} shape
  */

@@ -30,10 +30,13 @@ const sourceOf = ({ stream: { labels } }) => labels[SERVICE_NAME] ?? labels.app 
 function marked(runs, row) {
   const text = textOf(runs);
   let result = runs;
-  for (const { name } of 'conditions' in row ? row.conditions : []) {
+  for (const { name, value } of 'conditions' in row ? row.conditions : []) {
     // A label has `_` where the name of its field has any other sign.
     const found = new RegExp(String.raw`(?<!\S)${name.replace(/[\W_]/g, '\\S')}=("[^"]*"|\S*)`).exec(text);
-    if (found) result = overlay(result, [found.index, found.index + found[0].length], { found: true });
+    // A row begins with the values of its request, without their names.
+    const shown = found?.[0] ?? value;
+    const start = found?.index ?? ` ${text} `.indexOf(` ${value} `);
+    if (start >= 0) result = overlay(result, [start, start + shown.length], { found: true });
   }
   return result;
 }

@@ -6,7 +6,7 @@ import { ERROR, LEVELS, WARN } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { REQUEST_FIELDS } from '../common/request.js';
 import { loadSchema } from '../common/schema.js';
-import { shapeTerm, shapeTitle } from '../common/shapes.js';
+import { kindTerm, shapeTitle } from '../common/shapes.js';
 import { fieldTerm } from '../common/terms.js';
 import { toTs } from '../common/time.js';
 import { bindKeys } from '../page/commands.js';
@@ -24,7 +24,7 @@ import { go, hrefOf } from '../page/route.js';
  */
 
 const MAX_TITLE_LENGTH = 300;
-const OPPOSITES = { '=': '!=', '!=': '=', '>=': '<', '<': '>=' };
+const OPPOSITES = { '=': '!=', '!=': '=', '=~': '!~', '>=': '<', '<': '>=' };
 
 /**
  * @param {Condition} condition
@@ -44,7 +44,7 @@ function conditionTerm({ name, op, value }, not) {
  * @param {boolean} not
  */
 export function termsOf(row, not) {
-  if ('shape' in row) return [shapeTerm(row.shape, not)];
+  if ('shape' in row) return [kindTerm(row.shape, row.pattern, not)];
   return row.conditions.slice(0, not ? 1 : undefined).map((condition) => conditionTerm(condition, not));
 }
 
@@ -201,6 +201,8 @@ export function failureText(error, task) {
     return `This server cannot ${task}: it does not know /api/v1/compare. Upgrade it, or let its proxy pass that path.`;
   }
   const { kind, text } = failureOf(error);
+  if (text.includes("stage '| new "))
+    return `The server cannot ${task} with the stage | new. Remove it, or open Lines, which has each new kind.`;
   if (kind === 'lost') return 'The server does not answer.';
   return kind === 'signed-out' ? 'You are signed out.' : `The server says: ${text}`;
 }

@@ -11,6 +11,7 @@ import { failureOf } from '../common/api.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
 import { now, restAfter, SECOND, sleep, toTs } from '../common/time.js';
 import { Tail } from '../window/tail.js';
+import { hasNewStage } from './metric-text.js';
 import { readVector, Samples } from './samples.js';
 import { locateWarning, overlaps, united } from './spans.js';
 
@@ -268,6 +269,7 @@ export class Feed {
   #follow() {
     const tick = this.source.tick(this.size);
     const query = this.source.tailQuery(tick);
+    if (hasNewStage(query)) return;
     const params = { metrics: 1, step: `${tick}ms`, delay_for: 1 };
     if (this.tail?.query === query && this.tail.params?.step === params.step) return;
 

@@ -41,6 +41,12 @@ export const withoutComments = (query) =>
 export const masked = (query) => withoutComments(query).replace(STRING_OR_COMMENT, (found) => '"'.repeat(found.length));
 
 /**
+ * True for a query with the stage `| new`, which metric tails and comparisons refuse.
+ * @param {string} query
+ */
+export const hasNewStage = (query) => /\|\s*new\s+\d/.test(masked(query));
+
+/**
  * @param {string} query
  * @param {number} selector the position of its `{`
  * @returns {Leaf}

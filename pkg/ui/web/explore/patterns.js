@@ -1,12 +1,11 @@
 // The messages of a range by their shapes, with counts, curves, and what is new in it.
 
 import { ApiError } from '../common/api.js';
-import { selectorOf } from '../common/attribute-search.js';
 import { compare } from '../common/comparison.js';
 import { levelWord } from '../common/levels.js';
 import { alignedStart, spanOf } from '../common/range.js';
 import { HISTOGRAM_STEPS, stepSize } from '../common/steps.js';
-import { now, restAfter, SECOND, sleep, toMs, toTs } from '../common/time.js';
+import { now, restAfter, SECOND, sleep, toMs } from '../common/time.js';
 import { arrange, button, fill, h, icon, svg, update } from '../page/dom.js';
 import { counted, duration, moment, number, period, share } from '../page/format.js';
 import { levelStyle } from '../page/line-view.js';
@@ -19,13 +18,11 @@ import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from '
 /** @import { Searching } from '../viewer/searched.js' */
 /** @import { Request } from './compare-rows.js' */
 
-/** @typedef {{ answer: Comparison, range: Span, baseline?: Span, step: number }} Counted */
+/** @typedef {{ answer: Comparison, range: Span, step: number }} Counted */
 
 const FIRST_LIMIT = 100;
 const MAX_LIMIT = 1000;
 const REFRESH_INTERVAL = 10 * SECOND;
-/** A baseline stays whole if its logs begin within this part of it. */
-const NEGLIGIBLE_GAP = 0.05;
 const CURVE_HEIGHT = 20;
 const CHANGES = ['new', 'more', 'same', 'fewer'];
 
@@ -71,6 +68,7 @@ class PatternRow {
    * @param {Links} links
    */
   constructor(row, links) {
+    this.pattern = row.pattern;
     fill(this.#link, ...shapeParts(row)).title = this.#link.textContent;
     const offers = [links.offer(row, 'only', { showsLines: true }), links.offer(row, 'hide', { not: true })];
     const cells = [this.#change, this.#level, h('th', { scope: 'row' }, this.#link), this.#curve];
@@ -206,41 +204,15 @@ class Patterns {
     return { range: { from, to }, step };
   }
 
-  /**
-   * The equally long time before a range, from where the selected streams begin. Time without logs
-   * would lower all rates, so that ordinary traffic seemed to have grown.
-   * @param {Span} range
-   */
-  async #baselineOf({ from, to }) {
-    const { api } = this.context;
-    const length = to - from;
-    const whole = { from: Math.max(0, from - length), to: from };
-    if (!from) return undefined;
-
-    const query = selectorOf(this.request.query);
-    /** @type {(start: number, end: number) => Promise<string | undefined>} */
-    const firstIn = async (start, end) =>
-      (await api.lines({ query, start: toTs(start), end: toTs(end), limit: 1, direction: 'forward' })).lines[0]?.ts;
-    const first = await firstIn(whole.from, from);
-    const gap = first ? toMs(first) - whole.from : 0;
-    if (gap <= NEGLIGIBLE_GAP * length) return whole;
-
-    // Logs that come in bursts have pauses, which count.
-    const isPause = 2 * gap < length && (await firstIn(Math.max(0, whole.from - length), whole.from));
-    return isPause ? whole : { from: whole.from + gap, to: from };
-  }
-
   /** Returns false if asking again is of no use. */
   async #count() {
     const turn = ++this.#turn;
     const { range, step } = this.#nextRange();
     try {
-      // The comparison itself reports what is wrong with a query or a range.
-      const baseline = await this.#baselineOf(range).catch(() => undefined);
-      const request = { query: this.request.query, range, baseline, step, limit: this.#limit };
+      const request = { query: this.request.query, range, step, limit: this.#limit };
       const answer = await compare(this.context.api, { ...request, only: 'messages' });
       if (turn !== this.#turn) return true;
-      this.#counted = { answer, range, baseline, step };
+      this.#counted = { answer, range, step };
       this.#draw();
       return true;
     } catch (error) {
@@ -286,12 +258,10 @@ class Patterns {
   }
 
   /** @param {Counted} counted */
-  #describe({ answer, range, baseline = range }) {
-    const length = baseline.to - baseline.from;
-    const before = `the ${duration(length)} before`;
-    const caveat =
-      length < range.to - range.from &&
-      `These logs begin at ${moment(baseline.from)}, so a rare pattern may only seem new. `;
+  #describe({ answer, range }) {
+    const beginning = answer.baseline.start && toMs(answer.baseline.start);
+    const before = `the ${duration(beginning ? range.from - beginning : range.to - range.from)} before`;
+    const caveat = beginning && `These logs begin at ${moment(beginning)}, so a rare pattern may only seem new. `;
     if (!answer.range.lines) return ['No line in this range passes the filters. Remove one, or choose a longer range.'];
     if (!answer.baseline.lines) return [`There are no such lines in ${before}, so no pattern is marked as new.`];
 
@@ -321,7 +291,8 @@ class Patterns {
     const known = this.#rows;
     this.#rows = new Map();
     for (const message of messages) {
-      const row = known.get(message.shape) ?? new PatternRow(message, links);
+      const kept = known.get(message.shape);
+      const row = kept && kept.pattern === message.pattern ? kept : new PatternRow(message, links);
       row.draw(message, result, links);
       this.#rows.set(message.shape, row);
     }

@@ -3,7 +3,7 @@
 import { conditionsTitle } from '../common/comparison.js';
 import { ERROR, LEVEL_TITLES, LEVELS, rankOf } from '../common/levels.js';
 import { present, textOf } from '../common/runs.js';
-import { NO_SHAPES, shapeTerm, shapeTitle } from '../common/shapes.js';
+import { kindTerm, NO_SHAPES, shapeTitle } from '../common/shapes.js';
 import { errorsOf, sum } from '../common/steps.js';
 import { fieldTerm, minimumLevel } from '../common/terms.js';
 import { toMs } from '../common/time.js';
@@ -12,6 +12,7 @@ import { button, fill, h, setText, svg, update } from '../page/dom.js';
 import { counted, moment, number, rate, share } from '../page/format.js';
 import { MAX_SOURCE_LENGTH, shorten, sourceStyle } from '../page/line-view.js';
 import { go, hrefOf } from '../page/route.js';
+import { NEW_TITLE } from './news.js';
 import { silenceAfter, silenceNow } from './silence.js';
 
 /** @import { Line } from '../common/line.js' */
@@ -44,16 +45,20 @@ function silenceText({ since, names }, label) {
 }
 
 /**
- * Fatal lines are rare and matter most, so they are listed whatever their number.
+ * New kinds come first. Fatal lines are rare and matter most, so they are listed whatever their
+ * number, and nothing displaces the largest kind.
  * @param {ErrorGroup[]} groups the largest first
  */
 export function chooseListed(groups) {
-  const listed = [...new Set([...groups.filter(isFatal).slice(0, FATAL_SHAPES), ...groups])].slice(0, TOP_SHAPES);
-  return groups.filter((group) => listed.includes(group));
+  const fresh = groups.filter((group) => group.isNew);
+  const wanted = [...groups.slice(0, 1), ...groups.filter(isFatal).slice(0, FATAL_SHAPES), ...fresh, ...groups];
+  const listed = [...new Set(wanted)].slice(0, TOP_SHAPES);
+  return [...new Set([...fresh, ...groups])].filter((group) => listed.includes(group));
 }
 
 export class Errors {
   #heading = h('h1', '', 'Counting …');
+  tell = h('button', 'button edged', 'Tell me of new errors');
   #since = h('p', 'since');
   #explanation = h('p', { class: 'explanation', hidden: true });
   #failing = h('p', { class: 'failing-now', hidden: true });
@@ -82,7 +87,7 @@ export class Errors {
     h(
       'div',
       'trend',
-      this.#heading,
+      h('header', '', this.#heading, this.tell),
       this.#since,
       this.#bars.element,
       this.#axis.element,
@@ -201,7 +206,7 @@ export class Errors {
    * @param {ErrorGroups} errors
    * @param {string} label
    */
-  drawGroups({ groups, total, isSample, hasShapes }, label) {
+  drawGroups({ groups, total, isSample, hasShapes, unlistedNew, cannotTellNew }, label) {
     if (this.#shapes.matches(':focus-within')) return;
     const subject = isSample ? `the newest ${number(total)}` : 'they';
     setText(this.#caption, hasShapes ? `What ${subject} say` : `Where ${subject} are`);
@@ -210,7 +215,9 @@ export class Errors {
     const others = total - sum(listed.map((group) => group.lines));
     const othersText = others > 0 && `and ${counted(others, 'other error')}`;
     const patterns = hrefOf({ terms: [minimumLevel(ERROR)], view: 'patterns' });
-    if (hasShapes) fill(this.#others, othersText && h('a', { href: patterns }, othersText));
+    const news = unlistedNew ? `, with ${counted(unlistedNew, 'new kind')}` : '';
+    const doubt = cannotTellNew && `${othersText ? '. ' : ''}The server cannot tell which are new.`;
+    if (hasShapes) fill(this.#others, othersText && h('a', { href: patterns }, othersText), news, doubt);
     else fill(this.#others, othersText && `${othersText}. `, NO_SHAPES);
 
     let width = 0;
@@ -220,7 +227,7 @@ export class Errors {
       const source = shorten(name, MAX_SOURCE_LENGTH) + (more.length ? ` +${more.length}` : '');
       width = Math.max(width, source.length);
       const href = hrefOf({
-        terms: [minimumLevel(ERROR), hasShapes ? shapeTerm(key, false) : fieldTerm(label, [key])],
+        terms: [minimumLevel(ERROR), hasShapes ? kindTerm(key, group.pattern) : fieldTerm(label, [key])],
       });
       const title =
         hasShapes || !newest
@@ -235,7 +242,13 @@ export class Errors {
           { href },
           h('b', '', number(lines)),
           h('i', sourceStyle(name), source),
-          h('span', isMarked ? 'fatal' : '', isMarked && h('b', 'level', 'FATAL'), title),
+          h(
+            'span',
+            isMarked ? 'fatal' : '',
+            group.isNew && h('b', { class: 'new', title: NEW_TITLE }, 'new'),
+            isMarked && h('b', 'level', 'FATAL'),
+            title,
+          ),
           first !== undefined && h('time', { title: 'The first one in this range' }, `from ${moment(first)}`),
         ),
       );

@@ -13,13 +13,15 @@ import { now, SECOND, sleep, toMs } from '../common/time.js';
 import { access, accessEvents } from '../page/access.js';
 import { bindKeys, withCommonCommands } from '../page/commands.js';
 import { arrange, button, fill, form, h, icon, setText, textInput } from '../page/dom.js';
-import { clock, counted, duration, moment, rangeName, zoneName } from '../page/format.js';
+import { clock, counted, moment, rangeName, zoneName } from '../page/format.js';
 import { LineView, levelStyle, MAX_SOURCE_LENGTH } from '../page/line-view.js';
 import { explainNoLogs } from '../page/no-logs.js';
+import { loadRules, reportUnloaded } from '../page/parts.js';
 import { openTenant, signIn } from '../page/pickers.js';
 import { suggestIn } from '../page/query-field.js';
-import { go, hrefOf, OVERVIEW_SINCE, rulesHref } from '../page/route.js';
+import { currentRoute, go, hrefOf, OVERVIEW_SINCE, rulesHref } from '../page/route.js';
 import { settings, settingsEvents } from '../page/settings.js';
+import { wordsInstead } from '../page/words.js';
 import { chooseListed, Errors, LevelMix } from './errors.js';
 import { Firing } from './firing.js';
 import { Services } from './services.js';
@@ -34,6 +36,17 @@ import { Survey } from './survey.js';
 const COUNT_INTERVAL = 15 * SECOND;
 const LABELS_PATIENCE = 200;
 const NEWEST_LINES = 11;
+
+/**
+ * The content of the last overview, for a return to it while the server is away.
+ * @type {{ href: string, at: number, sections: HTMLElement[] } | undefined}
+ */
+let lastShown;
+
+/** The next user may have other rights. */
+export function forgetOverview() {
+  lastShown = undefined;
+}
 
 export class Overview {
   #firing = new Firing();
@@ -51,6 +64,8 @@ export class Overview {
   /** @type {Failure | null} */
   #failure = null;
   #countedAt = 0;
+  #keptAt = 0;
+  #href = hrefOf({ since: currentRoute().since ?? OVERVIEW_SINCE });
   #nextCountAt = 0;
   /** Numbers the counts, so that a late answer for an earlier one is dropped. */
   #turn = 0;
@@ -95,9 +110,19 @@ export class Overview {
     );
     bindKeys(Object.values(commands), signal);
     /** @type {Services} */
-    this.services = new Services(duration(spanOf(this.range)), commands.resources.run);
+    this.services = new Services(spanOf(this.range), commands.resources.run);
 
-    const submit = () => go({ terms: filterOf(withoutColons(input.value, this.#survey?.schema.labels ?? [])) });
+    const submit = async () => {
+      const text = withoutColons(input.value, this.#survey?.schema.labels ?? []);
+      const terms = (await wordsInstead(api, this.range, [], text)) ?? filterOf(text);
+      if (!signal.aborted) go({ terms });
+    };
+    this.#errors.tell.addEventListener('click', () =>
+      loadRules().then(
+        (part) => part.tellOfNewErrors(api),
+        () => reportUnloaded('New errors'),
+      ),
+    );
     const query = form(submit, icon('search'), input, h('kbd', 'optional', '/'));
     query.className = 'query';
     input.addEventListener('keydown', ({ key }) => key === 'Escape' && input.blur());
@@ -124,8 +149,9 @@ export class Overview {
     arrange(this.#main, [this.#banner, access.banner, this.#firing.element, ...this.sections]);
     const sessions = h('a', { class: 'button to-sessions', href: hrefOf({ session: '' }) }, 'Sessions');
     const rules = h('a', { class: 'button', href: rulesHref() }, 'Alerts');
+    const views = button('button', commands.views.run, 'Views');
     const brand = h('span', 'brand', icon('mark'), 'Tailwater');
-    const toolbar = h('header', 'toolbar', brand, rules, sessions, query, tools);
+    const toolbar = h('header', 'toolbar', brand, views, rules, sessions, query, tools);
     this.element = h('div', 'first', toolbar, this.#main);
     suggestIn({ input, parent: toolbar, screen, range: this.range, terms: [], submit });
 
@@ -246,12 +272,14 @@ export class Overview {
       this.#firing.element,
       ...(groups.length ? this.sections : [this.#empty]),
     ]);
+    this.#countedAt = begin;
+    lastShown = groups.length ? { href: this.#href, at: begin, sections: this.sections } : undefined;
     const errors = this.#errors.drawCounts(chart);
     if (!api.closed) alerts.setTitle(errors ? counted(errors, 'error') : 'no errors');
     this.#mix.draw(chart);
     this.#errors.drawFailing(chart, route.to ? [] : groups, survey.label);
     await Promise.all([this.#drawErrors(survey, { chart, groups }, errors), this.services.draw(survey, groups)]);
-    [this.#failure, this.#countedAt] = [null, begin];
+    this.#failure = null;
     if (!route.to && this.#nextCountAt) this.#nextCountAt = now() + Math.max(COUNT_INTERVAL, 4 * (now() - begin));
     this.#drawBanner();
   }
@@ -267,8 +295,9 @@ export class Overview {
     const finding = errors ? survey.rises.find(counts.chart) : undefined;
     const sampling = survey.groupNewestErrors(errors).then((sample) => {
       // Exact counts stay until the next ones arrive.
-      if (!(sample.isSample && this.#hasAllErrors)) this.#errors.drawGroups(sample, survey.label);
-      this.#drawAllErrors(survey, sample, turn);
+      if (!this.#hasAllErrors) this.#errors.drawGroups(sample, survey.label);
+      // The next count reports a failure.
+      this.#drawAllErrors(survey, sample, turn).catch(() => {});
       return sample;
     });
     const [rise, sample] = await Promise.all([finding, sampling]);
@@ -285,22 +314,26 @@ export class Overview {
    * @param {number} turn
    */
   async #drawAllErrors(survey, sample, turn) {
-    const all = sample.isSample && sample.hasShapes ? await survey.groupAllErrors(sample, chooseListed) : undefined;
-    if (turn !== this.#turn) return;
-    this.#hasAllErrors = all !== undefined;
-    this.#errors.drawGroups(all ?? sample, survey.label);
+    for await (const all of survey.groupAllErrors(sample, chooseListed)) {
+      if (turn !== this.#turn) return;
+      this.#hasAllErrors = all !== undefined;
+      this.#errors.drawGroups(all ?? sample, survey.label);
+    }
   }
 
   /** @param {unknown} error */
   #fail(error) {
     [this.#failure, this.#nextCountAt] = [failureOf(error), 0];
-    if (!this.#countedAt) arrange(this.#main, [this.#banner]);
+    const kept = lastShown?.href === this.#href && this.#failure.kind === 'lost' ? lastShown : undefined;
+    if (!this.#countedAt) arrange(this.#main, [this.#banner, ...(kept?.sections ?? [])]);
+    this.#keptAt = kept?.at ?? 0;
     this.#drawBanner();
   }
 
   #drawBanner() {
     const failure = this.#failure;
     const service = this.#survey?.schema.service ?? SERVICE_NAME;
+    const shownAt = this.#countedAt || this.#keptAt;
     const causes = {
       lost: 'The server does not answer; trying again.',
       refused: `The server says: ${failure?.text}.`,
@@ -310,7 +343,7 @@ export class Overview {
     const text = [
       this.screen.problem,
       failure && causes[failure.kind],
-      failure && this.#countedAt && `The figures are of ${moment(this.#countedAt)}.`,
+      failure && shownAt && `The figures are of ${moment(shownAt)}.`,
       this.#survey?.lacksLevels && 'Errors are not counted, because discover_log_levels is off.',
       service !== SERVICE_NAME && `Only streams with the label ${service} are shown.`,
       ...[...this.screen.api.warnings].map((warning) => `The server says: ${warning}`),

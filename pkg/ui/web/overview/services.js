@@ -1,21 +1,23 @@
 // The table of services, or of namespaces, workloads or pods: worst first.
 
-import { RECORD } from '../common/fields.js';
 import { ERROR, levelWord } from '../common/levels.js';
-import { Line } from '../common/line.js';
-import { present, withError } from '../common/runs.js';
+
+import { present } from '../common/runs.js';
 import { errorsOf, sum } from '../common/steps.js';
 import { fieldTerm, minimumLevel } from '../common/terms.js';
-import { toMs } from '../common/time.js';
+import { HOUR, toMs } from '../common/time.js';
 import { Bars } from '../page/chart.js';
 import { arrange, button, closest, fill, h, setText, update } from '../page/dom.js';
-import { bytes, moment, number, rate } from '../page/format.js';
+import { bytes, duration, moment, number, rate } from '../page/format.js';
 import { drawRuns, levelStyle } from '../page/line-view.js';
 import { labelTitle, podTreeButton, resourceLabels } from '../page/resources.js';
 import { go, hrefOf } from '../page/route.js';
 
+/** @import { Line } from '../common/line.js' */
 /** @import { Group, Survey } from './survey.js' */
 
+/** Over a longer range, most rates are too small to read, so the table has totals. */
+const MAX_SPAN_OF_RATES = HOUR;
 const FIRST_ROWS = 12;
 const MAX_ROWS = 40;
 
@@ -59,13 +61,15 @@ class ServiceRow {
   /**
    * @param {Group} group
    * @param {number} peak errors of the highest bar of all rows
+   * @param {boolean} hasTotals
    */
-  draw(group, peak) {
+  draw(group, peak, hasTotals) {
     const { counts, errors, errorRate, lineRate } = group;
     this.group = group;
-    setText(this.errors, errors ? rate(errorRate) : '–');
+    const amount = hasTotals ? number(errors) : rate(errorRate);
+    setText(this.errors, errors ? amount : '–');
     update(this.errors, { class: errorRate > 0 && 'bad', href: errors > 0 && hrefOf({ terms: this.terms }) });
-    setText(this.lines, rate(lineRate));
+    setText(this.lines, hasTotals ? number(group.lines) : rate(lineRate));
     // The last step is not over, so it would look like a drop.
     const flow = counts.slice(0, -1).map(sum);
     const top = Math.max(1, ...flow);
@@ -82,13 +86,10 @@ class ServiceRow {
     this.newest.className = `newest ${levelStyle(line.level)}`;
     setText(this.time, moment(toMs(line.ts)));
     setText(this.level, levelWord(line.level));
-    // The header of a line of text would fill the cell, so the server's reading stands for it.
-    const { detected_message: message, detected_error: error = '', status } = line.parsed ?? {};
-    const reading = message && !RECORD.test(line.text) && withError(status ? `${message} ${status}` : message, error);
-    const shown = reading ? new Line(line.ts, reading, line.stream, line.level, null) : line;
+
     drawRuns(
       this.text,
-      present([shown], { layout: true, maxLines: 1, maxLength: 200 }).runs.map(({ text, style }) => ({ text, style })),
+      present([line], { layout: true, maxLines: 1, maxLength: 200 }).runs.map(({ text, style }) => ({ text, style })),
     );
   }
 }
@@ -106,16 +107,16 @@ export class Services {
   #more = button({ class: 'link', hidden: true }, () => this.#showMore());
 
   /**
-   * @param {string} period
+   * @param {number} span
    * @param {() => void} chooseOthers
    */
-  constructor(period, chooseOthers) {
+  constructor(span, chooseOthers) {
+    this.hasTotals = span > MAX_SPAN_OF_RATES;
+    const figures = this.hasTotals ? ['errors', 'lines', 'bytes'] : ['errors/min', 'lines/s', 'bytes/s'];
     this.chooseOthers = chooseOthers;
     const titles = [
-      ['errors/min', 'number'],
-      ['lines/s', 'number'],
-      ['bytes/s', 'number'],
-      [period, 'curve'],
+      ...figures.map((title) => [title, 'number']),
+      [duration(span), 'curve'],
       ['newest error, or line', ''],
     ];
     const head = h(
@@ -128,7 +129,7 @@ export class Services {
       'section',
       { class: 'groups', 'aria-label': 'Services' },
       h('header', '', this.#tabs, this.#follow),
-      h('table', 'services', h('thead', '', head), this.#body),
+      h('table', this.hasTotals ? 'services totals' : 'services', h('thead', '', head), this.#body),
       this.#more,
     );
     this.#body.addEventListener('change', () => this.#drawSelection());
@@ -233,14 +234,16 @@ export class Services {
     const isHeld = this.#body.matches(':hover, :focus-within');
     const order = [...known.keys()].reverse();
     // Nor do they for a small difference.
-    const weight = (/** @type {Group} */ { name, errorRate }) =>
-      isHeld ? order.indexOf(name) : errorRate * (1 + 1 / (order.length - order.indexOf(name)));
+    const weight = (/** @type {Group} */ { name, errors, errorRate }) =>
+      isHeld
+        ? order.indexOf(name)
+        : (this.hasTotals ? errors : errorRate) * (1 + 1 / (order.length - order.indexOf(name)));
     const ordered = [...groups].sort((a, b) => weight(b) - weight(a));
     const shown = ordered.filter((group, index) => index < this.#limit || known.get(group.name)?.box.checked);
     const peak = Math.max(1, ...shown.flatMap((group) => group.counts.map(errorsOf)));
     this.#rows = shown.map((group) => {
       const row = known.get(group.name) ?? new ServiceRow(label, group);
-      row.draw(group, peak);
+      row.draw(group, peak, this.hasTotals);
       return row;
     });
     arrange(
@@ -262,16 +265,16 @@ export class Services {
 
   /** @param {Survey} survey */
   async #drawBytes(survey) {
-    const byteRates = await survey.byteRates().catch(() => new Map());
+    const sizes = await survey.bytes(this.hasTotals).catch(() => new Map());
     for (const row of this.#rows) {
-      setText(row.bytes, byteRates.has(row.group.name) ? bytes(byteRates.get(row.group.name)) : '–');
+      setText(row.bytes, sizes.has(row.group.name) ? bytes(sizes.get(row.group.name)) : '–');
     }
   }
 
   /** @param {Survey} survey */
   async #drawNewest(survey) {
     for (const row of this.#rows) {
-      for (const line of await survey.newest(row.terms, 1, row.group.errors > 0)) row.drawNewest(line);
+      for (const line of await survey.newest(row.terms, 1)) row.drawNewest(line);
     }
   }
 }

@@ -4,14 +4,16 @@ import { compare } from '../common/comparison.js';
 import { ERROR, LEVELS, rankOf } from '../common/levels.js';
 import { toLogql } from '../common/logql.js';
 import { alignedStart, boundsOf, spanOf, startOf } from '../common/range.js';
-import { detectLines, groupLines, loadShapes } from '../common/shapes.js';
+import { groupLines, loadShapes } from '../common/shapes.js';
 import { countSteps, errorsOf, stepSize, sum } from '../common/steps.js';
-import { fieldTerm, minimumLevel } from '../common/terms.js';
+import { escapeRegex, fieldTerm, minimumLevel } from '../common/terms.js';
 import { MINUTE, now, SECOND, toMs, toTs } from '../common/time.js';
+import { NEW_WITHIN, News } from './news.js';
 import { Paced } from './paced.js';
 import { Rises } from './rises.js';
 
 /** @import { Api, Count, LinesRequest } from '../common/api.js' */
+/** @import { Comparison } from '../common/comparison.js' */
 /** @import { Term } from '../common/filter.js' */
 /** @import { Labels, Line } from '../common/line.js' */
 /** @import { Schema } from '../common/logql.js' */
@@ -32,6 +34,8 @@ import { Rises } from './rises.js';
  * Errors that are alike. `sources` are those that are known of, the first one first.
  * @typedef {object} ErrorGroup
  * @property {string} key
+ * @property {string | null} [pattern] matches the shapes of its kind
+ * @property {boolean} [isNew]
  * @property {number} lines
  * @property {string} level
  * @property {string[]} sources
@@ -46,6 +50,8 @@ import { Rises } from './rises.js';
  * @property {number} total
  * @property {boolean} isSample
  * @property {boolean} hasShapes
+ * @property {number} [unlistedNew] the new kinds that are not among the groups
+ * @property {boolean} [cannotTellNew]
  */
 
 const STEPS = 60;
@@ -65,9 +71,10 @@ export class Survey {
   #newestTime = 0;
   /** The period of the rates: the last minute or so, or all of a past range. */
   #recent = { from: 0, to: 0 };
-  /** @type {Paced<ErrorGroups | undefined>} */
+  /** @type {Paced<Comparison>} */
   #allErrors = new Paced(10 * SECOND);
   rises = new Rises(this);
+  news = new News();
 
   /**
    * @param {Api} api
@@ -76,7 +83,6 @@ export class Survey {
    * @param {string} label
    */
   constructor(api, range, schema, label) {
-    api.keepsParsed = true;
     this.api = api;
     this.range = range;
     this.schema = schema;
@@ -99,15 +105,13 @@ export class Survey {
   /**
    * @param {Term[]} terms
    * @param {number} limit
-   * @param {boolean} [detects] the lines get the labels of `| detect`, if the server can run it
    */
-  async newest(terms, limit, detects) {
+  async newest(terms, limit) {
     const { start, end } = boundsOf(this.range);
     const query = toLogql(terms, this.schema);
     /** @type {LinesRequest} */
     const request = { query, start: this.#from ? toTs(this.#from) : start, end, limit, direction: 'backward' };
-    const detected = detects && (await detectLines(this.api, { ...request, query: `${query} | detect` }));
-    const lines = detected || (await this.api.lines(request)).lines;
+    const { lines } = await this.api.lines(request);
     this.#newestTime = Math.max(this.#newestTime, ...lines.map((line) => toMs(line.ts)));
     return lines;
   }
@@ -174,14 +178,18 @@ export class Survey {
     return { chart: { start: first * size, size, counts: all }, groups };
   }
 
-  /** Bytes per second of the groups that have the label. */
-  async byteRates() {
-    const { from, to } = this.#recent;
+  /**
+   * Bytes of the groups that have the label: per second, or of the whole range.
+   * @param {boolean} isTotal
+   */
+  async bytes(isTotal) {
+    const { from, to } = isTotal ? this.counted : this.#recent;
+    const seconds = isTotal ? 1 : (to - from) / SECOND;
     const query = `{${this.label}=~".+"}`;
     const body = await this.api.json('index/volume', { query, start: toTs(from), end: toTs(to), limit: 1000 });
     /** @type {{ metric: Labels, value: [number, string] }[]} */
     const series = body.data.result;
-    return new Map(series.map(({ metric, value }) => [metric[this.label], (Number(value[1]) / (to - from)) * SECOND]));
+    return new Map(series.map(({ metric, value }) => [metric[this.label], Number(value[1]) / seconds]));
   }
 
   /**
@@ -206,43 +214,61 @@ export class Survey {
   }
 
   /**
-   * Groups all errors that were counted. The result is undefined if the server cannot do that.
+   * The kinds of all errors that were counted.
+   * @param {{ new?: string }} [more]
+   */
+  #countKinds(more) {
+    const range = this.counted;
+    const query = toLogql([minimumLevel(ERROR)], this.schema);
+    // A baseline within the range is empty, so the server reads the range alone.
+    return compare(this.api, { query, range, baseline: range, only: 'messages', limit: COUNTED_SHAPES, ...more });
+  }
+
+  /**
+   * Groups all errors, and once more when it is known which are new. It yields undefined if the
+   * server cannot do that.
    * @param {ErrorGroups} sample tells the sources
    * @param {(groups: ErrorGroup[]) => ErrorGroup[]} choose the groups that will be listed
+   * @returns {AsyncGenerator<ErrorGroups | undefined>}
    */
-  groupAllErrors(sample, choose) {
-    return this.#allErrors.get('', async () => {
-      const range = this.counted;
-      const query = toLogql([minimumLevel(ERROR)], this.schema);
-      // A baseline within the range is empty, so the server reads the range alone.
-      const answer = await compare(this.api, {
-        query,
-        range,
-        baseline: range,
-        only: 'messages',
-        limit: COUNTED_SHAPES,
-      });
-      if (answer.sample || answer.warnings.length) return undefined;
+  async *groupAllErrors(sample, choose) {
+    const key = sample.isSample ? '' : `${sample.total}`;
+    const answer = sample.total && sample.hasShapes && (await this.#allErrors.get(key, () => this.#countKinds()));
+    if (!answer || answer.sample || answer.warnings.length) return yield undefined;
 
-      const sampled = new Map(sample.groups.map((group) => [group.key, group]));
-      const all = answer.messages.map(({ shape, lines, level, first }) => ({
-        key: shape,
-        lines,
-        level,
-        sources: sampled.get(shape)?.sources ?? [],
-        first: toMs(first ?? ''),
-      }));
-      const groups = choose(all);
-      for (const group of groups.filter(({ sources }) => !sources.length)) {
-        const first = group.first ?? 0;
-        const { lines } = await this.errors(first, first + 1, ERROR_SAMPLE, 'forward');
-        group.sources = lines
-          .filter((line) => line.text === group.key)
-          .slice(0, 1)
-          .map((line) => line.stream.labels[this.label] ?? '');
-      }
-      return { groups, total: answer.range.lines, isSample: false, hasShapes: true };
-    });
+    yield this.#listKinds(answer, sample, choose);
+    if (await this.news.update(answer, this.#from, () => this.#countKinds({ new: NEW_WITHIN })))
+      yield this.#listKinds(answer, sample, choose);
+  }
+
+  /**
+   * @param {Comparison} answer
+   * @param {ErrorGroups} sample
+   * @param {(groups: ErrorGroup[]) => ErrorGroup[]} choose
+   */
+  async #listKinds(answer, sample, choose) {
+    const all = this.news
+      .mark(answer)
+      .map((row) => ({ ...row, key: row.shape, isNew: row.new === true, sources: [], first: toMs(row.first ?? '') }));
+    const groups = choose(all);
+    for (const group of groups) {
+      const kind = new RegExp(`^(?:${group.pattern ?? escapeRegex(group.key)})$`, 's');
+      group.sources = [...new Set(sample.groups.flatMap(({ key, sources }) => (kind.test(key) ? sources : [])))];
+      if (group.sources.length) continue;
+
+      const first = group.first ?? 0;
+      const { lines } = await this.errors(first, first + 1, ERROR_SAMPLE, 'forward');
+      group.sources = [lines.find((line) => kind.test(line.text))?.stream.labels[this.label] ?? ''];
+    }
+    const unlistedNew = all.filter((group) => group.isNew && !groups.includes(group)).length;
+    return {
+      groups,
+      total: answer.range.lines,
+      isSample: false,
+      hasShapes: true,
+      unlistedNew,
+      cannotTellNew: this.news.hasFailed,
+    };
   }
 
   /**

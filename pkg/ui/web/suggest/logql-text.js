@@ -23,6 +23,7 @@ export const STAGES = {
   'pattern "': 'the text between fixed texts',
   'regexp "': 'named groups',
   'unwrap ': 'take the numbers of a field',
+  'new 7d': 'kinds of lines not seen for 7 days',
   'context ': 'lines around each match',
   'line_format "': 'replace the line',
   'label_format ': 'set or rename a label',
@@ -259,7 +260,10 @@ export function placeAt(text, caret) {
   if (stage === 'unwrap' && /^(unwrap|\()$/.test(back(1))) return { ...base, query, kind: 'unwrap' };
   if (/^(drop|keep)$/.test(stage ?? '') && /^(drop|keep|,)$/.test(back(1))) return { ...base, query, kind: 'name' };
 
-  const isFinished = /^(\}|json|logfmt|detect|unpack|decolorize)$/.test(back(1)) || isString(back(1));
+  const isFinished =
+    /^(\}|json|logfmt|detect|unpack|decolorize)$/.test(back(1)) ||
+    isString(back(1)) ||
+    (back(2) === 'new' && back(3) === '|');
   const isAtEnd = !part && /\s/.test(text[caret - 1]) && !text.slice(caret).trim();
   return { ...base, kind: isFinished && isAtEnd ? 'pipe' : 'none' };
 }

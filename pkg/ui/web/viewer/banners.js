@@ -72,6 +72,7 @@ export class Banners {
     const away = feed?.away ?? [];
     const notices = warnings.map((warning) => `Lines may be absent: ${warning}.`);
     if (lacksRequests) notices.push(`Lines may be absent: ${NO_REQUESTS}.`);
+    if (feed?.lacksHistory) notices.push('The server cannot tell which lines are new; they come later.');
     if (away.length) notices.push(describeAway(away));
     setText(this.#server, notices.join(' '));
 

@@ -13,6 +13,26 @@ import { labelTitle } from '../page/resources.js';
 /** @type {Record<string, string>} */
 const SIGNS = { '>=': '≥', '<=': '≤', '!=': '≠' };
 
+/** The parts of the expression of a kind that are not plain text: an escape, a word, or a sign. */
+const KIND_PART = /\\(\W)|\[\^(?:\\.|[^\]\\])+\]\+|[\\^$.*+?()[\]{}|]/g;
+
+/**
+ * The widest alternative in the expression of a kind as a shape, or '' for any other expression.
+ * @param {string} pattern
+ */
+function kindTitle(pattern) {
+  let isKind = true;
+  const shapes = pattern
+    .replace(KIND_PART, (part, escaped) => {
+      if (part.length > 1) return escaped ?? '<_>';
+      isKind &&= part === '|';
+      return '\n';
+    })
+    .split('\n');
+  const [widest] = shapes.toSorted((a, b) => b.split('<_>').length - a.split('<_>').length);
+  return isKind ? `“${shapeTitle(widest)}”${shapes.length > 1 ? ` or ${shapes.length - 1} more` : ''}` : '';
+}
+
 /**
  * @param {number[]} ranks
  * @returns {string}
@@ -34,6 +54,8 @@ export function termTitle(term) {
   if (term.kind === 'field' && term.name === SHAPE && /^!?=$/.test(term.op))
     return `${term.op === '=' ? '' : 'not '}like “${term.values.map(shapeTitle).join('”, “')}”`;
   if (term.kind === 'field' && term.op.includes('~')) {
+    const kind = term.name === SHAPE && kindTitle(term.values[0]);
+    if (kind) return `${term.op === '=~' ? '' : 'not '}like ${kind}`;
     const form = Object.entries(VALUE_FORMS).find(([, pattern]) => pattern === term.values[0])?.[0];
     if (form) return `${term.name} is ${term.op === '=~' ? 'a' : 'no'} ${form}`;
   }

@@ -56,6 +56,8 @@ export class Lanes {
       h('b', errors ? 'bad' : '', errors ? counted(errors, 'error') : 'No error'),
       ` in ${extent}, ${seconds(duration)} from ${moment(start, now(), 12)} `,
       traceLink(request.traceId, start),
+      request.coarse.size > 0 &&
+        h('span', 'hint', ' ~ marks a time in whole seconds. Such a line may be the last of its second.'),
     );
     fill(
       this.#list,

@@ -127,7 +127,7 @@ export class RowPainter {
   }
 
   /** @param {LineRow} row */
-  #timeOf({ ts, previous }) {
+  #timeOf({ ts, previous, stream }) {
     const [ms, { request }] = [toMs(ts), this.viewer];
     if (settings.time === 'hidden') return '';
     if (settings.time === 'ago')
@@ -136,6 +136,7 @@ export class RowPainter {
         : ms < now()
           ? `${duration(now() - ms)} ago`
           : `in ${duration(ms - now())}`;
+    if (request?.coarse.has(stream)) return `~${Math.max(0, Math.round((ms - request.start) / SECOND))} s`;
     if (settings.time === 'delta' && previous) return `+${seconds(ms - toMs(previous))}`;
     return request && ms >= request.start ? `+${seconds(ms - request.start)}` : clock(ms, 12);
   }
@@ -225,7 +226,8 @@ export class RowPainter {
         const above = row.above ? toMs(row.above) : now();
         if (dayOf(ms) !== dayOf(above)) return { text: (row.above && ms > above ? 'New day, ' : '') + dayName(ms) };
         const silence = Math.abs(ms - above);
-        const isSilence = request && row.above && silence >= Math.max(100, request.duration / 4);
+        const mayBeRounding = request?.coarse.size && silence < 2 * SECOND && !(ms % SECOND && above % SECOND);
+        const isSilence = request && row.above && !mayBeRounding && silence >= Math.max(100, request.duration / 4);
         return isSilence ? { text: `${seconds(silence)} without a line` } : null;
       }
     }

@@ -5,8 +5,8 @@ import { button, fill, h, icon, setText, update } from '../page/dom.js';
 import { bytes, counted, number } from '../page/format.js';
 import { openTenant, signIn } from '../page/pickers.js';
 import { goBack, hrefOf } from '../page/route.js';
-import { openProxyHelp } from './dialogs.js';
-import { searchedFigure } from './lazy.js';
+
+import { searchedFigure, withReports } from './lazy.js';
 import { stateOf } from './states.js';
 
 /** @import { Status } from '../window/log-window.js' */
@@ -57,7 +57,7 @@ export class StatusLine {
       'Jump to now': () => viewer.call('jumpToNow', false),
       'Every line': () => viewer.call('jumpToNow', false),
       'Follow live': () => viewer.followLive(),
-      'How to change that': () => openProxyHelp(viewer),
+      'How to change that': () => withReports(viewer, (part) => part.openProxyHelp(viewer)),
       'Sign in': signIn,
       'Choose a tenant': openTenant,
     };

@@ -9,6 +9,7 @@ import { suggestIn } from '../page/query-field.js';
 import { goBack } from '../page/route.js';
 import { settingsEvents } from '../page/settings.js';
 import { keepView } from '../page/views.js';
+import { wordsInstead } from '../page/words.js';
 import { ChipList } from './chip-list.js';
 import { filterTitle } from './chips.js';
 import { explainRefusal } from './refusal.js';
@@ -223,12 +224,25 @@ export class Toolbar {
 
   /** @param {boolean} filters also by plain text */
   #enter(filters) {
-    if (this.finder && this.#typed && !filters) this.finder.seek('match', -1);
-    else if (this.input.value.trim()) return void this.#filter();
+    if (this.finder && this.#typed && !filters) {
+      this.finder.seek('match', -1);
+      this.#tryWords();
+    } else if (this.input.value.trim()) return void this.#filter();
     this.viewer.focusContent();
   }
 
-  #filter() {
+  /** Filters by the words of a phrase that no line has. Returns true if nothing is left to do. */
+  async #tryWords() {
+    const { screen, range, terms } = this.viewer;
+    const text = this.input.value;
+    const words = await wordsInstead(screen.api, range, terms, withoutColons(text, this.#labels));
+    if (screen.signal.aborted || this.input.value !== text) return true;
+    if (words) this.viewer.setFilter(words);
+    return words !== undefined;
+  }
+
+  async #filter() {
+    if (await this.#tryWords()) return;
     return this.#apply(this.input, (text) => addTerms(this.viewer.terms, filterOf(text)));
   }
 

@@ -6,7 +6,7 @@ import { escapeControls, safeJson } from '../common/controls.js';
 import { BYTE_ORDER_MARK, csvCell } from '../common/csv.js';
 import { fieldsOf, stripColours } from '../common/fields.js';
 import { levelWord } from '../common/levels.js';
-import { writeField } from '../common/runs.js';
+import { writeField } from '../common/row-text.js';
 import { earlier, later, nextTs, now, toMs, toTs } from '../common/time.js';
 import { entryAt, entryStartTest } from './entries.js';
 import { Gap } from './store.js';

@@ -36,6 +36,7 @@ import { Gap } from './store.js';
  * @property {string} level
  * @property {string} source
  * @property {boolean} isContext
+ * @property {string} stream identifies its labels
  * @property {Map<string, string>} cells values of the columns
  * @property {Run[]} runs
  * @property {number} hiddenLines
@@ -51,7 +52,11 @@ const PREFETCH_LINES = 100;
 const MAX_CELL_LENGTH = 200;
 /** This many lines around the anchor decide how streams without a service are named. */
 const NAMED_LINES = 300;
-const FOLDED = { maxLines: 2, maxLength: 2000 };
+const FOLDED = { maxLines: 1, maxLength: 2000 };
+/** The text rows to which the style sheet cuts a closed row that is laid out. */
+const CLOSED_HEIGHT = 2;
+/** The characters before a match that stay when the text up to it is left out. */
+const MATCH_LEAD = 12;
 const UNFOLDED = { maxLines: Infinity, maxLength: 1 << 20 };
 
 /**
@@ -59,6 +64,25 @@ const UNFOLDED = { maxLines: Infinity, maxLength: 1 << 20 };
  * @type {Map<number, LineRow>}
  */
 let cache = new Map();
+
+/**
+ * @param {Row} row
+ * @param {RowsRequest} request
+ */
+const isCut = ({ id }, { layout, open }) => layout && !open.includes(id);
+
+/**
+ * Leaves out details before the first match, so that a closed row shows it.
+ * @param {Run[]} runs
+ * @param {number} match its start
+ * @param {number} width
+ */
+function skipToMatch(runs, match, width) {
+  if (match <= width || width < 2 * MATCH_LEAD) return runs;
+  const marked = overlay(runs, [Math.floor(width / 2), match - MATCH_LEAD], { style: 'skipped' });
+  const start = marked.findIndex((run) => run.style === 'skipped');
+  return marked.filter((run) => run.style !== 'skipped').toSpliced(start, 0, { text: ' … ', style: 'rest' });
+}
 
 /**
  * A lower bound of the text rows that a row takes.
@@ -122,6 +146,7 @@ function rowAt(log, { layout, columns, isBrief, open }, index) {
     level: line.level,
     source,
     isContext: line.isContext,
+    stream: line.stream.key,
     cells: new Map(columns.map((name) => [name, fields?.get(name)?.slice(0, MAX_CELL_LENGTH) ?? ''])),
     ...present(entry, { layout, ...(isOpen ? UNFOLDED : { ...FOLDED, isBrief }) }),
     hiddenMatch: matches,
@@ -132,8 +157,9 @@ function rowAt(log, { layout, columns, isBrief, open }, index) {
 /**
  * @param {LogWindow} log
  * @param {LineRow[]} rows
+ * @param {RowsRequest} request
  */
-async function highlight({ search }, rows) {
+async function highlight({ search }, rows, request) {
   const fresh = rows.filter((row) => cache.get(row.id) !== row);
   cache = new Map(rows.map((row) => [row.id, row]));
   const found = (await search?.highlight(fresh.map((row) => textOf(row.runs)))) ?? [];
@@ -142,6 +168,7 @@ async function highlight({ search }, rows) {
       row.runs = overlay(row.runs, span, { found: true });
       row.hiddenMatch = false;
     }
+    if (isCut(row, request)) row.runs = skipToMatch(row.runs, found[index]?.[0]?.[0] ?? 0, request.width);
   });
 }
 
@@ -170,7 +197,7 @@ export async function rowsAround(log, request) {
       if (filled >= height && rows.length > 1) break;
       const row = rowAt(log, request, index);
       rows.push(row);
-      filled += heightOf(row, request.width);
+      filled += Math.min(heightOf(row, request.width), isCut(row, request) ? CLOSED_HEIGHT : Infinity);
     }
     return { rows, index, unfilled: Math.max(0, height - filled) };
   };
@@ -207,6 +234,7 @@ export async function rowsAround(log, request) {
   await highlight(
     log,
     rows.filter((row) => row.kind === 'line'),
+    request,
   );
   return result;
 }
