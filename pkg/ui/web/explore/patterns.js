@@ -261,7 +261,7 @@ class Patterns {
   #describe({ answer, range }) {
     const beginning = answer.baseline.start && toMs(answer.baseline.start);
     const before = `the ${duration(beginning ? range.from - beginning : range.to - range.from)} before`;
-    const caveat = beginning && `These logs begin at ${moment(beginning)}, so a rare pattern may only seem new. `;
+    const caveat = beginning ? `These logs begin at ${moment(beginning)}, so a rare pattern may only seem new. ` : '';
     if (!answer.range.lines) return ['No line in this range passes the filters. Remove one, or choose a longer range.'];
     if (!answer.baseline.lines) return [`There are no such lines in ${before}, so no pattern is marked as new.`];
 
