@@ -6,7 +6,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use tailwater_client::query::pages::Warnings;
 use tailwater_client::{ClientError, Error, HttpClient};
-use tailwater_filter::language::Term;
+use tailwater_filter::language::{Operator, Term};
+use tailwater_logql::ast::MatchOp;
 use tailwater_model::Timestamp;
 
 const COMPARE_PATH: &str = "/api/v1/compare";
@@ -55,7 +56,7 @@ impl CompareRequest<'_> {
             reason: error.to_string(),
         };
         let envelope: Envelope = serde_json::from_slice(&response.success_body()?).map_err(invalid)?;
-        let comparison = Comparison::deserialize(&envelope.data).map_err(invalid)?;
+        let comparison = Comparison::deserialize(&envelope.data).map_err(invalid)?.by_kinds();
         for text in envelope.warnings.unwrap_or_default() {
             warnings.add(text);
         }
@@ -80,9 +81,9 @@ pub struct Comparison {
     pub best: Option<Best>,
     /// The values whose share of the lines differs.
     pub fields: Vec<FieldRow>,
-    /// The shapes.
+    /// The kinds, or the shapes if the server knows no kinds.
     pub messages: Vec<MessageRow>,
-    /// The number of different shapes.
+    /// The number of all of them.
     #[serde(default)]
     pub messages_total: usize,
     /// The fields whose values are spread about the same.
@@ -96,6 +97,24 @@ pub struct Comparison {
     pub other_lines: OtherLines,
     /// A sentence, unless all lines were counted exactly.
     pub sample: Option<String>,
+    kinds: Option<Vec<MessageRow>>,
+    #[serde(default)]
+    kinds_total: usize,
+}
+
+impl Comparison {
+    /// Returns the time of the first line of young logs.
+    pub fn beginning(&self) -> Option<Timestamp> {
+        self.range.late_start().into_iter().chain(self.baseline.late_start()).min()
+    }
+
+    fn by_kinds(mut self) -> Self {
+        let Some(kinds) = self.kinds.take() else { return self };
+        if let Some(best) = &mut self.best {
+            best.index = best.kind.unwrap_or(best.index);
+        }
+        Self { messages: kinds, messages_total: self.kinds_total, ..self }
+    }
 }
 
 /// The counted part of a span.
@@ -105,6 +124,19 @@ pub struct Span {
     pub seconds: f64,
     /// Its lines.
     pub lines: u64,
+    start: Option<String>,
+}
+
+impl Span {
+    /// Returns its start, if the server has left out the time before the logs begin.
+    pub fn late_start(&self) -> Option<Timestamp> {
+        self.start.as_ref()?.parse().ok().map(Timestamp)
+    }
+
+    /// Returns the part of the span that was asked for in which there were logs.
+    pub fn within(&self, asked: &Range<Timestamp>) -> Range<Timestamp> {
+        self.late_start().unwrap_or(asked.start)..asked.end
+    }
 }
 
 /// The place of a row.
@@ -114,6 +146,7 @@ pub struct Best {
     pub list: String,
     /// The index in that list.
     pub index: usize,
+    kind: Option<usize>,
 }
 
 /// The lines with certain values.
@@ -131,12 +164,12 @@ pub struct FieldRow {
 impl FieldRow {
     /// Writes the conditions as a filter.
     pub fn filter(&self) -> String {
-        let written = |Condition { name, op, value }: &Condition| match op.as_str() {
-            "=" => Term::field(name, vec![value.clone()]).to_string(),
-            "!=" => format!("{name}!=\"\""),
-            _ => format!("{name}{op}{value}"),
-        };
-        self.conditions.iter().map(written).collect::<Vec<_>>().join(" ")
+        self.conditions.iter().map(Condition::filter).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Same as [`FieldRow::filter`], with a readable text in place of a regular expression.
+    pub fn title(&self) -> String {
+        self.conditions.iter().map(Condition::title).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -145,13 +178,38 @@ struct Condition {
     name: String,
     op: String,
     value: String,
+    text: Option<String>,
 }
 
-/// The lines of one shape.
+impl Condition {
+    fn filter(&self) -> String {
+        let Self { name, op, value, .. } = self;
+        let values = vec![value.clone()];
+        match op.as_str() {
+            "=" => Term::field(name, values).to_string(),
+            "=~" => Term::Field { name: name.clone(), op: Operator::Match(MatchOp::Re), values }.to_string(),
+            "!=" => format!("{name}!=\"\""),
+            _ => format!("{name}{op}{value}"),
+        }
+    }
+
+    fn title(&self) -> String {
+        match &self.text {
+            Some(text) => format!("{} like {text}", self.name),
+            None => self.filter(),
+        }
+    }
+}
+
+/// The lines of one kind or shape.
 #[derive(Deserialize)]
 pub struct MessageRow {
-    /// The value of `detected_shape`.
+    /// The value of `detected_shape`, with further blanks if there are several.
     pub shape: String,
+    /// For several shapes, the regular expression that matches them.
+    pub pattern: Option<String>,
+    /// True if the request has the option `new`, and a line passes that stage.
+    pub new: Option<bool>,
     /// The level of most of them.
     pub level: Option<String>,
     /// `new`, `more`, `fewer`, `gone` or `same`.
@@ -169,6 +227,15 @@ pub struct MessageRow {
 }
 
 impl MessageRow {
+    /// Returns the items whose shape is one of this row's.
+    pub fn own_items<'i, T>(&self, items: &'i [T], shape_of: impl Fn(&T) -> &str) -> Vec<&'i T> {
+        let regex = self.pattern.as_ref().and_then(|pattern| regex::Regex::new(&format!("^(?:{pattern})$")).ok());
+        items
+            .iter()
+            .filter(|item| regex.as_ref().map_or(shape_of(item) == self.shape, |regex| regex.is_match(shape_of(item))))
+            .collect()
+    }
+
     /// Returns the time of the first line in the range.
     pub fn first(&self) -> Option<Timestamp> {
         self.first.as_ref()?.parse().ok().map(Timestamp)

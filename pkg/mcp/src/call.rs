@@ -33,8 +33,6 @@ const MAX_LOOK_AHEAD: Duration = Duration::from_hours(24);
 const LOOK_BACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for searching the texts of a filter in all attributes.
 const WIDENING_TIMEOUT: Duration = Duration::from_secs(3);
-/// A baseline stays whole if its logs begin within this part of it, as in the page.
-const NEGLIGIBLE_SHARE: u32 = 20;
 
 /// The value of one series at one time.
 pub(crate) struct Figure {
@@ -130,12 +128,6 @@ impl<'a> Call<'a> {
     /// Returns the newest entry of a log query.
     pub(crate) async fn newest(&self, logql: &str, range: &Range<Timestamp>) -> Result<Option<LogEntry>, Error> {
         self.first(logql, range, "backward").await
-    }
-
-    /// Returns the time of the oldest line in the streams of a query.
-    pub(crate) async fn beginning(&self, logql: &str, range: &Range<Timestamp>) -> Result<Option<Timestamp>, Error> {
-        let selector = Filter::new(first_selector(logql)).to_logql();
-        Ok(self.first(&selector, range, "forward").await?.map(|entry| entry.timestamp))
     }
 
     async fn first(&self, logql: &str, range: &Range<Timestamp>, direction: &str) -> Result<Option<LogEntry>, Error> {
@@ -237,12 +229,6 @@ pub(crate) fn filters_of(selection: &Selection) -> Vec<Term> {
 
 pub(crate) fn length(range: &Range<Timestamp>) -> Duration {
     range.end.since(range.start)
-}
-
-/// Leaves out the time before the logs begin, which would lower all rates of a baseline.
-pub(crate) fn trimmed(baseline: Range<Timestamp>, beginning: Option<Timestamp>) -> Range<Timestamp> {
-    let late = baseline.start.saturating_add(length(&baseline) / NEGLIGIBLE_SHARE)..baseline.end;
-    beginning.filter(|time| late.contains(time)).unwrap_or(baseline.start)..baseline.end
 }
 
 /// Writes a log query with a window. Lines that a parser could not read count too.

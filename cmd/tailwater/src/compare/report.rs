@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use tailwater_explore::comparison::{Comparison, MessageRow};
+use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_number};
 use tailwater_terminal::metric::{format_per_minute, format_share};
 use tailwater_terminal::render::cut_to_cells;
@@ -11,7 +12,7 @@ use tailwater_terminal::table::{Align, TextTable};
 use tailwater_terminal::time::format_range;
 use tailwater_terminal::{escape, terminal_width};
 
-use super::Spans;
+use super::{SECOND_NANOS, Spans};
 
 const MAX_LISTED_NAMES: usize = 12;
 
@@ -41,7 +42,7 @@ impl Report<'_> {
             None if baseline.lines == 0 && range.lines == 0 => writeln!(out, "No line matches in either span.")?,
             None if baseline.lines == 0 => writeln!(out, "No line is before that time; --before looks further back.")?,
             None if range.lines == 0 => writeln!(out, "No line is after that time; --after looks further ahead.")?,
-            None => writeln!(out, "No field and no message differs notably.")?,
+            None => writeln!(out, "No field and no message stands out.")?,
         }
 
         let mut table = TextTable::new(&[
@@ -51,7 +52,7 @@ impl Report<'_> {
             ("per minute", Align::Right),
         ]);
         for (name, times, span) in [("before", &self.spans.before, baseline), ("after", &self.spans.after, range)] {
-            let times = format_range(times, &self.spans.zone);
+            let times = format_range(&span.within(times), &self.spans.zone);
             table.push_row(vec![
                 name.to_owned(),
                 times,
@@ -60,6 +61,10 @@ impl Report<'_> {
             ]);
         }
         self.write_table(out, table, &[])?;
+        if let Some(beginning) = self.comparison.beginning() {
+            let second = Timestamp(beginning.nanos() / SECOND_NANOS * SECOND_NANOS);
+            writeln!(out, "These logs begin at {}, so the time before is left out.", self.spans.rfc3339(second))?;
+        }
         if let Some(sample) = sample {
             writeln!(out, "{} {}", self.palette.warning("sample:"), escape::one_line(sample))?;
         }
@@ -85,7 +90,7 @@ impl Report<'_> {
             let has_fallen =
                 (row.lines as f64 / range.lines as f64) < (row.baseline_lines as f64 / baseline.lines as f64);
             return Some(Explanation {
-                subject: if has_fallen { fall(&row.filter(), row.lines) } else { row.filter() },
+                subject: if has_fallen { fall(&row.title(), row.lines) } else { row.title() },
                 figures: format!(
                     "{after} of the lines after ({}), {before} before ({})",
                     format_number(row.lines),
@@ -130,7 +135,7 @@ impl Report<'_> {
         let mut commands = Vec::new();
         for row in fields {
             let before = format_share(row.baseline_lines, baseline.lines);
-            table.push_row(vec![before, format_share(row.lines, range.lines), format_number(row.lines), row.filter()]);
+            table.push_row(vec![before, format_share(row.lines, range.lines), format_number(row.lines), row.title()]);
             commands.push(self.spans.command_for(&row.query, row.lines));
         }
         self.write_table(out, table, &commands)

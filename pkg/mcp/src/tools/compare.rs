@@ -12,7 +12,7 @@ use tailwater_terminal::metric::{format_per_minute, format_share};
 use crate::Error;
 use crate::answer::{Answer, Section, cut, joined, word};
 use crate::arguments::{written, written_range};
-use crate::call::{Call, filters_of, trimmed};
+use crate::call::{Call, filters_of};
 use crate::shapes::{self, ADVICE};
 
 pub(super) const DEFAULT_SPAN: Duration = Duration::from_mins(15);
@@ -36,7 +36,6 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
 
     let both = before.start..after.end;
     let selection = call.select(&both, Reach::Stored).await?;
-    let before = trimmed(before, call.beginning(&selection.logql, &both).await?);
     let request = CompareRequest {
         query: &selection.logql,
         range: after.clone(),
@@ -45,12 +44,17 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
         options: &[],
     };
     let (comparison, _data) = request.send(&mut call.http(), &mut call.warnings()).await?;
+    let before = comparison.baseline.within(&before);
+    let after = comparison.range.within(&after);
 
     let mut answer = Answer::default();
     let view = [("view", "chart".to_owned()), ("compare.from", written(at)), ("compare.to", written(after.end))];
     answer.set_link(call.link(&filters_of(&selection), &both, &view));
     answer.say(format!("Before: {} {}.", format_count(comparison.baseline.lines, "line"), written_range(&before)));
     answer.say(format!("After: {} {}.", format_count(comparison.range.lines, "line"), written_range(&after)));
+    if let Some(beginning) = comparison.beginning() {
+        answer.say(format!("These logs begin at {}, so the time before is left out.", written(beginning)));
+    }
     shapes::add_limits(&comparison, &mut answer);
 
     match (comparison.baseline.lines, comparison.range.lines) {
@@ -84,6 +88,9 @@ async fn add_differences(call: &Call<'_>, comparison: &Comparison, answer: &mut 
         Some(row) => answer.add(Section::rows("Best explanation:", vec![row], "rows", ADVICE).with_weight(3)),
         None if messages.iter().any(|row| row.change == "new") => {
             answer.say("Some messages are new, but they have too few lines to rule out chance.");
+        }
+        None if !fields.is_empty() || messages.iter().any(|row| row.change != "same") => {
+            answer.say("Nothing stands out. The amount and the mix of ordinary traffic may explain the changes below.");
         }
         None => answer.say("Nothing differs by more than chance."),
     }

@@ -1,7 +1,7 @@
 //! The tool `overview`: the services of a range, its errors over time, and its messages by shape.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::compare::DEFAULT_SPAN;
 use crate::Error;
 use crate::answer::{Answer, Section, joined, word};
 use crate::arguments::{written, written_range};
-use crate::call::{Call, Figure, count_over, filters_of, length, trimmed};
+use crate::call::{Call, Figure, count_over, filters_of, length};
 use crate::shapes::{self, ADVICE};
 use crate::steps::round_step;
 
@@ -35,8 +35,8 @@ const SERVICES_BYTES: usize = 100;
 const BYTES_PER_EXAMPLE: usize = 1000;
 /// A cause precedes its errors, so the suggested comparison begins this much before them.
 const LEAD: Duration = Duration::from_mins(2);
-/// The rest of the answer waits this long for the date of a rise.
-const RISE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The rest of the answer waits this long for the date of a rise, and for the marks of new errors.
+const EXTRA_TIMEOUT: Duration = Duration::from_secs(15);
 /// A shape with fewer lines has not grown notably.
 const MIN_NOTABLE_LINES: u64 = 9;
 
@@ -61,13 +61,7 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     let selection = call.select(&range, Reach::Stored).await?;
     let service = call.lookup(&range).schema().await?.service;
 
-    let before = range.start.saturating_sub(length(&range))..range.start;
-    // One query over both ranges could exceed the server's limit of length.
-    let beginning = match call.beginning(&selection.logql, &before).await? {
-        Some(time) => Some(time),
-        None => call.beginning(&selection.logql, &range).await?,
-    };
-    let baseline = trimmed(before, beginning);
+    let baseline = range.start.saturating_sub(length(&range))..range.start;
     let overview = Overview { call, step: round_step(&range), range: range.clone(), baseline, service };
 
     let lines = overview.count_services(&selection.logql).await?;
@@ -96,15 +90,15 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     answer.add(overview.services(&lines, &errors));
 
     let of_others = append_stages(&selection.logql, NO_ERRORS);
-    let (error_shapes, other_shapes) = match tokio::try_join!(overview.shapes(&of_errors), overview.shapes(&of_others))
-    {
-        Ok(both) => both,
-        Err(Error::Failed(_no_route)) => {
-            answer.say("This server cannot count shapes. search with level>=error groups the newest errors.");
-            return Ok(answer);
-        }
-        Err(error) => return Err(error),
-    };
+    let (error_shapes, other_shapes) =
+        match tokio::try_join!(overview.error_shapes(&of_errors, errors.lines), overview.shapes(&of_others, "")) {
+            Ok(both) => both,
+            Err(Error::Failed(_no_route)) => {
+                answer.say("This server cannot count shapes. search with level>=error groups the newest errors.");
+                return Ok(answer);
+            }
+            Err(error) => return Err(error),
+        };
 
     shapes::add_limits(if shapes::has_limits(&error_shapes) { &error_shapes } else { &other_shapes }, &mut answer);
     let mut rise = None;
@@ -119,7 +113,7 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
 
     answer.say(format!(
         "new, more and fewer compare with the {} before the range. search takes a shape as detected_shape=\"…\".",
-        format_length(length(&overview.baseline))
+        format_length(length(&other_shapes.baseline.within(&overview.baseline)))
     ));
     if let Some(Rise { time: onset, .. }) = rise {
         let at = Timestamp(onset.saturating_sub(LEAD).nanos() / 1_000_000_000 * 1_000_000_000);
@@ -176,14 +170,27 @@ impl Overview<'_> {
         Section::items(&heading, names.iter().map(row).collect(), lines.groups as usize, "services", ADVICE)
     }
 
-    async fn shapes(&self, logql: &str) -> Result<Comparison, Error> {
+    /// Marks the new ones, unless their week takes too long to read.
+    async fn error_shapes(&self, logql: &str, lines: u64) -> Result<Comparison, Error> {
+        if lines > 0 {
+            match tokio::time::timeout(EXTRA_TIMEOUT, self.shapes(logql, shapes::NEW_WINDOW)).await {
+                Ok(found) => return found,
+                Err(_elapsed) => {
+                    self.call.warnings().add("cannot tell which errors are new: their week has many lines".to_owned())
+                }
+            }
+        }
+        self.shapes(logql, "").await
+    }
+
+    async fn shapes(&self, logql: &str, new_window: &str) -> Result<Comparison, Error> {
         let step = self.step.as_secs().to_string();
         let request = CompareRequest {
             query: logql,
             range: self.range.clone(),
             baseline: self.baseline.clone(),
             limit: MAX_SHAPES,
-            options: &[("only", "messages"), ("step", &step)],
+            options: &[("only", "messages"), ("step", &step), ("new", new_window)],
         };
         Ok(request.send(&mut self.call.http(), &mut self.call.warnings()).await?.0)
     }
@@ -205,10 +212,6 @@ impl Overview<'_> {
         let counts = count_over(&append_stages(logql, "| detect"), length(&self.range));
         let query = format!("topk({MAX_SERIES}, sum by ({}, {SHAPE}) ({counts}))", self.service);
         let figures = self.call.figures(&query, self.range.end).await?;
-        let mut services: HashMap<&str, Vec<&Figure>> = HashMap::new();
-        for figure in &figures {
-            services.entry(figure.labels.get(SHAPE).unwrap_or_default()).or_default().push(figure);
-        }
 
         let curve = self.curve(&found.messages);
         let scope = if found.messages_total > found.messages.len() { " of the most frequent shapes" } else { "" };
@@ -219,14 +222,20 @@ impl Overview<'_> {
         let mut items = Vec::new();
         for (row, first) in rows.iter().zip(firsts) {
             let mut details = format!("  per step: {}", spaced(&self.curve([*row])));
-            if let Some(figures) = services.get(row.shape.as_str()) {
+            let mut figures = row.own_items(&figures, |figure| figure.labels.get(SHAPE).unwrap_or_default());
+            if !figures.is_empty() {
                 let is_whole = figures.iter().map(|figure| figure.value as u64).sum::<u64>() >= row.lines;
+                let mut named = HashSet::new();
+                figures.retain(|figure| named.insert(self.service_in(figure)));
                 let names = joined(figures.iter().map(|figure| word(self.service_in(figure))), ", ", SERVICES_BYTES);
                 details += &format!("; in {names}{}", if is_whole { "" } else { " and others" });
             }
             items.push(vec![counted(row), details, first]);
         }
 
+        if rows.iter().any(|row| row.new == Some(true)) {
+            answer.say(shapes::NEW_LEGEND);
+        }
         let heading = "Errors by shape (lines, change, level, shape):";
         answer.add(Section::items(heading, items, found.messages_total, "shapes of errors", ADVICE).with_weight(4));
         Ok(())
@@ -249,12 +258,13 @@ impl Overview<'_> {
         row.change == "new" || (row.baseline_lines == 0 && calm_steps > 0 && row.lines >= MIN_NOTABLE_LINES)
     }
 
-    /// Puts the shapes first that have grown notably, then warnings, and then the frequent ones.
+    /// Puts new errors first, then the shapes that have grown notably, then warnings, and then the
+    /// frequent ones.
     fn ranked<'c>(&self, found: &'c Comparison) -> Vec<&'c MessageRow> {
         let mut rows: Vec<_> = found.messages.iter().collect();
         rows.sort_by_key(|row| {
             let has_grown = row.lines >= MIN_NOTABLE_LINES && ["new", "more"].contains(&row.change.as_str());
-            (!has_grown, !shapes::level_of(row).is_at_least(Level::Warn), Reverse(row.lines))
+            (row.new != Some(true), !has_grown, !shapes::level_of(row).is_at_least(Level::Warn), Reverse(row.lines))
         });
         rows
     }
@@ -266,7 +276,7 @@ impl Overview<'_> {
             RiseSearch { all_query, error_query, service_label: &self.service, range, step: range.step_of_page() };
 
         let finding = async { search.run(self.call, search.count(self.call, range).await?).await };
-        match tokio::time::timeout(RISE_TIMEOUT, finding).await {
+        match tokio::time::timeout(EXTRA_TIMEOUT, finding).await {
             Ok(found) => Ok(found?),
             Err(_elapsed) => Err(Error::Failed("the range has many lines; shorten it".to_owned())),
         }
@@ -275,7 +285,8 @@ impl Overview<'_> {
 
 fn counted(row: &MessageRow) -> String {
     let change = if row.change == "same" { String::new() } else { format!(" {}", word(&row.change)) };
-    format!("{}{change} {}", row.lines, shapes::subject(row))
+    let mark = if row.new == Some(true) { format!(" {}", shapes::NEW_MARK) } else { String::new() };
+    format!("{}{change} {}{mark}", row.lines, shapes::subject(row))
 }
 
 fn spaced(numbers: &[u64]) -> String {

@@ -7,9 +7,10 @@ use tailwater_logql::ast::{Expr, LogExpr, Stage};
 use tailwater_logql::syntax;
 use tailwater_logql::tally::{Curve, MAX_CURVE_STEPS, TallyOptions};
 use tailwater_model::Timestamp;
+use tailwater_querier::KindFinding;
 use tailwater_querier::{
-    Best, Change, CompareRequest, Comparison, Condition, Coverage, FieldFinding, MAX_COMPARED_LINES, MessageFinding,
-    Span,
+    Best, Change, CompareRequest, Comparison, Condition, Coverage, FieldFinding, Lookback, MAX_COMPARED_LINES,
+    MessageFinding, Span, Test,
 };
 
 use super::logs::{allowed_range, check_bytes, check_limits};
@@ -37,6 +38,16 @@ pub(crate) async fn compare(app: Arc<App>, context: QueryContext) -> Result<Vec<
     let range = allowed_spans(&app, &context, &expr, params.range, &params.excluded).await?;
     let baseline = allowed_spans(&app, &context, &expr, params.baseline, &not_in_baseline).await?;
 
+    let mut new_window = parse_new_window(context.form.get("new")).map_err(ApiError::bad_request)?;
+    if let Some(window) = new_window {
+        // The lists are of use without their marks.
+        let start = params.range.start.saturating_sub(window);
+        new_window = check_bytes(&app, &context, vec![expr.selector.clone()], start, params.range.end)
+            .await
+            .ok()
+            .map(|()| window);
+    }
+
     // Only matches are counted, so the query of a row must not add their context.
     let no_context = if expr.context_lines() > 0 { &[Stage::Context(0)][..] } else { &[] };
     let query = with_stages(query, no_context);
@@ -46,9 +57,11 @@ pub(crate) async fn compare(app: Arc<App>, context: QueryContext) -> Result<Vec<
         expr,
         range,
         baseline,
+        lookback: Lookback::new(&context.limits, context.now),
         options: params.options,
         limit: params.limit as usize,
         max_lines: params.max_lines,
+        new_window,
     };
     let found = app.querier.compare(&request).await?;
     Ok(with_warnings(&found, |comparison| encode(&query, comparison, params.options.curve.is_some())))
@@ -128,9 +141,17 @@ impl Params {
     }
 }
 
+fn parse_new_window(text: &str) -> Result<Option<std::time::Duration>, String> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let window = tailwater_golang::duration::parse_prometheus(text).ok().filter(|window| !window.is_zero());
+    window.map(Some).ok_or_else(|| format!("new has {text:?}; write a length of time, such as 7d"))
+}
+
 fn parse_options(context: &QueryContext, range: Span) -> Result<TallyOptions, String> {
     let mut options = match context.form.get("only") {
-        "" => TallyOptions { fields: true, messages: true, curve: None },
+        "" => TallyOptions { fields: true, messages: true, ..TallyOptions::default() },
         "fields" => TallyOptions { fields: true, ..TallyOptions::default() },
         "messages" => TallyOptions { messages: true, ..TallyOptions::default() },
         other => return Err(format!("only has {other:?}; write fields or messages")),
@@ -149,39 +170,63 @@ fn parse_options(context: &QueryContext, range: Span) -> Result<TallyOptions, St
 }
 
 fn encode(query: &str, comparison: &Comparison, has_curves: bool) -> Vec<u8> {
-    let coverage = |of: &Coverage| json!({"seconds": number(of.duration.as_secs_f64()), "lines": of.lines});
     let best = comparison.best.map(|best| match best {
         Best::Field(index) => json!({"list": "fields", "index": index}),
-        Best::Message(index) => json!({"list": "messages", "index": index}),
+        Best::Message(index) => json!({"list": "messages", "index": comparison.best_shape, "kind": index}),
     });
     let fields: Vec<Value> = comparison.fields.iter().map(|field| encode_field(query, field)).collect();
     let messages: Vec<Value> =
         comparison.messages.iter().map(|message| encode_message(query, message, has_curves)).collect();
 
     let data = json!({
-        "range": coverage(&comparison.range),
-        "baseline": coverage(&comparison.baseline),
+        "range": encode_coverage(&comparison.range),
+        "baseline": encode_coverage(&comparison.baseline),
         "best": best,
         "fields": fields,
         "same_fields": comparison.same_fields,
         "skipped_fields": comparison.skipped_fields,
         "messages": messages,
         "messages_total": comparison.messages_total,
+        "kinds": comparison.kinds.iter().map(|kind| encode_kind(query, kind, has_curves)).collect::<Value>(),
+        "kinds_total": comparison.kinds_total,
         "other_lines": {"range": comparison.range.other_lines, "baseline": comparison.baseline.other_lines},
         "sample": comparison.sample,
     });
     format!(r#"{{"status":"success","data":{data}}}"#).into_bytes()
 }
 
+fn encode_coverage(coverage: &Coverage) -> Value {
+    let mut side = json!({"seconds": number(coverage.duration.as_secs_f64()), "lines": coverage.lines});
+    if let Some(start) = coverage.late_start {
+        side["start"] = json!(start.nanos().to_string());
+    }
+    side
+}
+
+fn encode_condition(Condition { name, test }: &Condition) -> Value {
+    let mut condition = json!({"name": name, "op": test.operator(), "value": test.operand()});
+    if let Test::Matches { text, .. } = test {
+        condition["text"] = json!(text);
+    }
+    condition
+}
+
 fn encode_field(query: &str, field: &FieldFinding) -> Value {
-    let condition =
-        |Condition { name, test }: &Condition| json!({"name": name, "op": test.operator(), "value": test.operand()});
     json!({
-        "conditions": field.conditions.iter().map(condition).collect::<Value>(),
+        "conditions": field.conditions.iter().map(encode_condition).collect::<Value>(),
         "lines": field.lines,
         "baseline_lines": field.baseline_lines,
+        "weak": field.is_weak,
         "query": with_stages(query, &field.stages),
     })
+}
+
+fn encode_kind(query: &str, kind: &KindFinding, has_curve: bool) -> Value {
+    let mut row = encode_message(query, &kind.message, has_curve);
+    row["shapes"] = json!(kind.shapes);
+    row["pattern"] = json!(kind.pattern);
+    row["new"] = json!(kind.is_new);
+    row
 }
 
 fn encode_message(query: &str, message: &MessageFinding, has_curve: bool) -> Value {

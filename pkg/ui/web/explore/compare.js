@@ -2,11 +2,12 @@
 
 import { bestOf, compare, conditionsTitle, fieldName } from '../common/comparison.js';
 import { REQUEST_FIELDS } from '../common/request.js';
+import { shapeTitle } from '../common/shapes.js';
 import { sum } from '../common/steps.js';
-import { SECOND, toTs } from '../common/time.js';
+import { SECOND, toMs, toTs } from '../common/time.js';
 import { openMenu } from '../page/dialog.js';
 import { button, fill, h, icon, svg, update } from '../page/dom.js';
-import { counted, duration, number, rate, share } from '../page/format.js';
+import { counted, duration, moment, number, rate, share } from '../page/format.js';
 import { go, hrefOf } from '../page/route.js';
 import { BASELINES, baselineOf } from './compare-baselines.js';
 import { Evidence } from './compare-evidence.js';
@@ -29,10 +30,13 @@ import { bindRowKeys, changeOf, failureText, Links, notesOf, shapeParts } from '
 const LIMIT = 100;
 const FIRST_ROWS = 8;
 const NAMED_FIELDS = 3;
-const OP_WORDS = { '=': '', '>=': '≥ ', '<': '< ' };
+const OP_WORDS = { '=': '', '=~': '', '>=': '≥ ', '<': '< ' };
 
 /** @param {import('../common/comparison.js').Condition} condition */
-const testText = ({ op, value }) => (op === '!=' ? '(any value)' : OP_WORDS[op] + (value || '(none)'));
+function testText({ op, value, text }) {
+  if (text) return shapeTitle(text);
+  return op === '!=' ? '(any value)' : OP_WORDS[op] + (value || '(none)');
+}
 
 /**
  * @param {Span} a
@@ -196,7 +200,9 @@ class Panel {
     fill(this.#counts, count('here', answer.range.lines), count(this.baseline.word, answer.baseline.lines));
 
     fill(this.#headline, ...this.#verdict(answer));
-    fill(this.#body, ...notesOf(answer));
+    const beginning = answer.range.start ?? answer.baseline.start;
+    const note = beginning && `These logs begin at ${moment(toMs(beginning))}, so the time before is left out.`;
+    fill(this.#body, ...notesOf(answer), note && h('p', 'banner', note));
     if (!answer.baseline.lines) return;
 
     const halves = h('div', 'halves', this.#fields(answer), this.#messages(answer));

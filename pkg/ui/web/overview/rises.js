@@ -212,11 +212,12 @@ export class Rises {
 }
 
 /**
- * False for what has become rarer, and for the level, which only repeats that errors rose.
+ * False for what is weak or has become rarer, and for the level, which only repeats the rise.
  * @param {Row} row
  * @param {Comparison} comparison
  */
 function explains(row, { range, baseline }) {
   if ('shape' in row) return row.change === 'new' || row.change === 'more';
+  if (row.weak) return false;
   return row.conditions[0].name !== 'detected_level' && row.lines * baseline.lines > row.baseline_lines * range.lines;
 }

@@ -22,6 +22,13 @@ pub struct Condition {
 pub enum Test {
     /// The value is this text.
     Equal(String),
+    /// The value is one of several that differ only in a name.
+    Matches {
+        /// The regular expression that matches them.
+        pattern: String,
+        /// One of them, with `<_>` for the name.
+        text: String,
+    },
     /// The value is a quantity, and at least this one.
     AtLeast(Quantity),
     /// The value is a quantity, and below this one.
@@ -36,6 +43,7 @@ impl Test {
     pub fn operator(&self) -> &'static str {
         match self {
             Self::Equal(_) => "=",
+            Self::Matches { .. } => "=~",
             Self::AtLeast(_) => ">=",
             Self::Below(_) => "<",
             Self::Present => "!=",
@@ -47,6 +55,7 @@ impl Test {
     pub fn operand(&self) -> String {
         let Quantity { value, unit } = match self {
             Self::Equal(text) => return text.clone(),
+            Self::Matches { pattern, .. } => return pattern.clone(),
             Self::Present => return String::new(),
             Self::AtLeast(bound) | Self::Below(bound) => *bound,
         };
@@ -60,10 +69,6 @@ impl Test {
 }
 
 impl Condition {
-    pub(super) fn equal(name: &str, value: &str) -> Self {
-        Self { name: name.to_owned(), test: Test::Equal(value.to_owned()) }
-    }
-
     /// Returns true if some lines have the field only by `| detect`, which is slow.
     pub(super) fn needs_detect(&self, has_requests: bool) -> bool {
         self.name == ROUTE_LABEL
@@ -75,6 +80,7 @@ impl Condition {
         let name = self.name.clone();
         let (op, Quantity { value, unit }) = match &self.test {
             Test::Equal(text) => return stages.push(text_filter(&name, text)),
+            Test::Matches { pattern, .. } => return stages.push(label_filter(&name, MatchOp::Re, pattern)),
             Test::Present => return stages.push(label_filter(&name, MatchOp::Neq, "")),
             Test::AtLeast(bound) => (CmpOp::Gte, *bound),
             Test::Below(bound) => (CmpOp::Lt, *bound),
@@ -93,7 +99,7 @@ pub(super) fn text_filter(name: &str, value: &str) -> Stage {
     label_filter(name, MatchOp::Eq, value)
 }
 
-fn label_filter(name: &str, op: MatchOp, value: &str) -> Stage {
+pub(super) fn label_filter(name: &str, op: MatchOp, value: &str) -> Stage {
     Stage::Label(LabelFilter::Text(Matcher { name: name.to_owned(), op, value: value.into() }))
 }
 

@@ -12,6 +12,7 @@ use tailwater_logql::tally::{Tally, TallyBuilder, TallyOptions};
 use tailwater_model::{Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{LogReader, SamplesRequest, add_warnings};
 
+use super::beginning::{Times, times_with_logs};
 use super::{CompareRequest, Coverage};
 use crate::query::logs::tenants_of;
 use crate::query::read_plan::QUERY_REFUSED;
@@ -51,12 +52,17 @@ impl Span {
         parts
     }
 
+    /// Returns the time from the first to the last of some spans in ascending order.
+    pub(super) fn around(spans: &[Self]) -> Option<Self> {
+        Some(Self { start: spans.first()?.start, end: spans.last()?.end })
+    }
+
     fn nanos(self) -> i64 {
         self.end.nanos().saturating_sub(self.start.nanos())
     }
 
     /// Returns windows that cover a fraction of the span, one at the start of each period.
-    pub(super) fn windows(self, fraction: f64) -> Grid {
+    pub(crate) fn windows(self, fraction: f64) -> Grid {
         // A power of two is no round time, so it keeps step neither with a clock nor with a curve.
         let period = 1 << (self.nanos() / MIN_SAMPLE_WINDOWS).max(1).ilog2();
         let length = if fraction < 1.0 { ((period as f64 * fraction) as i64).max(1) } else { self.nanos() };
@@ -81,12 +87,13 @@ struct Windows {
     grids: Vec<Grid>,
     /// Their share of the time, if they do not cover all of it.
     sampled_fraction: Option<f64>,
+    late_start: Option<Timestamp>,
 }
 
 impl Windows {
-    fn new(spans: &[Span], fraction: f64) -> Self {
-        let grids = spans.iter().map(|span| span.windows(fraction)).collect();
-        Self { grids, sampled_fraction: (fraction < 1.0).then_some(fraction) }
+    fn new(times: &Times, fraction: f64) -> Self {
+        let grids = times.spans.iter().map(|span| span.windows(fraction)).collect();
+        Self { grids, sampled_fraction: (fraction < 1.0).then_some(fraction), late_start: times.late_start }
     }
 
     fn coverage(&self, tally: &Tally) -> Coverage {
@@ -97,6 +104,7 @@ impl Windows {
             lines: tally.lines,
             other_lines: tally.other_lines,
             is_sample: self.sampled_fraction.is_some(),
+            late_start: self.late_start,
         }
     }
 }
@@ -119,7 +127,7 @@ pub(super) struct Counting<'a> {
 }
 
 impl<'a> Counting<'a> {
-    /// Chooses the windows: all of the time, unless it has too many lines.
+    /// Chooses the windows: all of the time with logs, unless it has too many lines.
     pub(super) async fn new(querier: &'a Querier, request: &'a CompareRequest) -> Result<Self, Error> {
         let mut expr = request.expr.clone();
         let mut tenants = request.views.tenants().as_slice().to_vec();
@@ -138,15 +146,17 @@ impl<'a> Counting<'a> {
             summarized_lines: 0,
             warnings: Vec::new(),
         };
-        counting.windows.range = Windows::new(&request.range, counting.fraction(&request.range).await?);
-        counting.windows.baseline = Windows::new(&request.baseline, counting.fraction(&request.baseline).await?);
+
+        let times = times_with_logs(querier, request).await?;
+        counting.windows.range = Windows::new(&times.range, counting.fraction(&times.range).await?);
+        counting.windows.baseline = Windows::new(&times.baseline, counting.fraction(&times.baseline).await?);
         Ok(counting)
     }
 
     /// Returns the share of some spans that can be read.
-    async fn fraction(&mut self, spans: &[Span]) -> Result<f64, Error> {
+    async fn fraction(&mut self, times: &Times) -> Result<f64, Error> {
         let mut lines = 0;
-        for Span { start, end } in spans.iter().copied() {
+        for Span { start, end } in times.spans.iter().copied() {
             let selectors = vec![self.request.expr.selector.clone()];
             let last = Timestamp(end.nanos().saturating_sub(1));
             let request = MetaRequest { views: self.request.views.clone(), selectors, start, end: last };
@@ -157,7 +167,7 @@ impl<'a> Counting<'a> {
         if lines > self.request.max_lines && !self.expr.stages.is_empty() {
             let query = compile(self.expr.clone(), TallyOptions::default()).await?;
             self.summarized_lines = 0;
-            lines = self.tally(&query, &Windows::new(spans, 1.0).grids).await?.lines;
+            lines = self.tally(&query, &Windows::new(times, 1.0).grids).await?.lines;
 
             // The summaries that have counted lines have their messages too, so those are not read.
             let TallyOptions { fields, curve, .. } = self.request.options;
@@ -178,6 +188,12 @@ impl<'a> Counting<'a> {
         let query = compile(expr, TallyOptions { curve: None, ..options }).await?;
         let baseline = self.tally(&query, &self.windows.baseline.grids.clone()).await?;
         Ok(Sides { range, baseline })
+    }
+
+    /// Same as [`Counting::tallies`] for the number of lines alone.
+    pub(super) async fn lines(&mut self, stages: &[Stage]) -> Result<Sides<u64>, Error> {
+        let tallies = self.tallies(stages, TallyOptions::default()).await?;
+        Ok(Sides { range: tallies.range.lines, baseline: tallies.baseline.lines })
     }
 
     async fn tally(&mut self, query: &Arc<SampleQuery>, grids: &[Grid]) -> Result<Tally, Error> {

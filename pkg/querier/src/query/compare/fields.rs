@@ -16,7 +16,13 @@ use super::condition::{Condition, Test};
 use super::count::Sides;
 use super::names::Kind;
 use super::release::Growth;
+use super::routes::RouteGroup;
 use super::shares::{Counts, is_beyond_chance};
+
+pub(super) const SERVICE_NAME: &str = "service_name";
+
+/// The usual names of a line's source.
+const SOURCE_NAMES: [&str; 3] = [SERVICE_NAME, "pod", "namespace"];
 
 /// Most values of one field that are listed.
 const MAX_VALUES_PER_FIELD: usize = 3;
@@ -62,6 +68,9 @@ const PRESENCE_WEIGHT: f64 = 0.9;
 /// Weight of a release. Its pods are new too, and it is the better name for them.
 const RELEASE_WEIGHT: f64 = 1.1;
 
+/// Weight of one size or hash of a body. The route or the failure that it comes with says more.
+const BODY_WEIGHT: f64 = 0.5;
+
 /// Lines whose share differs.
 #[derive(Clone, Debug)]
 pub(super) struct Difference {
@@ -70,15 +79,34 @@ pub(super) struct Difference {
     pub(super) score: f64,
     /// True for more failures or larger quantities, which have a cause elsewhere.
     pub(super) is_symptom: bool,
+    /// True if other visitors may explain it. It is then listed, but never the best explanation.
+    pub(super) is_weak: bool,
     /// The kind of the first field.
     pub(super) kind: Kind,
 }
 
 impl Difference {
-    /// Orders by score, and the rest so that the order is the same in every run.
+    fn new(condition: Condition, kind: Kind, counts: Counts, totals: Counts, score: f64) -> Self {
+        let is_symptom = counts.excess(totals) > 0.0 && is_symptom(kind, &condition.test);
+        let weight = match kind {
+            Kind::Release => RELEASE_WEIGHT,
+            Kind::Body if !is_symptom => BODY_WEIGHT,
+            _ => 1.0,
+        };
+        Self { conditions: vec![condition], counts, score: score * weight, is_symptom, is_weak: false, kind }
+    }
+
+    fn mark_if_weak(&mut self, totals: Counts, seconds: Sides<f64>) {
+        let is_source = SOURCE_NAMES.contains(&self.conditions[0].name.as_str());
+        let is_firm = self.is_symptom || self.kind == Kind::Release || (is_source && self.counts.has_jumped(totals));
+        self.is_weak = !is_firm && !self.counts.is_marked(totals, seconds);
+    }
+
+    /// Puts weak ones last, orders by score, and the rest alike in every run.
     fn rank(&self, other: &Self) -> Ordering {
         let key = |of: &Self| of.conditions.first().map(|first| (name_order(&first.name), first.test.operand()));
-        other.score.total_cmp(&self.score).then_with(|| key(self).cmp(&key(other)))
+        let by_worth = self.is_weak.cmp(&other.is_weak).then(other.score.total_cmp(&self.score));
+        by_worth.then_with(|| key(self).cmp(&key(other)))
     }
 
     /// Returns true if two fields only spell the same value differently, such as `pod` and `host`.
@@ -90,10 +118,9 @@ impl Difference {
 
 /// Puts the usual names of a line's source before their synonyms.
 pub(super) fn name_order(name: &str) -> (usize, String) {
-    const USUAL: [&str; 3] = ["service_name", "pod", "namespace"];
     // A filter on that label reads every line as text.
-    let of_others = USUAL.len() + usize::from(name == ROUTE_LABEL);
-    (USUAL.iter().position(|usual| *usual == name).unwrap_or(of_others), name.to_owned())
+    let of_others = SOURCE_NAMES.len() + usize::from(name == ROUTE_LABEL);
+    (SOURCE_NAMES.iter().position(|usual| *usual == name).unwrap_or(of_others), name.to_owned())
 }
 
 /// Returns true if the detected durations add nothing to the fields of the lines.
@@ -138,7 +165,15 @@ impl FieldRanking {
                 continue;
             }
 
-            let field = Field::new(name, tallies, tries);
+            // The level is always in question, however many IDs and times the lines have.
+            let field =
+                Field::new(name, tallies, if name == level::LABEL { tallies.range.fields.len() } else { tries });
+            if field.is_fragment() {
+                continue;
+            }
+
+            let groups = RouteGroup::all_of(&[&field]);
+            let field = Field { groups: &groups, ..field };
             if !field.is_time() {
                 guesses.extend(field.guesses());
             }
@@ -160,6 +195,10 @@ impl FieldRanking {
             ranking.differences.extend(found);
         }
 
+        for difference in &mut ranking.differences {
+            difference.mark_if_weak(totals, seconds);
+        }
+
         guesses.sort_by(Difference::rank);
         ranking.guesses = guesses.into_iter().take(MAX_GUESSES).flat_map(|guess| guess.conditions).collect();
         ranking.sort();
@@ -167,12 +206,13 @@ impl FieldRanking {
     }
 
     /// Adds a guess, if its exact counts bear it out.
-    pub(super) fn add_verified(&mut self, condition: Condition, counts: Counts) {
+    pub(super) fn add_verified(&mut self, condition: Condition, counts: Counts, seconds: Sides<f64>) {
         if counts.excess(self.totals) > 0.0 && counts.differs(self.totals, self.tries) {
             let score = counts.score(self.totals);
             let kind = Kind::of(&condition.name);
-            let is_symptom = is_symptom(kind, &condition.test);
-            self.add(Difference { conditions: vec![condition], counts, score, is_symptom, kind });
+            let mut difference = Difference::new(condition, kind, counts, self.totals, score);
+            difference.mark_if_weak(self.totals, seconds);
+            self.add(difference);
         }
     }
 
@@ -187,7 +227,10 @@ impl FieldRanking {
             known.counts == difference.counts && difference.conditions.starts_with(&known.conditions)
         };
         match self.differences.iter_mut().find(has_same_lines) {
-            Some(known) => known.score = known.score.max(difference.score),
+            Some(known) => {
+                known.score = known.score.max(difference.score);
+                known.is_weak &= difference.is_weak;
+            }
             None => self.differences.push(difference),
         }
         self.sort();
@@ -219,7 +262,7 @@ impl FieldRanking {
 }
 
 /// Returns true if two rates are about the same, or differ only by chance.
-fn is_steady(counts: Counts, seconds: Sides<f64>) -> bool {
+pub(super) fn is_steady(counts: Counts, seconds: Sides<f64>) -> bool {
     STEADY_RATES.contains(&counts.rate_factor(seconds)) || !is_beyond_chance(counts.g(seconds), 1)
 }
 
@@ -235,11 +278,18 @@ fn is_symptom(kind: Kind, test: &Test) -> bool {
     }
 }
 
+/// Returns true if the first quote in a text closes a string of JSON.
+fn ends_json_string(text: &str) -> bool {
+    text.split_once('"').is_some_and(|(_, rest)| rest.starts_with([',', '}', ']']))
+}
+
 /// One field in the range and in the baseline.
 pub(super) struct Field<'a> {
     pub(super) name: &'a str,
     pub(super) kind: Kind,
     tallies: Sides<Option<&'a FieldTally>>,
+    /// Values that are also compared together.
+    groups: &'a [RouteGroup<'a>],
     totals: Counts,
     tries: usize,
 }
@@ -253,6 +303,7 @@ impl<'a> Field<'a> {
         Self {
             name,
             kind: kind.unwrap_or(Kind::Other),
+            groups: &[],
             tallies: Sides { range: range.fields.get(name), baseline: baseline.fields.get(name) },
             totals: Counts { range: range.lines, baseline: baseline.lines },
             tries,
@@ -263,7 +314,7 @@ impl<'a> Field<'a> {
         self.tallies.range.into_iter().chain(self.tallies.baseline)
     }
 
-    fn counts(&self, count: impl Fn(&FieldTally) -> u64) -> Counts {
+    pub(super) fn counts(&self, count: impl Fn(&FieldTally) -> u64) -> Counts {
         Counts { range: self.tallies.range.map_or(0, &count), baseline: self.tallies.baseline.map_or(0, &count) }
     }
 
@@ -282,6 +333,18 @@ impl<'a> Field<'a> {
 
     pub(super) fn is_exact(&self) -> bool {
         self.both().all(|field| field.is_exact)
+    }
+
+    /// Returns true if each line is counted under its value. Very long values are not.
+    pub(super) fn is_complete(&self) -> bool {
+        self.both().all(|field| field.is_exact && field.values.values().sum::<u64>() == field.lines)
+    }
+
+    /// Returns true for a piece that `| logfmt` cuts out of JSON, such as
+    /// `charset=utf-8","etag":…`.
+    pub(super) fn is_fragment(&self) -> bool {
+        let mut values = self.both().flat_map(|field| field.values.keys()).peekable();
+        values.peek().is_some() && values.all(|value| ends_json_string(value))
     }
 
     pub(super) fn is_time(&self) -> bool {
@@ -361,7 +424,17 @@ impl<'a> Field<'a> {
             Some(self.difference(Test::Equal(value.to_owned()), counts, score))
         };
         let mut found: Vec<Difference> = self.values().into_iter().filter_map(difference).collect();
+        if self.is_complete() {
+            for group in self.groups {
+                let counts = group.lines_in(self);
+                found.extend(self.score(counts).map(|score| self.difference(group.test.clone(), counts, score)));
+            }
+        }
+
         found.sort_by(Difference::rank);
+        for group in self.groups {
+            group.remove_overlap(&mut found, self.totals, MAX_VALUES_PER_FIELD);
+        }
         found
     }
 
@@ -414,23 +487,28 @@ impl<'a> Field<'a> {
 
     fn difference(&self, test: Test, counts: Counts, score: f64) -> Difference {
         let condition = Condition { name: self.name.to_owned(), test };
-        let is_symptom = counts.excess(self.totals) > 0.0 && is_symptom(self.kind, &condition.test);
-        let weight = if self.kind == Kind::Release { RELEASE_WEIGHT } else { 1.0 };
-        Difference { conditions: vec![condition], counts, score: score * weight, is_symptom, kind: self.kind }
+        Difference::new(condition, self.kind, counts, self.totals, score)
     }
 
     fn guesses(&self) -> Vec<Difference> {
-        if self.is_exact() {
-            return Vec::new();
+        let mut guesses = Vec::new();
+        if !self.is_exact() {
+            for value in self.values() {
+                guesses.extend(self.guess(Test::Equal(value.to_owned()), self.lines_of(value)));
+            }
         }
+        if !self.is_complete() {
+            for group in self.groups {
+                guesses.extend(self.guess(group.test.clone(), group.lines_in(self)));
+            }
+        }
+        guesses
+    }
 
-        let guess = |value: &str| {
-            let counts = self.lines_of(value);
-            let score = counts.score(self.totals);
-            let has_risen = counts.excess(self.totals) > 0.0 && score >= MIN_GUESSED_EXCESS;
-            has_risen.then(|| self.difference(Test::Equal(value.to_owned()), counts, score))
-        };
-        self.values().into_iter().filter_map(guess).collect()
+    fn guess(&self, test: Test, counts: Counts) -> Option<Difference> {
+        let score = counts.score(self.totals);
+        let has_risen = counts.excess(self.totals) > 0.0 && score >= MIN_GUESSED_EXCESS;
+        has_risen.then(|| self.difference(test, counts, score))
     }
 
     /// Returns the quantities of a unit, if most values on both sides are such.

@@ -1,7 +1,7 @@
 //! The messages that are new, or whose rate has changed.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use tailwater_logql::ast::Stage;
 use tailwater_logql::pipeline::SHAPE_LABEL;
@@ -16,6 +16,15 @@ use super::shares::{Counts, is_beyond_chance};
 
 /// Least ratio of two rates that is a change.
 const MIN_FACTOR: f64 = 1.5;
+
+/// A change of the rate by this factor is more than the ebb and flow of traffic.
+const SURGE_FACTOR: f64 = 4.0;
+
+/// A message with this share of the lines is the traffic, so any change of its rate counts.
+const DOMINANT_SHARE: f64 = 0.7;
+
+/// Weight of a message that [only has a status](ends_with_status). The error beside it says why.
+const STATUS_WEIGHT: f64 = 0.7;
 
 /// A message needs this many times the lines that the other side may have missed of it.
 const MISSED_FACTOR: u64 = 10;
@@ -75,15 +84,21 @@ struct Message<'a> {
     /// Its worth as an explanation. It is 0 if only its rate has changed, or its share has fallen.
     /// It is `None` if chance may explain the change.
     score: Option<f64>,
+    /// False if it may only have followed the traffic.
+    can_explain: bool,
+    /// False if chance may explain its share, as in a baseline of few errors. Its size then ranks
+    /// it.
+    has_other_share: bool,
 }
 
 /// Returns at most `limit` messages: with a curve the new and the frequent ones, and otherwise
-/// those that changed most.
+/// those that changed most. The `pinned` shapes have the first claim on a place.
 pub(super) fn rank(
     tallies: &Sides<Tally>,
     coverage: &Sides<Coverage>,
     curve: Option<Curve>,
     limit: usize,
+    pinned: &HashSet<&str>,
 ) -> MessageRanking {
     let mut shapes: BTreeMap<&str, (&MessageTally, Counts)> = BTreeMap::new();
     for message in &tallies.range.messages {
@@ -108,10 +123,15 @@ pub(super) fn rank(
     explanations.sort_by(|a, b| all[*b].explains(&all[*a]));
     let new = (0..all.len()).filter(|index| curve.is_some() && all[*index].change == Change::New);
     let mut kept = BTreeSet::new();
+    fill(&mut kept, (0..all.len()).filter(|index| pinned.contains(&*all[*index].tally.shape)), limit);
+    fill(&mut kept, explanations.iter().copied().take(1), limit);
     fill(&mut kept, explanations.iter().copied().chain(new), limit.div_ceil(2));
     fill(&mut kept, 0..all.len(), limit);
 
-    let best = explanations.first().and_then(|best| Some((kept.range(..best).count(), all[*best].score?)));
+    let best = explanations
+        .first()
+        .filter(|best| kept.contains(best) && all[**best].can_explain)
+        .and_then(|best| Some((kept.range(..best).count(), all[*best].score?)));
     MessageRanking { findings: kept.iter().map(|index| all[*index].finding(curve)).collect(), total: all.len(), best }
 }
 
@@ -131,6 +151,13 @@ fn level_weight(level: Level) -> f64 {
         Level::Warn => 1.5,
         _ => 1.0,
     }
+}
+
+/// Returns true for shapes such as `GET /cart 500` and `failed with status 500`, which say how a
+/// request ended, and not why.
+pub(super) fn ends_with_status(shape: &str) -> bool {
+    let last = shape.rsplit(' ').next().unwrap_or_default();
+    last.parse::<u16>().is_ok_and(|status| (200..600).contains(&status))
 }
 
 impl<'a> Message<'a> {
@@ -160,21 +187,43 @@ impl<'a> Message<'a> {
             _ => Change::Same,
         };
 
-        let has_larger_share = counts.excess(totals) > 0.0 && counts.differs(totals, tries);
+        let has_surged = has_changed && !(1.0 / SURGE_FACTOR..SURGE_FACTOR).contains(&factor);
+        let has_other_share = counts.differs(totals, tries);
+        let has_larger_share = counts.excess(totals) > 0.0 && (has_surged || has_other_share);
         let score = match change {
             Change::New | Change::More if has_larger_share => Some(counts.score(totals)),
             Change::Same => None,
             _ => has_changed.then_some(0.0),
         };
-        Self { tally, counts, change, factor, score }
+
+        let shares = counts.shares(totals);
+        let has_share_followed = (shares.range > shares.baseline) == (factor > 1.0);
+        // One visitor can repeat a request.
+        let is_visit = ends_with_status(&tally.shape) && !tally.level().is_at_least(Level::Error);
+        let is_notable = has_surged || (has_larger_share && tally.level().is_at_least(Level::Warn));
+        let can_explain = (is_notable && !is_visit)
+            || totals.range == 0
+            || shares.range.max(shares.baseline) >= DOMINANT_SHARE
+            || (has_share_followed && counts.is_marked(totals, coverage.seconds()));
+        Self { tally, counts, change, factor, score, can_explain, has_other_share }
     }
 
     /// Orders by the worth as an explanation, then by size, and then the earlier as the better.
     fn explains(&self, other: &Self) -> Ordering {
-        let worth = |of: &Self| of.score.unwrap_or(0.0) * level_weight(of.tally.level());
-        let size = |of: &Self| of.counts.range.abs_diff(of.counts.baseline);
-        let by_worth = worth(self).total_cmp(&worth(other));
-        by_worth.then(size(self).cmp(&size(other))).then(other.tally.first.cmp(&self.tally.first))
+        let by_worth = self.can_explain.cmp(&other.can_explain).then(self.worth().total_cmp(&other.worth()));
+        by_worth.then(self.size().total_cmp(&other.size())).then(other.tally.first.cmp(&self.tally.first))
+    }
+
+    fn worth(&self) -> f64 {
+        if self.has_other_share { self.score.unwrap_or(0.0) * self.importance() } else { 0.0 }
+    }
+
+    fn size(&self) -> f64 {
+        self.counts.range.abs_diff(self.counts.baseline) as f64 * self.importance()
+    }
+
+    fn importance(&self) -> f64 {
+        level_weight(self.tally.level()) * if ends_with_status(&self.tally.shape) { STATUS_WEIGHT } else { 1.0 }
     }
 
     /// Returns the part of the list that it is in. Changes that chance may explain come last.
@@ -185,7 +234,7 @@ impl<'a> Message<'a> {
     /// Returns its rank among the messages with the same change.
     fn weight(&self) -> f64 {
         match self.change {
-            Change::New => self.counts.range as f64 * level_weight(self.tally.level()),
+            Change::New => self.counts.range as f64 * self.importance(),
             Change::Same => self.counts.range as f64,
             Change::More => self.factor,
             Change::Fewer => -self.factor,

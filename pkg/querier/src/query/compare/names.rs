@@ -21,6 +21,11 @@ const ID_WORDS: [&str; 16] = [
 const RELEASE_WORDS: [&str; 10] =
     ["version", "ver", "release", "build", "commit", "revision", "rev", "image", "deploy", "sha"];
 
+/// Words of the names that describe any body, and those that do so after [`RESPONSE_WORDS`].
+const BODY_WORDS: [&str; 2] = ["etag", "bytes"];
+const CONTENT_WORDS: [&str; 4] = ["content", "body", "length", "size"];
+const RESPONSE_WORDS: [&str; 5] = ["res", "resp", "response", "sent", "downstream"];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// `detected_level`.
@@ -33,6 +38,8 @@ pub(super) enum Kind {
     Duration,
     Time,
     Id,
+    /// The size, type or hash of a body. It follows from the route and the outcome.
+    Body,
     Other,
 }
 
@@ -55,6 +62,8 @@ impl Kind {
             _ if ID_WORDS.contains(&last) => Self::Id,
             _ if TIME_WORDS.contains(&last) || has_any(&["uptime", "timestamp"]) => Self::Time,
             _ if UNIT_WORDS.contains(&last) && words.len() > 1 => Self::Duration,
+            _ if has_any(&BODY_WORDS) || (last == "length" && has_any(&["content"])) => Self::Body,
+            _ if has_any(&RESPONSE_WORDS) && has_any(&CONTENT_WORDS) => Self::Body,
             _ => Self::Other,
         }
     }

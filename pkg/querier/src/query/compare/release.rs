@@ -7,16 +7,13 @@ use tailwater_logql::tally::Tally;
 
 use super::condition::Test;
 use super::count::Sides;
-use super::fields::{Difference, Field};
+use super::fields::{Difference, Field, is_steady};
 use super::names::Kind;
-use super::shares::Counts;
+use super::shares::{Counts, MAX_LINES_PER_EVENT};
 
 /// Least part of the additional lines with its field that a release has. With less, other releases
 /// write them too.
 const MIN_COVERAGE: f64 = 0.7;
-
-/// Most lines that one line of a release stands for, with those that others write about its event.
-const MAX_LINES_PER_EVENT: f64 = 4.0;
 
 /// Ratio of the scores of a release and of the best difference that comes with it.
 const LEAD: f64 = 1.01;
@@ -38,6 +35,10 @@ impl Growth {
         }
 
         let field = Field::new(&condition.name, tallies, 0);
+        if is_steady(field.lines(), seconds) {
+            return None;
+        }
+
         let of_field = field.lines().additional(seconds);
         let own = field.lines_of(value).additional(seconds);
         (of_field > 0.0 && own >= MIN_COVERAGE * of_field).then(|| Self { lines: own.min(of_field), seconds })

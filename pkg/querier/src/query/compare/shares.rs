@@ -12,6 +12,17 @@ const MIN_G: f64 = 10.0;
 /// Weight of a share that fell. Mostly it fell because another one rose.
 const FALL_WEIGHT: f64 = 0.5;
 
+/// A share has jumped if its odds have changed by this factor.
+const JUMP_ODDS_RATIO: f64 = 5.0;
+
+/// Least values of the G-test for a marked jump, and for a marked smaller change. Chance seldom
+/// reaches them even if each visitor writes several lines.
+const MARKED_JUMP_G: f64 = 60.0;
+const MARKED_G: f64 = 100.0;
+
+/// Most lines that all services together write about one event.
+pub(super) const MAX_LINES_PER_EVENT: f64 = 4.0;
+
 /// Numbers of lines.
 pub(super) type Counts = Sides<u64>;
 
@@ -56,12 +67,31 @@ impl Counts {
             return false;
         }
 
+        is_beyond_chance(self.g_of_shares(totals), tries)
+    }
+
+    /// Returns true if the shares differ by more than other visitors would make them. The lines of
+    /// one visitor have the same values, which [`Counts::differs`] takes for independent evidence.
+    pub(super) fn is_marked(self, totals: Self, seconds: Sides<f64>) -> bool {
+        let g = self.g_of_shares(totals);
+        // A calm baseline has too few errors to know their shares, but it does know their rates.
+        g >= MARKED_G || (self.has_jumped(totals) && g.max(self.g(seconds)) >= MARKED_JUMP_G)
+    }
+
+    pub(super) fn has_jumped(self, totals: Self) -> bool {
+        let shares = self.shares(totals);
+        let low = shares.range.min(shares.baseline);
+        let high = shares.range.max(shares.baseline);
+        high * (1.0 - low) > JUMP_ODDS_RATIO * low * (1.0 - high)
+    }
+
+    fn g_of_shares(self, totals: Self) -> f64 {
         let rest = Self {
             range: totals.range.saturating_sub(self.range),
             baseline: totals.baseline.saturating_sub(self.baseline),
         };
         let weights = Sides { range: totals.range as f64, baseline: totals.baseline as f64 };
-        is_beyond_chance(self.g(weights) + rest.g(weights), tries)
+        self.g(weights) + rest.g(weights)
     }
 
     /// Returns the G statistic against a division of the lines in the ratio of two weights.

@@ -27,7 +27,8 @@ fn names_tell_kinds_in_any_spelling() {
         (Kind::Id, &["request_id", "traceID", "pid", "client_port"]),
         (Kind::Release, &["version", "app_kubernetes_io_version", "build_id", "imageTag"]),
         (Kind::Status, &["status", "res_statusCode", "http_status"]),
-        (Kind::Other, &["route", "grid", "valid", "s", "db_time"]),
+        (Kind::Body, &["res_headers_etag", "body_bytes_sent", "responseSize", "req_content_length"]),
+        (Kind::Other, &["route", "batch_size", "req_content_type", "grid", "valid", "s", "db_time"]),
     ] {
         for name in names {
             assert_eq!(Kind::of(name), kind, "{name}");
