@@ -280,7 +280,7 @@ async fn stream_merges_large_files_and_selects_by_time() {
 async fn request_has_the_true_order_of_old_files() {
     let setup = Setup::new().await;
     let start = recently() - 4 * 24 * 3600 * SECOND;
-    let at = |seconds: i64| clock(start + seconds * SECOND, 0);
+    let at = |seconds: i64| clock(start + seconds * SECOND, 0) + ".25";
     setup
         .project
         .write("api.log", format!("Up\n{}Z request_id=abc-123 received\n{}Z request_id=abc-123 done\n", at(0), at(3)));
@@ -300,10 +300,10 @@ async fn clock_keeps_its_day_when_it_is_sent_again_after_a_later_write() {
     let line = format!("{} job\n", &clock(first, 0)["2026-01-02 ".len()..]);
     setup.project.write("app.log", &line);
     shell(&setup.project, &format!("touch -d @{} app.log", first / SECOND)).await;
-    let args = ["app.log", "--from-start", "--time=auto", "--input-zone=utc"];
+    let args = ["app.log", "--time=auto", "--input-zone=utc"];
 
     setup.set_fault(Fault::NoAnswer);
-    let mut agent = setup.agent(&args);
+    let mut agent = setup.agent(&[&args[..], &["--from-start"]].concat());
     setup.wait_for(1).await;
     agent.stop("KILL").await;
 
@@ -314,12 +314,12 @@ async fn clock_keeps_its_day_when_it_is_sent_again_after_a_later_write() {
 }
 
 #[tokio::test]
-async fn push_names_its_assumptions_and_cut_traces_once() {
+async fn push_names_assumptions_per_file_and_cut_traces_once() {
     let setup = Setup::new().await;
     setup.project.write("app.log", "10:00:00 ERROR a\n\tat a.B.c(B.java:1)\n\tat a.B.d(B.java:2)\n");
 
     for (flag, hint, count) in
-        [("--time=auto", "--last-date", 1), ("--time=read", "--multiline", 1), ("--no-multiline", "--multiline", 0)]
+        [("--time=auto", "--last-date", 2), ("--time=read", "--multiline", 1), ("--no-multiline", "--multiline", 0)]
     {
         let process =
             setup.project.run(&["push", "--addr", &setup.url, "-l", "app=a", flag, "app.log", "app.log"], 0).await;

@@ -91,6 +91,8 @@ fn reference() -> String {
 
         let (format, value) = keys.remove(path).unwrap_or_else(|| panic!("{path} is no key, or has two meanings"));
         let (derived, meaning) = rest.split_once(" | ").unwrap_or(("", rest));
+        // The page must not depend on the machine that generates it.
+        let value = if path == "storage.cache_mb" { Value::Null } else { value };
         let default = [default_text(&value), derived.to_owned()].join(" ");
         lines.push(format!("| `{path}` | {} | {} | {meaning} |", default.trim(), unit(path, format)));
     }

@@ -135,7 +135,9 @@ impl TimeReader {
     fn judge(&mut self, candidate: &Candidate<'_>, last_write: jiff::Timestamp) -> Option<LineTime> {
         let Candidate { written, layout, line, .. } = *candidate;
         let Resolved { time, proven_order } = self.resolve(written, line, last_write)?;
-        if !self.learner.accepts(candidate, Step { previous: self.previous, time, last_write }) {
+        // After one time far ahead, all right ones would seem to go back.
+        let previous = self.previous.filter(|previous| previous.duration_since(last_write) <= MAX_ZONE_ERROR);
+        if !self.learner.accepts(candidate, Step { previous, time, last_write }) {
             return None;
         }
 
