@@ -5,6 +5,7 @@
   cost      one server under steady loads, at growing sizes and in overload
   fleet     idle agents, and the link of an agent
   history   questions over stored lines, beside VictoriaLogs and Loki
+  kinds     the templates of Loghub that `| new` finds
   rules     1,000 rules on a server under load
   spread    one query on several queriers, and the result cache
 """
@@ -23,6 +24,7 @@ MODULES = {
     "cost": ".cost",
     "fleet": ".fleet",
     "history": ".history.cli",
+    "kinds": ".kinds",
     "rules": ".rules",
     "spread": ".spread",
 }

@@ -73,6 +73,19 @@ pub fn without_context(query: &str) -> Option<String> {
     (log.context_lines() > 0).then(|| log.without_context().to_string())
 }
 
+/// Returns true for a valid log query with the stage `| new`.
+pub fn keeps_only_new(query: &str) -> bool {
+    tailwater_logql::parse_log(query).is_ok_and(|log| log.new_window().is_some())
+}
+
+/// Inserts a stage before `| new`, so that it chooses the history too. `None` without that stage.
+pub fn insert_before_new(query: &str, stage: &str) -> Option<String> {
+    let mut log = tailwater_logql::parse_log(&tailwater_logql::append_stages(query, stage)).ok()?;
+    let index = log.stages.iter().position(|stage| matches!(stage, tailwater_logql::ast::Stage::New(_)))?;
+    log.stages[index..].rotate_right(1);
+    Some(log.to_string())
+}
+
 /// Adds matchers to the selector of a log query. An invalid query stays as it is.
 pub fn with_matchers(query: &str, matchers: Vec<Matcher>) -> String {
     let Ok(mut log) = tailwater_logql::parse_log(query) else { return query.to_owned() };

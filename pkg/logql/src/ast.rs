@@ -109,6 +109,8 @@ pub enum Stage {
     Label(LabelFilter),
     /// `| context 3`, with at most [`crate::context::MAX_CONTEXT_LINES`]
     Context(u16),
+    /// `| new 7d`
+    New(Duration),
 }
 
 /// Comparison of a line filter.

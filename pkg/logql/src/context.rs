@@ -39,7 +39,7 @@ impl LogExpr {
         self.with_stages(|stage| !matches!(stage, Stage::Context(_)))
     }
 
-    fn with_stages(&self, keep: impl Fn(&Stage) -> bool) -> Self {
+    pub(crate) fn with_stages(&self, keep: impl Fn(&Stage) -> bool) -> Self {
         let stages = self.stages.iter().filter(|stage| keep(stage)).cloned().collect();
         Self { selector: self.selector.clone(), stages }
     }
@@ -67,6 +67,8 @@ impl ContextQuery {
         if lines == 0 {
             return Ok(None);
         }
+
+        expr.check_new()?;
 
         let format = expr.with_stages(|stage| !matches!(stage, Stage::Context(_) | Stage::Line(_) | Stage::Label(_)));
         Ok(Some(Self {

@@ -11,6 +11,7 @@ mod error;
 pub mod fields;
 pub mod matchers;
 pub mod metric;
+pub mod novelty;
 pub mod patterns;
 pub mod pipeline;
 mod prefilter;

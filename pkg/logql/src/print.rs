@@ -20,6 +20,8 @@ use crate::ast::{
 };
 use crate::syntax::{MIN_LONG_INTEGER, keywords, simple_regex};
 
+const DAY_MILLIS: u128 = 86_400_000;
+
 /// Writes `a,b,c`.
 fn list<T: Display>(f: &mut Formatter<'_>, separator: &str, items: &[T]) -> fmt::Result {
     for (i, item) in items.iter().enumerate() {
@@ -103,6 +105,11 @@ impl Display for Stage {
             Self::Detect => f.write_str("| detect"),
             Self::DetectDuration => f.write_str("| detect duration"),
             Self::Context(lines) => write!(f, "| context {lines}"),
+            // People write days, which Prometheus would print as weeks.
+            Self::New(window) if window.as_millis() % DAY_MILLIS == 0 => {
+                write!(f, "| new {}d", window.as_millis() / DAY_MILLIS)
+            }
+            Self::New(window) => write!(f, "| new {}", duration::format_prometheus(*window)),
             Self::Unpack => f.write_str("| unpack"),
             Self::LineFormat(template) => write!(f, "| line_format {template}"),
             Self::LabelFormat(items) => {

@@ -22,8 +22,17 @@ const EXAMPLE_SHARE: usize = 25;
 
 pub(crate) const ADVICE: &str = "narrow the query or raise max_bytes";
 
-pub(crate) fn quoted_shape(shape: &str) -> String {
-    quoted(shape, MAX_SHAPE_BYTES)
+/// The window within which an error must be absent to be marked, the mark, and its meaning.
+pub(crate) const NEW_WINDOW: &str = "7d";
+pub(crate) const NEW_MARK: &str = "NEW ERROR";
+pub(crate) const NEW_LEGEND: &str = "NEW ERROR: in the 7 days before, the query has no such error of that service.";
+
+/// The text of a kind of several shapes is no filter, so the one for its `pattern` follows it if it
+/// fits.
+pub(crate) fn quoted_kind(text: &str, pattern: Option<&str>) -> String {
+    let pattern = pattern.filter(|pattern| pattern.len() <= MAX_SHAPE_BYTES / 2);
+    let filter = pattern.map(|pattern| format!(" (filter: detected_shape=~{})", quoted(pattern, MAX_SHAPE_BYTES)));
+    quoted(text, MAX_SHAPE_BYTES) + &filter.unwrap_or_default()
 }
 
 pub(crate) fn level_of(row: &MessageRow) -> Level {
@@ -32,7 +41,7 @@ pub(crate) fn level_of(row: &MessageRow) -> Level {
 
 /// Writes level and shape.
 pub(crate) fn subject(row: &MessageRow) -> String {
-    format!("{} {}", level_name(level_of(row)), quoted_shape(&row.shape))
+    format!("{} {}", level_name(level_of(row)), quoted_kind(&row.shape, row.pattern.as_deref()))
 }
 
 /// Returns for each shape a row about its first line. Only the first `examples` have its text.

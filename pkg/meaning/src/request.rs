@@ -6,7 +6,7 @@ use crate::scan::{contains, find, first_line, is_any, split_once, split_while, s
 use crate::shape::{self, Placeholders};
 use crate::{Level, Reading, colour};
 
-const METHODS: [&str; 14] = [
+pub(crate) const METHODS: [&str; 14] = [
     "GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "CONNECT", "TRACE", "PROPFIND", "MKCOL", "COPY",
     "MOVE", "PRI",
 ];

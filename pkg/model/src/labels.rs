@@ -11,6 +11,9 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh64::Xxh64;
 
+/// The label that names the service of a stream.
+pub const SERVICE_LABEL: &str = "service_name";
+
 /// Bits of a number per character of [`Labels`]. With one more, the character is still ASCII.
 const DIGIT_BITS: u32 = 6;
 

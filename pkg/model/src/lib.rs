@@ -23,7 +23,7 @@ pub mod varint;
 pub use backoff::{Backoff, with_jitter};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use digest::Digest;
-pub use labels::{Category, LabelPair, LabelSet, Labels, selector_text};
+pub use labels::{Category, LabelPair, LabelSet, Labels, SERVICE_LABEL, selector_text};
 pub use limits::{DeletionMode, DropRule, EARLY_RESULT_INTERVAL, Limits, StreamRetention, TenantLimits};
 pub use log_id::LogId;
 pub use log_limiter::LogLimiter;

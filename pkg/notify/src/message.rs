@@ -34,6 +34,9 @@ pub struct Alert {
     pub ends_at: Timestamp,
     /// True if it has ended.
     pub is_resolved: bool,
+    /// True if its end says nothing, as for the first line of an error. Receivers get only its
+    /// firing.
+    pub is_event: bool,
     /// The end of a firing that is sent only after it.
     pub ended_at: Option<Timestamp>,
     /// True for the first sending of this state by any member, and for the first after a mute that

@@ -113,6 +113,9 @@ pub enum Error {
         /// [`crate::Config::max_lines_bytes`].
         limit: usize,
     },
+    /// A member cannot read the history of the stage `new`.
+    #[error("the stage new needs all members of the cluster to be upgraded; `tailwater cluster` lists their versions")]
+    NewDuringUpgrade,
     /// Lines of a metric query have a pipeline error.
     #[error(transparent)]
     Pipeline(#[from] PipelineError),

@@ -11,6 +11,7 @@
 //! * [`standing`] keeps the windows of many metric queries current, for rules.
 //! * [`marks`] reads the lines that have arrived after a moment, for any query.
 //! * [`context`] adds the lines around matches to tails and queries.
+//! * [`novelty`] keeps only the lines of new kinds.
 
 mod blocking;
 mod config;
@@ -22,6 +23,7 @@ mod marks;
 mod meter;
 mod metric_tail;
 mod metrics;
+mod novelty;
 mod querier;
 mod query;
 mod resume;
@@ -41,8 +43,8 @@ pub use meter::{ReadMeter, TailPlace};
 pub use metric_tail::{MetricSession, MetricTailRequest};
 pub use querier::Querier;
 pub use query::compare::{
-    Best, Change, CompareRequest, Comparison, Condition, Coverage, FieldFinding, MAX_COMPARED_LINES, MessageFinding,
-    Span, Test,
+    Best, Change, CompareRequest, Comparison, Condition, Coverage, FieldFinding, KindFinding, MAX_COMPARED_LINES,
+    MessageFinding, Span, Test,
 };
 pub use query::detected::DetectedLabel;
 pub use query::logs::{LogsAnswer, LogsRequest, TENANT_LABEL};

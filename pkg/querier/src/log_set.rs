@@ -153,6 +153,11 @@ pub trait LogSet: Send + Sync + 'static {
         self.blocks()
     }
 
+    /// Returns true while a member runs a release without the stage `new`.
+    fn has_member_without_sightings(&self) -> bool {
+        false
+    }
+
     /// Returns the time for which the object store has responded to no read of this process. 0 if
     /// no read is pending or the time is unknown.
     fn store_outage(&self) -> Duration {

@@ -35,6 +35,9 @@ pub(crate) struct Metrics {
     pub(crate) context_reads: Counter,
     pub(crate) context_failures: Counter,
     pub(crate) context_evictions: Counter,
+    pub(crate) new_histories: Counter,
+    pub(crate) new_history_bytes: Gauge,
+    pub(crate) incomplete_new_histories: Counter,
     pub(crate) steps: Counter,
     pub(crate) failed_steps: Counter,
     pub(crate) incomplete_steps: Counter,
@@ -136,6 +139,17 @@ impl Metrics {
             "tail_context_failures",
             "Times that a tail could not read lines around matches; this was reported to the client",
             self.context_failures.clone(),
+        );
+        r.register("new_histories", "Reads of earlier lines for the stage `new`", self.new_histories.clone());
+        r.register(
+            "new_history_bytes",
+            "Memory of the shapes that tails, rules and waits remember for `new`",
+            self.new_history_bytes.clone(),
+        );
+        r.register(
+            "new_histories_incomplete",
+            "Reads for the stage `new` that failed, lacked lines or had too many shapes",
+            self.incomplete_new_histories.clone(),
         );
         r.register(
             "tail_context_evictions",

@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_logql::context::ContextQuery;
+use tailwater_logql::novelty::NewQuery;
 use tailwater_memory::Budget;
 use tailwater_model::{Clock, Limits, TenantId, TenantIds, TenantLimits, Timestamp};
 use tailwater_visibility::Views;
@@ -262,14 +263,26 @@ impl Querier {
     fn feed_key(&self, request: &TailRequest) -> Result<(FeedKey, FeedQuery), Error> {
         let (matches, tenants) = followed_tenants(&request.views, &request.expr, &request.query)?;
         let mut text = matches.canonical().to_owned();
-        let mut query = FeedQuery { followed: matches, context: None };
+        let mut query = FeedQuery { followed: matches, context: None, new: None };
+        let mut delay = request.delay_for;
+        if request.expr.new_window().is_some() {
+            let selector = query.followed.matchers().iter().cloned().collect();
+            let expr = LogExpr { selector, stages: request.expr.stages.clone() };
+            if let Some(new) = run_blocking(|| NewQuery::compile(&expr))? {
+                text = expr.to_string();
+                query = FeedQuery { followed: Arc::clone(&new.candidates), context: None, new: Some(Arc::new(new)) };
+                // A delay would put checkpoints within batches, where no history can be read.
+                delay = Duration::ZERO;
+            }
+        }
 
         if request.expr.context_lines() > 0 {
             let selector = query.followed.matchers().iter().cloned().collect();
             let expr = LogExpr { selector, stages: request.expr.stages.clone() };
             if let Some(context) = run_blocking(|| ContextQuery::compile(&expr))? {
                 text = expr.to_string();
-                query = FeedQuery { followed: Arc::clone(&context.stored), context: Some(Arc::new(context)) };
+                query =
+                    FeedQuery { followed: Arc::clone(&context.stored), context: Some(Arc::new(context)), new: None };
             }
         }
 
@@ -278,7 +291,7 @@ impl Querier {
             names_tenants: request.views.tenants().as_slice().len() > 1,
             query: text,
             encoding: request.encoding.clone(),
-            delay: request.delay_for,
+            delay,
             notices: request.notices,
             resume: !matches!(request.resume, ResumeMode::Disabled),
         };
@@ -464,6 +477,7 @@ impl Querier {
 
     /// Returns the open feed for a tail, or opens one.
     async fn feed(&self, request: &TailRequest) -> Result<Arc<Feed>, Error> {
+        self.check_new(&request.expr, request.views.tenants())?;
         let (key, query) = self.feed_key(request)?;
         let open = |feed: &Weak<Feed>| feed.upgrade().filter(|feed| !feed.buffer.lock().has_ended());
         if let Some(feed) = self.feeds.lock().get(&key).and_then(open) {
@@ -522,6 +536,6 @@ pub(crate) fn followed_tenants(
         selector = vec![equal("a"), equal("b")];
         followed.extend(tenants.first().cloned());
     }
-    let expr = LogExpr { selector, stages: expr.without_context().stages };
+    let expr = LogExpr { selector, stages: expr.without_querier_stages().stages };
     Ok((Arc::new(run_blocking(|| LogQuery::compile(&expr))?), followed))
 }

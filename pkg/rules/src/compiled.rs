@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use tailwater_logql::ast::Expr;
-use tailwater_model::{Category, LabelSet};
+use tailwater_logql::ast::{Expr, NameOrMatcher, Stage};
+use tailwater_logql::pipeline::SHAPE_LABEL;
+use tailwater_model::{Category, LabelSet, SERVICE_LABEL};
 
-use crate::alerts::Instance;
+use crate::alerts::{Instance, on_lines};
 use crate::lines::{self, SeriesLines};
 use crate::template::{self, Quotes, TemplateContext, Templates};
 use crate::{Error, Pairs, Rule, RuleGroup, RuleKind, rising};
@@ -34,7 +35,11 @@ impl CompiledRule {
     /// The query or a template does not parse. A group from a file or a request has no such rule,
     /// but a stored one can.
     pub fn new(group: &RuleGroup, rule: &Rule) -> Result<Self, Error> {
-        let expr = tailwater_logql::parse(&rule.expr)?;
+        let mut expr = tailwater_logql::parse(&rule.expr)?;
+        if let Expr::Log(log) = &mut expr {
+            label_new_lines(&mut log.stages);
+        }
+
         let labels = group.labels_of(rule);
 
         let parse = |section, pairs| match rule.kind {
@@ -59,6 +64,21 @@ impl CompiledRule {
             Expr::Log(_) => true,
             Expr::Metric(expr) => rising::is_rising(expr),
         }
+    }
+
+    /// Returns true for a log query with the stage `new`. Its alerts are events, which have no end
+    /// to tell.
+    #[must_use]
+    pub fn is_on_new_lines(&self) -> bool {
+        matches!(&self.expr, Expr::Log(log) if log.new_window().is_some())
+    }
+
+    /// Returns the labels by which lines of a log query belong to one alert.
+    pub(crate) fn series_of(&self, labels: &LabelSet) -> Pairs {
+        if self.is_on_new_lines() {
+            return on_lines::series_of_kind(|name| labels.get(name));
+        }
+        labels.in_category(Category::Stream).map(|pair| (pair.name.to_string(), pair.value.to_string())).collect()
     }
 
     /// Returns true if an annotation mentions `__line__` or `__lines__`.
@@ -130,7 +150,10 @@ impl CompiledRule {
         labels.insert(ALERT_NAME.to_owned(), self.rule.name.clone());
         labels.retain(|_, value| !value.is_empty());
 
-        let annotations = self.annotation_templates.expand(&series, value, &quotes.lines, &quotes.fields, context);
+        let mut annotations = self.annotation_templates.expand(&series, value, &quotes.lines, &quotes.fields, context);
+        if self.is_on_new_lines() && series.contains_key(on_lines::NEW_SERVICE_LABEL) {
+            annotations.insert("description".to_owned(), on_lines::NEW_SERVICE_DESCRIPTION.to_owned());
+        }
         Instance { labels, annotations, series, value }
     }
 
@@ -143,6 +166,18 @@ impl CompiledRule {
         labels.retain(|_, value| !value.is_empty());
         labels
     }
+}
+
+/// Makes the lines that pass a stage `new` end with the labels that name their alert.
+fn label_new_lines(stages: &mut Vec<Stage>) {
+    let Some(index) = stages.iter().position(|stage| matches!(stage, Stage::New(_))) else { return };
+    let labels = [SERVICE_LABEL, SHAPE_LABEL].map(|name| NameOrMatcher::Name(name.to_owned()));
+    for stage in &mut stages[index..] {
+        if let Stage::Keep(kept) = stage {
+            kept.extend_from_slice(&labels);
+        }
+    }
+    stages.insert(index + 1, Stage::Detect);
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tailwater_model::{Category, LabelSet, Timestamp};
+use tailwater_model::Timestamp;
 
 use crate::alerts::on_lines::{self, ActiveStreams, Hits};
 use crate::alerts::{Alert, Alerts, Basis, Instance, Policy, ResultError};
@@ -15,11 +15,6 @@ pub(crate) const TICK: Duration = Duration::from_nanos(1);
 
 /// Expands the templates for a time, a series, its value and its newest lines.
 pub(crate) type Expand<'a> = &'a dyn Fn(Timestamp, Pairs, f64, &Quotes) -> Instance;
-
-/// Returns the labels by which lines of a log query belong to one alert.
-pub(crate) fn stream_of(labels: &LabelSet) -> Pairs {
-    labels.in_category(Category::Stream).map(|pair| (pair.name.to_string(), pair.value.to_string())).collect()
-}
 
 /// Returns the first turn at or after a time.
 pub(crate) fn turn_from(time: Timestamp, interval: Duration) -> Timestamp {

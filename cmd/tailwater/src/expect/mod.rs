@@ -93,6 +93,9 @@ pub(crate) struct ExpectArgs {
     /// Count this level and above, by the label detected_level; lines without one count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
+    /// Count only lines of a kind that their service has not written for this long, such as 7d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    new: Option<Duration>,
     /// Print only errors to standard error
     #[arg(short, long)]
     quiet: bool,

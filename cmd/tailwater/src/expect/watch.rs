@@ -284,6 +284,7 @@ async fn translate(args: &ExpectArgs, endpoint: &Arc<Endpoint>) -> Result<Select
         advice::select(&args.query, &mut lookup, Reach::Live).await?
     };
     selection.keep_level(args.level)?;
+    selection.keep_new(args.new)?;
     Ok(selection)
 }
 

@@ -63,6 +63,9 @@ pub(crate) struct QueryArgs {
     /// Print this level and above, by the label detected_level; lines without one count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
+    /// Print only lines of a kind that their service has not written for this long, such as 7d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    new: Option<Duration>,
     /// Also print N lines before and after each match in its stream, as the stage `| context N`
     #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(context::MAX_LINES)))]
     context: Option<u16>,
@@ -110,6 +113,7 @@ async fn print_answer(args: &QueryArgs, server: &mut Option<ProjectServer>) -> R
     let mut lookup = Lookup { http, range, warnings: args.partial.warnings(screen) };
     let mut selection = advice::select(&args.query, &mut lookup, Reach::Stored).await?;
     selection.keep_level(args.level)?;
+    selection.keep_new(args.new)?;
     selection.add_context(args.context)?;
 
     let printed = if selection.kind == QueryKind::Metric {

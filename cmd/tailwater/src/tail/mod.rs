@@ -56,6 +56,9 @@ pub(crate) struct TailArgs {
     /// Print this level and above, by the label detected_level; lines without one count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
+    /// Print only lines of a kind that their service has not written for this long, such as 7d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    new: Option<Duration>,
     /// Also print N lines before and after each match in its stream, as the stage `| context N`
     #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(context::MAX_LINES)))]
     context: Option<u16>,
@@ -114,6 +117,7 @@ pub(crate) async fn run(args: TailArgs, server: &mut Option<ProjectServer>) -> R
     }
     advice::print_searched(&selection, screen, args.quiet);
     selection.keep_level(args.level)?;
+    selection.keep_new(args.new)?;
     selection.add_context(args.context)?;
     drop(lookup);
 

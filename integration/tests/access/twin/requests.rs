@@ -38,7 +38,7 @@ const READS: [(usize, &str, &str); 26] = [
 
 /// Symbols and their alternatives. No symbol is the beginning of another.
 const GRAMMAR: [(&str, &[&str]); 24] = [
-    ("$AROUND", &["| context 1", "| context 3", "| keep team | context 2"]),
+    ("$AROUND", &["| context 1", "| context 3", "| keep team | context 2", "| new 1h", "| new 1s"]),
     ("$LIMIT", &["1", "3", "20", "1000", "1000"]),
     ("$DIRECTION", &["forward", "backward"]),
     ("$PAGING", &["cursor=true", "cursor=true", "skip=1", "interval=20"]),

@@ -194,6 +194,10 @@ impl Codec for Stage {
             }
             Self::Detect => out.push(12),
             Self::DetectDuration => out.push(14),
+            Self::New(window) => {
+                out.push(15);
+                varint::write(out, window.as_millis() as u64);
+            }
             Self::Context(lines) => {
                 out.push(13);
                 out.extend_from_slice(&lines.to_le_bytes());
@@ -230,6 +234,7 @@ impl Codec for Stage {
             12 => Self::Detect,
             13 => Self::Context(u16::from_le_bytes([from.byte()?, from.byte()?])),
             14 => Self::DetectDuration,
+            15 => Self::New(Duration::from_millis(from.number()?)),
             _ => return Err(DecodeError("no such stage")),
         })
     }

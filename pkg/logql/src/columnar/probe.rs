@@ -361,6 +361,11 @@ impl<'a, 'q> Probe<'a, 'q> {
             }
         };
 
+        // Such a label takes the place of the shape, which only the pipeline knows.
+        if sampling.reads_statements() && labels.get(crate::pipeline::SHAPE_LABEL).is_some() {
+            return None;
+        }
+
         let mut series = Vec::new();
         for (name, text) in labels.iter() {
             series.push(SeriesLabel { name: name.into(), value: self.value(text)? });

@@ -13,6 +13,7 @@ use tailwater_golang::template::{Template, TemplateInputs};
 
 use crate::ast::{Grouping, LabelFilter, LabelFormatValue, MatchOp, RangeAggregation, RangeOp, Stage, Unwrap};
 use crate::pipeline::names::{EXTRACTED_SUFFIX, WELL_KNOWN};
+use crate::tally::TallyOptions;
 
 /// `__error__`
 const ERROR: &str = WELL_KNOWN[0];
@@ -44,12 +45,17 @@ pub(crate) struct ExtractionHints {
 }
 
 /// Analyses an aggregation and the grouping pushed down to it.
-pub(crate) fn hints(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -> ExtractionHints {
+pub(crate) fn hints(
+    aggregation: &RangeAggregation,
+    pushed: Option<&Grouping>,
+    tally: Option<TallyOptions>,
+) -> ExtractionHints {
     let RangeAggregation { op, log, unwrap, .. } = aggregation;
     let labelling = labelling(aggregation, pushed);
     let counts_bytes = matches!(op, RangeOp::BytesOverTime | RangeOp::BytesRate);
     let groups_by_error = matches!(&labelling, SeriesGrouping::By(grouped) if names_error(grouped));
-    let mut stages = without_idle_formats(&log.stages, unwrap.as_ref(), counts_bytes || groups_by_error);
+    let reads_lines = counts_bytes || tally.is_some_and(TallyOptions::reads_statements);
+    let mut stages = without_idle_formats(&log.stages, unwrap.as_ref(), reads_lines || groups_by_error);
     let SeriesGrouping::By(grouped) = &labelling else {
         return ExtractionHints { labelling, required: None, preserve_error: false, stages, sees_level: true };
     };
@@ -208,7 +214,7 @@ mod tests {
     fn hints_of(query: &str) -> ExtractionHints {
         let Ok(Expr::Metric(expr)) = crate::parse(query) else { panic!("{query}") };
         let leaf = &leaves(&expr)[0];
-        hints(leaf.aggregation, leaf.pushed.as_ref())
+        hints(leaf.aggregation, leaf.pushed.as_ref(), None)
     }
 
     fn labelling_of(query: &str) -> String {

@@ -191,6 +191,7 @@ fn compile(stage: &ast::Stage, names: &mut Names, regexps: &mut usize) -> Result
         ast::Stage::Detect => CompiledStage::Detect(Detect::new(intern)),
         ast::Stage::DetectDuration => CompiledStage::Detect(Detect::with_duration(intern)),
         ast::Stage::Context(_) => return Err(crate::context::NOT_HERE.to_owned()),
+        ast::Stage::New(_) => return Err(crate::novelty::NOT_HERE.to_owned()),
         ast::Stage::Unpack => CompiledStage::Unpack,
         ast::Stage::Decolorize => CompiledStage::Decolorize,
         ast::Stage::Drop(items) => CompiledStage::Drop(drop_keep::compile(items, intern)?),

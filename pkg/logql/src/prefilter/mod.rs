@@ -134,6 +134,7 @@ fn may_set(stage: &Stage, name: &str) -> bool {
         | Stage::LineFormat(_)
         | Stage::Decolorize
         | Stage::Context(_)
+        | Stage::New(_)
         | Stage::Drop(_)
         | Stage::Keep(_) => false,
         Stage::Json(extractions) | Stage::Logfmt { extractions, .. } => {

@@ -1,11 +1,14 @@
 //! Checks of the literals in a query. The errors are Loki's texts without `parse error : `.
 
 use std::collections::HashSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use tailwater_golang::{number, regex};
 
 use super::advice;
 use super::pattern_expr::PatternExpr;
+use super::token::{Token, TokenValue};
 use crate::context::MAX_CONTEXT_LINES;
 
 /// Checks a regular expression.
@@ -35,6 +38,15 @@ pub(crate) fn pattern_parser(pattern: &[u8]) -> Result<(), String> {
 /// Parses a number.
 pub(crate) fn literal(text: &str) -> Result<f64, String> {
     number::parse_float(text).map_err(|e| format!("unable to parse literal as a float: {e}"))
+}
+
+/// Reads the window of `| new`, in whole milliseconds.
+pub(crate) fn new_window(token: &Token<'_>) -> Result<Duration, String> {
+    const WINDOWS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_hours(366 * 24);
+
+    let millis = if let TokenValue::Nanos(nanos) = token.value { u64::try_from(nanos / 1_000_000).ok() } else { None };
+    let window = millis.map(Duration::from_millis).filter(|window| WINDOWS.contains(window));
+    window.ok_or_else(|| "new needs a window from 1ms to 366d, as in | new 7d".to_owned())
 }
 
 /// Parses the number of `| context`.

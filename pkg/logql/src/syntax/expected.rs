@@ -73,6 +73,7 @@ fn run(check: Check, token: &Token<'_>) -> Result<(), Error> {
         Check::Regexp => checks::regexp_parser(token.bytes()),
         Check::Pattern => checks::pattern_parser(token.bytes()),
         Check::Context => checks::context_lines(token.text).map(|_| ()),
+        Check::Window => checks::new_window(token).map(|_| ()),
         Check::Number => checks::literal(token.text).map(|_| ()),
     }
     .map_err(Error::Invalid)

@@ -4,11 +4,12 @@
 //! `| json != "x"` therefore is a parser and a line filter; the label filter needs parentheses.
 //! `detect` is no keyword in Loki, so `| detect != "x"` stays the label filter that it is there.
 //! `context` is a name everywhere but between `|` and a number, where Loki has no valid query.
+//! The same holds for `new` and a duration.
 
 use super::token::{self, Token, TokenKind};
 
-/// Turns the keywords that stand for names into identifiers, and finds the stages `context` and
-/// `detect duration`.
+/// Turns the keywords that stand for names into identifiers, and finds the stages `context`, `new`
+/// and `detect duration`.
 pub(super) fn mark_names(tokens: &mut [Token<'_>]) {
     use TokenKind::*;
     let (mut in_label_format, mut after_unwrap) = (false, false);
@@ -25,6 +26,11 @@ pub(super) fn mark_names(tokens: &mut [Token<'_>]) {
         let is_before_count = (before, word, after) == (Pipe, Identifier, Number) && !after_unwrap;
         if is_before_count && tokens[at].text.eq_ignore_ascii_case(Context.name()) {
             tokens[at].kind = Context;
+            continue;
+        }
+        let is_before_window = (before, word, after) == (Pipe, Identifier, Duration) && !after_unwrap;
+        if is_before_window && tokens[at].text.eq_ignore_ascii_case(New.name()) {
+            tokens[at].kind = New;
             continue;
         }
         if (before, word) == (Detect, Identifier) && tokens[at].text.eq_ignore_ascii_case("duration") {
@@ -73,7 +79,7 @@ mod tests {
     #[test]
     fn every_keyword_is_a_name_in_every_position() {
         let keywords = TokenKind::ALL.iter().map(|kind| kind.name()).filter(|name| token::keyword(name).is_some());
-        for word in keywords.chain(["Offset", "JSON", "context"]) {
+        for word in keywords.chain(["Offset", "JSON", "context", "new"]) {
             for query in [
                 r#"{NAME="1", NAME!~"2"} | NAME="3" or NAME > 4 and (NAME!="5", NAME<6s) | NAME != 7"#,
                 r#"{a="b"} | json NAME | logfmt --strict NAME, NAME="x" | logfmt NAME != "y" | json NAME"#,

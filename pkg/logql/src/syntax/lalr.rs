@@ -59,6 +59,8 @@ pub(crate) enum Check {
     Number,
     /// The number of `| context`.
     Context,
+    /// The duration of `| new`.
+    Window,
 }
 
 /// Production of `head` from `body`.
@@ -199,6 +201,7 @@ impl Grammar {
             "pattern" => Some(Check::Pattern),
             "number" => Some(Check::Number),
             "context" => Some(Check::Context),
+            "window" => Some(Check::Window),
             other => unreachable!("no such check in the grammar: {other}"),
         };
         let mut bodies: Vec<Vec<Symbol>> = vec![Vec::new()];

@@ -157,6 +157,7 @@ impl Builder<'_> {
                 let number = self.token(&next(&mut inner)?)?;
                 Stage::Context(checks::context_lines(number.text).map_err(wrong)?)
             }
+            Rule::new => Stage::New(checks::new_window(self.token(&next(&mut inner)?)?).map_err(wrong)?),
             Rule::unpack => Stage::Unpack,
             Rule::decolorize => Stage::Decolorize,
             Rule::line_format => {

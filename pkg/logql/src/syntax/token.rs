@@ -101,6 +101,7 @@ kinds! {
     Decolorize = "decolorize",
     Detect = "detect",
     Context = "context",
+    New = "new",
     Drop = "drop",
     Keep = "keep",
     Or = "or",

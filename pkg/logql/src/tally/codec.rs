@@ -1,11 +1,13 @@
 //! Binary forms of tallies and their options, with the invariants of [`crate::codec`].
 
+use std::time::Duration;
+
 use tailwater_model::{Timestamp, varint};
 
 use super::field::FieldTally;
 use super::message::{Curve, MAX_CURVE_STEPS, MessageTally};
 use super::quantity::Histogram;
-use super::{Tally, TallyOptions};
+use super::{Episode, Sightings, Tally, TallyOptions};
 use crate::ast::{Grouping, RangeAggregation};
 use crate::codec::{Codec, DecodeError, Decoder, write_bytes, write_float, write_signed};
 
@@ -19,15 +21,22 @@ impl Codec for TallyOptions {
             write_signed(out, curve.step);
             varint::write(out, curve.steps.into());
         }
+        // Members that do not know this part refuse the query.
+        if let Some(window) = self.sightings {
+            varint::write(out, window.as_millis() as u64);
+        }
     }
 
     fn decode(input: &mut Decoder<'_>) -> Result<Self, DecodeError> {
-        let mut options = Self { fields: input.flag()?, messages: input.flag()?, curve: None };
+        let mut options = Self { fields: input.flag()?, messages: input.flag()?, ..Self::default() };
         if input.flag()? {
             let start = Timestamp(input.signed()?);
             let step = input.signed()?;
             let steps = u32::try_from(input.number()?).ok().filter(|steps| *steps <= MAX_CURVE_STEPS);
             options.curve = Some(Curve { start, step, steps: steps.ok_or(DecodeError("a curve is too long"))? });
+        }
+        if input.end().is_err() {
+            options.sightings = Some(Duration::from_millis(input.number()?));
         }
         Ok(options)
     }
@@ -74,6 +83,13 @@ impl Tally {
         for message in &self.messages {
             write_message(&mut out, message);
         }
+
+        // Only a member that has asked for sightings knows this part.
+        if self.messages.iter().any(|message| message.sightings.iter().next().is_some()) {
+            for message in &self.messages {
+                write_sightings(&mut out, &message.sightings);
+            }
+        }
         out
     }
 
@@ -99,9 +115,35 @@ impl Tally {
             tally.messages.push(read_message(&mut input)?);
         }
 
+        if input.end().is_err() {
+            for message in &mut tally.messages {
+                message.sightings = read_sightings(&mut input)?;
+            }
+        }
         input.end()?;
         Ok(tally)
     }
+}
+
+fn write_sightings(out: &mut Vec<u8>, sightings: &Sightings) {
+    varint::write(out, sightings.window.as_millis() as u64);
+    varint::write(out, sightings.iter().count() as u64);
+    for (service, episode) in sightings.iter() {
+        write_bytes(out, service.as_bytes());
+        write_signed(out, episode.first.nanos());
+        write_signed(out, episode.last.nanos());
+    }
+}
+
+fn read_sightings(input: &mut Decoder<'_>) -> Result<Sightings, DecodeError> {
+    let window = Duration::from_millis(input.number()?);
+    let mut sightings = Sightings::default();
+    for _ in 0..input.count()? {
+        let service = read_text(input)?;
+        let episode = Episode { first: Timestamp(input.signed()?), last: Timestamp(input.signed()?) };
+        sightings.add(&service, episode, window);
+    }
+    Ok(sightings)
 }
 
 fn read_text(input: &mut Decoder<'_>) -> Result<Box<str>, DecodeError> {

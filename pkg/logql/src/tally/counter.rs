@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use tailwater_meaning::{FieldRole, Level, Reading, Request, RequestText, duration, level};
-use tailwater_model::Timestamp;
+use tailwater_model::{SERVICE_LABEL, Timestamp};
 
 use super::field::FieldCounter;
-use super::{Histogram, ITEM_MEMORY, Tally, TallyBuilder, TallyOptions, Unit};
+use super::{Episode, Histogram, ITEM_MEMORY, Tally, TallyBuilder, TallyOptions, Unit};
 use crate::pipeline::names::sanitize;
 use crate::pipeline::{DURATION_LABEL, LineLabels, ROUTE_LABEL, SHAPE_LABEL};
 
@@ -56,6 +56,14 @@ pub struct Statement {
     request: Option<u32>,
     /// The duration that it reports. That of a remembered record lacks its field.
     pub duration: Option<Duration>,
+}
+
+/// All that a tally without fields knows of some lines, besides their times.
+#[derive(Clone, Copy, Debug)]
+pub struct EqualLines<'a> {
+    pub(crate) shape: &'a str,
+    pub(crate) service: &'a str,
+    pub(crate) level: Level,
 }
 
 /// A request, and its lines that are not yet in the tally, for each of the [`REQUEST_FIELDS`].
@@ -129,16 +137,29 @@ impl Counter {
                 None => self.read_line(line, metadata),
             };
             self.add_statement(statement, time, level, RequestFields::of(labels));
+            if self.options.sightings.is_some() {
+                self.add_sighting(statement, labels.get_by_name(SERVICE_LABEL).unwrap_or_default(), time);
+            }
         }
     }
 
-    /// Counts lines with one shape and level. The tally must have neither fields nor a curve.
-    pub fn add_equal_lines(&mut self, shape: &str, level: Level, first: Timestamp, lines: u64) {
+    /// Records the service and the time of a line whose statement was added.
+    pub fn add_sighting(&mut self, statement: Statement, service: &str, time: Timestamp) {
+        if let Some((number, window)) = statement.message.zip(self.options.sightings) {
+            self.builder.add_episode(number, service, Episode { first: time, last: time }, window);
+        }
+    }
+
+    /// Counts equal lines of one episode. The tally must have neither fields nor a curve.
+    pub fn add_equal_lines(&mut self, message: EqualLines<'_>, episode: Episode, lines: u64) {
         self.begin_lines(lines);
-        match self.add_message(shape) {
-            Some(number) => self.builder.tally.messages[number as usize].add_many(first, level, lines),
-            None if self.options.messages => self.builder.add_other_lines(lines),
-            None => {}
+        let Some(number) = self.add_message(message.shape) else {
+            return self.builder.add_other_lines(if self.options.messages { lines } else { 0 });
+        };
+
+        self.builder.tally.messages[number as usize].add_many(episode.first, message.level, lines);
+        if let Some(window) = self.options.sightings {
+            self.builder.add_episode(number, message.service, episode, window);
         }
     }
 

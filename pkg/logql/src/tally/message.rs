@@ -3,7 +3,7 @@
 use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
 
-use super::ITEM_MEMORY;
+use super::{ITEM_MEMORY, Sightings};
 
 /// Most steps of a curve.
 pub const MAX_CURVE_STEPS: u32 = 1000;
@@ -38,13 +38,24 @@ pub struct MessageTally {
     pub first: Timestamp,
     /// Lines per step. It is empty if no curve was asked for.
     pub curve: Vec<u32>,
+    /// Empty unless they were asked for.
+    pub sightings: Sightings,
     /// Lines per level, by the number of the level.
     pub(super) levels: [u64; Level::ALL.len()],
 }
 
 impl MessageTally {
-    pub(super) fn new(shape: &str, steps: usize) -> Self {
-        Self { shape: shape.into(), lines: 0, first: Timestamp::MAX, curve: vec![0; steps], levels: Default::default() }
+    /// Creates a message without lines, whose curve has so many steps.
+    #[must_use]
+    pub fn new(shape: &str, steps: usize) -> Self {
+        Self {
+            shape: shape.into(),
+            lines: 0,
+            first: Timestamp::MAX,
+            curve: vec![0; steps],
+            sightings: Sightings::default(),
+            levels: Default::default(),
+        }
     }
 
     /// Returns the memory of a message, with its copy in an index, in bytes.
@@ -73,7 +84,8 @@ impl MessageTally {
         self.levels[level as usize] += lines;
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
+    /// Adds the counts of other lines, without their sightings.
+    pub fn merge(&mut self, other: &Self) {
         self.lines = self.lines.saturating_add(other.lines);
         self.first = self.first.min(other.first);
         for (count, more) in self.levels.iter_mut().zip(other.levels) {

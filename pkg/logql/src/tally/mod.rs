@@ -17,17 +17,22 @@ mod counter;
 mod field;
 mod message;
 mod quantity;
+mod sightings;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use hashbrown::HashMap;
+use tailwater_meaning::kind::ShapeKey;
 use tailwater_meaning::{FieldRole, level};
 
 pub(crate) use self::codec::SampleSource;
-pub use self::counter::{Counter, REQUEST_FIELDS, RequestFields, Statement};
+pub use self::counter::{Counter, EqualLines, REQUEST_FIELDS, RequestFields, Statement};
 pub use self::field::{FieldCounter, FieldTally};
 pub use self::message::{Curve, MAX_CURVE_STEPS, MessageTally};
 pub use self::quantity::{BOUNDS, Histogram, Quantity, Unit};
+pub use self::sightings::{Episode, Sightings};
 use crate::ast::{NameOrMatcher, Stage};
 use crate::pipeline::names::{ERROR, ERROR_DETAILS, WELL_KNOWN};
 use crate::pipeline::{DURATION_LABEL, ROUTE_LABEL};
@@ -47,6 +52,8 @@ pub struct TallyOptions {
     pub messages: bool,
     /// Counts messages per step too.
     pub curve: Option<Curve>,
+    /// Records the [`Sightings`] of messages, with this window.
+    pub sightings: Option<Duration>,
 }
 
 impl TallyOptions {
@@ -88,6 +95,15 @@ pub struct Tally {
     pub other_lines: u64,
     /// Most of those lines that one message can have.
     pub max_missed_lines: u64,
+}
+
+impl Tally {
+    /// Returns the episodes of all messages and services.
+    pub fn episodes(&self) -> impl Iterator<Item = (ShapeKey, Episode)> {
+        self.messages.iter().flat_map(|message| {
+            message.sightings.iter().map(|(service, episode)| (ShapeKey::new(service, &message.shape), episode))
+        })
+    }
 }
 
 /// A tally under construction.
@@ -170,7 +186,7 @@ impl TallyBuilder {
 
         for message in messages.extract_if(.., |message| message.lines <= cut) {
             *other_lines = other_lines.saturating_add(message.lines);
-            self.message_memory += MessageTally::memory(&message.shape, message.curve.len());
+            self.message_memory += MessageTally::memory(&message.shape, message.curve.len()) + message.sightings.memory;
         }
         self.message_numbers = messages.iter().map(|message| message.shape.clone()).zip(0..).collect();
     }
@@ -194,6 +210,13 @@ impl TallyBuilder {
         Some(number)
     }
 
+    fn add_episode(&mut self, message: u32, service: &str, episode: Episode, window: Duration) {
+        let sightings = &mut self.tally.messages[message as usize].sightings;
+        let free = self.message_memory + sightings.memory;
+        sightings.add(service, episode, window);
+        self.message_memory = free.saturating_sub(sightings.memory);
+    }
+
     /// Adds the tally of other lines.
     pub fn add(&mut self, other: Tally) {
         let Tally { lines, fields, lacks_fields, has_requests, messages, other_lines, max_missed_lines } = other;
@@ -213,9 +236,14 @@ impl TallyBuilder {
             if self.has_too_many_messages() {
                 self.forget_rare_messages();
             }
-            match self.message(&message.shape, message.curve.len()) {
-                Some(number) => self.tally.messages[number as usize].merge(&message),
-                None => self.add_other_lines(message.lines),
+            let Some(number) = self.message(&message.shape, message.curve.len()) else {
+                self.add_other_lines(message.lines);
+                continue;
+            };
+
+            self.tally.messages[number as usize].merge(&message);
+            for (service, episode) in message.sightings.iter() {
+                self.add_episode(number, service, episode, message.sightings.window);
             }
         }
     }

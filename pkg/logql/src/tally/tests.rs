@@ -10,8 +10,12 @@ use super::field::MAX_VALUES;
 use super::*;
 use crate::metric::SampleQuery;
 
-const ALL: TallyOptions =
-    TallyOptions { fields: true, messages: true, curve: Some(Curve { start: Timestamp(0), step: 2, steps: 3 }) };
+const ALL: TallyOptions = TallyOptions {
+    fields: true,
+    messages: true,
+    curve: Some(Curve { start: Timestamp(0), step: 2, steps: 3 }),
+    sightings: Some(std::time::Duration::from_secs(1)),
+};
 
 const LINES: [&str; 5] = [
     r#"{"level":"error","msg":"order 17 failed","http":{"status":502},"took":"1.5s"}"#,
@@ -106,11 +110,11 @@ fn frequent_fields_and_messages_displace_rare_ones() {
 
 #[test]
 fn parameters_of_urls_are_no_fields() {
-    let tally = tally("", [LINES[3], "fetched http://a/b?c=1 took=3ms"]);
+    let tally = tally("", [LINES[3], "fetched http://a/b?c=1 user=ada"]);
 
     let mut names: Vec<&str> = tally.fields.keys().map(|name| &**name).collect();
     names.sort_unstable();
-    assert_eq!(names, ["app", "detected_level", "detected_route", "method", "path", "status", "took"]);
+    assert_eq!(names, ["app", "detected_level", "detected_route", "method", "path", "status", "user"]);
 }
 
 #[test]

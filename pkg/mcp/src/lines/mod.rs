@@ -15,6 +15,7 @@ use tailwater_client::context::is_context;
 use tailwater_client::response::LogEntry;
 use tailwater_explore::fields::{metadata, without_parsed};
 use tailwater_explore::level;
+use tailwater_meaning::kind::{self, Kind};
 use tailwater_meaning::{Level, Reading};
 use tailwater_model::{Category, LabelPair, LabelSet, Timestamp};
 use tailwater_terminal::render::common_labels;
@@ -23,7 +24,7 @@ pub(crate) use self::line::{example, level_name, pairs, service_of};
 use crate::Error;
 use crate::answer::{DEFAULT_BYTES, Section, Text};
 use crate::arguments::written;
-use crate::shapes::quoted_shape;
+use crate::shapes::{NEW_MARK, quoted_kind};
 
 /// A call reads no further page once it has so many bytes of entries.
 pub(crate) const MAX_READ_BYTES: usize = 16 << 20;
@@ -61,6 +62,8 @@ pub(crate) struct Lines {
     pub(crate) budget: usize,
     /// The way to the lines that are left out.
     pub(crate) advice: String,
+    /// The times and texts of the entries that are marked as new errors.
+    pub(crate) new_errors: Vec<(Timestamp, String)>,
 }
 
 /// Returns the memory that entries take.
@@ -92,11 +95,13 @@ struct Row {
     is_context: bool,
 }
 
-/// The entries of one service, level and shape.
+/// The entries of one service, level and kind.
 struct Group {
     service: String,
     level: Level,
-    shape: String,
+    /// As it is written.
+    kind: String,
+    is_new: bool,
     lines: u64,
     first: Timestamp,
     last: Timestamp,
@@ -116,6 +121,20 @@ struct Listing {
     picks: Vec<usize>,
 }
 
+/// Returns the kind of each entry, as an answer writes it.
+fn name_kinds(entries: &[LogEntry]) -> Vec<String> {
+    let shapes: Vec<_> =
+        entries.iter().map(|entry| Reading::of(entry.line.as_bytes(), &metadata(&entry.labels)).shape()).collect();
+    let distinct = Vec::from_iter(shapes.iter().map(String::as_str).collect::<BTreeSet<_>>());
+
+    let mut names = HashMap::new();
+    for Kind { text, members, pattern } in kind::group(&distinct) {
+        let name = quoted_kind(&text, pattern.as_deref());
+        names.extend(members.into_iter().map(|index| (distinct[index], name.clone())));
+    }
+    shapes.iter().map(|shape| names[shape.as_str()].clone()).collect()
+}
+
 /// Returns the index of a key, which is the next one if the key is new.
 fn index_of<K: std::hash::Hash + Eq>(indexes: &mut HashMap<K, usize>, key: K) -> usize {
     let next = indexes.len();
@@ -124,7 +143,7 @@ fn index_of<K: std::hash::Hash + Eq>(indexes: &mut HashMap<K, usize>, key: K) ->
 
 impl Listing {
     fn of(lines: Lines) -> Self {
-        let Lines { mut entries, style, hides_parsed, budget, advice } = lines;
+        let Lines { mut entries, style, hides_parsed, budget, advice, new_errors } = lines;
         if hides_parsed {
             for entry in &mut entries {
                 entry.labels = without_parsed(&entry.labels);
@@ -150,12 +169,13 @@ impl Listing {
         };
 
         let line_bytes = (budget * 2 / 5 / entries.len().max(1)).max(MIN_LINE_BYTES).max(budget / 40);
-        listing.fill(&entries, &said, line_bytes);
+        listing.fill(&entries, &said, line_bytes, &new_errors);
         listing.picks = listing.pick(budget);
         listing
     }
 
-    fn fill(&mut self, entries: &[LogEntry], common: &LabelSet, line_bytes: usize) {
+    fn fill(&mut self, entries: &[LogEntry], common: &LabelSet, line_bytes: usize, new_errors: &[(Timestamp, String)]) {
+        let kinds = name_kinds(entries);
         let is_consecutive = matches!(self.style, Style::Consecutive { .. });
         let mut streams = HashMap::new();
         let mut groups = HashMap::new();
@@ -175,10 +195,18 @@ impl Listing {
                 self.streams.push(pairs(&own, LABEL_BYTES));
             }
 
-            let shape = Reading::of(entry.line.as_bytes(), &metadata(&entry.labels)).shape();
-            let group = index_of(&mut groups, (service.clone(), level, shape.clone()));
+            let group = index_of(&mut groups, (service.clone(), level, &kinds[number]));
             if group == self.groups.len() {
-                self.groups.push(Group { service, level, shape, lines: 0, first: time, last: time, rows: Vec::new() });
+                self.groups.push(Group {
+                    service,
+                    level,
+                    kind: kinds[number].clone(),
+                    is_new: false,
+                    lines: 0,
+                    first: time,
+                    last: time,
+                    rows: Vec::new(),
+                });
             }
 
             // Entries that differ only in a part that is cut are not equal.
@@ -198,6 +226,7 @@ impl Listing {
 
             let group = &mut self.groups[group];
             group.lines += 1;
+            group.is_new |= new_errors.iter().any(|(at, text)| *at == time && *text == entry.line);
             group.first = group.first.min(time);
             group.last = group.last.max(time);
         }
@@ -272,6 +301,9 @@ impl Listing {
             if let Some(number) = streams.get(&row.stream) {
                 head += &format!(" #{}", number + 1);
             }
+            if group.is_new && is_first {
+                head += &format!(" ({NEW_MARK})");
+            }
             if row.is_context {
                 head += " (context)";
             }
@@ -282,7 +314,7 @@ impl Listing {
             match self.style {
                 Style::Shapes if group.rows.len() > 1 => {
                     if is_first {
-                        text.row(&format!("{}: {}", group.tally(), quoted_shape(&group.shape)));
+                        text.row(&format!("{}: {}", group.tally(), group.kind));
                     }
                     head.insert_str(0, "  ");
                 }
@@ -329,9 +361,10 @@ impl Listing {
 }
 
 impl Group {
-    /// Returns 0 for errors, 1 for warnings and 2 for the rest.
+    /// Returns 0 for new errors, 1 for other errors, 2 for warnings and 3 for the rest.
     fn urgency(&self) -> usize {
-        [Level::Error, Level::Warn].into_iter().filter(|level| !self.level.is_at_least(*level)).count()
+        usize::from(!self.is_new)
+            + [Level::Error, Level::Warn].into_iter().filter(|level| !self.level.is_at_least(*level)).count()
     }
 
     fn tally(&self) -> String {

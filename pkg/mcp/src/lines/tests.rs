@@ -10,7 +10,14 @@ fn entry(second: i64, pod: &str, line: &str) -> LogEntry {
 
 /// Returns the lines of the answer after its legend.
 fn listed(entries: Vec<LogEntry>, style: Style) -> Vec<String> {
-    let lines = Lines { entries, style, hides_parsed: true, budget: DEFAULT_BYTES, advice: "Ask.".to_owned() };
+    let lines = Lines {
+        new_errors: Vec::new(),
+        entries,
+        style,
+        hides_parsed: true,
+        budget: DEFAULT_BYTES,
+        advice: "Ask.".to_owned(),
+    };
     let mut answer = Answer::default();
     answer.add(lines.arrange());
     answer.render(DEFAULT_BYTES).lines().skip(1).map(|line| line.replace("1970-01-01T00:", "")).collect()

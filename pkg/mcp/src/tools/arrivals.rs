@@ -11,9 +11,13 @@ use tailwater_client::marks::{self, ArrivalsRequest, Mark};
 use tailwater_client::response::LogEntry;
 use tailwater_explore::Server as _;
 use tailwater_explore::hints::Audience;
+use tailwater_explore::level;
 use tailwater_explore::lookup::Reach;
 use tailwater_explore::misreadings::find_misreadings;
 use tailwater_explore::selection::Selection;
+use tailwater_filter::append_stages;
+use tailwater_filter::query_text::keeps_only_new;
+use tailwater_meaning::Level;
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,6 +26,7 @@ use crate::answer::{Answer, Section, cut};
 use crate::arguments::Arguments;
 use crate::call::{Call, MAX_HINT_BYTES, filters_of};
 use crate::lines::{Lines, MAX_READ_BYTES, Style, bytes_of};
+use crate::shapes::{NEW_LEGEND, NEW_WINDOW};
 use crate::{Error, Logs};
 
 const PAGE_LINES: u32 = 1000;
@@ -57,7 +62,12 @@ pub(super) async fn since(call: &Call<'_>) -> Result<Answer, Error> {
         _ if reader.is_complete() => format!("Arrived: {lines} after the mark."),
         _ => format!("Arrived: at least {lines} after the mark."),
     };
-    reader.into_answer(verdict, call.budget).await
+    let is_marked = tokio::time::timeout(MAX_READ_TIME, Box::pin(reader.find_new_errors(call))).await;
+    let mut answer = reader.into_answer(verdict, call.budget).await?;
+    if !matches!(is_marked, Ok(Some(()))) {
+        answer.say("New errors may lack their mark, because not all earlier lines could be read.");
+    }
+    Ok(answer)
 }
 
 pub(super) async fn wait(arguments: &Arguments, budget: usize, logs: &dyn Logs) -> Result<Answer, Error> {
@@ -119,6 +129,8 @@ struct Reader {
     /// Those in which lines after the start have a text of the filter.
     attributes: Vec<String>,
     entries: Vec<LogEntry>,
+    /// See [`Lines::new_errors`].
+    new_errors: Vec<(Timestamp, String)>,
     bytes: usize,
     /// True if the last page has ended before the present.
     has_more: bool,
@@ -139,6 +151,7 @@ impl Reader {
             selection: None,
             attributes: Vec::new(),
             entries: Vec::new(),
+            new_errors: Vec::new(),
             bytes: 0,
             has_more: false,
             warnings: Vec::new(),
@@ -263,6 +276,31 @@ impl Reader {
         Ok(())
     }
 
+    /// Returns `None` if some may be missing.
+    async fn find_new_errors(&mut self, call: &Call<'_>) -> Option<()> {
+        let logql = &self.selection.as_ref()?.logql;
+        let has_errors =
+            self.entries.iter().any(|entry| level::of_entry(&entry.labels, &entry.line).is_at_least(Level::Error));
+        if !has_errors || keeps_only_new(logql) {
+            return Some(());
+        }
+
+        let of_errors = level::filter_stage(Level::Error)?;
+        let query = append_stages(logql, &format!("{of_errors} | new {NEW_WINDOW}"));
+        let mut after = self.start.clone();
+        while self.new_errors.len() < MAX_LINES {
+            let request =
+                ArrivalsRequest { query: &query, after: &after, limit: Some(PAGE_LINES), wait: Duration::ZERO };
+            let page = marks::arrivals(&mut call.http(), request).await.ok()?;
+            self.new_errors.extend(page.entries.into_iter().map(|entry| (entry.timestamp, entry.line)));
+            if !page.more {
+                return page.warnings.is_empty().then_some(());
+            }
+            after = page.mark;
+        }
+        None
+    }
+
     async fn into_answer(self, verdict: String, budget: usize) -> Result<Answer, Error> {
         let mut answer = Answer::default();
         answer.warn(&self.warnings);
@@ -281,8 +319,12 @@ impl Reader {
             ));
         }
 
+        if !self.new_errors.is_empty() {
+            answer.say(NEW_LEGEND);
+        }
         let lines = Lines {
             entries: self.entries,
+            new_errors: self.new_errors,
             style: Style::Shapes,
             hides_parsed: self.selection.is_some_and(|of| of.hides_parsed_labels()),
             budget,

@@ -70,6 +70,7 @@ pub(super) async fn run(call: &Call<'_>) -> Result<Answer, Error> {
     }
 
     let mut lines = Lines {
+        new_errors: Vec::new(),
         entries: found.entries,
         style: Style::Timeline,
         hides_parsed: selection.hides_parsed_labels(),

@@ -4,6 +4,7 @@
 //! * A message is about one rule, and has each set of labels once.
 //! * A firing is told before its resolution, in an earlier message.
 //! * A muted sending only ends the repetitions of its alert. Its rule sends it again afterwards.
+//! * So does the resolution of an event, which is never told.
 //! * A sending that is not new has been told by another member.
 //! * An alert without sendings is forgotten, but not before its news is told: the next owner of
 //!   its rule will not take it for new.
@@ -172,12 +173,17 @@ impl Group {
     }
 
     fn update(&mut self, mut entry: Entry, alert: &Alert, receiver: &Receiver, now: Now) {
-        if alert.is_muted {
+        let ends_event = alert.is_event && alert.is_resolved;
+        let is_known = self.entries.contains_key(&entry.key()) || alert.is_announced_to(&receiver.name);
+        if alert.is_muted || (ends_event && (is_known || !alert.is_new_to(&receiver.name))) {
             if self.entries.get(&entry.key()).is_some_and(|known| !known.is_news()) {
                 self.remove(entry.key());
             }
             return;
         }
+
+        // An event that has ended unheard is still told.
+        entry.is_resolved &= !ends_event;
 
         let is_new = alert.is_new_to(&receiver.name);
         let known = self.remove(entry.key());

@@ -225,6 +225,7 @@ fn firing(pod: &str) -> Alert {
         is_muted: false,
         lagging: None,
         is_tenant_alone: true,
+        is_event: false,
         generator_url: "https://grafana.example/explore".to_owned(),
         page_url: String::new(),
         lines: Vec::new(),

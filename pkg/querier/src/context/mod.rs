@@ -27,7 +27,7 @@ use tailwater_visibility::Views;
 use tailwater_wire::log::MatchedLine;
 
 use crate::Querier;
-use crate::query::logs::{ORIGINAL_TENANT_LABEL, TENANT_LABEL};
+use crate::query::logs::{TENANT_LABEL, own_labels};
 
 /// A line with its text. It has the tenant label if the request has several tenants.
 pub(crate) type Line = (MatchedLine, Bytes);
@@ -63,19 +63,12 @@ impl ContextReader {
         StreamKey { tenant: tenant.unwrap_or(0), hash: line.stream_hash }
     }
 
-    /// Returns the labels of one category as they were before the tenant label was added.
     fn own_labels<'a>(
         &self,
         labels: &'a LabelSet,
         category: Category,
     ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-        let names_tenants = self.names_tenants();
-
-        labels.in_category(category).filter_map(move |pair| match &*pair.name {
-            TENANT_LABEL if names_tenants => None,
-            ORIGINAL_TENANT_LABEL if names_tenants => Some((TENANT_LABEL, &*pair.value)),
-            name => Some((name, &*pair.value)),
-        })
+        own_labels(labels, category, self.names_tenants())
     }
 
     /// Returns the labels of the stream that are left on a line.

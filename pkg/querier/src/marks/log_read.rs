@@ -25,7 +25,7 @@ use crate::tail::sources::{Source, SourceId};
 use crate::tail::unnamed_logs::{CLOCK_MARGIN, FoundStart, StartSearch};
 
 /// Time after which a scan without a line returns its progress, which a timeout would lose.
-const MAX_SCAN_TIME: Duration = Duration::from_secs(3);
+pub(super) const MAX_SCAN_TIME: Duration = Duration::from_secs(3);
 
 /// A matching line of one of the search's tenants.
 pub(super) struct FoundLine {
@@ -33,12 +33,15 @@ pub(super) struct FoundLine {
     pub(super) source: SourceId,
     pub(super) line: MatchedLine,
     pub(super) text: Bytes,
+    /// True if the stage `new` has dropped it. A page still passes it in its turn.
+    pub(super) is_dropped: bool,
 }
 
 /// The result of reading one log.
 pub(super) struct LogPart {
-    /// In the order of the log.
+    /// In the order of the log. The stage `new` also gets the part of a batch before `start`.
     pub(super) lines: Vec<FoundLine>,
+    pub(super) start: Position,
     /// The position after these lines.
     pub(super) end: Position,
     /// The read has ended before the head.
@@ -104,7 +107,8 @@ impl LogRead<'_> {
             }
         };
 
-        let mut part = LogPart { lines: Vec::new(), end: start, has_more: false, has_losses, backfill: None, warnings };
+        let mut part =
+            LogPart { lines: Vec::new(), start, end: start, has_more: false, has_losses, backfill: None, warnings };
         while part.lines.is_empty() && part.end.after < head {
             self.read_on(&holder, &mut part, head).await?;
             if Instant::now() >= scan_until {
@@ -167,14 +171,21 @@ impl LogRead<'_> {
             return Err("its answer does not go on".to_owned());
         }
 
-        let is_after_mark =
-            |line: &MatchedLine| start.precedes(line) && (!start.is_estimated || line.accepted_at >= self.earliest());
+        let is_after_mark = |line: &MatchedLine| {
+            (start.precedes(line) || self.search.new.is_some())
+                && (!start.is_estimated || line.accepted_at >= self.earliest())
+        };
         for (index, TenantChunk { chunk, has_losses }) in chunks.iter().enumerate() {
             part.has_losses |= has_losses;
             part.backfill = part.backfill.take().or_else(|| chunk.backfill.spans().first().cloned());
             for line in chunk.batch.lines.iter().filter(|line| line.seq <= through && is_after_mark(line)) {
                 let text = chunk.batch.line(line);
-                part.lines.push(FoundLine { source: SourceId::new(index), line: line.clone(), text });
+                part.lines.push(FoundLine {
+                    source: SourceId::new(index),
+                    line: line.clone(),
+                    text,
+                    is_dropped: false,
+                });
             }
         }
 

@@ -28,16 +28,19 @@ use futures_util::future::BoxFuture;
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
+use tailwater_logql::novelty::NewQuery;
 use tailwater_model::{TenantId, TenantIds};
 use tailwater_visibility::Views;
 use tailwater_wire::log::{BackfillSpan, MatchedLine};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
+use self::log_read::MAX_SCAN_TIME;
 use self::page::Page;
 use self::survey::Survey;
 use self::token::Mark;
 use self::wait::Wait;
+use crate::novelty::live::LiveJudge;
 use crate::querier::{MAX_TAIL_TENANTS, followed_tenants};
 use crate::query::range::past_lookback;
 use crate::tail::feed::FeedTenant;
@@ -51,6 +54,9 @@ const MAX_BLOCK_READS: usize = 8;
 
 /// Time after which a wait reads again while some log does not answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The same with the stage `new`, where each attempt may read a whole window.
+const HISTORY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Pause after a wait whose page has no line, so that a failing log keeps no core busy.
 const FALSE_WAKEUP_PAUSE: Duration = Duration::from_millis(50);
@@ -118,7 +124,9 @@ struct Search<'a> {
     views: Views,
     /// The tenants that the query selects.
     tenants: Vec<FeedTenant>,
+    /// With the stage `new`, it yields the candidates.
     query: Arc<LogQuery>,
+    new: Option<Arc<NewQuery>>,
     limit: usize,
 }
 
@@ -147,12 +155,17 @@ impl Querier {
             let mark = Mark::decode(after, views.tenants(), self.secret())?;
             self.check_mark_age(&mark, views.tenants())?;
 
+            let new = self.compile_new(&expr, views.tenants())?;
+            let expr = match &new {
+                Some(new) => LogExpr { stages: new.candidates.expr().stages.clone(), ..expr },
+                None => expr,
+            };
             let query = Arc::new(run_blocking(|| LogQuery::compile(&expr))?);
             let (query, tenants) = followed_tenants(&views, &expr, &query)?;
             let _admitted = self.admit_arrivals(&tenants)?;
             let tenants: Vec<_> = tenants.iter().map(|tenant| self.feed_tenant(&views, tenant)).collect();
 
-            let search = Search { querier: self, views, tenants, query, limit: limit.max(1) };
+            let search = Search { querier: self, views, tenants, query, new, limit: limit.max(1) };
             let Page { lines, mark, has_more, backfill, mut warnings, .. } =
                 Box::pin(search.first_lines(mark, deadline)).await;
 
@@ -200,16 +213,30 @@ fn check_tenants(tenants: &TenantIds) -> Result<(), Error> {
 }
 
 impl Search<'_> {
+    fn names_tenants(&self) -> bool {
+        self.views.tenants().as_slice().len() > 1
+    }
+
     /// Returns the first page that has lines or is cut, or one that was begun after the deadline.
     async fn first_lines(&self, mut mark: Mark, deadline: Instant) -> Page {
         let mut closing = self.querier.closing();
         let mut logs = self.querier.log_set().follow_logs_of(self.views.tenants().as_slice());
         let mut has_waited = false;
+        let mut judge = self.new.clone().map(|new| LiveJudge::new(new, self.tenants.clone(), self.names_tenants()));
+        let mut passing_until = None;
 
         loop {
             logs.mark_unchanged();
             let is_last = Instant::now() >= deadline;
-            let page = page::read(self, &mark).await;
+            let page = Box::pin(page::read(self, &mark, judge.as_mut())).await;
+
+            // Each request reads the history of the stage `new`, so it should pass many known
+            // lines.
+            let has_only_known = judge.is_some() && page.has_more && page.lines.is_empty() && page.backfill.is_none();
+            if has_only_known && Instant::now() < *passing_until.get_or_insert_with(|| Instant::now() + MAX_SCAN_TIME) {
+                mark = page.mark;
+                continue;
+            }
             if is_last || page.has_more || !page.lines.is_empty() || *closing.borrow() {
                 return page;
             }
@@ -217,7 +244,8 @@ impl Search<'_> {
             if std::mem::replace(&mut has_waited, true) {
                 sleep_until(deadline.min(Instant::now() + FALSE_WAKEUP_PAUSE)).await;
             }
-            let until = if page.warnings.is_empty() { deadline } else { deadline.min(Instant::now() + RETRY_INTERVAL) };
+            let retry = if judge.is_some() { HISTORY_RETRY_INTERVAL } else { RETRY_INTERVAL };
+            let until = if page.warnings.is_empty() { deadline } else { deadline.min(Instant::now() + retry) };
             let logs_changed = async {
                 if logs.changed().await.is_err() {
                     pending::<()>().await;

@@ -8,7 +8,7 @@
 //! * The origin of the mark moves only if all logs were read to their heads. The mark then drops
 //!   the logs that its tenants have left.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +22,10 @@ use super::Search;
 use super::log_read::{FoundLine, LogPart, LogRead};
 use super::survey::{Holder, Survey};
 use super::token::{Mark, Place, Position};
+use crate::novelty::live::LiveJudge;
+use crate::novelty::past::Past;
 use crate::query::read_plan::coverage_warning;
-use crate::tail::replay::with_tenant_label;
+use crate::tail::delivered::SourceKey;
 use crate::tail::sources::Source;
 use crate::tail::tenant_labels::TenantLabels;
 
@@ -51,13 +53,23 @@ pub(super) struct Page {
 }
 
 /// Reads the page after a mark.
-pub(super) async fn read(search: &Search<'_>, mark: &Mark) -> Page {
+pub(super) async fn read(search: &Search<'_>, mark: &Mark, judge: Option<&mut LiveJudge>) -> Page {
     let survey = Survey::take(search.querier, search.views.tenants(), Some(mark.origin)).await;
     let warnings = Vec::from_iter(survey.doubt.as_ref().map(coverage_warning));
     let mut page =
         Page { lines: Vec::new(), mark: mark.clone(), has_more: false, backfill: None, warnings, sources: Vec::new() };
 
     let mut parts = page.read_logs(search, &survey, mark).await;
+    label_with_tenants(search, &mut parts);
+    if let Some(judge) = judge
+        && let Err(reason) = drop_known_lines(search, judge, mark, &mut parts).await
+    {
+        // The mark stays, so the next page judges the same lines.
+        judge.forget();
+        page.has_more = false;
+        page.warnings.push(format!("the answer is partial: cannot tell which lines are new: {reason}"));
+        return page;
+    }
     page.take_lines(search, &mut parts);
 
     for (log, part) in parts {
@@ -80,6 +92,57 @@ pub(super) async fn read(search: &Search<'_>, mark: &Mark) -> Page {
         });
     }
     page
+}
+
+fn label_with_tenants(search: &Search<'_>, parts: &mut BTreeMap<LogId, LogPart>) {
+    if !search.names_tenants() {
+        return;
+    }
+    let mut labels =
+        TenantLabels::for_tenants(search.tenants.iter().map(|tenant| tenant.view.tenant().clone()).collect());
+    for found in parts.values_mut().flat_map(|part| &mut part.lines) {
+        found.line.labels = labels.add(found.source, &found.line.labels);
+    }
+}
+
+/// Runs the stage `new`, and those after it.
+///
+/// # Errors
+/// The reason why a line that seems new may be known.
+async fn drop_known_lines(
+    search: &Search<'_>,
+    judge: &mut LiveJudge,
+    mark: &Mark,
+    parts: &mut BTreeMap<LogId, LogPart>,
+) -> Result<(), String> {
+    let mut past = Past { positions: HashMap::new(), origin: mark.origin };
+    let named = mark.places.keys().filter_map(|log| Some((*log, mark.position(*log)?.after)));
+    let read = parts
+        .iter()
+        .map(|(log, part)| (*log, part.lines.first().map_or(part.start.after, |first| first.line.seq.previous())));
+    for (log, position) in named.chain(read) {
+        for tenant in &search.tenants {
+            past.positions.insert(SourceKey { log, tenant: tenant.view.tenant().clone() }, position);
+        }
+    }
+
+    let lines: Vec<_> =
+        parts.values().flat_map(|part| &part.lines).map(|found| (found.line.clone(), found.text.clone())).collect();
+    let verdicts = judge.find_new_lines(search.querier, &lines, &past).await.map_err(|error| error.to_string())?;
+    if !verdicts.warnings.is_empty() {
+        return Err(verdicts.warnings.join("; "));
+    }
+
+    for (found, passed) in parts.values_mut().flat_map(|part| &mut part.lines).zip(verdicts.value) {
+        match passed {
+            Some((line, text)) => *found = FoundLine { line, text, ..*found },
+            None => found.is_dropped = true,
+        }
+    }
+    for part in parts.values_mut() {
+        part.lines.retain(|found| part.start.precedes(&found.line));
+    }
+    Ok(())
 }
 
 /// Returns the logs that may have lines after a mark.
@@ -113,7 +176,8 @@ impl Page {
             unread.remove(&log);
             match outcome {
                 Ok(Some(part)) => {
-                    lines += part.lines.len();
+                    // Candidates of the stage `new` seldom fill a page.
+                    lines += if search.new.is_some() { 0 } else { part.lines.len() };
                     parts.insert(log, part);
                 }
                 Ok(None) => {}
@@ -141,19 +205,16 @@ impl Page {
 
     /// Moves the lines that arrived first into the page, and ends each part before its others.
     fn take_lines(&mut self, search: &Search<'_>, parts: &mut BTreeMap<LogId, LogPart>) {
-        let tenants = search.tenants.iter().map(|tenant| tenant.view.tenant().clone());
-        let names_tenants = search.views.tenants().as_slice().len() > 1;
-        let mut tenant_labels = names_tenants.then(|| TenantLabels::for_tenants(tenants.collect()));
-
         let mut queues: Vec<VecDeque<_>> = parts.values_mut().map(|part| part.lines.drain(..).collect()).collect();
         let mut bytes = 0;
         while self.lines.len() < search.limit && bytes < MAX_PAGE_BYTES {
             let waiting = queues.iter_mut().filter(|queue| !queue.is_empty());
             let earliest = waiting.min_by_key(|queue| queue.front().map(|found| found.line.accepted_at));
-            let Some(FoundLine { source, line, text }) = earliest.and_then(VecDeque::pop_front) else { break };
-
-            bytes += text.len();
-            self.lines.push((with_tenant_label(&mut tenant_labels, source, line), text));
+            let Some(FoundLine { line, text, is_dropped, .. }) = earliest.and_then(VecDeque::pop_front) else { break };
+            if !is_dropped {
+                bytes += text.len();
+                self.lines.push((line, text));
+            }
         }
 
         for (part, queue) in parts.values_mut().zip(queues) {

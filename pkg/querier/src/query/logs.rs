@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, Matcher, Stage};
 use tailwater_logql::matchers::Matchers;
+use tailwater_logql::novelty::NewQuery;
 use tailwater_model::{Category, LabelPair, LabelSet, Labels, Occurrences, Seq, TenantId, TenantIds, Timestamp};
 use tailwater_visibility::Views;
 use tailwater_wire::log::{
@@ -23,14 +24,15 @@ use tailwater_wire::log::{
 };
 
 use crate::blocking::run_stoppable;
+use crate::novelty::NewReader;
 use crate::query::line_budget::LineBudget;
-use crate::{Error, Querier};
+use crate::{Error, Lookback, Querier, Span};
 
 /// Label with the tenant in responses for several tenants.
 pub const TENANT_LABEL: &str = "__tenant_id__";
 
 /// New name of an entry's own label with the name [`TENANT_LABEL`].
-pub(crate) const ORIGINAL_TENANT_LABEL: &str = "original___tenant_id__";
+const ORIGINAL_TENANT_LABEL: &str = "original___tenant_id__";
 
 /// A log query over a time range.
 #[derive(Clone)]
@@ -49,6 +51,13 @@ pub struct LogsRequest {
     pub direction: Direction,
     /// Minimum time between two returned lines. Zero: no minimum.
     pub interval: Duration,
+}
+
+impl LogsRequest {
+    fn span(&self) -> Span {
+        let end = if self.end == self.start { Timestamp(self.start.nanos().saturating_add(1)) } else { self.end };
+        Span { start: self.start, end }
+    }
 }
 
 /// Result of a log query.
@@ -151,10 +160,14 @@ impl Querier {
             (request.expr.clone(), request.views.tenants().as_slice().to_vec())
         };
         self.check_regex_memory(vec![expr.clone()]).await?;
-        let query = Arc::new(run_stoppable(move |_| LogQuery::compile(&expr.without_context())).await?);
+        let query = Arc::new(run_stoppable(move |_| expr.compile_for_querier()).await?);
+        let new = self.compile_new(&request.expr, request.views.tenants())?;
         let mut answer = LogsAnswer::default();
         for tenant in tenants {
-            let mut part = self.select_tenant(&tenant, &query, request).await?;
+            let mut part = match &new {
+                Some(new) => Box::pin(self.select_new(&tenant, new, request)).await?,
+                None => self.select_tenant(&tenant, &query, request).await?,
+            };
             if is_multi_tenant {
                 label_with_tenant(&mut part.lines, &tenant);
             }
@@ -177,6 +190,24 @@ impl Querier {
         Ok(answer)
     }
 
+    async fn select_new(
+        &self,
+        tenant: &TenantId,
+        query: &NewQuery,
+        request: &LogsRequest,
+    ) -> Result<LogsAnswer, Error> {
+        let reader = NewReader { querier: self, tenant: &self.feed_tenant(&request.views, tenant), query, as_of: None };
+        let mut answer = reader.select(request.span(), request.direction, request.limit).await?;
+        answer.scanned = visible_stats(answer.scanned, &request.views);
+
+        let lookback = Lookback::new(&self.limits().limits(tenant), self.clock().now());
+        add_warnings(
+            &mut answer.warnings,
+            lookback.cut(request.start.saturating_sub(query.window)).map(|_cut| lookback.warning()),
+        );
+        Ok(answer)
+    }
+
     /// Queries the lines of one tenant.
     async fn select_tenant(
         &self,
@@ -185,9 +216,7 @@ impl Querier {
         request: &LogsRequest,
     ) -> Result<LogsAnswer, Error> {
         let limits = self.limits().limits(tenant);
-        // `start == end` queries a single instant.
-        let point = Timestamp(request.start.nanos().saturating_add(1));
-        let end = if request.end == request.start { point } else { request.end };
+        let end = request.span().end;
         let budget = LineBudget::new(self.allowance());
         let responses = self
             .query_all(tenant, |reader, scope| {
@@ -240,12 +269,7 @@ type Lines = Vec<(MatchedLine, Bytes)>;
 /// Returns whether different entries always yield different lines. Only then equal lines of a
 /// stream and timestamp are repeated entries.
 fn preserves_entries(expr: &LogExpr) -> bool {
-    expr.stages.iter().all(|stage| match stage {
-        Stage::Line(_) | Stage::Json(_) | Stage::Logfmt { .. } | Stage::Regexp(_) | Stage::Pattern(_) => true,
-        Stage::Detect | Stage::DetectDuration | Stage::Label(_) | Stage::Context(_) => true,
-        Stage::Unpack | Stage::LineFormat(_) | Stage::LabelFormat(_) | Stage::Decolorize => false,
-        Stage::Drop(_) | Stage::Keep(_) => false,
-    })
+    expr.stages.iter().all(Stage::preserves_entries)
 }
 
 /// Merges lines in the order of results. Lines of one stream and timestamp keep their order within
@@ -325,7 +349,7 @@ pub(crate) fn tenants_of(
 }
 
 /// Labels each line with its tenant. Each distinct label set is changed once.
-fn label_with_tenant(lines: &mut [(MatchedLine, Bytes)], tenant: &TenantId) {
+pub(crate) fn label_with_tenant(lines: &mut [(MatchedLine, Bytes)], tenant: &TenantId) {
     let mut labelled_sets: HashMap<usize, (LabelSet, LabelSet)> = HashMap::new();
     for (line, _) in lines {
         // The original set is kept, so that its address stays unique.
@@ -351,6 +375,19 @@ pub(crate) fn with_tenant(labels: &LabelSet, tenant: &TenantId) -> LabelSet {
     let value = tenant.as_str().into();
     pairs.push(LabelPair { name: TENANT_LABEL.into(), value, category: Category::Stream });
     LabelSet::from_pairs(pairs)
+}
+
+/// Returns the labels of one category as they were before [`with_tenant`], if that was applied.
+pub(crate) fn own_labels(
+    labels: &LabelSet,
+    category: Category,
+    names_tenant: bool,
+) -> impl Iterator<Item = (&str, &str)> {
+    labels.in_category(category).filter_map(move |pair| match &*pair.name {
+        TENANT_LABEL if names_tenant => None,
+        ORIGINAL_TENANT_LABEL if names_tenant => Some((TENANT_LABEL, &*pair.value)),
+        name => Some((name, &*pair.value)),
+    })
 }
 
 /// Like [`with_tenant`], for the labels of a stream or series.

@@ -12,19 +12,21 @@ use std::sync::atomic::AtomicBool;
 
 use futures_util::future::BoxFuture;
 use tailwater_golang::duration;
-use tailwater_logql::ast::{MetricExpr, RangeAggregation};
+use tailwater_logql::ast::{LogExpr, MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{
     Column, ColumnFull, Evaluated, EvaluationError, EvaluationLimits, Grid, GridPart, MergedSeries, Partition,
     SampleQuery, Series, Steps, evaluate_until, has_approx_topk, leaves, retain_largest, series_at, series_until,
 };
+use tailwater_logql::novelty::NewQuery;
 use tailwater_model::{Labels, Limits, Seq, SeqRange, TenantId, TenantIds, Timestamp};
 use tailwater_visibility::Views;
 use tailwater_wire::log::{LogError, ReadScope, SamplesRequest, ScanStats, add_warnings};
 
 use super::range::Lookback;
 use crate::blocking::{run_blocking, run_stoppable};
+use crate::novelty::NewReader;
 use crate::query::logs::{stream_with_tenant, tenants_of, visible_stats};
-use crate::{Error, Querier};
+use crate::{Error, Querier, Span};
 
 /// Factor by which the series of one part of an evaluation are smaller than the memory limit.
 const PARTS_PER_MEMORY: usize = 4;
@@ -73,6 +75,8 @@ pub struct MetricAnswer {
 pub(crate) struct CompiledAggregation {
     pub(crate) query: Arc<SampleQuery>,
     pub(crate) tenants: Vec<TenantId>,
+    /// The log query, if it has the stage `new`. `query` lacks that stage.
+    new: Option<LogExpr>,
 }
 
 /// Distinct range aggregations of an expression.
@@ -107,6 +111,11 @@ pub fn check_metric(expr: &MetricExpr, limits: &Limits) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns true if a range aggregation has the stage `new`, which only a whole query can run.
+pub(crate) fn counts_new_lines(expr: &MetricExpr) -> bool {
+    leaves(expr).iter().any(|leaf| leaf.aggregation.log.new_window().is_some())
+}
+
 /// Compiles the range aggregations of an expression.
 ///
 /// # Errors
@@ -116,18 +125,20 @@ pub(crate) fn compile(expr: &MetricExpr, tenants: &TenantIds) -> Result<Compiled
     let mut compiled = CompiledExpr { distinct: Vec::new(), order: Vec::new() };
     let mut known_leaves: HashMap<(String, Vec<TenantId>), usize> = HashMap::new();
     for leaf in leaves(expr) {
-        let (query, tenants) = if is_multi_tenant {
-            let (selector, tenants) = tenants_of(&leaf.aggregation.log.selector, tenants)?;
-            let mut aggregation = leaf.aggregation.clone();
-            aggregation.log.selector = selector;
-            (SampleQuery::compile(&aggregation, leaf.pushed.as_ref())?, tenants)
-        } else {
-            (SampleQuery::compile(leaf.aggregation, leaf.pushed.as_ref())?, tenants.as_slice().to_vec())
-        };
+        let log = &leaf.aggregation.log;
+        let mut aggregation = RangeAggregation { log: log.without_querier_stages(), ..leaf.aggregation.clone() };
+        let mut selected = tenants.as_slice().to_vec();
+        if is_multi_tenant {
+            (aggregation.log.selector, selected) = tenants_of(&log.selector, tenants)?;
+        }
+
+        let query = SampleQuery::compile(&aggregation, leaf.pushed.as_ref())?;
+        let new = log.new_window().map(|_window| log.without_context());
         let next = compiled.distinct.len();
-        let leaf_index = *known_leaves.entry((query.canonical().to_owned(), tenants.clone())).or_insert(next);
+        let leaf_index =
+            *known_leaves.entry((format!("{} {new:?}", query.canonical()), selected.clone())).or_insert(next);
         if leaf_index == next {
-            compiled.distinct.push(CompiledAggregation { query: Arc::new(query), tenants });
+            compiled.distinct.push(CompiledAggregation { query: Arc::new(query), tenants: selected, new });
         }
         compiled.order.push(leaf_index);
     }
@@ -309,6 +320,9 @@ impl Querier {
     }
 }
 
+/// The partial aggregates of one log, or of blocks.
+type PartialSeries = Vec<(Labels, Column)>;
+
 /// The reads of one attempt of a metric query.
 struct Reading<'a> {
     querier: &'a Querier,
@@ -332,13 +346,52 @@ impl<'a> Reading<'a> {
         self.is_cut |= cut.is_some();
         let from = cut.unwrap_or(Timestamp::MIN);
 
+        let new = match &leaf.new {
+            Some(log) => self.querier.compile_new(log, self.views.tenants())?,
+            None => None,
+        };
+
         let mut aggregates = MergedAggregates::default();
         for part in parts.iter().filter(|part| part.grid.bounds().is_none_or(|(_, last)| last >= from.nanos())) {
             for tenant in &leaf.tenants {
-                self.read(&leaf.query, tenant, *part, from, &mut aggregates).await?;
+                let found = match &new {
+                    Some(new) => Box::pin(self.read_new(&leaf.query, new, tenant, &part.grid, from)).await?,
+                    None => self.read(&leaf.query, tenant, *part, from, aggregates.memory()).await?,
+                };
+
+                let tenant_label = (self.views.tenants().as_slice().len() > 1).then_some(tenant);
+                let memory = self.querier.allowance();
+                for mut series in found {
+                    for (_, column) in &mut series {
+                        column.shift(part.first_pane);
+                    }
+                    run_blocking(|| aggregates.add(series, tenant_label, memory))?;
+                }
             }
         }
         Ok(aggregates)
+    }
+
+    async fn read_new(
+        &mut self,
+        query: &Arc<SampleQuery>,
+        new: &NewQuery,
+        tenant: &TenantId,
+        grid: &Grid,
+        from: Timestamp,
+    ) -> Result<Vec<PartialSeries>, Error> {
+        let Some((first, last)) = grid.bounds() else { return Ok(Vec::new()) };
+        let span = Span { start: Timestamp(first).max(from), end: Timestamp(last.saturating_add(1)) };
+        self.is_cut |= self.lookback.cut(span.start.saturating_sub(new.window)).is_some();
+
+        let tenant = self.querier.feed_tenant(self.views, tenant);
+        let reader = NewReader { querier: self.querier, tenant: &tenant, query: new, as_of: None };
+        let (series, answer) = reader.sample(query, grid, span).await?;
+        self.logs = self.logs.max(answer.logs);
+        self.scanned += answer.scanned;
+        let cut_warning = self.lookback.warning();
+        add_warnings(&mut self.warnings, answer.warnings.into_iter().filter(|warning| *warning != cut_warning));
+        Ok(vec![series])
     }
 
     async fn read(
@@ -347,8 +400,8 @@ impl<'a> Reading<'a> {
         tenant: &TenantId,
         part: GridPart,
         from: Timestamp,
-        aggregates: &mut MergedAggregates,
-    ) -> Result<(), Error> {
+        used_memory: usize,
+    ) -> Result<Vec<PartialSeries>, Error> {
         let memory = self.querier.allowance();
         let request = SamplesRequest {
             view: self.views.of(tenant),
@@ -359,7 +412,7 @@ impl<'a> Reading<'a> {
             grid: part.grid,
             from,
             settled: None,
-            max_bytes: memory.saturating_sub(aggregates.memory()),
+            max_bytes: memory.saturating_sub(used_memory),
         };
         let responses =
             self.querier.query_all(tenant, |reader, scope| reader.samples(SamplesRequest { scope, ..request.clone() }));
@@ -371,17 +424,14 @@ impl<'a> Reading<'a> {
         self.logs = self.logs.max(responses.logs);
         add_warnings(&mut self.warnings, responses.warnings);
 
-        let tenant_label = (self.views.tenants().as_slice().len() > 1).then_some(tenant);
-        for mut sampled in responses.values {
+        let mut found = Vec::new();
+        for sampled in responses.values {
             self.scanned += sampled.scanned;
             self.querier.count_scanned(tenant, sampled.scanned);
             add_warnings(&mut self.warnings, sampled.warnings);
-            for (_, column) in &mut sampled.series {
-                column.shift(part.first_pane);
-            }
-            run_blocking(|| aggregates.add(sampled.series, tenant_label, memory))?;
+            found.push(sampled.series);
         }
-        Ok(())
+        Ok(found)
     }
 
     fn finish(self, value: Evaluated) -> Result<MetricAnswer, Error> {

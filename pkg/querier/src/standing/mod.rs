@@ -32,7 +32,7 @@ mod repeats;
 mod selectors;
 mod set;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -23,7 +23,7 @@ use super::feed::{Context, Done, Tasks};
 use super::lateness::Delays;
 use super::mailbox::Mailbox;
 use super::{Lateness, StandingQuery, Turn, TurnResult};
-use crate::query::metric::compile;
+use crate::query::metric::{compile, counts_new_lines};
 use crate::{Error, Lookback, MetricRequest, check_metric};
 
 /// The values that windows have given to any set, by step. They are valid until lines are added.
@@ -32,7 +32,7 @@ pub(super) type WindowResults = HashMap<(AggregationId, u32), WindowResult>;
 struct Query {
     expr: MetricExpr,
     is_early: bool,
-    /// The aggregation of each leaf, left to right. `None` if it was refused or cut when it began.
+    /// The aggregation of each leaf, left to right. `None` if it has had no windows from its start.
     leaves: Option<Vec<AggregationId>>,
     /// Sum of [`Aggregation::news`] at the last early evaluation.
     seen_news: u64,
@@ -105,12 +105,14 @@ impl Set {
 
         for StandingQuery { expr, is_early, keeps_lines } in queries {
             let compiled = check(context, &expr, &limits).and_then(|()| compile(&expr, context.views.tenants()));
-            let leaves = compiled.ok().filter(|_| !is_cut(&expr, cadence, &limits)).map(|compiled| {
-                let share = |leaf: &usize| {
-                    aggregations.share(&compiled.distinct[*leaf].query, cadence, next_step, context.now())
-                };
-                compiled.order.iter().map(share).collect()
-            });
+            let leaves = compiled.ok().filter(|_| !is_cut(&expr, cadence, &limits) && !counts_new_lines(&expr)).map(
+                |compiled| {
+                    let share = |leaf: &usize| {
+                        aggregations.share(&compiled.distinct[*leaf].query, cadence, next_step, context.now())
+                    };
+                    compiled.order.iter().map(share).collect()
+                },
+            );
 
             let mut query =
                 Query { expr, is_early, leaves, seen_news: 0, is_provisional: false, evaluated_early_at: None };
@@ -331,7 +333,8 @@ impl Query {
         let value = match (check(context, &self.expr, limits), &self.leaves) {
             (Err(error), _) => Err(error),
             (Ok(()), _) if is_cut(&self.expr, cadence, limits) => return None,
-            // If it compiles, the limits have been raised since the query began.
+            // If it compiles, it counts new lines, or the limits have been raised since the query
+            // began.
             (Ok(()), None) => Err(compile(&self.expr, context.views.tenants()).err()?),
             (Ok(()), Some(ids)) => {
                 let mut leaves = Vec::with_capacity(ids.len());

@@ -115,7 +115,7 @@ impl PortableCheckpoint {
         )
     }
 
-    fn sources(&self) -> impl Iterator<Item = (SourceId, &SourceKey)> {
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (SourceId, &SourceKey)> {
         self.source_keys().iter().enumerate().map(|(at, source_key)| (SourceId::new(at), source_key))
     }
 

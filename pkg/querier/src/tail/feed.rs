@@ -8,7 +8,8 @@
 //! A feed that causes many socket writes pauses between rounds ([`Pacer`]).
 //!
 //! The feed of a query with context follows the selector alone and encodes nothing. Its sessions
-//! pick their lines ([`crate::context::live`]).
+//! pick their lines ([`crate::context::live`]). That of the stage `new` does the same with its
+//! candidates.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -19,9 +20,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
 use tailwater_logql::context::ContextQuery;
-use tailwater_model::{Clock, LabelSet, Labels, LogId, Seq, Timestamp};
+use tailwater_logql::novelty::NewQuery;
+use tailwater_model::{Clock, LabelSet, Timestamp};
 use tailwater_visibility::{Restriction, View};
-use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, TailEncoding};
+use tailwater_wire::frame::{Extras, FrameEncoder, TailEncoding};
 use tailwater_wire::log::{FollowEvent, Gap, LogReader, MatchedLine};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -30,9 +32,9 @@ use tokio::time::Instant;
 use crate::log_set::LogSetWatch;
 use crate::metrics::Metrics;
 use crate::resume::TokenCodec;
-use crate::tail::catch_up::{LOG_GONE, LostRange};
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
+use crate::tail::dropped::trimmed_notice;
 use crate::tail::flushed_logs::FlushedLogs;
 use crate::tail::follow_budget::FollowReservation;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
@@ -98,6 +100,16 @@ pub(crate) struct FeedQuery {
     /// Query that the logs evaluate.
     pub(crate) followed: Arc<LogQuery>,
     pub(crate) context: Option<Arc<ContextQuery>>,
+    pub(crate) new: Option<Arc<NewQuery>>,
+}
+
+impl FeedQuery {
+    /// Returns the most lines of a frame that sessions encode. The stage `new` needs whole batches.
+    fn stored_frame_lines(&self) -> Option<usize> {
+        let of_context =
+            self.context.as_ref().map(|context| (MAX_FRAME_CONTEXT_LINES / context.lines).clamp(1, MAX_FRAME_LINES));
+        of_context.or(self.new.as_ref().map(|_query| usize::MAX))
+    }
 }
 
 /// Open feeds.
@@ -109,6 +121,8 @@ pub(crate) struct Feed {
     pub(crate) query: Arc<LogQuery>,
     /// If set, `query` is its selector.
     pub(crate) context: Option<Arc<ContextQuery>>,
+    /// If set, `query` yields its candidates.
+    pub(crate) new: Option<Arc<NewQuery>>,
     pub(crate) sources: Sources,
     log_set: LogSetWatch,
     pub(crate) buffer: Arc<Mutex<FrameBuffer>>,
@@ -185,7 +199,7 @@ impl Feed {
             opened_at,
             token_codec: options.token_codec.clone(),
             source_keys: Arc::new([]),
-            context_lines: options.query.context.as_ref().map(|context| context.lines),
+            stored_frame_lines: options.query.stored_frame_lines(),
         };
         let task = tokio::spawn(task.run()).abort_handle();
         options.metrics.feeds.inc();
@@ -193,6 +207,7 @@ impl Feed {
             key,
             query: options.query.followed,
             context: options.query.context,
+            new: options.query.new,
             sources,
             log_set: options.log_set,
             buffer,
@@ -210,6 +225,11 @@ impl Feed {
 
     pub(crate) fn key(&self) -> &FeedKey {
         &self.key
+    }
+
+    /// Returns true if only its sessions know which of its lines match.
+    pub(crate) fn is_filtered_by_sessions(&self) -> bool {
+        self.context.is_some() || self.new.is_some()
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -276,8 +296,8 @@ struct FeedTask {
     unavailable: UnavailableLogs,
     /// Unavailable logs according to the notices sent so far. `None`: frames have no notices.
     announced: Option<UnavailableLogs>,
-    /// Number of lines around each match, if the query has context.
-    context_lines: Option<usize>,
+    /// See [`FeedQuery::stored_frame_lines`].
+    stored_frame_lines: Option<usize>,
 }
 
 /// Returns the keys of a feed's sources, ordered by ID.
@@ -407,9 +427,9 @@ impl FeedTask {
         let has_new_sources = merged.after.start.len() > source_count;
         let keep_entries = self.buffer.lock().has_dropping_sessions();
         self.unavailable = self.followers.unavailable().clone();
-        let frames = match self.context_lines {
+        let frames = match self.stored_frame_lines {
             None => self.encode(&merged, keep_entries, now),
-            Some(context_lines) => self.stored_frames(&merged, context_lines),
+            Some(frame_lines) => self.stored_frames(&merged, frame_lines),
         };
         let published = !frames.is_empty();
         let counts = self.merger.counts();
@@ -489,8 +509,7 @@ impl FeedTask {
     }
 
     /// Divides lines into frames that the sessions encode.
-    fn stored_frames(&mut self, merged: &MergedBatch, context_lines: usize) -> Vec<Frame> {
-        let frame_lines = (MAX_FRAME_CONTEXT_LINES / context_lines).clamp(1, MAX_FRAME_LINES);
+    fn stored_frames(&mut self, merged: &MergedBatch, frame_lines: usize) -> Vec<Frame> {
         let mut frames = Vec::new();
         let mut rest = &merged.lines[..];
         while !rest.is_empty() {
@@ -552,39 +571,4 @@ fn labels_of<'a>(tenant_labels: &mut Option<TenantLabels>, pending: &'a PendingL
         None => Cow::Borrowed(labels),
         Some(tenant_labels) => Cow::Owned(tenant_labels.add(pending.key.source(), labels)),
     }
-}
-
-/// Returns the notice about lines that cannot be delivered: their range, number if known, and the
-/// reason.
-pub(crate) fn lost_notice(lost: &LostRange, now: Timestamp) -> Dropped {
-    let mut pairs: Vec<(Box<str>, Box<str>)> = vec![
-        ("after".into(), lost.after.to_string().into()),
-        ("log".into(), lost.source_key.log.to_string().into()),
-        ("reason".into(), lost.reason.into()),
-    ];
-    pairs.extend(lost.through.map(|through| ("through".into(), through.to_string().into())));
-    pairs.extend((lost.lines > 0).then(|| ("dropped_lines".into(), lost.lines.to_string().into())));
-    Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
-}
-
-/// Returns the notice that any lines of a log after a batch may be lost.
-pub(crate) fn gone_notice(log: LogId, after: Seq, now: Timestamp) -> Dropped {
-    let pairs: Vec<(Box<str>, Box<str>)> = vec![
-        ("after".into(), after.to_string().into()),
-        ("log".into(), log.to_string().into()),
-        ("reason".into(), LOG_GONE.into()),
-    ];
-    Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
-}
-
-/// Returns the notice about lines trimmed from a log before they were read.
-pub(crate) fn trimmed_notice(lines: u64, now: Timestamp) -> Dropped {
-    dropped_notice(lines, "log_trimmed", now)
-}
-
-/// Returns a notice in Loki's format of dropped entries. 0 lines stand for an unknown number.
-pub(crate) fn dropped_notice(lines: u64, reason: &str, now: Timestamp) -> Dropped {
-    let mut pairs = vec![("reason".into(), reason.into())];
-    pairs.extend((lines > 0).then(|| ("dropped_lines".into(), lines.to_string().into())));
-    Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
 }

@@ -30,6 +30,7 @@ use tailwater_wire::log::{
 use tailwater_wire::push::FIRST_BACKFILL_INDEX;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::LogsAnswer;
 use crate::context::page::Page;
 use crate::context::{ContextReader, StreamKey};
 use crate::log_position::{STATE_TIMEOUT, position_at};
@@ -87,9 +88,26 @@ pub(crate) struct History {
 enum MissingPart {
     Log(LogId),
     Blocks,
+    /// Some lines of a query with the stage `new`.
+    Sightings,
 }
 
 impl History {
+    /// Returns the unsent lines of a query that has read backward.
+    pub(super) fn of_answer(answer: LogsAnswer, progress: &HistoryProgress) -> Self {
+        let mut history = Self { lines: answer.lines.into_iter().rev().collect(), ..Self::default() };
+        if history.lines.len() >= progress.limit {
+            history.cut_at = history.lines.front().map(|(line, _)| line.timestamp);
+        }
+        if let Some(last_sent) = &progress.last_sent {
+            last_sent.remove_sent(&mut history.lines);
+        }
+        if !answer.warnings.is_empty() {
+            history.add_missing(MissingPart::Sightings, answer.warnings.join("; "));
+        }
+        history
+    }
+
     pub(crate) fn is_complete(&self) -> bool {
         self.missing.is_empty()
     }
@@ -104,6 +122,7 @@ impl History {
                 MissingPart::Log(log) if joined.reason(*log).is_some() => "history".to_owned(),
                 MissingPart::Log(log) => log.to_string(),
                 MissingPart::Blocks => "blocks".to_owned(),
+                MissingPart::Sightings => Notice::HISTORY_OF_NEW.to_owned(),
             };
             notices.extend([
                 Notice::Away { what: what.clone(), reason, member: None },

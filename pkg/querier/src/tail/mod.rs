@@ -3,6 +3,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod delivered;
+mod dropped;
 pub(crate) mod feed;
 mod flushed_logs;
 pub(crate) mod follow_budget;
@@ -12,6 +13,7 @@ pub(crate) mod history;
 pub(crate) mod log_access;
 pub(crate) mod losses;
 pub(crate) mod merge;
+mod new_history;
 mod pacer;
 pub(crate) mod replay;
 pub(crate) mod request;

@@ -53,7 +53,7 @@ pub struct TailRequest {
     pub views: Views,
     /// Log query.
     pub expr: LogExpr,
-    /// `expr` without the stage `context`, compiled.
+    /// The result of [`LogExpr::compile_for_querier`].
     pub query: Arc<LogQuery>,
     /// Maximum number of historic lines.
     pub limit: usize,

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tailwater_logql::LogQuery;
 use tailwater_logql::ast::LogExpr;
-use tailwater_model::Timestamp;
+use tailwater_model::{SERVICE_LABEL, Timestamp};
 use tailwater_querier::{OnSlow, Querier, ResumeMode, Session, SessionEvent, TailRequest};
-use tailwater_rules::alerts::on_lines::{ActiveStreams, Hits, max_streams};
+use tailwater_rules::alerts::on_lines::{ActiveStreams, Hits, NEW_SERVICE_LABEL, max_streams, series_of_kind};
 use tailwater_rules::{CompiledRule, MAX_LINES, Pairs, Quotes};
-use tailwater_wire::frame::{CATEGORIZE_LABELS, Notice, TailEncoding, TailEntry, TailFrame, decode_tail};
+use tailwater_wire::frame::{CATEGORIZE_LABELS, Notice, TailEncoding, TailEntry, TailFrame, TailStream, decode_tail};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::context::Context;
 use super::evidence::shorten;
 use super::history::Vector;
+use super::new_services::NewServices;
 
 /// Shortest time between two events of a tail. Lines in between are counted together.
 const EVENT_INTERVAL: Duration = Duration::from_millis(500);
@@ -71,6 +71,8 @@ pub(super) struct LineEvent {
     pub(super) delay: Option<String>,
     /// True if lines were lost for good.
     pub(super) has_lost: bool,
+    /// The reason why lines that have passed the stage `new` may be known.
+    pub(super) doubt: Option<String>,
 }
 
 impl LineEvent {
@@ -88,6 +90,8 @@ pub(super) struct Tail {
     /// The logs that are unavailable.
     away: BTreeMap<String, String>,
     event: LineEvent,
+    /// Set if the query has the stage `new`.
+    new_services: Option<NewServices>,
 }
 
 impl Tail {
@@ -103,7 +107,15 @@ impl Tail {
             }
         }
         let position = state.position.clone();
-        Self { context: context.clone(), rule, request, position, away: BTreeMap::new(), event: LineEvent::default() }
+        Self {
+            context: context.clone(),
+            rule,
+            request,
+            position,
+            away: BTreeMap::new(),
+            event: LineEvent::default(),
+            new_services: expr.new_window().map(|_window| NewServices::new(&state.streams, context.now())),
+        }
     }
 
     /// Sends events until the group ends.
@@ -144,7 +156,7 @@ impl Tail {
                 () = tokio::time::sleep_until(due) => {}
                 event = session.next() => {
                     let SessionEvent::Frame(frame) = event else { return "the tail of the query has ended".to_owned() };
-                    self.take(decode_tail(&frame).unwrap_or_default());
+                    self.take(decode_tail(&frame).unwrap_or_default()).await;
                     due = due.min(last_event + EVENT_INTERVAL);
                     continue;
                 }
@@ -169,10 +181,15 @@ impl Tail {
         self.event.lines.position = Some(token);
     }
 
-    fn take(&mut self, frame: TailFrame) {
+    async fn take(&mut self, frame: TailFrame) {
+        let streams = match &mut self.new_services {
+            Some(services) => by_kind(frame.streams, services, &self.context).await,
+            None => frame.streams,
+        };
+
         let now = self.context.now();
         let limit = max_streams(&self.context.group);
-        for stream in frame.streams {
+        for stream in streams {
             let Some(earliest) = stream.entries.iter().map(|entry| entry.timestamp).min() else { continue };
             let Some((first, later)) = stream.entries.split_first() else { continue };
             let mut quotes = quote(&self.rule, first);
@@ -188,7 +205,12 @@ impl Tail {
         for notice in frame.notices {
             match notice {
                 Notice::Away { reason, .. } if reason == Notice::ENDED_LOG => self.event.has_lost = true,
-                Notice::Away { reason, .. } if reason.starts_with(Notice::INCOMPLETE_HISTORY) => {}
+                Notice::Away { reason, .. } if reason.starts_with(Notice::INCOMPLETE_HISTORY) => {
+                    self.event.doubt = Some(reason)
+                }
+                Notice::Away { what, reason, .. } if what == Notice::HISTORY_OF_NEW => {
+                    self.away.insert(what, format!("cannot tell which lines are new: {reason}"));
+                }
                 Notice::Away { what, reason, member } => {
                     let text = format!("ingester {} is unavailable: {reason}", member.as_ref().unwrap_or(&what));
                     self.away.insert(what, text);
@@ -204,6 +226,25 @@ impl Tail {
     }
 }
 
+/// Gives each new line the labels of its alert in place of those of its stream. Templates can still
+/// read the latter.
+async fn by_kind(streams: Vec<TailStream>, new_services: &mut NewServices, context: &Context) -> Vec<TailStream> {
+    let mut regrouped = Vec::new();
+    for stream in streams {
+        for mut entry in stream.entries {
+            entry.metadata.extend(stream.labels.clone());
+            let mut labels =
+                series_of_kind(|name| entry.parsed.get(name).or(entry.metadata.get(name)).map(String::as_str));
+            if new_services.add_line(context, labels.get(SERVICE_LABEL).map_or("", String::as_str)).await {
+                labels.retain(|name, _| name == SERVICE_LABEL);
+                labels.insert(NEW_SERVICE_LABEL.to_owned(), "true".to_owned());
+            }
+            regrouped.push(TailStream { labels, entries: vec![entry] });
+        }
+    }
+    regrouped
+}
+
 fn quote(rule: &CompiledRule, entry: &TailEntry) -> Quotes {
     let fields = entry.metadata.iter().chain(&entry.parsed).map(|(name, value)| (name.as_str(), value.as_str()));
     rule.quote(shorten(&entry.line), &fields.collect::<Vec<_>>())
@@ -213,7 +254,7 @@ fn request(context: &Context, expr: &LogExpr) -> Result<TailRequest, String> {
     let expr = expr.without_context();
     Ok(TailRequest {
         views: context.views.clone()?,
-        query: Arc::new(LogQuery::compile(&expr).map_err(|error| error.to_string())?),
+        query: Arc::new(expr.compile_for_querier().map_err(|error| error.to_string())?),
         expr,
         limit: 0,
         start: context.now(),

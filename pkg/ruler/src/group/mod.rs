@@ -16,6 +16,7 @@ mod inputs;
 mod lease;
 mod line_alerts;
 mod moves;
+mod new_services;
 mod output;
 mod recheck;
 mod rule;

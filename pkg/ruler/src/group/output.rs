@@ -31,6 +31,7 @@ pub(super) struct Details {
     pub(super) new_receivers: Vec<String>,
     /// See [`RuleState::has_shared_server`].
     pub(super) has_shared_server: bool,
+    pub(super) is_event: bool,
 }
 
 /// Sends the alerts that are due.
@@ -55,7 +56,7 @@ pub(super) fn send_alerts(
     let is_tenant_alone = ruler.origin(&id.tenant).is_alone;
 
     let message = |Sending { alert, is_new }| {
-        let Details { generator_url, page_url, lines, new_receivers, has_shared_server } = details_of(&alert);
+        let Details { generator_url, page_url, lines, new_receivers, has_shared_server, is_event } = details_of(&alert);
         tailwater_notify::Alert {
             rule: rule.clone(),
             lagging: repeats.and_then(|repeats| repeats.lagging(&alert)),
@@ -66,6 +67,7 @@ pub(super) fn send_alerts(
             ends_at: alert.resolved_at.unwrap_or(valid_until),
             is_resolved: alert.resolved_at.is_some(),
             ended_at: alert.ended_at,
+            is_event,
             is_new,
             is_announced: alert.is_announced,
             new_receivers,
@@ -110,12 +112,13 @@ pub(super) fn series_of_alerts(alerts: &Alerts) -> Vector {
 /// Resolves the alerts and ends the series of a removed rule.
 pub(super) fn retire(context: &Context, mut state: RuleState) {
     let now = context.now();
-    for alerts in [&mut state.alerts, &mut state.failure] {
+    for (alerts, is_event) in [(&mut state.alerts, state.is_of_events), (&mut state.failure, false)] {
         alerts.resolve_all(now);
         let page_url = list_url(context);
         send_alerts(context, &state.name, alerts, state.repeats.as_ref(), now, |_| Details {
             page_url: page_url.clone(),
             has_shared_server: state.has_shared_server,
+            is_event,
             ..Details::default()
         });
     }

@@ -46,7 +46,7 @@ const MAX_REPLAY_ATTEMPTS: u32 = 10;
 struct LastTurn {
     time: Option<Timestamp>,
     error: Option<String>,
-    cut_warning: Option<String>,
+    warning: Option<String>,
     is_incomplete: bool,
     is_polled: bool,
     late: Lateness,
@@ -96,6 +96,8 @@ impl RuleRun {
             waiting_receivers: BTreeSet::new(),
         };
 
+        run.state.is_of_events = run.compiled.as_ref().map_or(run.state.is_of_events, |rule| rule.is_on_new_lines());
+
         let started_at = context.ruler.started_at;
         run.follows_outage = run.state.complete_through.is_some_and(|turn| turn < started_at);
         if run.follows_outage && run.state.is_alerting && run.metric_expr().is_some_and(history::fires_on_silence) {
@@ -138,7 +140,8 @@ impl RuleRun {
             (_, Err(reason)) => Err(Failure::Lasting(reason.clone())),
             (None, _) => self.expire_lines(context, time).await,
             (Some(TurnResult { value, warnings, cut_warning, is_polled, late, took }), _) => {
-                self.last_turn = LastTurn { cut_warning, is_polled, late, took, ..std::mem::take(&mut self.last_turn) };
+                self.last_turn =
+                    LastTurn { warning: cut_warning, is_polled, late, took, ..std::mem::take(&mut self.last_turn) };
                 match value {
                     Ok(value) => self.apply_value(context, time, &value, &warnings).await,
                     Err(error) => Err(error.into()),
@@ -334,6 +337,7 @@ impl RuleRun {
             self.lost_at = Some(now);
         }
         if has_lines {
+            self.last_turn.warning = event.doubt;
             let vector = self.state.lines.vector();
             let _reported_by_the_turn = self.update_alerts(context, now, &vector, None, Basis::Partial).await;
         }
@@ -448,6 +452,7 @@ impl RuleRun {
             lines: self.quotes_of(&alert.instance.series).lines.clone(),
             new_receivers: new_receivers.clone(),
             has_shared_server,
+            is_event: self.state.is_of_events,
         });
         self.state.alerts = alerts;
 
@@ -458,6 +463,7 @@ impl RuleRun {
             lines: Vec::new(),
             new_receivers: new_receivers.clone(),
             has_shared_server,
+            is_event: false,
         });
     }
 
@@ -477,7 +483,7 @@ impl RuleRun {
     }
 
     pub(super) fn describe(&self, context: &Context, status: &mut RuleStatus) {
-        let LastTurn { time, error, is_incomplete, cut_warning, is_polled, late, took } = &self.last_turn;
+        let LastTurn { time, error, is_incomplete, warning, is_polled, late, took } = &self.last_turn;
         status.health = match (error, time) {
             (Some(_), _) => Health::Err,
             (None, Some(_)) => Health::Ok,
@@ -490,7 +496,7 @@ impl RuleRun {
         status.evaluation_time = took.as_secs_f64();
         status.incomplete = *is_incomplete;
         status.polled = *is_polled;
-        status.warning.clone_from(cut_warning);
+        status.warning.clone_from(warning);
         status.late_lines = late.lines;
         status.suggested_query_offset = late.offset_p99.as_secs_f64();
 

@@ -124,6 +124,9 @@ pub(super) struct RuleState {
     /// change when those rules are removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_shared_server: bool,
+    /// True if receivers are told of no resolution, also when the rule is removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_of_events: bool,
     /// The last turn that needs no further evaluation.
     #[serde(with = "stored::optional_time")]
     pub(super) complete_through: Option<Timestamp>,

@@ -1,12 +1,14 @@
 //! Alerts on log queries: each stream whose lines have arrived lately is a series with an alert.
 //! The ruler, backtests and tests of rules all use this state, so that they agree.
+//! With the stage `new`, a service and a shape take the place of the stream.
 //!
 //! Invariant: only a bounded number of streams is told apart. One series counts the other lines.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tailwater_model::Timestamp;
+use tailwater_logql::pipeline::SHAPE_LABEL;
+use tailwater_model::{SERVICE_LABEL, Timestamp};
 
 use super::{Instance, Policy, stored};
 use crate::{Pairs, Quotes, Rule, RuleGroup};
@@ -17,8 +19,27 @@ pub const DEFAULT_LINE_ALERT_DURATION: Duration = Duration::from_mins(5);
 /// Most streams of a log query that get an alert each, unless the group has a `limit`.
 const DEFAULT_LINE_ALERT_LIMIT: u64 = 100;
 
-/// The only label of the series that counts the lines of all further streams. Its value is `true`.
+/// Number of services that can each have that many alerts on new kinds.
+const FULL_SERVICES: usize = 10;
+
+/// The label of the series that counts the lines of all further streams. Its value is `true`.
 pub const OVERFLOW_LABEL: &str = "other_streams";
+
+/// The label of the series that counts all new lines of a service that is itself new. Its value is
+/// `true`.
+pub const NEW_SERVICE_LABEL: &str = "new_service";
+/// Time after its first line for which a service is new.
+pub const NEW_SERVICE_PERIOD: Duration = Duration::from_hours(1);
+/// The annotation that tells receivers why they hear nothing further of such a service.
+pub(crate) const NEW_SERVICE_DESCRIPTION: &str = "This service is new, and so is all that it writes. Its first hour gives no further alert; the link lists each kind.";
+
+/// Returns the series of a line that has passed the stage `new`, given the values of its labels.
+pub fn series_of_kind<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Pairs {
+    [SERVICE_LABEL, SHAPE_LABEL]
+        .into_iter()
+        .filter_map(|name| Some((name.to_owned(), value_of(name)?.to_owned())))
+        .collect()
+}
 
 /// Returns the number of streams that get an alert of their own.
 #[must_use]
@@ -103,9 +124,10 @@ impl ActiveStreams {
 
     /// Adds later lines, and returns the series that counts them.
     pub fn add(&mut self, mut hits: Hits, max_streams: usize) -> &Hits {
-        let named = self.iter().filter(|known| !known.stream.contains_key(OVERFLOW_LABEL)).count();
-        if self.get(&hits.stream).is_none() && named >= max_streams {
-            hits.stream = Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]);
+        if self.get(&hits.stream).is_none()
+            && let Some(overflow) = self.overflow_for(&hits.stream, max_streams)
+        {
+            hits.stream = overflow;
         }
 
         match self.find(&hits.stream) {
@@ -122,6 +144,25 @@ impl ActiveStreams {
                 known
             }
         }
+    }
+
+    /// Returns the series that must count a further one, if there is no room for its own. New kinds
+    /// come once, so those of one service must not take the room of all others.
+    fn overflow_for(&self, series: &Pairs, max_streams: usize) -> Option<Pairs> {
+        let is_of_kind = series.contains_key(SHAPE_LABEL) || series.contains_key(NEW_SERVICE_LABEL);
+        let service = series
+            .get(SERVICE_LABEL)
+            .filter(|_| is_of_kind && self.0.len() < max_streams.saturating_mul(FULL_SERVICES));
+
+        let named = self.iter().filter(|known| !known.stream.contains_key(OVERFLOW_LABEL));
+        let rivals = named.filter(|known| service.is_none() || known.stream.get(SERVICE_LABEL) == service);
+        if rivals.count() < max_streams {
+            return None;
+        }
+
+        let mut overflow = Pairs::from([(OVERFLOW_LABEL.to_owned(), "true".to_owned())]);
+        overflow.extend(service.map(|name| (SERVICE_LABEL.to_owned(), name.clone())));
+        Some(overflow)
     }
 
     /// Adds the later lines of the same tail.
@@ -145,7 +186,11 @@ impl ActiveStreams {
     /// Forgets the streams that have had no line in the quiet period before a turn.
     pub fn expire(&mut self, turn: Timestamp, quiet_period: Duration) {
         let expired = turn.saturating_sub(quiet_period);
-        self.0.retain(|hits| hits.seen_at > expired);
+        // The alert of a new service would otherwise fire again after each pause.
+        self.0.retain(|hits| {
+            hits.seen_at > expired
+                || (hits.stream.contains_key(NEW_SERVICE_LABEL) && turn.since(hits.earliest) < NEW_SERVICE_PERIOD)
+        });
     }
 }
 

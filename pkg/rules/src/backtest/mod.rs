@@ -19,7 +19,7 @@ use tailwater_model::{LabelSet, Timestamp};
 
 use crate::alerts::{Basis, Instance, ResultError};
 use crate::compiled::METRIC_NAME;
-use crate::replay::{Replay, recorded_labels, stream_of};
+use crate::replay::{Replay, recorded_labels};
 use crate::{CompiledRule, Pairs, Quotes, Rule, RuleGroup, RuleKind, TemplateContext};
 
 /// Most steps that servers answer in one range query.
@@ -170,7 +170,7 @@ impl Backtest {
             Expr::Log(_) if rule.rule.kind == RuleKind::Record => {
                 return Err("a log query has no samples; write count_over_time(… [5m]) around it".to_owned());
             }
-            Expr::Log(expr) if expr.context_lines() > 0 => {
+            Expr::Log(expr) if expr.context_lines() > 0 || rule.is_on_new_lines() => {
                 Plan::Lines { query: expr.without_context().to_string(), range: start..range.end }
             }
             Expr::Log(_) => Plan::Lines { query: rule.rule.expr.clone(), range: start..range.end },
@@ -264,7 +264,7 @@ impl Backtest {
         let rule = &self.rule;
         self.replay.line(
             time,
-            stream_of(labels),
+            rule.series_of(labels),
             rule.quote_labelled(String::new(), labels),
             &|time, series, value, quotes| expand(rule, time, series, value, quotes),
         );

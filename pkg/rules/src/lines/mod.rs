@@ -17,8 +17,10 @@ use tailwater_logql::ast::{
     BinOp, BinaryOp, CmpOp, Conversion, Expr, GroupSide, Grouping, LabelFilter, LabelReplace, LogExpr, MatchOp,
     Matcher, MetricExpr, RangeAggregation, RangeOp, Stage, Unwrap, VectorOp,
 };
+use tailwater_logql::pipeline::SHAPE_LABEL;
 
 use crate::Pairs;
+use crate::alerts::on_lines::NEW_SERVICE_LABEL;
 
 /// The lines behind a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -236,7 +238,17 @@ pub(crate) fn of_series(expr: &Expr, series: &Pairs) -> Option<SeriesLines> {
     let expr = match expr {
         Expr::Metric(expr) => expr,
         Expr::Log(log) => {
-            let query = print::query(log, &Trace::new(series).filters(log));
+            let mut trace = Trace::new(series);
+            let mut log = log.clone();
+            if log.new_window().is_some() {
+                trace.kept.remove(NEW_SERVICE_LABEL);
+                // A reader wants all lines of a new error, and not only the first.
+                if series.contains_key(SHAPE_LABEL) {
+                    log = log.without_querier_stages();
+                }
+            }
+
+            let query = print::query(&log, &trace.filters(&log));
             return Some(SeriesLines {
                 query,
                 window: Duration::ZERO,

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tailwater_golang::bytes::{format_humanize, parse_humanize};
 use tailwater_golang::duration::format_prometheus;
-use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LabelFilter, LogExpr, MetricExpr, NameOrMatcher, RangeAggregation, Stage};
 use tailwater_logql::metric::{self, Leaf, SampleQuery};
 use tailwater_model::{Labels, Timestamp};
@@ -27,7 +26,8 @@ pub(super) fn of_metric(expr: &MetricExpr, interval: Duration) -> Vec<Remark> {
 
     for leaf in metric::leaves(expr) {
         let aggregation = leaf.aggregation;
-        if let Err(error) = SampleQuery::compile(aggregation, leaf.pushed.as_ref()) {
+        let plain = RangeAggregation { log: aggregation.log.without_querier_stages(), ..aggregation.clone() };
+        if let Err(error) = SampleQuery::compile(&plain, leaf.pushed.as_ref()) {
             remarks.push(always_fails(&error));
         }
 
@@ -54,7 +54,7 @@ pub(super) fn of_log(expr: &LogExpr) -> Vec<Remark> {
                 `count_over_time(… [5m]) > 0`";
     let mut remarks = vec![Remark::warning(Check::Loki, text)];
 
-    if let Err(error) = LogQuery::compile(&expr.without_context()) {
+    if let Err(error) = expr.without_context().compile_for_querier() {
         remarks.push(always_fails(&error));
     }
     remarks.extend(of_stages(&expr.stages));
@@ -76,6 +76,9 @@ fn of_stages(stages: &[Stage]) -> Vec<Remark> {
             Stage::Context(_) => {
                 let text = "Loki has no stage `context`, and refuses the file; remove the stage";
                 remarks.push(Remark::warning(Check::Loki, text));
+            }
+            Stage::New(_) => {
+                remarks.push(Remark::warning(Check::Loki, "Loki has no stage `new`, and refuses the file"))
             }
             Stage::Label(filter) => remarks.extend(rounded_sizes(filter)),
             _ => {}
@@ -152,7 +155,7 @@ enum Fate {
 /// Runs the pipeline on a line that passes the line filters, and that no parser can read.
 fn unreadable_line(leaf: &Leaf<'_>) -> Fate {
     let mut aggregation = leaf.aggregation.clone();
-    aggregation.log.stages.retain(|stage| !matches!(stage, Stage::Line(_)));
+    aggregation.log.stages.retain(|stage| !matches!(stage, Stage::Line(_) | Stage::New(_)));
     let Ok(query) = SampleQuery::compile(&aggregation, leaf.pushed.as_ref()) else { return Fate::IsDropped };
 
     let mut runner = Arc::new(query).runner(false);

@@ -1,5 +1,6 @@
 //! The lines of a test in memory, and queries over them by the pipelines and operators of a server.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
@@ -7,9 +8,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tailwater_logql::LogQuery;
-use tailwater_logql::ast::{Expr, LogExpr, MetricExpr};
+use tailwater_logql::ast::{Expr, LogExpr, MetricExpr, RangeAggregation};
 use tailwater_logql::metric::{self, Column, Evaluated, EvaluationLimits, Leaf, SampleKey, SampleQuery, Series, Steps};
-use tailwater_model::{LabelSet, Labels, Limits, Timestamp};
+use tailwater_logql::novelty::{NewQuery, RecentShapes, key_of};
+use tailwater_model::{LabelSet, Labels, Limits, SERVICE_LABEL, Timestamp};
 
 use super::file::InputStream;
 use crate::Pairs;
@@ -26,8 +28,7 @@ const MAX_CACHED_SAMPLES: usize = 4_000_000;
 /// The memory of a compiled query, in samples.
 const SAMPLES_PER_QUERY: usize = 1000;
 
-const SERVICE_NAME: &str = "service_name";
-
+#[derive(Clone)]
 struct Entry<'a> {
     time: Timestamp,
     stream: Labels,
@@ -111,6 +112,26 @@ impl<'a> Lines<'a> {
         Ok(())
     }
 
+    /// Returns all entries, or those that pass the stage `new` if the query has one.
+    fn entries_of(&self, expr: &LogExpr) -> Result<Cow<'_, [Entry<'a>]>, String> {
+        let query = NewQuery::compile(&expr.without_context()).map_err(|error| error.to_string())?;
+        let Some(query) = query else { return Ok(Cow::Borrowed(&self.entries)) };
+        self.charge(self.entries.len())?;
+
+        let mut runner = query.earlier.runner(self.limits.detects_levels());
+        let mut recent = RecentShapes::new(query.window);
+        let mut new = Vec::new();
+        for entry in self.entries.iter().filter(|entry| query.earlier.matchers().matches(&entry.stream)) {
+            runner.set_stream(&entry.stream);
+            if let Some(passed) = runner.run(entry.time, entry.text.as_bytes(), &entry.metadata)
+                && recent.check_and_record(&key_of(&passed, &entry.metadata), entry.time)
+            {
+                new.push(entry.clone());
+            }
+        }
+        Ok(Cow::Owned(new))
+    }
+
     /// Runs the text of a metric query as an instant query.
     pub(super) fn query(&self, text: &str, time: Timestamp) -> Result<Vec<(Pairs, f64)>, String> {
         match tailwater_logql::parse(text).map_err(|error| error.to_string())? {
@@ -164,12 +185,15 @@ impl<'a> Lines<'a> {
         }
 
         self.charge(self.entries.len())?;
-        let query = SampleQuery::compile(leaf.aggregation, leaf.pushed.as_ref()).map_err(|error| error.to_string())?;
+        let log = &leaf.aggregation.log;
+        let aggregation = RangeAggregation { log: log.without_querier_stages(), ..leaf.aggregation.clone() };
+        let query = SampleQuery::compile(&aggregation, leaf.pushed.as_ref()).map_err(|error| error.to_string())?;
         let query = Arc::new(query);
         let mut runner = query.runner(self.limits.detects_levels());
 
         let mut samples = Vec::new();
-        for (entry, index) in self.entries.iter().zip(0..).filter(|(entry, _)| query.matchers().matches(&entry.stream))
+        for (entry, index) in
+            self.entries_of(log)?.iter().zip(0..).filter(|(entry, _)| query.matchers().matches(&entry.stream))
         {
             runner.set_stream(&entry.stream);
             if let Some((number, value)) = runner.run(entry.time, entry.text.as_bytes(), &entry.metadata)
@@ -210,12 +234,12 @@ impl<'a> Lines<'a> {
         range: &RangeInclusive<Timestamp>,
         limit: usize,
     ) -> Result<Vec<Match>, String> {
-        let query = Arc::new(LogQuery::compile(&expr.without_context()).map_err(|error| error.to_string())?);
+        let query = Arc::new(LogQuery::compile(&expr.without_querier_stages()).map_err(|error| error.to_string())?);
         let mut runner = query.runner(self.limits.detects_levels());
         self.charge(READS_PER_QUERY)?;
 
         let mut matches = Vec::new();
-        for entry in within(&self.entries, |entry| entry.time, range).iter().rev() {
+        for entry in within(&self.entries_of(expr)?, |entry| entry.time, range).iter().rev() {
             if matches.len() == limit {
                 break;
             }
@@ -245,9 +269,9 @@ fn within<'s, T, K: Ord>(items: &'s [T], key: impl Fn(&T) -> K, range: &RangeInc
 fn stream_labels(given: &Pairs, limits: &Limits) -> Labels {
     let value_of = |name: &str| given.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let discovered = limits.discover_service_name.iter().find_map(|name| value_of(name));
-    let service = value_of(SERVICE_NAME).or(discovered).unwrap_or("unknown_service");
+    let service = value_of(SERVICE_LABEL).or(discovered).unwrap_or("unknown_service");
 
-    let all = given.iter().map(|(name, value)| (&**name, &**value)).chain([(SERVICE_NAME, service)]);
+    let all = given.iter().map(|(name, value)| (&**name, &**value)).chain([(SERVICE_LABEL, service)]);
     Labels::from_pairs(all.map(|(name, value)| (name.into(), value.into())).collect())
 }
 

@@ -11,7 +11,7 @@ use super::clock_text;
 use super::file::{FiringAlert, Test};
 use super::lines::{Lines, Match};
 use crate::alerts::{Alerts, Basis, Instance, State};
-use crate::replay::{Replay, TICK, recorded_labels, stream_of, turn_from};
+use crate::replay::{Replay, TICK, recorded_labels, turn_from};
 use crate::{CompiledRule, MAX_LINES, Pairs, Quotes, Rule, RuleGroup, RuleKind, TemplateContext};
 
 const MAX_TURNS: u32 = 1_000_000;
@@ -98,7 +98,7 @@ impl<'a> Simulation<'a> {
             while let Some(line) = self.arrivals.pop_front_if(|line| line.time <= end) {
                 self.replay.line(
                     line.time,
-                    stream_of(&line.labels),
+                    subject.rule.series_of(&line.labels),
                     subject.rule.quote_labelled(line.text, &line.labels),
                     &expand,
                 );

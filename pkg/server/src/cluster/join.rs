@@ -181,6 +181,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     });
 
     let nodes: Arc<dyn LogSet> = Arc::new(ClusterLogSet {
+        members: membership.members(),
         directory: Arc::clone(&directory),
         history,
         roster: roster.clone(),

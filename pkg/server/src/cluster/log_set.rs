@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
-use tailwater_cluster::{Directory, Logs};
+use tailwater_cluster::{Directory, Logs, Members};
 use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
 use tailwater_querier::{Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLogs, StoredBatches, TenantLogs};
 use tailwater_store::block_reader::BlockReader;
@@ -19,6 +19,7 @@ use crate::storage::stored_batches;
 /// All logs of the cluster, and the blocks that this process reads itself. The options are `None`
 /// if lines are in memory only.
 pub(super) struct ClusterLogSet {
+    pub(super) members: watch::Receiver<Arc<Members>>,
     pub(super) directory: Arc<Directory>,
     pub(super) history: Option<BlockReader>,
     pub(super) roster: Option<Arc<RosterSync>>,
@@ -33,6 +34,15 @@ impl LogSet for ClusterLogSet {
 
     fn coverage(&self) -> LogCoverage {
         self.roster.as_ref().map_or(LogCoverage::Unverified, |roster| roster.coverage())
+    }
+
+    /// Health and sightings came with the same release.
+    fn has_member_without_sightings(&self) -> bool {
+        let members = self.members.borrow();
+        members
+            .members
+            .iter()
+            .any(|member| member.alive && member.health.is_none() && member.version != env!("CARGO_PKG_VERSION"))
     }
 
     fn renew(&self) -> BoxFuture<'_, ()> {

@@ -91,7 +91,8 @@ async fn logs(
     if let Some((start, end)) = range
         && let Some((start, end)) = allowed_range(context, start, end)?
     {
-        check_bytes(app, context, vec![expr.selector.clone()], start, end).await?;
+        let read_from = start.saturating_sub(expr.new_window().unwrap_or_default());
+        check_bytes(app, context, vec![expr.selector.clone()], read_from, end).await?;
         let request = LogsRequest {
             views: context.views.clone(),
             expr,

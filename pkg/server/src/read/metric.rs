@@ -91,7 +91,11 @@ async fn run(
     if !selectors.is_empty() {
         let Some((allowed, _)) = allowed_range(context, start, end)? else { return Ok(None) };
 
-        let longest = leaves(&expr).iter().map(|leaf| leaf.aggregation.range).max().unwrap_or_default();
+        let longest = leaves(&expr)
+            .iter()
+            .map(|leaf| leaf.aggregation.range.saturating_add(leaf.aggregation.log.new_window().unwrap_or_default()))
+            .max()
+            .unwrap_or_default();
         check_bytes(app, context, selectors, allowed.saturating_sub(longest), end).await?;
     }
 

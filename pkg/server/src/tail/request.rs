@@ -6,7 +6,7 @@ use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::http::header::{ORIGIN, UPGRADE, USER_AGENT};
 use tailwater_logql::ast::Expr;
-use tailwater_logql::{LogQuery, syntax};
+use tailwater_logql::syntax;
 use tailwater_querier::{MetricTailRequest, OnSlow, ResumeMode, run_blocking};
 use tailwater_wire::frame::TailEncoding;
 
@@ -69,7 +69,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
 
     let (log_query, metric_query) = match run_blocking(|| syntax::parse(form.get("query")))? {
         Expr::Log(expr) => {
-            let compiled = run_blocking(|| LogQuery::compile(&expr.without_context()))?;
+            let compiled = run_blocking(|| expr.compile_for_querier())?;
             (Some((expr, Arc::new(compiled))), None)
         }
         Expr::Metric(expr) => (None, Some(expr)),
@@ -115,6 +115,7 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
     let Some((expr, query)) = log_query else {
         return Ok(TailRequest { session: SessionRequest::Refused(LOG_QUERIES_ONLY.to_owned()), options });
     };
+    app.querier.check_new(&expr, &tenants)?;
     let request = tailwater_querier::TailRequest {
         views: caller.views(tenants),
         owner: caller.owner(),

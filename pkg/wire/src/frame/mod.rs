@@ -242,6 +242,9 @@ impl Notice {
     /// to the history. Its [`Self::Back`] comes right after it.
     pub const INCOMPLETE_HISTORY: &str = "the history is incomplete: ";
 
+    /// The subject of notices about the earlier lines by which the stage `new` judges.
+    pub const HISTORY_OF_NEW: &str = "history of new";
+
     /// The reason of an [`Self::Away`] for a log that will not return, also followed by its
     /// [`Self::Back`].
     pub const ENDED_LOG: &str = "it has ended or was given up, so its last lines may be missing";

@@ -21,15 +21,16 @@ impl SampleQuery {
     /// tally do not count as text.
     #[must_use]
     pub fn label_use(&self) -> Option<LabelUse> {
-        let hints = hints(&self.aggregation, self.pushed.as_ref());
+        let hints = hints(&self.aggregation, self.pushed.as_ref(), self.tally);
         if self.aggregation.unwrap.is_some() || !hints.stages.iter().all(uses_only_named_labels) {
             return None;
         }
 
         let names = match self.tally {
             Some(options) if options.fields || options.curve.is_some() => return None,
-            Some(_) => {
-                let of_messages = [tailwater_meaning::level::LABEL, SHAPE_LABEL].map(str::to_owned);
+            Some(options) => {
+                let mut of_messages = vec![tailwater_meaning::level::LABEL.to_owned(), SHAPE_LABEL.to_owned()];
+                of_messages.extend(options.sightings.map(|_window| tailwater_model::SERVICE_LABEL.to_owned()));
                 Some(required(&hints.stages, None, &of_messages))
             }
             None => hints.required,

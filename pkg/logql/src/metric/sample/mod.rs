@@ -86,10 +86,19 @@ impl SampleQuery {
     /// # Errors Returns [`Error::Stage`] for errors found only when the pipeline is built, as for
     /// log queries.
     pub fn compile(aggregation: &RangeAggregation, pushed: Option<&Grouping>) -> Result<Self, Error> {
+        Self::build(aggregation, pushed, None)
+    }
+
+    fn build(
+        aggregation: &RangeAggregation,
+        pushed: Option<&Grouping>,
+        tally: Option<TallyOptions>,
+    ) -> Result<Self, Error> {
         // Only matches are counted.
         let aggregation = &RangeAggregation { log: aggregation.log.without_context(), ..aggregation.clone() };
 
-        let ExtractionHints { labelling, required, preserve_error, stages, sees_level } = hints(aggregation, pushed);
+        let ExtractionHints { labelling, required, preserve_error, stages, sees_level } =
+            hints(aggregation, pushed, tally);
         if stages != aggregation.log.stages {
             // Stages without effect must be valid nevertheless.
             Pipeline::new(&aggregation.log.stages)?;
@@ -120,7 +129,7 @@ impl SampleQuery {
             && matches!(series, SeriesKey::By(_))
             && !matches!(extractor, Extractor::Unwrap { .. });
         Ok(Self {
-            canonical: format!("{aggregation} {labelling:?}"),
+            canonical: format!("{aggregation} {labelling:?} {tally:?}"),
             aggregation: aggregation.clone(),
             pushed: pushed.cloned(),
             matchers: Matchers::new(&aggregation.log.selector)?,
@@ -130,7 +139,7 @@ impl SampleQuery {
             series,
             sees_level,
             series_by_stream,
-            tally: None,
+            tally,
         })
     }
 
@@ -139,8 +148,7 @@ impl SampleQuery {
     /// # Errors Returns an error for invalid bytes, and otherwise like [`SampleQuery::compile`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let SampleSource { aggregation: (aggregation, pushed), tally } = SampleSource::from_bytes(bytes)?;
-        let query = Self::compile(&aggregation, pushed.as_ref())?;
-        Ok(if let Some(options) = tally { query.with_tally(options) } else { query })
+        Self::build(&aggregation, pushed.as_ref(), tally)
     }
 
     /// Encodes the query without loss: the decoded query gives the same series and values.

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tailwater_meaning::level::{self, Level};
-use tailwater_model::Timestamp;
+use tailwater_model::{SERVICE_LABEL, Timestamp};
 
 use super::{SampleQuery, SampleRunner};
 use crate::Error;
 use crate::ast::{LogExpr, RangeAggregation, RangeOp};
 use crate::pipeline::SHAPE_LABEL;
-use crate::tally::{Counter, TallyOptions};
+use crate::tally::{Counter, EqualLines, TallyOptions};
 
 impl SampleQuery {
     /// Compiles the tally of a log query. The grid of a request alone says which times it counts.
@@ -30,11 +30,7 @@ impl SampleQuery {
             unwrap: None,
             grouping: None,
         };
-        Ok(Self::compile(&aggregation, None)?.with_tally(options))
-    }
-
-    pub(super) fn with_tally(self, options: TallyOptions) -> Self {
-        Self { canonical: format!("{} {options:?}", self.canonical), tally: Some(options), ..self }
+        Self::build(&aggregation, None, Some(options))
     }
 
     /// Returns the options of the tally, if that is the result.
@@ -45,14 +41,15 @@ impl SampleQuery {
 }
 
 impl SampleRunner {
-    /// Returns the shape and the level under which lines of the current stream are tallied, or
+    /// Returns the message under which lines of the current stream are tallied, or
     /// `None` if they do not pass. The query must have a [`LabelUse`](super::LabelUse).
-    pub fn message_of<'a>(&'a mut self, shape: &'a str, metadata: &[(&str, &str)]) -> Option<(&'a str, Level)> {
+    pub fn message_of<'a>(&'a mut self, shape: &'a str, metadata: &[(&str, &str)]) -> Option<EqualLines<'a>> {
         self.pipeline_runner.run(&self.query.pipeline, Timestamp(0), &[], metadata)?;
 
         let labels = &self.pipeline_runner.labels;
         let level = labels.get_by_name(level::LABEL).map_or(Level::Unknown, Level::of_detected);
-        Some((labels.get_by_name(SHAPE_LABEL).unwrap_or(shape), level))
+        let service = labels.get_by_name(SERVICE_LABEL).unwrap_or_default();
+        Some(EqualLines { shape: labels.get_by_name(SHAPE_LABEL).unwrap_or(shape), service, level })
     }
 
     /// Counts a line of the current stream. Returns false if it does not pass.

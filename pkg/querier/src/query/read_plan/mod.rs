@@ -68,7 +68,12 @@ impl Querier {
         let TenantLogs { coverage, readers, .. } = logs;
         let last_batch = |log: LogId| as_of.map_or(Some(Seq::MAX), |as_of| position_of(as_of, log));
         let wanted = readers.iter().filter(|reader| last_batch(reader.log_id()).is_some());
-        let Some(blocks) = self.blocks() else {
+        // A log that reads its own blocks returns all lines of earlier logs, whatever their
+        // positions.
+        let names_ended_log =
+            as_of.unwrap_or_default().iter().any(|(log, _)| readers.iter().all(|reader| reader.log_id() != *log));
+        let blocks = if names_ended_log { self.log_set().catch_up_blocks() } else { self.blocks() };
+        let Some(blocks) = blocks else {
             let reads: Vec<_> = wanted.map(|reader| (Arc::clone(reader), ReadScope::All)).collect();
             if reads.is_empty() {
                 return Err(Error::NoIngester);

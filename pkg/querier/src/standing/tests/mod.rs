@@ -40,7 +40,7 @@ const BEGIN: i64 = 1_800_000_001 * SECOND;
 
 const COUNT: &str = r#"sum(count_over_time({app="a"}[10m]))"#;
 
-fn seconds(seconds: u64) -> Duration {
+pub(crate) fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
@@ -64,10 +64,10 @@ impl TenantLimits for ChangingLimits {
 }
 
 /// An ingester behind a network that can fail.
-struct Node {
+pub(crate) struct Node {
     ingester: Arc<Ingester>,
     is_away: AtomicBool,
-    fails_samples: AtomicBool,
+    pub(crate) fails_samples: AtomicBool,
     /// Seconds that a request for the samples of a range of an hour or more takes.
     long_samples_delay: AtomicU64,
     /// Requests for the state wait while this is locked.
@@ -88,7 +88,7 @@ impl Node {
         self.is_away.store(is_away, Ordering::Relaxed);
     }
 
-    async fn push_as(&self, mode: PushMode, lines: &[TestLine]) {
+    pub(crate) async fn push_as(&self, mode: PushMode, lines: &[TestLine]) {
         let metadata: Vec<Vec<_>> =
             lines.iter().map(|line| line.user.iter().map(|user| ("user", *user)).collect()).collect();
         let streams = lines.iter().zip(&metadata).map(|(line, metadata)| {
@@ -99,7 +99,7 @@ impl Node {
         self.ingester.push_as(mode, &tenant(), decoded, None).await.unwrap();
     }
 
-    async fn push(&self, lines: &[TestLine]) {
+    pub(crate) async fn push(&self, lines: &[TestLine]) {
         self.push_as(PushMode::Live, lines).await;
     }
 }
@@ -157,12 +157,12 @@ impl LogReader for Node {
 }
 
 #[derive(Clone, Debug)]
-struct TestLine {
-    stream: String,
-    time: Timestamp,
-    text: String,
+pub(crate) struct TestLine {
+    pub(crate) stream: String,
+    pub(crate) time: Timestamp,
+    pub(crate) text: String,
     /// Structured metadata.
-    user: Option<&'static str>,
+    pub(crate) user: Option<&'static str>,
 }
 
 struct Members {
@@ -197,13 +197,13 @@ impl LogSet for Members {
     }
 }
 
-struct World {
-    querier: Arc<Querier>,
+pub(crate) struct World {
+    pub(crate) querier: Arc<Querier>,
     members: Arc<Members>,
     deletes: Arc<Deletes>,
     clock: Arc<dyn Clock>,
     limits: Arc<ChangingLimits>,
-    views: Views,
+    pub(crate) views: Views,
 }
 
 fn tenant() -> TenantId {
@@ -216,7 +216,7 @@ fn metric(query: &str) -> MetricExpr {
 }
 
 impl World {
-    fn new(is_cluster: bool, config: Config) -> Self {
+    pub(crate) fn new(is_cluster: bool, config: Config) -> Self {
         let runtime = tokio::runtime::Handle::current();
         let clock: Arc<dyn Clock> = Arc::new(TestClock(Instant::now(), runtime.clone()));
         let limits = Limits { out_of_order_window: seconds(86_400), ..Limits::default() };
@@ -243,7 +243,7 @@ impl World {
     }
 
     /// Returns a cluster with one listed node.
-    fn with_node() -> (Self, Arc<Node>) {
+    pub(crate) fn with_node() -> (Self, Arc<Node>) {
         let world = Self::new(true, Config::default());
         let node = world.listed_node();
         (world, node)
@@ -271,7 +271,7 @@ impl World {
         })
     }
 
-    fn listed_node(&self) -> Arc<Node> {
+    pub(crate) fn listed_node(&self) -> Arc<Node> {
         let node = self.node();
         self.list(&node);
         node
@@ -288,7 +288,7 @@ impl World {
             .send_modify(|logs| *logs = logs.iter().filter(|log| log.log_id() != node.log_id()).cloned().collect());
     }
 
-    async fn flush(&self, node: &Node) {
+    pub(crate) async fn flush(&self, node: &Node) {
         node.ingester.flush().await.unwrap();
         self.querier.flushed_positions().expire(&tenant());
     }
@@ -302,7 +302,7 @@ impl World {
     }
 
     /// Returns a line of the stream `{app="a"}` with a timestamp some seconds from now.
-    fn line(&self, seconds: i64, text: &str) -> TestLine {
+    pub(crate) fn line(&self, seconds: i64, text: &str) -> TestLine {
         let time = Timestamp(self.clock.now().nanos() + seconds * SECOND);
         TestLine { stream: r#"{app="a"}"#.to_owned(), time, text: text.to_owned(), user: None }
     }
@@ -326,7 +326,7 @@ impl World {
         self.querier.stand(self.request(queries, 10))
     }
 
-    async fn instant(&self, query: &str, time: Timestamp) -> Result<Evaluated, Error> {
+    pub(crate) async fn instant(&self, query: &str, time: Timestamp) -> Result<Evaluated, Error> {
         let max_series = self.limits.limits(&tenant()).max_query_series;
         let request = MetricRequest {
             views: self.views.clone(),
@@ -372,7 +372,7 @@ fn values(value: &Evaluated) -> Vec<(String, f64)> {
 }
 
 /// Returns the only value, or 0 if there is none.
-fn count(value: &Evaluated) -> f64 {
+pub(crate) fn count(value: &Evaluated) -> f64 {
     match values(value).as_slice() {
         [] => 0.0,
         [(_, value)] => *value,

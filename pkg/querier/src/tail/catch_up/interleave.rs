@@ -1,4 +1,4 @@
-//! Catch-ups in the order of acceptance, for queries with context.
+//! Catch-ups in the order of acceptance, for queries with context or the stage `new`.
 //!
 //! The batches of a stream may alternate between logs. A line has its true neighbours only if they
 //! are read in turn, and not chunk by chunk.
@@ -36,7 +36,7 @@ impl CatchUp {
     ) -> Option<CatchUpChunk> {
         // No other source is read before a range that is partly sent.
         let is_partial = self.sources.get(index)?.resume_after.is_some();
-        if logs.feed.context.is_none() || is_partial || chunk.gap.is_some() || chunk.batch.lines.is_empty() {
+        if !logs.feed.is_filtered_by_sessions() || is_partial || chunk.gap.is_some() || chunk.batch.lines.is_empty() {
             return self.on_chunk(logs, index, started_at, &chunk);
         }
 

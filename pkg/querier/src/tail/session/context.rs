@@ -11,7 +11,8 @@ use super::{AfterReplay, Session, SessionState};
 use crate::OnSlow;
 use crate::context::ContextReader;
 use crate::context::live::{ContextProgress, LiveContext, Pasts};
-use crate::tail::feed::{Feed, dropped_notice, trimmed_notice};
+use crate::tail::dropped::{dropped_notice, trimmed_notice};
+use crate::tail::feed::Feed;
 use crate::tail::frame_buffer::Frame;
 use crate::tail::history::History;
 use crate::tail::replay::ReplayedLines;
@@ -19,10 +20,10 @@ use crate::tail::replay::ReplayedLines;
 /// Reason of the notice that lines around a match may be missing.
 const CONTEXT_UNREADABLE: &str = "log_context_unreadable";
 
-/// Returns the behaviour of a slow session. With context, the feed does not know which of its lines
-/// match, so it could not report dropped ones.
+/// Returns the behaviour of a slow session. A feed that does not know which of its lines match
+/// could not report dropped ones.
 pub(super) fn on_slow(feed: &Feed, chosen: OnSlow) -> OnSlow {
-    if feed.context.is_some() { OnSlow::Wait } else { chosen }
+    if feed.is_filtered_by_sessions() { OnSlow::Wait } else { chosen }
 }
 
 impl Session {
@@ -60,6 +61,10 @@ impl Session {
 
     /// Replays lines of the feed's query.
     pub(super) fn replay(&mut self, lines: ReplayedLines, follows_gap: bool, after: AfterReplay) {
+        if let Some(novelty) = self.novelty.take() {
+            return self.start_judging(novelty, lines.into(), after);
+        }
+
         let mut reading = None;
         if let Some(context) = &mut self.context {
             if follows_gap {

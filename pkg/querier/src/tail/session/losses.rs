@@ -13,7 +13,7 @@ use super::{AfterReplay, Session, SessionState};
 use crate::LogEnding;
 use crate::tail::catch_up::{LOG_AWAY, LostRange};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
-use crate::tail::feed::gone_notice;
+use crate::tail::dropped::gone_notice;
 use crate::tail::losses::{LossId, LostLog, LostLogs, SettledLosses, settle};
 use crate::tail::replay::ReplayedLines;
 use crate::tail::unnamed_logs::CLOCK_MARGIN;

@@ -24,13 +24,16 @@
 //! * Clients that chose notices are informed about unavailable logs when they join, and of every
 //!   change before any lines.
 //! * If the query has context, all of this holds for the lines of its selector. The session sends
-//!   the matches and their context among them, and the ledger counts only those.
+//!   the matches and their context among them, and the ledger counts only those. The same goes for
+//!   the stage `new`.
 //! * [`Session::next`] is cancel-safe: pending operations are stored in the session.
 
 mod account;
 mod context;
 mod encode;
+mod history;
 mod losses;
+mod novelty;
 mod progress;
 mod resume;
 mod switch;
@@ -52,6 +55,7 @@ use tokio::time::{Instant, Sleep};
 pub(crate) use self::account::TailAccount;
 pub use self::account::{Ledger, TailInfo};
 use self::losses::Losses;
+use self::novelty::{Judgement, Novelty};
 pub use self::progress::Progress;
 use self::resume::ResumeState;
 pub use self::switch::QuerySwitch;
@@ -62,9 +66,10 @@ use crate::resume::{HistoryProgress, ResumeToken};
 use crate::tail::catch_up::{CatchUp, CatchUpChunk};
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::Delivered;
-use crate::tail::feed::{Feed, dropped_notice, lost_notice, trimmed_notice};
+use crate::tail::dropped::{dropped_notice, lost_notice, trimmed_notice};
+use crate::tail::feed::Feed;
 use crate::tail::frame_buffer::{Cursor, Frame, NextFrame};
-use crate::tail::history::{History, read_history};
+use crate::tail::history::History;
 use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{PendingRead, ReplayedLines};
 use crate::tail::unavailable::UnavailableLogs;
@@ -106,6 +111,8 @@ enum SessionState {
     Replaying(ReplayedLines, AfterReplay),
     /// Reading the earlier lines of some streams, before these lines are replayed.
     ReadingPasts(PendingRead<Pasts>, ReplayedLines, AfterReplay),
+    /// Deciding which lines are new, before those are replayed.
+    Judging(PendingRead<Judgement>, AfterReplay),
     /// Sending the feed's frames.
     Live,
     /// Reading evicted lines, or those missing after a resume.
@@ -135,6 +142,8 @@ pub struct Session {
     views: Views,
     /// `None`: the query has no context.
     context: Option<Box<LiveContext>>,
+    /// `None`: the query has no stage `new`, or lines are being judged.
+    novelty: Option<Box<Novelty>>,
     state: SessionState,
     published: watch::Receiver<u64>,
     cursor: Cursor,
@@ -219,6 +228,7 @@ impl Session {
             querier: options.querier,
             views: options.views,
             context: None,
+            novelty: None,
             state: SessionState::Joining,
             cursor,
             next: snapshot.next,
@@ -254,6 +264,7 @@ impl Session {
         if let Some(token) = options.resume {
             session.resume_from(token);
         } else {
+            session.start_novelty(&session.resume_point());
             let limit = options.limit.min(MAX_HISTORY_LINES);
             let (checkpoint, pending_lines) = (session.feed.portable(snapshot.checkpoint), snapshot.pending_lines);
             session.start_history(
@@ -262,18 +273,6 @@ impl Session {
             );
         }
         session
-    }
-
-    fn start_history(&mut self, progress: HistoryProgress, resumed: bool) {
-        self.state = SessionState::History(read_history(
-            self.log_access.clone(),
-            self.origin,
-            progress.clone(),
-            self.unavailable.clone(),
-            resumed,
-            self.context.as_ref().map(|context| context.reader().clone()),
-        ));
-        self.history = Some(Box::new(progress));
     }
 
     /// Number of the tail in this process.
@@ -339,6 +338,11 @@ impl Session {
                     let pasts = reading.as_mut().await;
                     self.on_pasts_read(pasts);
                 }
+                SessionState::Judging(judging, _) => tokio::select! {
+                    biased;
+                    judgement = judging.as_mut() => self.on_judged(judgement),
+                    () = self.deadline.as_mut() => self.end(EndReason::MaxDuration),
+                },
                 SessionState::Live => {
                     let (next, newest) = {
                         let buffer = self.feed.buffer.lock();
@@ -478,20 +482,6 @@ impl Session {
         }
     }
 
-    fn on_history_read(&mut self, history: History) {
-        if self.feed.key().notices {
-            self.notices = history.notices(&self.unavailable);
-        }
-        if self.resume_state.is_some() && !history.is_complete() {
-            self.metrics.resume_gaps.inc();
-            self.resumed = Some(false);
-        }
-        self.history_cut_at = history.cut_at;
-        self.on_history_context(&history);
-        let after = self.history.take().map_or(AfterReplay::Live, AfterReplay::History);
-        self.state = SessionState::Replaying(history.lines, after);
-    }
-
     /// Handles a chunk of a catch-up, or its end (`None`).
     fn on_catch_up_read(&mut self, read: Option<CatchUpChunk>) {
         self.check_lost_logs();
@@ -528,7 +518,7 @@ impl Session {
             tracing::error!(tail = self.account.id, wanted = expected, found, "a catch-up does not balance");
         }
         if missing > 0 {
-            if self.context.is_some() {
+            if self.feed.is_filtered_by_sessions() {
                 // Nobody knows which of them would have been sent.
                 self.account.lines_trimmed(missing);
             } else {

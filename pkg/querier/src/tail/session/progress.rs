@@ -61,7 +61,8 @@ impl Session {
             SessionState::CompletingToken(_)
             | SessionState::CatchUp(_)
             | SessionState::Joining
-            | SessionState::ReadingPasts(..) => Some(self.unsent_since),
+            | SessionState::ReadingPasts(..)
+            | SessionState::Judging(..) => Some(self.unsent_since),
             SessionState::Lagging | SessionState::Done(_) => None,
             SessionState::History(_) | SessionState::Replaying(..) | SessionState::Live => {
                 match self.feed.buffer.lock().frames_from(self.next) {

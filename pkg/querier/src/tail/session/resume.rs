@@ -22,7 +22,7 @@ use crate::resume::{ResumePoint, ResumeToken};
 use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{Delivered, PortableCheckpoint};
-use crate::tail::feed::lost_notice;
+use crate::tail::dropped::lost_notice;
 use crate::tail::replay::ReplayedLines;
 use crate::tail::unnamed_logs::{CompletedToken, complete_token, unnamed_ended_logs};
 
@@ -63,6 +63,7 @@ impl Session {
 
         let ResumeToken { origin, resume_point, settled_losses, .. } = token;
         self.origin = origin;
+        self.start_novelty(&resume_point);
         let delivered = match resume_point {
             ResumePoint::Checkpoints(checkpoints) => Delivered { origin, checkpoints },
             ResumePoint::History(history) => {

@@ -71,6 +71,7 @@ impl Session {
         }
         self.move_to(switch.feed);
         self.start_context(ContextProgress::new(self.clock.now(), self.feed.key().delay));
+        self.start_novelty(&position);
         let token = self.signed_token(&position);
         Some(with_resume(br#"{"streams":[]}"#, None, &Extras { resume: token.as_deref(), ..Extras::default() }))
     }

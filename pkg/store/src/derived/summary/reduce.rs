@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 
 use hashbrown::{HashMap, HashSet};
-use tailwater_model::Labels;
+use tailwater_model::{Labels, SERVICE_LABEL};
 
 use super::table::{Cells, Kind, Resolution, Table};
 
-/// The label that is omitted last. The page and Grafana's Drilldown group by it.
-const SERVICE_LABEL: &str = "service_name";
+/// Most services of a table. Their label is omitted last, because the page and Grafana's Drilldown
+/// group by it.
 const MAX_SERVICES: usize = 4096;
 
 /// Number of streams beyond which a label must not divide those of a table. Tests use few.

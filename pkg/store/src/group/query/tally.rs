@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use tailwater_logql::columnar::{DurationPlan, LabelValue, RecordPlan, SamplePlan, StatementPlan};
 use tailwater_logql::tally::{Counter, FieldCounter, Quantity, Statement, Unit};
 use tailwater_meaning::{Level, duration, level};
-use tailwater_model::Timestamp;
+use tailwater_model::{SERVICE_LABEL, Timestamp};
 
 use super::labels::{MAX_EXACT, Printer, Source, plain_column, sources_of};
 use super::series::split_by_stream;
@@ -57,7 +57,13 @@ pub(super) fn count(
 
     let Some(statement) = &plan.statement else { return Ok(()) };
     let level = plan.series.iter().find(|label| &*label.name == level::LABEL);
-    rows.count_statements(statement, level.map(|label| &label.value), counter)
+    let statements = rows.count_statements(statement, level.map(|label| &label.value), counter)?;
+
+    if counter.options().sightings.is_some() {
+        let service = plan.series.iter().find(|label| &*label.name == SERVICE_LABEL);
+        rows.add_sightings(&statements, service.map(|label| &label.value), counter)?;
+    }
+    Ok(())
 }
 
 impl Rows<'_, '_> {
@@ -186,7 +192,7 @@ impl Rows<'_, '_> {
         plan: &StatementPlan,
         level: Option<&LabelValue>,
         counter: &mut Counter,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<Option<Statement>>, Error> {
         let mut statements = match &plan.record {
             Some(record) => self.read_records(record, counter)?,
             None => vec![None; self.numbers.len()],
@@ -200,9 +206,30 @@ impl Rows<'_, '_> {
 
         let levels = self.levels(level)?;
         let times = self.reader.times()?;
-        for ((row, statement), level) in self.numbers.iter().zip(statements).zip(levels) {
+        for ((row, statement), level) in self.numbers.iter().zip(statements.iter().copied()).zip(levels) {
             if let Some(statement) = statement {
                 counter.add_statement(statement, Timestamp(times[*row as usize]), level, plan.request_fields);
+            }
+        }
+        Ok(statements)
+    }
+
+    fn add_sightings(
+        self,
+        statements: &[Option<Statement>],
+        service: Option<&LabelValue>,
+        counter: &mut Counter,
+    ) -> Result<(), Error> {
+        let times = self.reader.times()?;
+        let mut printer = Printer::new(self.reader, self.sources, service)?;
+        let mut name = String::new();
+        for (row, statement) in self.numbers.iter().zip(statements) {
+            name.clear();
+            if let Some(service) = service {
+                printer.print(service, *row, &mut name);
+            }
+            if let Some(statement) = statement {
+                counter.add_sighting(*statement, &name, Timestamp(times[*row as usize]));
             }
         }
         Ok(())

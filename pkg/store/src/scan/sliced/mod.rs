@@ -7,7 +7,8 @@
 //! * Slices share no timestamp. Duplicates and lines with equal timestamps therefore meet in one
 //!   scan, and the sum of the slices equals one scan, up to the rounding of sums.
 //! * A query with little work left runs on the thread that has planned it.
-//! * Only reads within [`in_slices`] are cut. Those of tails and rules are one scan each.
+//! * Only reads within [`in_slices`] are cut. Those of tails and rules are one scan each, apart
+//!   from the histories of the stage `new`, which need the summaries.
 
 mod assign;
 mod cache;
@@ -126,7 +127,8 @@ impl Slicer {
             .grid
             .bounds()
             .is_some_and(|(first, last)| first > i64::MIN + 1 && (request.from.nanos()..i64::MAX).contains(&last));
-        cache_use().is_some() && request.scope == ReadScope::All && is_whole && is_regular
+        let has_sightings = request.query.tally().is_some_and(|options| options.sightings.is_some());
+        (cache_use().is_some() || has_sightings) && request.scope == ReadScope::All && is_whole && is_regular
     }
 
     /// Same as [`super::select()`], in slices.

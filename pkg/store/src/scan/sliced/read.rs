@@ -162,7 +162,7 @@ impl Read {
             Stage::Line(filter) => matches!(filter.op, LineOp::Contains | LineOp::NotContains),
             Stage::LabelFormat(items) => items.iter().all(|item| matches!(item.value, LabelFormatValue::Rename(_))),
             Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) => true,
-            Stage::Label(_) | Stage::Drop(_) | Stage::Keep(_) | Stage::Context(_) => true,
+            Stage::Label(_) | Stage::Drop(_) | Stage::Keep(_) | Stage::Context(_) | Stage::New(_) => true,
             Stage::Regexp(_)
             | Stage::Detect
             | Stage::DetectDuration

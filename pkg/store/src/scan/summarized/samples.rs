@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 use tailwater_logql::metric::{Column, ColumnFull, LabelUse, Pane, SampleRunner, memory_of_labels};
-use tailwater_logql::tally::Counter;
+use tailwater_logql::tally::{Counter, Episode};
 use tailwater_meaning::level;
 use tailwater_model::Timestamp;
 use tailwater_wire::log::{LogError, SampledSeries, SamplesRequest, ScanStats};
@@ -77,6 +77,12 @@ impl Question for Sampling<'_> {
     }
 
     fn is_uniform(&self, (first, last): Times) -> bool {
+        // A cell knows only its first and its last line, so it must be too short for two episodes.
+        let window = self.request.query.tally().and_then(|options| options.sightings);
+        if window.is_some_and(|window| Timestamp(last).since(Timestamp(first)) > window) {
+            return false;
+        }
+
         let grid = &self.request.grid;
         match grid.pane(first) {
             Some(pane) => pane.contains(last),
@@ -124,10 +130,11 @@ impl Sampling<'_> {
     fn add_messages(&mut self, class: &Class, cells: &Cells, slots: &Slots) {
         let metadata = self.metadata(class);
         let message = class.shape.as_ref().and_then(|shape| self.runner.message_of(shape, &metadata));
-        let (Some(counter), Some((shape, level))) = (&mut self.counter, message) else { return };
+        let (Some(counter), Some(message)) = (&mut self.counter, message) else { return };
 
         for (_, cell) in slots.used(cells).filter(|(time, _)| self.request.grid.pane(*time).is_some()) {
-            counter.add_equal_lines(shape, level, Timestamp(cell.times.0), cell.lines);
+            let episode = Episode { first: Timestamp(cell.times.0), last: Timestamp(cell.times.1) };
+            counter.add_equal_lines(message, episode, cell.lines);
             self.spared.matched += cell.lines;
         }
     }

@@ -379,7 +379,8 @@ proptest! {
         for round in 0..6 {
             let query = if round < 3 { r#"{app=~".+"}"#.to_owned() } else { queries.logs() };
             let curve = Some(Curve { start: Timestamp(START), step: 7 * SECOND, steps: 4 });
-            let options = TallyOptions { fields: round % 3 != 1, messages: round % 3 != 2, curve };
+            let sightings = (round % 2 == 0).then_some(std::time::Duration::from_millis(1));
+let options = TallyOptions { fields: round % 3 != 1, messages: round % 3 != 2, curve, sightings };
             let [found, want] = [&columns, &text].map(|source| tallied(source, &query, options, 1 << 28).0);
             prop_assert_eq!(found, want, "{}", query);
         }
@@ -409,7 +410,7 @@ fn access_lines_on_columns_equal_the_pipeline() {
                 format!(r#"{client} [01/Jan/2026:00:00:00 +0000] "{request}" {status} 12 {tail}"#).into_bytes();
         }
 
-        let options = TallyOptions { fields: seed % 2 == 0, messages: true, curve: None };
+        let options = TallyOptions { fields: seed % 2 == 0, messages: true, ..TallyOptions::default() };
         let blocks =
             [testing::options(&mut rng), BlockOptions::default()].map(|format| OneBlock::new(&entries, format));
         let [found, want] = blocks.map(|block| tallied(&block, r#"{app=~".+"}"#, options, 1 << 28).0);
@@ -435,7 +436,7 @@ fn fields_with_many_values_keep_exact_quantities() {
     let entries: Vec<TestEntry> = (0..40_000).map(entry).collect();
     let options = BlockOptions { version: crate::block::BlockVersion::V2, ..BlockOptions::default() };
 
-    let all = TallyOptions { fields: true, messages: true, curve: None };
+    let all = TallyOptions { fields: true, messages: true, ..TallyOptions::default() };
     let (found, scanned) = tallied(&OneBlock::new(&entries, options), r#"{app=~".+"}"#, all, 1 << 28);
     let (want, _) = tallied(&OneBlock::new(&entries, BlockOptions::default()), r#"{app=~".+"}"#, all, 1 << 28);
 

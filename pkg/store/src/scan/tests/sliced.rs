@@ -290,7 +290,7 @@ fn restricted_statistics_do_not_show_the_cache() {
 fn tallies_of_slices_add_up() {
     let node = blocks(&reader(&catalog(&steady(), 1), 200), 12);
     let expr = tailwater_logql::parse_log(r#"{app=~".+"}"#).unwrap();
-    let options = TallyOptions { fields: true, messages: true, curve: None };
+    let options = TallyOptions { fields: true, messages: true, ..TallyOptions::default() };
     let query = Arc::new(SampleQuery::of_tally(&expr, options).unwrap());
     let grid = Grid::new(Steps { start: Timestamp(3 * MS), step: 16 * MS, count: 30 }, 4 * MS, 0);
     let request = SamplesRequest { query, grid, max_bytes: 64 << 20, ..aggregation(0, 1, (0, 1, 1)) };

@@ -112,7 +112,8 @@ impl Trial {
 
         let request = if self.random.usize(..4) == 0 {
             let selector = self.any_selector();
-            tally_request(&format!("{selector} {}", self.pick(&[ERRORS, ERRORS, stages])), start - HOUR)
+            let window = self.pick(&[None, Some(1), Some(30), Some(3000)]).map(Duration::from_mins);
+            sightings_request(&format!("{selector} {}", self.pick(&[ERRORS, ERRORS, stages])), start - HOUR, window)
         } else {
             samples_request(sample_query(&format!("{sum} ({function}({log} [R]))"), range / 1_000_000), steps)
         };
@@ -158,7 +159,11 @@ impl Trial {
 }
 
 fn tally_request(log: &str, start: i64) -> SamplesRequest {
-    let options = TallyOptions { messages: true, ..TallyOptions::default() };
+    sightings_request(log, start, None)
+}
+
+fn sightings_request(log: &str, start: i64, sightings: Option<Duration>) -> SamplesRequest {
+    let options = TallyOptions { messages: true, sightings, ..TallyOptions::default() };
     let query = Arc::new(SampleQuery::of_tally(&parse_log(log).unwrap(), options).unwrap());
     let steps = Steps::instant(Timestamp(start + 2 * DAY - 1));
     SamplesRequest { grid: Grid::new(steps, 2 * DAY, 0), ..samples_request(query, steps) }

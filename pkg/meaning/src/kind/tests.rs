@@ -1,0 +1,119 @@
+//! Tests of the rule of kinds, and of lists.
+
+use proptest::prelude::*;
+
+use super::*;
+
+/// Returns a word of letters that no other number has.
+fn name(number: usize) -> String {
+    number.to_string().bytes().map(|digit| char::from(digit - b'0' + b'g')).collect()
+}
+
+/// Returns so many shapes, with other names for `A` and `B` in each.
+fn filled(template: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| template.replace('A', &name(number)).replace('B', &name(number + 7000))).collect()
+}
+
+fn titles(shapes: &[String]) -> Vec<String> {
+    group(&shapes.iter().map(String::as_str).collect::<Vec<_>>()).into_iter().map(|kind| kind.text).collect()
+}
+
+/// Returns the number of shapes whose kind no earlier one has.
+fn count_new(shapes: &[String]) -> usize {
+    let mut set = ShapeSet::default();
+    let mut new = 0;
+    for shape in shapes {
+        let key = ShapeKey::new("shop", shape);
+        new += usize::from(!set.has_kind_of(&key));
+        set.insert(&key);
+    }
+    new
+}
+
+#[test]
+fn places_with_many_words_are_learned() {
+    for (template, title, new) in [
+        ("no profile of user A", "no profile of user <_>", 5),
+        ("A is locked out", "<_> is locked out", 5),
+        ("user A may not read B", "user <_> may not read <_>", 5),
+        ("no mail was sent to A B", "no mail was sent to <_> <_>", 10),
+        ("KeyError: 'A'", "KeyError: '<_>'", 5),
+        ("cannot open /srv/A/B.txt: gone", "cannot open <_>: gone", 3),
+        ("GET /users/A/cart 500", "GET /users/<_>/cart 500", 5),
+        ("GET /api/A 500", "GET /api/<_> 500", 15),
+    ] {
+        let shapes = filled(template, 150);
+        assert_eq!(titles(&shapes), [title]);
+        assert_eq!(count_new(&shapes), new, "{template}");
+    }
+}
+
+#[test]
+fn different_events_stay_apart() {
+    let statuses = (500..520).map(|status| format!("GET /cart {status}")).collect();
+    for shapes in [
+        statuses,
+        filled("cannot reach A", 5),
+        filled("cannot save the order: A B", 10),
+        filled("cannot save: XAError: closed", 50),
+        filled("A B failed", 50),
+        filled("task raised RuntimeError('A <_> B')", 5),
+        filled("Internal Server Error: /api/A/", 12),
+        filled("GET /api/A 500", 12),
+    ] {
+        assert_eq!(titles(&shapes).len(), shapes.len(), "{shapes:?}");
+        assert_eq!(count_new(&shapes), shapes.len(), "{shapes:?}");
+    }
+}
+
+#[test]
+fn a_place_with_few_words_divides_a_kind() {
+    let shapes = [filled("cannot load user A", 100), filled("cannot delete user A", 100)].concat();
+    assert_eq!(titles(&shapes), ["cannot delete user <_>", "cannot load user <_>"]);
+}
+
+#[test]
+fn all_pairs_of_two_places_are_one_kind() {
+    let shapes: Vec<_> = (0..80).flat_map(|user| filled(&format!("user {} may not buy A", name(user)), 80)).collect();
+    assert_eq!(titles(&shapes), ["user <_> may not buy <_>"]);
+}
+
+#[test]
+fn units_make_no_kind_and_services_do() {
+    let key = ShapeKey::new("shop", "sent <_> bytes in <_>");
+    assert_eq!(key, ShapeKey::new("shop", "sent <_> bytes (<_> KB) in <<_> sec"));
+    assert_ne!(key, ShapeKey::new("mail", "sent <_> bytes in <_>"));
+}
+
+#[test]
+fn routes_merge_by_segment() {
+    let routes = [filled("/products/A-B", 20), filled("/users/A/cart", 20), vec!["/cart".to_owned()]].concat();
+    let kinds = group_routes(&routes.iter().map(String::as_str).collect::<Vec<_>>());
+    let found: Vec<_> = kinds.iter().map(|kind| (kind.text.as_str(), kind.members.len())).collect();
+    assert_eq!(found, [("/cart", 1), ("/products/<_>", 20), ("/users/<_>/cart", 20)]);
+}
+
+proptest! {
+    #[test]
+    fn patterns_match_exactly_their_members(
+        shapes in prop::collection::btree_set(
+            r#"(no |GET /us/|a\.b ")([a-h]|5|<_>|é\|)( ms|"|/|'\[)?( of [a-g])?|.{0,6}"#,
+            0..150,
+        )
+    ) {
+        let mut shapes: Vec<&str> = shapes.iter().map(String::as_str).collect();
+        let kinds = group(&shapes);
+        prop_assert_eq!(kinds.iter().map(|kind| kind.members.len()).sum::<usize>(), shapes.len());
+
+        for kind in &kinds {
+            let Some(pattern) = &kind.pattern else { continue };
+            let regex = regex::Regex::new(&format!("^(?:{pattern})$")).unwrap();
+            let matched: Vec<_> = (0..shapes.len()).filter(|index| regex.is_match(shapes[*index])).collect();
+            prop_assert_eq!(&matched, &kind.members, "{}", pattern);
+        }
+
+        shapes.reverse();
+        let again = BTreeSet::from_iter(group(&shapes).into_iter().map(|kind| (kind.text, kind.pattern)));
+        prop_assert_eq!(again, kinds.into_iter().map(|kind| (kind.text, kind.pattern)).collect());
+    }
+}
