@@ -45,7 +45,7 @@ fn labels_are_said_once_and_equal_lines_counted() {
 #[test]
 fn rare_error_is_shown_among_many_other_shapes() {
     let name = |number: i64| number.to_string().bytes().map(|digit| char::from(digit + 49)).collect::<String>();
-    let mut entries: Vec<_> = (0..900).map(|at| entry(at, "a", &format!("INFO job {} done", name(at)))).collect();
+    let mut entries: Vec<_> = (0..900).map(|at| entry(at, "a", &format!("INFO job{}", name(at)))).collect();
     entries.push(entry(900, "a", "ERROR disk is full"));
 
     let lines = listed(entries, Style::Timeline);
