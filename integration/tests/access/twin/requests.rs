@@ -12,7 +12,7 @@ const READS: [(usize, &str, &str); 27] = [
     (1, "/loki/api/v1/query_range", "query=$WIDE&limit=5000&direction=$DIRECTION"),
     (1, "/loki/api/v1/query_range", "query=$WIDE $FILTER&limit=7&direction=$DIRECTION&$PAGING"),
     (2, "/loki/api/v1/query_range", "query=$LOG $NEW&limit=$LIMIT&direction=$DIRECTION"),
-(3, "/loki/api/v1/query_range", "query=$LOG $AROUND&limit=$LIMIT&direction=$DIRECTION"),
+    (3, "/loki/api/v1/query_range", "query=$LOG $AROUND&limit=$LIMIT&direction=$DIRECTION"),
     (2, "/loki/api/v1/query_range", "query=$WIDE |= `$TEXT` $AROUND&limit=7&direction=$DIRECTION&$PAGING"),
     (4, "/loki/api/v1/query_range", "query=$METRIC&step=$STEP"),
     (3, "/loki/api/v1/query", "query=$INSTANT"),
@@ -40,7 +40,7 @@ const READS: [(usize, &str, &str); 27] = [
 /// Symbols and their alternatives. No symbol is the beginning of another.
 const GRAMMAR: [(&str, &[&str]); 25] = [
     ("$AROUND", &["| context 1", "| context 3", "| keep team | context 2"]),
-("$NEW", &["| new 1h", "| new 1s"]),
+    ("$NEW", &["| new 1h", "| new 1s"]),
     ("$LIMIT", &["1", "3", "20", "1000", "1000"]),
     ("$DIRECTION", &["forward", "backward"]),
     ("$PAGING", &["cursor=true", "cursor=true", "skip=1", "interval=20"]),
