@@ -98,6 +98,7 @@ enum Command {
     Request(request::RequestArgs),
     View(view::ViewArgs),
     Tail(tail::TailArgs),
+    #[command(alias = "search")]
     Query(query::QueryArgs),
     Compare(compare::CompareArgs),
     Mark(expect::MarkArgs),

@@ -133,10 +133,11 @@ impl Line<'_> {
             return;
         }
 
-        // A program without its `--` must not become a filter, with which `expect --none` passes.
-        let may_lack_dashes = command.get_positionals().any(Arg::is_last_set) && self.unread.is_empty();
-        let may_be_program = may_lack_dashes && words.iter().skip(1).any(|word| !word.contains(['=', '<', '>']));
-        if may_be_program || words.first().is_some_and(|word| crate::view::is_link(word)) {
+        // A bare word may be a program without its `--`, or all that the shell has left of
+        // `level>=error`. It must not become a filter, with which `expect --none` passes.
+        let runs_program = command.get_positionals().any(Arg::is_last_set);
+        let may_be_mistake = runs_program && words.iter().skip(1).any(|word| !word.contains(['=', '<', '>']));
+        if may_be_mistake || words.first().is_some_and(|word| crate::view::is_link(word)) {
             self.written.extend(self.filters.drain(..).map(OsString::from));
             return;
         }

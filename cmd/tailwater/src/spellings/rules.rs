@@ -44,6 +44,7 @@ pub(super) fn meaning_of(called: &Called<'_>, name: &str, value: &str) -> Option
         "--label" | "--selector" if called.takes_filter() && value.contains('=') => label(called, value),
         "-n" | "--lines" | "--tail" | "--limit" => set(called.flag("--limit").or(called.flag("--lines"))?, value),
         "--tenant" => set(called.flag("--org-id")?, value),
+        "--timeout" => set(called.flag("--within")?, value),
         _ => None,
     }
 }

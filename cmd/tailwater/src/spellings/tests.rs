@@ -34,7 +34,9 @@ fn other_spellings_become_those_of_the_command() {
         ("compare --since 10m", "compare --since=-10m"),
         ("stream --from yesterday", "stream --since=yesterday"),
         ("capture grep a b --since 5m", "capture grep a b --from=-5m"),
-        ("expect app=a ready -- make --json", "expect 'app=a ready' -- make --json"),
+        ("expect app=a env=b -- make --json", "expect 'app=a env=b' -- make --json"),
+        ("expect a --timeout 1s", "expect a --within=1s"),
+        ("search a b", "search 'a b'"),
     ] {
         assert_eq!(respelled(&program, typed), meant);
         let words = respell(&program, typed.split(' ').map(OsString::from));
@@ -58,6 +60,7 @@ fn own_meanings_and_mistakes_stay() {
         "query a --unknown b",
         "query -é",
         "expect --none app=a ./deploy.sh",
+        "expect --none app=a level -- ./deploy.sh",
         "view http://logs/ui/?q=a b",
     ] {
         assert_eq!(respelled(&program, line), line);
