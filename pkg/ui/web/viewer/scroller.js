@@ -58,7 +58,7 @@ export class Scroller {
    * @type {{ element: HTMLElement, y: number } | null}
    */
   #pinned = null;
-  #metrics = { row: 20, letter: 8 };
+  #metrics = { row: 20, letter: 8, width: 0 };
   #stale = false;
   /** @type {Promise<void> | null} */
   #updating = null;
@@ -180,7 +180,11 @@ export class Scroller {
   /** Keeps the top line in place after sizes have changed. */
   relayout() {
     const style = getComputedStyle(this.element);
+    const width = this.element.clientWidth;
+    // Rows wrap anew, so the spacer must not keep the heights that it has absorbed.
+    if (width !== this.#metrics.width) this.#scrolledAt = -Infinity;
     this.#metrics = {
+      width,
       row: Number.parseFloat(style.lineHeight) || 20,
       letter: (Number.parseFloat(style.fontSize) || 13) * 0.55,
     };
