@@ -69,6 +69,15 @@ const select = ({ page }, text) =>
     }
   }, text);
 
+test('a number without its unit tells of the lines in other units', async (t) => {
+  await server.pushTexts('jobs', ['finished after 3990ms', 'finished after 2.6s', 'finished after 12 bytes']);
+  const ada = await open(t, '?q=service_name=jobs');
+  await ada.shows(3);
+  await select(ada, '3990');
+  await ada.click('Make a field of it');
+  await ada.sees('.trial', /^1 of 3 lines.*misses 1 line in other units/);
+});
+
 test('one person charts a selected value, and another opens the view', async (t) => {
   await pushStatements('db');
   const ada = await open(t, '?q=service_name=db');

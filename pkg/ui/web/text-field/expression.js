@@ -31,7 +31,9 @@ const MAX_OCCURRENCES = 1000;
 
 const COLOUR = String.raw`\x1b\[[\d;]*m`;
 const NUMBER = String.raw`-?\d+(?:\.\d+)?`;
-const UNITS = '[nuµμm]?s|m?secs?|(?:milli|micro)?seconds?|bytes?|[kKMGT]i?[Bb]|B';
+const TIME_UNITS = '[nuµμm]?s|m?secs?|(?:milli|micro)?seconds?';
+const SIZE_UNITS = 'bytes?|[kKMGT]i?[Bb]|B';
+const UNITS = `${TIME_UNITS}|${SIZE_UNITS}`;
 const WITH_UNIT = `${NUMBER} ?(?:${UNITS})|(?:${NUMBER}(?:[nuµμm]?s|m|h))+`;
 const UNIT_AFTER = new RegExp(String.raw`^ ?(${UNITS})\b`);
 const TOKEN = new RegExp(
@@ -286,4 +288,17 @@ export function proposeName(text, { start, end }) {
   const key = keyOf(text.slice(0, start));
   const name = /^\w{3,}$/.test(key) ? key : 'value';
   return labelName(unit ? `${name}_${unit}` : name).toLowerCase();
+}
+
+/**
+ * For a number that must have one unit behind it, the expression that takes the related units too.
+ * It is '' for other expressions.
+ * @param {string} regexp
+ */
+export function withRelatedUnits(regexp) {
+  for (const units of [TIME_UNITS, SIZE_UNITS]) {
+    const unit = new RegExp(String.raw`(?<=>${escapeRegex(NUMBER)}\)(?:\\s\+)?)(?:${units})(?!\w)`);
+    if (unit.test(regexp)) return regexp.replace(unit, `(?:${units})`);
+  }
+  return '';
 }

@@ -7,6 +7,7 @@ import { fieldTerm } from '../common/terms.js';
 import { sleep, toTs } from '../common/time.js';
 import { fill, h } from '../page/dom.js';
 import { counted, number, share } from '../page/format.js';
+import { withRelatedUnits } from './expression.js';
 
 /** @import { Api } from '../common/api.js' */
 /** @import { Term } from '../common/filter.js' */
@@ -88,9 +89,12 @@ export class Preview {
     const schema = { ...this.scope.schema, textFields: api.textFields };
     const start = toTs(from);
     const end = toTs(to);
-    const yielding = toLogql([...terms, fieldTerm(name, [''], '!=')], schema);
+    const yieldingTerms = [...terms, fieldTerm(name, [''], '!=')];
+    const yielding = toLogql(yieldingTerms, schema);
+    const anyUnit = withRelatedUnits(api.textFields[0]);
     const lacking = toLogql([...terms, fieldTerm(name, [''])], schema);
-    const [count, total, found, missed] = await Promise.all([
+    const [inAnyUnit, count, total, found, missed] = await Promise.all([
+      anyUnit ? api.count(toLogql(yieldingTerms, { ...schema, textFields: [anyUnit] }), start, end) : 0,
       api.count(yielding, start, end),
       api.count(toLogql(terms, schema), start, end),
       api.lines({ query: yielding, start, end, limit: SAMPLE_LINES, direction: 'backward' }),
@@ -106,6 +110,8 @@ export class Preview {
       this.#verdict,
       h('b', '', `${number(count)} of ${counted(total, 'line')}`),
       ` of ${title} in this range yield it${total ? ` (${share(count, total)})` : ''}.`,
+      inAnyUnit > count &&
+        h('span', 'why', ` It misses ${counted(inAnyUnit - count, 'line')} in other units. Select the unit too.`),
       api.warnings.size > 0 && h('span', 'why', ` Lines may be missing: ${[...api.warnings][0]}`),
     );
   }
