@@ -12,7 +12,7 @@ import { button, fill, h, setText, svg, update } from '../page/dom.js';
 import { counted, moment, number, rate, share } from '../page/format.js';
 import { MAX_SOURCE_LENGTH, shorten, sourceStyle } from '../page/line-view.js';
 import { go, hrefOf } from '../page/route.js';
-import { NEW_TITLE } from './news.js';
+import { NEW_TITLE, newErrorsQuery } from './news.js';
 import { silenceAfter, silenceNow } from './silence.js';
 
 /** @import { Line } from '../common/line.js' */
@@ -215,9 +215,10 @@ export class Errors {
     const others = total - sum(listed.map((group) => group.lines));
     const othersText = others > 0 && `and ${counted(others, 'other error')}`;
     const patterns = hrefOf({ terms: [minimumLevel(ERROR)], view: 'patterns' });
-    const news = unlistedNew ? `, with ${counted(unlistedNew, 'new kind')}` : '';
+    const newLines = hrefOf({ terms: [{ kind: 'logql', value: newErrorsQuery(label), not: false }] });
+    const news = unlistedNew ? [', with ', h('a', { href: newLines }, counted(unlistedNew, 'new kind'))] : [];
     const doubt = cannotTellNew && `${othersText ? '. ' : ''}The server cannot tell which are new.`;
-    if (hasShapes) fill(this.#others, othersText && h('a', { href: patterns }, othersText), news, doubt);
+    if (hasShapes) fill(this.#others, othersText && h('a', { href: patterns }, othersText), ...news, doubt);
     else fill(this.#others, othersText && `${othersText}. `, NO_SHAPES);
 
     let width = 0;

@@ -8,6 +8,10 @@ import { MINUTE, now, restAfter, toMs } from '../common/time.js';
 export const NEW_WITHIN = '7d';
 export const NEW_TITLE = 'Its service had no such error in the 7 days before';
 
+/** @param {string} service the label that names services */
+export const newErrorsQuery = (service) =>
+  `{${service}=~".+"} | detected_level=~"error|critical|fatal" | new ${NEW_WITHIN}`;
+
 /** A known kind may be new in another service, which the list does not show. */
 const MAX_AGE = 5 * MINUTE;
 

@@ -2,7 +2,7 @@
 
 import { loadSchema } from '../common/schema.js';
 import { DAY, now, toTs } from '../common/time.js';
-import { NEW_WITHIN } from '../overview/news.js';
+import { newErrorsQuery } from '../overview/news.js';
 import { openDialog } from '../page/dialog.js';
 import { button, fill, h } from '../page/dom.js';
 import { rulesHref } from '../page/route.js';
@@ -28,7 +28,7 @@ const draftFor = (service) => ({
   group: NAME,
   interval: intervalFor(0),
   name: NAME,
-  expr: `{${service}=~".+"} | detected_level=~"error|critical|fatal" | new ${NEW_WITHIN}`,
+  expr: newErrorsQuery(service),
   pendingFor: 0,
   keepFiringFor: 0,
   labels: {},
