@@ -42,7 +42,7 @@ function foldText({ hiddenLines, hiddenLength, hiddenMatch }) {
   const hidden = hiddenLines
     ? counted(hiddenLines, 'more line')
     : hiddenLength
-      ? counted(hiddenLength, 'more character')
+      ? `at least ${counted(hiddenLength, 'more character')}`
       : '';
   return hidden && hiddenMatch ? `${hidden}, with a match` : hidden;
 }
