@@ -77,6 +77,8 @@ def can_answer(product: Product, question: Question) -> bool:
 def logql_request(question: Question, period: Period) -> Request:
     parameters: dict[str, str | int] = {"query": question.logql}
     period = Period(period.start + question.margin_seconds, period.end - question.margin_seconds)
+    if question.last_seconds is not None:
+        period = Period(period.end - question.last_seconds, period.end)
     bounds = {"start": period.start, "end": period.end}
     match question.shape:
         case Shape.TOTAL:

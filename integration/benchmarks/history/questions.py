@@ -53,6 +53,8 @@ class Question:
     """Of a look-up, below `/loki/api/v1/`."""
     margin_seconds: int = 0
     """Time that is left out at both ends of the period."""
+    last_seconds: int | None = None
+    """Cuts the period to this much of its end."""
 
 
 def questions_for(corpus: Description) -> list[Question]:
@@ -77,6 +79,7 @@ def month_questions(corpus: Description) -> list[Question]:
         Question("absent word", Shape.LINES, f'{ALL} |= "{ABSENT_WORD}"', None),
         Question("page: counts", Shape.CHART, first_screen, None, step_seconds=page_step),
         Question("page: list of errors", Shape.MESSAGES, f"{PAGE_SELECTOR} {PAGE_ERRORS}", None),
+        Question("new errors", Shape.LINES, f"{PAGE_SELECTOR} {PAGE_ERRORS} | new 7d", None, last_seconds=3600),
         Question("Grafana's volume chart", Shape.CHART, volume, None, step_seconds=1800),
         Question("totals by service", Shape.TOTAL, f"{by_service} (count_over_time({ALL}{whole}))", None),
         Question("labels", Shape.LOOK_UP, ALL, None, route="labels"),
