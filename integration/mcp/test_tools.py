@@ -268,7 +268,8 @@ class Arrivals(WithServer):
                 second = await ask(client, "since", after=mark_of(first))
 
             self.assertIn("Arrived: 1501 matching lines", first)
-            self.assertRegex(first, r'\(NEW ERROR\): ERROR disk is full\n\| 1500 of this shape .*: "job <_> done"')
+            rows = r'error \w+ \(NEW ERROR\): ERROR disk is full\n\| 1500 of this shape .*: "job <_> done"'
+            self.assertRegex(first, rows)
             self.assertNotIn("before the mark", first)
             self.assertIn("No matching line has arrived", second)
 

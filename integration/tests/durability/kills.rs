@@ -60,7 +60,8 @@ async fn kill_again_and_again(sync: &str, seed: u64, rounds: u64) {
     for round in 0..rounds {
         let when = format!("{sync}, seed {seed}, round {round}");
         let retired_before = count_retired_logs(&server_config);
-        if numbers.below(3) == 0 {
+        let kills_starts = numbers.below(3) == 0;
+        if kills_starts {
             // The server is killed while it starts, up to twice.
             for _ in 0..=numbers.below(2) {
                 let starting = server_config.spawn();
@@ -70,7 +71,7 @@ async fn kill_again_and_again(sync: &str, seed: u64, rounds: u64) {
             }
         }
         let server = server_config.start().await;
-        if count_retired_logs(&server_config) > retired_before {
+        if kills_starts && count_retired_logs(&server_config) > retired_before {
             // A kill while a start claims the log retires it. The new log has its own numbers.
             newest = 0.0;
         }
