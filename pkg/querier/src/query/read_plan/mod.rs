@@ -106,8 +106,8 @@ impl Querier {
                 positions.push((*log, *last));
             }
         }
-        // Any log's ID is valid here, because each log is read up to its own boundary.
-        let log_id = positions.first().map_or(LogId::from_u128(0), |(log, _)| *log);
+        // Among lines of one stream and time, those of this log come last, so it is the newest.
+        let log_id = positions.iter().map(|(log, _)| *log).max().unwrap_or(LogId::from_u128(0));
         let mut reads = vec![(blocks.through(positions.into(), log_id, fresh_since), ReadScope::All)];
         reads.extend(logs);
         Ok(ReadPlan { reads, unavailable, warning, has_blocks: true })
