@@ -16,10 +16,6 @@ async fn head(server: &Server) -> Option<f64> {
     metric(&server.client(), "tailwater_log_head").await
 }
 
-fn count_retired_logs(config: &ServerConfig) -> usize {
-    std::fs::read_dir(config.data().join("wal/retired")).map_or(0, Iterator::count)
-}
-
 /// Queries, flushes and reads the head of the log until the server dies. Returns the last head.
 fn run_requests_until_death(server: &Server, mut numbers: TestRng) -> JoinHandle<f64> {
     let client = server.client();
@@ -59,9 +55,7 @@ async fn kill_again_and_again(sync: &str, seed: u64, rounds: u64) {
     let mut newest = 0_f64;
     for round in 0..rounds {
         let when = format!("{sync}, seed {seed}, round {round}");
-        let retired_before = count_retired_logs(&server_config);
-        let kills_starts = numbers.below(3) == 0;
-        if kills_starts {
+        if numbers.below(3) == 0 {
             // The server is killed while it starts, up to twice.
             for _ in 0..=numbers.below(2) {
                 let starting = server_config.spawn();
@@ -71,10 +65,6 @@ async fn kill_again_and_again(sync: &str, seed: u64, rounds: u64) {
             }
         }
         let server = server_config.start().await;
-        if kills_starts && count_retired_logs(&server_config) > retired_before {
-            // A kill while a start claims the log retires it. The new log has its own numbers.
-            newest = 0.0;
-        }
         if let Some(head) = head(&server).await {
             assert!(head >= newest, "{when}: the log went back from {newest} to {head}");
         }

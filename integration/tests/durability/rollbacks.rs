@@ -333,3 +333,44 @@ async fn both_sides_of_a_fork_keep_their_lines_and_repeat_none() {
     flush(&server.client()).await;
     assert_eq!(lines(&server.client()).await, ["1", "2", "3"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_continues_after_starts_that_were_killed_while_they_claimed_it() {
+    let mut store = S3Server::start(S3_SERVER).await;
+    let home = store.server_config("");
+    store_line(&home, "1").await;
+
+    for _ in 0..2 {
+        store.set_fault("hang 0 PUT .logs/").await;
+        let starting = home.spawn();
+        store.wait_for_fault().await;
+        starting.kill().await;
+    }
+
+    store.set_fault("ok").await;
+    assert_eq!(lines(&home.start().await.client()).await, ["1"]);
+    assert!(!home.data().join("wal/retired").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn flushed_lines_of_one_time_keep_their_order_beside_a_retired_log() {
+    let mut store = S3Server::start(S3_SERVER).await;
+    let home = store.server_config("");
+    let time = now_ns();
+    for line in ["1", "2"] {
+        // Without its anchor, the open log of the first run looks like a copy.
+        drop(fs::remove_file(home.data().join("wal/anchor")));
+        let server = home.start().await;
+        server.client().push_ok(&Batch::new().line(LOAD, time, line)).await;
+        flush(&server.client()).await;
+        server.kill().await;
+    }
+
+    // Queries ask a retired log until the store has confirmed it.
+    let retired = fs::read_dir(home.data().join("wal/retired")).unwrap().next().unwrap().unwrap();
+    store.set_fault(&format!("hang 0 GET .logs/{}", retired.file_name().display())).await;
+    let server = home.start().await;
+    let answer = RangeQuery::all(LOAD).read(&server.client()).await.ok().unwrap();
+    let found: Vec<_> = answer.lines.iter().map(|line| &line.line).collect();
+    assert_eq!(found, ["1", "2"]);
+}

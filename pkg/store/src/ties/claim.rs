@@ -153,13 +153,15 @@ impl Ties {
 
         let tie = self.tie(log);
         let before = stored.unwrap_or_default();
-        let is_last_run = before.run.is_none() || before.run == tie.run;
+        let was_interrupted = before.run == tie.previous_run && before.revision == tie.revision;
+        let is_last_run = before.run.is_none() || before.run == tie.run || was_interrupted;
         if !is_last_run || tie.judge(stored, head) != Verdict::Current {
             return Ok(false);
         }
 
         let run = Some(RunId::generate());
-        if !self.edit_tie(log, |tie| (tie.run, tie.revision) = (run, before.revision)).await {
+        let claiming = Tie { run, previous_run: before.run, revision: before.revision, ..tie };
+        if !self.edit_tie(log, |tie| *tie = claiming).await {
             self.folder.lock().logs.insert(log, tie);
             return Ok(false);
         }

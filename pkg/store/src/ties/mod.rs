@@ -68,6 +68,8 @@ struct Folder {
 struct Tie {
     /// The last run that has continued the log from this folder, or has tried to.
     run: Option<RunId>,
+    /// The run that `run` was to replace. The record keeps it if that start was killed early.
+    previous_run: Option<RunId>,
     /// The store that has taken the record with the next two values. With `None`, no store is
     /// expected to have them: there was no record yet, a rollback has just been answered, or an
     /// earlier release has run.
