@@ -3,6 +3,9 @@
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
+# A file per step, with the result of its last run.
+results=$target/steps/$(basename "$0")
+
 # These scripts compile each crate once. That is quicker without the data for incremental builds.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
 
@@ -23,25 +26,56 @@ use_engines() {
     export TAILWATER_TEST_REQUIRE_ALL=${TAILWATER_TEST_REQUIRE_ALL-1}
 }
 
-# Usage: run_steps "ALL STEPS" [--list | NAME...]
+# Prints the commit, with `-dirty` if files differ from it.
+describe_tree() {
+    git describe --always --dirty --exclude '*' 2>/dev/null || echo unknown
+}
+
+print_status() {
+    local name
+    for name; do
+        printf '%-12s%s\n' "$name" "$(cat "$results/$name" 2>/dev/null || echo 'has not run')"
+    done
+    printf '\nThe tree is at %s.\n' "$(describe_tree)"
+}
+
+# Runs a step in a shell of its own, so that it is the same alone as after others.
+run_step() {
+    local name=$1 began=$SECONDS commit
+    commit=$(describe_tree)
+    mkdir -p "$results"
+    echo "has not passed on $commit" >"$results/$name"
+
+    printf '\n=== %s\n' "$name"
+    ("step_$name")
+    echo "passed on $commit in $((SECONDS - began)) s" >"$results/$name"
+}
+
+# Usage: run_steps "ALL STEPS" [--list | --status | NAME...]
 run_steps() {
-    local all=$1 name began times=""
+    local all name
+    read -ra all <<<"$1"
     shift
 
-    if [ "${1:-}" = --list ]; then
-        tr ' ' '\n' <<<"$all"
+    case ${1:-} in
+    --list)
+        printf '%s\n' "${all[@]}"
         return
-    fi
+        ;;
+    --status)
+        print_status "${all[@]}"
+        return
+        ;;
+    "") set -- "${all[@]}" ;;
+    esac
+
     for name; do
-        [[ " $all " == *" $name "* ]] || fail "there is no step $name; --list lists them"
+        [[ " ${all[*]} " == *" $name "* ]] || fail "there is no step $name; --list lists them"
+    done
+    for name; do
+        run_step "$name"
     done
 
-    for name in ${*:-$all}; do
-        printf '\n=== %s\n' "$name"
-        began=$SECONDS
-        "step_$name"
-        times+=$(printf '\n%6s s  %s' $((SECONDS - began)) "$name")
-    done
-
-    printf '\n=== all steps passed in %s s%s\n' "$SECONDS" "$times"
+    printf '\n=== all steps passed in %s s\n' "$SECONDS"
+    print_status "$@"
 }
