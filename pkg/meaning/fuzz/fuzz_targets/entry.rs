@@ -2,8 +2,10 @@
 
 #![no_main]
 
+use std::collections::BTreeSet;
+
 use libfuzzer_sys::fuzz_target;
-use tailwater_meaning::{Preview, Reading, Section, TimeReader, duration, id, level};
+use tailwater_meaning::{Preview, Reading, Section, TimeReader, duration, id, kind, level};
 use tailwater_model::Timestamp;
 
 fuzz_target!(|text: &[u8]| {
@@ -25,5 +27,14 @@ fuzz_target!(|text: &[u8]| {
     let mut section = Section::COMPLETE;
     for line in text.split(|byte| *byte == b'\n') {
         section = section.follow(text, line).unwrap_or_else(|| Section::begin(line));
+    }
+
+    let shapes = String::from_utf8_lossy(text);
+    let distinct: BTreeSet<&str> = shapes.lines().collect();
+    let distinct = Vec::from_iter(distinct);
+    for kinds in [kind::group(&distinct), kind::group_routes(&distinct)] {
+        let mut members: Vec<usize> = kinds.into_iter().flat_map(|kind| kind.members).collect();
+        members.sort_unstable();
+        assert!(members.into_iter().eq(0..distinct.len()), "each text is in one kind");
     }
 });
