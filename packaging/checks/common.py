@@ -103,8 +103,8 @@ def get(url: str, token: str = "") -> str:
         return str(response.read().decode())
 
 
-def wait_until_ready(url: str = LOCAL) -> None:
-    wait_for(f"{url}/ready", lambda: get(f"{url}/ready"))
+def wait_until_ready() -> None:
+    wait_for(f"{LOCAL}/ready", lambda: get(f"{LOCAL}/ready"))
 
 
 def lines_of(job: str) -> str:
@@ -117,16 +117,16 @@ def expect_stored(tailwater: Sequence[Word], job: str, url: str = LOCAL) -> None
     expect(found == lines_of(job), f"a query of {job} returns other lines than were pushed:\n{found[:300]}")
 
 
-def push_tail_query(tailwater: Sequence[Word], job: str, url: str = LOCAL) -> None:
+def push_tail_query(tailwater: Sequence[Word], job: str) -> None:
     """Pushes lines with the command `tailwater`. An open tail and a query must return them."""
     with tempfile.NamedTemporaryFile("r", encoding="utf-8") as tailed, open(tailed.name, "w") as output:
         # The tail may open before or after the push, because its history joins the live lines.
-        command = [*tailwater, "tail", "--addr", url, "--limit", "1000", "--output", "raw", "--quiet"]
+        command = [*tailwater, "tail", "--addr", LOCAL, "--limit", "1000", "--output", "raw", "--quiet"]
         with subprocess.Popen(
             [*command, f'{{job="{job}"}}'], stdin=subprocess.DEVNULL, stdout=output, env=ENVIRONMENT
         ) as tail:
             try:
-                run(*tailwater, "push", "--addr", url, "--label", f"job={job}", stdin=lines_of(job))
+                run(*tailwater, "push", "--addr", LOCAL, "--label", f"job={job}", stdin=lines_of(job))
                 wait_for(f"the tail of {job}", lambda: Path(tailed.name).read_bytes() == lines_of(job).encode())
             finally:
                 # nsenter passes on no signal, and an orphan would keep its container from ending.
@@ -135,4 +135,4 @@ def push_tail_query(tailwater: Sequence[Word], job: str, url: str = LOCAL) -> No
                     os.kill(int(child), signal.SIGTERM)
                 else:
                     tail.terminate()
-    expect_stored(tailwater, job, url)
+    expect_stored(tailwater, job)
