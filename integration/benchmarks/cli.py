@@ -8,6 +8,7 @@
   kinds     the templates of Loghub that `| new` finds
   rules     1,000 rules on a server under load
   spread    one query on several queriers, and the result cache
+  tails     the latency of a tail, beside VictoriaLogs and Loki
 """
 
 import argparse
@@ -27,6 +28,7 @@ MODULES = {
     "kinds": ".kinds",
     "rules": ".rules",
     "spread": ".spread",
+    "tails": ".tails",
 }
 
 

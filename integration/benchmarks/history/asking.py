@@ -74,11 +74,15 @@ def can_answer(product: Product, question: Question) -> bool:
     return product is Product.TAILWATER or question.logsql is not None
 
 
+def asked_period(question: Question, whole: Period) -> Period:
+    end = whole.end - question.margin_seconds
+    if question.last_seconds is not None:
+        return Period(end - question.last_seconds, end)
+    return Period(whole.start + question.margin_seconds, end)
+
+
 def logql_request(question: Question, period: Period) -> Request:
     parameters: dict[str, str | int] = {"query": question.logql}
-    period = Period(period.start + question.margin_seconds, period.end - question.margin_seconds)
-    if question.last_seconds is not None:
-        period = Period(period.end - question.last_seconds, period.end)
     bounds = {"start": period.start, "end": period.end}
     match question.shape:
         case Shape.TOTAL:
@@ -141,7 +145,8 @@ def column_share(stats: dict[str, Any]) -> float | None:
 def ask(server: Server, product: Product, question: Question, period: Period) -> Run:
     """The time runs from connecting to the last byte of the response."""
     speaks_logsql = product is Product.VICTORIALOGS
-    request = logsql_request(question, period) if speaks_logsql else logql_request(question, period)
+    asked = asked_period(question, period)
+    request = logsql_request(question, asked) if speaks_logsql else logql_request(question, asked)
     cpu_before = server.cpu_seconds()
     began = time.perf_counter()
     body = server.request(request.path, request.parameters)

@@ -3,7 +3,7 @@
   bench history generate CORPUS         writes the logs of an invented shop into the folder CORPUS
   bench history import CORPUS LOGS      writes a corpus from the folder LOGS, one service per file
   bench history run CORPUS SERVER…      asks with warm caches and local data
-  bench history bucket CORPUS SERVER…   asks Tailwater with cold caches and its blocks in S3
+  bench history bucket CORPUS SERVER…   asks new processes, with Tailwater's blocks in S3
   bench history month CORPUS SERVER…    does so with the questions for a corpus of many days
 
 A SERVER is tailwater=BINARY, victorialogs=BINARY or loki=BINARY. A suffix tells builds apart, as in
@@ -68,8 +68,8 @@ def compare(options: argparse.Namespace, data: Path) -> int:
     contenders: list[Contender] = options.servers
     if len({one.name for one in contenders}) < len(contenders):
         raise SystemExit("each server needs its own name, such as tailwater-old and tailwater-new")
-    if options.command != "run" and any(one.product is not Product.TAILWATER for one in contenders):
-        raise SystemExit(f"{options.command} measures only Tailwater")
+    if options.command != "run" and any(one.product is Product.LOKI for one in contenders):
+        raise SystemExit(f"{options.command} does not measure Loki")
     corpus = Corpus.open(options.corpus)
     if options.command == "month" and corpus.description.source == "files":
         raise SystemExit("month needs a generated corpus")

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from ..common.products import Contender, run_contender, store_folder
+from ..common.products import Contender, Product, run_contender, store_folder
 from ..common.s3 import make_s3_variables
 from ..common.servers import RequestError, Server, UnknownRouteError
 from .asking import Run, ask, can_answer
@@ -109,6 +109,26 @@ def wait_for_compactor(server: Server, max_seconds: float) -> None:
 
 
 def ask_cold(results: Results, corpus: Corpus, delay_seconds: float, question: Question) -> Run:
+    if results.contender.product is Product.TAILWATER:
+        run = ask_in_bucket(results, corpus, delay_seconds, question)
+    else:
+        run = ask_on_disk(results, corpus, question)
+
+    results.final_peak_mb = max(results.final_peak_mb or 0, run.peak_mib or 0)
+    if question.in_mean:
+        results.peak_mb = results.final_peak_mb
+    return run
+
+
+def ask_on_disk(results: Results, corpus: Corpus, question: Question) -> Run:
+    """VictoriaLogs cannot use a bucket, so it reads its files without any delay."""
+    with run_contender(results.contender, results.folder) as server:
+        server.settle(settle_seconds(corpus))
+        run = ask(server, results.contender.product, question, corpus.description.period)
+        return replace(run, peak_mib=server.peak_mib())
+
+
+def ask_in_bucket(results: Results, corpus: Corpus, delay_seconds: float, question: Question) -> Run:
     with (
         tempfile.TemporaryDirectory(prefix="bench-history-") as empty,
         serve_folder(store_folder(results.folder), delay_seconds) as bucket,
@@ -118,16 +138,13 @@ def ask_cold(results: Results, corpus: Corpus, delay_seconds: float, question: Q
         # The requests of the start do not belong to the question.
         bucket.take_traffic()
         run = ask(server, results.contender.product, question, corpus.description.period)
-        results.final_peak_mb = max(results.final_peak_mb or 0, server.peak_mib() or 0)
-        if question.in_mean:
-            results.peak_mb = results.final_peak_mb
         return replace(run, traffic=bucket.take_traffic(), peak_mib=server.peak_mib())
 
 
 def measure_cold(
     all_results: list[Results], corpus: Corpus, questions: list[Question], runs: int, delay_seconds: float
 ) -> None:
-    """Runs a new process for each run, with the server's blocks in a bucket."""
+    """Runs a new process for each run, with Tailwater's blocks in a bucket."""
     askers: list[Asker] = [functools.partial(ask_cold, results, corpus, delay_seconds) for results in all_results]
     for question in questions:
         ask_in_turn(question, list(zip(all_results, askers, strict=True)), runs, warm_ups=0)

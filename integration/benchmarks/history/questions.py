@@ -74,19 +74,25 @@ def month_questions(corpus: Description) -> list[Question]:
     first_screen = f"{by_service} (count_over_time({PAGE_SELECTOR} [{page_step}s] offset 1ns))"
     volume = f"sum by (level, detected_level) (count_over_time({ALL} | drop __error__ [30m]))"
     questions = [
-        Question("one trace ID", Shape.LINES, f'{ALL} |= "{trace}"', None),
+        Question("one trace ID", Shape.LINES, f'{ALL} |= "{trace}"', f'{JSON} trace_id:="{trace}"'),
         Question("one trace ID by field", Shape.LINES, f'{JSON} | json | trace_id="{trace}"', None),
-        Question("absent word", Shape.LINES, f'{ALL} |= "{ABSENT_WORD}"', None),
+        Question("absent word", Shape.LINES, f'{ALL} |= "{ABSENT_WORD}"', f"{ALL} {ABSENT_WORD}"),
         Question("page: counts", Shape.CHART, first_screen, None, step_seconds=page_step),
         Question("page: list of errors", Shape.MESSAGES, f"{PAGE_SELECTOR} {PAGE_ERRORS}", None),
         Question("new errors", Shape.LINES, f"{PAGE_SELECTOR} {PAGE_ERRORS} | new 7d", None, last_seconds=3600),
         Question("Grafana's volume chart", Shape.CHART, volume, None, step_seconds=1800),
         Question("totals by service", Shape.TOTAL, f"{by_service} (count_over_time({ALL}{whole}))", None),
+        Question(
+            "totals by app",
+            Shape.TOTAL,
+            f"sum by (app) (count_over_time({ALL}{whole}))",
+            f"{ALL} | stats by (app) count() v",
+        ),
         Question("labels", Shape.LOOK_UP, ALL, None, route="labels"),
         Question("values of a label", Shape.LOOK_UP, ALL, None, route="label/pod/values"),
         Question("series", Shape.LOOK_UP, ALL, None, route="series"),
         Question("volumes", Shape.LOOK_UP, PAGE_SELECTOR, None, route="index/volume"),
-        Question("newest lines of a service", Shape.LINES, '{app="cart-json"}', None),
+        Question("newest lines of a service", Shape.LINES, '{app="cart-json"}', '{app="cart-json"}'),
     ]
     return [replace(question, margin_seconds=MONTH_MARGIN_SECONDS) for question in questions]
 
