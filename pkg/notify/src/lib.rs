@@ -18,6 +18,8 @@ mod request;
 pub mod settings;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 pub use message::{Alert, RuleName, STALE, Sample};
 pub use notifier::{DestinationsOf, Notifier, OutboxConfig};
+pub use witness::{Firing, Subject, Witness};

@@ -20,7 +20,7 @@ use crate::receiver::ReceiverQueue;
 use crate::remote_write::SampleQueue;
 use crate::request::Url;
 use crate::settings::{Destinations, Origin};
-use crate::{Alert, RuleName, Sample};
+use crate::{Alert, RuleName, Sample, Witness};
 
 /// Returns the current destinations of a tenant. It is asked often, and must be cheap.
 pub type DestinationsOf = Arc<dyn Fn(&TenantId) -> Arc<Destinations> + Send + Sync>;
@@ -63,6 +63,7 @@ impl Notifier {
             destinations,
             discovery: Arc::new(Discovery::new(resolver, metrics.discovery_failures.clone())),
             outbox: outbox.folder.map(|folder| Arc::new(Outbox::new(folder, metrics.outbox_failures.clone()))),
+            witness: Arc::default(),
             closing: watch::Sender::new(None),
             runtime: Handle::current(),
         });
@@ -77,6 +78,11 @@ impl Notifier {
             remote_write: Dispatchers::start(&context, &metrics),
             context,
         })
+    }
+
+    /// Has messages to receivers checked before they leave. Only the first call counts.
+    pub fn set_witness(&self, witness: Box<dyn Witness>) {
+        self.context.witness.get_or_init(|| witness);
     }
 
     /// Queues alerts for all Alertmanagers, and for the receivers that match. It never waits.

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::discovery::Discovery;
 use crate::request::{Failure, Request};
 use crate::settings::Destinations;
+use crate::witness::{Firing, Subject};
 
 /// The size of one queue's content, above which the oldest is dropped.
 pub(crate) const MAX_QUEUE_BYTES: usize = 16 << 20;
@@ -94,6 +95,17 @@ pub(crate) trait Queue: Default + Send + 'static {
 
     /// Begins the request that is due.
     fn begin(&mut self, route: &Self::Route, is_closing: bool, now: Now) -> Option<Request>;
+
+    /// The subject of the request that has begun, if another member may have outdated it.
+    fn subject(&self, _route: &Self::Route) -> Option<Subject> {
+        None
+    }
+
+    /// Gives that request up if it has one of these firings, and returns true then. The next one
+    /// lacks them.
+    fn retract(&mut self, _route: &Self::Route, _past: &[Firing], _now: Now) -> bool {
+        false
+    }
 
     fn finish(&mut self, failure: Option<&Failure>, now: Now) -> Settled;
 

@@ -15,6 +15,7 @@ use tailwater_visibility::Scope;
 use tokio::sync::{Semaphore, watch};
 
 use crate::definitions::{Definitions, GroupId, Namespaces, RuleStore, Source, TenantRules};
+use crate::group::SavedStates;
 use crate::members::{Call, Report};
 use crate::metrics::Metrics;
 use crate::mutes::Mutes;
@@ -67,6 +68,10 @@ impl Ruler {
     /// Creates a ruler that has read nothing.
     #[must_use]
     pub fn new(config: Config, store: RuleStore, environment: Environment, registry: &mut Registry) -> Arc<Self> {
+        if environment.peers.is_some() {
+            environment.notifier.set_witness(Box::new(SavedStates::new(environment.objects.clone())));
+        }
+
         let max_state_requests = if environment.objects.is_local() { MAX_THREADS } else { MAX_BUCKET_REQUESTS };
         Arc::new(Self {
             config,

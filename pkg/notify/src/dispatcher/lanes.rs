@@ -21,6 +21,7 @@ use crate::outbox::Content;
 use crate::queue::{Now, Queue};
 use crate::request::{Connection, Failure, Request};
 use crate::settings::Destinations;
+use crate::witness::{Firing, Subject};
 
 const ORPHAN_LIFE: Duration = Duration::from_secs(300);
 /// The time for which a loss, or a failure that is not retried, counts as a problem.
@@ -113,6 +114,7 @@ impl<Q: Queue> Lane<Q> {
 pub(super) struct Attempt {
     pub(super) lane: u64,
     pub(super) request: Request,
+    pub(super) subject: Option<Subject>,
     pub(super) connection: Option<Connection>,
 }
 
@@ -283,10 +285,23 @@ impl<Q: Queue> Lanes<Q> {
             {
                 lane.is_sending = true;
                 let connection = lane.connection.take().map(|(connection, _)| connection);
-                attempts.push(Attempt { lane: lane.id, request, connection });
+                attempts.push(Attempt { lane: lane.id, request, subject: lane.queue.subject(route), connection });
             }
         }
         attempts
+    }
+
+    /// See [`Queue::retract`].
+    pub(super) fn retract(&mut self, id: u64, past: &[Firing], now: Now) -> bool {
+        let Some(lane) = self.lanes.values_mut().find(|lane| lane.id == id) else { return false };
+        if !lane.route.as_ref().is_some_and(|route| lane.queue.retract(route, past, now)) {
+            return false;
+        }
+
+        lane.is_sending = false;
+        self.is_changed = true;
+        self.count_waiting();
+        true
     }
 
     pub(super) fn finish(&mut self, id: u64, result: Result<Connection, Failure>, is_closing: bool, now: Now) {

@@ -4,7 +4,7 @@ mod lanes;
 mod task;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tailwater_model::TenantId;
@@ -20,6 +20,7 @@ use crate::discovery::Discovery;
 use crate::metrics::{KindMetrics, Loss, Metrics};
 use crate::outbox::{Content, Outbox};
 use crate::queue::{Now, Queue};
+use crate::witness::Witness;
 
 /// The parts that all dispatchers of a kind use.
 #[derive(Clone)]
@@ -27,6 +28,7 @@ pub(crate) struct Context {
     pub(crate) destinations: DestinationsOf,
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) outbox: Option<Arc<Outbox>>,
+    pub(crate) witness: Arc<OnceLock<Box<dyn Witness>>>,
     /// The deadline, once the server stops.
     pub(crate) closing: watch::Sender<Option<Instant>>,
     pub(crate) runtime: Handle,

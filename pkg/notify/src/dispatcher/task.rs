@@ -31,11 +31,29 @@ struct Written {
     bytes: Option<usize>,
 }
 
+/// The end of a request.
+struct Answer {
+    lane: u64,
+    result: Result<Connection, Failure>,
+}
+
+/// Makes a request, unless the witness shows that it is outdated.
+async fn send<Q: Queue>(attempt: Attempt, shared: Arc<Shared<Q>>, context: Arc<Context>) -> Option<Answer> {
+    let Attempt { lane, request, subject, connection } = attempt;
+    if let Some((witness, subject)) = context.witness.get().zip(subject) {
+        let past = witness.past_firings(subject).await;
+        if shared.lanes.lock().retract(lane, &past, Now::read()) {
+            return None;
+        }
+    }
+    Some(Answer { lane, result: request.send(connection).await })
+}
+
 pub(super) struct Task<Q: Queue> {
     tenant: TenantId,
     shared: Arc<Shared<Q>>,
     context: Arc<Context>,
-    requests: JoinSet<(u64, Result<Connection, Failure>)>,
+    requests: JoinSet<Option<Answer>>,
     writes: JoinSet<Written>,
     /// True if there may be a file, or the report of a failed write.
     has_file: bool,
@@ -72,8 +90,10 @@ impl<Q: Queue> Task<Q> {
             let Some(wake_time) = self.step(deadline) else { break };
 
             tokio::select! {
-                Some(Ok((lane, result))) = self.requests.join_next() => {
-                    shared.lanes.lock().finish(lane, result, deadline.is_some(), Now::read());
+                Some(Ok(answer)) = self.requests.join_next() => {
+                    if let Some(Answer { lane, result }) = answer {
+                        shared.lanes.lock().finish(lane, result, deadline.is_some(), Now::read());
+                    }
                 }
                 Some(Ok(written)) = self.writes.join_next() => self.note(&written),
                 () = shared.pushed.notified() => {}
@@ -101,8 +121,8 @@ impl<Q: Queue> Task<Q> {
             return None;
         }
 
-        for Attempt { lane, request, connection } in lanes.begin(deadline.is_some(), now) {
-            self.requests.spawn(async move { (lane, request.send(connection).await) });
+        for attempt in lanes.begin(deadline.is_some(), now) {
+            self.requests.spawn(send(attempt, Arc::clone(&shared), Arc::clone(&self.context)));
         }
         let request_time = lanes.due(deadline.is_some(), now);
         let write_time = self.keep_saved(&mut lanes, now);
@@ -168,7 +188,7 @@ impl<Q: Queue> Task<Q> {
     async fn close(mut self) {
         self.requests.abort_all();
         while let Some(ended) = self.requests.join_next().await {
-            if let Ok((lane, result)) = ended {
+            if let Ok(Some(Answer { lane, result })) = ended {
                 self.shared.lanes.lock().finish(lane, result, true, Now::read());
             }
         }

@@ -12,7 +12,7 @@
 mod slack;
 mod webhook;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::queue::{
 };
 use crate::request::{Failure, Request};
 use crate::settings::{Destinations, Origin, Receiver, ReceiverKind};
-use crate::{Alert, RuleName};
+use crate::{Alert, Firing, RuleName, Subject};
 
 /// Most alerts that a receiver remembers, told ones included.
 const MAX_ALERTS: usize = 10_000;
@@ -47,6 +47,11 @@ pub(crate) struct Route {
 impl Route {
     fn receiver(&self) -> &Receiver {
         &self.all.receivers[self.index]
+    }
+
+    fn key_of(&self, firing: &Firing) -> Key {
+        let labels = with_external_labels(&firing.labels, &self.all);
+        Key { fingerprint: fingerprint(&labels), starts_at: firing.starts_at.nanos() }
     }
 
     fn wants(&self, labels: &Pairs, is_alone: bool) -> bool {
@@ -448,6 +453,30 @@ impl Queue for ReceiverQueue {
             request = request.with_tenant(&route.tenant);
         }
         Some(Request { is_receiver: true, ..request })
+    }
+
+    fn subject(&self, route: &Route) -> Option<Subject> {
+        let (rule, _) = self.current.as_ref().filter(|(_, alerts)| alerts.iter().any(|sent| !sent.is_resolved))?;
+        Some(Subject { tenant: route.tenant.clone(), rule: rule.clone(), receiver: route.receiver().name.clone() })
+    }
+
+    fn retract(&mut self, route: &Route, past: &[Firing], now: Now) -> bool {
+        let keys: BTreeSet<Key> = past.iter().map(|firing| route.key_of(firing)).collect();
+        let outdated =
+            self.current.take_if(|(_, alerts)| alerts.iter().any(|sent| !sent.is_resolved && keys.contains(&sent.key)));
+        let Some((rule, _)) = outdated else { return false };
+
+        if let Some(group) = self.groups.get_mut(&rule) {
+            for key in keys {
+                if let Some(entry) = group.remove(key).filter(|entry| entry.is_resolved) {
+                    group.insert(Entry { is_told: true, ..entry });
+                }
+            }
+            group.news_time = Some(now.instant);
+            group.settle();
+        }
+        self.remove_empty_groups();
+        true
     }
 
     fn finish(&mut self, failure: Option<&Failure>, now: Now) -> Settled {

@@ -5,6 +5,7 @@ mod outbox;
 mod receiver;
 mod remote_write;
 mod slack;
+mod witness;
 
 use std::collections::VecDeque;
 use std::path::Path;

@@ -274,6 +274,13 @@ fn path_of(id: &GroupId) -> String {
     format!("{RULE_STATES_FOLDER}/{}/{:032x}.json", tenant_folder(&id.tenant), id.digest())
 }
 
+/// Returns the state of a group as it was saved, if this release can read it.
+pub(super) async fn read_saved(objects: &Objects, id: &GroupId) -> Result<Option<GroupState>, Error> {
+    let Some((content, _)) = objects.get(&path_of(id)).await? else { return Ok(None) };
+    let document = serde_json::from_slice::<Document<GroupState>>(&content).ok();
+    Ok(document.filter(|document| document.version <= VERSION).map(|document| document.state))
+}
+
 /// Returns the groups that have a state, except the known ones. After a failure it returns fewer.
 pub(crate) async fn find_saved(ruler: Arc<Ruler>, known: BTreeSet<GroupId>) -> Vec<GroupId> {
     let objects = &ruler.environment.objects;

@@ -6,7 +6,8 @@
 //! * A new state of an alert is sent before it is saved, and the saved state says what the
 //!   receivers have yet to get. A crash can thus repeat a notification, but cannot lose it.
 //! * In a cluster, the saved state is read before such a sending. A member that was paused thus
-//!   does not repeat what another has sent meanwhile.
+//!   does not repeat what another has sent meanwhile. The `witness` reads it again when the
+//!   message leaves.
 //! * The group goes on while the store is away.
 
 mod context;
@@ -22,6 +23,7 @@ mod recheck;
 mod rule;
 mod state;
 mod templates;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,6 +42,7 @@ pub(crate) use self::lease::find_saved;
 use self::recheck::KnownDeletes;
 use self::rule::RuleRun;
 use self::state::{GroupState, RuleState};
+pub(crate) use self::witness::SavedStates;
 use crate::Ruler;
 use crate::definitions::GroupId;
 use crate::status::{GroupStatus, format_time};

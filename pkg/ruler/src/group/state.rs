@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
+use tailwater_notify::Firing;
 use tailwater_rules::alerts::{Alert, Alerts, State, stored};
 use tailwater_rules::{Pairs, Rule, RuleGroup, RuleKind};
 
@@ -38,6 +39,26 @@ impl GroupState {
         let known = self.rules.remove(index);
         let is_edited = !known.expr.is_empty() && known.expr != other.expr;
         Some(RuleState { expr: other.expr.clone(), is_edited, ..known })
+    }
+
+    /// Returns the firings of the rules of a name that a receiver has got, and that have ended.
+    pub(super) fn past_firings(&self, name: &str, receiver: &str) -> Vec<Firing> {
+        let mut past = Vec::new();
+        if !self.receivers.contains_key(receiver) {
+            return past;
+        }
+
+        for rule in self.rules.iter().filter(|rule| rule.name == name) {
+            let lacks_since = rule.undelivered_to(receiver);
+            for alert in rule.all_alerts().filter(|alert| alert.state() == State::Resolved && alert.sent_at.is_some()) {
+                if let Some(starts_at) = alert.fired_at
+                    && lacks_since.is_none_or(|since| starts_at < since)
+                {
+                    past.push(Firing { labels: alert.instance.labels.clone(), starts_at });
+                }
+            }
+        }
+        past
     }
 
     /// Prepares to repeat what the process that has saved this state may not have delivered.
@@ -185,6 +206,12 @@ impl RuleState {
         std::mem::replace(&mut self.lagging, lagging) != self.lagging
     }
 
+    /// Returns the time of the earliest change that a receiver may lack. A state that names no
+    /// receiver speaks for all.
+    fn undelivered_to(&self, receiver: &str) -> Option<Timestamp> {
+        if self.lagging.is_empty() { self.undelivered_since } else { self.lagging.get(receiver).map(|since| since.0) }
+    }
+
     pub(super) fn all_alerts(&self) -> impl Iterator<Item = &Alert> {
         self.alerts.iter().chain(self.failure.iter())
     }
@@ -326,6 +353,31 @@ mod tests {
 
         turn(&mut rule, 30, false);
         assert_eq!(repeats.lagging(&rule.alerts.take_due(at(30), RESEND, false)[0].alert), None);
+    }
+
+    #[test]
+    fn firing_is_past_once_it_is_delivered_and_its_end_is_sent() {
+        let receivers = ["team", "slow", "broken"].map(|name| (name.to_owned(), Pairs::new())).into();
+        let rules = vec![RuleState { name: "Errors".to_owned(), ..RuleState::default() }];
+        let mut state = GroupState { receivers, rules, ..GroupState::default() };
+        turn(&mut state.rules[0], 10, true);
+        state.rules[0].alerts.take_due(at(10), RESEND, false);
+        assert_eq!(state.past_firings("Errors", "team"), []);
+        turn(&mut state.rules[0], 20, false);
+        assert_eq!(state.past_firings("Errors", "team"), []);
+
+        state.rules[0].alerts.take_due(at(20), RESEND, false);
+        state.rules[0].set_lagging([("broken".to_owned(), at(10)), ("slow".to_owned(), at(20))].into());
+        let mut saved = reloaded(&state);
+        for receiver in ["team", "slow"] {
+            assert_eq!(saved.past_firings("Errors", receiver), [Firing { labels: Pairs::new(), starts_at: at(10) }]);
+        }
+        for (rule, receiver) in [("Errors", "broken"), ("Errors", "added"), ("Other", "team")] {
+            assert_eq!(saved.past_firings(rule, receiver), [], "{rule} {receiver}");
+        }
+
+        saved.rules[0].lagging.clear();
+        assert_eq!(saved.past_firings("Errors", "team"), []);
     }
 
     #[test]
