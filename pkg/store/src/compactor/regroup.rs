@@ -1,9 +1,9 @@
 //! Rewrite of blocks of any version as blocks of version 2.
 //!
 //! The writer sorts each stripe itself, so the inputs need no exact merge. Their pages and row
-//! groups are taken by service and time, each input in its own order. Stripes that are large, lose
-//! no entry and have current levels are copied as they are, so most lines are split into columns
-//! only once.
+//! groups are taken by service and time, each input in its own order. Stripes that are large and
+//! lose no entry stay whole. With current levels they are copied, so most lines are split into
+//! columns only once.
 //!
 //! Invariants:
 //! * Retained entries are unchanged: line, metadata, timestamp, position and log. Omitted entries
@@ -121,9 +121,13 @@ impl Regroup {
             && is_worth_copying(loaded, &self.options.block)
             && keeps_all(loaded, &mut self.filter)
             && let Some(group) = loaded.groups.first()
-            && !loaded.stripe.has_outdated_levels(group)?
         {
-            writer.copy(loaded)?;
+            if loaded.stripe.has_outdated_levels(group)? {
+                writer.renew(loaded)?;
+            } else {
+                writer.copy(loaded)?;
+            }
+
             let table = &loaded.stripe.streams;
             for totals in (0..table.len()).map(|stream| table.totals(stream)) {
                 written.lines += u64::from(totals.lines);

@@ -11,7 +11,7 @@ use tailwater_model::{Labels, LogId};
 
 use super::service_of;
 use crate::block::{BlockOptions, Entry};
-use crate::entries::EntryPosition;
+use crate::entries::{Entries, EntryPosition};
 use crate::group::{MAX_ROWS, Row, StreamTotals};
 
 /// Size of the lines and metadata of a group that is aimed at, in bytes. A query that rebuilds a
@@ -104,6 +104,18 @@ impl StripeBuffer {
             let factor = options.stripe_bytes / self.text.len();
             self.text.reserve_exact(options.stripe_bytes - self.text.len());
             self.entries.reserve_exact(self.entries.len() * factor);
+        }
+    }
+
+    pub(super) fn push_all(&mut self, log: LogId, entries: &Entries) {
+        for run in &entries.runs {
+            let stream = self.stream(&run.stream.labels);
+            for (span, position) in entries.entries(run).iter().zip(entries.positions(run)) {
+                let metadata = entries.metadata(span);
+                let entry =
+                    Entry { timestamp: span.timestamp, line: entries.line(span), metadata: &metadata, position };
+                self.push(stream, log, &entry);
+            }
         }
     }
 

@@ -3,8 +3,8 @@
 //! Invariants:
 //! * Entries may come in any order. The closer it is to that of services, the fewer groups they
 //!   share.
-//! * Memory: the compressed output, one stripe of [`BlockOptions::stripe_bytes`], and what
-//!   [`super::repeats`] remembers.
+//! * Memory: the compressed output, one stripe of [`BlockOptions::stripe_bytes`], the one that is
+//!   being renewed, and what [`super::repeats`] remembers.
 
 use std::ops::Range;
 
@@ -19,7 +19,7 @@ use crate::Error;
 use crate::block::frame::{self, PartWriter};
 use crate::block::trailer;
 use crate::block::{BlockOptions, BlockSummary, BlockVersion, BuiltBlock, Entry, Section, SectionSizes};
-use crate::group::{EncodedGroup, GroupEncoder, GroupInfo, Part, Row, StreamTable};
+use crate::group::{EncodedGroup, GroupEncoder, GroupInfo, LogEntries, Part, Row, StreamTable};
 
 /// Maximum size of line and metadata of an entry. With it, the offsets in a stripe fit into 32
 /// bits.
@@ -186,6 +186,27 @@ impl StripedWriter {
         self.parts.push(parts.clone());
         self.headers.extend_from_slice(headers);
         self.tables.extend_from_slice(table);
+        Ok(())
+    }
+
+    /// Encodes the entries of another block's stripe anew, as one stripe. Neighbours in a block
+    /// may be far apart in time, so mixing them would double the stripes that a query reads.
+    ///
+    /// # Errors
+    /// As [`StripedWriter::copy`].
+    pub(crate) fn renew(&mut self, loaded: LoadedStripe<'_>) -> Result<(), Error> {
+        let unfinished = std::mem::take(&mut self.buffer);
+        for group in loaded.groups {
+            // Pushes must not wait for a whole stripe.
+            std::thread::yield_now();
+            for LogEntries { log, entries } in loaded.stripe.entries(group)? {
+                self.buffer.reserve(&self.options);
+                self.buffer.push_all(log, &entries);
+            }
+        }
+
+        self.finish_stripe()?;
+        self.buffer = unfinished;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use tailwater_model::Seq;
 
 use super::{Line, build, build_with, joined, memory, read};
-use crate::block::{BlockFooter, BlockOptions, BlockVersion, SequentialReader};
+use crate::block::{BlockFooter, BlockOptions, BlockVersion, SequentialReader, StripedWriter};
 use crate::compactor::rewrite::{Dropped, Rewrite, RewriteFilter, RewriteOptions};
 use crate::deletes::{DeleteFilter, DeleteRequest, Deletion, RequestStatus};
 use crate::group::GroupInfo;
@@ -222,6 +222,25 @@ async fn large_stripes_are_copied_unless_they_lose_lines() {
     kept.retain(|line| line.app != "b" || line.index != 7);
     assert_eq!((found, dropped.lines), (kept, 1));
     assert_eq!(groups_of(&written[0]).iter().filter(|group| group.rows == 40).count(), 2);
+}
+
+#[tokio::test]
+async fn renewed_stripes_are_neither_split_nor_joined() {
+    let lines = [full_stripe("a", 1, |n| format!("n={n}")), full_stripe("b", 2, |n| format!("n={n}"))];
+    let objects = memory();
+    for stripe_bytes in [1000, 1 << 20] {
+        let mut writer = StripedWriter::new(BlockOptions { stripe_bytes, ..BlockOptions::default() });
+        for stripe in &lines {
+            objects.put("old.blk", vec![one_group(stripe)]).await.unwrap();
+            let mut old = SequentialReader::open(&objects, "old.blk").await.unwrap();
+            writer.renew(old.stripe_from(0).await.unwrap().unwrap()).unwrap();
+        }
+
+        let written = joined(&writer.finish().unwrap());
+        let Ok(BlockFooter::Stripes(footer)) = BlockFooter::of_object(&written) else { panic!("another version") };
+        assert_eq!(footer.stripes.len(), 2);
+        assert_eq!(read(&written), lines.concat());
+    }
 }
 
 #[tokio::test]
