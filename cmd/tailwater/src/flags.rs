@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use jiff::tz::TimeZone;
 use tailwater_client::{DEFAULT_URL, Endpoint, EndpointOptions, SettingNames, TlsOptions};
 use tailwater_model::Timestamp;
@@ -214,6 +214,16 @@ impl OutputArgs {
     pub(crate) fn zone(&self) -> TimeZone {
         self.zone.get()
     }
+}
+
+/// Formats of a list that the server sends as one document.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum TableFormat {
+    /// Aligned columns; in a pipe separated by tabs
+    #[default]
+    Table,
+    /// The server's JSON document
+    Json,
 }
 
 #[cfg(test)]

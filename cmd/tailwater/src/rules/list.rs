@@ -2,7 +2,7 @@
 
 use std::io::{self, Write as _};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use serde_json::Value;
 use tailwater_model::selector_text;
 use tailwater_terminal::report::print_warning;
@@ -13,7 +13,7 @@ use tailwater_terminal::{Screen, print_status};
 use super::api::Api;
 use super::print_json;
 use crate::error::Error;
-use crate::flags::ServerArgs;
+use crate::flags::{ServerArgs, TableFormat};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -45,18 +45,9 @@ pub(super) struct ListArgs {
     alerts: bool,
     /// Format of the list
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
-    output: ListFormat,
+    output: TableFormat,
     #[command(flatten)]
     server: ServerArgs,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-enum ListFormat {
-    /// Aligned columns; in a pipe separated by tabs
-    #[default]
-    Table,
-    /// The server's JSON document, with rules and alerts
-    Json,
 }
 
 pub(super) async fn run(args: &ListArgs) -> Result<(), Error> {
@@ -66,7 +57,7 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Error> {
         print_warning(screen, text(problem));
     }
 
-    if args.output == ListFormat::Json {
+    if args.output == TableFormat::Json {
         return Ok(print_json(&status)?);
     }
 

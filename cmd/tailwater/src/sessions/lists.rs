@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use clap::ValueEnum;
 use serde_json::Value;
 use tailwater_model::format::{format_bytes, format_count};
 use tailwater_terminal::table::Align::{Left, Right};
@@ -11,15 +10,7 @@ use tailwater_terminal::{escape, print_status};
 
 use super::text;
 use crate::error::Error;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum ListFormat {
-    /// Aligned columns; in a pipe separated by tabs
-    #[default]
-    Table,
-    /// The server's JSON document
-    Json,
-}
+use crate::flags::TableFormat;
 
 const SESSION_COLUMNS: [(&str, Align); 9] = [
     ("ID", Left),
@@ -70,17 +61,17 @@ fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn print(answer: &Value, format: ListFormat, table: &TextTable, if_empty: &str) -> Result<(), Error> {
+fn print(answer: &Value, format: TableFormat, table: &TextTable, if_empty: &str) -> Result<(), Error> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     match format {
-        ListFormat::Json => writeln!(out, "{}", escape::json_document(&answer.to_string()))?,
-        ListFormat::Table if answer["total"] == 0 => print_status(if_empty),
-        ListFormat::Table => table.write(&mut out, io::stdout().is_terminal())?,
+        TableFormat::Json => writeln!(out, "{}", escape::json_document(&answer.to_string()))?,
+        TableFormat::Table if answer["total"] == 0 => print_status(if_empty),
+        TableFormat::Table => table.write(&mut out, io::stdout().is_terminal())?,
     }
     Ok(out.flush()?)
 }
 
-pub(super) fn sessions(answer: &Value, format: ListFormat) -> Result<(), Error> {
+pub(super) fn sessions(answer: &Value, format: TableFormat) -> Result<(), Error> {
     let mut table = TextTable::new(&SESSION_COLUMNS);
     for session in items(&answer["sessions"]) {
         let first =
@@ -101,7 +92,7 @@ pub(super) fn sessions(answer: &Value, format: ListFormat) -> Result<(), Error> 
     print(answer, format, &table, "No session runs. `tailwater sessions start AGENT` starts one.")
 }
 
-pub(super) fn agents(answer: &Value, format: ListFormat) -> Result<(), Error> {
+pub(super) fn agents(answer: &Value, format: TableFormat) -> Result<(), Error> {
     let mut table = TextTable::new(&AGENT_COLUMNS);
     for agent in items(&answer["agents"]) {
         let rates = items(&agent["rates"]);

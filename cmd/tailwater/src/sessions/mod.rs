@@ -13,9 +13,8 @@ use tailwater_model::parse::parse_duration;
 use tailwater_terminal::signals::stop_on_signal;
 use tailwater_terminal::{escape, print_status};
 
-use self::lists::ListFormat;
 use crate::error::Error;
-use crate::flags::{OutputArgs, ServerArgs};
+use crate::flags::{OutputArgs, ServerArgs, TableFormat};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -49,13 +48,13 @@ enum Action {
         all: bool,
         /// Format of the list
         #[arg(long, short, value_enum, default_value_t)]
-        output: ListFormat,
+        output: TableFormat,
     },
     /// List the agents with their rates
     Agents {
         /// Format of the list
         #[arg(long, short, value_enum, default_value_t)]
-        output: ListFormat,
+        output: TableFormat,
     },
     /// Start a session and print its lines; Ctrl-C stops it
     Start(Box<StartArgs>),
@@ -145,7 +144,7 @@ impl StartArgs {
 pub(crate) async fn run(args: SessionsArgs) -> Result<(), Error> {
     let mut api = Api { http: HttpClient::new(Arc::new(args.server.endpoint()?)) };
 
-    match args.action.unwrap_or(Action::List { all: false, output: ListFormat::default() }) {
+    match args.action.unwrap_or(Action::List { all: false, output: TableFormat::default() }) {
         Action::List { all, output } => {
             let answer = api.get("/api/v1/stream/sessions", &[("all", &all.to_string())]).await?;
             lists::sessions(&answer, output)

@@ -5,7 +5,7 @@ mod apply;
 
 use std::io::{self, Write as _};
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use tailwater_terminal::table::Align::{Left, Right};
 use tailwater_terminal::table::{Align, TextTable};
 use tailwater_terminal::{Screen, escape, print_status};
@@ -13,7 +13,7 @@ use tailwater_views::{Listed, Listing, SavedView, file};
 
 use self::api::Api;
 use crate::error::Error;
-use crate::flags::ServerArgs;
+use crate::flags::{ServerArgs, TableFormat};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -72,21 +72,9 @@ enum Action {
 struct ListArgs {
     /// Format of the list
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
-    output: ListFormat,
-    /// The same as --output json
-    #[arg(long, conflicts_with = "output")]
-    json: bool,
+    output: TableFormat,
     #[command(flatten)]
     server: ServerArgs,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-enum ListFormat {
-    /// Aligned columns; in a pipe separated by tabs
-    #[default]
-    Table,
-    /// The server's JSON document
-    Json,
 }
 
 /// Runs the command.
@@ -111,7 +99,7 @@ pub(crate) async fn run(args: ViewsArgs) -> Result<(), Error> {
 async fn list(args: &ListArgs) -> Result<(), Error> {
     let listing = Api::new(&args.server)?.list().await?;
     let mut out = io::stdout().lock();
-    if args.json || args.output == ListFormat::Json {
+    if args.output == TableFormat::Json {
         let document = serde_json::to_string(&listing).expect("plain data is always JSON");
         return Ok(writeln!(out, "{}", escape::json_document(&document))?);
     }
