@@ -82,7 +82,21 @@ impl Sink {
     /// # Panics
     /// If there is none.
     pub async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        Self::start_on(SocketAddr::from(([127, 0, 0, 1], 0))).await
+    }
+
+    /// Starts one on an address, as soon as no other test uses that.
+    ///
+    /// # Panics
+    /// After [`crate::DEADLINE`].
+    pub async fn start_on(addr: SocketAddr) -> Self {
+        let mut listener = None;
+        eventually(&format!("{addr} to be free"), async || {
+            listener = TcpListener::bind(addr).await.ok();
+            listener.is_some()
+        })
+        .await;
+        let listener = listener.expect("the address was free");
         let addr = listener.local_addr().expect("the socket is bound");
         let received = Arc::<Mutex<Received>>::default();
 
@@ -105,9 +119,15 @@ impl Sink {
     /// Returns the JSON bodies that were posted to a path.
     #[must_use]
     pub fn bodies(&self, path: &str) -> Vec<Value> {
+        self.raw_bodies(path).iter().map(|body| serde_json::from_slice(body).unwrap_or_default()).collect()
+    }
+
+    /// Returns the bodies that were posted to a path.
+    #[must_use]
+    pub fn raw_bodies(&self, path: &str) -> Vec<Bytes> {
         let received = self.received.lock();
         let posts = received.posts.iter().filter(|(other, _)| other == path);
-        posts.map(|(_, body)| serde_json::from_slice(body).unwrap_or_default()).collect()
+        posts.map(|(_, body)| body.clone()).collect()
     }
 
     /// Returns the alerts of a rule in all messages to a webhook at `/hook`.

@@ -169,6 +169,23 @@ impl Tail {
         within("a line", next).await
     }
 
+    /// Returns the next line of a streaming session.
+    ///
+    /// # Panics
+    /// If none arrives in time, or any other message comes first.
+    pub async fn log_message(&mut self) -> Value {
+        let next = async {
+            loop {
+                match self.event().await {
+                    TailEvent::Frame(message) if message["type"] == "log" => return message,
+                    TailEvent::Ping(_) => {}
+                    other => panic!("not a line: {other:?}"),
+                }
+            }
+        };
+        within("a line", next).await
+    }
+
     /// Reads frames until at least `count` lines have arrived. Call [`Self::lines_within`] next to
     /// check that no more follow.
     ///

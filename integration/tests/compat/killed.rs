@@ -4,8 +4,8 @@ use tailwater_integration::ServerConfig;
 use tailwater_integration::fixtures::{settings, unpack};
 
 use crate::{
-    FIRST_RELEASE, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_queries, assert_tokens, fixture_of, flush,
-    push,
+    FIRST_RELEASE, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_queries, assert_tokens,
+    fixture_of, flush, push,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -16,6 +16,11 @@ async fn killed_release_leaves_a_readable_folder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_fbbe21d_leaves_a_readable_folder() {
     assert_folder_is_readable(LAST_WITH_VERSION_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_52df84b4_leaves_a_readable_folder() {
+    assert_folder_is_readable(FIRST_WITH_VERSION_2).await;
 }
 
 async fn assert_folder_is_readable(release: &str) {

@@ -9,15 +9,19 @@ mod cluster;
 mod killed;
 mod moved;
 mod newer;
+mod readers;
 mod released;
+mod rules;
+mod senders;
 mod stopped;
+mod stores;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tailwater_integration::client::QueryLine;
 use tailwater_integration::fixtures::{
-    ALL, StoredToken, TENANTS, assert_same_lines, batch, batch_lines, folder, line_id, query,
+    ALL, Machine, StoredToken, TENANTS, assert_same_lines, batch, batch_lines, folder, line_id, query,
 };
 use tailwater_integration::server::command;
 use tailwater_integration::tail::{TailLine, lines};
@@ -34,6 +38,14 @@ const FIRST_RELEASE: &str = "6cd5e8d";
 
 /// The last release that knows only blocks of version 1.
 const LAST_WITH_VERSION_1: &str = "fbbe21d";
+
+/// The first release with blocks of version 2, rules, marks and imports.
+const FIRST_WITH_VERSION_2: &str = "52df84b4";
+
+/// Unpacks an archive of that release.
+fn machine(name: &str) -> Machine {
+    Machine::unpack(&fixture_of(FIRST_WITH_VERSION_2, name))
+}
 
 /// Folder of a fixture of the first release.
 fn fixture(name: &str) -> PathBuf {

@@ -8,8 +8,8 @@ use tailwater_integration::fixtures::{
 use tailwater_integration::{Server, ServerConfig, client};
 
 use crate::{
-    FIRST_RELEASE, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_blocks, assert_queries, assert_tokens,
-    fixture_of, push,
+    FIRST_RELEASE, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_blocks, assert_queries,
+    assert_tokens, fixture_of, push,
 };
 
 /// Lines that the executed request has left in blocks.
@@ -44,6 +44,11 @@ async fn stopped_release_leaves_blocks_and_delete_requests() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopped_fbbe21d_leaves_blocks_and_delete_requests() {
     assert_blocks_and_delete_requests(LAST_WITH_VERSION_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_52df84b4_leaves_blocks_and_delete_requests() {
+    assert_blocks_and_delete_requests(FIRST_WITH_VERSION_2).await;
 }
 
 async fn assert_blocks_and_delete_requests(release: &str) {

@@ -1,6 +1,11 @@
 //! Writes data folders with a release: `make-fixtures FOLDER`, with the release in `TAILWATER_BIN`.
-//! `integration/fixtures/make` calls it. `integration/fixtures/6cd5e8d/README.md` describes the
-//! folders.
+//! `integration/fixtures/make` calls it. The `README.md` of each release in `integration/fixtures`
+//! describes the folders.
+
+mod readers;
+mod rules;
+mod senders;
+mod stores;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,6 +17,7 @@ use tailwater_integration::fixtures::{
     cluster_settings, line_id, pack, query, settings, settings_with_resume_secret,
 };
 use tailwater_integration::s3::S3Server;
+use tailwater_integration::server::command;
 use tailwater_integration::tail::lines;
 use tailwater_integration::{Client, ServerConfig, Tail, client, eventually};
 
@@ -22,6 +28,23 @@ async fn main() {
     write_killed(&folder.join("killed")).await;
     write_stopped(&folder.join("stopped")).await;
     write_cluster(&folder.join("cluster")).await;
+
+    // The releases before rules lack most of what follows.
+    let help = command(["rules", "--help"]).output().await.expect("the release can be run");
+    if !help.status.success() {
+        return;
+    }
+    rules::write_rules(&folder.join("rules")).await;
+    readers::write_marks(&folder.join("marks")).await;
+    readers::write_access(&folder.join("access")).await;
+    readers::write_capture(&folder.join("capture")).await;
+    senders::write_agent(&folder.join("agent")).await;
+    senders::write_stream(&folder.join("stream")).await;
+    senders::write_import(&folder.join("import")).await;
+    stores::write_backup(&folder.join("backup")).await;
+    stores::write_loss(&folder.join("loss")).await;
+    stores::write_large_day(&folder.join("large-day")).await;
+    stores::write_partitions(&folder.join("partitions")).await;
 }
 
 /// Writes the folder of a killed server. Batch 0 is in blocks, the others are only in the

@@ -1,0 +1,138 @@
+//! Stores with earlier levels, partitions, a backup and a loss.
+
+use tailwater_integration::client::QueryLine;
+use tailwater_integration::cluster::Settings;
+use tailwater_integration::fixtures::scenes::{
+    LARGE_DAY_LINES, PARTITIONED_LINES, large_day_line, level_settings, partitioned_line, partitions, random_id,
+};
+use tailwater_integration::fixtures::{
+    ALL, DELETE_TENANT, END, Machine, START, assert_same_lines, batch_lines, batch_of, count_errors, query, settings,
+    stop,
+};
+use tailwater_integration::read::{RangeQuery, metric};
+use tailwater_integration::{Client, Server, eventually};
+
+use crate::{assert_batches_in_blocks, assert_queries, flush, machine, push};
+
+/// Lets the compactor work, and delete replaced blocks, at once.
+fn eager(settings: Settings) -> Settings {
+    settings.set("compactor", "compaction_interval: 100ms").set("compactor", "retention_delete_delay: 1s")
+}
+
+async fn assert_lines(when: &str, client: &Client, query: &str, expected: impl IntoIterator<Item = QueryLine>) {
+    let query = RangeQuery { query, start: START, end: END, limit: 5_000, forward: true };
+    let result = query.read(client).await.unwrap();
+    assert!(result.warnings.is_empty(), "{when}: {:?}", result.warnings);
+    assert_same_lines(when, result.lines, Vec::from_iter(expected));
+}
+
+async fn assert_large_day(when: &str, client: &Client) {
+    let all = format!("{ALL} | drop detected_level");
+    assert_lines(when, client, &all, (0..LARGE_DAY_LINES).map(large_day_line)).await;
+
+    let search = format!("{ALL} |= `{}` | drop detected_level", random_id(2 * 4_711));
+    assert_lines(when, client, &search, [large_day_line(4_711)]).await;
+    assert_eq!(count_errors(client).await.0, LARGE_DAY_LINES / 2, "{when}");
+}
+
+#[tokio::test]
+async fn large_day_keeps_its_lines_with_new_levels_and_derived_data() {
+    let machine = machine("large-day");
+    let released_blocks = machine.files("data/store", ".blk");
+    assert_eq!(machine.notes["errors"], LARGE_DAY_LINES / 4);
+
+    let unchanged = level_settings().set("storage", "block_version: 1").set("storage", "derived_data: false");
+    let server = machine.start(&unchanged).await;
+    assert_large_day("as released", &server.client()).await;
+    stop(server).await;
+
+    let server = machine.start(&eager(level_settings())).await;
+    let client = server.client();
+    eventually("the blocks to be replaced", async || !released_blocks.iter().any(|block| block.exists())).await;
+    eventually("the summary to answer", async || count_errors(&client).await.1 > 0).await;
+    eventually("the index to answer", async || {
+        query(&client, &format!("{ALL} |= `deadlock`")).await;
+        metric(&client, "tailwater_history_keys_skipped_lines_total").await > Some(0.0)
+    })
+    .await;
+
+    assert_large_day("rewritten", &client).await;
+    stop(server).await;
+    machine.run("storage check").await;
+}
+
+#[tokio::test]
+async fn partitions_are_read_extended_and_compacted() {
+    let machine = machine("partitions");
+    machine.run("storage check").await;
+
+    // A removed block is deleted only if its time of removal is in the past.
+    let Some(server) = machine.start_back_then(&settings()).await else { return };
+    let client = server.client();
+    assert_lines("opened", &client, ALL, (0..PARTITIONED_LINES).map(partitioned_line)).await;
+    client.push_ok(&batch_of([partitioned_line(PARTITIONED_LINES)])).await;
+    flush(&server).await;
+    stop(server).await;
+    assert!(partitions(&machine).len() > 1);
+
+    let Some(server) = machine.start_back_then(&eager(settings())).await else { return };
+    eventually("the day to need no partitions", async || partitions(&machine).is_empty()).await;
+    assert_lines("compacted", &server.client(), ALL, (0..=PARTITIONED_LINES).map(partitioned_line)).await;
+    stop(server).await;
+    machine.run("storage check").await;
+}
+
+/// Replaces the data folder by the backup, and checks its batches and its delete request.
+async fn restore(machine: &Machine, batches: u32) -> Server {
+    machine.remove("data");
+    machine.run("storage restore backup").await;
+    let server = machine.start(&settings()).await;
+    assert_queries("restored", &server, batches).await;
+
+    let mut visible = batch_lines(DELETE_TENANT, [0]);
+    visible.retain(|line| !line.line.contains("phone="));
+    assert_lines("restored", &server.tenant(DELETE_TENANT), ALL, visible).await;
+    server
+}
+
+#[tokio::test]
+async fn backup_is_restored_and_continued_from_the_restored_store() {
+    let machine = machine("backup");
+    machine.run("storage restore --dry-run backup").await;
+
+    let server = restore(&machine, 2).await;
+    push(&server, 2).await;
+    machine.run(&format!("storage backup backup --addr {}", server.url())).await;
+    stop(server).await;
+
+    machine.run("storage restore backup --data-dir second").await;
+    assert_batches_in_blocks("continued", &machine.project.path("second"), 3).await;
+}
+
+#[tokio::test]
+async fn upgraded_server_continues_its_backup() {
+    let machine = machine("backup");
+    let released_blocks = machine.files("backup", ".blk");
+
+    let server = machine.start(&settings()).await;
+    push(&server, 3).await;
+    machine.run(&format!("storage backup backup --addr {}", server.url())).await;
+    stop(server).await;
+    assert!(!released_blocks.is_empty() && released_blocks.iter().all(|block| block.exists()));
+
+    restore(&machine, 4).await;
+}
+
+#[tokio::test]
+async fn recorded_loss_warns_until_it_is_accepted() {
+    let machine = machine("loss");
+    let server = machine.start(&settings()).await;
+    let client = server.tenant("blue");
+
+    let (_, warnings) = query(&client, ALL).await;
+    assert!(warnings.iter().any(|warning| warning.contains("lost")), "{warnings:?}");
+    assert_lines("another tenant", &server.tenant("green"), ALL, []).await;
+
+    assert_eq!(server.client().send("DELETE", "/losses", &[], "").await.status, 200);
+    assert_lines("accepted", &client, ALL, batch_lines("blue", [0, 2])).await;
+}
