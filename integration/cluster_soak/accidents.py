@@ -31,9 +31,11 @@ STOPS = (signal.SIGTERM, signal.SIGKILL)
 
 
 class Accidents(Faults):
-    def __init__(self, cluster: Cluster, choices: random.Random, ledgers: list[Ledger]) -> None:
+    def __init__(self, cluster: Cluster, choices: random.Random, live: list[Ledger], imported: Ledger) -> None:
         super().__init__(cluster, INGESTER, choices)
-        self._ledgers = ledgers
+        self._ledgers = [*live, imported]
+        self._live = live
+        """Only their manifests are sure to change between two flushes."""
         self._bucket = Bucket(cluster.variables)
         # The number of questions depends on timing, and must not change the faults of a seed.
         self._asker = Asker(cluster, random.Random(choices.random()))
@@ -107,10 +109,10 @@ class Accidents(Faults):
         await self._visit_store(store, member)
 
     async def lost_manifest(self, member: Member) -> None:
-        await self._replace_manifests(self._choices.choice(self._ledgers), {}, member)
+        await self._replace_manifests(self._choices.choice(self._live), {}, member)
 
     async def old_manifest(self, member: Member) -> None:
-        ledger = self._choices.choice(self._ledgers)
+        ledger = self._choices.choice(self._live)
         await self._flush_all()
         copies = {key: await self._bucket.read(key) for key in await self._manifests(ledger)}
         await self._rest()

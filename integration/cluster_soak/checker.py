@@ -8,13 +8,13 @@
 
 import itertools
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from benchmarks.common.pushes import NANOS
 
-from .ledger import STREAMS_PER_PUSH, Ledger, Selection
+from .ledger import LINE_SPACING, STREAMS_PER_PUSH, Ledger, Selection
 
 TURN = 5 * NANOS
 """Interval and offset of all rules, and the window of the recording rule."""
@@ -143,10 +143,10 @@ class Bounds:
         self._pushed: Counter[Point] = Counter()
         self._copies: Counter[Point] = Counter()
 
-    def add(self, point: Point, *, is_owed: bool, copies: int) -> None:
-        self._owed[point] += is_owed
-        self._pushed[point] += 1
-        self._copies[point] += copies
+    def add(self, point: Point, lines: int, *, is_owed: bool, copies: int) -> None:
+        self._owed[point] += lines * is_owed
+        self._pushed[point] += lines
+        self._copies[point] += lines * copies
 
     def judge(self, counts: Mapping[Point, float]) -> Verdict:
         verdict = Verdict()
@@ -170,27 +170,43 @@ def window_end(timestamp: int, step: int) -> int:
     return -(-timestamp // step) * step
 
 
+def runs(ledger: Ledger, numbers: range, step: int) -> Iterator[tuple[range, int]]:
+    """Yields the lines that share a push and a window, with the end of that window.
+
+    Going through millions of single lines would hold up the load for seconds.
+    """
+    while numbers:
+        first = numbers[0]
+        timestamp = ledger.timestamp(first)
+        end = window_end(timestamp, step)
+        stop = min(numbers.stop, ledger.push(first).numbers.stop, first + (end - timestamp) // LINE_SPACING + 1)
+        run = range(first, stop, numbers.step)
+        yield run, end
+        numbers = numbers[len(run) :]
+
+
 def judge_counts(
     ledger: Ledger, question: Question, counts: Mapping[Point, float], *, step: int, is_complete: bool, is_flushed: bool
 ) -> Verdict:
     """Judges lines per stream and step. Once all lines are in blocks, no repeat is excused."""
     bounds = Bounds()
-    for number in question.selection.among(ledger.between(question.start, question.end)):
-        push = ledger.push(number)
-        point = Point(ledger.stream(number), window_end(ledger.timestamp(number), step))
+    for run, end in runs(ledger, question.selection.among(ledger.between(question.start, question.end)), step):
+        push = ledger.push(run[0])
         is_owed = is_complete and push.is_acknowledged_before(question.asked_at)
-        bounds.add(point, is_owed=is_owed, copies=1 if is_flushed else push.copies)
+        copies = 1 if is_flushed else push.copies
+        for index, number in enumerate(run[:STREAMS_PER_PUSH]):
+            lines = len(run[index::STREAMS_PER_PUSH])
+            bounds.add(Point(ledger.stream(number), end), lines, is_owed=is_owed, copies=copies)
     return bounds.judge(counts)
 
 
 def judge_samples(ledger: Ledger, samples: Mapping[Point, float]) -> Verdict:
     """Judges the recorded lines per turn. A line that came after its turn may be missing."""
     bounds = Bounds()
-    for number in ledger.numbers:
-        push = ledger.push(number)
-        end = window_end(ledger.timestamp(number), TURN)
+    for run, end in runs(ledger, ledger.numbers, TURN):
+        push = ledger.push(run[0])
         is_owed = push.is_acknowledged_before(end + TURN) and ledger.is_audited(end)
-        bounds.add(Point("", end), is_owed=is_owed, copies=push.copies)
+        bounds.add(Point("", end), len(run), is_owed=is_owed, copies=push.copies)
     return bounds.judge(samples)
 
 

@@ -1,34 +1,36 @@
-"""Kills, pauses, adds and removes the members of a cluster under load, and checks its tails, queries
-and rules against the acknowledged lines. It also causes the accidents of operators, with folders,
-names, stores and manifests, and makes members sick. It fails if a line is lost without a warning, or
-repeated.
+"""Kills, pauses, adds and removes the members of a cluster under load, and checks its tails, queries,
+rules and imports against the acknowledged lines. It also causes the accidents of operators, with
+folders, names, stores and manifests, and makes members sick. It fails if a line is lost without a
+warning, or repeated, and if the memory, threads or open files of a member grow in its second half.
 
 It needs Linux, Python 3.11 with `websockets`, MinIO and Prometheus. All processes are on loopback.
 Sick members also need root, iproute2, iptables, e2fsprogs and libfaketime.
-A run that fails keeps its folder, with the logs of the members and a journal of all requests.
+A run that fails keeps its folder, with the logs and resources of the members and a journal of all
+requests.
 """
 
 import argparse
 import asyncio
 import itertools
 import json
+import math
 import os
 import random
 import shutil
 import signal
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common.processes import find_program
+from benchmarks.common.processes import find_program, read_status
 from benchmarks.common.s3 import run_minio
 from benchmarks.common.servers import LOOPBACK
 
-from . import machine
+from . import imports, machine
 from .accidents import ACCIDENTS
 from .faults import FAULTS, Faults
 from .ledger import Ledger, Selection
@@ -36,6 +38,7 @@ from .members import INGESTER, QUERIER, Cluster, StuckError
 from .pushes import Sender
 from .queries import Asker
 from .report import Report
+from .resources import Resources, disk_bytes
 from .rules import Rules
 from .sickness import SICKNESSES, Sicknesses
 from .tails import Tail, open_short_tails
@@ -54,9 +57,15 @@ BASE_RATE = 10
 PEAK_RATE = 500
 WAVE_SECONDS = 900
 
+# Spared members warm up from this share of the run until its half. Shorter runs leave too little time.
+SPARED_FROM = 1 / 3
+MINUTES_FOR_GROWTH = 60
+
 WARM_UP_SECONDS = 10
 PROGRESS_SECONDS = 30
 ABSENCE_SECONDS = 90
+# The last fault and the final check may take this many times `--patience`.
+OVERTIME_FACTOR = 8
 
 # Flushes, merges, slices and orphaned logs are rare at this load with the defaults.
 SETTINGS: dict[str, object] = {
@@ -67,6 +76,10 @@ SETTINGS: dict[str, object] = {
     "ingester.orphan_after": "15s",
     "limits_config.max_query_series": 100_000,
     "querier.slice_lines": 20_000,
+    # A cache that is still filling looks like a leak.
+    "ingester.log_memory_mb": 2,
+    "querier.result_cache_mb": 1,
+    "storage.cache_mb": 2,
 }
 
 
@@ -93,7 +106,7 @@ def read_corpus(file: Path | None) -> list[str]:
 
 
 class Soak:
-    def __init__(self, cluster: Cluster, rules: Rules, options: argparse.Namespace) -> None:
+    def __init__(self, stack: ExitStack, cluster: Cluster, rules: Rules, options: argparse.Namespace) -> None:
         corpus = read_corpus(options.corpus)
         self._ledgers = [Ledger(tenant, corpus) for tenant in TENANTS]
         self._cluster = cluster
@@ -101,6 +114,11 @@ class Soak:
         self._rules = rules
         self._options = options
         self._began = 0.0
+        self._seconds: float = options.minutes * 60
+        self._resources = Resources(cluster, self._progress)
+        self._imported = Ledger(imports.TENANT, corpus, imports.age_of_history())
+        self._importer = imports.Importer(cluster, self._imported, self._choices("imports"))
+        self._importer.start_source(stack)
 
     async def run(self) -> None:
         # Requests to a paused member keep their threads, and must not hold up the others.
@@ -108,13 +126,31 @@ class Soak:
         await self._start()
 
         async with asyncio.TaskGroup() as tasks:
-            watches = [tasks.create_task(self._cluster.watch()), tasks.create_task(self._print_progress())]
+            watches = list(map(tasks.create_task, [self._cluster.watch(), self._print_progress(), self._end_overdue()]))
             tails = await self._open_tails()
             resources = await self._load()
+            print(f"\n{resources}\n\n{self._cluster.resources('at the end')}\n", flush=True)
+            if self._options.growth:
+                print(f"{self._resources.judge()}\n", flush=True)
             await self._check_everything(tails)
             for watch in watches:
                 watch.cancel()
-        print(f"\n{resources}\n\n{self._cluster.resources('at the end')}")
+
+    async def _end_overdue(self) -> None:
+        await asyncio.sleep(self._seconds + OVERTIME_FACTOR * self._cluster.patience)
+        for task in asyncio.all_tasks():
+            self._report.note(repr(task))
+        raise StuckError("it is overdue; the journal has the tasks that still wait")
+
+    def _progress(self) -> float:
+        return (time.monotonic() - self._began) / self._seconds
+
+    async def _contain(self, name: str, part: Awaitable[None]) -> None:
+        """Lets the other parts of a long run come to their verdicts if one breaks."""
+        try:
+            await part
+        except Exception as error:  # noqa: BLE001
+            self._report.fail_with(f"{name} have ended early", error)
 
     def _choices(self, purpose: str) -> random.Random:
         return random.Random(f"{self._options.seed} {purpose}")
@@ -138,7 +174,9 @@ class Soak:
         return tails
 
     def _rate_of_large_tenant(self) -> float:
-        wave = min(WAVE_SECONDS, self._options.minutes * 60)
+        # The quarters whose resources are compared need the same load, and thus whole waves.
+        period = self._seconds / 4 if self._options.growth else self._seconds
+        wave = period / math.ceil(period / WAVE_SECONDS)
         phase = (time.monotonic() - self._began) / wave % 1
         return PEAK_RATE if 0.25 <= phase < 0.5 else BASE_RATE
 
@@ -153,37 +191,46 @@ class Soak:
                     sender = Sender(self._cluster, ledger, name, self._choices(f"sender {ledger.tenant} {name}"))
                     tasks.create_task(sender.run(rate, stop))
             for number in range(ASKERS):
-                tasks.create_task(Asker(self._cluster, self._choices(f"asker {number}")).run(self._ledgers, stop))
-            tasks.create_task(open_short_tails(self._cluster, self._ledgers, self._choices("short tails"), stop))
+                asker = Asker(self._cluster, self._choices(f"asker {number}"))
+                tasks.create_task(self._contain("queries", asker.run([*self._ledgers, self._imported], stop)))
+            parts = {
+                "short tails": open_short_tails(self._cluster, self._ledgers, self._choices("short tails"), stop),
+                "imports": self._importer.run(stop),
+                "samples of resources": self._resources.sample(),
+                "snapshots of resources": self._resources.take_snapshots(),
+            }
+            for name, part in parts.items():
+                tasks.create_task(self._contain(name, part))
 
             await asyncio.sleep(WARM_UP_SECONDS)
             resources = self._cluster.resources("at the start")
-            await asyncio.gather(*map(self._cause_faults, SIZES))
+            await asyncio.gather(*(self._contain(f"faults of {role}s", self._cause_faults(role)) for role in SIZES))
+            await asyncio.sleep(self._began + self._seconds - time.monotonic())
             stop.set()
         return resources
 
     async def _cause_faults(self, role: str) -> None:
-        deadline = self._began + self._options.minutes * 60
+        deadline = self._began + self._seconds
+        spare_from = self._began + self._seconds * SPARED_FROM if self._options.growth else math.inf
         chosen = self._options.faults
-        try:
-            if role == INGESTER:
-                of_ingesters = Sicknesses(self._cluster, self._choices(role), self._ledgers)
-                await of_ingesters.run({kind: KINDS[kind] for kind in chosen}, deadline)
-            else:
-                faults = Faults(self._cluster, role, self._choices(role))
-                await faults.run({kind: FAULTS[kind] for kind in chosen if kind in FAULTS}, deadline)
-        except StuckError as error:
-            self._report.fail(f"{error}; no further {role} fails")
+        if role == INGESTER:
+            of_ingesters = Sicknesses(self._cluster, self._choices(role), self._ledgers, self._imported)
+            await of_ingesters.run({kind: KINDS[kind] for kind in chosen}, spare_from, deadline)
+        else:
+            faults = Faults(self._cluster, role, self._choices(role))
+            await faults.run({kind: FAULTS[kind] for kind in chosen if kind in FAULTS}, spare_from, deadline)
 
     async def _check_everything(self, tails: list[Tail]) -> None:
         self._report.say("the load has ended; all lines are checked")
-        await asyncio.gather(*map(self._rules.finish, self._ledgers))
-        await asyncio.gather(*(tail.finish() for tail in tails))
+        began = time.monotonic()
+        await asyncio.gather(*(self._contain("rules", self._rules.finish(ledger)) for ledger in self._ledgers))
+        await asyncio.gather(*(self._contain("tails", tail.finish()) for tail in tails))
 
         for member in self._cluster.of_role(INGESTER):
             await self._cluster.flush(member)
         asker = Asker(self._cluster, self._choices("final queries"))
-        await asyncio.gather(*map(asker.read_everything, self._ledgers))
+        await asyncio.gather(*map(asker.read_everything, [*self._ledgers, self._imported]))
+        self._report.measure("time of the final check", time.monotonic() - began)
 
         # An answer with a warning proves little, so a cluster must not pass by always warning.
         for kind in ("log queries", "metric queries"):
@@ -206,7 +253,9 @@ class Soak:
 
             spread = ", ".join(f"{tenant} {count}" for tenant, count in ingesters.items())
             lines = self._report.counts["lines acknowledged"]
-            self._report.say(f"{lines:,} lines, {self._report.faults} faults found; ingesters per tenant: {spread}")
+            imported = self._report.counts["imports: lines"]
+            found = f"{self._report.faults} faults found"
+            self._report.say(f"{lines:,} lines, {imported:,} imported, {found}; ingesters per tenant: {spread}")
 
 
 def setting(text: str) -> tuple[str, str]:
@@ -231,12 +280,19 @@ def parse_options() -> argparse.Namespace:
         metavar="KEY=VALUE",
         help="a setting of all members; without a value, their default applies",
     )
+    parser.add_argument(
+        "--growth",
+        action=argparse.BooleanOptionalAction,
+        help=f"keeps some members alive, and judges their resources (default: from {MINUTES_FOR_GROWTH} minutes)",
+    )
     parser.add_argument("--patience", type=float, default=300, help="seconds to wait for anything (default: 300)")
     parser.add_argument("--keep", action="store_true", help="keeps the folder of a run that passes too")
     parser.add_argument("--minio", default=os.environ.get("TAILWATER_TEST_MINIO", "minio"), help="MinIO's program")
     parser.add_argument("--prometheus", default="prometheus", help="Prometheus' program")
 
     options = parser.parse_args()
+    if options.growth is None:
+        options.growth = options.minutes >= MINUTES_FOR_GROWTH
     for program in (options.binary.resolve(), options.minio, options.prometheus):
         if not shutil.which(program):
             parser.error(f"{program} is no program")
@@ -267,10 +323,9 @@ def main() -> int:
         cluster.config.write_text(json.dumps(nested(SETTINGS | rules.settings() | dict(options.set))))
 
         try:
-            asyncio.run(Soak(cluster, rules, options).run())
-        except* StuckError as errors:
-            for error in errors.exceptions:
-                report.fail(str(error))
+            asyncio.run(Soak(stack, cluster, rules, options).run())
+        except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001
+            report.fail_with("the run has ended early", error)
         cluster.report_panics()
 
     report.print_figures()
@@ -278,6 +333,8 @@ def main() -> int:
     seconds = time.monotonic() - began
     print(f"| cores of the checker | {(times.user + times.system) / seconds:.2f} |")
     print(f"| cores of the servers | {(times.children_user + times.children_system) / seconds:.2f} |")
+    print(f"| peak memory of the checker | {read_status(os.getpid())['VmHWM'] // 1024} MiB |")
+    print(f"| disk at the end | {disk_bytes(folder) >> 20} MiB |")
 
     if report.faults:
         print(f"\nFAILED with {report.faults} faults and the seed {options.seed}. All logs are in {folder}.")

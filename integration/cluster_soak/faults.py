@@ -3,6 +3,9 @@
 An acknowledged push is on two ingesters, so one ingester fails at a time, and the next only after
 the cluster has healed. Queriers keep no lines, and one of them fails at a time beside that.
 Each role draws its faults from a generator of its own, so the seed fixes their order and lengths.
+
+A process that lives for minutes shows no leak. From some time on, a few members are therefore spared
+the faults that would end them. The seed does not fix the fault with which that begins.
 """
 
 import asyncio
@@ -13,13 +16,18 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Self
 
-from .members import INGESTER, Cluster, Member, StuckError, request
+from .members import INGESTER, QUERIER, Cluster, Member, StuckError, request
 from .report import wait_until
 
 # Some outages end before the others notice them, and some outlast `ingester.orphan_after`.
 OUTAGE_SECONDS = (0.5, 3, 7, 12, 30)
 REST_SECONDS = (3, 15)
 FLUSHED = "all lines of this node are in blocks"
+
+SPARED_MEMBERS = {INGESTER: 2, QUERIER: 1}
+# All other kinds may end the member that they are given.
+ENDING_NONE = {"pause", "no-calls-in", "no-calls-out", "no-store", "thin-link"}
+ENDING_ALL = {"empty-store", "old-store", "lost-manifest", "old-manifest"}
 
 
 class Faults:
@@ -29,16 +37,37 @@ class Faults:
         self._role = role
         self._choices = choices
 
-    async def run(self, kinds: Mapping[str, Callable[[Self, Member], Awaitable[None]]], deadline: float) -> None:
-        """Goes through all kinds in a new order each time. A fault that has begun is completed."""
-        while kinds:
-            for kind in self._choices.sample(list(kinds), len(kinds)):
-                await self._rest()
-                async with self.turn_of(self._role):
-                    if time.monotonic() > deadline:
-                        return
-                    await kinds[kind](self, self._choices.choice(self._cluster.of_role(self._role)))
-                self._report.counts[f"faults of {self._role}s: {kind}"] += 1
+    async def run(
+        self, kinds: Mapping[str, Callable[[Self, Member], Awaitable[None]]], spare_from: float, deadline: float
+    ) -> None:
+        """Causes all kinds in turn, or only waits if there are none. A fault that has begun is completed."""
+        waiting: list[str] = []
+        is_sparing = False
+        while True:
+            waiting = waiting or self._choices.sample(list(kinds), len(kinds))
+            await self._rest()
+            async with self.turn_of(self._role):
+                if time.monotonic() > deadline:
+                    return
+                if time.monotonic() > spare_from and not is_sparing:
+                    is_sparing = True
+                    self._spare_oldest()
+                if is_sparing:
+                    waiting = [kind for kind in waiting if kind not in ENDING_ALL]
+                if waiting:
+                    kind = waiting.pop(0)
+                    await kinds[kind](self, self._choose_member(kind))
+                    self._report.counts[f"faults of {self._role}s: {kind}"] += 1
+
+    def _spare_oldest(self) -> None:
+        by_age = sorted(self._cluster.of_role(self._role), key=lambda member: member.started_at)
+        for member in by_age[: SPARED_MEMBERS[self._role]]:
+            member.is_spared = True
+            self._report.say(f"{member.name} is spared from now on")
+
+    def _choose_member(self, kind: str) -> Member:
+        members = self._cluster.of_role(self._role)
+        return self._choices.choice([member for member in members if kind in ENDING_NONE or not member.is_spared])
 
     def turn_of(self, role: str) -> asyncio.Lock:
         return self._cluster.turns[role]

@@ -10,6 +10,7 @@ Times are Unix nanoseconds.
 
 import bisect
 import re
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -53,18 +54,23 @@ class Selection:
 
 
 class Ledger:
-    def __init__(self, tenant: str, corpus: Sequence[str]) -> None:
+    def __init__(self, tenant: str, corpus: Sequence[str], age: int = 0) -> None:
         """No line of the corpus may contain `#`, which marks the numbers."""
         self.tenant = tenant
         self.pushes: list[Push] = []
         self.unaudited: list[range] = []
         """Times for which rules may have read a wrong manifest before its audit."""
         self._corpus = corpus
+        self._age = age
         self._push_of_line: list[Push] = []
 
     @property
     def numbers(self) -> range:
         return range(len(self._push_of_line))
+
+    def now(self) -> int:
+        """Returns the timestamp of a line that is added now."""
+        return time.time_ns() - self._age
 
     def add(self, lines: int, pod: str, now: int) -> Push:
         first = len(self._push_of_line)

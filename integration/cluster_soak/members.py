@@ -98,7 +98,6 @@ def free_ports() -> Iterator[int]:
 
 class Member:
     process: subprocess.Popen[bytes]
-    started_at: float
 
     def __init__(self, name: str, role: str, data: Path, ports: Iterator[int]) -> None:
         self.name = name
@@ -112,12 +111,19 @@ class Member:
         self.variables: dict[str, str] = {}
         self.grpc = f"{LOOPBACK}:{next(ports)}"
         self.gossip = f"{LOOPBACK}:{next(ports)}"
+        self.started_at = math.inf
+        self.is_spared = False
+        """True if no further fault may end its process."""
         self.up_until = -math.inf
         """Monotonic time at which the last fault began, or infinity since the member is ready."""
 
     @property
     def is_up(self) -> bool:
         return self.up_until == math.inf
+
+    @property
+    def is_running(self) -> bool:
+        return self.started_at != math.inf and self.process.poll() is None
 
     def spawn(self, command: list[str], environment: dict[str, str]) -> None:
         with self.log.open("ab") as log:
@@ -163,8 +169,8 @@ class Cluster:
         """True from an accident of the whole store until its remedy has worked."""
         self.turns = {INGESTER: asyncio.Lock(), QUERIER: asyncio.Lock()}
         """Held by the fault that may stop members of the role."""
-        self._binary = binary
-        self._folder = folder
+        self.binary = binary
+        self.folder = folder
         self._numbers = {INGESTER: itertools.count(), QUERIER: itertools.count()}
 
     def of_role(self, role: str) -> list[Member]:
@@ -178,7 +184,7 @@ class Cluster:
 
     def define(self, role: str, name: str | None = None, folder: str | None = None) -> Member:
         name = name or f"{role}-{next(self._numbers[role])}"
-        member = Member(name, role, self._folder / (folder or name), self.ports)
+        member = Member(name, role, self.folder / (folder or name), self.ports)
         self.members.append(member)
         return member
 
@@ -188,7 +194,7 @@ class Cluster:
         return member
 
     def launch(self, member: Member, store: str) -> None:
-        command = [str(self._binary), "serve", "--config", str(self.config), "--target", member.role]
+        command = [str(self.binary), "serve", "--config", str(self.config), "--target", member.role]
         command += ["--data-dir", str(member.data), "--http-listen", f"{LOOPBACK}:{member.port}"]
         command += ["--grpc-listen", member.grpc, "--gossip-listen", member.gossip]
         for other in self.members:
@@ -219,11 +225,11 @@ class Cluster:
         try:
             return await asyncio.to_thread(
                 subprocess.run,
-                [str(self._binary), *arguments],
+                [str(self.binary), *arguments],
                 capture_output=True,
                 text=True,
                 env=self._environment(self.store),
-                cwd=self._folder,
+                cwd=self.folder,
                 timeout=self.patience,
             )
         except subprocess.TimeoutExpired:
@@ -282,15 +288,16 @@ class Cluster:
             await asyncio.sleep(1)
 
     def report_panics(self) -> None:
-        for log in sorted(self._folder.glob("*.log")):
+        for log in sorted(self.folder.glob("*.log")):
             if panic := re.search(r".*panicked.*", log.read_text(errors="replace")):
                 self.report.fail(f"{log.name}: {panic[0]}")
 
     def resources(self, title: str) -> str:
         rows = [member.resources() for member in self.members if member.is_up]
-        return "\n".join([f"| {title} | age, s | memory, MiB | threads | open files |", "|---" * 5 + "|", *rows])
+        return "\n".join([f"| {title} | age, s | resident, MiB | threads | open files |", "|---" * 5 + "|", *rows])
 
     def close(self) -> None:
         for member in self.members:
-            member.process.kill()
-            member.process.wait()
+            if member.is_running:
+                member.process.kill()
+                member.process.wait()

@@ -55,14 +55,17 @@ class Asker:
 
         step = STEP_SECONDS[-1] * NANOS
         deadline = time.monotonic() + self._cluster.patience
-        while not await self._ask_counts(FINAL, ledger, Selection(), ledger.timestamp(0), time.time_ns(), step):
+        while not await self._ask_counts(FINAL, ledger, Selection(), ledger.timestamp(0), ledger.now(), step):
             if not await self._may_retry(deadline):
                 return
+
+    async def read_range(self, ledger: Ledger, start: int, end: int) -> None:
+        await self._ask_lines(ledger, Selection(), start, end, MAX_LIMIT, is_forward=True)
 
     async def count_everything(self, ledger: Ledger, member: Member | None = None) -> bool:
         """Returns true if the answer claims to be complete."""
         step = STEP_SECONDS[-1] * NANOS
-        return await self._ask_counts(PROBES, ledger, Selection(), ledger.timestamp(0), time.time_ns(), step, member)
+        return await self._ask_counts(PROBES, ledger, Selection(), ledger.timestamp(0), ledger.now(), step, member)
 
     async def is_warned(self, ledger: Ledger, member: Member, about: str) -> bool:
         """Looks only at the warnings of an answer, and does not judge its lines."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import TextIO
@@ -33,6 +34,12 @@ class Report:
             self.say(f"FAULT: {text}")
         else:
             self.note(f"FAULT: {text}")
+
+    def fail_with(self, what: str, error: BaseException) -> None:
+        self.note("".join(traceback.format_exception(error)))
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        self.fail(f"{what}: {type(error).__name__}: {error}")
 
     def add(self, kind: str, reader: str, verdict: Verdict) -> None:
         self.counts[f"{kind}: repeats of unanswered pushes"] += verdict.excused_repeats

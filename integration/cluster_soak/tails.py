@@ -42,10 +42,13 @@ class Tail:
         self._is_ending = True
         end = len(self._ledger.numbers)
         deadline = time.monotonic() + self._cluster.patience
-        while self._check.missing(end) and time.monotonic() < deadline and not self._task.done():
+        while (missing := self._check.missing(end)) and time.monotonic() < deadline and not self._task.done():
+            self._report.note(f"{self._name} waits for {len(missing)} lines, from {missing[0]} to {missing[-1]}")
             await asyncio.sleep(2)
 
-        self._task.cancel()
+        # Before Python 3.12, the client's `wait_for` drops a cancellation that comes with its result.
+        while self._task.cancel():
+            await asyncio.wait([self._task], timeout=1)
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
         self._report.counts["tails"] += 1

@@ -1,7 +1,8 @@
 """Shows that the checker finds each kind of fault, and excuses only what the manual allows."""
 
 import unittest
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Callable, Iterable
 
 from benchmarks.common.pushes import NANOS
 
@@ -16,7 +17,9 @@ from .checker import (
     judge_counts,
     judge_lines,
     judge_samples,
+    window_end,
 )
+from .growth import FILES, MEMORY, POOL, THREADS, Sample, judge_growth
 from .ledger import Ledger, Selection
 
 CORPUS = ["level=info msg=paid", '{"msg":"declined"}']
@@ -128,6 +131,16 @@ class Counts(Case):
         self.assert_fault(self.judge(105, 3), "1 counts that are too high")
         self.assert_fault(self.judge(105, 1, stream="other"), "1 counts that are too high")
 
+    def test_push_may_span_two_windows(self) -> None:
+        push = self.ledger.add(999, "wide", 120 * NANOS - 333_000)
+        push.acknowledged_at = 121 * NANOS
+        for selection in map(Selection, range(3)):
+            entries = self.entries(selection.among(self.ledger.numbers))
+            counts = Counter(Point(entry.stream, window_end(entry.timestamp, NANOS)) for entry in entries)
+            question = Question(selection, 0, 200 * NANOS, 200 * NANOS)
+            verdict = judge_counts(self.ledger, question, counts, step=NANOS, is_complete=True, is_flushed=True)
+            self.assertEqual(verdict, Verdict())
+
     def test_retry_counts_twice_only_until_it_is_flushed(self) -> None:
         self.assertEqual(self.judge(110, 4), Verdict(excused_repeats=2))
         self.assert_fault(self.judge(110, 5), "1 counts that are too high")
@@ -165,3 +178,31 @@ class Rules(Case):
         self.assert_fault(self.alerts(None), "1 alerts that were not resolved")
         self.assert_fault(self.alerts(None, 130), "1 alerts that were resolved while they had lines")
         self.assert_fault(self.alerts(None, 135, stream="other"), "1 alerts of streams that were not pushed")
+
+
+class Resources(unittest.TestCase):
+    """A run of 120 minutes, with a sample in each."""
+
+    def samples(self, resource: str, added: Callable[[int], float]) -> list[Sample]:
+        usual: dict[str, float] = {MEMORY: 60, POOL: 20, THREADS: 4, FILES: 40}
+        return [Sample(minute / 120, usual | {resource: usual[resource] + added(minute)}) for minute in range(121)]
+
+    def grown(self, resource: str, added: Callable[[int], float]) -> list[str]:
+        growths = judge_growth(self.samples(resource, added))
+        self.assertEqual(len(growths), 4)
+        return [growth.resource for growth in growths if not growth.is_flat]
+
+    def test_slow_leak_is_found_among_peaks(self) -> None:
+        self.assertEqual(self.grown(MEMORY, lambda minute: minute + 200 * (minute % 5 == 0)), [MEMORY])
+        self.assertEqual(self.grown(POOL, lambda minute: minute // 2), [POOL])
+        self.assertEqual(self.grown(THREADS, lambda minute: minute // 10), [THREADS])
+        self.assertEqual(self.grown(FILES, lambda minute: minute // 4), [FILES])
+
+    def test_warming_up_and_late_peaks_are_no_leak(self) -> None:
+        self.assertEqual(self.grown(MEMORY, lambda minute: 5 * min(minute, 60)), [])
+        self.assertEqual(self.grown(THREADS, lambda minute: 50 * (100 < minute < 110)), [])
+
+    def test_short_life_gets_no_verdict(self) -> None:
+        samples = self.samples(MEMORY, lambda _: 0)
+        self.assertEqual(judge_growth(samples[65:]), [])
+        self.assertEqual(judge_growth(samples[:115]), [])
