@@ -57,7 +57,7 @@ BASE_RATE = 10
 PEAK_RATE = 500
 WAVE_SECONDS = 900
 
-# Spared members warm up from this share of the run until its half. Shorter runs leave too little time.
+# Spared members warm up from this share of the run until its half. Short runs lack the time.
 SPARED_FROM = 1 / 3
 MINUTES_FOR_GROWTH = 60
 

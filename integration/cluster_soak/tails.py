@@ -46,9 +46,7 @@ class Tail:
             self._report.note(f"{self._name} waits for {len(missing)} lines, from {missing[0]} to {missing[-1]}")
             await asyncio.sleep(2)
 
-        # Before Python 3.12, the client's `wait_for` drops a cancellation that comes with its result.
-        while self._task.cancel():
-            await asyncio.wait([self._task], timeout=1)
+        self._task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
         self._report.counts["tails"] += 1

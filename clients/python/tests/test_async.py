@@ -4,10 +4,12 @@ import asyncio
 import functools
 import time
 from collections.abc import Callable, Coroutine
+from unittest import mock
 
 from support import IS_LONG, ServerCase, assert_judged_once, number_of, wait_for
 from tailwater import AsyncClient
 from tailwater._inbox import MAX_WAITING
+from tailwater._socket import Socket
 
 
 def with_client(test: Callable[["Async", AsyncClient], Coroutine[None, None, None]]) -> Callable[["Async"], None]:
@@ -39,6 +41,20 @@ class Async(ServerCase):
         [series] = await client.metrics(f"count_over_time({self.selector}[1h])", end=time.time_ns() + 10**11)
         assert series.values[-1][1] == 1500
         assert await client.agents() == []
+
+    @with_client
+    async def test_cancellation_that_comes_with_the_first_frame_holds(self, client: AsyncClient) -> None:
+        receive = Socket.receive
+
+        async def receive_and_cancel(socket: Socket) -> str | bytes:
+            frame = await receive(socket)
+            opening.cancel()
+            return frame
+
+        with mock.patch.object(Socket, "receive", receive_and_cancel):
+            opening = asyncio.ensure_future(client.tail(self.selector))
+            await asyncio.wait([opening])
+        assert opening.cancelled()
 
     @with_client
     async def test_c1_cuts_lose_and_repeat_nothing(self, client: AsyncClient) -> None:

@@ -97,6 +97,17 @@ class Socket:
         finally:
             self._watchdog.cancel()
 
+    async def receive_within(self, seconds: float) -> str | bytes:
+        """Before Python 3.12, `asyncio.wait_for` drops a cancellation that meets the result."""
+        receiving = asyncio.create_task(self.receive())
+        try:
+            await asyncio.wait([receiving], timeout=seconds)
+        finally:
+            was_waiting = receiving.cancel()
+        if was_waiting:
+            raise asyncio.TimeoutError
+        return receiving.result()
+
     def _check_silence(self) -> None:
         loop = self._connection.loop
         left = self._connection.last_received + self._silence - loop.time()

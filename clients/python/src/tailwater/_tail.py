@@ -39,7 +39,7 @@ class TailReader(Reader[Line]):
         endpoint = self._api.endpoint
         socket = await self._connect()
         try:
-            self._handle(await asyncio.wait_for(socket.receive(), endpoint.timeout))
+            self._handle(await socket.receive_within(endpoint.timeout))
         except BaseException as error:
             socket.abort()
             if isinstance(error, asyncio.TimeoutError):
