@@ -28,10 +28,11 @@ async fn events_arrive_unchanged() {
         FollowEvent::Idle { through: Seq::new(13), watermark: Timestamp(i64::MIN) },
     ];
     let mut sets = Vec::new();
-    for event in events {
+    let mut arrived = Vec::new();
+    for event in &events {
         test_server.log.events.send(event.clone()).unwrap();
         let got = next(&mut follow).await;
-        assert_eq!(format!("{got:?}"), format!("{event:?}"));
+        arrived.push(got.clone());
         if let FollowEvent::Lines(batch) = got {
             sets.extend(batch.lines.iter().map(|line| line.labels.clone()));
         }
@@ -46,6 +47,11 @@ async fn events_arrive_unchanged() {
     drop(follow);
     with_timeout(test_server.server).await.unwrap();
     assert_eq!((test_server.metrics.follows.get(), test_server.log.dropped.load(Relaxed)), (0, 1));
+
+    // This blocks the only thread for so long that an open connection could count as dead.
+    for (got, sent) in arrived.iter().zip(events) {
+        assert_eq!(format!("{got:?}"), format!("{sent:?}"));
+    }
 }
 
 #[tokio::test]
