@@ -1,4 +1,4 @@
-//! The messages of a comparison by [kind](tailwater_meaning::kind).
+//! The messages of a comparison by [kind].
 //!
 //! Invariant: kinds are made of the shapes of both sides, so a row counts the same lines in each.
 
