@@ -105,7 +105,9 @@ def logql_request(question: Question, period: Period) -> Request:
 
 
 def logsql_request(question: Question, period: Period) -> Request:
-    parameters: dict[str, str | int] = {"query": question.logsql or "", "start": period.start, "end": period.end}
+    # With an end in whole seconds, VictoriaLogs also counts the lines within that second.
+    end = time.strftime("%Y-%m-%dT%H:%M:%S.999999999Z", time.gmtime(period.end - 1))
+    parameters: dict[str, str | int] = {"query": question.logsql or "", "start": period.start, "end": end}
     if question.shape is Shape.LINES:
         parameters["limit"] = LINE_LIMIT
     return Request("/select/logsql/query", parameters)
