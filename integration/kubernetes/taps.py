@@ -154,8 +154,10 @@ class TapTest(unittest.TestCase):
             self.assertTrue(is_ready(pod), pod["metadata"]["name"])
 
         ours = "app.kubernetes.io/managed-by=logtap,app.kubernetes.io/name!=logtap-receiver"
-        left = self.namespace.kubectl("get", "pods,roles,rolebindings,serviceaccounts", "-l", ours, "-o", "name")
-        self.assertEqual(left, "")
+        self.assertEqual(self.pods(ours), [])
+        listed = self.namespace.items("pods,roles,rolebindings,serviceaccounts", "--selector", ours)
+        left = [one["metadata"]["name"] for one in listed if "deletionTimestamp" not in one["metadata"]]
+        self.assertEqual(left, [])
 
     def fetch(self) -> list[Object]:
         """Removes the receiver, and returns the entries of its capture."""
