@@ -16,7 +16,7 @@ pub(crate) use self::headers::fixed as in_fixed_header;
 pub use self::scale::Level;
 use self::words::Word;
 use crate::request::{self, level_of_status};
-use crate::scan::first_line;
+use crate::scan::{first_line, split_while};
 use crate::{colour, header, trace};
 
 /// Name of the label.
@@ -168,6 +168,11 @@ fn of_text(text: &[u8], is_simple: bool) -> Option<Level> {
 
 /// Returns the level of a header, after which a pair such as `level=debug` is part of the message.
 fn before_pair(text: &[u8]) -> Option<Level> {
+    // Most such lines are plain logfmt, which needs no search for words.
+    if has_only_pairs(text) {
+        return None;
+    }
+
     let word = in_header(text)?;
     let before = &text[..word.start];
     let is_in_pair =
@@ -176,6 +181,21 @@ fn before_pair(text: &[u8]) -> Option<Level> {
     let is_service =
         word.start == 0 && text[0].is_ascii_lowercase() && text[word.end..].trim_ascii_start().starts_with(b"|");
     (!is_in_pair && !is_service && memchr::memchr2(b'"', b'\n', before).is_none()).then_some(word.level)
+}
+
+/// Returns true if a text that ends with a key has nothing but pairs before its first quoted value.
+fn has_only_pairs(mut text: &[u8]) -> bool {
+    loop {
+        let (_key, rest) = split_while(text, |byte| byte.is_ascii_lowercase() || byte == b'_');
+        match rest {
+            [] | [b'=', b'"', ..] => return true,
+            [b'=', ..] => {}
+            _ => return false,
+        }
+
+        let Some(end) = memchr::memchr3(b' ', b'\t', b']', rest) else { return true };
+        text = &rest[end + 1..];
+    }
 }
 
 /// Returns the level of a text whose first line has no level word in its header.

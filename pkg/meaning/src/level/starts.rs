@@ -62,16 +62,21 @@ fn in_window(window: &[u8; WINDOW]) -> u32 {
 
     let before = shifted(0);
     let first = shifted(1);
+    let is_inside_word = lanes_within(small(before), b'a', b'z') | lanes_within(before, b'0', b'9');
+    let words = lanes_within(small(first), b'a', b'z') & !is_inside_word;
+    // Times and numbers fill whole chunks.
+    if words.to_bitmask() == 0 {
+        return 0;
+    }
+
     let second = shifted(2);
     let third = shifted(3);
     let mut starts = lanes_within(first, b'A', b'Z') & !lanes_within(second, b'a', b'z');
-    starts |= is(before, b'[') & lanes_within(small(first), b'a', b'z');
+    starts |= is(before, b'[');
     for [a, b, c] in PREFIXES {
         starts |= is(small(first), a) & is(small(second), b) & is(small(third), c);
     }
-
-    let is_inside_word = lanes_within(small(before), b'a', b'z') | lanes_within(before, b'0', b'9');
-    (starts & !is_inside_word).to_bitmask()
+    (starts & words).to_bitmask()
 }
 
 #[cfg(test)]
