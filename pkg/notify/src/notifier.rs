@@ -20,7 +20,7 @@ use crate::receiver::ReceiverQueue;
 use crate::remote_write::SampleQueue;
 use crate::request::Url;
 use crate::settings::{Destinations, Origin};
-use crate::{Alert, RuleName, Sample, Witness};
+use crate::{Alert, Firing, RuleName, Sample, Subject, Witness};
 
 /// Returns the current destinations of a tenant. It is asked often, and must be cheap.
 pub type DestinationsOf = Arc<dyn Fn(&TenantId) -> Arc<Destinations> + Send + Sync>;
@@ -145,6 +145,11 @@ impl Notifier {
     /// Stops telling receivers about a rule, because another member does.
     pub fn withdraw(&self, tenant: &TenantId, rule: &RuleName) {
         self.receivers.change(tenant, |queue| queue.withdraw(rule));
+    }
+
+    /// Takes firings that another member has told and ended out of the messages that wait.
+    pub fn forget_past(&self, Subject { tenant, rule, receiver }: &Subject, past: &[Firing]) {
+        self.receivers.change_one(tenant, receiver, |queue, route| queue.forget_waiting(route, rule, past));
     }
 
     /// The destinations that fail now, and recent losses. The texts have no secrets and no labels.

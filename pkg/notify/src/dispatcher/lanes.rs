@@ -245,6 +245,14 @@ impl<Q: Queue> Lanes<Q> {
         self.count_waiting();
     }
 
+    pub(super) fn change_one(&mut self, name: &str, change: impl FnOnce(&mut Q, &Q::Route)) {
+        if let Some(Lane { queue, route: Some(route), .. }) = self.lanes.get_mut(name) {
+            change(queue, route);
+            self.is_changed = true;
+            self.count_waiting();
+        }
+    }
+
     /// Removes the content, connections and problems whose time is over.
     pub(super) fn expire(&mut self, now: Now) {
         let is_older = |at: Instant, limit: Duration| now.instant.saturating_duration_since(at) > limit;

@@ -139,6 +139,13 @@ impl<Q: Queue> Dispatchers<Q> {
         shared.pushed.notify_one();
     }
 
+    /// Changes the queue of one destination.
+    pub(crate) fn change_one(&self, tenant: &TenantId, name: &str, change: impl FnOnce(&mut Q, &Q::Route)) {
+        let Some(shared) = self.running.lock().tenants.get(tenant).cloned() else { return };
+        shared.lanes.lock().change_one(name, change);
+        shared.pushed.notify_one();
+    }
+
     /// Refuses further pushes, and returns the tasks, which end when the context closes.
     pub(crate) fn stop(&self) -> JoinSet<()> {
         self.running.lock().tasks.take().unwrap_or_default()

@@ -249,6 +249,13 @@ impl Group {
         self.news < news
     }
 
+    /// Forgets a firing that another member has told. Its resolution is still told, if it has one.
+    fn forget_firing(&mut self, key: Key) {
+        if let Some(entry) = self.remove(key).filter(|entry| entry.is_resolved) {
+            self.insert(Entry { is_told: true, ..entry });
+        }
+    }
+
     /// Plans a message. News that is sure to wait is saved at once, because no rule repeats it.
     fn schedule(&mut self, wait: Duration, now: Now) {
         self.news_time.get_or_insert(now.after(wait));
@@ -353,6 +360,21 @@ impl ReceiverQueue {
     /// Forgets the alerts of a rule.
     pub(crate) fn withdraw(&mut self, rule: &RuleName) {
         self.groups.remove(rule);
+    }
+
+    /// Forgets those of these firings that wait. One that is told or under way stays, so that its
+    /// resolution follows it.
+    pub(crate) fn forget_waiting(&mut self, route: &Route, rule: &RuleName, past: &[Firing]) {
+        let is_under_way = self.current.as_ref().is_some_and(|(current, _)| current == rule);
+        let Some(group) = self.groups.get_mut(rule).filter(|_group| !is_under_way) else { return };
+
+        for key in past.iter().map(|firing| route.key_of(firing)) {
+            if group.entries.get(&key).is_some_and(|entry| !entry.is_told) {
+                group.forget_firing(key);
+            }
+        }
+        group.settle();
+        self.remove_empty_groups();
     }
 
     fn remove_empty_groups(&mut self) {
@@ -468,9 +490,7 @@ impl Queue for ReceiverQueue {
 
         if let Some(group) = self.groups.get_mut(&rule) {
             for key in keys {
-                if let Some(entry) = group.remove(key).filter(|entry| entry.is_resolved) {
-                    group.insert(Entry { is_told: true, ..entry });
-                }
+                group.forget_firing(key);
             }
             group.news_time = Some(now.instant);
             group.settle();

@@ -44,3 +44,23 @@ async fn resolution_of_a_past_firing_is_still_told() {
 async fn later_firing_of_the_same_labels_is_told() {
     assert_eq!(last_messages([Alert { starts_at: START.saturating_add(HOUR), ..firing("over") }]).await, ["+over"]);
 }
+
+#[tokio::test]
+async fn forgotten_firing_is_neither_lagging_nor_told() {
+    let mock = Mock::start(200).await;
+    let mut all = to_receiver(ReceiverKind::Webhook, &mock.url("/"));
+    all.receivers[0].group_wait = HOUR;
+    let later = START.saturating_add(HOUR);
+    let rig = Rig::start(all);
+    rig.send([firing("over"), Alert { starts_at: later, ..firing("new") }]);
+
+    let Alert { rule, labels, starts_at, .. } = firing("over");
+    let past = [Firing { labels, starts_at }];
+    for (receiver, lagging_since) in [("other", START), ("team", later)] {
+        rig.notifier.forget_past(&Subject { tenant: tenant(), rule: rule.clone(), receiver: receiver.into() }, &past);
+        assert_eq!(rig.notifier.lagging(&tenant(), &rule)["team"], lagging_since);
+    }
+
+    rig.close().await;
+    assert_eq!(mock.taken().iter().map(|post| changes(&post.json())).collect::<Vec<_>>(), ["+new"]);
+}

@@ -19,6 +19,7 @@ use tailwater_store::objects::{Objects, PutOutcome, ReadOutcome, Version};
 use tokio::time::{Instant, timeout};
 
 use super::state::GroupState;
+use super::witness;
 use crate::definitions::GroupId;
 use crate::{Error, Ruler};
 
@@ -150,6 +151,7 @@ impl Lease {
         let Document { mut state, owner, is_released, .. } = document;
         let has_outbox = self.ruler.environment.peers.is_none() && owner == self.ruler.member();
         if !has_outbox {
+            witness::forget_past(&self.ruler.environment.notifier, &self.id, &state);
             state.repeat_last_samples();
         }
 
