@@ -215,19 +215,19 @@ impl ReplicaStore {
     }
 
     /// Notes the flush checkpoint of a log, learnt from another source than the replica's writer.
-    /// May block briefly.
+    /// Blocks the calling task and no other, because the disk may be stalled.
     pub fn mark_flushed(&self, log: LogId, through: Seq) {
         if let Some(replica) = self.0.replica(log) {
-            replica.mark_flushed(through);
+            wal::leave_worker(|| replica.mark_flushed(through));
         }
     }
 
     /// Notes the flush checkpoint of an orphaned log. A replica that ends before the checkpoint
     /// skips the missing batches, as it does for a writer. It can then be deleted, and until then
-    /// it does not hide lines that other nodes have flushed. May block briefly.
+    /// it does not hide lines that other nodes have flushed. Blocks only the calling task.
     pub fn catch_up(&self, log: LogId, flushed_through: Seq) {
         if let Some(replica) = self.0.replica(log).filter(|replica| replica.is_ready() && !replica.is_written())
-            && let Err(error) = replica.catch_up(flushed_through)
+            && let Err(error) = wal::leave_worker(|| replica.catch_up(flushed_through))
         {
             tracing::debug!(%error, %log, "a copy of a log cannot note what is in blocks");
         }

@@ -273,7 +273,7 @@ impl Replica {
         log.ensure_durable(head)?;
         let flushed = self.reported_flushed.load(Ordering::Acquire);
         if flushed <= head && flushed > log.flushed_through() {
-            log.set_flushed(flushed);
+            wal::leave_worker(|| log.set_flushed(flushed));
         }
         self.ingester.sweep_if_due();
         Ok(log.durable_through())

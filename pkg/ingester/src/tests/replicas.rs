@@ -19,7 +19,7 @@ const STREAMS: [&str; 3] = [r#"{app="a"}"#, r#"{app="b",job="j"}"#, r#"{app="c"}
 /// A node that stores replicas.
 pub(super) struct ReplicaNode {
     dir: tempfile::TempDir,
-    disk: Arc<FaultyDisk>,
+    pub(super) disk: Arc<FaultyDisk>,
     pub(super) clock: Arc<ManualClock>,
     config: ReplicaConfig,
     replicas: Option<ReplicaStore>,

@@ -1,6 +1,7 @@
 //! Replicas that lack some records of their log.
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tailwater_model::Seq;
@@ -85,6 +86,35 @@ async fn short_replica_learns_later_flush_checkpoint() {
     replica_node.clock.advance(Duration::from_secs(7_200));
     replica_node.replicas().tidy();
     assert!(replica_node.replicas().logs().is_empty(), "nobody needs it");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn checkpoint_on_a_stalled_disk_blocks_no_other_task() {
+    for note_checkpoint in [ReplicaStore::mark_flushed, ReplicaStore::catch_up] {
+        let data_dir = DataDir::new(SyncPolicy::Os);
+        let bench = data_dir.open(no_limits(), 64 << 20).await;
+        let replica_node = ReplicaNode::new(SyncPolicy::Always, 8_000);
+        let replica = replica_node.begin(&bench.ingester).await;
+        for i in 0..40 {
+            push(&bench, "t", i);
+        }
+        copy_records(&bench.ingester, &replica).await;
+        drop(replica);
+        wait_until(|| !replica_node.replicas().state()[0].is_written).await;
+
+        let log = LogReader::log_id(&*bench.ingester);
+        let replicas = replica_node.replicas().clone();
+        let disk = &replica_node.disk;
+        let syncs = disk.syncs.load(Ordering::SeqCst);
+        disk.hold_syncs(true);
+        let noting = tokio::spawn(async move { note_checkpoint(&replicas, log, Seq::new(40)) });
+        wait_until(|| disk.syncs.load(Ordering::SeqCst) > syncs).await;
+
+        tokio::spawn(async {}).await.unwrap();
+        assert!(!noting.is_finished(), "the other task has waited for the disk");
+        disk.hold_syncs(false);
+        noting.await.unwrap();
+    }
 }
 
 #[tokio::test]

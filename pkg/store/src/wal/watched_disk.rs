@@ -77,8 +77,7 @@ impl WatchedDisk {
     }
 
     /// Makes sure that operations never block all workers. Small writes to the log and to each
-    /// replica
-    /// run on them, so a stalled disk would stop the whole process.
+    /// replica run on them, so a stalled disk would stop the whole process.
     pub fn spare_one_worker(&self, runtime: &Handle) {
         self.activity.workers.get_or_init(|| runtime.metrics().num_workers());
     }
