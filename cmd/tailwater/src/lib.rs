@@ -50,6 +50,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tailwater_terminal::{Screen, print_status};
 
 use crate::error::Error;
+use crate::runtime::Threads;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -135,11 +136,11 @@ pub fn run() -> ExitCode {
     #[cfg(feature = "kubernetes")]
     if forwarder::is_called(std::env::args_os()) {
         allocator::tune_for_sidecar();
-        return block_on_threads(Some(1), forwarder::run());
+        return block_on(Threads::ONE_WORKER, forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
         huge_pages::allow(false);
-        return block_on(invocation.run());
+        return block_on(Threads::default(), invocation.run());
     }
 
     let command = help::with_groups(Cli::command());
@@ -147,11 +148,13 @@ pub fn run() -> ExitCode {
     let matches = command.get_matches_from(std::env::args_os().take(1).chain(words));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let given = matches.subcommand().map_or(&matches, |(_, given)| given);
+    let mut threads = Threads::default();
     if matches!(cli.command, Command::Serve(_)) {
         allocator::tune_for_server();
+        threads = Threads::SERVER;
     }
 
-    block_on(async {
+    block_on(threads, async {
         let mut project = None;
         let outcome = match cli.command {
             Command::Stream(args) => Box::pin(stream::run(*args, given, &mut project)).await,
@@ -197,12 +200,8 @@ pub fn run() -> ExitCode {
 }
 
 /// Runs a command, and reports its error.
-fn block_on(command: impl Future<Output = Result<(), Error>>) -> ExitCode {
-    block_on_threads(None, command)
-}
-
-fn block_on_threads(workers: Option<usize>, command: impl Future<Output = Result<(), Error>>) -> ExitCode {
-    let outcome = match runtime::run(workers, command) {
+fn block_on(threads: Threads, command: impl Future<Output = Result<(), Error>>) -> ExitCode {
+    let outcome = match runtime::run(threads, command) {
         Ok(outcome) => outcome,
         Err(e) => {
             print_status(&format!("error: cannot start the runtime: {e}"));
