@@ -116,6 +116,19 @@ async fn push_converts_files_and_says_so() {
 }
 
 #[tokio::test]
+async fn labels_of_the_first_batch_are_not_called_common_to_all() {
+    let server = Server::start().await;
+    let at = now_ns() - 1000;
+    server.client().push_ok(&Batch::new().line(r#"{a="b", c="d"}"#, at, "1").line(r#"{a="b"}"#, at + 1, "2")).await;
+
+    for (batch, heading) in [("1", "common labels of the first lines: {"), ("10", "common labels: {")] {
+        let found = run(&["query", "--addr", &server.url(), "--batch", batch, "{a=`b`}"]).await;
+        let messages = String::from_utf8_lossy(&found.stderr);
+        assert!(messages.contains(heading), "{messages}");
+    }
+}
+
+#[tokio::test]
 async fn query_returns_everything_with_any_batch() {
     let server = Server::with_config("limits_config: {max_entries_limit_per_query: 10}").await;
     let (url, at) = (server.url(), now_ns() - 1000);

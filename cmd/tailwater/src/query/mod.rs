@@ -194,7 +194,8 @@ async fn print_pages(
                 common = without_parsed(&common);
             }
             if shows_common && !common.pairs().is_empty() {
-                let text = escape::message(&format!("common labels: {common}"));
+                let scope = if pages.may_have_more() { " of the first lines" } else { "" };
+                let text = escape::message(&format!("common labels{scope}: {common}"));
                 print_status(&screen.err.dim(text).to_string());
             }
             renderer.hide_common(common);

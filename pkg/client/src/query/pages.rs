@@ -49,6 +49,11 @@ impl<'a> Pages<'a> {
         &self.warnings.reported
     }
 
+    /// Returns true if [`Self::next`] would make another request.
+    pub fn may_have_more(&self) -> bool {
+        self.batches.next_request().is_some()
+    }
+
     /// The next entries, or `None` after the last.
     pub async fn next(&mut self) -> Result<Option<Vec<LogEntry>>, Error> {
         while let Some(request) = self.batches.next_request() {
