@@ -41,6 +41,15 @@ async fn run_with_fault(command: &str, seconds: u64) {
     assert!(before > 0, "no block before the trouble");
     let begin = now_ns();
     let mut tail = tenant.tail(&[("query", LOAD), ("start", &begin.to_string()), ("limit", "10000000")]).await;
+    // The server closes a tail whose client takes nothing for 15 seconds.
+    let (stop_reading, stopped) = tokio::sync::oneshot::channel();
+    let reader = tokio::spawn(async move {
+        let mut lines = Vec::new();
+        while stopped.is_empty() {
+            lines.extend(tail.lines_within(Duration::from_millis(200)).await);
+        }
+        (tail, lines)
+    });
     store.set_fault(command).await;
     let until = tokio::time::Instant::now() + Duration::from_secs(seconds);
     let (mut recent, mut old_failed, mut old_answered) = (0, 0, 0);
@@ -82,7 +91,9 @@ async fn run_with_fault(command: &str, seconds: u64) {
     store.set_fault("ok").await;
     let statuses = load.stop().await;
     assert_eq!(statuses.keys().copied().collect::<Vec<_>>(), [204], "{command}: pushes were refused: {statuses:?}");
-    let mut lines = read_until_marker(&mut tail, &server, &ledger, "a", "z").await;
+    stop_reading.send(()).unwrap();
+    let (mut tail, mut lines) = reader.await.unwrap();
+    lines.extend(read_until_marker(&mut tail, &server, &ledger, "a", "z").await);
     lines.retain(|line| line.timestamp >= begin);
     let scope = Selection { time: begin..i64::MAX, ..Selection::ALL };
     ledger.lock().assert_exact(&format!("{command}, tail"), "a", &lines, &scope);

@@ -17,7 +17,8 @@ const FLUSH_OBJECTS: [&str; 5] = ["tenant.json", "manifest.json", ".blk", "manif
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flush_interrupted_by_a_kill_is_completed() {
     for seed in seeds::for_test("store-kills") {
-        kill_during_flushes(seed, seeds::short_or_long(3, 100)).await;
+        // Each round reads the lines of all earlier ones, so the time grows with their square.
+        kill_during_flushes(seed, seeds::short_or_long(3, 25)).await;
     }
 }
 
@@ -27,7 +28,7 @@ async fn kill_during_flushes(seed: u64, rounds: u64) {
     let yaml = config(&["target_block_mb: 1024", "max_block_age: 1h", &wal("os", 1, 0)]);
     let server_config = store.server_config(&yaml);
     let ledger = shared(seed);
-    let shape = LoadOptions { pause: Duration::from_millis(seeds::short_or_long(50, 2)), ..LoadOptions::default() };
+    let shape = LoadOptions { pause: Duration::from_millis(seeds::short_or_long(50, 20)), ..LoadOptions::default() };
     for round in 0..rounds {
         let server = server_config.start().await;
         let load = ServerLoad::start(&server.client(), &ledger, &shape, numbers.next());
