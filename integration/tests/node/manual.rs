@@ -97,14 +97,16 @@ const CANNOT_RUN: &[&str] = &[
 ];
 
 /// Stops the commands that follow lines, waits for an agent as the reader is told to, and moves a
-/// restore away from the running server.
+/// restore away from the running server. `LOKI_ADDR` stands in for the default address, which the
+/// agent lacks.
 const PRELUDE: &str = r#"
 set -ex
 tailwater() {
     case "$*" in
     'agent --on-demand'*) command tailwater "$@" ;;
     'sessions agents') until command tailwater "$@" | grep edge-01; do sleep 0.1; done ;;
-    tail* | agent* | view* | 'sessions start'* | 'capture open'* | 'capture recv'*)
+    agent*) env -u LOKI_ADDR timeout --foreground --signal KILL 2 tailwater "$@" || [ $? = 137 ] ;;
+    tail* | view* | 'sessions start'* | 'capture open'* | 'capture recv'*)
         timeout --foreground --signal KILL 2 tailwater "$@" || [ $? = 137 ] ;;
     'storage restore'*) command tailwater "${@/%lib\/tailwater/lib/restored}" ;;
     *) command tailwater "$@" ;;
