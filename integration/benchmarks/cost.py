@@ -17,7 +17,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -99,8 +99,7 @@ class Bench:
             raise SystemExit(f"{process.args!r} has failed")
 
         report: Report = json.loads(output)
-        for run in report.get("runs", [report]):
-            self.lost += sum(run.get("tails", {}).get(key, 0) for key in ("lost", "dropped_and_told", "duplicates"))
+        self.lost += sum(report.get("tails", {}).get(key, 0) for key in ("lost", "dropped_and_told", "duplicates"))
         return report
 
     def run(self, server: Server, load: str, *more: str) -> Report:
@@ -131,14 +130,28 @@ def measure_idle_ms_per_second(server: Server, seconds: int) -> float:
     return (server.cpu_seconds() - before) / seconds * 1000
 
 
-def compare(bench: Bench, load: str, rival: Rival | None, *more: str) -> list[Report]:
-    """Returns the report of a fresh server, and that of the rival if there is one."""
-    with run_fresh(bench.binary) as own, rival() if rival else nullcontext() as compared:
-        if not compared:
-            return [bench.run(own, load, *more)]
-        flags = ["--compare", compared.url, "--compare-pid", str(compared.pid), "--rounds", "1"]
-        report = bench.run(own, load, *flags, *more)
-        return [report["runs"][0], report["compared_runs"][0]]
+def run_own(bench: Bench, load: str, *more: str) -> Report:
+    with run_fresh(bench.binary) as server:
+        return bench.run(server, load, *more)
+
+
+def run_rival(bench: Bench, rival: Rival, load: str, *more: str) -> Report:
+    # With a copy of `bench`, lines that the rival loses do not fail the benchmark.
+    with rival() as server:
+        return replace(bench).run(server, load, *more)
+
+
+def compare(bench: Bench, load: str, rival: Rival | None, turn: int, *more: str) -> list[Report]:
+    """Returns the report of a fresh server, and that of the rival if there is one.
+
+    They take turns to be first, because the system is still writing the first one's files during the second run.
+    """
+    if not rival:
+        return [run_own(bench, load, *more)]
+    if turn % 2 == 0:
+        return [run_own(bench, load, *more), run_rival(bench, rival, load, *more)]
+    other = run_rival(bench, rival, load, *more)
+    return [run_own(bench, load, *more), other]
 
 
 def print_medians(title: str, values: list[list[float]]) -> None:
@@ -150,12 +163,12 @@ def measure_costs(bench: Bench, rival: Rival | None, rounds: int) -> None:
     print_row(f"medians of {rounds} runs", "own", *(["rival", "ratio"] if rival else []))
     for load, figures in COSTS.items():
         more = ["--query", QUANTILE] if "query.median_seconds" in figures.values() else []
-        runs = [compare(bench, load, rival, *more) for _ in range(rounds)]
+        runs = [compare(bench, load, rival, turn, *more) for turn in range(rounds)]
         for title, path in figures.items():
             scale = 1e6 if path.endswith("bytes") else 1
             print_medians(title, [[read_figure(report, path) / scale for report in run] for run in runs])
         if PER_PUSH in figures.values():
-            runs = [compare(bench, load, run_bare_server) for _ in range(rounds)]
+            runs = [compare(bench, load, run_bare_server, turn) for turn in range(rounds)]
             values = [[read_figure(report, PER_PUSH) for report in run] for run in runs]
             print_medians("  beside a bare server", values)
 
@@ -174,8 +187,7 @@ def time_query_ms(server: Server, query: str) -> float:
 
 
 def measure_load(bench: Bench, load: str, *more: str) -> dict[str, float]:
-    with run_fresh(bench.binary) as server:
-        report = bench.run(server, load, *more)
+    report = run_own(bench, load, *more)
     query = {"ms per query": read_figure(report, "query.median_seconds") * 1000} if more else {}
     return {"µs per line": read_figure(report, PER_LINE), **query}
 
@@ -256,7 +268,7 @@ def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
     parser.add_argument("binary", type=find_program)
     parser.add_argument("table", choices=["cost", "growth", "overload"])
     parser.add_argument("--seconds", type=int, default=8, help="duration of a load (default: 8)")
-    parser.add_argument("--rounds", type=int, default=3, help="runs of each load of `cost` (default: 3)")
+    parser.add_argument("--rounds", type=int, default=4, help="runs of each load of `cost`, best even (default: 4)")
     rivals = parser.add_mutually_exclusive_group()
     rivals.add_argument("--rival-binary", type=find_program, metavar="BINARY")
     rivals.add_argument("--rival", metavar="URL")

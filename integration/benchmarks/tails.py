@@ -138,7 +138,7 @@ def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
         for contender, runs in all_runs.items():
             p50 = statistics.median(run.p50_ms for run in runs)
             p99 = statistics.median(run.p99_ms for run in runs)
-            missed = statistics.median(run.missed for run in runs) / (rate * options.seconds)
+            missed = statistics.mean(run.missed for run in runs) / (rate * options.seconds)
             print(f"| {rate:,} | {contender.name} | {p50:,.2f} | {p99:,.2f} | {missed:.1%} |", flush=True)
             has_missed |= contender.product is Product.TAILWATER and any(run.missed for run in runs)
     return int(has_missed)
