@@ -48,6 +48,7 @@ run_step() {
 
     printf '\n=== %s\n' "$name"
     ("step_$name")
+    [ "$(describe_tree)" = "$commit" ] || commit="a tree that changed after $commit"
     echo "passed on $commit in $((SECONDS - began)) s" >"$results/$name"
 }
 

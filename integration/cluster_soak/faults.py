@@ -41,6 +41,10 @@ class Faults:
         self, kinds: Mapping[str, Callable[[Self, Member], Awaitable[None]]], spare_from: float, deadline: float
     ) -> None:
         """Causes all kinds in turn, or only waits if there are none. A fault that has begun is completed."""
+        # The report shows a kind that got no turn with 0.
+        for kind in kinds:
+            self._report.counts[f"faults of {self._role}s: {kind}"] = 0
+
         waiting: list[str] = []
         is_sparing = False
         while True:
