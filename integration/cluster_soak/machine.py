@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 PROGRAMS = ("unshare", "ip", "tc", "iptables", "mkfs.ext4", "fsfreeze")
@@ -108,6 +108,17 @@ def frozen(folder: Path) -> Iterator[None]:
         yield
     finally:
         run("fsfreeze", "--unfreeze", folder)
+
+
+def is_appending(pid: int) -> bool:
+    """Returns true if a thread of a process waits for a frozen file system, with a record for a log."""
+    for file in Path(f"/proc/{pid}/task").glob("*/stack"):
+        # The thread may have ended.
+        with suppress(OSError):
+            stack = file.read_text()
+            if "writev" in stack and "percpu_rwsem_wait" in stack:
+                return True
+    return False
 
 
 def movable_clock(file: Path) -> dict[str, str]:

@@ -27,10 +27,20 @@ def port_of(address: str) -> int:
     return int(address.rpartition(":")[2])
 
 
+async def wait_for_append(member: Member) -> bool:
+    """A member in no subset and without replicas writes nothing, and cannot notice that its disk is frozen."""
+    deadline = time.monotonic() + SICK_SECONDS
+    while not machine.is_appending(member.process.pid):
+        if time.monotonic() > deadline:
+            return False
+        await asyncio.sleep(0.1)
+    return True
+
+
 class Sicknesses(Accidents):
     async def stalled_disk(self, member: Member) -> None:
         await self._restart_after(member, lambda: machine.mount_own_disk(member.data))
-        await self._suffer(member, "has a stalled disk", machine.frozen(member.data))
+        await self._suffer(member, "has a stalled disk", machine.frozen(member.data), needs_append=True)
         await self._restart_after(member, lambda: machine.unmount_own_disk(member.data))
 
     async def no_calls_in(self, member: Member) -> None:
@@ -70,11 +80,21 @@ class Sicknesses(Accidents):
         await self._cluster.wait_until_healed()
 
     async def _suffer(
-        self, member: Member, what: str, sickness: AbstractContextManager[None], *, is_cut_off: bool = False
+        self,
+        member: Member,
+        what: str,
+        sickness: AbstractContextManager[None],
+        *,
+        is_cut_off: bool = False,
+        needs_append: bool = False,
     ) -> None:
         await self._expect("a check without a finding", lambda: self._is_named(set()))
         self._report.say(f"{member.name} {what}, for {SICK_SECONDS} s")
         with sickness:
+            if needs_append and not await wait_for_append(member):
+                self._report.counts["stalled disks that were left out, because no record came"] += 1
+                return
+
             began = time.monotonic()
             self._cluster.failed_pushes.clear()
             await self._expect(f"the name of a member that {what}", lambda: self._is_named({member.name}))
