@@ -205,6 +205,21 @@ async fn leftover_waits_without_an_alarm_until_its_log_has_flushed_again() {
 }
 
 #[tokio::test]
+async fn rewritten_block_is_no_orphan_if_the_clock_of_the_store_is_behind() {
+    let store = new_store();
+    store.add("t", &batch(1)).await;
+    store.wait(GRACE);
+    store.compactor.worker.upload(&tenant("t"), Day::from_nanos(0), build(&batch(1)), 0).await.unwrap();
+
+    store.round().await;
+    assert_eq!(store.objects().await, 2, "its commit may still come");
+
+    store.wait(GRACE);
+    store.round().await;
+    assert_eq!(store.objects().await, 1);
+}
+
+#[tokio::test]
 async fn running_compactor_notices_a_manifest_that_was_begun_anew() {
     let store = new_store();
     store.add("t", &batch(1)).await;
