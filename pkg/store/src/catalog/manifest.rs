@@ -98,7 +98,7 @@ impl BlockMeta {
     #[must_use]
     pub fn new(day: Day, built: &BlockSummary, level: u8, created: Timestamp) -> Self {
         Self {
-            id: Ulid::generate(),
+            id: names::new_id(created),
             day,
             min: built.min,
             max: built.max,

@@ -7,7 +7,7 @@
 //! Only a leading dot is escaped as `=2E`, so that no tenant's folder is hidden, the storage lock,
 //! or a parent folder. Tenant IDs never contain `=`.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tailwater_model::{TenantId, Timestamp};
 use ulid::Ulid;
@@ -109,6 +109,16 @@ pub fn day_folder(tenant: &TenantId, day: Day) -> String {
     format!("{}/{day}", tenant_folder(tenant))
 }
 
+/// Returns a random ID for an object that is created at this time.
+pub(crate) fn new_id(created: Timestamp) -> Ulid {
+    Ulid::from_datetime(UNIX_EPOCH + created.since(Timestamp(0)))
+}
+
+/// The time in an ID, which has milliseconds. It is rounded up.
+pub(crate) fn time_of(id: Ulid) -> Timestamp {
+    Timestamp(0).saturating_add(Duration::from_millis(id.timestamp_ms() + 1))
+}
+
 /// Path of the manifest of a day.
 #[must_use]
 pub fn manifest_path(tenant: &TenantId, day: Day) -> String {
@@ -168,9 +178,9 @@ impl BlockName {
         (name.path() == path).then_some(name)
     }
 
-    /// Creation time of the block, which its ID has in milliseconds. It is rounded up.
+    /// Creation time of the block, rounded up to milliseconds.
     pub(crate) fn created(&self) -> Timestamp {
-        Timestamp(0).saturating_add(Duration::from_millis(self.id.timestamp_ms() + 1))
+        time_of(self.id)
     }
 
     /// Returns true if the creation time in its manifest may have been at most `time`.

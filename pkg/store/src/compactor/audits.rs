@@ -8,12 +8,11 @@
 //! A block that is about to be listed looks like an orphan, so only old ones are deleted. With
 //! shared storage, ages are measured by the clock of the store, because those of nodes may differ.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{StreamExt, iter};
 use tailwater_model::{TenantId, Timestamp};
-use ulid::Ulid;
 
 use super::CompactionWorker;
 use super::jobs::Job;
@@ -21,33 +20,13 @@ use super::round::Round;
 use super::summary::Listing;
 use crate::audit::{Auditor, Depth, Flushed};
 use crate::catalog::Day;
-use crate::catalog::names::BlockName;
+use crate::catalog::names::{self, BlockName};
 use crate::objects::ListedObject;
 use crate::removals::Policy;
 use crate::{Error, ErrorKind};
 
 /// Number of days of a tenant that are audited at a time.
 const CONCURRENT_AUDITS: usize = 2;
-
-/// Number of remembered uploads. Far fewer wait for their commit at a time.
-const MAX_UPLOADS: usize = 4096;
-
-/// The last blocks that this compactor has uploaded, with the times of its own clock. If that is a
-/// day ahead of the store's, their objects look old enough for orphans before they are listed.
-#[derive(Default)]
-pub(super) struct RecentUploads(VecDeque<(Ulid, Timestamp)>);
-
-impl RecentUploads {
-    pub(super) fn add(&mut self, id: Ulid, now: Timestamp) {
-        self.0.truncate(MAX_UPLOADS - 1);
-        self.0.push_front((id, now));
-    }
-
-    fn time_of(&self, path: &str) -> Option<Timestamp> {
-        let name = BlockName::parse(path)?;
-        self.0.iter().find(|(id, _)| *id == name.id).map(|(_, time)| *time)
-    }
-}
 
 impl CompactionWorker {
     /// Audits a tenant in the first round, after a sign of trouble, and whenever
@@ -119,7 +98,8 @@ impl CompactionWorker {
         let mut leftovers = self.audits.run(|| self.audit_and_publish(tenant, day, depth)).await?;
         drop(turn);
 
-        leftovers.retain(|object| now.is_some_and(|now| self.is_past_grace(object, now)));
+        let grace = self.settings.orphan_grace;
+        leftovers.retain(|object| now.is_some_and(|now| now.since(written_at(tenant, day, object)) >= grace));
         let orphans = leftovers.into_iter().map(|object| (object.path, object.size)).collect();
         self.delete_objects(orphans, |path, bytes| {
             if BlockName::parse(path).is_some() {
@@ -128,12 +108,6 @@ impl CompactionWorker {
             }
         })
         .await
-    }
-
-    fn is_past_grace(&self, object: &ListedObject, store_now: Timestamp) -> bool {
-        let grace = self.settings.orphan_grace;
-        let uploaded_at = self.uploads.lock().time_of(&object.path);
-        store_now.since(object.modified) >= grace && uploaded_at.is_none_or(|at| self.clock.now().since(at) >= grace)
     }
 
     /// Returns the objects that nothing needs.
@@ -180,4 +154,12 @@ impl CompactionWorker {
         }
         Ok(findings.leftovers)
     }
+}
+
+/// The later of an object's two times: that of the store, and that of its writer in its ID. To a
+/// server whose clock is a day ahead of its store's, a new object would otherwise look old.
+fn written_at(tenant: &TenantId, day: Day, object: &ListedObject) -> Timestamp {
+    let block_id = BlockName::parse(&object.path).map(|name| name.id);
+    let id = block_id.or_else(|| names::partition_id(tenant, day, &object.path));
+    id.map_or(object.modified, |id| names::time_of(id).max(object.modified))
 }

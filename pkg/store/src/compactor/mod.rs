@@ -78,7 +78,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use ulid::Ulid;
 
-use self::audits::RecentUploads;
 use self::compaction::MergeCandidate;
 use self::jobs::Jobs;
 use self::metrics::{CompactorMetrics, DropReason};
@@ -239,7 +238,6 @@ pub(super) struct CompactionWorker {
     indexer: index::Indexer,
     /// Locked while a day with partitions is audited, which holds all its names.
     large_audit: tokio::sync::Mutex<()>,
-    uploads: Mutex<RecentUploads>,
     // Work in one of these pools may wait for a later one, but not for an earlier one or its own.
     tenants: Pool,
     deletions: Pool,
@@ -362,7 +360,6 @@ impl Compactor {
             cache: Mutex::default(),
             summaries: Mutex::default(),
             large_audit: tokio::sync::Mutex::default(),
-            uploads: Mutex::default(),
             last_round: Mutex::default(),
             jobs: Jobs::default(),
             conversion: tokio::sync::Mutex::default(),

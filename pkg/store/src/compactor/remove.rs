@@ -78,7 +78,6 @@ impl CompactionWorker {
         change: &Change,
     ) -> Result<Committed, Error> {
         if let Some((rest, block)) = outgoing.rest.as_ref().zip(change.add.first()) {
-            self.uploads.lock().add(block.id, self.clock.now());
             self.catalog.objects().put(&block.path(tenant), rest.parts.clone()).await?;
             outgoing.rest = None;
         }

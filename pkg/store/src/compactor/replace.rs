@@ -180,28 +180,15 @@ impl CompactionWorker {
             if is_last && only_if_dropped && written.is_empty() && rewrite.dropped().lines == 0 {
                 return Ok(Some(rewrite.dropped()));
             }
-            if let Some(built) = std::mem::replace(&mut pending, next) {
-                written.push(self.upload(tenant, day, built, level).await?);
+            if let Some(BuiltBlock { parts, summary }) = std::mem::replace(&mut pending, next) {
+                let block = BlockMeta::new(day, &summary, level, self.clock.now());
+                self.catalog.objects().put(&block.path(tenant), parts).await?;
+                written.push(block);
             }
             if is_last {
                 return Ok(Some(rewrite.dropped()));
             }
         }
-    }
-
-    /// Uploads a block that is not listed yet.
-    pub(super) async fn upload(
-        &self,
-        tenant: &TenantId,
-        day: Day,
-        built: BuiltBlock,
-        level: u8,
-    ) -> Result<BlockMeta, Error> {
-        let now = self.clock.now();
-        let block = BlockMeta::new(day, &built.summary, level, now);
-        self.uploads.lock().add(block.id, now);
-        self.catalog.objects().put(&block.path(tenant), built.parts).await?;
-        Ok(block)
     }
 
     /// Deletes the objects of blocks that were not committed. Blocks in the manifest are kept,

@@ -205,18 +205,22 @@ async fn leftover_waits_without_an_alarm_until_its_log_has_flushed_again() {
 }
 
 #[tokio::test]
-async fn rewritten_block_is_no_orphan_if_the_clock_of_the_store_is_behind() {
+async fn new_objects_are_no_orphans_if_the_clock_of_the_store_is_behind() {
     let store = new_store();
     store.add("t", &batch(1)).await;
     store.wait(GRACE);
-    store.compactor.worker.upload(&tenant("t"), Day::from_nanos(0), build(&batch(1)), 0).await.unwrap();
+    store.leave_behind(&batch(1)).await;
+    let partition = names::partition_path(&tenant("t"), Day::from_nanos(0), names::new_id(store.clock.now()));
+    store.put(&partition, "{}").await;
 
     store.round().await;
     assert_eq!(store.objects().await, 2, "its commit may still come");
+    assert!(store.objects.get(&partition).await.unwrap().is_some());
 
     store.wait(GRACE);
     store.round().await;
     assert_eq!(store.objects().await, 1);
+    assert!(store.objects.get(&partition).await.unwrap().is_none());
 }
 
 #[tokio::test]
