@@ -16,7 +16,7 @@ pub(crate) use self::headers::fixed as in_fixed_header;
 pub use self::scale::Level;
 use self::words::Word;
 use crate::request::{self, level_of_status};
-use crate::scan::{first_line, split_while};
+use crate::scan::{first_line, split_while, start_of};
 use crate::{colour, header, trace};
 
 /// Name of the label.
@@ -173,7 +173,9 @@ fn before_pair(text: &[u8]) -> Option<Level> {
         return None;
     }
 
-    let word = in_header(text)?;
+    // The key is no level word. Without it, a time or an ID has no words, and is passed quickly.
+    let key_start = text.iter().rposition(|byte| !byte.is_ascii_alphabetic())? + 1;
+    let word = in_header(start_of(text, key_start + starts::LOOKAHEAD))?;
     let before = &text[..word.start];
     let is_in_pair =
         before.rsplit(|byte| b" \t]".contains(byte)).next()?.contains(&b'=') || text.get(word.end) == Some(&b'=');

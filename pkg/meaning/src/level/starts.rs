@@ -6,8 +6,10 @@ use wide::u8x16;
 use crate::scan::lanes_within;
 
 const LANES: usize = 16;
-/// A chunk with the byte before it and two after it.
-const WINDOW: usize = LANES + 3;
+/// Bytes after the start of a word that the search looks at.
+pub(super) const LOOKAHEAD: usize = 2;
+/// A chunk with the byte before it and those after it.
+const WINDOW: usize = 1 + LANES + LOOKAHEAD;
 /// The first letters of the level words that may be in small letters.
 const PREFIXES: [[u8; 3]; 12] =
     [*b"tra", *b"trc", *b"deb", *b"dbu", *b"inf", *b"war", *b"err", *b"fat", *b"fai", *b"cri", *b"ver", *b"not"];
@@ -43,7 +45,7 @@ fn in_chunk(line: &[u8], chunk: usize) -> u32 {
     // Overlapping windows are quicker than copies. No word of the last two bytes is a level.
     if let (Some(first), Some(last)) = (line.first_chunk(), line.last_chunk()) {
         if chunk == 0 {
-            return (in_window(first) << 1 | u32::from(line[0].is_ascii_alphabetic())) & ((1 << LANES) - 1);
+            return (in_window(first) << 1 | u32::from(begins_with_candidate(first))) & ((1 << LANES) - 1);
         }
         return in_window(last) >> (chunk + WINDOW - 1 - line.len());
     }
@@ -51,6 +53,11 @@ fn in_chunk(line: &[u8], chunk: usize) -> u32 {
     let mut padded = [b' '; 2 * WINDOW];
     padded[1..=line.len()].copy_from_slice(line);
     in_window(padded[chunk..].first_chunk().expect("a short line has at most two chunks"))
+}
+
+fn begins_with_candidate(&[first, second, third, ..]: &[u8; WINDOW]) -> bool {
+    first.is_ascii_uppercase()
+        || (first.is_ascii_lowercase() && PREFIXES.contains(&[first, second | 0x20, third | 0x20]))
 }
 
 #[inline]

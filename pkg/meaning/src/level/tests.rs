@@ -128,6 +128,8 @@ fn data_does_not_override_the_level() {
         ("2026-12-20 10:00:00 ERROR could not apply setting level=debug", "error"),
         ("2026-12-20 10:00:01 INFO forwarded alert severity=critical", "info"),
         ("10:00:01 state=ERROR level=info", "info"),
+        ("03-17 16:13:38.811 1702 2395 E level=debug", "error"),
+        ("warning: could not apply setting level=debug", "warn"),
         ("pid=7 ERROR could not apply setting level=debug", "error"),
         ("pid=7 state=ERROR level=info", "info"),
         ("msg=\"an ERROR here\" level=info", "info"),
