@@ -149,7 +149,9 @@ fn extracted(f: &mut Formatter<'_>, extractions: &[Extraction]) -> fmt::Result {
 
 impl Display for Extraction {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.label, self.expression)
+        // A sign that is no token counts as a name, and `!=` would be a line filter.
+        let blank = if &*self.label == "!" { " " } else { "" };
+        write!(f, "{}{blank}={}", self.label, self.expression)
     }
 }
 
