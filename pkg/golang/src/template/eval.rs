@@ -315,14 +315,14 @@ impl<'a> Executor<'a, '_> {
         }
     }
 
-    /// Returns the compiled pattern. A pattern written as a literal is cached in its command.
+    /// Returns the compiled pattern. A pattern written as a literal is cached in its command. It
+    /// then counts as no work, or the first line could fail where later ones pass.
     fn compiled_regex(&mut self, command: Option<&'a Command>, pattern: &[u8]) -> Result<CompiledRegex<'a>, String> {
         let written_out = |c: &&Command| matches!(c.operands.get(1), Some(Operand { kind: OperandKind::Text(..), .. }));
         let command = command.filter(written_out);
         if let Some(regex) = command.and_then(|c| c.regex.get()) {
             return Ok(CompiledRegex::Cached(regex));
         }
-        self.spend(COMPILE_COST)?;
         let regex = regex::compile_captures(pattern);
         let bytes = regex.as_ref().map_or_else(String::len, CaptureRegex::memory);
         let before = self.template.regex_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -332,6 +332,7 @@ impl<'a> Executor<'a, '_> {
             }
             _ => {
                 self.template.regex_bytes.fetch_sub(bytes, Ordering::Relaxed);
+                self.spend(COMPILE_COST)?;
                 Ok(CompiledRegex::Owned(regex))
             }
         }

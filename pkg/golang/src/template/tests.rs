@@ -395,6 +395,16 @@ fn work_output_and_depth_are_bounded() {
 }
 
 #[test]
+fn first_line_may_do_as_much_work_as_later_ones() {
+    let template = Template::parse("line", &r#"{{ count "a" "a" }}"#.repeat(520)).expect("valid");
+    let labels = Labels(LABELS);
+    let data = TemplateData { labels: &labels, line: b"", timestamp: 0, now: 0 };
+    for _ in 0..2 {
+        assert_eq!(template.execute(&data, &mut Vec::new()), Ok(()));
+    }
+}
+
+#[test]
 fn regex_cache_is_bounded() {
     let one = r#"{{ count "(\\pL{9}x)+" .app }}"#;
     let template = Template::parse("line", &one.repeat(60)).expect("valid");
