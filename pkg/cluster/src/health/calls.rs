@@ -39,7 +39,9 @@ struct Symptom {
 
 impl Symptoms {
     pub(super) fn record(&mut self, found: &Troubles, began_at: Instant, ended_at: Instant) {
-        self.0.retain(|trouble, _| found.contains(trouble));
+        // A congested link also breaks connections. Only an answer shows that it is quick again.
+        let stays_slow = self.has_lasting(Trouble::SlowLink) && found.contains(&Trouble::IncomingCalls);
+        self.0.retain(|trouble, _| found.contains(trouble) || (stays_slow && *trouble == Trouble::SlowLink));
         for (trouble, symptom) in &mut self.0 {
             let needed = if *trouble == Trouble::SlowLink { MIN_SLOW_DURATION } else { MIN_DURATION };
             symptom.is_lasting = ended_at >= symptom.since + needed;

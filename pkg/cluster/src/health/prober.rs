@@ -247,7 +247,9 @@ impl Target {
 
         let pause = match &self.symptoms {
             symptoms if symptoms.is_empty() => INTERVAL,
-            symptoms if symptoms.has_lasting(Trouble::SlowLink) => SLOW_LINK_INTERVAL,
+            symptoms if symptoms.has_lasting(Trouble::SlowLink) && !symptoms.has(Trouble::IncomingCalls) => {
+                SLOW_LINK_INTERVAL
+            }
             _ => RETRY_INTERVAL,
         };
         self.due_at = outcome.ended_at + pause;

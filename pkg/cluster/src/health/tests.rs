@@ -103,6 +103,21 @@ fn one_long_probe_or_a_short_failure_is_no_trouble() {
 }
 
 #[test]
+fn slow_link_is_not_cured_by_a_failed_probe() {
+    let start = Instant::now();
+    let later = start + Duration::from_secs(10);
+    let mut symptoms = Symptoms::default();
+    symptoms.record(&[Trouble::SlowLink].into(), start, start);
+    symptoms.record(&[Trouble::SlowLink].into(), start, later);
+
+    symptoms.record(&[Trouble::IncomingCalls].into(), later, later);
+    assert!(symptoms.has_lasting(Trouble::SlowLink));
+
+    symptoms.record(&Troubles::new(), later, later);
+    assert!(symptoms.is_empty());
+}
+
+#[test]
 fn member_is_avoided_only_while_a_better_one_exists() {
     let mut members = cluster("a b");
     announce(&mut members, "a", "own=store,store_alone");
