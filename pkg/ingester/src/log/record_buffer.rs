@@ -4,15 +4,16 @@
 //! * Records are kept only while replication streams exist.
 //! * The buffer has every record from `first` to `head`, in order, including those for missing
 //!   sequence numbers.
-//! * Payloads take at most [`MAX_BUFFER_BYTES`]. A stream that falls behind the buffer continues
-//!   from disk.
+//! * Payloads take at most [`MAX_BUFFER_BYTES`], and span at most [`MAX_BUFFER_TIME`]. A stream
+//!   that falls behind the buffer continues from disk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_model::{Seq, SeqRange};
+use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_wire::peer::ReplicatedRecord;
 use tokio::sync::Notify;
 
@@ -21,6 +22,10 @@ const MAX_BUFFER_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 20 };
 
 /// Maximum number of records. It also bounds the memory of records without a payload.
 const MAX_BUFFER_RECORDS: usize = 1 << 16;
+
+/// Maximum time from the oldest batch to the newest. Without it, the memory of a quiet log would
+/// grow for hours with records that all replicas have.
+const MAX_BUFFER_TIME: Duration = Duration::from_secs(30);
 
 /// Maximum bytes of payloads in a chunk of several records. (Small in tests, so that several chunks
 /// are needed.)
@@ -71,6 +76,13 @@ fn payload_bytes(record: &ReplicatedRecord) -> usize {
     }
 }
 
+fn accepted_at(record: &ReplicatedRecord) -> Option<Timestamp> {
+    match record {
+        ReplicatedRecord::Batch { accepted_at, .. } => Some(*accepted_at),
+        ReplicatedRecord::Missing { .. } => None,
+    }
+}
+
 /// Number of records, from the first on, that fit into a chunk. At least one, unless `records` is
 /// empty.
 pub(super) fn chunk_len<'a>(records: impl Iterator<Item = &'a ReplicatedRecord>) -> usize {
@@ -102,7 +114,7 @@ impl RecordBuffer {
                 }
                 contents.bytes += payload_bytes(&record);
                 contents.records.push_back(record);
-                while contents.bytes > MAX_BUFFER_BYTES || contents.records.len() > MAX_BUFFER_RECORDS {
+                while contents.exceeds_limits() {
                     let Some(oldest) = contents.records.pop_front() else { break };
                     contents.bytes -= payload_bytes(&oldest);
                     contents.first = oldest.last() + 1;
@@ -148,6 +160,14 @@ impl RecordBuffer {
 }
 
 impl BufferContents {
+    fn exceeds_limits(&self) -> bool {
+        let oldest = self.records.iter().find_map(accepted_at);
+        let newest = self.records.back().and_then(accepted_at);
+        self.bytes > MAX_BUFFER_BYTES
+            || self.records.len() > MAX_BUFFER_RECORDS
+            || oldest.zip(newest).is_some_and(|(oldest, newest)| newest.since(oldest) > MAX_BUFFER_TIME)
+    }
+
     fn clear(&mut self) {
         self.records = VecDeque::new();
         self.bytes = 0;
@@ -167,14 +187,15 @@ impl Drop for BufferReaderGuard {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tailwater_model::{TenantId, Timestamp};
+    use tailwater_model::TenantId;
 
     use super::*;
 
+    /// Adds a batch that was accepted in the second `seq`.
     fn add(buffer: &RecordBuffer, seq: u64, bytes: usize) {
         let record = ReplicatedRecord::Batch {
             seq: Seq::new(seq),
-            accepted_at: Timestamp(0),
+            accepted_at: Timestamp(0).saturating_add(Duration::from_secs(seq)),
             tenant: TenantId::parse("t").unwrap(),
             tenant_lines: seq,
             min: 0,
@@ -183,6 +204,18 @@ mod tests {
             payload: Bytes::from(vec![0; bytes]),
         };
         buffer.add(Seq::new(seq), Some(record));
+    }
+
+    #[test]
+    fn old_records_leave_a_buffer_that_has_room() {
+        let buffer = Arc::new(RecordBuffer::default());
+        let _reader_guard = buffer.add_reader();
+        for seq in 1..=100 {
+            add(&buffer, seq, 1);
+        }
+
+        assert!(matches!(buffer.after(Seq::new(1)), BufferedRecords::OnDisk(seq) if seq == Seq::new(69)));
+        assert!(matches!(buffer.after(Seq::new(69)), BufferedRecords::Chunk(records) if records.len() == 31));
     }
 
     #[test]
