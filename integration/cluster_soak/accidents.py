@@ -145,6 +145,7 @@ class Accidents(Faults):
             await self._restart_all(REAL_STORE)
             await self._live_with_it()
             await self._cluster.operate("storage", "accept-loss", "--addr", member.url)
+        self._cluster.swapped_at = None
 
     async def _manifests(self, ledger: Ledger) -> list[str]:
         keys = await self._bucket.keys(f"{REAL_STORE}/{ledger.tenant}/")
@@ -199,7 +200,7 @@ class Accidents(Faults):
         await self._stop_all()
         self._report.say(f"all members start on the store {store}")
         self._cluster.store = store
-        self._cluster.store_since = time.time_ns()
+        self._cluster.swapped_at = time.time_ns()
         # Only the folders of ingesters remember the store, so a querier alone could not tell.
         await self._start_all(INGESTER)
         await self._start_all(QUERIER)

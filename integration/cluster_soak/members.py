@@ -160,8 +160,8 @@ class Cluster:
         self.variables = variables
         self.store = REAL_STORE
         """The prefix in the bucket with which members start."""
-        self.store_since = 0
-        """Unix nanoseconds at which the store was last swapped."""
+        self.swapped_at: int | None = None
+        """Unix nanoseconds at which the store was last swapped, until its loss is accepted."""
         self.full_stops = 0
         self.failed_pushes: list[tuple[Member, float]] = []
         """The receiver of each, and the monotonic time at which it was sent."""

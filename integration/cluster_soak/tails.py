@@ -11,7 +11,7 @@ from tailwater import AsyncClient, Missing, TailwaterError, Unavailable
 
 from .checker import Entry, TailCheck
 from .ledger import Ledger, Selection
-from .members import QUERIER, REAL_STORE, Cluster, Member
+from .members import QUERIER, Cluster, Member
 from .report import wait_until
 
 STAY_SECONDS = (3, 20)
@@ -91,13 +91,15 @@ class Tail:
 
     def _hear_of_loss(self, missing: Missing) -> None:
         text = f"{self._name} is told of a loss: {missing}"
-        # A wrong store lacks the lines of former members, which only a tail that was away needs.
-        if self._absence and self._cluster.store != REAL_STORE:
-            self._check.excuse_before(self._cluster.store_since)
-            self._report.counts["tails: losses that a wrong store explains"] += 1
-            self._report.say(text)
-        else:
+        if self._cluster.swapped_at is None:
             self._report.fail(text)
+            return
+
+        self._report.counts["tails: losses that a wrong store explains"] += 1
+        self._report.say(text)
+        # A wrong store lacks the lines of former members, which only a tail that was away needs.
+        if self._absence:
+            self._check.excuse_before(self._cluster.swapped_at)
 
     def _receive(self, entry: Entry) -> None:
         self._check.receive(entry)

@@ -27,6 +27,14 @@ async fn store_line(home: &ServerConfig, line: &str) {
     server.terminate().await;
 }
 
+/// Flushes 24 lines that fill more than two segments of 1 MiB.
+async fn store_two_segments(server: &Server) {
+    for _ in 0..24 {
+        push(server, &std::iter::repeat_with(fastrand::alphanumeric).take(100_000).collect::<String>()).await;
+    }
+    flush(&server.client()).await;
+}
+
 async fn assert_loss(server: &Server) {
     let warnings = RangeQuery::all(LOAD).read(&server.client()).await.ok().unwrap().warnings;
     assert!(warnings.concat().contains("tailwater storage accept-loss"), "{warnings:?}");
@@ -155,6 +163,28 @@ async fn tail_resumes_across_a_start_without_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tail_that_resumes_on_an_empty_store_is_told_of_its_loss() {
+    let small_log = config(&[&wal("os", 1, 0)]);
+    let home = ServerConfig::new(&format!("{small_log}\nquerier: {{resume_secret: the-same-at-every-start}}"));
+    let server = home.start().await;
+    push(&server, "0").await;
+    let mut first = server.client().tail(&[("query", LOAD), ("resume", "true")]).await;
+    let token = first.frame().await["resume"].as_str().unwrap().to_owned();
+    drop(first);
+    store_two_segments(&server).await;
+    server.terminate().await;
+
+    fs::remove_dir_all(home.data().join("store")).unwrap();
+    let server = home.start().await;
+    flush(&server.client()).await;
+
+    let mut resumed = server.client().tail(&[("query", LOAD), ("resume", &token)]).await;
+    let TailEvent::Frame(frame) = within("a frame", resumed.event()).await else { panic!("the tail has ended") };
+    assert_eq!(frame["resumed"], false);
+    assert_eq!(frame["dropped_entries"][0]["labels"]["reason"], "log_trimmed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_or_restored_store_gets_the_lines_of_the_log_again() {
     let home = ServerConfig::new("");
     let store = home.data().join("store");
@@ -203,10 +233,7 @@ async fn trimmed_lines_are_a_loss_in_an_empty_store_and_none_after_a_move() {
     let store = home.data().join("store");
     let backup = home.folder().join("backup");
     let server = home.start().await;
-    for _ in 0..24 {
-        push(&server, &std::iter::repeat_with(fastrand::alphanumeric).take(100_000).collect::<String>()).await;
-    }
-    flush(&server.client()).await;
+    store_two_segments(&server).await;
     server.terminate().await;
 
     expect(0, "24 lines", &["backup", text(&backup), "--data-dir", text(home.data()), "--no-flush"]).await;

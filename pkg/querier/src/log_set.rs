@@ -142,6 +142,12 @@ pub trait LogSet: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(false)))
     }
 
+    /// Returns true while queries warn that the store may have lost blocks of a tenant, or the
+    /// reason why that is unknown.
+    fn has_lost_blocks<'a>(&'a self, _tenant: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     /// Returns the blocks, if the querier reads them itself. Otherwise each log also returns the
     /// lines in its blocks.
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

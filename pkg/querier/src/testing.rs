@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use futures_util::stream;
 use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
@@ -33,6 +34,9 @@ pub(crate) struct TestLogSet {
     pub(crate) former: Mutex<Vec<LogId>>,
     /// Logs that the catalog lists, with up to 1,000 batches. Without any, there is no catalog.
     pub(crate) in_catalog: Mutex<Vec<LogId>>,
+    pub(crate) has_lost_blocks: AtomicBool,
+    /// A batch that a flush has passed without its lines.
+    pub(crate) lost_batch: Mutex<Option<(LogId, Seq)>>,
     pub(crate) doubts: watch::Sender<Option<String>>,
     pub(crate) lost_logs: watch::Sender<LostLogs>,
 }
@@ -46,6 +50,8 @@ impl TestLogSet {
             ended: Mutex::default(),
             former: Mutex::default(),
             in_catalog: Mutex::default(),
+            has_lost_blocks: AtomicBool::new(false),
+            lost_batch: Mutex::default(),
             doubts: watch::Sender::default(),
             lost_logs: watch::Sender::new(Some(Arc::default())),
         })
@@ -103,14 +109,19 @@ impl crate::LogSet for TestLogSet {
         self.ended.lock().iter().any(|ended| ended.log == log && ended.may_have_tenant)
     }
 
-    fn batches_since<'a>(
-        &'a self,
-        _: &'a TenantId,
-        _: Timestamp,
-    ) -> futures_util::future::BoxFuture<'a, crate::StoredBatches> {
+    fn batches_since<'a>(&'a self, _: &'a TenantId, _: Timestamp) -> BoxFuture<'a, crate::StoredBatches> {
         let in_catalog = self.in_catalog.lock();
         let stored = in_catalog.iter().map(|log| (*log, SeqRange::new(Seq::BEGINNING, Seq::new(1000)))).collect();
         Box::pin(std::future::ready(if in_catalog.is_empty() { Err("no catalog".into()) } else { Ok(stored) }))
+    }
+
+    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
+        let has_loss = self.lost_batch.lock().is_some_and(|(lost_in, batch)| lost_in == log && range.contains(batch));
+        Box::pin(std::future::ready(Ok(has_loss)))
+    }
+
+    fn has_lost_blocks<'a>(&'a self, _: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(std::future::ready(Ok(self.has_lost_blocks.load(Ordering::Relaxed))))
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

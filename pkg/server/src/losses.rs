@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_model::{LogId, Seq, SeqRange, TenantId};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::{LineBounds, Loss};
 use tailwater_store::{ErrorKind, removals};
@@ -58,4 +58,18 @@ pub(crate) async fn is_listed(history: Option<&BlockReader>, log: LogId, range: 
     let batches = Loss { log, first: range.first(), last: range.through, lines: LineBounds::UNKNOWN, accepted: false };
     let has_damaged_list = losses.open().any(|loss| loss.first == Seq::BEGINNING);
     Ok(has_damaged_list || losses.overlaps(&batches))
+}
+
+/// Returns true if a loss of blocks that no operator has accepted may concern the tenant.
+pub(crate) async fn has_lost_blocks(history: Option<&BlockReader>, tenant: &TenantId) -> Result<bool, String> {
+    let Some(history) = history else { return Ok(false) };
+    // A line that was accepted just now may have any timestamp.
+    let times = (i64::MIN, i64::MAX);
+
+    match history.catalog().losses(Some(Instant::now())).await {
+        Ok(losses) => Ok(losses.open().any(|loss| loss.is_of_blocks() && loss.lines.may_have(tenant, times))),
+        // No retry would help, and queries warn of these too.
+        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Refused) => Ok(true),
+        Err(error) => Err(error.to_string()),
+    }
 }

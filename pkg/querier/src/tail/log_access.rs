@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use tailwater_model::{Clock, LogId, Seq, TenantId, Timestamp};
+use tailwater_model::{Clock, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::LogReader;
 
 use crate::tail::delivered::SourceKey;
@@ -36,6 +36,24 @@ impl LogAccess {
     /// Returns true if a log has ended with all its batches up to a position in blocks.
     pub(crate) fn is_in_blocks(&self, source_key: &SourceKey, through: Seq) -> bool {
         matches!(self.log_set.ending(source_key.log), Some(LogEnding::Flushed(head)) if head >= through)
+    }
+
+    /// Returns the last batch of a flushed log. Blocks may have any batch of other logs.
+    pub(crate) fn end_in_blocks(&self, log: LogId) -> Seq {
+        match self.log_set.ending(log) {
+            Some(LogEnding::Flushed(head)) => head,
+            Some(LogEnding::GivenUp) | None => Seq::MAX,
+        }
+    }
+
+    /// Returns true if blocks may lack lines of a range, which a read of them does not show.
+    pub(crate) async fn blocks_may_lack(&self, source_key: &SourceKey, range: SeqRange) -> Result<bool, String> {
+        let SourceKey { log, tenant } = source_key;
+        // A log that was given up is reported as a whole.
+        if range.is_empty() || self.log_set.ending(*log) == Some(LogEnding::GivenUp) {
+            return Ok(false);
+        }
+        Ok(self.log_set.has_lost_blocks(tenant).await? || self.log_set.has_loss(*log, range).await?)
     }
 
     /// Returns true if no further log can appear, as on a single server.

@@ -27,7 +27,7 @@ impl LossId {
         Self(u32::from_be_bytes(prefix))
     }
 
-    /// Returns the ID for a log that has vanished without a record of its end.
+    /// Returns the ID for a log that has vanished, or whose blocks have, without being given up.
     pub(crate) fn of_unknown(log: LogId) -> Self {
         Self::new(log, 0, 0)
     }

@@ -43,6 +43,15 @@ pub(crate) struct CompletedToken {
     pub(crate) token: ResumeToken,
     /// Set if blocks could not be read.
     pub(crate) lost: Option<LostRange>,
+    /// Flushed logs whose lines may have been in blocks that the store has lost.
+    pub(crate) doubtful: Vec<LogId>,
+}
+
+/// Where a tail begins in the ended logs of a tenant.
+struct Starts {
+    /// The last batch before the tail, for those logs that a session will read.
+    positions: Vec<(SourceKey, Seq)>,
+    has_lost_blocks: bool,
 }
 
 /// Returns the ended logs that may have lines of a tail and that its token does not name.
@@ -73,6 +82,7 @@ pub(crate) async fn complete_token(
     let deadline = Instant::now() + SEARCH_TIMEOUT;
 
     let mut lost = None;
+    let mut doubtful = Vec::new();
     for (tenant, ended) in unnamed {
         let search = async {
             loop {
@@ -92,44 +102,41 @@ pub(crate) async fn complete_token(
                 source_key.map(|source_key| LostRange { source_key, after, through: None, lines: 0, reason: LOG_GONE });
             continue;
         };
-        for (source_key, start) in starts {
+        if starts.has_lost_blocks {
+            doubtful.extend(ended.iter().filter(|ended| ended.head > Some(Seq::BEGINNING)).map(|ended| ended.log));
+        }
+        for (source_key, start) in starts.positions {
             token.resume_point.set_start(source_key, start);
         }
     }
-    CompletedToken { token, lost }
+    CompletedToken { token, lost, doubtful }
 }
 
 /// Returns the position of a listed log `age` ago, as far as it matters to a source of a tail.
-pub(crate) async fn position_of_source(logs: &LogAccess, source_key: &SourceKey, age: Duration) -> Result<Seq, String> {
+pub(crate) async fn position_of_source(
+    logs: &LogAccess,
+    source_key: &SourceKey,
+    age: Duration,
+) -> Result<FoundStart, String> {
     let reader = logs.source(source_key).ok_or("nobody answers for it")?.reader;
-    logs.start_search(&source_key.tenant)
-        .ok_or(OTHER_TENANT)?
-        .position(reader.as_ref(), age)
-        .await
-        .map(|start| start.after)
+    logs.start_search(&source_key.tenant).ok_or(OTHER_TENANT)?.position(reader.as_ref(), age).await
 }
 
-/// Returns the last batch before `since` for those logs that a session will read.
-async fn starts(
-    logs: &LogAccess,
-    tenant: &TenantId,
-    ended: &[EndedLog],
-    since: Timestamp,
-) -> Result<Vec<(SourceKey, Seq)>, String> {
+async fn starts(logs: &LogAccess, tenant: &TenantId, ended: &[EndedLog], since: Timestamp) -> Result<Starts, String> {
     let search = logs.start_search(tenant).ok_or(OTHER_TENANT)?;
     let stored = logs.log_set.batches_since(tenant, since).await?;
 
-    let mut starts = Vec::new();
+    let mut positions = Vec::new();
     for EndedLog { log, head, .. } in ended {
         let source_key = SourceKey { log: *log, tenant: tenant.clone() };
         let before_lines = search.before_first_line(*log, &stored, since).await?;
 
         // A listed log is read even if it has no lines.
         if let Some(start) = before_lines.or_else(|| logs.source(&source_key).and(*head)) {
-            starts.push((source_key, start));
+            positions.push((source_key, start));
         }
     }
-    Ok(starts)
+    Ok(Starts { positions, has_lost_blocks: logs.log_set.has_lost_blocks(tenant).await? })
 }
 
 /// The search for the first matching line of a tenant that a log has accepted since some time.

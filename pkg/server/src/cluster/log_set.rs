@@ -109,6 +109,10 @@ impl LogSet for ClusterLogSet {
         Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
     }
 
+    fn has_lost_blocks<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(crate::losses::has_lost_blocks(self.history.as_ref(), tenant))
+    }
+
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
         self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
     }

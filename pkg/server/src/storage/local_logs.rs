@@ -110,6 +110,10 @@ impl LogSet for LocalLogSet {
         Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
     }
 
+    fn has_lost_blocks<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(crate::losses::has_lost_blocks(self.history.as_ref(), tenant))
+    }
+
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
         let may_have_several = self.alone_since.as_ref()?.get().is_none_or(|since| since.elapsed() < STALE_LIST_TIME);
         self.catch_up_blocks().filter(|_| may_have_several)

@@ -14,6 +14,8 @@
 //! * Sources that are missing from the feed are read up to the current head of their log. If one is
 //!   unreadable, its position is kept for the next attempt, unless this is the last.
 //! * Of a log without a reader, only blocks are read. The session reports if it may have had more.
+//! * Blocks do not show what they lack. A range that is read from them while the catalog lists a
+//!   loss is reported, and the lines that they have follow.
 
 mod interleave;
 mod request;
@@ -78,6 +80,12 @@ pub(crate) struct CatchUpChunk {
     pub(crate) lost: Vec<LostRange>,
 }
 
+impl CatchUpChunk {
+    fn has_content(&self) -> bool {
+        !self.lines.is_empty() || !self.lost.is_empty()
+    }
+}
+
 /// See the module documentation.
 pub(crate) struct CatchUp {
     delivered: Delivered,
@@ -116,11 +124,12 @@ struct PendingRequest {
 }
 
 enum ReadOutcome {
-    /// Position of the log at the origin of the tail.
-    Start(Seq),
+    /// Position of the log at the origin of the tail, and earlier batches that may belong to it.
+    Start(Seq, Option<SeqRange>),
     /// Current head of the log.
     Head(Seq),
-    Chunk(ReadChunk),
+    /// The start of a range, and that range if it may lack lines.
+    Chunk(ReadChunk, Option<SeqRange>),
     /// The source has lines that were read before.
     Held,
 }
@@ -145,6 +154,8 @@ struct SourceProgress {
     trimmed: Seq,
     /// All remaining batches are read from blocks, because the log is unreadable.
     from_blocks: bool,
+    /// End of the last range that was reported because blocks may lack lines of it.
+    doubted_through: Seq,
     /// Last batch with a matching line.
     last: Seq,
     /// End of a range whose lines up to a key were sent before the tail was resumed.
@@ -180,6 +191,7 @@ impl SourceProgress {
             missing_from_feed: false,
             trimmed: Seq::BEGINNING,
             from_blocks: false,
+            doubted_through: Seq::BEGINNING,
             last: after.unwrap_or_default(),
             resume_after: None,
             lines: Vec::new(),
@@ -202,6 +214,14 @@ impl SourceProgress {
         self.after = Some(before);
         self.last = before;
         self.part_after = before;
+    }
+
+    /// Notes for the next chunk that blocks may lack lines of a range.
+    fn doubt(&mut self, range: SeqRange) {
+        self.doubted_through = range.through;
+        let source_key = self.source_key.clone();
+        let through = Some(range.through).filter(|through| *through != Seq::MAX);
+        self.lost.push(LostRange { source_key, after: range.after, through, lines: 0, reason: LOG_TRIMMED });
     }
 
     fn is_complete(&self) -> bool {
@@ -253,7 +273,7 @@ impl CatchUp {
                     continue;
                 }
                 progress.from_blocks = true;
-                progress.through = Some(Seq::MAX);
+                progress.through = Some(logs.end_in_blocks(source_key.log));
             }
             // The end of the source is set once it has been read.
             progress.id = target.add(source_key, Seq::MAX);
@@ -352,15 +372,17 @@ impl CatchUp {
             let (index, started_at, outcome) = (*source, *started_at, answer.as_mut().await);
             self.request = None;
             let chunk = match outcome {
-                Ok(ReadOutcome::Start(before)) => {
-                    self.sources.get_mut(index)?.start_after(before);
-                    None
-                }
+                Ok(ReadOutcome::Start(before, doubtful)) => self.on_start(index, before, doubtful),
                 Ok(ReadOutcome::Head(head)) => {
                     self.on_head(index, head);
                     None
                 }
-                Ok(ReadOutcome::Chunk(chunk)) => self.interleave(logs, index, started_at, chunk),
+                Ok(ReadOutcome::Chunk(chunk, doubtful)) => {
+                    if let Some(range) = doubtful {
+                        self.sources.get_mut(index)?.doubt(range);
+                    }
+                    self.interleave(logs, index, started_at, chunk)
+                }
                 Ok(ReadOutcome::Held) => self.release(logs, index, started_at),
                 Err(reason) => self.on_failure(logs, index, started_at, &reason),
             };
@@ -400,6 +422,13 @@ impl CatchUp {
             let Some(retry_at) = retry_at else { return false };
             tokio::time::sleep_until(retry_at).await;
         }
+    }
+
+    fn on_start(&mut self, index: usize, before: Seq, doubtful: Option<SeqRange>) -> Option<CatchUpChunk> {
+        let progress = self.sources.get_mut(index)?;
+        progress.start_after(before);
+        progress.doubt(doubtful?);
+        Some(self.take_chunk(index, Vec::new()))
     }
 
     fn on_head(&mut self, index: usize, head: Seq) {
@@ -460,7 +489,7 @@ impl CatchUp {
         if !has_whole_part {
             return None;
         }
-        Some(self.take_chunk(index, Vec::new())).filter(|chunk| !chunk.lines.is_empty() || !chunk.lost.is_empty())
+        Some(self.take_chunk(index, Vec::new())).filter(CatchUpChunk::has_content)
     }
 
     /// Returns the lines and losses of the current range and starts the next one.
@@ -523,7 +552,7 @@ impl CatchUp {
         let can_wait = progress.missing_from_feed && !self.is_last_attempt;
         if !progress.from_blocks && logs.log_set.catch_up_blocks().is_some() && !(can_wait && listed) {
             progress.from_blocks = true;
-            progress.through.get_or_insert(Seq::MAX);
+            progress.through.get_or_insert(logs.end_in_blocks(source_key.log));
             return None;
         }
         let end = progress.through.filter(|through| *through != Seq::MAX);
@@ -533,7 +562,7 @@ impl CatchUp {
         }
         progress.through = Some(after);
         if can_wait {
-            return Some(self.take_chunk(index, Vec::new())).filter(|chunk| !chunk.lines.is_empty());
+            return Some(self.take_chunk(index, Vec::new())).filter(CatchUpChunk::has_content);
         }
         tracing::warn!(log = %source_key.log, reason, after = after.get(), "a tail goes on without a part of a log");
         let lost =

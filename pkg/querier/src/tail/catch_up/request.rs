@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use tailwater_model::{SeqRange, Timestamp};
-use tailwater_wire::log::StateRequest;
+use tailwater_model::{Seq, SeqRange, Timestamp};
+use tailwater_wire::log::{ReadChunk, StateRequest};
 
 use super::{PendingOutcome, ReadOutcome, SourceProgress};
+use crate::tail::delivered::SourceKey;
 use crate::tail::log_access::LogAccess;
-use crate::tail::unnamed_logs::position_of_source;
+use crate::tail::unnamed_logs::{FoundStart, position_of_source};
 
 /// Timeout of a single request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -25,9 +26,7 @@ impl SourceProgress {
                 return Box::pin(async move { with_timeout(state).await.map(|state| ReadOutcome::Head(state.head)) });
             }
             let age = logs.clock.now().since(origin);
-            let logs = logs.clone();
-            let source_key = self.source_key.clone();
-            return Box::pin(async move { position_of_source(&logs, &source_key, age).await.map(ReadOutcome::Start) });
+            return Box::pin(find_start(logs.clone(), self.source_key.clone(), age));
         };
         // A range of which lines were sent keeps its end.
         let through =
@@ -41,12 +40,40 @@ impl SourceProgress {
             (logs.source(&self.source_key), through)
         };
         let Some(source) = source else { return no_reader() };
-        let chunk = source.read(&logs.feed.query, SeqRange::new(after, through), max_bytes);
-        Box::pin(async move { with_timeout(chunk).await.map(ReadOutcome::Chunk) })
+        let range = SeqRange::new(after, through);
+        let chunk = source.read(&logs.feed.query, range, max_bytes);
+
+        let is_from_blocks = self.from_blocks || self.trimmed > after;
+        let has_reported = self.doubted_through > after;
+        let logs = logs.clone();
+        let source_key = self.source_key.clone();
+        Box::pin(async move {
+            let chunk = with_timeout(chunk).await?;
+            // The reader of a flushed log reads blocks too.
+            let needs_check = !has_reported && (is_from_blocks || logs.is_in_blocks(&source_key, through));
+            let may_lack =
+                needs_check && with_timeout(logs.blocks_may_lack(&source_key, passed(range, &chunk))).await?;
+            Ok(ReadOutcome::Chunk(chunk, may_lack.then_some(range)))
+        })
     }
 }
 
-async fn with_timeout<T>(response: tailwater_wire::log::LogFuture<T>) -> Result<T, String> {
+async fn find_start(logs: LogAccess, source_key: SourceKey, age: Duration) -> Result<ReadOutcome, String> {
+    let FoundStart { after, is_from_blocks } = position_of_source(&logs, &source_key, age).await?;
+    let has_skipped_batches = is_from_blocks && after > Seq::BEGINNING;
+    let may_lack = has_skipped_batches && with_timeout(logs.log_set.has_lost_blocks(&source_key.tenant)).await?;
+    Ok(ReadOutcome::Start(after, may_lack.then_some(SeqRange::new(Seq::BEGINNING, after))))
+}
+
+/// Returns the batches of a range that the tail will not read again after this chunk of blocks.
+fn passed(range: SeqRange, chunk: &ReadChunk) -> SeqRange {
+    let end = if chunk.through > range.after { chunk.through } else { range.through };
+    // Of a log without a known end, the tail keeps the position of its last line.
+    let last_line = chunk.batch.lines.last().map_or(range.after, |line| line.seq);
+    SeqRange::new(range.after, if end == Seq::MAX { last_line } else { end })
+}
+
+async fn with_timeout<T>(response: impl Future<Output = Result<T, impl ToString>>) -> Result<T, String> {
     match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
         Err(_elapsed) => Err(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs())),

@@ -71,7 +71,12 @@ impl Session {
     pub(super) fn report_unknown_logs(&mut self) {
         let named = self.resumed_checkpoints().iter().flat_map(PortableCheckpoint::source_keys);
         let unknown: Vec<LogId> = named.filter(|key| self.is_unknown(key)).map(|key| key.log).collect();
-        for log in unknown {
+        self.report_once(&unknown);
+    }
+
+    /// Reports logs that the roster does not list as lost, unless the client has heard of them.
+    pub(super) fn report_once(&mut self, logs: &[LogId]) {
+        for &log in logs {
             if self.losses.settled.get_or_insert_default().insert(LossId::of_unknown(log)) {
                 self.report_gone(log);
             }

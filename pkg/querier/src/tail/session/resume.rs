@@ -49,14 +49,14 @@ impl Session {
         self.metrics.resumed.inc();
         let unnamed = unnamed_ended_logs(&self.log_access, &token);
         if unnamed.is_empty() {
-            self.continue_at(CompletedToken { token, lost: None });
+            self.continue_at(CompletedToken { token, lost: None, doubtful: Vec::new() });
         } else {
             let search = complete_token(self.log_access.clone(), token, unnamed);
             self.state = SessionState::CompletingToken(Box::pin(search));
         }
     }
 
-    pub(super) fn continue_at(&mut self, CompletedToken { token, lost }: CompletedToken) {
+    pub(super) fn continue_at(&mut self, CompletedToken { token, lost, doubtful }: CompletedToken) {
         self.resumed = Some(lost.is_none());
         self.dropped.extend(lost.map(|lost| lost_notice(&lost, self.clock.now())));
         self.state = SessionState::Joining;
@@ -83,6 +83,7 @@ impl Session {
 
         self.losses.settled = settled_losses;
         self.report_lost_logs();
+        self.report_once(&doubtful);
         if self.log_access.is_final() {
             self.report_unknown_logs();
         }

@@ -18,14 +18,14 @@ const QUIET_TIME: Duration = Duration::from_secs(200);
 
 /// The content of some frames.
 #[derive(Debug, Default)]
-struct Received {
-    lines: Vec<String>,
+pub(super) struct Received {
+    pub(super) lines: Vec<String>,
     /// Reasons of the dropped entries that have one.
-    losses: Vec<String>,
+    pub(super) losses: Vec<String>,
     /// Types of the notices.
     notices: Vec<String>,
-    resumed: Vec<bool>,
-    tokens: Vec<String>,
+    pub(super) resumed: Vec<bool>,
+    pub(super) tokens: Vec<String>,
 }
 
 async fn receive(session: &mut Session) -> Received {
@@ -47,12 +47,12 @@ fn texts(list: &Value, pointer: &str) -> Vec<String> {
     items.filter_map(|item| item.pointer(pointer)?.as_str()).map(str::to_owned).collect()
 }
 
-async fn receive_after(querier: &Arc<Querier>, token: &str) -> Received {
+pub(super) async fn receive_after(querier: &Arc<Querier>, token: &str) -> Received {
     receive(&mut resume(querier, &tail("t", 0), token).await).await
 }
 
 /// Returns the token of a tail that has received line 0 from the first log.
-async fn first_token(fixture: &ResumeFixture, querier: &Arc<Querier>) -> String {
+pub(super) async fn first_token(fixture: &ResumeFixture, querier: &Arc<Querier>) -> String {
     let mut session = querier.tail(tail("t", 0)).await.unwrap();
     push(fixture, 0, 0..1);
     receive(&mut session).await.tokens.pop().unwrap()
@@ -62,7 +62,7 @@ fn given_up(fixture: &ResumeFixture) -> EndedLog {
     EndedLog { log: fixture.logs[1].log_id(), head: None, may_have_tenant: true }
 }
 
-fn flushed(fixture: &ResumeFixture, head: u64) -> EndedLog {
+pub(super) fn flushed(fixture: &ResumeFixture, head: u64) -> EndedLog {
     EndedLog { head: Some(Seq::new(head)), ..given_up(fixture) }
 }
 

@@ -3,6 +3,7 @@
 mod absence;
 mod ended_logs;
 mod log_changes;
+mod lost_blocks;
 mod multi_tenant;
 mod resume;
 pub(crate) mod session;
