@@ -15,48 +15,56 @@ use crate::{
 async fn replicas_survive_a_dead_or_paused_ingester() {
     for seed in seeds::for_test("cluster-replicas") {
         let mut numbers = TestRng::new(seed);
-        let mut cluster = Cluster::start(S3_SERVER, with_two_replicas(), 3, 1).await;
-        let ledger = shared(seed);
-        let watches = [
-            ("a", ResumingTail::open(cluster.directory(), &["q0"], "a", LOAD).await),
-            ("b", ResumingTail::open(cluster.directory(), &["q0"], "b", LOAD).await),
-        ];
-        let pushers = ClusterLoad::start(cluster.directory(), &ledger, &ClusterLoadOptions::default(), seed);
-        let probe = Probe::start(cluster.directory(), "q0", "a", &ledger);
-        for round in 0..seeds::short_or_long(1, 20) {
-            wait_for_acknowledged(&ledger, 300).await;
-            let victim = format!("i{}", numbers.below(3));
-            let when = format!("seed {seed}, round {round}, {victim} killed");
-            pause(numbers.below(200)).await;
-            cluster.kill(&victim).await;
-            // Pushes continue. Lines of the dead ingester come from its replica.
-            wait_for_acknowledged(&ledger, 300).await;
-            wait_until_complete(&when, &cluster, "q0", &ledger).await;
-            cluster.run(&victim).await;
-            cluster.converge().await;
-
-            wait_for_acknowledged(&ledger, 300).await;
-            let victim = format!("i{}", numbers.below(3));
-            let when = format!("seed {seed}, round {round}, {victim} stopped");
-            cluster.pause(&victim).await;
-            pause(3_000).await;
-            cluster.resume(&victim).await;
-            wait_for_acknowledged(&ledger, 300).await;
-            wait_until_complete(&when, &cluster, "q0", &ledger).await;
-            cluster.converge().await;
+        // Each check reads all lines while more arrive, so the rounds of one cluster take ever
+        // longer.
+        for _ in 0..seeds::short_or_long(1, 7) {
+            kill_and_pause_ingesters(seed, &mut numbers).await;
         }
-        let outcome = pushers.stop().await;
-        for (tenant, watch) in &watches {
-            assert_exact(&format!("seed {seed}"), watch, tenant, &ledger).await;
-        }
-        for node in ["q0", "i0", "i1", "i2"] {
-            wait_until_complete("at last", &cluster, node, &ledger).await;
-        }
-        probe.wait_for_complete(6).await;
-        let answers = probe.stop().await;
-        note(&format!("{answers:?}"));
-        finish(&mut cluster, &ledger, &outcome).await;
     }
+}
+
+async fn kill_and_pause_ingesters(seed: u64, numbers: &mut TestRng) {
+    let mut cluster = Cluster::start(S3_SERVER, with_two_replicas(), 3, 1).await;
+    let ledger = shared(seed);
+    let watches = [
+        ("a", ResumingTail::open(cluster.directory(), &["q0"], "a", LOAD).await),
+        ("b", ResumingTail::open(cluster.directory(), &["q0"], "b", LOAD).await),
+    ];
+    let pushers = ClusterLoad::start(cluster.directory(), &ledger, &ClusterLoadOptions::default(), seed);
+    let probe = Probe::start(cluster.directory(), "q0", "a", &ledger);
+    for round in 0..seeds::short_or_long(1, 3) {
+        wait_for_acknowledged(&ledger, 300).await;
+        let victim = format!("i{}", numbers.below(3));
+        let when = format!("seed {seed}, round {round}, {victim} killed");
+        pause(numbers.below(200)).await;
+        cluster.kill(&victim).await;
+        // Pushes continue. Lines of the dead ingester come from its replica.
+        wait_for_acknowledged(&ledger, 300).await;
+        wait_until_complete(&when, &cluster, "q0", &ledger).await;
+        cluster.run(&victim).await;
+        cluster.converge().await;
+
+        wait_for_acknowledged(&ledger, 300).await;
+        let victim = format!("i{}", numbers.below(3));
+        let when = format!("seed {seed}, round {round}, {victim} stopped");
+        cluster.pause(&victim).await;
+        pause(3_000).await;
+        cluster.resume(&victim).await;
+        wait_for_acknowledged(&ledger, 300).await;
+        wait_until_complete(&when, &cluster, "q0", &ledger).await;
+        cluster.converge().await;
+    }
+    let outcome = pushers.stop().await;
+    for (tenant, watch) in &watches {
+        assert_exact(&format!("seed {seed}"), watch, tenant, &ledger).await;
+    }
+    for node in ["q0", "i0", "i1", "i2"] {
+        wait_until_complete("at last", &cluster, node, &ledger).await;
+    }
+    probe.wait_for_complete(6).await;
+    let answers = probe.stop().await;
+    note(&format!("{answers:?}"));
+    finish(&mut cluster, &ledger, &outcome).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
