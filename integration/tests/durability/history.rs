@@ -234,6 +234,8 @@ async fn queries_across(seed: u64, checks: usize) {
     let load = ServerLoad::start(&server.client(), &ledger, &others, seed);
     let flushes = Arc::new(AtomicUsize::new(0));
     let flushing = keep_flushing(server.client(), stop.clone(), flushes.clone());
+    // Each check passes all lines and blocks so far, so under load they take ever longer.
+    let checks = checks.min(40);
     check_all(&phase("while blocks are cut"), &server, &ledger, begin, checks, &mut numbers).await;
     push_random(&server, &ledger, begin, 400..500, &mut numbers).await;
     check_all(&phase("while more blocks are cut"), &server, &ledger, begin, checks, &mut numbers).await;

@@ -116,21 +116,21 @@ async fn backlog_exceeds_the_limit_of_open_files() {
 
     let begin = Instant::now();
     store.set_fault("ok").await;
-    // The whole backlog may take longer than one deadline.
-    let mut left = f64::MAX;
-    while left > 1.0 {
+    // The whole backlog may take longer than one deadline, and so may the deletion of its files.
+    // Each start without the store has begun a log, and each log keeps its newest segment.
+    let mut left = usize::MAX;
+    while left > 3 {
         let before = left;
         eventually("fewer segments", async || {
             let _unfinished =
                 tokio::time::timeout(Duration::from_secs(1), client.send("POST", "/flush", &[], "")).await;
-            left = metric(&client, "tailwater_wal_segments").await.unwrap();
+            left = segments(&server_config).len();
             left < before
         })
         .await;
     }
     eventually("a flush", async || client.send("POST", "/flush", &[], "").await.status == 204).await;
-    // Each start without the store has begun a log, and each log keeps its newest segment.
-    eventually("short logs", async || segments(&server_config).len() == 3).await;
+    eventually("one short log", async || metric(&client, "tailwater_wal_segments").await == Some(1.0)).await;
     report("flush of the backlog", &server, begin);
 
     assert_eq!(assert_query("blocks", &client, small).await, [""; 0]);
