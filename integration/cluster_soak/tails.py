@@ -11,7 +11,7 @@ from tailwater import AsyncClient, Missing, TailwaterError, Unavailable
 
 from .checker import Entry, TailCheck
 from .ledger import Ledger, Selection
-from .members import QUERIER, Cluster, Member
+from .members import QUERIER, REAL_STORE, Cluster, Member
 from .report import wait_until
 
 STAY_SECONDS = (3, 20)
@@ -98,7 +98,7 @@ class Tail:
         self._report.counts["tails: losses that a wrong store explains"] += 1
         self._report.say(text)
         # A wrong store lacks the lines of former members, which only a tail that was away needs.
-        if self._absence:
+        if self._absence and self._cluster.store != REAL_STORE:
             self._check.excuse_before(self._cluster.swapped_at)
 
     def _receive(self, entry: Entry) -> None:

@@ -131,6 +131,7 @@ async fn backlog_exceeds_the_limit_of_open_files() {
     }
     eventually("a flush", async || client.send("POST", "/flush", &[], "").await.status == 204).await;
     eventually("one short log", async || metric(&client, "tailwater_wal_segments").await == Some(1.0)).await;
+    eventually("short logs", async || segments(&server_config).len() == 3).await;
     report("flush of the backlog", &server, begin);
 
     assert_eq!(assert_query("blocks", &client, small).await, [""; 0]);

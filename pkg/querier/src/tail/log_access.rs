@@ -33,6 +33,11 @@ impl LogAccess {
             && self.log_set.logs().borrow().iter().all(|reader| reader.log_id() != log)
     }
 
+    /// Returns true if a log has a reader and no known end, so it may have lines beyond its blocks.
+    pub(crate) fn is_open(&self, source_key: &SourceKey) -> bool {
+        self.source(source_key).is_some() && self.log_set.ending(source_key.log).is_none()
+    }
+
     /// Returns true if a log has ended with all its batches up to a position in blocks.
     pub(crate) fn is_in_blocks(&self, source_key: &SourceKey, through: Seq) -> bool {
         matches!(self.log_set.ending(source_key.log), Some(LogEnding::Flushed(head)) if head >= through)

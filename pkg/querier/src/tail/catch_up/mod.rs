@@ -219,9 +219,13 @@ impl SourceProgress {
     /// Notes for the next chunk that blocks may lack lines of a range.
     fn doubt(&mut self, range: SeqRange) {
         self.doubted_through = range.through;
+        self.note_loss(range, LOG_TRIMMED);
+    }
+
+    fn note_loss(&mut self, range: SeqRange, reason: &'static str) {
         let source_key = self.source_key.clone();
         let through = Some(range.through).filter(|through| *through != Seq::MAX);
-        self.lost.push(LostRange { source_key, after: range.after, through, lines: 0, reason: LOG_TRIMMED });
+        self.lost.push(LostRange { source_key, after: range.after, through, lines: 0, reason });
     }
 
     fn is_complete(&self) -> bool {
@@ -479,10 +483,11 @@ impl CatchUp {
                 ));
             }
         }
-        let may_lack_end = progress.from_blocks && !progress.missing_from_feed && progress.last < through;
+        // A source that the feed does not follow keeps its position until the last attempt.
+        let is_final = !progress.missing_from_feed || (self.is_last_attempt && logs.is_open(&progress.source_key));
+        let may_lack_end = progress.from_blocks && is_final && progress.last < through;
         if may_lack_end && progress.is_complete() && !logs.is_in_blocks(&progress.source_key, through) {
-            let (source_key, after) = (progress.source_key.clone(), progress.last);
-            progress.lost.push(LostRange { source_key, after, through: Some(through), lines: 0, reason: LOG_AWAY });
+            progress.note_loss(SeqRange::new(progress.last, through), LOG_AWAY);
         }
         let has_whole_part =
             progress.resume_after.is_none_or(|(end, _)| progress.after >= Some(end) || progress.is_complete());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use tailwater_model::{Limits, Seq};
+use tailwater_model::{Clock as _, Limits, Seq};
 use tailwater_wire::log::{LogReader, OWNER_IS_LEAVING};
 use tokio::time::{sleep, timeout};
 
@@ -206,6 +206,20 @@ async fn log_with_an_unknown_end_is_reported() {
 
     assert_eq!(receive_after(&fixture.querier(&[0], true), &token).await.losses, ["log_gone"]);
     assert!(receive_after(&querier_after(&fixture, flushed(&fixture, 0)), &token).await.losses.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_stays_unreachable_is_reported() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let token = first_token(&fixture, &fixture.querier(&[0, 1], true)).await;
+    push(&fixture, 1, 1..3);
+    let now = fixture.clock.now().nanos();
+    fixture.logs[1].push(now, &[(now, "not in blocks")]);
+    fixture.logs[1].set_unavailable(Some("it is away"));
+
+    let received = receive_after(&fixture.querier(&[0, 1], true), &token).await;
+    assert_eq!(received.lines, numbers(1..3));
+    assert_eq!(received.losses, ["log_away"]);
 }
 
 #[tokio::test(start_paused = true)]
