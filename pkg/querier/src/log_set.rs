@@ -142,9 +142,9 @@ pub trait LogSet: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(false)))
     }
 
-    /// Returns true while queries warn that the store may have lost blocks of a tenant, or the
-    /// reason why that is unknown.
-    fn has_lost_blocks<'a>(&'a self, _tenant: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
+    /// Returns true while queries warn of a loss that may have taken a tenant's lines of these
+    /// batches from the blocks, or the reason why that is unknown.
+    fn has_open_loss<'a>(&'a self, _: &'a TenantId, _: LogId, _: SeqRange) -> BoxFuture<'a, Result<bool, String>> {
         Box::pin(std::future::ready(Ok(false)))
     }
 

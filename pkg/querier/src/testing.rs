@@ -120,8 +120,13 @@ impl crate::LogSet for TestLogSet {
         Box::pin(std::future::ready(Ok(has_loss)))
     }
 
-    fn has_lost_blocks<'a>(&'a self, _: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
-        Box::pin(std::future::ready(Ok(self.has_lost_blocks.load(Ordering::Relaxed))))
+    fn has_open_loss<'a>(
+        &'a self,
+        _: &'a TenantId,
+        log: LogId,
+        range: SeqRange,
+    ) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(async move { Ok(self.has_lost_blocks.load(Ordering::Relaxed) || self.has_loss(log, range).await?) })
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

@@ -6,7 +6,9 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
 use serde_json::json;
+use tailwater_cluster::BlockLosses;
 use tailwater_model::{LogId, Seq, SeqRange, TenantId};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::{LineBounds, Loss};
@@ -60,16 +62,45 @@ pub(crate) async fn is_listed(history: Option<&BlockReader>, log: LogId, range: 
     Ok(has_damaged_list || losses.overlaps(&batches))
 }
 
-/// Returns true if a loss of blocks that no operator has accepted may concern the tenant.
-pub(crate) async fn has_lost_blocks(history: Option<&BlockReader>, tenant: &TenantId) -> Result<bool, String> {
+/// The losses of a cluster's store, for the followers of flushed logs.
+pub(crate) struct ListedLosses(pub(crate) BlockReader);
+
+impl BlockLosses for ListedLosses {
+    fn may_lack<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        log: LogId,
+        range: SeqRange,
+    ) -> BoxFuture<'a, Result<bool, String>> {
+        let history = Some(&self.0);
+        Box::pin(async move {
+            Ok(has_open_loss(history, tenant, log, range).await? || is_listed(history, log, range).await?)
+        })
+    }
+}
+
+/// Returns true if a loss that no operator has accepted may have a tenant's lines of these batches.
+pub(crate) async fn has_open_loss(
+    history: Option<&BlockReader>,
+    tenant: &TenantId,
+    log: LogId,
+    range: SeqRange,
+) -> Result<bool, String> {
     let Some(history) = history else { return Ok(false) };
     // A line that was accepted just now may have any timestamp.
     let times = (i64::MIN, i64::MAX);
 
     match history.catalog().losses(Some(Instant::now())).await {
-        Ok(losses) => Ok(losses.open().any(|loss| loss.is_of_blocks() && loss.lines.may_have(tenant, times))),
+        Ok(losses) => {
+            Ok(losses.open().any(|loss| may_have_batches(loss, log, range) && loss.lines.may_have(tenant, times)))
+        }
         // No retry would help, and queries warn of these too.
         Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Refused) => Ok(true),
         Err(error) => Err(error.to_string()),
     }
+}
+
+fn may_have_batches(loss: &Loss, log: LogId, range: SeqRange) -> bool {
+    let is_of_any_log = loss.is_of_blocks() || loss.first == Seq::BEGINNING;
+    is_of_any_log || (loss.log == log && loss.first <= range.through && loss.last > range.after)
 }

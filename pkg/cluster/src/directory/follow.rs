@@ -434,7 +434,8 @@ impl RoutedFollow {
                 Some(FollowEvent::Idle { through: self.request.after, watermark: self.watermark })
             }
             FollowEvent::Gap(gap) => {
-                if gap.range.through <= position {
+                // A gap without batches says that the next ones may lack lines.
+                if gap.range.through <= position && gap.range.after < position {
                     return None;
                 }
                 self.request.after = gap.range.through;

@@ -41,6 +41,7 @@ use tokio::task::JoinHandle;
 
 use self::balance::P2cBalancer;
 pub use self::balance::PickedMember;
+pub use self::flushed_log::BlockLosses;
 pub use self::metrics::DirectoryMetrics;
 use self::routes::{LogRoutes, MemberAccess, Routes};
 pub use self::transport::LogTransport;
@@ -63,6 +64,8 @@ pub struct SharedStorage {
     pub roster: watch::Sender<Roster>,
     /// Blocks, from which flushed logs are read.
     pub blocks: Arc<dyn BlockStore>,
+    /// What those blocks lack.
+    pub losses: Arc<dyn BlockLosses>,
 }
 
 /// A log that may have lines outside blocks, and whose owner does not answer.

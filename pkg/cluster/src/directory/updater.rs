@@ -288,7 +288,7 @@ impl DirectoryUpdater {
             let endpoint = match (&planned.target, &self.storage) {
                 (Target::Member(member), _) => self.access.endpoint(log, member, planned.owner),
                 (Target::Blocks(head), Some(storage)) => {
-                    Endpoint::Blocks(Arc::new(FlushedLog::new(log, *head, &*storage.blocks)))
+                    Endpoint::Blocks(Arc::new(FlushedLog::new(log, *head, storage)))
                 }
                 (Target::Blocks(_), None) => Endpoint::Absent("this node reads no blocks".to_owned()),
                 (Target::Absent(reason), _) => Endpoint::Absent(reason.clone()),

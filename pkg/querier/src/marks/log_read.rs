@@ -20,7 +20,7 @@ use super::Search;
 use super::survey::{Holder, Survey};
 use super::token::{Mark, Position};
 use crate::tail::feed::FeedTenant;
-use crate::tail::log_access::blocks_of;
+use crate::tail::log_access::{blocks_of, may_lack};
 use crate::tail::sources::{Source, SourceId};
 use crate::tail::unnamed_logs::{CLOCK_MARGIN, FoundStart, StartSearch};
 
@@ -145,14 +145,22 @@ impl LogRead<'_> {
         let Holder::Listed(reader) = holder else {
             let stored = log_set.batches_since(tenant.view.tenant(), self.earliest()).await?;
             let after = search.before_first_line(self.log, &stored, self.earliest()).await?;
-            return Ok(Estimate { after, has_losses: self.may_have_removed(tenant).await? });
+            return Ok(Estimate { after, has_losses: self.may_have_skipped(tenant, after.unwrap_or(head)).await? });
         };
         if head == Seq::BEGINNING {
             return Ok(Estimate { after: Some(head), has_losses: false });
         }
 
         let FoundStart { after, is_from_blocks } = search.position(reader.as_ref(), age).await?;
-        Ok(Estimate { after: Some(after), has_losses: is_from_blocks && self.may_have_removed(tenant).await? })
+        Ok(Estimate { after: Some(after), has_losses: is_from_blocks && self.may_have_skipped(tenant, after).await? })
+    }
+
+    /// Returns true if lines after the mark may be missing before a start that blocks gave.
+    async fn may_have_skipped(&self, tenant: &FeedTenant, start: Seq) -> Result<bool, String> {
+        let log_set = self.search.querier.log_set();
+        let skipped = SeqRange::new(Seq::BEGINNING, start);
+        let has_loss = !skipped.is_empty() && log_set.has_open_loss(tenant.view.tenant(), self.log, skipped).await?;
+        Ok(has_loss || self.may_have_removed(tenant).await?)
     }
 
     /// Reads one chunk of each tenant, and keeps the batches that all of them cover.
@@ -254,7 +262,7 @@ impl LogRead<'_> {
     /// Finds out whether a chunk from blocks may lack lines, of which the blocks cannot tell.
     async fn checked(&self, tenant: &FeedTenant, after: Seq, chunk: ReadChunk) -> Result<TenantChunk, String> {
         let log_set = self.search.querier.log_set();
-        let is_damaged = log_set.has_loss(self.log, SeqRange::new(after, chunk.through)).await?;
+        let is_damaged = may_lack(log_set, tenant.view.tenant(), self.log, SeqRange::new(after, chunk.through)).await?;
         Ok(TenantChunk { chunk, has_losses: is_damaged || self.may_have_removed(tenant).await? })
     }
 

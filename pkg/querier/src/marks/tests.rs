@@ -236,6 +236,23 @@ async fn blocks_prove_nothing_after_a_removal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn blocks_prove_nothing_while_some_are_lost() {
+    // The mark does not name the second log.
+    for log in [0, 1] {
+        let fixture = Fixture::new(&[0]);
+        let mark = fixture.mark().await;
+        fixture.push(log, &[]);
+        fixture.list(&[2]);
+        fixture.end(0, Some(u64::from(log == 0)));
+        fixture.end(1, Some(u64::from(log == 1)));
+        assert_complete(&fixture.read(&mark).await, &[]);
+
+        fixture.log_set.has_lost_blocks.store(true, std::sync::atomic::Ordering::Relaxed);
+        assert_partial(&fixture.read(&mark).await, &[], "may be lost");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn log_that_has_left_no_block_proves_nothing_after_a_removal() {
     let fixture = Fixture::new(&[0]);
     let mark = fixture.mark().await;

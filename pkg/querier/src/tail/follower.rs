@@ -34,7 +34,7 @@ use crate::log_position::heads;
 use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
 use crate::tail::feed::FeedTenant;
-use crate::tail::flushed_logs::FlushedLogs;
+use crate::tail::flushed_logs::{FeedStart, FlushedLogs};
 use crate::tail::sources::{Positions, Source, SourceId, Sources};
 use crate::tail::unavailable::{UnavailableLogs, notice_reason};
 
@@ -55,8 +55,8 @@ const UNKNOWN_LOGS: LogId = LogId::from_u128(0);
 
 /// Event for the feed.
 pub(crate) enum FollowerEvent {
-    /// New sources, each with the last batch before its start.
-    Started(Vec<(SourceId, Seq)>),
+    /// The new sources of a log.
+    Started(Vec<SourceId>, FeedStart),
     /// An event of a source's follow stream.
     Event(SourceId, FollowEvent),
     /// The unavailable logs may have changed.
@@ -74,7 +74,7 @@ type Events = Pin<Box<dyn futures_core::Stream<Item = (SourceId, u64, Option<Fol
 /// Result of a task other than a follow stream.
 enum Wakeup {
     /// Position of a log at the time the feed opened.
-    Position(LogId, Result<Seq, LogError>),
+    Position(LogId, Result<FeedStart, LogError>),
     /// [`REMOVAL_TIMEOUT`] has passed since a log was removed.
     Removed(LogId),
 }
@@ -310,16 +310,15 @@ impl LogFollowers {
                         self.retry_position(log, &error);
                         Some(FollowerEvent::AvailabilityChanged)
                     }
-                    Ok(position) => {
+                    Ok(start) => {
                         let tenants = self.tenants.clone();
-                        let started =
-                            tenants.iter().map(|tenant| Some((self.start_source(log, tenant, position)?, position)));
+                        let started = tenants.iter().map(|tenant| self.start_source(log, tenant, start.after));
                         let started: Option<Vec<_>> = started.collect();
                         self.unavailable.mark_available(log);
                         if is_removed {
                             self.stop_log(log);
                         }
-                        Some(started.map_or(FollowerEvent::TooManySources, FollowerEvent::Started))
+                        Some(started.map_or(FollowerEvent::TooManySources, |ids| FollowerEvent::Started(ids, start)))
                     }
                 }
             }
@@ -447,11 +446,13 @@ impl LogFollowers {
         let Some(target) = self.sources.get(source) else { return };
         let after = self.positions.seq(source);
         let query = Arc::clone(&self.query);
+        let flushed = self.flushed.clone();
         let events = async move {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            target.follow(&query, after)
+            let events = target.follow(&query, after);
+            flushed.fill_gaps(target, events)
         };
         self.replace_stream(source, Box::pin(stream::once(events).flatten()));
     }

@@ -18,6 +18,16 @@ pub(crate) fn blocks_of(log_set: &dyn LogSet, log: LogId, through: Seq) -> Optio
     Some(log_set.catch_up_blocks()?.through(Arc::new([(log, through)]), log, std::time::Instant::now()))
 }
 
+/// Returns true if a listed loss may have taken a tenant's lines of these batches from the blocks.
+pub(crate) async fn may_lack(
+    logs: &dyn LogSet,
+    tenant: &TenantId,
+    log: LogId,
+    range: SeqRange,
+) -> Result<bool, String> {
+    Ok(logs.has_open_loss(tenant, log, range).await? || logs.has_loss(log, range).await?)
+}
+
 /// See the module documentation.
 #[derive(Clone)]
 pub(crate) struct LogAccess {
@@ -58,7 +68,7 @@ impl LogAccess {
         if range.is_empty() || self.log_set.ending(*log) == Some(LogEnding::GivenUp) {
             return Ok(false);
         }
-        Ok(self.log_set.has_lost_blocks(tenant).await? || self.log_set.has_loss(*log, range).await?)
+        may_lack(&*self.log_set, tenant, *log, range).await
     }
 
     /// Returns true if no further log can appear, as on a single server.

@@ -43,7 +43,7 @@ pub(crate) struct CompletedToken {
     pub(crate) token: ResumeToken,
     /// Set if blocks could not be read.
     pub(crate) lost: Option<LostRange>,
-    /// Flushed logs whose lines may have been in blocks that the store has lost.
+    /// Flushed logs whose blocks may lack the first lines of the tail.
     pub(crate) doubtful: Vec<LogId>,
 }
 
@@ -51,7 +51,8 @@ pub(crate) struct CompletedToken {
 struct Starts {
     /// The last batch before the tail, for those logs that a session will read.
     positions: Vec<(SourceKey, Seq)>,
-    has_lost_blocks: bool,
+    /// See [`CompletedToken::doubtful`].
+    doubtful: Vec<LogId>,
 }
 
 /// Returns the ended logs that may have lines of a tail and that its token does not name.
@@ -102,9 +103,7 @@ pub(crate) async fn complete_token(
                 source_key.map(|source_key| LostRange { source_key, after, through: None, lines: 0, reason: LOG_GONE });
             continue;
         };
-        if starts.has_lost_blocks {
-            doubtful.extend(ended.iter().filter(|ended| ended.head > Some(Seq::BEGINNING)).map(|ended| ended.log));
-        }
+        doubtful.extend(starts.doubtful);
         for (source_key, start) in starts.positions {
             token.resume_point.set_start(source_key, start);
         }
@@ -127,16 +126,25 @@ async fn starts(logs: &LogAccess, tenant: &TenantId, ended: &[EndedLog], since: 
     let stored = logs.log_set.batches_since(tenant, since).await?;
 
     let mut positions = Vec::new();
+    let mut doubtful = Vec::new();
     for EndedLog { log, head, .. } in ended {
         let source_key = SourceKey { log: *log, tenant: tenant.clone() };
         let before_lines = search.before_first_line(*log, &stored, since).await?;
+
+        // A log that was given up is reported as a whole.
+        let skipped = head.map(|head| SeqRange::new(Seq::BEGINNING, before_lines.unwrap_or(head)));
+        if let Some(skipped) = skipped.filter(|skipped| !skipped.is_empty())
+            && logs.log_set.has_open_loss(tenant, *log, skipped).await?
+        {
+            doubtful.push(*log);
+        }
 
         // A listed log is read even if it has no lines.
         if let Some(start) = before_lines.or_else(|| logs.source(&source_key).and(*head)) {
             positions.push((source_key, start));
         }
     }
-    Ok(Starts { positions, has_lost_blocks: logs.log_set.has_lost_blocks(tenant).await? })
+    Ok(Starts { positions, doubtful })
 }
 
 /// The search for the first matching line of a tenant that a log has accepted since some time.

@@ -35,6 +35,7 @@ use super::{AskRuler, ClusterHandles, Dialer, JoinOptions, RequestFlush};
 use crate::Error;
 use crate::access::SendKeys;
 use crate::http::request_id;
+use crate::losses::ListedLosses;
 use crate::sessions::SendRecords;
 
 /// Interval at which the set of local logs is announced, if there are replicas. They are created
@@ -128,8 +129,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         let queriers = Queriers { name: me.name.clone(), members: members.clone(), peers: Arc::downgrade(&peers) };
         history.slicer().set_members(Box::new(queriers));
     }
-    let storage =
-        history.clone().map(|blocks| SharedStorage { roster: watch::Sender::default(), blocks: Arc::new(blocks) });
+    let storage = history.clone().map(|blocks| SharedStorage {
+        roster: watch::Sender::default(),
+        losses: Arc::new(ListedLosses(blocks.clone())),
+        blocks: Arc::new(blocks),
+    });
     let directory = Directory::new(
         members.clone(),
         me.name.clone(),

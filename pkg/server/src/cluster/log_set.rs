@@ -109,8 +109,13 @@ impl LogSet for ClusterLogSet {
         Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
     }
 
-    fn has_lost_blocks<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
-        Box::pin(crate::losses::has_lost_blocks(self.history.as_ref(), tenant))
+    fn has_open_loss<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        log: LogId,
+        range: SeqRange,
+    ) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(crate::losses::has_open_loss(self.history.as_ref(), tenant, log, range))
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

@@ -110,8 +110,20 @@ impl LogSet for LocalLogSet {
         Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
     }
 
-    fn has_lost_blocks<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Result<bool, String>> {
-        Box::pin(crate::losses::has_lost_blocks(self.history.as_ref(), tenant))
+    fn has_open_loss<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        log: LogId,
+        range: SeqRange,
+    ) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(async move {
+            self.renew().await;
+            // Only the comparison with the store lists what a wrong one lacks.
+            if self.logs.as_ref().is_some_and(|logs| !logs.is_confirmed()) {
+                return Err("the store has not confirmed that it has the flushed lines".to_owned());
+            }
+            crate::losses::has_open_loss(self.history.as_ref(), tenant, log, range).await
+        })
     }
 
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {

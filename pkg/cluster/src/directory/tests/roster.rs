@@ -1,5 +1,7 @@
 //! Logs outlast their members until they are flushed or given up.
 
+use futures_util::future::BoxFuture;
+use tailwater_model::SeqRange;
 use tailwater_wire::log::{BlockStore, ReadScope, SkippedBackfill};
 
 use super::*;
@@ -7,12 +9,21 @@ use crate::directory::updater::{FLUSHED_LOG_TIMEOUT, REPLACED_TIMEOUT};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
+/// The batch that [`FakeBlocks`] list as lost.
+const LOST_BATCH: Seq = Seq::new(50);
+
 /// Blocks that return one line per batch.
 struct FakeBlocks;
 
 impl BlockStore for FakeBlocks {
     fn through(&self, _: Arc<[(LogId, Seq)]>, _: LogId, _: std::time::Instant) -> Arc<dyn LogReader> {
         Arc::new(Self)
+    }
+}
+
+impl BlockLosses for FakeBlocks {
+    fn may_lack<'a>(&'a self, _: &'a TenantId, _: LogId, range: SeqRange) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(std::future::ready(Ok(range.contains(LOST_BATCH))))
     }
 }
 
@@ -32,7 +43,8 @@ impl testing::FakeLog for FakeBlocks {
 impl FakeCluster {
     /// Starts another node, which has this roster.
     fn observer(&self, roster: &watch::Sender<Roster>) -> Arc<Directory> {
-        let storage = SharedStorage { roster: roster.clone(), blocks: Arc::new(FakeBlocks) };
+        let storage =
+            SharedStorage { roster: roster.clone(), blocks: Arc::new(FakeBlocks), losses: Arc::new(FakeBlocks) };
         let (local, transport) = (Arc::new(LocalNode(None)), Arc::new(FakeTransport(self.holders.clone())));
         let (members, metrics) = (self.published.subscribe(), DirectoryMetrics::default());
         Directory::new(members, "me".to_owned(), false, local, transport, Some(storage), metrics)
@@ -117,6 +129,19 @@ async fn flushed_log_is_read_from_blocks() {
     cluster.change("owner", |_| {});
     sleep(Duration::from_millis(1)).await;
     assert_eq!(answering_member(&reader(&directory)).await.unwrap(), "owner");
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_of_a_flushed_log_is_told_once_that_blocks_lack_lines() {
+    let (mut cluster, _) = FakeCluster::new(&["owner"]);
+    let directory = cluster.observer(&watch::Sender::default());
+    cluster.change("owner", |member| (member.state, member.flushed) = (MemberState::Leaving, Some(LOST_BATCH)));
+    sleep(Duration::from_millis(1)).await;
+    cluster.remove("owner", MemberState::Leaving).await;
+
+    let mut tail = follow(&reader(&directory), Seq::new(47));
+    assert!(matches!(tail.next().await, Some(FollowEvent::Gap(_))));
+    assert_eq!(lines(&mut tail, LOST_BATCH).await, (vec![48, 49, 50], 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,9 +60,13 @@ impl SourceProgress {
 
 async fn find_start(logs: LogAccess, source_key: SourceKey, age: Duration) -> Result<ReadOutcome, String> {
     let FoundStart { after, is_from_blocks } = position_of_source(&logs, &source_key, age).await?;
-    let has_skipped_batches = is_from_blocks && after > Seq::BEGINNING;
-    let may_lack = has_skipped_batches && with_timeout(logs.log_set.has_lost_blocks(&source_key.tenant)).await?;
-    Ok(ReadOutcome::Start(after, may_lack.then_some(SeqRange::new(Seq::BEGINNING, after))))
+    let skipped = SeqRange::new(Seq::BEGINNING, after);
+    let needs_check = is_from_blocks && !skipped.is_empty();
+
+    // An accepted loss may be of any age, and would be reported to tails for ever.
+    let may_lack =
+        needs_check && with_timeout(logs.log_set.has_open_loss(&source_key.tenant, source_key.log, skipped)).await?;
+    Ok(ReadOutcome::Start(after, may_lack.then_some(skipped)))
 }
 
 /// Returns the batches of a range that the tail will not read again after this chunk of blocks.

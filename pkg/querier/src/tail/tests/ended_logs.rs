@@ -28,7 +28,7 @@ pub(super) struct Received {
     pub(super) tokens: Vec<String>,
 }
 
-async fn receive(session: &mut Session) -> Received {
+pub(super) async fn receive(session: &mut Session) -> Received {
     let mut received = Received::default();
     while let Ok(SessionEvent::Frame(frame)) = timeout(QUIET_TIME, session.next()).await {
         received.lines.extend(lines_of(&frame).0);

@@ -1,15 +1,16 @@
-//! Resumed tails that depend on blocks of which the store may have lost some.
+//! Tails that depend on blocks of which the store may have lost some.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use tailwater_model::Seq;
-use tailwater_wire::log::LogReader as _;
+use tailwater_model::{Clock as _, Seq};
+use tailwater_wire::log::{LogReader as _, OWNER_IS_LEAVING};
 
-use super::ended_logs::{first_token, flushed, receive_after};
-use super::resume::{ResumeFixture, numbers, push};
-use crate::Querier;
+use super::ended_logs::{first_token, flushed, receive, receive_after};
+use super::resume::{ResumeFixture, numbers, push, tail};
 use crate::testing::{TestLog, TestLogSet};
+use crate::{Querier, TailRequest};
 
 /// The tail has followed the `listed` logs, and has missed three lines of the second log.
 async fn interrupted_tail(listed: &[usize]) -> (ResumeFixture, String) {
@@ -86,4 +87,79 @@ async fn tail_that_needs_no_blocks_is_not_told() {
     let received = receive_after(&querier, &token).await;
     assert!(received.losses.is_empty() && received.resumed == [true], "{received:?}");
     assert_eq!(received.lines, numbers(1..4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_after_a_damaged_batch_is_reported() {
+    for has_ended in [false, true] {
+        let (mut fixture, token) = interrupted_tail(&[0]).await;
+        *fixture.logs[1].flushed_through.lock() = Seq::new(2);
+        let (querier, log_set) = querier_on_empty_store(&mut fixture, if has_ended { &[0] } else { &[0, 1] });
+        log_set.has_lost_blocks.store(false, Ordering::Relaxed);
+        *log_set.lost_batch.lock() = Some((fixture.logs[1].log_id(), Seq::new(2)));
+        if has_ended {
+            log_set.end(flushed(&fixture, 3));
+        }
+
+        assert_is_told_once(&querier, &token).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_tail_is_told_of_a_log_that_ends_with_a_damaged_batch() {
+    for (has_answered, has_blocks) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut fixture = ResumeFixture::new(2, 1 << 20);
+        fixture.logs[1].set_unavailable((!has_answered).then_some(OWNER_IS_LEAVING));
+        let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
+        let mut session = querier.tail(TailRequest { limit: 0, ..tail("t", 0) }).await.unwrap();
+
+        if !has_blocks {
+            // The querier keeps the earlier blocks, which stay empty.
+            fixture.blocks.0 = vec![TestLog::new(1), TestLog::new(2)];
+        }
+        fixture.logs[1].set_unavailable(Some(OWNER_IS_LEAVING));
+        push(&fixture, 1, 0..3);
+        *log_set.lost_batch.lock() = Some((fixture.logs[1].log_id(), Seq::new(2)));
+        log_set.end(flushed(&fixture, 3));
+        log_set.set(&[&fixture.logs[0]]);
+
+        let received = receive(&mut session).await;
+        assert_eq!(received.losses, ["log_trimmed"], "{has_answered} {has_blocks}");
+        assert_eq!(received.lines, numbers(0..if has_blocks { 3 } else { 0 }));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_tail_is_told_of_a_gap_whose_lines_were_not_counted() {
+    let fixture = ResumeFixture::new(1, 1 << 20);
+    let mut session = fixture.querier(&[0], false).tail(tail("t", 0)).await.unwrap();
+    fixture.logs[0].push(0, &[]);
+    fixture.logs[0].trim(Seq::new(1));
+
+    assert_eq!(receive(&mut session).await.losses, ["log_trimmed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn flushed_gap_whose_lines_were_not_counted_is_read_from_blocks() {
+    for has_new_line in [false, true] {
+        let fixture = ResumeFixture::new(1, 1 << 20);
+        let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+        log_set.in_catalog.lock().push(fixture.logs[0].log_id());
+        let long_ago = fixture.clock.now().nanos();
+        fixture.clock.advance(Duration::from_secs(60));
+        let mut session = querier.tail(TailRequest { limit: 0, ..tail("t", 0) }).await.unwrap();
+
+        let second = if has_new_line { fixture.clock.now().nanos() } else { long_ago };
+        for (accepted_at, line) in [(long_ago, "before the tail"), (second, "line 00000")] {
+            fixture.logs[0].push(accepted_at, &[]);
+            fixture.blocks.0[0].push(accepted_at, &[(accepted_at, line)]);
+        }
+        *fixture.logs[0].flushed_through.lock() = Seq::new(2);
+        fixture.logs[0].trim(Seq::new(2));
+        push(&fixture, 0, 1..2);
+
+        let received = receive(&mut session).await;
+        assert!(received.losses.is_empty(), "{received:?}");
+        assert_eq!(received.lines, numbers(u32::from(!has_new_line)..2));
+    }
 }
