@@ -22,7 +22,7 @@ use crate::tail::delivered::SourceKey;
 use crate::tail::feed::FeedTenant;
 use crate::tail::log_access::{LogAccess, blocks_of};
 use crate::tail::sources::Source;
-use crate::{EndedLog, LogSet};
+use crate::{EndedLog, LogEnding, LogSet};
 
 /// Time after its end for which a log may still be listed, and so be among the sources of a feed.
 pub(crate) const LISTED_TIME: Duration = Duration::from_secs(120);
@@ -111,14 +111,27 @@ pub(crate) async fn complete_token(
     CompletedToken { token, lost, doubtful }
 }
 
-/// Returns the position of a listed log `age` ago, as far as it matters to a source of a tail.
+/// Returns the position of a log `age` ago, as far as it matters to a source of a tail.
 pub(crate) async fn position_of_source(
     logs: &LogAccess,
     source_key: &SourceKey,
     age: Duration,
 ) -> Result<FoundStart, String> {
     let reader = logs.source(source_key).ok_or("nobody answers for it")?.reader;
-    logs.start_search(&source_key.tenant).ok_or(OTHER_TENANT)?.position(reader.as_ref(), age).await
+    let search = logs.start_search(&source_key.tenant).ok_or(OTHER_TENANT)?;
+    let since = logs.clock.now().saturating_sub(age).saturating_sub(CLOCK_MARGIN);
+    let position = search.position(reader.as_ref(), age).await;
+
+    // A feed keeps a flushed log among its sources after the reader has ceased to answer.
+    let (Err(_), Some(LogEnding::Flushed(head))) = (&position, logs.log_set.ending(source_key.log)) else {
+        return position;
+    };
+    let in_blocks = async {
+        let stored = logs.log_set.batches_since(&source_key.tenant, since).await?;
+        let before_lines = search.before_first_line(source_key.log, &stored, since).await?;
+        Ok(FoundStart { after: before_lines.unwrap_or(head), is_from_blocks: true })
+    };
+    timeout(SEARCH_TIMEOUT, in_blocks).await.unwrap_or(position)
 }
 
 async fn starts(logs: &LogAccess, tenant: &TenantId, ended: &[EndedLog], since: Timestamp) -> Result<Starts, String> {

@@ -279,3 +279,23 @@ async fn rest_of_a_flushed_log_comes_from_blocks() {
         assert!(received.notices.is_empty() && received.losses.is_empty(), "{received:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn flushed_log_that_only_an_older_feed_remembers_is_no_loss() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
+    let mut older = querier.tail(tail("t", 0)).await.unwrap();
+    push(&fixture, 1, 5..7);
+    receive(&mut older).await;
+
+    log_set.end(EndedLog { may_have_tenant: false, ..flushed(&fixture, 2) });
+    log_set.set(&[&fixture.logs[0]]);
+    fixture.logs[1].set_unavailable(Some("no node has it"));
+    fixture.clock.advance(Duration::from_secs(60));
+    let token = first_token(&fixture, &fixture.querier(&[0], true)).await;
+    push(&fixture, 0, 1..2);
+
+    let received = receive_after(&querier, &token).await;
+    assert!(received.losses.is_empty() && received.resumed == [true], "{received:?}");
+    assert_eq!(received.lines, numbers(1..2));
+}
