@@ -91,9 +91,7 @@ pub(super) async fn write_replica(
         progress,
         metrics,
     };
-    let end = writer.run(&*source, connection, head).await;
-    writer.metrics.in_flight_bytes.dec_by(writer.in_flight_bytes as i64);
-    end
+    writer.run(&*source, connection, head).await
 }
 
 /// State of a replication stream.
@@ -119,6 +117,7 @@ struct ReplicaWriter {
 
 impl Drop for ReplicaWriter {
     fn drop(&mut self) {
+        self.metrics.in_flight_bytes.dec_by(self.in_flight_bytes as i64);
         self.progress.on_stream_end(&self.name, self.stream_id);
     }
 }

@@ -366,3 +366,20 @@ async fn first_replica_waits_briefly_for_a_crowd_that_is_joining() {
     sleep(CROWDED_START_DELAY).await;
     assert_eq!(replicator.state().replicas[0].node, "first");
 }
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_stream_has_no_bytes_in_flight() {
+    let all = candidates(|_| None);
+    let log = FakeSource::new(Seq::new(40), 1 << 20);
+    let network = FakeNetwork::new(&NAMES);
+    network.set(&all[0].name, Health::Slow(Duration::from_millis(900)));
+    let (_tx, rx) = watch::channel(members(&all[..1]));
+    let metrics = ReplicatorMetrics::default();
+    let replicator = Replicator::start(log, rx, me(), network, 2, metrics.clone());
+    sleep(Duration::from_secs(3)).await;
+    assert!(metrics.in_flight_bytes.get() > 0);
+
+    drop(replicator);
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(metrics.in_flight_bytes.get(), 0);
+}
