@@ -19,8 +19,6 @@ from .ledger import LINE_SPACING, STREAMS_PER_PUSH, Ledger, Selection
 TURN = 5 * NANOS
 """Interval and offset of all rules, and the window of the recording rule."""
 ALERT_WINDOW = 20 * NANOS
-START_ERROR = 10 * NANOS
-"""By this much, a resumed tail may start too early in a log that its token does not name."""
 
 
 class Entry(NamedTuple):
@@ -62,8 +60,8 @@ class TailCheck:
         self.selection = selection
         self.first_owed = 0
         """Lines before this number are history, which may be missing."""
-        self.history_repeats = 0
-        self._repeatable = range(0)
+        self.may_repeat_history = False
+        """Set after a restart of all members, when only times tell where the tail began."""
         self._seen = bytearray()
         self._repeats: Counter[int] = Counter()
         self._foreign: list[Entry] = []
@@ -76,15 +74,10 @@ class TailCheck:
 
         if number >= len(self._seen):
             self._seen += bytes(number + 1 - len(self._seen))
-        if self._seen[number] and number in self._repeatable:
-            self.history_repeats += 1
-        elif self._seen[number]:
+        is_repeatable = self.may_repeat_history and number < self.first_owed
+        if self._seen[number] and not is_repeatable:
             self._repeats[number] += 1
         self._seen[number] = True
-
-    def resume(self, opened_at: int, *, follows_full_stop: bool) -> None:
-        """Allows the repeats of history that docs/api.md names. Pushes wait for long during a full stop."""
-        self._repeatable = self.ledger.between(0 if follows_full_stop else opened_at - START_ERROR, opened_at)
 
     def excuse_before(self, time: int) -> None:
         """Takes a justified report of a loss, which does not name its lines."""

@@ -34,7 +34,6 @@ class Tail:
         self._name = f"the tail {selection.query} of {ledger.tenant}"
         self._token: str | None = None
         self._full_stops = cluster.full_stops
-        self._opened_at = 0
         self._is_ending = False
         self._task = asyncio.create_task(self._run())
 
@@ -51,7 +50,6 @@ class Tail:
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
         self._report.counts["tails"] += 1
-        self._report.counts["tails: repeats of history after a resume"] += self._check.history_repeats
         self._report.add("tails", self._name, self._check.judge(end))
 
     async def _run(self) -> None:
@@ -73,11 +71,10 @@ class Tail:
         async with AsyncClient("", url, tenant=self._ledger.tenant, timeout=CONNECT_SECONDS) as client:
             tail = await client.tail(self._check.selection.query, resume=self._token)
             tail.on_missing = self._hear_of_loss
+            self._check.may_repeat_history = self._cluster.full_stops > self._full_stops
             if self.is_open.is_set():
-                self._check.resume(self._opened_at, follows_full_stop=self._cluster.full_stops > self._full_stops)
                 self._report.counts["tails: resumed at another querier"] += 1
             else:
-                self._opened_at = time.time_ns()
                 self._check.first_owed = len(self._ledger.numbers)
                 self._name += f" from line {self._check.first_owed}"
                 self.is_open.set()

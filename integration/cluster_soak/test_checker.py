@@ -71,14 +71,6 @@ class Tails(Case):
         self.assertEqual(self.judge(self.entries(ALL[5:]), first_owed=8), Verdict())
         self.assert_fault(self.judge(self.entries([5, *ALL[5:]]), first_owed=8), "1 repeated lines")
 
-    def test_resume_may_repeat_only_the_end_of_history(self) -> None:
-        for opened_at, repeated, faults in [(110, 0, 0), (110, 16, 1), (115, 0, 1), (115, 16, 0)]:
-            check = TailCheck(self.ledger, EVERYTHING)
-            check.resume(opened_at * NANOS, follows_full_stop=False)
-            for entry in self.entries([*ALL, repeated]):
-                check.receive(entry)
-            self.assertEqual((len(check.judge(len(ALL)).faults), check.history_repeats), (faults, 1 - faults))
-
     def test_reported_loss_excuses_no_later_line(self) -> None:
         check = TailCheck(self.ledger, EVERYTHING)
         check.excuse_before(110 * NANOS)
