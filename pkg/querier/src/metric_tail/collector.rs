@@ -278,6 +278,7 @@ async fn read_samples(
     let mut trimmed: HashMap<&TenantId, u64> = HashMap::new();
     for (leaf_tenant, SampledSeries { series, gap, late, warnings, .. }) in plan.leaf_tenants().zip(answers) {
         notices.late += late;
+        notices.has_gap |= gap.is_some();
         add_warnings(&mut read_warnings, warnings);
         let tenant_trimmed = trimmed.entry(leaf_tenant.tenant).or_default();
         *tenant_trimmed = gap.map_or(0, |gap| gap.lines).max(*tenant_trimmed);

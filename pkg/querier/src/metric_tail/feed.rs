@@ -248,7 +248,7 @@ impl StepFeedTask {
         metrics.incomplete_steps.inc_by(u64::from(!failures.is_empty() || !read_warnings.is_empty()));
         metrics.step_late_lines.inc_by(notices.late.lines);
         metrics.trimmed_lines.inc_by(notices.trimmed);
-        if notices.trimmed > 0 {
+        if notices.has_gap {
             tracing::warn!(lines = notices.trimmed, "a feed of steps fell behind a trimmed log");
         }
         failures.extend(read_warnings);

@@ -15,19 +15,22 @@ pub(super) struct StepNotices {
     pub(super) late: LateLines,
     /// Minimum number of lines, matching or not, that a log trimmed before they were read.
     pub(super) trimmed: u64,
+    /// A log has trimmed unread batches, even if it could not count their lines.
+    pub(super) has_gap: bool,
 }
 
 impl std::ops::AddAssign for StepNotices {
     fn add_assign(&mut self, more: Self) {
         self.late += more.late;
         self.trimmed += more.trimmed;
+        self.has_gap |= more.has_gap;
     }
 }
 
 impl StepNotices {
     /// Returns the notices as text.
     fn warnings(self) -> impl Iterator<Item = String> {
-        let Self { late: LateLines { lines, oldest }, trimmed } = self;
+        let Self { late: LateLines { lines, oldest }, trimmed, has_gap } = self;
         let plural = |n: u64, one: &'static str, many: &'static str| if n == 1 { one } else { many };
         let late = (lines > 0).then(|| {
             let lines_came = plural(lines, "line came", "lines came");
@@ -37,7 +40,8 @@ impl StepNotices {
             let lines_were = plural(trimmed, "line was", "lines were");
             format!("at least {trimmed} {lines_were} trimmed from the log before being read")
         });
-        late.into_iter().chain(trimmed)
+        let uncounted = has_gap.then(|| "lines may have been trimmed from the log before being read".to_owned());
+        late.into_iter().chain(trimmed.or(uncounted))
     }
 }
 
@@ -84,7 +88,7 @@ mod tests {
     #[test]
     fn notices_are_formatted_as_text() {
         let late = |lines, oldest| LateLines { lines, oldest: Timestamp(oldest) };
-        let mut notices = StepNotices { late: late(1, 7_250_000_000), trimmed: 1 };
+        let mut notices = StepNotices { late: late(1, 7_250_000_000), trimmed: 1, has_gap: true };
         assert_eq!(
             notices.warnings().collect::<Vec<_>>(),
             [
@@ -92,7 +96,7 @@ mod tests {
                 "at least 1 line was trimmed from the log before being read",
             ]
         );
-        notices += StepNotices { late: late(2, 3_000_000_000), trimmed: 0 };
+        notices += StepNotices { late: late(2, 3_000_000_000), ..StepNotices::default() };
         let text = "3 lines came too late for steps that had been answered, the oldest of 3";
         assert_eq!(notices.warnings().next().as_deref(), Some(text));
         assert_eq!(StepNotices::default().warnings().count(), 0);

@@ -181,7 +181,8 @@ mod tests {
     fn publish(buffer: &mut StepBuffer, n: u64) {
         for _ in 0..n {
             let seq = u64::from(buffer.next()) * 10;
-            let notices = StepNotices { late: LateLines { lines: 1, ..LateLines::default() }, trimmed: 0 };
+            let notices =
+                StepNotices { late: LateLines { lines: 1, ..LateLines::default() }, ..StepNotices::default() };
             buffer.publish(StepFrame { bytes: Bytes::from(vec![b'x'; 1000]), notices, positions: at(seq) });
         }
     }

@@ -156,7 +156,7 @@ impl SampleLog {
             series: columns.into_iter().collect(),
             through,
             watermark: Timestamp(self.clock.now().nanos() - self.clock_lag.load(Ordering::Relaxed)),
-            gap: (request.settled.is_some() && lost > 0).then_some(gap),
+            gap: (request.settled.is_some() && !gap.range.is_empty()).then_some(gap),
             late,
             ..SampledSeries::default()
         }

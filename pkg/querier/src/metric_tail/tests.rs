@@ -510,6 +510,10 @@ async fn trimmed_lines_are_reported() {
     let first = frame(&mut session).await;
     assert_eq!(warnings(&first), ["at least 2 lines were trimmed from the log before being read"]);
     assert_eq!((samples(&first).len(), session.ledger().trimmed), (1, 2));
+
+    w.logs[0].push(Vec::new());
+    w.logs[0].trim();
+    assert_eq!(warnings(&frame(&mut session).await), ["lines may have been trimmed from the log before being read"]);
 }
 
 #[tokio::test(start_paused = true)]
