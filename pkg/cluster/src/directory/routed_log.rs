@@ -131,7 +131,7 @@ where
     }
     log_routes.metrics.unavailable.inc();
     if reasons.is_empty() {
-        reasons.extend(silent.iter().map(|name| format!("{name}, which has a copy, did not answer")));
+        reasons.extend(silent.iter().map(|name| format!("ingester {name} has a copy, but did not answer")));
     }
     reasons.extend(current.owner_absence.clone());
     if reasons.is_empty() {

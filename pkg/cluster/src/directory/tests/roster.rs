@@ -178,7 +178,7 @@ async fn owner_that_left_is_named_when_its_replica_fails() {
     // Gossip still reports the replica as alive.
     cluster.up("copy", false);
     let error = answering_member(&reader(&directory)).await.unwrap_err().to_string();
-    assert!(error.contains("copy, which has a copy, did not answer; ingester owner is away"), "{error}");
+    assert!(error.contains("ingester copy has a copy, but did not answer; ingester owner is away"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
