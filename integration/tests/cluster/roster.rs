@@ -176,11 +176,11 @@ async fn resumed_tail_does_not_wait_for_a_forgotten_member() {
 
     // A retry of the log would last as long as the deadline of a test.
     let mut resumed = project.spawn(&args);
-    resumed.wait_for_stderr("or more are missing here").await;
+    resumed.wait_for_stderr("lines may be missing here").await;
     cluster.tenant("i0", "a").push_ok(&Batch::one(STREAM, "later")).await;
     resumed.wait_for_stdout("later").await;
     resumed.stop("INT").await;
-    assert!(resumed.lines().len() == 1 && resumed.stderr().contains("at least 1 dropped"), "{}", resumed.stderr());
+    assert!(resumed.lines().len() == 1 && resumed.stderr().contains("unknown number dropped"), "{}", resumed.stderr());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

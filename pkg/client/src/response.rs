@@ -23,7 +23,7 @@ pub struct LogEntry {
 pub struct DroppedLines {
     /// Labels as a selector.
     pub labels: String,
-    /// Number of lines. Servers report them one by one or as a sum.
+    /// Number of lines. Servers report them one by one or as a sum. 0: it is unknown.
     pub count: u64,
     /// The server's reason if it could not read the lines. `None` if the tail was too slow.
     pub reason: Option<String>,
@@ -66,7 +66,8 @@ impl From<DroppedEntry> for DroppedLines {
         // Tailwater describes several lines that it cannot read with the labels `reason` and
         // `dropped_lines`.
         let reason = pairs.get("reason").filter(|reason| reason.starts_with("log_")).cloned();
-        let count = pairs.get("dropped_lines").and_then(|lines| lines.parse().ok()).unwrap_or(1);
+        let stated = pairs.get("dropped_lines").and_then(|lines| lines.parse().ok());
+        let count = stated.unwrap_or(if reason.is_some() { 0 } else { 1 });
         Self { labels: label_set(&pairs, []).to_string(), count, reason }
     }
 }
@@ -228,6 +229,10 @@ mod tests {
         let [single, sum] = <[_; 2]>::try_from(frame.dropped).unwrap().map(DroppedLines::from);
         assert_eq!(single, DroppedLines { labels: r#"{app="b"}"#.to_owned(), count: 1, reason: None });
         assert_eq!((sum.count, sum.reason.as_deref()), (7, Some("log_trimmed")));
+
+        let mut frame =
+            decode_tail(br#"{"dropped_entries":[{"timestamp":"9","labels":{"reason":"log_gone"}}]}"#).unwrap();
+        assert_eq!(DroppedLines::from(frame.dropped.remove(0)).count, 0);
     }
 
     #[test]

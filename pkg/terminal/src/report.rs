@@ -75,9 +75,13 @@ pub fn event_text(event: &TailEvent, palette: Palette) -> String {
 }
 
 fn dropped_text(dropped: &[DroppedLines]) -> String {
-    let lines = format_count(dropped.iter().map(|d| d.count).sum(), "line");
+    let count = dropped.iter().map(|d| d.count).sum();
+    let lines = format_count(count, "line");
     if let Some(reason) = dropped.iter().find_map(|d| d.reason.as_deref()) {
         let reason = escape::message(reason);
+        if count == 0 {
+            return format!("lines may be missing here: the server could not read them ({reason})");
+        }
         return format!(
             "{lines} or more are missing here, whether or not they match: the server could not read them ({reason})"
         );
@@ -129,9 +133,12 @@ fn summary_after(ledger: &Ledger, length: Duration, palette: Palette) -> String 
         format!("{rate} lines/s"),
     ];
 
-    let bound = if ledger.has_uncounted { "at least " } else { "" };
-    let dropped = format!("{bound}{} dropped", format_number(ledger.dropped));
-    let dropped = if ledger.dropped == 0 { palette.good(dropped) } else { palette.failure(dropped) };
+    let dropped = match (ledger.dropped, ledger.has_uncounted) {
+        (0, false) => palette.good("0 dropped".to_owned()),
+        (0, true) => palette.failure("an unknown number dropped".to_owned()),
+        (lines, false) => palette.failure(format!("{} dropped", format_number(lines))),
+        (lines, true) => palette.failure(format!("at least {} dropped", format_number(lines))),
+    };
     parts.push(dropped.to_string());
     parts.push(format_count(ledger.reconnects, "reconnect"));
     if ledger.repeats > 0 {
@@ -153,6 +160,17 @@ mod tests {
     fn stale_token_says_how_far_the_tail_goes_back() {
         let text = event_text(&TailEvent::StaleToken { lines: 3, may_repeat: 0 }, Palette::new(false));
         assert!(text.contains("resuming 3 lines back"), "{text}");
+    }
+
+    #[test]
+    fn loss_of_unknown_size_gets_no_number() {
+        let plain = Palette::new(false);
+        let dropped = DroppedLines { labels: String::new(), count: 0, reason: Some("log_gone".to_owned()) };
+        assert!(event_text(&TailEvent::Dropped(vec![dropped]), plain).starts_with("lines may be missing here"));
+
+        let mut ledger = Ledger::default();
+        ledger.has_uncounted = true;
+        assert!(ledger_summary(&ledger, plain).contains("an unknown number dropped"));
     }
 
     #[test]
