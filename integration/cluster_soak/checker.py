@@ -19,6 +19,8 @@ from .ledger import LINE_SPACING, STREAMS_PER_PUSH, Ledger, Selection
 TURN = 5 * NANOS
 """Interval and offset of all rules, and the window of the recording rule."""
 ALERT_WINDOW = 20 * NANOS
+START_ERROR = 10 * NANOS
+"""By this much, a resumed tail may start too early in a log that its token does not name."""
 
 
 class Entry(NamedTuple):
@@ -64,6 +66,7 @@ class TailCheck:
         """Set after a restart of all members, when only times tell where the tail began."""
         self._seen = bytearray()
         self._repeats: Counter[int] = Counter()
+        self._repeats_of_connection: set[int] = set()
         self._foreign: list[Entry] = []
 
     def receive(self, entry: Entry) -> None:
@@ -77,7 +80,19 @@ class TailCheck:
         is_repeatable = self.may_repeat_history and number < self.first_owed
         if self._seen[number] and not is_repeatable:
             self._repeats[number] += 1
+            self._repeats_of_connection.add(number)
         self._seen[number] = True
+
+    def end_connection(self, opened_at: int, *, has_found_logs: bool) -> int:
+        """Excuses one repeat of the end of history, if this connection has read a log that its token lacked.
+
+        Returns the number of these repeats.
+        """
+        repeatable = self.ledger.between(opened_at - START_ERROR, opened_at) if has_found_logs else range(0)
+        excused = Counter(number for number in self._repeats_of_connection if number in repeatable)
+        self._repeats -= excused
+        self._repeats_of_connection.clear()
+        return len(excused)
 
     def excuse_before(self, time: int) -> None:
         """Takes a justified report of a loss, which does not name its lines."""

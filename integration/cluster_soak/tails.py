@@ -13,6 +13,7 @@ from .checker import Entry, TailCheck
 from .ledger import Ledger, Selection
 from .members import QUERIER, REAL_STORE, Cluster, Member
 from .report import wait_until
+from .tokens import logs_of
 
 STAY_SECONDS = (3, 20)
 CONNECT_SECONDS = 5
@@ -34,6 +35,7 @@ class Tail:
         self._name = f"the tail {selection.query} of {ledger.tenant}"
         self._token: str | None = None
         self._full_stops = cluster.full_stops
+        self._opened_at = 0
         self._is_ending = False
         self._task = asyncio.create_task(self._run())
 
@@ -75,19 +77,30 @@ class Tail:
             if self.is_open.is_set():
                 self._report.counts["tails: resumed at another querier"] += 1
             else:
+                self._opened_at = time.time_ns()
                 self._check.first_owed = len(self._ledger.numbers)
                 self._name += f" from line {self._check.first_owed}"
                 self.is_open.set()
             self._report.note(f"{self._name} is at {member.name}, after the token {self._token}")
 
+            tokens = set()
             # The timeout strikes only while no line waits, so the token covers all that were read.
             try:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(self._choices.uniform(*STAY_SECONDS)):
                         async for line in tail:
                             self._receive(Entry(line.timestamp, line.labels.get("pod", ""), line.line))
+                            tokens.add(tail.resume_token)
             finally:
+                self._end_connection(tokens | {tail.resume_token})
                 self._token = tail.resume_token
+
+    def _end_connection(self, tokens: set[str | None]) -> None:
+        read_logs = {log for token in tokens if token for log in logs_of(token)}
+        has_found_logs = self._token is not None and not read_logs <= logs_of(self._token)
+        repeats = self._check.end_connection(self._opened_at, has_found_logs=has_found_logs)
+        self._report.counts["tails: resumes that read a log which their token lacked"] += has_found_logs
+        self._report.counts["tails: lines of history that such resumes repeated"] += repeats
 
     def _hear_of_loss(self, missing: Missing) -> None:
         text = f"{self._name} is told of a loss: {missing}"

@@ -71,6 +71,21 @@ class Tails(Case):
         self.assertEqual(self.judge(self.entries(ALL[5:]), first_owed=8), Verdict())
         self.assert_fault(self.judge(self.entries([5, *ALL[5:]]), first_owed=8), "1 repeated lines")
 
+    def test_only_a_further_log_excuses_a_repeat_of_the_end_of_history(self) -> None:
+        for opened_at, repeated, has_found_logs, faults in [
+            (110, [0], True, 0),
+            (110, [0], False, 1),
+            (110, [0, 0], True, 1),
+            (110, [16], True, 1),
+            (115, [0], True, 1),
+        ]:
+            check = TailCheck(self.ledger, EVERYTHING)
+            for entry in self.entries([*ALL, *repeated]):
+                check.receive(entry)
+            check.end_connection(opened_at * NANOS, has_found_logs=has_found_logs)
+            self.assertEqual(check.end_connection(opened_at * NANOS, has_found_logs=True), 0)
+            self.assertEqual(len(check.judge(len(ALL)).faults), faults)
+
     def test_reported_loss_excuses_no_later_line(self) -> None:
         check = TailCheck(self.ledger, EVERYTHING)
         check.excuse_before(110 * NANOS)

@@ -1,0 +1,27 @@
+"""Reads from a resume token which logs it has positions in. See pkg/querier/src/resume/FORMAT.md."""
+
+import base64
+import io
+
+VERSION_AND_BINDING_BYTES = 17
+LOG_ID_BYTES = 16
+
+
+def logs_of(token: str) -> set[bytes]:
+    body = io.BytesIO(base64.urlsafe_b64decode(token + "=="))
+    body.seek(VERSION_AND_BINDING_BYTES)
+    _start = read_number(body)
+    _delay = read_number(body)
+    entries = [body.read(LOG_ID_BYTES) for _ in range(read_number(body))]
+
+    # The other entries name losses.
+    logs = set()
+    for _ in range(read_number(body)):
+        logs.add(entries[read_number(body)])
+        _tenant = read_number(body)
+    return logs
+
+
+def read_number(body: io.BytesIO) -> int:
+    byte = body.read(1)[0]
+    return byte if byte < 0x80 else byte - 0x80 + (read_number(body) << 7)
