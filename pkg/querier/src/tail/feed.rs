@@ -38,7 +38,7 @@ use crate::tail::dropped::trimmed_notice;
 use crate::tail::flushed_logs::FlushedLogs;
 use crate::tail::follow_budget::FollowReservation;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
-use crate::tail::frame_buffer::{Frame, FrameBuffer, StoredLines};
+use crate::tail::frame_buffer::{Frame, FrameBuffer, Gaps};
 use crate::tail::losses::{LostLog, LostLogs, settle};
 use crate::tail::merge::{MergeCounts, MergedBatch, Merger, PendingLine};
 use crate::tail::pacer::Pacer;
@@ -194,7 +194,7 @@ impl Feed {
             unavailable: followers.unavailable().clone(),
             followers,
             lost_logs,
-            trimmed: None,
+            gaps: Gaps::default(),
             hides_trimmed: key.hides_trimmed(),
             opened_at,
             token_codec: options.token_codec.clone(),
@@ -284,8 +284,8 @@ struct FeedTask {
     clock: Arc<dyn Clock>,
     metrics: Metrics,
     sources: Sources,
-    /// Number of lines known to be in the gaps since the last frame. `None`: there was no gap.
-    trimmed: Option<u64>,
+    /// Gaps since the last frame.
+    gaps: Gaps,
     /// See [`FeedKey::hides_trimmed`].
     hides_trimmed: bool,
     opened_at: Timestamp,
@@ -385,9 +385,7 @@ impl FeedTask {
             FollowerEvent::Event(source, event) => return Received::Bytes(self.apply_event(source, event)),
             FollowerEvent::Started(sources, start) => {
                 sources.into_iter().for_each(|source| self.merger.start_source(source, start.after));
-                if start.is_doubtful {
-                    self.trimmed.get_or_insert(0);
-                }
+                self.gaps.count += u64::from(start.is_doubtful);
             }
             FollowerEvent::AvailabilityChanged => {}
             FollowerEvent::TooManySources => return Received::Failed(Error::TooManySources { limit: MAX_SOURCES }),
@@ -411,9 +409,9 @@ impl FeedTask {
                 if let Some(source) = self.sources.get(source) {
                     let (log, tenant) = (source.reader.log_id(), source.view.tenant());
                     let (after, through) = (range.after.get(), range.through.get());
-                    tracing::warn!(%log, %tenant, after, through, lines, "a feed has missed lines that a log no longer has");
+                    tracing::warn!(%log, %tenant, after, through, lines, "a feed may have missed lines of a log");
                 }
-                *self.trimmed.get_or_insert(0) += lines;
+                self.gaps += Gaps { count: 1, lines: if self.hides_trimmed { 0 } else { lines } };
                 self.metrics.trimmed_lines.inc_by(lines);
                 self.merger.advance(source, range.through);
                 0
@@ -467,7 +465,7 @@ impl FeedTask {
             }
         }
         let has_changes = self.announced.as_ref().is_some_and(|announced| *announced != self.unavailable);
-        if frames.is_empty() && (self.trimmed.is_some() || has_changes) {
+        if frames.is_empty() && (self.gaps.any() || has_changes) {
             frames.push(self.frame(&[], merged.after.clone(), keep_entries, now));
         }
         self.metrics.frames.inc_by(frames.len() as u64);
@@ -476,9 +474,8 @@ impl FeedTask {
     }
 
     fn frame(&mut self, lines: &[PendingLine], checkpoint: Checkpoint, keep_entries: bool, now: Timestamp) -> Frame {
-        let all_trimmed = self.trimmed.take();
-        let trimmed = if self.hides_trimmed { 0 } else { all_trimmed.unwrap_or(0) };
-        let dropped = if all_trimmed.is_some() { vec![trimmed_notice(trimmed, now)] } else { Vec::new() };
+        let gaps = std::mem::take(&mut self.gaps);
+        let dropped = if gaps.any() { vec![trimmed_notice(gaps.lines, now)] } else { Vec::new() };
         let notices = match &mut self.announced {
             Some(before) => self.unavailable.changes_since(&std::mem::replace(before, self.unavailable.clone())),
             None => Vec::new(),
@@ -503,7 +500,7 @@ impl FeedTask {
             accepted_at,
             checkpoint,
             entries,
-            trimmed,
+            gaps,
             unavailable: self.unavailable.clone(),
             token,
             lost_logs,
@@ -525,7 +522,7 @@ impl FeedTask {
         }
 
         let has_changes = self.announced.as_ref().is_some_and(|announced| *announced != self.unavailable);
-        if frames.is_empty() && (self.trimmed.is_some() || has_changes) {
+        if frames.is_empty() && (self.gaps.any() || has_changes) {
             frames.push(self.stored_frame(&[], merged.after.clone()));
         }
         if let Some(announced) = &mut self.announced {
@@ -541,18 +538,17 @@ impl FeedTask {
             lines.push((MatchedLine { labels, ..pending.line().clone() }, pending.shared_text()));
         }
 
-        let all_trimmed = self.trimmed.take();
         Frame {
             bytes: bytes::Bytes::new(),
             lines: u32::try_from(lines.len()).unwrap_or(u32::MAX),
             accepted_at: lines.iter().map(|(line, _)| line.accepted_at).min(),
             checkpoint,
             entries: Vec::new(),
-            trimmed: if self.hides_trimmed { 0 } else { all_trimmed.unwrap_or(0) },
+            gaps: std::mem::take(&mut self.gaps),
             unavailable: self.unavailable.clone(),
             token: None,
             lost_logs: None,
-            stored: Some(Arc::new(StoredLines { lines, follows_gap: all_trimmed.is_some() })),
+            stored: Some(lines.into()),
         }
     }
 

@@ -10,6 +10,7 @@
 //!   lock as the frames, so that new sessions see a consistent state.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::AddAssign;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -40,8 +41,8 @@ pub(crate) struct Frame {
     pub(crate) checkpoint: Checkpoint,
     /// Times and labels of the lines. Empty unless a session drops lines.
     pub(crate) entries: Vec<(Timestamp, LabelSet)>,
-    /// Lines, matching or not, that were trimmed from a log before the feed read them.
-    pub(crate) trimmed: u64,
+    /// The gaps that the frame reports.
+    pub(crate) gaps: Gaps,
     /// Logs unavailable at that time. The notices of a frame are the changes since the previous
     /// frame.
     pub(crate) unavailable: UnavailableLogs,
@@ -49,22 +50,40 @@ pub(crate) struct Frame {
     pub(crate) token: Option<Arc<str>>,
     /// The losses that `token` names as settled.
     pub(crate) lost_logs: LostLogs,
-    /// Takes the place of `bytes` if the query has context.
-    pub(crate) stored: Option<Arc<StoredLines>>,
+    /// Lines of the selector, matching or not. They replace `bytes` if the query has context.
+    pub(crate) stored: Option<Arc<[(MatchedLine, Bytes)]>>,
 }
 
 impl Frame {
     fn memory(&self) -> usize {
-        self.bytes.len() + self.stored.as_ref().map_or(0, |stored| memory_of_lines(&stored.lines)) + FRAME_OVERHEAD
+        self.bytes.len() + self.stored.as_deref().map_or(0, memory_of_lines) + FRAME_OVERHEAD
     }
 }
 
-/// Lines of the selector, matching or not.
-#[derive(Debug)]
-pub(crate) struct StoredLines {
-    pub(crate) lines: Vec<(MatchedLine, Bytes)>,
-    /// Lines before these were trimmed from a log before the feed read them.
-    pub(crate) follows_gap: bool,
+/// Places at which a feed may have missed lines, because a log no longer had them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Gaps {
+    pub(crate) count: u64,
+    /// Lines known to be in them, matching or not.
+    pub(crate) lines: u64,
+}
+
+impl Gaps {
+    pub(crate) fn any(self) -> bool {
+        self.count > 0
+    }
+
+    /// Returns what a total has gained since it was `earlier`.
+    pub(crate) fn since(self, earlier: Self) -> Self {
+        Self { count: self.count - earlier.count, lines: self.lines - earlier.lines }
+    }
+}
+
+impl AddAssign for Gaps {
+    fn add_assign(&mut self, more: Self) {
+        self.count += more.count;
+        self.lines = self.lines.saturating_add(more.lines);
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -88,6 +107,8 @@ pub(crate) struct FrameBuffer {
     removed_lines: u64,
     /// Number of lines in all frames, also removed ones.
     lines: u64,
+    removed_gaps: Gaps,
+    gaps: Gaps,
     checkpoint: Checkpoint,
     /// Number of lines that the feed held back at the time of `checkpoint`.
     pending_lines: usize,
@@ -112,8 +133,20 @@ pub(crate) struct FeedSnapshot {
     pub(crate) checkpoint: Checkpoint,
     /// Number of lines in all frames before the next one.
     pub(crate) lines: u64,
+    /// Gaps in all frames before the next one.
+    pub(crate) gaps: Gaps,
     /// Number of lines that the feed holds back.
     pub(crate) pending_lines: usize,
+    pub(crate) unavailable: UnavailableLogs,
+}
+
+/// Like [`FeedSnapshot`], but before the oldest frame in the buffer.
+pub(crate) struct RemovedFrames {
+    pub(crate) next: u64,
+    pub(crate) lines: u64,
+    pub(crate) gaps: Gaps,
+    /// The newest lines that the session has not sent.
+    pub(crate) unsent: Vec<DroppedLine>,
     pub(crate) unavailable: UnavailableLogs,
 }
 
@@ -138,6 +171,8 @@ impl FrameBuffer {
             max_bytes,
             removed_lines: 0,
             lines: 0,
+            removed_gaps: Gaps::default(),
+            gaps: Gaps::default(),
             checkpoint,
             pending_lines: 0,
             unavailable: unavailable.clone(),
@@ -160,6 +195,7 @@ impl FrameBuffer {
         for frame in frames {
             self.bytes += frame.memory();
             self.lines += u64::from(frame.lines);
+            self.gaps += frame.gaps;
             self.frames.push_back(frame);
         }
         self.checkpoint = checkpoint;
@@ -198,6 +234,7 @@ impl FrameBuffer {
             next: self.next(),
             checkpoint,
             lines: self.lines,
+            gaps: self.gaps,
             pending_lines: self.pending_lines,
             unavailable,
         }
@@ -217,12 +254,15 @@ impl FrameBuffer {
         Some(self.frames.iter().skip(number.checked_sub(self.first)? as usize))
     }
 
-    /// Skips to the oldest frame, for sessions that drop lines. Returns its number, the number of
-    /// lines skipped since `lines_taken`, the newest of them, and the logs unavailable before the
-    /// frame.
-    pub(crate) fn skip_evicted(&self, number: u64, lines_taken: u64) -> (u64, u64, Vec<DroppedLine>, UnavailableLogs) {
-        let skipped = self.evicted_lines.iter().filter(|line| line.frame >= number).cloned().collect();
-        (self.first, self.removed_lines - lines_taken, skipped, self.unavailable_before_first.clone())
+    /// Describes the removed frames for a session that drops lines and needs frame `number` next.
+    pub(crate) fn removed(&self, number: u64) -> RemovedFrames {
+        RemovedFrames {
+            next: self.first,
+            lines: self.removed_lines,
+            gaps: self.removed_gaps,
+            unsent: self.evicted_lines.iter().filter(|line| line.frame >= number).cloned().collect(),
+            unavailable: self.unavailable_before_first.clone(),
+        }
     }
 
     pub(crate) fn has_dropping_sessions(&self) -> bool {
@@ -251,6 +291,7 @@ impl FrameBuffer {
                 }
             }
             self.removed_lines += u64::from(frame.lines);
+            self.removed_gaps += frame.gaps;
             self.unavailable_before_first = frame.unavailable;
             self.first += 1;
         }
@@ -273,7 +314,7 @@ mod tests {
             checkpoint,
             accepted_at: None,
             entries: Vec::new(),
-            trimmed: 0,
+            gaps: Gaps::default(),
             unavailable: UnavailableLogs::default(),
             token: None,
             lost_logs: None,
@@ -310,8 +351,8 @@ mod tests {
         assert!(matches!(buffer.get(4), NextFrame::Evicted), "the bound drove it out");
         assert!(matches!(buffer.get(5), NextFrame::Frame(_)));
         assert!(matches!(buffer.get(9), NextFrame::Pending));
-        let (number, skipped, ..) = buffer.skip_evicted(2, 20);
-        assert_eq!((number, skipped), (5, 30));
+        let removed = buffer.removed(2);
+        assert_eq!((removed.next, removed.lines), (5, 50));
     }
 
     #[test]

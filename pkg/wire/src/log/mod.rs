@@ -6,7 +6,8 @@
 //!   and includes its end; `as_of` and `through` are inclusive.
 //! * [`LogReader::follow`] after position P yields every matching line of every batch after P
 //!   exactly once, in log order, or a [`FollowEvent::Gap`] that names the trimmed batches. A slow
-//!   consumer is late; it never loses lines.
+//!   consumer is late; it never loses lines. A gap without batches says that lines may be missing
+//!   at an unknown place.
 //! * [`LogReader::read`] of a range yields the same lines as `follow` did between the same
 //!   positions, or the same gap, whenever it runs.
 //! * Backfill is in neither, nor in samples that continue after a position.
@@ -313,7 +314,7 @@ pub enum FollowEvent {
 pub struct Gap {
     /// The trimmed batches.
     pub range: SeqRange,
-    /// Number of the tenant's lines in them, matching or not.
+    /// Number of the tenant's lines in them, matching or not. 0: it is unknown.
     pub lines: u64,
 }
 

@@ -53,10 +53,10 @@ impl Session {
         self.on_availability_changed(frame.unavailable);
 
         let Some(stored) = frame.stored else { return };
-        if stored.follows_gap {
-            self.dropped.push(trimmed_notice(frame.trimmed, self.clock.now()));
+        if frame.gaps.any() {
+            self.dropped.push(trimmed_notice(frame.gaps.lines, self.clock.now()));
         }
-        self.replay(stored.lines.iter().cloned().collect(), stored.follows_gap, AfterReplay::Live);
+        self.replay(stored.iter().cloned().collect(), frame.gaps.any(), AfterReplay::Live);
     }
 
     /// Replays lines of the feed's query.

@@ -29,6 +29,7 @@
 //! * [`Session::next`] is cancel-safe: pending operations are stored in the session.
 
 mod account;
+mod behind;
 mod context;
 mod encode;
 mod history;
@@ -63,12 +64,10 @@ use crate::context::live::{ContextProgress, LiveContext, Pasts};
 use crate::metrics::Metrics;
 use crate::querier::Admission;
 use crate::resume::{HistoryProgress, ResumeToken};
-use crate::tail::catch_up::{CatchUp, CatchUpChunk};
+use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
-use crate::tail::delivered::Delivered;
-use crate::tail::dropped::{dropped_notice, lost_notice, trimmed_notice};
 use crate::tail::feed::Feed;
-use crate::tail::frame_buffer::{Cursor, Frame, NextFrame};
+use crate::tail::frame_buffer::{Cursor, FeedSnapshot, Frame, Gaps, NextFrame};
 use crate::tail::history::History;
 use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{PendingRead, ReplayedLines};
@@ -151,6 +150,7 @@ pub struct Session {
     next: u64,
     /// Number of lines in the feed's frames before `next`.
     lines_before_next: u64,
+    gaps_before_next: Gaps,
     /// Lines that the feed emitted before `next`.
     checkpoint: Checkpoint,
     /// Estimate for the acceptance time of the next line while that is not in memory: that of the
@@ -233,6 +233,7 @@ impl Session {
             cursor,
             next: snapshot.next,
             lines_before_next: snapshot.lines,
+            gaps_before_next: snapshot.gaps,
             checkpoint: snapshot.checkpoint.clone(),
             unsent_since: joined_at,
             origin: feed.opened(),
@@ -417,7 +418,16 @@ impl Session {
         std::mem::swap(&mut self.checkpoint, &mut frame.checkpoint);
         self.unsent_since = frame.accepted_at.unwrap_or(self.unsent_since);
         self.cursor.store(self.next, Ordering::Relaxed);
-        self.account.lines_trimmed(frame.trimmed);
+        self.gaps_before_next += frame.gaps;
+        self.account.lines_trimmed(frame.gaps.lines);
+    }
+
+    /// Moves the session behind all frames before a snapshot.
+    fn pass_all(&mut self, snapshot: &FeedSnapshot) {
+        self.next = snapshot.next;
+        self.lines_before_next = snapshot.lines;
+        self.gaps_before_next = snapshot.gaps;
+        self.checkpoint = snapshot.checkpoint.clone();
     }
 
     /// Returns a frame of the feed, with this session's own token if it needs one.
@@ -441,99 +451,6 @@ impl Session {
         self.encoder = None;
         self.pending_frame = Some(bytes);
         notices
-    }
-
-    /// Skips evicted frames or reads their lines again.
-    fn on_evicted(&mut self) {
-        let buffer = self.feed.buffer.lock();
-        match self.on_slow {
-            OnSlow::Drop => {
-                let (next, skipped, lines, unavailable) = buffer.skip_evicted(self.next, self.lines_before_next);
-                drop(buffer);
-                self.on_availability_changed(unavailable);
-                self.next = next;
-                self.lines_before_next += skipped;
-                self.cursor.store(next, Ordering::Relaxed);
-                self.count_matched(skipped);
-                self.count_dropped(skipped);
-                self.dropped.extend(lines.into_iter().map(|l| Dropped { timestamp: l.timestamp, labels: l.labels }));
-                self.state = SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live);
-            }
-            OnSlow::Wait if self.resume_state.is_some() => {
-                drop(buffer);
-                self.metrics.catch_ups.inc();
-                self.rejoin_feed();
-            }
-            OnSlow::Wait => {
-                let snapshot = buffer.snapshot();
-                drop(buffer);
-                self.metrics.catch_ups.inc();
-                // The session needs all frames from here on.
-                self.cursor.store(snapshot.next, Ordering::Relaxed);
-                let delivered = Delivered::new(self.origin, self.feed.portable(self.checkpoint.clone()));
-                self.state = SessionState::CatchUp(Box::new(CatchUp::to_feed(
-                    &self.log_access,
-                    delivered,
-                    snapshot,
-                    false,
-                    false,
-                )));
-            }
-        }
-    }
-
-    /// Handles a chunk of a catch-up, or its end (`None`).
-    fn on_catch_up_read(&mut self, read: Option<CatchUpChunk>) {
-        self.check_lost_logs();
-        let SessionState::CatchUp(catch_up) = std::mem::replace(&mut self.state, SessionState::Live) else { return };
-        if let Some(CatchUpChunk { lines, mut lost }) = read {
-            let follows_gap = !lost.is_empty();
-            lost.retain(|range| !self.is_reported(range));
-            if self.feed.key().hides_trimmed() {
-                lost.iter_mut().for_each(|lost| lost.lines = 0);
-            }
-            if self.resume_state.is_some() {
-                let now = self.clock.now();
-                self.dropped.extend(lost.iter().map(|lost| lost_notice(lost, now)));
-                self.account.lines_trimmed(lost.iter().map(|lost| lost.lines).sum());
-                self.metrics.resume_gaps.inc_by(lost.len() as u64);
-                self.resumed = if lost.is_empty() { self.resumed } else { Some(false) };
-            }
-            self.replay(lines, follows_gap, AfterReplay::CatchUp(catch_up));
-            return;
-        }
-        if self.resume_state.is_some() {
-            self.on_resume_read(*catch_up);
-            return;
-        }
-        let (found, has_losses, has_unread_logs) =
-            (catch_up.lines_found, catch_up.has_losses, catch_up.has_unread_logs);
-        let (_, _, Some(snapshot)) = catch_up.into_parts() else { return };
-        let expected = snapshot.lines - self.lines_before_next;
-        (self.next, self.lines_before_next, self.checkpoint) = (snapshot.next, snapshot.lines, snapshot.checkpoint);
-        self.on_availability_changed(snapshot.unavailable);
-        let missing = expected.saturating_sub(found);
-        if found > expected || (missing > 0 && !has_losses) {
-            self.metrics.ledger_violations.inc();
-            tracing::error!(tail = self.account.id, wanted = expected, found, "a catch-up does not balance");
-        }
-        if missing > 0 {
-            if self.feed.is_filtered_by_sessions() {
-                // Nobody knows which of them would have been sent.
-                self.account.lines_trimmed(missing);
-            } else {
-                self.count_matched(missing);
-                self.count_dropped(missing);
-            }
-            let now = self.clock.now();
-            self.dropped.push(if has_unread_logs {
-                self.metrics.unread_lines.inc_by(missing);
-                dropped_notice(missing, "log_unavailable", now)
-            } else {
-                trimmed_notice(missing, now)
-            });
-        }
-        self.state = SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live);
     }
 
     /// Adds the notices of frames that the session skipped.

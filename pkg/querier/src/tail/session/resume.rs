@@ -139,7 +139,7 @@ impl Session {
             return;
         };
         let current = self.feed.portable(snapshot.checkpoint.clone());
-        (self.next, self.lines_before_next, self.checkpoint) = (snapshot.next, snapshot.lines, snapshot.checkpoint);
+        self.pass_all(&snapshot);
         self.on_availability_changed(snapshot.unavailable);
         if delivered.checkpoints.iter().any(|checkpoint| current.lags(checkpoint)) {
             self.continue_with(delivered, SessionState::Lagging);

@@ -96,7 +96,7 @@ impl Session {
         self.on_slow = context::on_slow(&feed, self.chosen_on_slow);
         self.number = feed.session_number();
         let (snapshot, cursor) = feed.buffer.lock().join(self.number, self.on_slow == OnSlow::Drop);
-        (self.next, self.lines_before_next, self.checkpoint) = (snapshot.next, snapshot.lines, snapshot.checkpoint);
+        self.pass_all(&snapshot);
         (self.cursor, self.published, self.state) = (cursor, feed.published.clone(), SessionState::Joining);
         self.account.set_query(&feed.key().query);
         (self.log_access.feed, self.feed) = (Arc::clone(&feed), feed);

@@ -7,3 +7,4 @@ mod lost_blocks;
 mod multi_tenant;
 mod resume;
 pub(crate) mod session;
+mod slow_losses;
