@@ -11,7 +11,7 @@ pub struct Ledger {
     pub bytes: u64,
     /// Lines that the server reported as dropped.
     pub dropped: u64,
-    /// The server could not read some of those lines, so that there may be more.
+    /// The server could not read some range, so more lines may be missing.
     pub has_uncounted: bool,
     /// Reopened connections.
     pub reconnects: u64,

@@ -385,7 +385,7 @@ impl FeedTask {
             FollowerEvent::Event(source, event) => return Received::Bytes(self.apply_event(source, event)),
             FollowerEvent::Started(sources, start) => {
                 sources.into_iter().for_each(|source| self.merger.start_source(source, start.after));
-                self.gaps.count += u64::from(start.is_doubtful);
+                self.gaps.uncounted += u64::from(start.is_doubtful);
             }
             FollowerEvent::AvailabilityChanged => {}
             FollowerEvent::TooManySources => return Received::Failed(Error::TooManySources { limit: MAX_SOURCES }),
@@ -411,7 +411,11 @@ impl FeedTask {
                     let (after, through) = (range.after.get(), range.through.get());
                     tracing::warn!(%log, %tenant, after, through, lines, "a feed may have missed lines of a log");
                 }
-                self.gaps += Gaps { count: 1, lines: if self.hides_trimmed { 0 } else { lines } };
+                self.gaps += Gaps {
+                    counted: u64::from(lines > 0),
+                    uncounted: u64::from(lines == 0),
+                    lines: if self.hides_trimmed { 0 } else { lines },
+                };
                 self.metrics.trimmed_lines.inc_by(lines);
                 self.merger.advance(source, range.through);
                 0

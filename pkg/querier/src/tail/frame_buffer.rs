@@ -63,25 +63,32 @@ impl Frame {
 /// Places at which a feed may have missed lines, because a log no longer had them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gaps {
-    pub(crate) count: u64,
+    pub(crate) counted: u64,
+    /// Gaps with an unknown number of lines. A later read may not notice them.
+    pub(crate) uncounted: u64,
     /// Lines known to be in them, matching or not.
     pub(crate) lines: u64,
 }
 
 impl Gaps {
     pub(crate) fn any(self) -> bool {
-        self.count > 0
+        self.counted > 0 || self.uncounted > 0
     }
 
     /// Returns what a total has gained since it was `earlier`.
     pub(crate) fn since(self, earlier: Self) -> Self {
-        Self { count: self.count - earlier.count, lines: self.lines - earlier.lines }
+        Self {
+            counted: self.counted - earlier.counted,
+            uncounted: self.uncounted - earlier.uncounted,
+            lines: self.lines - earlier.lines,
+        }
     }
 }
 
 impl AddAssign for Gaps {
     fn add_assign(&mut self, more: Self) {
-        self.count += more.count;
+        self.counted += more.counted;
+        self.uncounted += more.uncounted;
         self.lines = self.lines.saturating_add(more.lines);
     }
 }

@@ -15,7 +15,7 @@
 //!   unreadable, its position is kept for the next attempt, unless this is the last.
 //! * Of a log without a reader, only blocks are read. The session reports if it may have had more.
 //! * Blocks do not show what they lack. A range that is read from them while the catalog lists a
-//!   loss is reported, and the lines that they have follow.
+//!   loss, or before its flush, is reported, and the lines that they have follow.
 
 mod interleave;
 mod request;

@@ -49,6 +49,14 @@ impl SourceProgress {
         let source_key = self.source_key.clone();
         Box::pin(async move {
             let chunk = with_timeout(chunk).await?;
+            if let Some(gap) = chunk.gap.filter(|_| !is_from_blocks && logs.log_set.catch_up_blocks().is_some()) {
+                // Blocks are read next. They lack what a log has lost before its flush.
+                let state = with_timeout(source.reader.state(StateRequest::default())).await?;
+                if state.stored_through < gap.range.through {
+                    return Ok(ReadOutcome::Chunk(chunk, Some(gap.range)));
+                }
+            }
+
             // The reader of a flushed log reads blocks too.
             let needs_check = !has_reported && (is_from_blocks || logs.is_in_blocks(&source_key, through));
             let may_lack =

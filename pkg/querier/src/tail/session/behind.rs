@@ -1,7 +1,8 @@
 //! Sessions that lack frames of their feed. They drop those lines, or read them again.
 //!
 //! Invariants:
-//! * A session reports the gaps of the frames that it skips. A resumed one finds them by itself.
+//! * A session reports the gaps of the frames that it skips, unless it reads all their lines from
+//!   blocks. A resumed one has only its own reads to tell.
 //! * No token passes lost lines before a frame has reported them.
 
 use std::sync::atomic::Ordering;
@@ -13,7 +14,6 @@ use crate::OnSlow;
 use crate::tail::catch_up::{CatchUp, CatchUpChunk, LostRange};
 use crate::tail::delivered::Delivered;
 use crate::tail::dropped::{dropped_notice, lost_notice, trimmed_notice};
-use crate::tail::frame_buffer::Gaps;
 use crate::tail::replay::ReplayedLines;
 
 impl Session {
@@ -36,7 +36,11 @@ impl Session {
         let skipped = removed.lines - self.lines_before_next;
         self.count_matched(skipped);
         self.count_dropped(skipped);
-        self.report_gaps(removed.gaps.since(self.gaps_before_next));
+
+        let gaps = removed.gaps.since(self.gaps_before_next);
+        if gaps.any() {
+            self.report_gap(gaps.lines);
+        }
         for line in removed.unsent {
             self.dropped.push(Dropped { timestamp: line.timestamp, labels: line.labels });
         }
@@ -54,22 +58,26 @@ impl Session {
         // The session needs all frames from here on.
         self.cursor.store(snapshot.next, Ordering::Relaxed);
 
-        let mut gaps = snapshot.gaps.since(self.gaps_before_next);
-        if self.log_access.log_set.catch_up_blocks().is_some() {
-            // The catch-up may find any of these lines.
-            gaps.lines = 0;
+        if snapshot.gaps.since(self.gaps_before_next).uncounted > 0 {
+            self.report_gap(0);
         }
-        self.report_gaps(gaps);
 
         let delivered = Delivered::new(self.origin, self.feed.portable(self.checkpoint.clone()));
         let catch_up = CatchUp::to_feed(&self.log_access, delivered, snapshot, false, false);
         self.state = SessionState::CatchUp(Box::new(catch_up));
     }
 
-    fn report_gaps(&mut self, gaps: Gaps) {
-        if gaps.any() {
-            self.account.lines_trimmed(gaps.lines);
-            self.dropped.push(trimmed_notice(gaps.lines, self.clock.now()));
+    /// 0 lines stand for an unknown number.
+    fn report_gap(&mut self, lines: u64) {
+        self.account.lines_trimmed(lines);
+        self.dropped.push(trimmed_notice(lines, self.clock.now()));
+    }
+
+    /// Reports the losses of a catch-up that will not reach its end.
+    pub(super) fn abandon_catch_up(&mut self) {
+        if std::mem::take(&mut self.has_unreported_loss) {
+            self.report_gap(0);
+            self.pending_frame = Some(self.encode(None));
         }
     }
 
@@ -92,7 +100,11 @@ impl Session {
     fn report_ranges(&mut self, mut lost: Vec<LostRange>) {
         let is_resumed = self.resume_state.is_some();
         lost.retain(|range| !self.is_reported(range));
-        if lost.is_empty() || !(is_resumed || self.feed.key().resume) {
+        if lost.is_empty() {
+            return;
+        }
+        if !is_resumed && !self.feed.key().resume {
+            self.has_unreported_loss = true;
             return;
         }
 
@@ -114,17 +126,23 @@ impl Session {
         let CatchUp { lines_found: found, has_losses, has_unread_logs, .. } = catch_up;
         let (_, _, Some(snapshot)) = catch_up.into_parts() else { return };
         let expected = snapshot.lines - self.lines_before_next;
-        let has_feed_missed_lines = snapshot.gaps != self.gaps_before_next;
+        let gaps = snapshot.gaps.since(self.gaps_before_next);
         self.pass_all(&snapshot);
         self.on_availability_changed(snapshot.unavailable);
 
-        if (found > expected && !has_feed_missed_lines) || (found < expected && !has_losses) {
+        if (found > expected && !gaps.any()) || (found < expected && !has_losses) {
             self.metrics.ledger_violations.inc();
             tracing::error!(tail = self.account.id, wanted = expected, found, "a catch-up does not balance");
         }
         if found < expected {
             self.report_missing(expected - found, has_unread_logs);
         }
+        if has_losses && gaps.counted > 0 {
+            // Blocks may have had any of these lines, which then hide lost ones in `found`.
+            let has_blocks = self.log_access.log_set.catch_up_blocks().is_some();
+            self.report_gap(if has_blocks { 0 } else { gaps.lines });
+        }
+        self.has_unreported_loss = false;
         self.state = SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live);
     }
 

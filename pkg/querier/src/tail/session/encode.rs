@@ -28,7 +28,7 @@ impl Session {
     }
 
     /// Encodes the lines of the encoder with pending notices and dropped lines.
-    fn encode(&mut self, token: Option<&str>) -> Bytes {
+    pub(super) fn encode(&mut self, token: Option<&str>) -> Bytes {
         let (notices, dropped) = (std::mem::take(&mut self.notices), std::mem::take(&mut self.dropped));
         let extras = Extras { notices: &notices, resumed: self.resumed.take(), resume: token };
         let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));

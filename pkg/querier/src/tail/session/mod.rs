@@ -170,13 +170,15 @@ pub struct Session {
     history_cut_at: Option<Timestamp>,
     /// Reported with the next frame that this session encodes.
     dropped: Vec<Dropped>,
+    /// The catch-up has passed a range that it could not read. Its end tells if lines matched.
+    has_unreported_loss: bool,
     /// Like `dropped`, for clients that chose notices.
     notices: Vec<Notice>,
     /// Unavailable logs according to the notices sent.
     unavailable: UnavailableLogs,
     /// The client has been informed that frames have no tokens.
     missing_token_announced: bool,
-    /// Frame to return next, after a frame with notices.
+    /// Frame to return next: after a frame with notices, or before the end.
     pending_frame: Option<Bytes>,
     encoder: Option<FrameEncoder>,
     /// Matches and context that are due with `last_replayed`, and not encoded yet.
@@ -245,6 +247,7 @@ impl Session {
             history: None,
             history_cut_at: None,
             dropped: Vec::new(),
+            has_unreported_loss: false,
             notices,
             unavailable: snapshot.unavailable.clone(),
             missing_token_announced: false,
@@ -298,11 +301,11 @@ impl Session {
     /// Waits for the next frame or the end. Cancel-safe. After the end it returns the end again.
     pub async fn next(&mut self) -> SessionEvent {
         loop {
-            if let Some(frame) = self.pending_frame.take() {
-                return SessionEvent::Frame(frame);
-            }
             if Instant::now() >= self.deadline.deadline() {
                 self.end(EndReason::MaxDuration);
+            }
+            if let Some(frame) = self.pending_frame.take() {
+                return SessionEvent::Frame(frame);
             }
             self.check_lost_logs();
             if let Some(frame) = self.losses_frame().or_else(|| self.advance_switch()) {
@@ -407,6 +410,7 @@ impl Session {
 
     fn end(&mut self, reason: EndReason) {
         if !matches!(self.state, SessionState::Done(_)) {
+            self.abandon_catch_up();
             self.state = SessionState::Done(reason);
         }
     }

@@ -62,6 +62,7 @@ async fn start_that_blocks_gave_is_reported() {
 #[tokio::test(start_paused = true)]
 async fn trimmed_range_is_reported_and_its_stored_lines_follow() {
     let (fixture, token) = interrupted_tail(&[0, 1]).await;
+    *fixture.logs[1].flushed_through.lock() = Seq::new(2);
     fixture.logs[1].trim(Seq::new(2));
     let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
     log_set.has_lost_blocks.store(true, Ordering::Relaxed);
@@ -72,11 +73,20 @@ async fn trimmed_range_is_reported_and_its_stored_lines_follow() {
 #[tokio::test(start_paused = true)]
 async fn batch_that_a_flush_has_passed_is_reported() {
     let (fixture, token) = interrupted_tail(&[0, 1]).await;
+    *fixture.logs[1].flushed_through.lock() = Seq::new(2);
     fixture.logs[1].trim(Seq::new(2));
     let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
     *log_set.lost_batch.lock() = Some((fixture.logs[1].log_id(), Seq::new(2)));
 
     assert_is_told_once(&querier, &token).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_that_no_flush_has_reached_is_reported() {
+    let (fixture, token) = interrupted_tail(&[0, 1]).await;
+    fixture.logs[1].trim(Seq::new(2));
+
+    assert_is_told_once(&fixture.querier(&[0, 1], true), &token).await;
 }
 
 #[tokio::test(start_paused = true)]

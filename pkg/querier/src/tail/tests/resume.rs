@@ -164,6 +164,7 @@ async fn trimmed_lines_are_read_from_blocks_or_reported_once() {
     push(&w, 0, 0..10);
     let token = next(&mut uninterrupted, Duration::from_secs(1)).await.unwrap().token;
     push(&w, 0, 10..100);
+    *w.logs[0].flushed_through.lock() = Seq::new(50);
     w.logs[0].trim(Seq::new(50));
     let mut session = resume(&w.querier(&[0], true), &request, &token).await;
     assert_eq!(remaining_lines(&mut session).await, numbers(10..100));

@@ -19,6 +19,7 @@ async fn tail_behind_a_gap(on_slow: OnSlow, has_blocks: bool) -> Session {
     let session = fixture.querier(&[0], has_blocks).tail(request).await.unwrap();
 
     push(&fixture, 0, 0..5);
+    *fixture.logs[0].flushed_through.lock() = Seq::new(5);
     fixture.logs[0].trim(Seq::new(5));
     for line in 5..25 {
         push(&fixture, 0, line..line + 1);
@@ -41,8 +42,38 @@ async fn gap_in_an_evicted_frame_is_reported() {
 async fn lines_of_a_gap_that_blocks_have_are_not_counted_as_lost() {
     let mut session = tail_behind_a_gap(OnSlow::Wait, true).await;
 
-    assert_eq!(receive(&mut session).await.lines, numbers(0..25));
-    assert_eq!(session.ledger().trimmed, 0);
+    let received = receive(&mut session).await;
+    assert_eq!(received.lines, numbers(0..25));
+    assert_eq!((received.losses.len(), session.ledger().trimmed), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn uncounted_gap_is_reported_after_a_flush_has_passed_it() {
+    let fixture = ResumeFixture::new(1, BUFFER_BYTES);
+    let mut session = fixture.querier(&[0], true).tail(TailRequest { limit: 0, ..tail("t", 0) }).await.unwrap();
+    fixture.blocks.0[0].push(0, &[]);
+    fixture.logs[0].push(0, &[]);
+    fixture.logs[0].trim(Seq::new(1));
+    push(&fixture, 0, 0..300);
+    sleep(Duration::from_secs(1)).await;
+    *fixture.logs[0].flushed_through.lock() = Seq::new(1);
+
+    assert_eq!(receive(&mut session).await.losses, ["log_trimmed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tail_that_ends_within_a_catch_up_reports_its_loss() {
+    let fixture = ResumeFixture::new(1, BUFFER_BYTES);
+    let request = TailRequest { limit: 0, resume: ResumeMode::Disabled, ..tail("t", 0) };
+    let mut session = fixture.querier(&[0], false).tail(request).await.unwrap();
+    push(&fixture, 0, 0..300);
+    sleep(Duration::from_secs(1)).await;
+    fixture.logs[0].trim(Seq::new(5));
+
+    session.next().await;
+    session.set_max_duration(Duration::ZERO);
+
+    assert_eq!(receive(&mut session).await.losses, ["log_trimmed"]);
 }
 
 #[tokio::test(start_paused = true)]
