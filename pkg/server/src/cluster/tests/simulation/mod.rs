@@ -76,14 +76,30 @@ fn sick_member_harms_no_other() {
 fn run_seeds(usual_count: usize, run: fn(u64) -> bool) {
     crate::raise_open_file_limit();
     let _log = show_log();
-    let seeds = match variable("SEED").map(|seed| seed.parse().unwrap()) {
-        Some(seed) => seed..seed + 1,
-        None if variable("LONG").is_some_and(|long| long == "1") => 0..200,
-        None => 0..usual_count as u64,
+    let (seeds, run): (_, fn(u64) -> bool) = match variable("SEED").map(|seed| seed.parse().unwrap()) {
+        Some(seed) => (seed..seed + 1, run),
+        None if variable("LONG").is_some_and(|long| long == "1") => (0..200, run_in_own_process),
+        None => (0..usual_count as u64, run),
     };
 
     let failed: Vec<_> = seeds.filter(|seed| !run(*seed)).collect();
     assert!(failed.is_empty(), "these seeds have violations: {failed:?}");
+}
+
+/// Runs the current test with one seed. Unlike a real kill, a simulated one leaves the threads and
+/// open files of the server, and those of 200 runs exceed the limits of a process.
+fn run_in_own_process(seed: u64) -> bool {
+    let test = std::thread::current();
+    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", test.name().unwrap()]).env("TAILWATER_TEST_SEED", seed.to_string());
+    let output = command.output().unwrap();
+
+    let report = String::from_utf8_lossy(&output.stdout);
+    let has_passed = output.status.success() && report.contains(" 1 passed");
+    if !has_passed {
+        println!("{report}{}", String::from_utf8_lossy(&output.stderr));
+    }
+    has_passed
 }
 
 #[test]
