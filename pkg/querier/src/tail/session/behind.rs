@@ -77,7 +77,6 @@ impl Session {
     pub(super) fn abandon_catch_up(&mut self) {
         if std::mem::take(&mut self.has_unreported_loss) {
             self.report_gap(0);
-            self.pending_frame = Some(self.encode(None));
         }
     }
 

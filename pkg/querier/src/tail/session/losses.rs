@@ -43,7 +43,7 @@ impl Losses {
 impl Session {
     /// Reports the logs that were given up since the last call.
     pub(super) fn check_lost_logs(&mut self) {
-        let has_position = !matches!(self.state, SessionState::CompletingToken(_));
+        let has_position = !matches!(self.state, SessionState::CompletingToken(_) | SessionState::Done(_));
         if has_position && self.losses.changes.has_changed().unwrap_or(false) {
             self.report_lost_logs();
         }

@@ -178,7 +178,7 @@ pub struct Session {
     unavailable: UnavailableLogs,
     /// The client has been informed that frames have no tokens.
     missing_token_announced: bool,
-    /// Frame to return next: after a frame with notices, or before the end.
+    /// Frame to return after a frame with notices.
     pending_frame: Option<Bytes>,
     encoder: Option<FrameEncoder>,
     /// Matches and context that are due with `last_replayed`, and not encoded yet.
@@ -312,6 +312,7 @@ impl Session {
                 return SessionEvent::Frame(frame);
             }
             match &mut self.state {
+                SessionState::Done(_) if !self.dropped.is_empty() => return SessionEvent::Frame(self.encode(None)),
                 SessionState::Done(reason) => return SessionEvent::End(reason.clone()),
                 // Notices precede operations that may take long.
                 SessionState::History(_) | SessionState::CatchUp(_) | SessionState::Joining | SessionState::Lagging
@@ -410,6 +411,7 @@ impl Session {
 
     fn end(&mut self, reason: EndReason) {
         if !matches!(self.state, SessionState::Done(_)) {
+            self.check_lost_logs();
             self.abandon_catch_up();
             self.state = SessionState::Done(reason);
         }

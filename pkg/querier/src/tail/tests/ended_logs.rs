@@ -181,6 +181,20 @@ async fn slow_tail_reports_a_lost_log_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn loss_is_reported_before_the_end_of_a_tail() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
+    let mut session = querier.tail(tail("t", 0)).await.unwrap();
+    receive(&mut session).await;
+
+    give_up_second_log(&fixture, &log_set);
+    session.set_max_duration(Duration::ZERO);
+
+    assert_eq!(receive(&mut session).await.losses, ["log_gone"]);
+    assert!(matches!(session.next().await, SessionEvent::End(_)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn returned_log_is_read_and_lost_anew() {
     let fixture = ResumeFixture::new(2, 1 << 20);
     let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
