@@ -127,8 +127,11 @@ impl FrameSource for ExploreTail {
 }
 
 fn describe_dropped(dropped: &DroppedEntry) -> String {
-    let label = |name, default| dropped.labels.get(name).map_or(default, String::as_str);
-    format!("{} lines are missing here ({}).", label("dropped_lines", "Some"), label("reason", "dropped"))
+    let reason = dropped.labels.get("reason").map_or("dropped", String::as_str);
+    match dropped.labels.get("dropped_lines") {
+        Some(count) => format!("{count} lines are missing here ({reason})."),
+        None => format!("Lines may be missing here ({reason})."),
+    }
 }
 
 fn describe_notice(notice: &Notice) -> Option<String> {

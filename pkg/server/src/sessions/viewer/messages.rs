@@ -99,8 +99,8 @@ impl Messages {
     /// Reports lost lines. A `count` of 0 is unknown.
     pub(super) fn missing(&mut self, reason: &str, count: u64, from: &str, to: &str) {
         if self.style.is_plain && !self.style.all_events {
-            let lines = if count > 0 { format!("{count} lines") } else { "lines".to_owned() };
-            let message = json!(format!("[tailwater] {lines} are missing here: {reason}"));
+            let claim = if count > 0 { format!("{count} lines are") } else { "lines may be".to_owned() };
+            let message = json!(format!("[tailwater] {claim} missing here: {reason}"));
             let text = format!(r#"{{"source":"tailwater","level":"warn","message":{message},"timestamp":"{to}""#);
             self.push(text, Resume::WithToken);
             return;
@@ -322,6 +322,6 @@ mod tests {
         messages.add(TailFrame { resumed: Some(false), ..TailFrame::default() }, Timestamp(0), Timestamp(0));
 
         let line: Value = serde_json::from_slice(&messages.pop().unwrap()).unwrap();
-        assert_eq!(line["message"], "[tailwater] lines are missing here: history_incomplete");
+        assert_eq!(line["message"], "[tailwater] lines may be missing here: history_incomplete");
     }
 }
