@@ -4,7 +4,7 @@ A step passes if:
 * each line that was acknowledged up to its end is once in a query, and once in each tail;
 * no tail has reported a gap, and no sender has given up a line;
 * no line has waited longer for its acknowledgement than the step allows;
-* no container has been restarted or has failed, except in pods that were deleted by force.
+* no container has been restarted or has failed, unless a deletion by force explains it.
 
 A query is repeated while it fails or warns. The first one that claims to be complete counts.
 """
@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from proof_clients import LINES_PER_SECOND, Sender, Tail, query_all, start
+from proof_crashes import Crashes
 from support import Namespace, Object, wait_for
 
 TAILS = 2
@@ -62,8 +63,7 @@ class PodWatch:
     """Notes the crashes in a namespace, also of pods that are gone since, and saves all logs."""
 
     def __init__(self, stack: ExitStack, namespace: Namespace, folder: Path) -> None:
-        self.crashes: set[str] = set()
-        self.forced_uids: set[str] = set()
+        self.crashes = Crashes()
         self._kubectl = ["kubectl", "--namespace", namespace.name]
         self._folder = folder
         self._followed: set[str] = set()
@@ -84,19 +84,8 @@ class PodWatch:
         for line in self._process.stdout:
             pod = json.loads(line)
             for container in pod["status"].get("containerStatuses", []):
-                self._note_crash(pod, container)
+                self.crashes.note(pod, container)
                 self._save_log(pod, container)
-
-    def _note_crash(self, pod: Object, container: Object) -> None:
-        if pod["metadata"]["uid"] in self.forced_uids:
-            return
-
-        end = container["state"].get("terminated") or container["lastState"].get("terminated")
-        # Kubernetes gives this reason to a container that it has removed or never started.
-        if not end or end["reason"] == "ContainerStatusUnknown":
-            return
-        if end["exitCode"] != 0 or container["restartCount"] > 0:
-            self.crashes.add(f"{pod['metadata']['name']} has ended with {end['exitCode']} at {end['finishedAt']}")
 
     def _save_log(self, pod: Object, container: Object) -> None:
         if "running" not in container["state"] or container["containerID"] in self._followed:
@@ -137,7 +126,7 @@ class Judge:
         self._judge(name, began, longest_wait, further_lines=SECONDS_AFTER_CHANGE * LINES_PER_SECOND)
 
     def expect_kill(self, pod: Object) -> None:
-        self._pods.forced_uids.add(pod["metadata"]["uid"])
+        self._pods.crashes.expect_kill(pod)
 
     def finish(self, longest_wait: float) -> None:
         """Ends the load, and judges all lines that were written."""
@@ -214,6 +203,6 @@ class Judge:
             if not tail.is_running():
                 yield f"{tail.name} has ended"
 
-        yield from sorted(self._pods.crashes)
+        yield from sorted(self._pods.crashes.found)
         if not self._pods.is_running():
             yield "the watch of the pods has ended, so crashes may have been missed"

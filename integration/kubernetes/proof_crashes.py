@@ -1,0 +1,36 @@
+"""Tells crashes from the ends of containers that a deletion by force explains.
+
+Such a pod may be killed. Its successor may start before it has ended, and must then refuse the log.
+"""
+
+from collections import defaultdict
+
+from support import Object
+
+LOCKED_LOG = "another process has it open"
+
+
+class Crashes:
+    def __init__(self) -> None:
+        self.found: set[str] = set()
+        self._forced_uids: set[str] = set()
+        self._forced_names: set[str] = set()
+        self._refusals: defaultdict[str, set[str]] = defaultdict(set)
+        """The IDs of the containers that found their log locked, by the UID of their pod."""
+
+    def expect_kill(self, pod: Object) -> None:
+        self._forced_uids.add(pod["metadata"]["uid"])
+        self._forced_names.add(pod["metadata"]["name"])
+
+    def note(self, pod: Object, container: Object) -> None:
+        name = pod["metadata"]["name"]
+        uid = pod["metadata"]["uid"]
+        end = container["state"].get("terminated") or container["lastState"].get("terminated")
+        # Kubernetes gives this reason to a container that it has removed or never started.
+        if uid in self._forced_uids or not end or end["reason"] == "ContainerStatusUnknown":
+            return
+
+        if name in self._forced_names and end["exitCode"] == 1 and LOCKED_LOG in end.get("message", ""):
+            self._refusals[uid].add(end["containerID"])
+        elif end["exitCode"] != 0 or container["restartCount"] > len(self._refusals[uid]):
+            self.found.add(f"{name} has ended with {end['exitCode']} at {end['finishedAt']}")
