@@ -112,6 +112,22 @@ impl S3Server {
         self.next_output("! ").await
     }
 
+    /// Ends the fault, and returns `METHOD PATH` of the requests that it applied to.
+    ///
+    /// # Panics
+    /// If the store has ended.
+    pub async fn end_fault(&mut self) -> Vec<String> {
+        self.commands.write_all(b"ok\n").await.expect("the store runs");
+        let mut requests = Vec::new();
+        loop {
+            let line = self.next_output("").await;
+            if line == "set ok" {
+                return requests;
+            }
+            requests.extend(line.strip_prefix("! ").map(str::to_owned));
+        }
+    }
+
     /// Returns the rest of the next output line with this prefix and drops the lines before it.
     async fn next_output(&self, prefix: &str) -> String {
         let line = async {

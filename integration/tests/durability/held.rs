@@ -239,31 +239,36 @@ async fn held_lines_outlive_their_ingester() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flush_needs_few_requests_per_tenant() {
-    const TENANTS: u32 = 20;
+    const TENANTS: usize = 20;
     for (yaml, gossip, most) in [("", None, 2), ("memberlist: {bind_addr: [127.0.0.1]}\n", Some("127.0.0.1:0"), 3)] {
-        let store = S3Server::start(S3_SERVER).await;
+        let mut store = S3Server::start(S3_SERVER).await;
         let mut home = store.server_config(&format!("{yaml}server: {{per_tenant_metrics: false}}\n"));
         if let Some(addr) = gossip {
             home = home.arg("--gossip-listen").arg(addr).arg("--grpc-listen").arg(addr);
         }
         let server = home.start().await;
         let client = server.client();
-        let requests = async || metric(&client, "tailwater_objects_operations_total").await.unwrap_or_default();
         // The compactor's first round would read the new blocks, and its requests would be counted.
         let rounds = async || metric(&client, "tailwater_housekeeping_rounds_total").await.unwrap_or_default();
         eventually("a round of the compactor", async || rounds().await >= 1.0).await;
 
-        let mut fewest = f64::MAX;
+        let mut fewest_of_tenants = usize::MAX;
+        let mut fewest_shared = usize::MAX;
         // The first flush creates the manifests.
         for round in 0..4 {
             for tenant in 0..TENANTS {
                 server.tenant(&format!("t{tenant}")).push_ok(&Batch::one(LOAD, &round.to_string())).await;
             }
-            let before = requests().await;
+            store.set_fault("slow 0").await;
             flush(&client).await;
-            fewest = fewest.min(requests().await - before);
+            let requests = store.end_fault().await;
+            let of_tenants = requests.iter().filter(|request| request.contains("/here/t")).count();
+            fewest_of_tenants = fewest_of_tenants.min(of_tenants);
+            fewest_shared = fewest_shared.min(requests.len() - of_tenants);
         }
-        assert!((f64::from(2 * TENANTS)..=f64::from(most * TENANTS + 5)).contains(&fewest), "{yaml}: {fewest}");
+        assert!((2 * TENANTS..=most * TENANTS).contains(&fewest_of_tenants), "{yaml}: {fewest_of_tenants}");
+        // Background tasks use the shared objects too, so this number depends on timing.
+        assert!(fewest_shared < TENANTS, "{yaml}: {fewest_shared} requests are one or more per tenant");
         let text = client.get("/metrics").await.text();
         assert!(text.contains("tailwater_ingester_lines_total{tenant=\"\"} 80\n") && !text.contains("t17"), "{text}");
     }
