@@ -259,6 +259,7 @@ async fn flush_needs_few_requests_per_tenant() {
             for tenant in 0..TENANTS {
                 server.tenant(&format!("t{tenant}")).push_ok(&Batch::one(LOAD, &round.to_string())).await;
             }
+            // This fault delays nothing, but makes the store list its requests.
             store.set_fault("slow 0").await;
             flush(&client).await;
             let requests = store.end_fault().await;
