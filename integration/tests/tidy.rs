@@ -7,15 +7,14 @@
 mod features;
 #[path = "tidy/manual.rs"]
 mod manual;
+#[path = "tidy/product_code.rs"]
+mod product_code;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tailwater_integration::binary;
-
-/// Maximum number of lines of a file without its tests.
-const MAX_FILE_LINES: usize = 600;
 
 /// Each crate of the workspace with those that it may depend on, without the prefix `tailwater-`.
 /// docs/architecture.md describes them.
@@ -261,53 +260,6 @@ fn sources() -> impl Iterator<Item = (PathBuf, String)> {
         let text = std::fs::read_to_string(&path).unwrap();
         (path, text)
     })
-}
-
-fn is_test(path: &Path) -> bool {
-    path.components().any(|part| ["tests", "fuzz", "benches"].contains(&part.as_os_str().to_string_lossy().as_ref()))
-        || path.file_name().is_some_and(|name| {
-            let name = name.to_string_lossy();
-            name.ends_with("tests.rs") || name == "testing.rs"
-        })
-}
-
-/// Text of a file before its tests.
-fn without_tests(text: &str) -> &str {
-    text.split("\n#[cfg(test)]\nmod ").next().unwrap_or(text)
-}
-
-#[test]
-fn files_have_a_maximum_length() {
-    let long: Vec<_> = sources()
-        .filter(|(path, _)| !is_test(path))
-        .map(|(path, text)| (path, without_tests(&text).lines().count()))
-        .filter(|(_, lines)| *lines > MAX_FILE_LINES)
-        .collect();
-    assert!(long.is_empty(), "longer than {MAX_FILE_LINES} lines without tests: {long:#?}");
-}
-
-#[test]
-fn files_begin_with_a_module_comment() {
-    let undocumented: Vec<_> = sources()
-        .filter(|(path, _)| !is_test(path))
-        .filter(|(_, text)| !text.trim_start().starts_with("//!"))
-        .map(|(path, _)| path)
-        .collect();
-    assert!(undocumented.is_empty(), "no //! at the top: {undocumented:#?}");
-}
-
-#[test]
-fn unwrap_is_only_in_tests() {
-    let mut found = Vec::new();
-    for (path, text) in sources().filter(|(path, _)| !is_test(path)) {
-        for (number, line) in without_tests(&text).lines().enumerate() {
-            let code = line.split("//").next().unwrap_or(line);
-            if code.contains(".unwrap()") || code.contains(".unwrap_err()") {
-                found.push(format!("{}:{}: {}", path.display(), number + 1, line.trim()));
-            }
-        }
-    }
-    assert!(found.is_empty(), "{found:#?}");
 }
 
 #[test]
