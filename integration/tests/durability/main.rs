@@ -75,10 +75,15 @@ async fn assert_complete(when: &str, server: &Server, ledger: &SharedLedger) {
 
 /// Checks that a query of every tenant returns what the ledger requires, and returns the warnings.
 async fn check_tenants(when: &str, server: &Server, ledger: &SharedLedger) -> Vec<String> {
+    check_query(when, server, ledger, LOAD).await
+}
+
+/// Like [`check_tenants`], for a ledger that has only the lines of `query`.
+async fn check_query(when: &str, server: &Server, ledger: &SharedLedger, query: &str) -> Vec<String> {
     let before = ledger.lock().clone();
     let mut warnings = Vec::new();
     for tenant in before.tenants() {
-        let answer = match RangeQuery::all(LOAD).read(&server.tenant(tenant)).await {
+        let answer = match RangeQuery::all(query).read(&server.tenant(tenant)).await {
             Ok(answer) => answer,
             Err(reply) => panic!("{when}, tenant {tenant}: {} {}", reply.status, reply.text()),
         };

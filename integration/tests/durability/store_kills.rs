@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use tailwater_integration::lines::TestRng;
-use tailwater_integration::load::{LoadOptions, ServerLoad};
+use tailwater_integration::load::{LoadOptions, ServerLoad, SharedLedger};
 use tailwater_integration::s3::S3Server;
-use tailwater_integration::{eventually, seeds};
+use tailwater_integration::{Server, eventually, seeds};
 
-use crate::{S3_SERVER, assert_complete, config, flush, note, shared, wait_for_acknowledged, wal};
+use crate::{S3_SERVER, assert_complete, check_query, config, flush, note, shared, wait_for_acknowledged, wal};
 
 /// Objects that a flush writes. The rounds take them in turn.
 const FLUSH_OBJECTS: [&str; 5] = ["tenant.json", "manifest.json", ".blk", "manifest.json", ".blk"];
@@ -17,8 +17,22 @@ const FLUSH_OBJECTS: [&str; 5] = ["tenant.json", "manifest.json", ".blk", "manif
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flush_interrupted_by_a_kill_is_completed() {
     for seed in seeds::for_test("store-kills") {
-        // Each round reads the lines of all earlier ones, so the time grows with their square.
-        kill_during_flushes(seed, seeds::short_or_long(3, 25)).await;
+        kill_during_flushes(seed, seeds::short_or_long(3, 100)).await;
+    }
+}
+
+/// The lines of one round, in streams of their own. A round reads only these, so that the time of
+/// the test is linear in its rounds. All rounds are read again at the end.
+struct RoundLines {
+    prefix: String,
+    ledger: SharedLedger,
+}
+
+impl RoundLines {
+    async fn assert_complete(&self, when: &str, server: &Server) {
+        let query = format!(r#"{{app="load", part=~"{}.+"}}"#, self.prefix);
+        let warnings = check_query(when, server, &self.ledger, &query).await;
+        assert!(warnings.is_empty(), "{when}: {warnings:?}");
     }
 }
 
@@ -27,12 +41,14 @@ async fn kill_during_flushes(seed: u64, rounds: u64) {
     let mut store = S3Server::start(S3_SERVER).await;
     let yaml = config(&["target_block_mb: 1024", "max_block_age: 1h", &wal("os", 1, 0)]);
     let server_config = store.server_config(&yaml);
-    let ledger = shared(seed);
-    let shape = LoadOptions { pause: Duration::from_millis(seeds::short_or_long(50, 20)), ..LoadOptions::default() };
+    let pause = Duration::from_millis(seeds::short_or_long(50, 2));
+    let mut all_rounds = Vec::new();
     for round in 0..rounds {
+        let lines = RoundLines { prefix: format!("r{round}-"), ledger: shared(seed) };
+        let shape = LoadOptions { pause, prefix: lines.prefix.clone(), ..LoadOptions::default() };
         let server = server_config.start().await;
-        let load = ServerLoad::start(&server.client(), &ledger, &shape, numbers.next());
-        wait_for_acknowledged(&ledger, 300).await;
+        let load = ServerLoad::start(&server.client(), &lines.ledger, &shape, numbers.next());
+        wait_for_acknowledged(&lines.ledger, 300).await;
         let write = FLUSH_OBJECTS[round as usize % FLUSH_OBJECTS.len()];
         let fault = match numbers.below(3) {
             0 => "lost-answers".to_owned(),
@@ -60,17 +76,23 @@ async fn kill_during_flushes(seed: u64, rounds: u64) {
         store.set_fault("ok").await;
         // Requests of the dead process may still be served while the next one starts.
         let server = server_config.start().await;
-        assert_complete(&when, &server, &ledger).await;
+        lines.assert_complete(&when, &server).await;
         if numbers.below(2) == 0 {
             flush(&server.client()).await;
-            assert_complete(&format!("{when}, in blocks"), &server, &ledger).await;
+            lines.assert_complete(&format!("{when}, in blocks"), &server).await;
         }
         server.kill().await;
+        all_rounds.push(lines);
     }
+
     let server = server_config.start().await;
     flush(&server.client()).await;
-    assert_complete(&format!("seed {seed}, at last"), &server, &ledger).await;
-    note(&format!("{:?} lines sent and acknowledged, {} blocks", ledger.lock().counts(), store.objects(".blk").len()));
+    let mut acknowledged = 0;
+    for (round, lines) in all_rounds.iter().enumerate() {
+        lines.assert_complete(&format!("seed {seed}, lines of round {round} at the end"), &server).await;
+        acknowledged += lines.ledger.lock().counts().1;
+    }
+    note(&format!("{acknowledged} lines acknowledged, {} blocks", store.objects(".blk").len()));
 }
 
 /// If the response to a successful replacement of the manifest is lost, the retry looks like a lost
