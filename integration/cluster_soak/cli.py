@@ -1,7 +1,8 @@
 """Kills, pauses, adds and removes the members of a cluster under load, and checks its tails, queries,
 rules and imports against the acknowledged lines. It also causes the accidents of operators, with
 folders, names, stores and manifests, and makes members sick. It fails if a line is lost without a
-warning, or repeated, and if the memory, threads or open files of a member grow in its second half.
+warning or is repeated, if a requested kind of fault is never injected, and if the memory, threads
+or open files of a member grow beyond their limits in the second half.
 
 It needs Linux, Python 3.11 with `websockets`, MinIO and Prometheus. All processes are on loopback.
 Sick members also need root, iproute2, iptables, e2fsprogs and libfaketime.
@@ -131,7 +132,7 @@ class Soak:
             resources = await self._load()
             print(f"\n{resources}\n\n{self._cluster.resources('at the end')}\n", flush=True)
             if self._options.growth:
-                print(f"{self._resources.judge()}\n", flush=True)
+                print(f"{self._resources.judge(self._seconds / 3600)}\n", flush=True)
             await self._check_everything(tails)
             for watch in watches:
                 watch.cancel()
@@ -267,7 +268,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="soak", description=__doc__)
     parser.add_argument("binary", type=Path)
     parser.add_argument("corpus", type=Path, nargs="?", help="file with one JSON push per line, whose lines are sent")
-    parser.add_argument("--minutes", type=float, default=60, help="time in which faults begin (default: 60)")
+    parser.add_argument("--minutes", type=float, default=120, help="time in which faults begin (default: 120)")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="repeats the faults of a run")
     parser.add_argument(
         "--faults", nargs="+", choices=KINDS, default=list(KINDS), help="kinds of faults (default: all)"
@@ -296,11 +297,10 @@ def parse_options() -> argparse.Namespace:
     for program in (options.binary.resolve(), options.minio, options.prometheus):
         if not shutil.which(program):
             parser.error(f"{program} is no program")
-    if missing := machine.missing_requirements():
-        if options.faults != list(KINDS) and SICKNESSES.keys() & options.faults:
-            parser.error(f"sick members need {', '.join(missing)}")
-        print(f"No member gets sick, because that needs {', '.join(missing)}.")
-        options.faults = [kind for kind in options.faults if kind not in SICKNESSES]
+    missing = machine.missing_requirements()
+    if missing and SICKNESSES.keys() & options.faults:
+        others = " ".join(FAULTS | ACCIDENTS)
+        parser.error(f"some faults need {', '.join(missing)}; these do not: --faults {others}")
     return options
 
 
@@ -335,6 +335,7 @@ def main() -> int:
     print(f"| cores of the servers | {(times.children_user + times.children_system) / seconds:.2f} |")
     print(f"| peak memory of the checker | {read_status(os.getpid())['VmHWM'] // 1024} MiB |")
     print(f"| disk at the end | {disk_bytes(folder) >> 20} MiB |")
+    print(f"\n{report.describe_memory()}")
 
     if report.faults:
         print(f"\nFAILED with {report.faults} faults and the seed {options.seed}. All logs are in {folder}.")

@@ -1,4 +1,4 @@
-"""The schedule of faults.
+"""Injects faults into the members of one role.
 
 An acknowledged push is on two ingesters, so one ingester fails at a time, and the next only after
 the cluster has healed. Queriers keep no lines, and one of them fails at a time beside that.
@@ -18,6 +18,7 @@ from typing import Self
 
 from .members import INGESTER, QUERIER, Cluster, Member, StuckError, request
 from .report import wait_until
+from .schedule import Schedule
 
 # Some outages end before the others notice them, and some outlast `ingester.orphan_after`.
 OUTAGE_SECONDS = (0.5, 3, 7, 12, 30)
@@ -27,7 +28,10 @@ FLUSHED = "all lines of this node are in blocks"
 SPARED_MEMBERS = {INGESTER: 2, QUERIER: 1}
 # All other kinds may end the member that they are given.
 ENDING_NONE = {"pause", "no-calls-in", "no-calls-out", "no-store", "thin-link"}
-ENDING_ALL = {"empty-store", "old-store", "lost-manifest", "old-manifest"}
+
+
+class NotInjectedError(Exception):
+    """A fault could not take effect. The cluster is as it was before the attempt."""
 
 
 class Faults:
@@ -41,27 +45,33 @@ class Faults:
         self, kinds: Mapping[str, Callable[[Self, Member], Awaitable[None]]], spare_from: float, deadline: float
     ) -> None:
         """Causes all kinds in turn, or only waits if there are none. A fault that has begun is completed."""
-        # The report shows a kind that got no turn with 0.
-        for kind in kinds:
-            self._report.counts[f"faults of {self._role}s: {kind}"] = 0
-
-        waiting: list[str] = []
-        is_sparing = False
+        schedule = Schedule(kinds, self._choices)
         while True:
-            waiting = waiting or self._choices.sample(list(kinds), len(kinds))
             await self._rest()
             async with self.turn_of(self._role):
                 if time.monotonic() > deadline:
-                    return
-                if time.monotonic() > spare_from and not is_sparing:
-                    is_sparing = True
+                    break
+
+                was_sparing = schedule.is_sparing
+                kind = schedule.choose(wants_to_spare=time.monotonic() > spare_from)
+                if schedule.is_sparing and not was_sparing:
                     self._spare_oldest()
-                if is_sparing:
-                    waiting = [kind for kind in waiting if kind not in ENDING_ALL]
-                if waiting:
-                    kind = waiting.pop(0)
+                if kind is None:
+                    continue
+
+                try:
                     await kinds[kind](self, self._choose_member(kind))
+                except NotInjectedError as reason:
+                    self._report.say(f"{kind} was left out, because {reason}")
+                    self._report.counts[f"faults of {self._role}s that were left out: {kind}"] += 1
+                else:
+                    schedule.injections[kind] += 1
                     self._report.counts[f"faults of {self._role}s: {kind}"] += 1
+
+        if missing := schedule.never_injected():
+            self._report.fail(
+                f"never injected into {self._role}s: {', '.join(missing)}; raise --minutes, or choose other --faults"
+            )
 
     def _spare_oldest(self) -> None:
         by_age = sorted(self._cluster.of_role(self._role), key=lambda member: member.started_at)

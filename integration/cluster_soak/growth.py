@@ -12,10 +12,13 @@ POOL = "threads of the pool"
 THREADS = "other threads"
 FILES = "open files"
 
-# A level may rise by this share, or by these amounts if they are larger. The pool stays as large
-# as a burst has made it while there is work, and each of its threads keeps memory.
+# Memory is judged by its rate, so that neither a short run nor a large process hides a leak.
+MAX_MIB_PER_HOUR = 24
+
+# A count may rise by this share, or by these amounts if they are larger. The pool stays as large
+# as a burst has made it while there is work.
 ALLOWED_SHARE = 0.1
-ALLOWED_AMOUNTS = {MEMORY: 16, POOL: 12, THREADS: 2, FILES: 6}
+ALLOWED_AMOUNTS = {POOL: 12, THREADS: 2, FILES: 6}
 
 
 class Sample(NamedTuple):
@@ -28,13 +31,21 @@ class Growth(NamedTuple):
     resource: str
     before: float
     after: float
+    hours: float
+    """The time between the two levels."""
+
+    @property
+    def per_hour(self) -> float:
+        return (self.after - self.before) / self.hours
 
     @property
     def limit(self) -> float:
+        if self.resource == MEMORY:
+            return self.before + MAX_MIB_PER_HOUR * self.hours
         return self.before + max(self.before * ALLOWED_SHARE, ALLOWED_AMOUNTS[self.resource])
 
     @property
-    def is_flat(self) -> bool:
+    def is_within_limit(self) -> bool:
         return self.after <= self.limit
 
 
@@ -46,15 +57,15 @@ def level(values: Sequence[float]) -> float:
     return sorted(values)[len(values) // 4]
 
 
-def judge_growth(samples: Sequence[Sample]) -> list[Growth]:
+def judge_growth(samples: Sequence[Sample], run_hours: float) -> list[Growth]:
     """Returns nothing for a process that has not lived through the whole second half."""
     if not samples or samples[0].progress > 0.5 or samples[-1].progress < 1:
         return []
 
     growths = []
-    for resource in ALLOWED_AMOUNTS:
+    for resource in (MEMORY, *ALLOWED_AMOUNTS):
         before = values_between(samples, resource, 0.5, 0.75)
         after = values_between(samples, resource, 0.75, 1)
         if before and after:
-            growths.append(Growth(resource, level(before), level(after)))
+            growths.append(Growth(resource, level(before), level(after), run_hours / 4))
     return growths

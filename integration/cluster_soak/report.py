@@ -17,6 +17,8 @@ class Report:
         self.faults = 0
         self.counts: Counter[str] = Counter()
         self.longest: defaultdict[str, float] = defaultdict(float)
+        self.memory_growth: dict[str, float] = {}
+        """MiB per hour, by member."""
         self._journal = journal
 
     def note(self, text: str) -> None:
@@ -48,6 +50,12 @@ class Report:
 
     def measure(self, name: str, seconds: float) -> None:
         self.longest[name] = max(self.longest[name], seconds)
+
+    def describe_memory(self) -> str:
+        if not self.memory_growth:
+            return "Memory growth was not measured."
+        rates = ", ".join(f"{member} {rate:+.1f}" for member, rate in sorted(self.memory_growth.items()))
+        return f"Memory growth in MiB per hour: {rates}."
 
     def print_figures(self) -> None:
         print("\n| figure | value |\n|---|---|")

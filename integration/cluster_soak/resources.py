@@ -17,6 +17,7 @@ from .members import INGESTER, QUERIER, Cluster, Member, request
 SAMPLE_SECONDS = 2
 SNAPSHOTS = 24
 TENTHS = range(5, 10)
+TITLES = ["member", "resource", "last five tenths", "peak", "third quarter", "last quarter", "limit", "per hour"]
 LOGS = "logs and replicas"
 FILE_OF_LOG = re.compile(r"(\.wal|/lock)$")
 
@@ -112,26 +113,27 @@ class Resources:
                     text = "\n".join([*list_threads(member.process.pid), *list_files(member.process.pid), metrics.text])
                     (self._folder / f"{member.name}-{number:02}.txt").write_text(text)
 
-    def judge(self) -> str:
+    def judge(self, run_hours: float) -> str:
         """Returns a table. Only spared members count, since others may have had no time to warm up."""
-        titles = ["second half", "resource", "levels of its fifths", "peak", "third quarter", "last quarter", "limit"]
-        rows = [titles, ["---"] * len(titles)]
+        rows = [TITLES, ["---"] * len(TITLES)]
         unjudged = {INGESTER, QUERIER}
         for (member, _), samples in self._samples.items():
-            growths = judge_growth(samples)
+            growths = judge_growth(samples, run_hours)
             if not growths or not member.is_spared:
                 continue
 
             unjudged.discard(member.role)
             if member.role == INGESTER:
-                rows.append([member.name, *describe_course(samples, LOGS), "", "", "none"])
+                rows.append([member.name, *describe_course(samples, LOGS), "", "", "none", ""])
             for growth in growths:
                 figures = [f"{figure:.0f}" for figure in (growth.before, growth.after, growth.limit)]
-                rows.append([member.name, *describe_course(samples, growth.resource), *figures])
-                if not growth.is_flat:
+                rows.append([member.name, *describe_course(samples, growth.resource), *figures, f"{growth.per_hour:+.1f}"])
+                if growth.resource == MEMORY:
+                    self._report.memory_growth[member.name] = growth.per_hour
+                if not growth.is_within_limit:
                     self._report.fail(
-                        f"{member.name} has grown from {growth.before:.1f} to {growth.after:.1f} ({growth.resource}); "
-                        f"see {self._folder}"
+                        f"{member.name} has grown from {growth.before:.1f} to {growth.after:.1f} ({growth.resource}), "
+                        f"or by {growth.per_hour:.1f} per hour; see {self._folder}"
                     )
 
         for role in sorted(unjudged):

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from . import machine
 from .accidents import Accidents
+from .faults import NotInjectedError
 from .members import QUERIER, Member
 
 DETOUR_SECONDS = 15
@@ -40,7 +41,14 @@ async def wait_for_append(member: Member) -> bool:
 class Sicknesses(Accidents):
     async def stalled_disk(self, member: Member) -> None:
         await self._restart_after(member, lambda: machine.mount_own_disk(member.data))
-        await self._suffer(member, "has a stalled disk", machine.frozen(member.data), needs_append=True)
+        try:
+            await self._suffer(member, "has a stalled disk", machine.frozen(member.data), needs_append=True)
+        except NotInjectedError:
+            await self._restore_disk(member)
+            raise
+        await self._restore_disk(member)
+
+    async def _restore_disk(self, member: Member) -> None:
         await self._restart_after(member, lambda: machine.unmount_own_disk(member.data))
 
     async def no_calls_in(self, member: Member) -> None:
@@ -63,11 +71,10 @@ class Sicknesses(Accidents):
     async def wrong_clock(self, member: Member) -> None:
         file = member.data.with_suffix(".clock")
         await self._restart_after(member, lambda: member.variables.update(machine.movable_clock(file)))
-        if "libfaketime" in Path(f"/proc/{member.process.pid}/maps").read_text():
-            await self._suffer(member, "has a wrong clock", machine.moved_clock(file, CLOCK_ERROR_SECONDS))
-        else:
-            self._report.counts["wrong clocks that were left out, because the binary is static"] += 1
         member.variables.clear()
+        if "libfaketime" not in Path(f"/proc/{member.process.pid}/maps").read_text():
+            raise NotInjectedError("a static binary cannot load libfaketime")
+        await self._suffer(member, "has a wrong clock", machine.moved_clock(file, CLOCK_ERROR_SECONDS))
 
     def _calls_of(self, member: Member) -> list[object]:
         return machine.made_by(member.group, [port_of(other.grpc) for other in self._cluster.members])
@@ -92,8 +99,7 @@ class Sicknesses(Accidents):
         self._report.say(f"{member.name} {what}, for {SICK_SECONDS} s")
         with sickness:
             if needs_append and not await wait_for_append(member):
-                self._report.counts["stalled disks that were left out, because no record came"] += 1
-                return
+                raise NotInjectedError(f"{member.name} wrote nothing to its WAL")
 
             began = time.monotonic()
             self._cluster.failed_pushes.clear()

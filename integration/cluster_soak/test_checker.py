@@ -203,9 +203,9 @@ class Resources(unittest.TestCase):
         return [Sample(minute / 120, usual | {resource: usual[resource] + added(minute)}) for minute in range(121)]
 
     def grown(self, resource: str, added: Callable[[int], float]) -> list[str]:
-        growths = judge_growth(self.samples(resource, added))
+        growths = judge_growth(self.samples(resource, added), run_hours=2)
         self.assertEqual(len(growths), 4)
-        return [growth.resource for growth in growths if not growth.is_flat]
+        return [growth.resource for growth in growths if not growth.is_within_limit]
 
     def test_slow_leak_is_found_among_peaks(self) -> None:
         self.assertEqual(self.grown(MEMORY, lambda minute: minute + 200 * (minute % 5 == 0)), [MEMORY])
@@ -213,11 +213,22 @@ class Resources(unittest.TestCase):
         self.assertEqual(self.grown(THREADS, lambda minute: minute // 10), [THREADS])
         self.assertEqual(self.grown(FILES, lambda minute: minute // 4), [FILES])
 
+    def test_memory_is_judged_by_its_rate_at_any_size_and_duration(self) -> None:
+        for start in (60, 2000):
+            for hours in (0.5, 2, 8):
+                others = {POOL: 20.0, THREADS: 4.0, FILES: 40.0}
+                shares = [step / 120 for step in range(121)]
+                samples = [Sample(share, others | {MEMORY: start + 32 * hours * share}) for share in shares]
+
+                memory = judge_growth(samples, hours)[0]
+                self.assertAlmostEqual(memory.per_hour, 32)
+                self.assertFalse(memory.is_within_limit)
+
     def test_warming_up_and_late_peaks_are_no_leak(self) -> None:
         self.assertEqual(self.grown(MEMORY, lambda minute: 5 * min(minute, 60)), [])
         self.assertEqual(self.grown(THREADS, lambda minute: 50 * (100 < minute < 110)), [])
 
     def test_short_life_gets_no_verdict(self) -> None:
         samples = self.samples(MEMORY, lambda _: 0)
-        self.assertEqual(judge_growth(samples[65:]), [])
-        self.assertEqual(judge_growth(samples[:115]), [])
+        self.assertEqual(judge_growth(samples[65:], run_hours=2), [])
+        self.assertEqual(judge_growth(samples[:115], run_hours=2), [])
