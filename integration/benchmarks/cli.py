@@ -1,14 +1,15 @@
 """Runs one of the benchmarks of BENCHMARKS.md. Each has --help.
 
-  capture   recording, searching and exporting a capture
-  causes    the explanations of planted incidents in the logs of real programs
-  cost      one server under steady loads, at growing sizes and in overload
-  fleet     idle agents, and the link of an agent
-  history   questions over stored lines, beside VictoriaLogs and Loki
-  kinds     the templates of Loghub that `| new` finds
-  rules     1,000 rules on a server under load
-  spread    one query on several queriers, and the result cache
-  tails     the latency of a tail, beside VictoriaLogs and Loki
+  capture     recording, searching and exporting a capture
+  causes      the explanations of planted incidents in the logs of real programs
+  cost        one server under steady loads, at growing sizes and in overload
+  fleet       idle agents, and the link of an agent
+  history     questions over stored lines, beside VictoriaLogs and Loki
+  interfaces  the bounds of the web UI and the terminal viewer, beside a baseline
+  kinds       the templates of Loghub that `| new` finds
+  rules       1,000 rules on a server under load
+  spread      one query on several queriers, and the result cache
+  tails       the latency of a tail, beside VictoriaLogs and Loki
 """
 
 import argparse
@@ -25,6 +26,7 @@ MODULES = {
     "cost": ".cost",
     "fleet": ".fleet",
     "history": ".history.cli",
+    "interfaces": ".interfaces",
     "kinds": ".kinds",
     "rules": ".rules",
     "spread": ".spread",

@@ -7,7 +7,6 @@ import re
 import shlex
 import struct
 import subprocess
-import sys
 import tempfile
 import termios
 import threading
@@ -32,12 +31,6 @@ def eventually(what: Callable[[], object], condition: Callable[[], T]) -> T:
         assert time.monotonic() < deadline, what()
         time.sleep(0.01)
     return result
-
-
-def report(name: str, value: float, goal: float, unit: str) -> None:
-    """Prints a measurement. A short run tolerates a busy machine and a debug build."""
-    print(f"\n  {name}: {value:.1f} {unit} (goal {goal})", end=" ", file=sys.stderr)
-    assert value <= goal * (1 if IS_LONG else 20), name
 
 
 class Case(unittest.TestCase):

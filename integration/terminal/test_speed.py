@@ -1,15 +1,34 @@
 """Cost and latency of `tailwater view`. TAILWATER_TEST_LONG=1 sets full length and rate."""
 
+import json
 import os
 import select
 import statistics
+import sys
 import time
+import unittest
 
-from support import IS_LONG, Case, eventually, report
+from support import IS_LONG, Case, eventually
 
 SECONDS = 60 if IS_LONG else 3
 # A short run may have a build without optimization.
 SHARE = 1 if IS_LONG else 10
+# The file that takes the figures, if `integration/bench interfaces` judges them.
+FIGURES = os.environ.get("TAILWATER_TEST_FIGURES")
+TIMES_ONLY = bool(os.environ.get("TAILWATER_TEST_TIMES_ONLY"))
+# Figures in these units depend on the machine's speed.
+TIME_UNITS = ("ms", "% of a core")
+
+
+def report(name: str, value: float, bound: float, unit: str) -> None:
+    """Prints a measurement. A short run tolerates a busy machine and a debug build."""
+    print(f"\n  {name}: {value:.1f} {unit} (bound {bound})", end=" ", file=sys.stderr)
+    if FIGURES:
+        figure = {"name": f"terminal: {name}", "value": value, "bound": bound, "unit": unit}
+        with open(FIGURES, "a") as file:
+            print(json.dumps(figure | {"depends_on_machine": unit in TIME_UNITS}), file=file)
+    else:
+        assert value <= bound * (1 if IS_LONG else 20), name
 
 
 class Speed(Case):
@@ -29,7 +48,7 @@ class Speed(Case):
         self.flood(rate, seconds).join()
         pane.sees(f"of {rate * seconds:,} ")
         took, written = time.monotonic() - began, output.read_bytes()
-        report("processor", (pane.cpu_seconds() - cpu) / took * 100, 25, "% of a core")
+        report("CPU time", (pane.cpu_seconds() - cpu) / took * 100, 25, "% of a core")
         report("frames", written.count(b"\x1b[?2026h") / took, 10, "per second")
         report("output", len(written) / took / 1000, 200, "KB/s")
 
@@ -48,6 +67,7 @@ class Speed(Case):
         report("memory", pane.megabytes(), 200, "MB")
         pane.press("g", "g").sees("n=0;")
 
+    @unittest.skipIf(TIMES_ONLY, "it measures no time")
     def test_an_idle_screen_writes_nothing(self) -> None:
         self.push_numbered(0, 10)
         pane = self.view("")

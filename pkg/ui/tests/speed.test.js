@@ -1,10 +1,10 @@
 // Size, speed and memory of the page. It prints its figures, and needs Linux and an idle machine.
 //
-// With TAILWATER_TEST_LONG=1 it has the full durations and the exact bounds. Otherwise it is short,
-// and times and memory have some slack, because the machines of CI are shared.
+// With TAILWATER_TEST_LONG=1 it has the full durations. `integration/bench interfaces` also runs it
+// with a baseline binary, so the texts that it waits for must match that release too.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { appendFileSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { eventually, LONG, launch, Tab } from './support/browser.js';
@@ -12,11 +12,11 @@ import { assertSequence, BATCH_LINES, numbersIn, Server } from './support/server
 
 /** @import { TestContext } from 'node:test' */
 
-/**
- * Factors of the bounds, by unit.
- * @type {Record<string, number>}
- */
-const SLACK = LONG ? {} : { ms: 3, '%': 5, MB: 1.5 };
+/** The file that takes the figures, if the caller judges them. */
+const FIGURES = process.env.TAILWATER_TEST_FIGURES;
+const TIMES_ONLY = Boolean(process.env.TAILWATER_TEST_TIMES_ONLY);
+/** Figures in these units depend on the machine's speed. */
+const TIME_UNITS = ['ms', '%'];
 const KEPT = 200_000;
 
 /**
@@ -26,9 +26,15 @@ const KEPT = 200_000;
  * @param {number} bound
  * @param {string} unit
  */
-function report(t, name, value, bound, unit = '') {
+async function report(t, name, value, bound, unit = '') {
   const text = `${name}: ${Number(value.toFixed(1))} ${unit} (bound ${Number(bound.toFixed(1))})`;
-  return t.test(text, () => assert(value <= bound * (SLACK[unit] ?? 1)));
+  if (FIGURES) {
+    const figure = { name: `${t.name}: ${name}`, value, bound, unit, depends_on_machine: TIME_UNITS.includes(unit) };
+    appendFileSync(FIGURES, `${JSON.stringify(figure)}\n`);
+    t.diagnostic(text);
+  } else {
+    await t.test(text, () => assert(value <= bound));
+  }
 }
 
 /** @param {number[]} values */
@@ -227,8 +233,8 @@ test('20,000 lines/s, then 200,000 lines at rest', async (t) => {
     for (let event = 1; event <= (LONG ? 300 : 100); event++)
       await tab.page.mouse.wheel(0, event % 20 ? -120 : -250_000);
   });
-  await report(t, 'main thread per frame', scrolling.ms, 6, 'ms');
-  await report(t, 'late frames', scrolling.late, empty.late + 2, '%');
+  await report(t, 'main thread per frame while scrolling', scrolling.ms, 6, 'ms');
+  await report(t, 'late frames while scrolling', scrolling.late, empty.late + 2, '%');
   await eventually(async () => assert(numbersIn((await tab.visibleRows())[0].text)[0] < pushed - 50_000));
 
   await tab.press('/');
@@ -272,7 +278,7 @@ test('50,000 lines/s', async (t) => {
   await t.test(`the counts of ${pushed} lines are exact`, () => isExact(pushed));
 });
 
-test('paused at 50,000 lines/s', async (t) => {
+test('paused at 50,000 lines/s', { skip: TIMES_ONLY }, async (t) => {
   const { server, tab, memory, watch } = await setUp(t);
   const stop = server.flood('load', 50_000);
   await watch(5);
@@ -303,7 +309,7 @@ test('paused at 50,000 lines/s', async (t) => {
   await tab.sees('.log li', new RegExp(`n=${lastSeen} .*\nYou paused here\n.*n=${lastSeen + 1} `));
 });
 
-if (LONG) {
+if (LONG && !TIMES_ONLY) {
   test('15 minutes at 8,000 lines/s', async (t) => {
     const { server, peak, watch } = await setUp(t);
     const stop = server.flood('load', 8000);
