@@ -74,11 +74,13 @@ pub struct File {
 
 impl Files<'_> {
     /// Returns the source folder in a debug build, so that an edit needs only a reload. Returns the
-    /// embedded files in other builds, and if the folder is gone.
+    /// embedded files in other builds, if the folder is gone, and with `TAILWATER_TEST_EMBEDDED_UI`,
+    /// which spares the browser tests a request per module.
     #[must_use]
     pub fn of_build() -> Self {
         let folder = Path::new(env!("UI_SOURCE_FOLDER"));
-        if cfg!(debug_assertions) && folder.is_dir() { Self::Folder(folder) } else { Self::Embedded }
+        let prefers_sources = cfg!(debug_assertions) && std::env::var_os("TAILWATER_TEST_EMBEDDED_UI").is_none();
+        if prefers_sources && folder.is_dir() { Self::Folder(folder) } else { Self::Embedded }
     }
 
     /// Returns the file at a path relative to the page.
@@ -172,7 +174,6 @@ mod tests {
         }
     }
 
-    /// A debug build serves the sources, so the tests in the browser do not see the linked files.
     #[test]
     fn linked_scripts_are_valid_and_complete() {
         let checked = std::process::Command::new("node")
