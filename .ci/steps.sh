@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs the functions `step_NAME` of the script that sources this file, one after another.
+# Runs the functions `step_NAME` of the script that sources this file.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
@@ -8,6 +8,8 @@ results=$target/steps/$(basename "$0")
 
 # These scripts compile each crate once. That is quicker without the data for incremental builds.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
+# Huge pages in the compiler's allocator, jemalloc, save page faults.
+export MALLOC_CONF=thp:always,metadata_thp:always
 
 fail() {
     printf 'FAILED: %s\n' "$1" >&2
@@ -34,7 +36,7 @@ describe_tree() {
 print_status() {
     local name
     for name; do
-        printf '%-12s%s\n' "$name" "$(cat "$results/$name" 2>/dev/null || echo 'has not run')"
+        printf '%-16s%s\n' "$name" "$(cat "$results/$name" 2>/dev/null || echo 'has not run')"
     done
     printf '\nThe tree is at %s.\n' "$(describe_tree)"
 }
@@ -52,10 +54,52 @@ run_step() {
     echo "passed on $commit in $((SECONDS - began)) s" >"$results/$name"
 }
 
-# Usage: run_steps "ALL STEPS" [--list | --status | NAME...]
+# Runs the steps of one side of a stage, until one fails here or on the other side.
+run_side() (
+    set -e
+    trap '[ $? = 0 ] || echo "$name" >>"$results/.failed"' EXIT
+    for name in $1; do
+        [ ! -e "$results/.failed" ] || break
+        run_step "$name"
+    done
+)
+
+# Runs two lists of steps side by side. The output of the second follows that of the first.
+run_side_by_side() {
+    local log=$results/.output statuses
+    mkdir -p "$results"
+    rm -f "$results/.failed"
+
+    # Nothing passes through the pipe: unlike `&`, it lets Ctrl-C reach both sides.
+    # Testing its status with `if` or `||` would make the steps ignore their errors.
+    set +e
+    { run_side "$1" >&3 3>&- | run_side "$2" </dev/null >"$log" 2>&1 3>&-; } 3>&1
+    statuses=${PIPESTATUS[*]}
+    set -e
+
+    # The output of a side that passed must not bury the failure of the other.
+    [[ $statuses == [1-9]*" 0" ]] || cat "$log"
+    [ "$statuses" = "0 0" ] || fail "$(xargs <"$results/.failed")"
+}
+
+run_stage() {
+    local name
+    if [[ $1 == *"|"* ]]; then
+        run_side_by_side "${1%|*}" "${1#*|}"
+    else
+        for name in $1; do
+            run_step "$name"
+        done
+    fi
+}
+
+# Usage: run_steps STAGES [--list | --status | NAME...]
+# STAGES has a line of steps for each stage. In the line `a b | c`, c runs beside a and b.
+# Named steps run one after another, and need not be in any stage.
 run_steps() {
-    local all name
-    read -ra all <<<"$1"
+    local stages stage all name
+    mapfile -t stages <<<"$1"
+    read -ra all <<<"${stages[*]//|/}"
     shift
 
     case ${1:-} in
@@ -68,13 +112,14 @@ run_steps() {
         return
         ;;
     "") set -- "${all[@]}" ;;
+    *) stages=("$*") ;;
     esac
 
     for name; do
-        [[ " ${all[*]} " == *" $name "* ]] || fail "there is no step $name; --list lists them"
+        declare -F "step_$name" >/dev/null || fail "there is no step $name; --list lists them"
     done
-    for name; do
-        run_step "$name"
+    for stage in "${stages[@]}"; do
+        run_stage "$stage"
     done
 
     printf '\n=== all steps passed in %s s\n' "$SECONDS"
