@@ -3,6 +3,7 @@
 //! describes the folders.
 
 mod readers;
+mod recovery;
 mod rules;
 mod senders;
 mod stores;
@@ -25,26 +26,59 @@ use tailwater_integration::{Client, ServerConfig, Tail, client, eventually};
 async fn main() {
     let folder = PathBuf::from(std::env::args_os().nth(1).expect("usage: make-fixtures FOLDER"));
     assert!(std::env::var_os("TAILWATER_BIN").is_some(), "TAILWATER_BIN must name the release");
-    write_killed(&folder.join("killed")).await;
-    write_stopped(&folder.join("stopped")).await;
-    write_cluster(&folder.join("cluster")).await;
 
-    // The releases before rules lack most of what follows.
-    let help = command(["rules", "--help"]).output().await.expect("the release can be run");
-    if !help.status.success() {
-        return;
+    for name in fixture_names().await {
+        let fixture = folder.join(name);
+        // Existing fixtures stand for the files of users, so a second run only adds missing ones.
+        if !fixture.exists() && !fixture.with_extension("tar.zst").exists() {
+            write(name, &fixture).await;
+        }
     }
-    rules::write_rules(&folder.join("rules")).await;
-    readers::write_marks(&folder.join("marks")).await;
-    readers::write_access(&folder.join("access")).await;
-    readers::write_capture(&folder.join("capture")).await;
-    senders::write_agent(&folder.join("agent")).await;
-    senders::write_stream(&folder.join("stream")).await;
-    senders::write_import(&folder.join("import")).await;
-    stores::write_backup(&folder.join("backup")).await;
-    stores::write_loss(&folder.join("loss")).await;
-    stores::write_large_day(&folder.join("large-day")).await;
-    stores::write_partitions(&folder.join("partitions")).await;
+}
+
+/// Returns the fixtures of the release, which is recognised by its commands.
+async fn fixture_names() -> Vec<&'static str> {
+    let mut names = vec!["killed", "stopped", "cluster"];
+    if !has_command("rules").await {
+        return names;
+    }
+
+    names.extend(["rules", "marks", "access", "stream", "backup"]);
+    if has_command("views").await {
+        names.extend(["derived", "removals", "ties", "views"]);
+    } else {
+        // Later releases write these nearly alike, so another set would only cost test time.
+        names.extend(["capture", "agent", "import", "loss", "large-day", "partitions"]);
+    }
+    names
+}
+
+async fn has_command(name: &str) -> bool {
+    command([name, "--help"]).output().await.expect("the release can be run").status.success()
+}
+
+async fn write(name: &str, fixture: &Path) {
+    match name {
+        "killed" => write_killed(fixture).await,
+        "stopped" => write_stopped(fixture).await,
+        "cluster" => write_cluster(fixture).await,
+        "rules" => rules::write_rules(fixture).await,
+        "marks" => readers::write_marks(fixture).await,
+        "access" => readers::write_access(fixture).await,
+        "capture" => readers::write_capture(fixture).await,
+        "views" => readers::write_views(fixture).await,
+        "agent" => senders::write_agent(fixture).await,
+        "stream" => senders::write_stream(fixture).await,
+        "import" => senders::write_import(fixture).await,
+        "backup" => stores::write_backup(fixture).await,
+        "loss" => stores::write_loss(fixture).await,
+        "large-day" => stores::write_large_day(fixture).await,
+        "derived" => stores::write_derived(fixture).await,
+        "partitions" => stores::write_partitions(fixture).await,
+        "removals" => recovery::write_removals(fixture).await,
+        "ties" => recovery::write_ties(fixture).await,
+        _ => unreachable!("{name} has no writer"),
+    }
 }
 
 /// Writes the folder of a killed server. Batch 0 is in blocks, the others are only in the
@@ -75,10 +109,7 @@ async fn write_stopped(fixture: &Path) {
     client.push_ok(&batch(DELETE_TENANT, 0)).await;
     delete(&client, EXECUTED_DELETE).await;
     flush(&client).await;
-    eventually("the delete request to be executed", async || {
-        client.get("/loki/api/v1/delete").await.json()[0]["status"] == "processed"
-    })
-    .await;
+    wait_for_deletion(&client).await;
     assert_eq!(server.terminate().await.0.code(), Some(0));
 
     let server = ServerConfig::new(&settings_with_resume_secret().yaml()).data_dir(config.data()).start().await;
@@ -142,6 +173,13 @@ async fn delete(client: &Client, query: &str) {
     let target = client::target("/loki/api/v1/delete", &[("query", query), ("start", &start), ("end", &end)]);
     let reply = client.send("POST", &target, &[], "").await;
     assert_eq!(reply.status, 204, "{}", reply.text());
+}
+
+async fn wait_for_deletion(client: &Client) {
+    eventually("the delete request to be executed", async || {
+        client.get("/loki/api/v1/delete").await.json()[0]["status"] == "processed"
+    })
+    .await;
 }
 
 /// Returns tokens of tails in every state, for one tenant and for both. Pushes batch 3, after the

@@ -1,13 +1,34 @@
-//! The things that readers keep: marks, cursors, credentials, sessions and captures.
+//! The things that readers keep: marks, cursors, credentials, sessions, captures and saved views.
 
 use std::path::Path;
 
 use serde_json::json;
-use tailwater_integration::fixtures::scenes::access_settings;
+use tailwater_integration::fixtures::scenes::{VIEWS, access_settings};
 use tailwater_integration::fixtures::{ALL, Machine, batch, line_id, page, settings, stop};
 use tailwater_integration::{Batch, Tail, client};
 
 use crate::{flush, push};
+
+/// Two views that together have every key.
+const VIEWS_FILE: &str = r"views:
+  - name: slow
+    filter: service_name=postgres took>100
+    default_for: postgres
+    since: 6h
+    tab: chart
+    columns: [took, user]
+    whole_lines: true
+    newest_first: true
+    search_in: [statement]
+    fields:
+      - regexp: 'duration: (?P<took>[\d.]+) ms'
+    charts:
+      - {show: p95, of: took, by: user, top: 3, filter: env=prod, title: Slowest users}
+  - name: Störung / 100%
+    from: '2026-01-05T20:00:00Z'
+    to: '2026-01-06T00:00:00Z'
+    tab: patterns
+";
 
 /// Writes a killed server with the batches 0 to 2, of which the last is only in its log. One mark
 /// is before batch 1, and one within it.
@@ -84,5 +105,25 @@ pub(crate) async fn write_capture(fixture: &Path) {
 
     stop(server).await;
     machine.remove("data");
+    machine.pack(fixture);
+}
+
+/// Writes a server with saved views, their export and a backup. Access control gives them an
+/// author.
+pub(crate) async fn write_views(fixture: &Path) {
+    let mut machine = Machine::default();
+    let created = machine.run("token create editor --role admin --tenant * --file tokens.yaml").await;
+    let token = created.stdout().trim().to_owned();
+    machine.project = machine.project.env("LOKI_BEARER_TOKEN", &token).env("LOKI_ORG_ID", "fake");
+
+    let server = machine.start(&access_settings(&machine)).await;
+    machine.project.write("views.yaml", VIEWS_FILE);
+    machine.run(&format!("views apply views.yaml --addr {}", server.url())).await;
+    let exported = machine.run(&format!("views export --addr {}", server.url())).await;
+    machine.project.write("views.yaml", exported.stdout());
+
+    machine.notes["views"] = server.tenant("fake").bearer(&token).get(VIEWS).await.json()["views"].take();
+    machine.run(&format!("storage backup backup --addr {}", server.url())).await;
+    stop(server).await;
     machine.pack(fixture);
 }

@@ -1,4 +1,4 @@
-//! Stores with a large day, partitions, a backup and a loss.
+//! Stores with a large day, derived data, partitions, a backup and a loss.
 
 use std::path::Path;
 
@@ -9,6 +9,7 @@ use tailwater_integration::fixtures::scenes::{
 use tailwater_integration::fixtures::{
     ALL, DELETE_TENANT, Machine, PENDING_DELETE, batch, batch_of, count_errors, query, settings, stop,
 };
+use tailwater_integration::read::metric;
 use tailwater_integration::{client, eventually, wal_files};
 
 use crate::{delete, flush, push};
@@ -25,6 +26,28 @@ pub(crate) async fn write_large_day(fixture: &Path) {
 
     // Queries would read the lines from the log.
     machine.remove("data/wal");
+    machine.pack(fixture);
+}
+
+/// Writes the large day with its index of keys, its summary and the record of its checks.
+pub(crate) async fn write_derived(fixture: &Path) {
+    let machine = Machine::default();
+    let server = machine.start(&level_settings()).await;
+    server.client().push_ok(&batch_of((0..LARGE_DAY_LINES).map(large_day_line))).await;
+    flush(&server.client()).await;
+    stop(server).await;
+
+    // Queries would read the lines from the WAL.
+    machine.remove("data/wal");
+    let server = machine.start(&level_settings().set("compactor", "compaction_interval: 100ms")).await;
+    let client = server.client();
+    for suffix in [".keys", ".summary", "checks.json"] {
+        eventually(suffix, async || !machine.files("data/store/.derived", suffix).is_empty()).await;
+    }
+    for backlog in ["tailwater_housekeeping_unindexed_bytes", "tailwater_housekeeping_unsummarized_lines"] {
+        eventually(backlog, async || metric(&client, backlog).await == Some(0.0)).await;
+    }
+    stop(server).await;
     machine.pack(fixture);
 }
 
