@@ -8,8 +8,8 @@ use tailwater_integration::fixtures::{cluster_settings, unpack};
 use tailwater_integration::s3::S3Server;
 
 use crate::{
-    FIRST_RELEASE, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, S3_SERVER, assert_queries, assert_tokens, fixture_of,
-    flush, push,
+    FIRST_RELEASE, FIRST_WITH_TIES, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, S3_SERVER, assert_queries,
+    assert_tokens, fixture_of, flush, push,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,6 +27,11 @@ async fn members_continue_with_logs_and_replicas_of_52df84b4() {
     assert_members_continue(FIRST_WITH_VERSION_2).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_continue_with_logs_and_replicas_of_2d01853a() {
+    assert_members_continue(FIRST_WITH_TIES).await;
+}
+
 /// Returns the name under which a store has the records of its cluster.
 fn cluster_label(store: &Path) -> String {
     let marker: Value = serde_json::from_slice(&std::fs::read(store.join(".block-version")).unwrap()).unwrap();
@@ -37,7 +42,7 @@ async fn assert_members_continue(release: &str) {
     let fixture = fixture_of(release, "cluster");
     let mut cluster = Cluster::new(S3Server::start(S3_SERVER).await, cluster_settings());
     let mut own = Settings::default();
-    let has_store = release == FIRST_WITH_VERSION_2;
+    let has_store = ![FIRST_RELEASE, LAST_WITH_VERSION_1].contains(&release);
     if has_store {
         let store = cluster.store().store_folder();
         unpack(&fixture.join("store"), &store);

@@ -4,8 +4,8 @@ use tailwater_integration::ServerConfig;
 use tailwater_integration::fixtures::{settings, unpack};
 
 use crate::{
-    FIRST_RELEASE, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_queries, assert_tokens,
-    fixture_of, flush, push,
+    FIRST_RELEASE, FIRST_WITH_TIES, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, assert_batches_in_blocks,
+    assert_queries, assert_tokens, fixture_of, flush, push,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,6 +23,11 @@ async fn killed_52df84b4_leaves_a_readable_folder() {
     assert_folder_is_readable(FIRST_WITH_VERSION_2).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_2d01853a_leaves_a_readable_directory() {
+    assert_folder_is_readable(FIRST_WITH_TIES).await;
+}
+
 async fn assert_folder_is_readable(release: &str) {
     let fixture = fixture_of(release, "killed");
     let config = ServerConfig::new(&settings().yaml());
@@ -30,6 +35,7 @@ async fn assert_folder_is_readable(release: &str) {
     assert_batches_in_blocks("before the start", config.data(), 1).await;
 
     let server = config.start().await;
+    assert!(!config.data().join("wal/retired").exists(), "an upgrade must continue the WAL");
     assert_queries("opened", &server, 4).await;
     push(&server, 4).await;
     assert_queries("after a push", &server, 5).await;

@@ -11,10 +11,13 @@ mod moved;
 mod newer;
 mod readers;
 mod released;
+mod removals;
 mod rules;
 mod senders;
 mod stopped;
 mod stores;
+mod ties;
+mod views;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -42,9 +45,30 @@ const LAST_WITH_VERSION_1: &str = "fbbe21d";
 /// The first release with blocks of version 2, rules, marks and imports.
 const FIRST_WITH_VERSION_2: &str = "52df84b4";
 
-/// Unpacks an archive of that release.
-fn machine(name: &str) -> Machine {
-    Machine::unpack(&fixture_of(FIRST_WITH_VERSION_2, name))
+/// The first release with ties, reasons for removals, derived data and saved views.
+const FIRST_WITH_TIES: &str = "2d01853a";
+
+/// Runs a function as a test of its own for each release that has archives.
+macro_rules! test_each_release {
+    ($check:ident) => {
+        mod $check {
+            #[tokio::test]
+            async fn from_52df84b4() {
+                super::$check(crate::FIRST_WITH_VERSION_2).await;
+            }
+
+            #[tokio::test]
+            async fn from_2d01853a() {
+                super::$check(crate::FIRST_WITH_TIES).await;
+            }
+        }
+    };
+}
+use test_each_release;
+
+/// Unpacks an archive of a release.
+fn machine(release: &str, name: &str) -> Machine {
+    Machine::unpack(&fixture_of(release, name))
 }
 
 /// Folder of a fixture of the first release.

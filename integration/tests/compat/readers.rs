@@ -8,7 +8,7 @@ use tailwater_integration::read::warnings;
 use tailwater_integration::rules::items;
 use tailwater_integration::{Batch, Client, Tail};
 
-use crate::{flush, machine, push};
+use crate::{FIRST_WITH_VERSION_2, flush, machine, push, test_each_release};
 
 const LABELS: &str = "/loki/api/v1/labels";
 
@@ -34,9 +34,9 @@ async fn assert_marks(when: &str, machine: &Machine, client: &Client, batches: u
     }
 }
 
-#[tokio::test]
-async fn marks_and_cursor_continue_exactly() {
-    let machine = machine("marks");
+test_each_release!(marks_and_cursor_continue_exactly);
+async fn marks_and_cursor_continue_exactly(release: &str) {
+    let machine = machine(release, "marks");
     let server = machine.start(&settings()).await;
     let client = server.tenant("blue");
     assert_marks("opened", &machine, &client, 3).await;
@@ -50,9 +50,9 @@ async fn marks_and_cursor_continue_exactly() {
     assert_marks("after a flush", &machine, &client, 4).await;
 }
 
-#[tokio::test]
-async fn tokens_and_cookie_keep_their_rights() {
-    let machine = machine("access");
+test_each_release!(tokens_and_cookie_keep_their_rights);
+async fn tokens_and_cookie_keep_their_rights(release: &str) {
+    let machine = machine(release, "access");
     let Some(server) = machine.start_back_then(&access_settings(&machine)).await else { return };
 
     let reader = server.client().bearer(&machine.note("reader"));
@@ -66,9 +66,9 @@ async fn texts(mut tail: Tail, count: usize) -> Vec<String> {
     tail.lines(count).await.into_iter().map(|line| line.line).collect()
 }
 
-#[tokio::test]
-async fn session_tail_and_grafana_continue_under_access_control() {
-    let machine = machine("access");
+test_each_release!(session_tail_and_grafana_continue_under_access_control);
+async fn session_tail_and_grafana_continue_under_access_control(release: &str) {
+    let machine = machine(release, "access");
     let Some(server) = machine.start_back_then(&access_settings(&machine)).await else { return };
     let admin = server.client().bearer(&machine.note("admin"));
     admin.push_ok(&Batch::new().line(r#"{app="shop"}"#, machine.packed_at(), "new")).await;
@@ -105,7 +105,7 @@ fn captured_line(json: &str) -> QueryLine {
 
 #[tokio::test]
 async fn capture_and_its_snapshot_have_all_lines() {
-    let machine = machine("capture");
+    let machine = machine(FIRST_WITH_VERSION_2, "capture");
     machine.run("capture sign --verify capture").await;
     machine.run("capture snapshot --extract snapshot.tar.zst --output extracted").await;
 

@@ -6,7 +6,7 @@ use tailwater_integration::fixtures::{Machine, settings, stop};
 use tailwater_integration::rules::{Sink, items, states, wait_for};
 use tailwater_integration::{Batch, Client, eventually, eventually_ok};
 
-use crate::machine;
+use crate::{machine, test_each_release};
 
 async fn assert_groups_and_mute(machine: &Machine, client: &Client) {
     assert_eq!(client.get("/loki/api/v1/rules").await.text(), machine.note("groups"));
@@ -24,9 +24,9 @@ fn statuses(sink: &Sink, rule: &str) -> Vec<Value> {
     sink.alerts(rule).iter().map(|alert| alert["status"].clone()).collect()
 }
 
-#[tokio::test]
-async fn alerts_continue_without_a_second_message_and_a_mute_holds() {
-    let machine = machine("rules");
+test_each_release!(alerts_continue_without_a_second_message_and_a_mute_holds);
+async fn alerts_continue_without_a_second_message_and_a_mute_holds(release: &str) {
+    let machine = machine(release, "rules");
     let told = Sink::start().await;
     let away = Sink::start().await;
     let Some(server) = machine.start_back_then(&ruler_settings(&told, &away)).await else { return };
@@ -62,9 +62,9 @@ async fn alerts_continue_without_a_second_message_and_a_mute_holds() {
     assert!(told.alerts("Queued").is_empty());
 }
 
-#[tokio::test]
-async fn outbox_is_delivered_to_every_kind_of_destination() {
-    let machine = machine("rules");
+test_each_release!(outbox_is_delivered_to_every_kind_of_destination);
+async fn outbox_is_delivered_to_every_kind_of_destination(release: &str) {
+    let machine = machine(release, "rules");
     let told = Sink::start().await;
     let away = Sink::start_on(ALERTMANAGER).await;
     let Some(server) = machine.start_back_then(&ruler_settings(&told, &away)).await else { return };
@@ -92,9 +92,9 @@ fn has_queued_samples(body: &[u8]) -> bool {
     String::from_utf8_lossy(&request).contains("queued:failures")
 }
 
-#[tokio::test]
-async fn backup_restores_rules_and_mutes() {
-    let machine = machine("rules");
+test_each_release!(backup_restores_rules_and_mutes);
+async fn backup_restores_rules_and_mutes(release: &str) {
+    let machine = machine(release, "rules");
     machine.remove("data");
     machine.run("storage restore backup").await;
 

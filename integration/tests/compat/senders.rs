@@ -15,15 +15,15 @@ use tailwater_integration::fixtures::{
 use tailwater_integration::read::RangeQuery;
 use tailwater_integration::{Server, eventually, skip};
 
-use crate::machine;
+use crate::{FIRST_WITH_VERSION_2, machine, test_each_release};
 
 /// Unpacks a machine whose state names its files by `/proc`, or skips the test.
-fn collecting_machine(name: &str) -> Option<Machine> {
+fn collecting_machine(release: &str, name: &str) -> Option<Machine> {
     if !Path::new("/proc/self/cwd").exists() {
         skip(std::thread::current().name().unwrap_or(name), "it needs /proc");
         return None;
     }
-    Some(machine(name))
+    Some(machine(release, name))
 }
 
 /// Starts a server that takes the times of the disk buffer and of the present in any order.
@@ -48,7 +48,7 @@ fn text_of(lines: &[QueryLine]) -> String {
 
 #[tokio::test]
 async fn agent_sends_its_disk_buffer_and_continues_its_file() {
-    let Some(machine) = collecting_machine("agent") else { return };
+    let Some(machine) = collecting_machine(FIRST_WITH_VERSION_2, "agent") else { return };
     let server = empty_server().await;
 
     let mut agent = machine.spawn(&agent_command(&server.url()));
@@ -65,9 +65,9 @@ async fn agent_sends_its_disk_buffer_and_continues_its_file() {
     assert!(machine.files("../home", ".batch").is_empty());
 }
 
-#[tokio::test]
-async fn stream_reads_only_what_is_new() {
-    let Some(machine) = collecting_machine("stream") else { return };
+test_each_release!(stream_reads_only_what_is_new);
+async fn stream_reads_only_what_is_new(release: &str) {
+    let Some(machine) = collecting_machine(release, "stream") else { return };
     let server = empty_server().await;
 
     machine.project.append("logs/app.log", file_text(20..30));
@@ -87,7 +87,7 @@ fn import_state(machine: &Machine, url: &str) -> PathBuf {
 
 #[tokio::test]
 async fn import_copies_only_the_rest() {
-    let machine = machine("import");
+    let machine = machine(FIRST_WITH_VERSION_2, "import");
     let server = machine.start(&settings()).await;
 
     // The server has another port now.

@@ -8,8 +8,8 @@ use tailwater_integration::fixtures::{
 use tailwater_integration::{Server, ServerConfig, client};
 
 use crate::{
-    FIRST_RELEASE, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_blocks, assert_queries,
-    assert_tokens, fixture_of, push,
+    FIRST_RELEASE, FIRST_WITH_TIES, FIRST_WITH_VERSION_2, LAST_WITH_VERSION_1, assert_batches_in_blocks, assert_blocks,
+    assert_queries, assert_tokens, fixture_of, push,
 };
 
 /// Lines that the executed request has left in blocks.
@@ -51,6 +51,11 @@ async fn stopped_52df84b4_leaves_blocks_and_delete_requests() {
     assert_blocks_and_delete_requests(FIRST_WITH_VERSION_2).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_2d01853a_leaves_blocks_and_delete_requests() {
+    assert_blocks_and_delete_requests(FIRST_WITH_TIES).await;
+}
+
 async fn assert_blocks_and_delete_requests(release: &str) {
     let fixture = fixture_of(release, "stopped");
     let config = ServerConfig::new(&settings_with_resume_secret().yaml());
@@ -59,6 +64,7 @@ async fn assert_blocks_and_delete_requests(release: &str) {
     assert_blocks("before the start", config.data(), DELETE_TENANT, &stored_lines()).await;
 
     let server = config.start().await;
+    assert!(!config.data().join("wal/retired").exists(), "an upgrade must continue the WAL");
     assert_queries("opened", &server, 4).await;
     assert_deleted("opened", &server).await;
     push(&server, 4).await;

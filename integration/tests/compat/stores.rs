@@ -1,4 +1,7 @@
-//! Stores with earlier levels, partitions, a backup and a loss.
+//! Stores with earlier levels, derived data, partitions, a backup and a loss.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use tailwater_integration::client::QueryLine;
 use tailwater_integration::cluster::Settings;
@@ -12,7 +15,10 @@ use tailwater_integration::fixtures::{
 use tailwater_integration::read::{RangeQuery, metric};
 use tailwater_integration::{Client, Server, eventually};
 
-use crate::{assert_batches_in_blocks, assert_queries, flush, machine, push};
+use crate::{
+    FIRST_WITH_TIES, FIRST_WITH_VERSION_2, assert_batches_in_blocks, assert_queries, flush, machine, push,
+    test_each_release,
+};
 
 /// Lets the compactor work, and delete replaced blocks, at once.
 fn eager(settings: Settings) -> Settings {
@@ -37,7 +43,7 @@ async fn assert_large_day(when: &str, client: &Client) {
 
 #[tokio::test]
 async fn large_day_keeps_its_lines_with_new_levels_and_derived_data() {
-    let machine = machine("large-day");
+    let machine = machine(FIRST_WITH_VERSION_2, "large-day");
     let released_blocks = machine.files("data/store", ".blk");
     assert_eq!(machine.notes["errors"], LARGE_DAY_LINES / 4);
 
@@ -61,9 +67,39 @@ async fn large_day_keeps_its_lines_with_new_levels_and_derived_data() {
     machine.run("storage check").await;
 }
 
+fn derived_objects(machine: &Machine) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = machine.files("data/store/.derived", "");
+    paths.iter().map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
+}
+
+#[tokio::test]
+async fn derived_data_answers_without_being_rebuilt() {
+    let machine = machine(FIRST_WITH_TIES, "derived");
+    let released = derived_objects(&machine);
+    let server = machine.start(&eager(level_settings())).await;
+    let client = server.client();
+    eventually("the compactor to survey the day", async || {
+        metric(&client, "tailwater_housekeeping_derived_bytes").await > Some(0.0)
+    })
+    .await;
+
+    assert_eq!(count_errors(&client).await, (LARGE_DAY_LINES / 2, u64::from(LARGE_DAY_LINES / 2)));
+    assert_lines("an absent word", &client, &format!("{ALL} |= `deadlock`"), []).await;
+    assert_eq!(metric(&client, "tailwater_history_keys_skipped_lines_total").await, Some(f64::from(LARGE_DAY_LINES)));
+
+    // If keys were computed differently now, the index would rule out words and IDs that occur.
+    let word = format!("{ALL} |= `stock` | drop detected_level");
+    assert_lines("a word", &client, &word, (0..LARGE_DAY_LINES).step_by(4).map(large_day_line)).await;
+    assert_large_day("opened", &client).await;
+
+    assert_eq!(metric(&client, "tailwater_history_derived_failures_total").await, Some(0.0));
+    stop(server).await;
+    assert!(derived_objects(&machine) == released, "the derived data was rewritten");
+}
+
 #[tokio::test]
 async fn partitions_are_read_extended_and_compacted() {
-    let machine = machine("partitions");
+    let machine = machine(FIRST_WITH_VERSION_2, "partitions");
     machine.run("storage check").await;
 
     // A removed block is deleted only if its time of removal is in the past.
@@ -95,9 +131,9 @@ async fn restore(machine: &Machine, batches: u32) -> Server {
     server
 }
 
-#[tokio::test]
-async fn backup_is_restored_and_continued_from_the_restored_store() {
-    let machine = machine("backup");
+test_each_release!(backup_is_restored_and_continued_from_the_restored_store);
+async fn backup_is_restored_and_continued_from_the_restored_store(release: &str) {
+    let machine = machine(release, "backup");
     machine.run("storage restore --dry-run backup").await;
 
     let server = restore(&machine, 2).await;
@@ -109,9 +145,9 @@ async fn backup_is_restored_and_continued_from_the_restored_store() {
     assert_batches_in_blocks("continued", &machine.project.path("second"), 3).await;
 }
 
-#[tokio::test]
-async fn upgraded_server_continues_its_backup() {
-    let machine = machine("backup");
+test_each_release!(upgraded_server_continues_its_backup);
+async fn upgraded_server_continues_its_backup(release: &str) {
+    let machine = machine(release, "backup");
     let released_blocks = machine.files("backup", ".blk");
 
     let server = machine.start(&settings()).await;
@@ -125,7 +161,7 @@ async fn upgraded_server_continues_its_backup() {
 
 #[tokio::test]
 async fn recorded_loss_warns_until_it_is_accepted() {
-    let machine = machine("loss");
+    let machine = machine(FIRST_WITH_VERSION_2, "loss");
     let server = machine.start(&settings()).await;
     let client = server.tenant("blue");
 
