@@ -20,6 +20,7 @@ const PAGES: &[(&str, &str)] = &[
     ("README.md", ""),
     ("docs/access.md", "mkdir -p /var/lib/tailwater"),
     ("docs/api.md", SERVER),
+    ("docs/backup.md", SERVER_WITH_BUCKET),
     ("docs/captures.md", SERVER),
     ("docs/cluster.md", ""),
     ("docs/concepts.md", SERVER),
@@ -33,6 +34,7 @@ const PAGES: &[(&str, &str)] = &[
     ("docs/reference/running.md", ""),
     ("docs/rule-files.md", SERVER),
     ("docs/rules.md", ""),
+    ("docs/runbook.md", SERVER),
     ("docs/send-logs.md", SERVER),
     ("docs/sessions.md", SERVER),
     ("docs/storage.md", ""),
@@ -65,6 +67,12 @@ mkdir -p /var/log/shop .local/bin
 echo 'data_dir: /var/lib/tailwater' > /etc/tailwater/tailwater.yaml
 echo 'level=error msg=timeout request_id=req-abc-123' | tee app.log /var/log/a.log > /var/log/shop/a.log
 tailwater push --label app=shop app.log
+";
+
+const SERVER_WITH_BUCKET: &str = "
+echo '{data_dir: ./data, storage: {url: \"s3://logs/prod\"}}' > tailwater.yaml
+tailwater serve --config tailwater.yaml &
+echo hello | tailwater push --label app=check
 ";
 
 /// Starts a destination, and a source with a line of each tenant that the examples name.
