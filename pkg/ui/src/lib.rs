@@ -74,8 +74,8 @@ pub struct File {
 
 impl Files<'_> {
     /// Returns the source folder in a debug build, so that an edit needs only a reload. Returns the
-    /// embedded files in other builds, if the folder is gone, and with `TAILWATER_TEST_EMBEDDED_UI`,
-    /// which spares the browser tests a request per module.
+    /// embedded files in other builds, if the folder is gone, and with
+    /// `TAILWATER_TEST_EMBEDDED_UI`, which spares the browser tests a request per module.
     #[must_use]
     pub fn of_build() -> Self {
         let folder = Path::new(env!("UI_SOURCE_FOLDER"));
