@@ -6,6 +6,8 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # A file per step, with the result of its last run.
 results=$target/steps/$(basename "$0")
 
+manual_steps=()
+
 # These scripts compile each crate once. That is quicker without the data for incremental builds.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
 # Huge pages in the compiler's allocator, jemalloc, save page faults.
@@ -15,6 +17,14 @@ fail() {
     printf 'FAILED: %s\n' "$1" >&2
     exit 1
 }
+
+# Usage: limit_time DURATION COMMAND...
+# `timeout` ends all children through a process group of its own, which Ctrl-C does not reach.
+limit_time() (
+    timeout --verbose "$@" &
+    trap 'kill $!; wait; exit 130' INT TERM
+    wait $!
+)
 
 # Names the programs that .ci/install has put into the build folder, for the tests.
 use_engines() {
@@ -58,6 +68,7 @@ run_step() {
 run_side() (
     set -e
     trap '[ $? = 0 ] || echo "$name" >>"$results/.failed"' EXIT
+    trap 'exit 130' INT
     for name in $1; do
         [ ! -e "$results/.failed" ] || break
         run_step "$name"
@@ -95,7 +106,7 @@ run_stage() {
 
 # Usage: run_steps STAGES [--list | --status | NAME...]
 # STAGES has a line of steps for each stage. In the line `a b | c`, c runs beside a and b.
-# Named steps run one after another, and need not be in any stage.
+# Named steps run one after another. Those in the array `manual_steps` run only by name.
 run_steps() {
     local stages stage all name
     mapfile -t stages <<<"$1"
@@ -104,11 +115,11 @@ run_steps() {
 
     case ${1:-} in
     --list)
-        printf '%s\n' "${all[@]}"
+        printf '%s\n' "${all[@]}" "${manual_steps[@]}"
         return
         ;;
     --status)
-        print_status "${all[@]}"
+        print_status "${all[@]}" "${manual_steps[@]}"
         return
         ;;
     "") set -- "${all[@]}" ;;
