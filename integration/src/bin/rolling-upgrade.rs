@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use serde_json::json;
-use tailwater_integration::block_versions::write_marker;
 use tailwater_integration::cluster::{Cluster, Role, Settings};
 use tailwater_integration::cluster_checks::{
     LOAD, assert_exact, assert_no_violations, shared, wait_for_acknowledged, wait_until_complete,
@@ -40,8 +38,6 @@ async fn main() {
     let [old, new] = &binaries[..] else { panic!("usage: rolling-upgrade OLD NEW") };
     let program = std::env::current_exe().expect("a running program has a path").with_file_name("s3-server");
     let store = S3Server::start(program.to_str().expect("the path is UTF-8")).await;
-    // Blocks of version 2 would close the way back, whichever binary begins.
-    write_marker(&store.store_folder(), &json!({"version": 1, "block_version": 1}));
     // Some lines are in blocks, some in the logs.
     let settings = Settings::new().set("common", "replication_factor: 2").set("ingester", "max_block_age: 5s");
     let mut cluster = Cluster::new(store, settings);
