@@ -2,9 +2,9 @@
 
   bench interfaces BINARY BASELINE
 
-The speed tests of both run at full length, with the two binaries in turns. The median of each
-figure must keep its bound. A figure that depends on the machine's speed may instead be up to 1.2
-times the baseline's, so both binaries must be built with the same optimized profile.
+The speed tests of both run at full length, with the two binaries in turns. Sizes, counts and memory
+must keep their bounds in every run. The median of a time must keep its bound, or be at most 1.2
+times the baseline's. Both binaries must thus be built with the same optimized profile.
 """
 
 import argparse
@@ -64,10 +64,12 @@ class Verdict:
         return f"| {' | '.join(cells)} |"
 
 
-def median_value(figures: Sequence[Figure]) -> float:
+def combine_runs(figures: Sequence[Figure]) -> float:
     """Is infinite after any timeout, which is a fault and not noise."""
     values = [figure.value for figure in figures if figure.value is not None]
-    return statistics.median(values) if len(values) == len(figures) else math.inf
+    if len(values) < len(figures):
+        return math.inf
+    return statistics.median(values) if figures[0].depends_on_machine else max(values)
 
 
 def judge(figures: Sequence[Figure], baseline: Sequence[Figure]) -> list[Verdict]:
@@ -75,9 +77,9 @@ def judge(figures: Sequence[Figure], baseline: Sequence[Figure]) -> list[Verdict
     for name in dict.fromkeys(figure.name for figure in figures):
         runs = [figure for figure in figures if figure.name == name]
         baseline_runs = [figure for figure in baseline if figure.name == name and figure.depends_on_machine]
-        baseline_value = median_value(baseline_runs) if baseline_runs else None
+        baseline_value = combine_runs(baseline_runs) if baseline_runs else None
         bound = statistics.median(figure.bound for figure in runs)
-        verdicts.append(Verdict(name, runs[0].unit, median_value(runs), bound, baseline_value))
+        verdicts.append(Verdict(name, runs[0].unit, combine_runs(runs), bound, baseline_value))
     return verdicts
 
 
@@ -113,16 +115,16 @@ def main(parser: argparse.ArgumentParser, arguments: list[str]) -> int:
     if options.runs < 1:
         parser.error("--runs must be at least 1")
 
-    verdicts = []
+    have_passed = True
     for suite in [options.only] if options.only else SUITES:
         figures = []
         baseline = []
         for run in range(options.runs):
             baseline += measure(suite, options.baseline, times_only=True)
             figures += measure(suite, options.binary, times_only=run > 0)
-        verdicts += judge(figures, baseline)
 
-    print("\n| figure | unit | median | baseline | bound | limit here | result |\n|---|---|---|---|---|---|---|")
-    for verdict in verdicts:
-        print(verdict.format_row())
-    return 0 if all(verdict.has_passed for verdict in verdicts) else 1
+        print("\n| figure | unit | value | baseline | bound | limit here | result |\n|---|---|---|---|---|---|---|")
+        for verdict in judge(figures, baseline):
+            print(verdict.format_row(), flush=True)
+            have_passed &= verdict.has_passed
+    return 0 if have_passed else 1

@@ -26,6 +26,7 @@ class Bounds(unittest.TestCase):
 
     def test_sizes_have_no_excuse(self) -> None:
         self.assertFalse(passes([301], [500], depends_on_machine=False))
+        self.assertFalse(passes([100, 301, 100], [100], depends_on_machine=False))
 
     def test_one_outlier_decides_nothing(self) -> None:
         self.assertTrue(passes([500, 900, 500], [500, 500, 500]))

@@ -60,7 +60,7 @@ WAVE_SECONDS = 900
 
 # Spared members warm up from this share of the run until its half. Short runs lack the time.
 SPARED_FROM = 1 / 3
-MINUTES_FOR_GROWTH = 60
+MINUTES_FOR_GROWTH = 120
 
 WARM_UP_SECONDS = 10
 PROGRESS_SECONDS = 30
