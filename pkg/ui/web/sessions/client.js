@@ -1,4 +1,4 @@
-// The requests about sessions and agents (docs/sessions.md).
+// The requests about sessions and agents (docs/api.md#sessions).
 
 /** @import { Api } from '../common/api.js' */
 
