@@ -29,7 +29,7 @@ try {
 
   await page.setViewportSize({ width: 1400, height: 980 });
   await tab.overview(server);
-  await tab.sees('main', /What is different: /);
+  await tab.sees('main', /What changed: /);
   await tab.sees('.alarms', /CheckoutOutOfMemory/);
   await take('web-page.png');
 
@@ -41,7 +41,7 @@ try {
   await take('images/errors.png');
 
   await page.locator('.log .line time').nth(-3).click();
-  await tab.sees('.entry', /only this/);
+  await tab.sees('.entry', /include/);
   await page.locator('.entry').getByText('rid', { exact: true }).hover();
   await take('images/opened-line.png');
 
@@ -63,7 +63,7 @@ try {
 
   await page.setViewportSize({ width: 1300, height: 890 });
   await page.goto(`${page.url()}&compare.from=${incident}`);
-  await tab.sees('main', /Most of all.*The first lines.*rid=/s);
+  await tab.sees('main', /Biggest change.*The first lines.*rid=/s);
   await take('images/compare.png');
 
   const slow = 'quantile_over_time(0.95, {service_name="api"} | json | logfmt | unwrap ms | __error__="" [1m]) by ()';
@@ -76,12 +76,12 @@ try {
   await page.setViewportSize({ width: 1200, height: 830 });
   await page.goto(`${server.url}/ui/?view=alerts&since=15m`);
   await tab.sees('.because a', /Show all \d/);
-  await tab.sees('.rule.calm .now', /^\d+ lower limit/m);
+  await tab.sees('.rule.calm .now', /^\d+ lower threshold/m);
   await tab.sees('.rule.pending', /ApiSlow/);
   await page.mouse.move(0, 0);
   await take('images/alerts.png');
 
-  const screen = await captureScreen([BINARY, 'view', '--addr', server.url], [/rise/, /payment refused/, /inventory/]);
+  const screen = await captureScreen([BINARY, 'view', '--addr', server.url], [/spike/, /payment refused/, /inventory/]);
   // The web page's content security policy would refuse the styles.
   await page.goto('about:blank');
   await page.setContent(screenAsHtml(screen));

@@ -200,7 +200,7 @@ export class Access {
         ...this.#signInChoices(this.#refusal.problem, providerButtons),
         isSecureContext &&
           !this.#provider &&
-          h('p', 'hint', 'You get a token from whoever runs this server. The page does not store it.'),
+          h('p', 'hint', 'Ask the server’s administrator for a token. The web UI does not store it.'),
       );
     }
     if (!identity) return null;
@@ -208,12 +208,12 @@ export class Access {
     const another = identity.cookie ? this.#signInChoices('', providerButtons) : [];
     if (!mayRead(identity)) {
       return gateScreen(
-        `This ${credential} may not read`,
+        `This ${credential} has no read permission`,
         role,
         h(
           'p',
           '',
-          `The role ${identity.role} has no right to see logs.`,
+          `The role ${identity.role} has no permission to view logs.`,
           identity.cookie && ` Use another ${credential}.`,
         ),
         ...another,
@@ -221,12 +221,12 @@ export class Access {
     }
     if (this.#host.needsStream() && !this.mayStream) {
       return gateScreen(
-        `This ${credential} may not see sessions`,
+        `This ${credential} cannot view sessions`,
         role,
         h(
           'p',
           '',
-          `The role ${identity.role} lacks the right stream.`,
+          `The role ${identity.role} lacks the “stream” permission.`,
           identity.cookie && ` Use another ${credential}.`,
         ),
         ...another,
@@ -240,7 +240,7 @@ export class Access {
     return gateScreen(
       'Choose a tenant',
       role,
-      lacking && h('p', '', `Your ${credential} is not for the tenant ${lacking}.`),
+      lacking && h('p', '', `Your ${credential} has no access to the tenant ${lacking}.`),
       tenantChoice(identity, '', (name) => setTenant(this.hasTenantChoice ? name : '')),
     );
   }
@@ -269,7 +269,7 @@ export class Access {
       if (this.#isLeaving) return '';
       if (this.#refusal) return NO_COOKIE;
       closeDialog();
-      return mayRead(answer.identity) ? '' : `The role ${answer.identity.role} may not read.`;
+      return mayRead(answer.identity) ? '' : `The role ${answer.identity.role} has no read permission.`;
     });
   }
 
@@ -279,7 +279,7 @@ export class Access {
       'Sign in',
       'medium',
       this.#signInDialog,
-      this.#signOutFooter('The lines stay if your name and role are the same.', 'Drop the lines'),
+      this.#signOutFooter('Loaded lines are kept if you sign in with the same name and role.', 'Discard lines'),
     );
   }
 
@@ -295,7 +295,7 @@ export class Access {
       `Role ${identity.role}`,
       'medium',
       roleFacts(identity, this.#host.writeTime),
-      identity.cookie ? this.#signOutFooter('', 'Sign out') : h('footer', '', 'A proxy signs you in.'),
+      identity.cookie ? this.#signOutFooter('', 'Sign out') : h('footer', '', 'You are signed in through a proxy.'),
     );
   }
 
@@ -307,7 +307,7 @@ export class Access {
     const note = h('span', { role: 'status' }, hint);
     const signOut = async () => {
       const { status, problem } = await askSession('DELETE');
-      if (status !== 204 && status !== 401) return setText(note, `You are not signed out. ${problem}`);
+      if (status !== 204 && status !== 401) return setText(note, `Sign-out failed. ${problem}`);
       this.#tabs.postMessage('out');
       this.#leave(false);
     };

@@ -52,7 +52,7 @@ export async function openColumnChoice(viewer) {
       columns.toggle(name);
       box.checked = columns.names.includes(name);
     });
-    return h('label', 'item', box, h('span', '', name), h('i', 'hint', shares.get(name) ?? 'in none'));
+    return h('label', 'item', box, h('span', '', name), h('i', 'hint', shares.get(name) ?? 'not in sample'));
   };
   const draw = () => fill(list, ...matching().map(option));
   const submit = () => {
@@ -63,7 +63,7 @@ export async function openColumnChoice(viewer) {
 
   input.addEventListener('input', draw);
   draw();
-  const footer = h('footer', '', `Fields of a sample of ${counted(lines, 'line')}`, h('button', 'button main', 'Done'));
+  const footer = h('footer', '', `Fields in a sample of ${counted(lines, 'line')}`, h('button', 'button main', 'Done'));
   openDialog('Columns', 'medium', form(submit, input, list, footer));
 }
 
@@ -131,14 +131,14 @@ export async function openLargest(viewer, name) {
         h('code', '', textOf(runs)),
       );
     });
-    const basis = isComplete ? 'all its lines' : 'a sample of its lines';
+    const basis = isComplete ? 'all lines' : 'a sample of lines';
     fill(
       body,
       h('p', 'hint', `${rangeName(viewer.range)}: the ${items.length} largest values of ${basis}`),
-      ...[...viewer.screen.api.warnings].map((warning) => h('p', 'why', `Lines may be absent: ${warning}.`)),
+      ...[...viewer.screen.api.warnings].map((warning) => h('p', 'why', `Lines may be missing: ${warning}.`)),
       h('ol', 'ranking', ...items),
     );
   } catch (error) {
-    fill(body, h('p', 'why', `The server says: ${failureOf(error).text}`));
+    fill(body, h('p', 'why', `Server error: ${failureOf(error).text}`));
   }
 }

@@ -23,7 +23,7 @@ export function openDisplay() {
       setText(why, '');
       changeSettings({ zone: timeZone });
     } catch {
-      setText(why, 'This zone is unknown. Write UTC or Europe/Berlin, or nothing for local time.');
+      setText(why, 'Unknown time zone. Enter UTC or Europe/Berlin, or leave it empty for local time.');
     }
   });
   /**
@@ -75,6 +75,6 @@ export function openDisplay() {
       toggle('layout', 'message first'),
       toggle('source', 'source'),
     ),
-    h('fieldset', '', h('legend', '', 'Keyboard'), toggle('keys', 'keys of one character')),
+    h('fieldset', '', h('legend', '', 'Keyboard'), toggle('keys', 'single-key shortcuts')),
   );
 }

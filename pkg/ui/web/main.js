@@ -37,7 +37,7 @@ let viewer;
 
 function onLoadError() {
   lifetime.abort();
-  fill(document.body, h('p', 'empty', 'A part of the page could not be loaded. It keeps trying.'));
+  fill(document.body, h('p', 'empty', 'Part of the web UI failed to load. Retrying.'));
   // start.js listens.
   dispatchEvent(new Event('loadfailed'));
 }
@@ -79,7 +79,7 @@ function onAccess(isDenied) {
 /** A frame in a page of another site gets no cookie, and identity providers refuse frames. */
 function frameHint() {
   const link = h('a', { href: hrefOf({ embed: false }), target: '_blank' }, 'open it in its own tab');
-  return h('p', 'hint', 'If signing in fails in this frame, ', link, '. A frame within another site cannot sign in.');
+  return h('p', 'hint', 'If signing in fails in this frame, ', link, '. Sign-in does not work in a cross-site frame.');
 }
 
 function show() {

@@ -42,8 +42,8 @@ export async function openPods(screenApi, range) {
   const api = screenApi.fork();
   const input = textInput({
     class: 'input',
-    'aria-label': 'Narrow the tree',
-    placeholder: 'Narrow the tree',
+    'aria-label': 'Filter the tree',
+    placeholder: 'Filter the tree',
     autofocus: true,
   });
   const body = h('div');
@@ -89,11 +89,11 @@ export async function openPods(screenApi, range) {
       setText(summary, names.join(', ') + (chosen.length > MAX_NAMED ? ` and ${chosen.length - MAX_NAMED} more` : ''));
       const notes = [
         filters.length > 0 && `Counted with ${writeFilter(filters)}.`,
-        !tallies.length && 'No line of this range has the label of a namespace.',
-        tallies.length > 0 && !view.shown.length && 'Nothing has this name.',
-        view.omitted > 0 && `${counted(view.omitted, 'more row')}. Type to narrow the tree.`,
+        !tallies.length && 'No lines in this range have a namespace label.',
+        tallies.length > 0 && !view.shown.length && 'No matching names.',
+        view.omitted > 0 && `${counted(view.omitted, 'more row')}. Type to filter the tree.`,
         census.isPartial && `Only ${number(tallies.length)} containers are counted. Choose a shorter range.`,
-        ...[...api.warnings].map((warning) => `Lines may be absent: ${warning}.`),
+        ...[...api.warnings].map((warning) => `Lines may be missing: ${warning}.`),
       ];
       setText(notice, notes.filter(Boolean).join(' '));
     };
@@ -112,5 +112,5 @@ export async function openPods(screenApi, range) {
     view.narrow(input.value);
     tree = view;
   };
-  const loaded = load().catch((error) => setText(notice, `The server says: ${failureOf(error).text}`));
+  const loaded = load().catch((error) => setText(notice, `Server error: ${failureOf(error).text}`));
 }

@@ -35,6 +35,6 @@ async function reloadWhenReachable() {
 
 addEventListener('loadfailed', reloadWhenReachable);
 import(entry.href).catch((error) => {
-  document.body.textContent = `The page could not be loaded. It keeps trying. ${error}`;
+  document.body.textContent = `The web UI failed to load. Retrying. ${error}`;
   reloadWhenReachable();
 });

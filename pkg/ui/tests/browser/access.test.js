@@ -89,7 +89,7 @@ test('support signs in, finds an order, and never sees a card number', async (t)
   assert.doesNotMatch(kept, /twt_|tailwater_session/);
 
   await tab.page.goto(`${server.url}/ui/?q=${CARD}`);
-  await tab.sees('.empty', /No line .* No filter finds what is hidden/);
+  await tab.sees('.empty', /No lines .* Filters cannot match hidden data/);
 });
 
 test('a revoked token keeps the lines, and a new one of the same person continues', async (t) => {
@@ -98,13 +98,13 @@ test('a revoked token keeps the lines, and a new one of the same person continue
   await tab.shows(1);
   await tab.sees('.state', /^Live/);
   server.revokeToken(tokens.revoked);
-  await tab.sees('.status', /^You are signed out\. The lines here stay.*Sign in/);
+  await tab.sees('.status', /^You are signed out\. Loaded lines are kept.*Sign in/);
   await tab.sees('.role', /Signed out/);
   await push('live', 'second');
   assert.match(await tab.text('.log .text'), /^first$/);
   await tab.click('Sign in');
   await signIn(tab, tokens.renewed);
-  await tab.sees('.state', /^Back\. The line of the meantime is here/);
+  await tab.sees('.state', /^Reconnected\. Caught up on 1 line/);
   await tab.shows(2);
 });
 
@@ -145,13 +145,13 @@ test('behind a proxy the cookie opens tails and long queries, and signing out em
 
 test('a token chooses among its tenants, and the next person gets none of its lines', async (t) => {
   const tab = await open(t, `${server.url}/ui/?q=-paid&tenant=red`, tokens.two);
-  await tab.sees('.gate', /not for the tenant red\.(shopblue|blueshop)$/);
+  await tab.sees('.gate', /has no access to the tenant red\.(shopblue|blueshop)$/);
   await tab.click('blue');
   await tab.shows(1);
   await tab.click('blue');
   await tab.click('shop');
   await tab.sees('.log', /salary/);
-  await tab.sees('.state', /^Live (?!through)/);
+  await tab.sees('.state', /^Live (?!\(polling)/);
 
   await tab.page.context().clearCookies();
   await tab.page.evaluate(() => document.dispatchEvent(new Event('visibilitychange')));
@@ -164,7 +164,7 @@ test('a token chooses among its tenants, and the next person gets none of its li
 
 test('a token that may not read is replaced by one for all tenants', async (t) => {
   const tab = await open(t, `${server.url}/ui/?q=line`, tokens.push);
-  await tab.sees('.gate', /The role push has no right to see logs/);
+  await tab.sees('.gate', /The role push has no permission to view logs/);
   await signIn(tab, tokens.all);
   await tab.page.getByLabel('Name').fill('blue');
   await tab.press('Enter');
@@ -177,7 +177,7 @@ test('with the credential of a proxy, tails use tickets and nobody signs out', a
   const tab = await open(t, `${proxy.url}/ui/?q=`);
   await eventually(() => assert.equal(proxy.sockets.size, 1));
   await tab.click(/^Role support/);
-  await tab.sees('dialog footer', /^A proxy signs you in\.$/);
+  await tab.sees('dialog footer', /^You are signed in through a proxy\.$/);
 });
 
 test('plain HTTP to another host asks for no token', async (t) => {

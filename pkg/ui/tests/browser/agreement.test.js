@@ -86,7 +86,7 @@ test('an empty chart and empty patterns search all attributes', async (t) => {
   for (const view of ['chart', 'patterns'])
     await (await open(t, { q: 'app=shop nowhere', view })).sees(
       '.empty',
-      /No other attribute of this range has the text/,
+      /No other attribute contains the text in this range/,
     );
 });
 
@@ -126,13 +126,13 @@ test('the baseline of patterns begins with the selected streams, not with a matc
 
   const young = await open(t, { q: 'app=db pod=db-1', view: 'patterns', from: iso(15) });
   await young.sees('h1', /1 pattern in 10 lines/);
-  assert.match(await young.text('.headline'), /no such lines in the 5 s before/);
+  assert.match(await young.text('.headline'), /no matching lines in the 5 s before/);
 });
 
 test('a clock for before and after means the time within the chart', async (t) => {
   const tab = await open(t, { view: 'chart', from: '2026-01-30T00:00:00Z', to: '2026-01-31T00:00:00Z' });
   await tab.sees('.empty', /No line/);
   await tab.enter('c', '11:41');
-  await tab.sees('h1', /What is different/);
+  await tab.sees('h1', /What changed/);
   assert.equal(new URL(tab.page.url()).searchParams.get('compare.from'), '2026-01-30T11:41:00.000Z');
 });

@@ -89,12 +89,12 @@ test('more than 5 errors reach the webhook with their lines', async (t) => {
   const tab = await (await Tab.create(browser, t)).follow(server, 'service_name=payment level>=error');
   await openForm(tab);
   await tab.page.keyboard.type('5');
-  await tab.sees('.backtest', /^Would have fired once in the last 24 h, for 1 min in all.*up to 7/);
+  await tab.sees('.backtest', /^Would have fired once in the last 24 h, for 1 min in total.*up to 7/);
   await tab.sees('.told', /^oncall/);
   // The alert must outlast the test.
   await tab.press('Tab');
   await tab.page.keyboard.type('15 min');
-  await tab.sees('.backtest p', /for 15 min in all/);
+  await tab.sees('.backtest p', /for 15 min in total/);
   await assertAccessible(tab);
   await tab.press('Enter');
 
@@ -107,7 +107,7 @@ test('more than 5 errors reach the webhook with their lines', async (t) => {
   assert.equal(annotations.lines, errors(6, 'bank timeout').slice(1).join('\n'));
 
   await tab.sees('.rule.firing .log', /bank timeout n=5$/);
-  await tab.sees('.rule .now', /^6 limit 5$/);
+  await tab.sees('.rule .now', /^6 threshold 5$/);
   await tab.overview(server);
   await tab.sees('.alarms', new RegExp(`^Firing${name}since`));
   await tab.page.getByRole('link', { name }).click();
@@ -121,7 +121,7 @@ test('braces, quotes and markup in names and filters stay text', async (t) => {
   await server.pushTexts('odd', [text], Date.now() - 10 * MINUTE);
   const tab = await (await Tab.create(browser, t)).follow(server, `service_name=odd ${JSON.stringify(text)}`);
   await openForm(tab);
-  await tab.page.getByLabel('Comparison').selectOption('any such line');
+  await tab.page.getByLabel('Comparison').selectOption('any matching line');
   await tab.sees('.backtest p', /^Would have fired at least once/);
   await fillIn(tab, { Name: name, Labels: 'team="{{ 7 }}"' });
   await tab.click('Create alert');
@@ -138,7 +138,7 @@ test('braces, quotes and markup in names and filters stay text', async (t) => {
   await openForm(tab);
   await fillIn(tab, { Name: name });
   await tab.click('Create alert');
-  await tab.sees('dialog .why', /^There is a rule .* already/);
+  await tab.sees('dialog .why', /^The rule .* already exists/);
   await tab.page.goForward();
   await tab.click('Delete');
   await tab.page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click();
@@ -153,17 +153,17 @@ test('a chart gives a rule with its unit, which the form edits', async (t) => {
   await server.push('api', [...slow('/checkout', 6), ...slow('/search', 1), [nanos(start), '{broken']]);
   const tab = await open(t, 'service_name=api&view=chart&chart.show=p95&chart.of=duration_ms&chart.by=path');
   await openForm(tab);
-  await fillIn(tab, { Limit: 'slow', Name: 'Slow' });
+  await fillIn(tab, { Threshold: 'slow', Name: 'Slow' });
   await tab.click('Create alert');
-  await tab.sees('dialog .why', /^Write the limit as a number, such as 1.5 s/);
-  await fillIn(tab, { Limit: '1.5 s' });
+  await tab.sees('dialog .why', /^Enter the threshold as a number, such as 1.5 s/);
+  await fillIn(tab, { Threshold: '1.5 s' });
   await tab.sees('.backtest', /^Would have fired once.*\/checkoutup to 2.4 s1 more peak lasted less than 2 min/);
   await tab.click('Create alert');
 
   await tab.sees('.rule.open .words', /^p95 of duration_ms in 1 min by path, above 1.5 s for 2 min/);
   await tab.page.getByRole('img', { name: 'The condition was met in this range' }).waitFor();
   await tab.click('Edit');
-  await fillIn(tab, { Limit: '3 s', Duration: '90 s' });
+  await fillIn(tab, { Threshold: '3 s', Duration: '90 s' });
   await tab.sees('.backtest p', /^Would not have fired in the last 24 h. The highest value was 2.4 s/);
   await tab.click('Save');
   await tab.sees('.rule.open .words', /above 3 s for 90 s/);
@@ -205,7 +205,7 @@ test('a burst of this moment is in the backtest, and creating its rule fails no 
   tab.page.on('response', (response) => response.status() >= 400 && failed.push(response.url()));
   await server.pushTexts('burst', errors(9, 'sudden'));
   await openForm(tab);
-  await fillIn(tab, { Limit: '5', Name: 'Burst' });
+  await fillIn(tab, { Threshold: '5', Name: 'Burst' });
   await tab.sees('.backtest', /^Would have fired once.*up to 9/);
   await tab.click('Create alert');
   await tab.sees('.rule.open h2', /^Burst$/);
@@ -238,11 +238,11 @@ test('keys lead through the worst rules first, and mute one behind a proxy', asy
   t.after(() => proxy.close());
 
   const tab = await open(t, 'view=alerts&rule=ordered', proxy);
-  await tab.sees('.rule .verdict', /^Firing\nPending\nFailing\nQuiet\nRecording$/);
+  await tab.sees('.rule .verdict', /^Firing\nPending\nFailing\nOK\nRecording$/);
   await tab.sees('.rule h2', /^Loud\nWaiting\nBroken\nCalm\nshop:lines$/);
-  await tab.sees('.cause', /Fires at .* if it stays\.\nThe rule cannot run: .*SampleExtractionErr/);
+  await tab.sees('.cause', /Fires at .* if the condition holds\.\nEvaluation failed: .*SampleExtractionErr/);
   await tab.sees('.rule.open dd', /<a href="\/\/x">read<\/a>/);
-  await tab.sees('.rule.calm .now', /^4 limit 100$/m);
+  await tab.sees('.rule.calm .now', /^4 threshold 100$/m);
   await tab.sees('.because a', /Show all 4 lines/);
   await assertAccessible(tab);
 
@@ -262,7 +262,7 @@ test('keys lead through the worst rules first, and mute one behind a proxy', asy
 
   await proxy.close();
   await tab.sees('.rule .verdict', /^Firing\nPending\nFailing\nUnknown\nUnknown$/);
-  await tab.sees('h1', /^The states are those of/);
+  await tab.sees('h1', /^Alert states as of/);
 });
 
 test('editing YAML keeps the name, and a change by somebody else', async (t) => {
@@ -277,8 +277,8 @@ test('editing YAML keeps the name, and a change by somebody else', async (t) => 
   await assertAccessible(tab);
   /** @type {[yaml: string, refusal: RegExp][]} */
   const mistakes = [
-    [`name: other\n${text}`, /^Leave out the key “name”/],
-    [text.replace('> 2', '>'), /^The server says: .*Edited/],
+    [`name: other\n${text}`, /^Remove the key “name”/],
+    [text.replace('> 2', '>'), /^Server error: .*Edited/],
   ];
   for (const [yaml, refusal] of mistakes) {
     await area.fill(yaml);
@@ -289,14 +289,14 @@ test('editing YAML keeps the name, and a change by somebody else', async (t) => 
   await postGroup('edited', group(3));
   await area.fill(text.replace('> 2', '> 4'));
   await tab.click('Save');
-  await tab.sees('dialog .why', /^Somebody has changed/);
+  await tab.sees('dialog .why', /^Someone else changed/);
   assert.match(await stored(), /> 3/);
 
   await tab.press('Escape');
   await tab.click('Edit');
   await area.fill(text.replace('> 2', '> 4'));
   await tab.click('Save');
-  await tab.sees('.rule.open .now', /limit 4/);
+  await tab.sees('.rule.open .now', /threshold 4/);
   assert.match(await stored(), /name: 'a b'.*> 4/s);
 });
 
@@ -318,7 +318,7 @@ test('1,000 rules of files load few curves, and their dialog gives YAML', async 
     if (url.pathname.endsWith('/query_range')) asked.add(url.searchParams.get('query') ?? '');
   });
   await tab.page.goto(`${files.url}/ui/?view=alerts`);
-  await tab.sees('main .empty', /900 are left/);
+  await tab.sees('main .empty', /900 remaining/);
   await tab.sees('.banner.warn', /bad\.yaml.*gruops/);
   await tab.sees('.banner.warn', /receiver/);
   await tab.page.getByRole('img', { name: 'The condition was not met' }).nth(5).waitFor();
@@ -333,7 +333,7 @@ test('1,000 rules of files load few curves, and their dialog gives YAML', async 
   await openForm(tab);
   await tab.sees('.told', /^Nobody\. The server has no receiver/);
   await tab.page.getByLabel('Comparison').selectOption('below');
-  await fillIn(tab, { Limit: '1', Window: '10 min' });
+  await fillIn(tab, { Threshold: '1', Window: '10 min' });
   await tab.click('Copy YAML');
   await tab.sees('dialog footer', /^Copied/);
   const yaml = await tab.page.evaluate(() => navigator.clipboard.readText());
@@ -384,7 +384,7 @@ test('the first screen stays as it is without the API of rules', async (t) => {
   await Promise.all([tab.page.waitForResponse(/prometheus/), tab.overview(plain)]);
   assert.equal(await tab.page.locator('.alarms:not([hidden]), .banner:not([hidden])').count(), 0);
   await tab.press('!');
-  await tab.sees('main .empty', /switched off/);
+  await tab.sees('main .empty', /API is disabled/);
 });
 
 test('a backtest copes with too many series, and admits missing lines', async (t) => {
@@ -394,14 +394,14 @@ test('a backtest copes with too many series, and admits missing lines', async (t
   await small.pushTexts('login', users, Date.now() - 10 * MINUTE);
   const tab = await open(t, 'service_name=login&view=chart&chart.by=user&chart.top=1', small);
   await tab.click('Alert on this');
-  await fillIn(tab, { Limit: '3' });
+  await fillIn(tab, { Threshold: '3' });
   await tab.sees('.backtest', /^Would have fired once.*u7up to 4/);
 
   await tab.page.route(/query_range/, async (route) => {
     const answer = await (await route.fetch()).json();
     await route.fulfill({ json: { ...answer, warnings: ['a log is away'] } });
   });
-  await fillIn(tab, { Limit: '4' });
+  await fillIn(tab, { Threshold: '4' });
   await tab.sees('.backtest', /^No firing was found.*Lines may be missing.*a log is away/);
   await tab.page.unrouteAll({ behavior: 'ignoreErrors' });
 });

@@ -46,7 +46,7 @@ test('a metric tail adds new lines, and series keep their places', async (t) => 
   await push('shop', 'route=/a', 4, Date.now() + 2000);
   await seesRows(tab, ['/a 7', '/b 10', 'other 20'], undefined, SOON);
   await tab.page.unrouteAll({ behavior: 'ignoreErrors' });
-  await tab.sees('.graph', /still filling/);
+  await tab.sees('.graph', /in progress/);
   await leadsTo(tab, () => tab.page.getByRole('link', { name: '/a' }).click(), 7);
   await seesRows(tab, ['/c 20', '/b 10', 'other 7']);
 });
@@ -69,7 +69,7 @@ test('late lines and percentiles are counted again', async (t) => {
 test('a typed query is live, and its tail ends with the view', async (t) => {
   const tab = await Tab.create(browser, t);
   await tab.page.goto(`${server.url}/ui/?q=${encodeURIComponent('sum(count_over_time({app="typed"}[10m]))')}`);
-  await tab.sees('.empty', /no values/);
+  await tab.sees('.empty', /no data/);
   await push('typed', 'a line', 6);
   await seesRows(tab, ['value 6'], undefined, SOON);
   await eventually(async () => assert.match(await server.tails(), /typed/));
@@ -91,7 +91,7 @@ test('different values are estimated only if their count does not fit', async (t
   await seesRows(tab, ['all 7'], '.whole');
   await tab.page.goto(`${url}&chart.of=user`);
   await eventually(async () => assert.match((await legend(tab, '.whole'))[0], /^all ≈ (5,9|6,0)\d\d$/));
-  await tab.page.getByText(/^different values in .*, estimated$/).waitFor();
+  await tab.page.getByText(/^unique values in .*, estimated$/).waitFor();
 });
 
 test('without WebSockets a chart polls, and after an outage it catches up', async (t) => {
@@ -101,7 +101,7 @@ test('without WebSockets a chart polls, and after an outage it catches up', asyn
   await push('polled', 'level=warn', 2, Date.now() - 5000);
   const tab = await Tab.create(browser, t);
   await tab.page.goto(`${proxy.url}/ui/?q=app=polled&view=chart`);
-  await tab.sees('.state', /Live through polling: the proxy does not pass WebSockets/);
+  await tab.sees('.state', /Live \(polling\): the proxy does not forward WebSockets/);
   await push('polled', 'level=warn', 3);
   await seesRows(tab, ['warn 5'], undefined, SOON);
 
@@ -225,5 +225,5 @@ test('durations in text are charted and filtered, and their absence is told', as
   await tab.page.goto(`${median}&chart.of=detected_duration&q=app=texts detected_duration>500ms`);
   await seesRows(tab, ['all 2 s 1'], '.whole, .final');
   await tab.page.goto(`${median}&q=app=wordy`);
-  await tab.sees('.empty', /no duration, size or other measure/);
+  await tab.sees('.empty', /no duration, size or other numeric field/);
 });

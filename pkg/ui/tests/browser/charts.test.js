@@ -111,7 +111,7 @@ test('a question replaces the filter of the one before it, and keeps the others'
   const filters = () => new URL(tab.page.url()).searchParams.get('q');
 
   await clickLink(tab, '5xx by route')();
-  await tab.sees('.counts', /counted10 linesleft out \(no route\)15 lines/);
+  await tab.sees('.counts', /counted10 linesskipped \(no route\)15 lines/);
   await clickLink(tab, '5xx by URL')();
   await seesRows(tab, ['/pay/<_> 15']);
   assert.equal(filters(), 'app=both status>=500');
@@ -150,12 +150,12 @@ test('two clicks chart p95 by route, and lines without a number or a route are c
   const tab = await open(t, { q: 'app=api' });
   await clickLink(tab, 'Chart')();
   await clickLink(tab, 'p95 of duration_ms by route')();
-  await choose(tab, 'How many series', '3');
+  await choose(tab, 'Series limit', '3');
 
   const rows = ['/checkout 1.57 s 600', '/cart 100 ms 600', '/item/2 12 ms 200', 'other 11 ms 400'];
   await seesRows(tab, rows, '.whole, .final');
   await tab.sees('.grid', /^00\.5 s1 s1\.5 s2 s$/);
-  await tab.sees('.counts', /left out \(no duration_ms\)18 linesleft out \(no route\)4 lines/);
+  await tab.sees('.counts', /skipped \(no duration_ms\)18 linesskipped \(no route\)4 lines/);
   await leadsTo(tab, clickLink(tab, '/checkout'), 600);
   await leadsTo(tab, clickLink(tab, 'other'), 400);
   await leadsTo(tab, clickLink(tab, '18 lines'), 18);
@@ -183,14 +183,14 @@ test('the sentence shows every measure', async (t) => {
     'lines per second': ['1.02/s', '1/s'],
   };
   for (const [measure, [checkout, cart]] of Object.entries(values)) {
-    await choose(tab, 'What to show', measure);
+    await choose(tab, 'Aggregation', measure);
     await tab.sees('h1', new RegExp(`^Show ${measure} `));
     await seesRows(tab, [`/checkout ${checkout}`, `/cart ${cart}`], '.whole');
   }
 
-  await choose(tab, 'What to show', 'different values');
+  await choose(tab, 'Aggregation', 'unique count');
   await tab.sees('.empty', /Choose a field/);
-  await choose(tab, 'Of which field', 'user');
+  await choose(tab, 'Field to aggregate', 'user');
   await seesRows(tab, ['/checkout 7 600', '/cart 1 600'], '.whole, .final');
   await choose(tab, 'Split by', 'nothing');
   await seesRows(tab, ['all 7 1,200'], '.whole, .final');
@@ -203,16 +203,16 @@ test('values give their units, and odd names and negative numbers stay whole', a
   await leadsTo(tab, clickLink(tab, '=cmd|a,b*'), 2);
   assert.equal(await tab.page.locator('.graph .dots').count(), 2);
 
-  await choose(tab, 'Of which field', 'size');
+  await choose(tab, 'Field to aggregate', 'size');
   await seesRows(tab, ['=cmd|a,b* 1.5 MB', 'mail 300 B'], '.whole');
-  await choose(tab, 'Of which field', 'amount');
+  await choose(tab, 'Field to aggregate', 'amount');
   await seesRows(tab, ['mail 2.5', '=cmd|a,b* -15'], '.whole');
 
   const points = await savedRows(tab, 'CSV');
   assert.equal(points.length, 121);
   assert.equal(points[0], `from,to,mail,"'=cmd|a,b*",complete`);
   assert.equal(points[3], `${iso(FROM + 10_000)},${iso(FROM + 15_000)},,-15,true`);
-  assert.deepEqual(await savedRows(tab, 'This table as CSV'), [
+  assert.deepEqual(await savedRows(tab, 'Download table as CSV'), [
     'queue,whole range,max,lines,complete',
     'mail,2.5,2.5,1,true',
     `"'=cmd|a,b*",-15,-15,2,true`,
@@ -231,7 +231,7 @@ test('the fields of a written parser are charted, and its LogQL draws the same',
   const tab = await open(t, { q, view: 'chart' });
   await clickLink(tab, 'p95 of request_time by URL')();
   await tab.sees('.legend tbody', /250 ms/);
-  await choose(tab, 'What to show', 'number of lines');
+  await choose(tab, 'Aggregation', 'line count');
   await choose(tab, 'Split by', 'client');
   await eventually(async () => assert.equal((await legend(tab)).at(-1), 'other 318'));
   await leadsTo(tab, clickLink(tab, 'other'), 318);
@@ -263,7 +263,7 @@ test('a typed metric query is drawn, and its points lead to the lines of their w
   await tab.sees('.view .counts dd', / of 686$/m);
 
   await tab.enter('/', 'sum(rate({app="api"}[1m]) by');
-  await tab.sees('.why', /The server says.*parse error/);
+  await tab.sees('.why', /Server error.*parse error/);
 
   const slowest = 'max_over_time({app="api"} | json | unwrap duration_ms | __error__="" [10s] offset 2s) by (app)';
   const linked = await open(t, { q: slowest, from: iso(FROM + 60_000) });

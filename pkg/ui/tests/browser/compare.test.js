@@ -21,12 +21,12 @@ const incident = { from: end - 8 * MINUTE, to: end - 4 * MINUTE };
 
 /** @type {Record<Cause, RegExp>} */
 const HEADLINES = {
-  version: /^Most of all version=4\.19\.0: in \d\d % of the lines here, and in none of the rest of the range$/,
-  pod: /^Most of all pod=checkout-9: /,
-  message: /^Most of all the new message card pool is full, … waiting: \d+ lines here, and none in /,
-  route: /^Most of all route=\/checkout and duration_ms>=\d+: /,
-  url: /^Most of all .*\/offers/,
-  none: /^No field or message stands out\. There are 150 lines a minute here, and 150 in /,
+  version: /^Biggest change: version=4\.19\.0: in \d\d % of the lines here, and in none of the rest of the range$/,
+  pod: /^Biggest change: pod=checkout-9: /,
+  message: /^Biggest change: the new pattern card pool is full, … waiting: \d+ lines here, and none in /,
+  route: /^Biggest change: route=\/checkout and duration_ms>=\d+: /,
+  url: /^Biggest change: .*\/offers/,
+  none: /^No field or pattern stands out\. There are 150 lines a minute here, and 150 in /,
 };
 const CAUSES = /** @type {Cause[]} */ (Object.keys(HEADLINES));
 const lines = new Map();
@@ -73,8 +73,8 @@ const isTooWide = (tab) => tab.page.evaluate(() => document.documentElement.scro
 test('the headline says what fell or ended', async (t) => {
   const tab = await Tab.create(browser, t);
   for (const [tenant, period, headline] of /** @type {const} */ ([
-    ['ended', Infinity, /^Most of all, the lines with outcome=timeout are gone: in none of /],
-    ['fell', 100, /^Most of all, fewer lines have outcome=timeout: in 1(\.0)? % of /],
+    ['ended', Infinity, /^Biggest change: the lines with outcome=timeout are gone: in none of /],
+    ['fell', 100, /^Biggest change: fewer lines have outcome=timeout: in 1(\.0)? % of /],
   ])) {
     /** @type {Value[]} */
     const values = Array.from({ length: 3000 }, (_, n) => {
@@ -166,10 +166,10 @@ test('only this and not this narrow the comparison', async (t) => {
   const tab = await Tab.create(browser, t);
   const deployed = during('version', '4.19.0').length;
   await openComparison(tab, 'version');
-  await tab.page.locator('tr.chosen').getByRole('button', { name: 'not this' }).click();
+  await tab.page.locator('tr.chosen').getByRole('button', { name: 'exclude' }).click();
   await tab.sees('.status', new RegExp(`here${600 - deployed} lines`));
   await tab.page.goBack();
-  await tab.page.locator('tr.chosen', { hasText: '4.19.0' }).getByRole('button', { name: 'only this' }).click();
+  await tab.page.locator('tr.chosen', { hasText: '4.19.0' }).getByRole('button', { name: 'include' }).click();
   await tab.sees('.headline', /^Nothing to compare with\. There are no lines in the rest of the range$/);
   await tab.page.getByRole('link', { name: `Show these ${deployed} lines` }).click();
   await hasLines(tab, deployed);
@@ -180,7 +180,7 @@ test('another baseline stays in the link', async (t) => {
   await openComparison(tab, 'version');
   await tab.sees('.headline', HEADLINES.version);
   await tab.click('the rest of the range');
-  await tab.page.getByRole('menuitem', { name: 'the equally long time before' }).click();
+  await tab.page.getByRole('menuitem', { name: 'the previous period' }).click();
   await tab.page.reload();
   await tab.sees('.status', /^Comparing 4 min with 4 minhere600 linesbefore600 lines/);
   await openComparison(tab, 'version', { 'compare.with': 'week' });
@@ -193,7 +193,7 @@ test('young logs are compared from their first line, and the page says so', asyn
   const tab = await Tab.create(browser, t);
   await openComparison(tab, 'none', { from: end - 60 * MINUTE });
   await tab.sees('.headline', HEADLINES.none);
-  await tab.sees('.comparison .banner', /^These logs begin at .*, so the time before is left out\.$/);
+  await tab.sees('.comparison .banner', /^These logs begin at .*, so earlier times are excluded\.$/);
 });
 
 test('routes with names are one row, which leads to its lines', async (t) => {
@@ -209,8 +209,8 @@ test('routes with names are one row, which leads to its lines', async (t) => {
 
   const tab = await Tab.create(browser, t);
   await openComparison(tab, 'carts');
-  await tab.sees('.headline', /^Most of all URL=\/users\/…\/cart and level=error: /);
-  await tab.page.locator('tr.chosen').getByRole('button', { name: 'not this' }).click();
+  await tab.sees('.headline', /^Biggest change: URL=\/users\/…\/cart and level=error: /);
+  await tab.page.locator('tr.chosen').getByRole('button', { name: 'exclude' }).click();
   await tab.sees('.status', /here180 lines/);
   await openComparison(tab, 'carts');
   await tab.page.locator('tr.chosen a').click();
@@ -251,7 +251,7 @@ test('patterns count the whole range, and mark what is new', async (t) => {
   await tab.sees('.headline', /^1 is new: not among the 1,500 lines of the 10 min before/);
   await assertAccessible(tab);
 
-  await tab.click('New ones first');
+  await tab.click('New patterns first');
   const first = new Date(waiting[0].ms).toISOString().slice(11, 19);
   await tab.sees(
     'tbody tr',
@@ -272,7 +272,7 @@ test('patterns count the whole range, and mark what is new', async (t) => {
   await open(tab, { tenant: 'message', view: 'patterns', from: incident.to, to: end });
   await tab.sees('h1', /^2 patterns in 600 lines$/);
   await open(tab, { tenant: 'message', view: 'patterns', ...range });
-  await tab.sees('.headline', /^There are no such lines in the 20 min before, so no pattern is marked as new/);
+  await tab.sees('.headline', /^There are no matching lines in the 20 min before, so no pattern is marked as new/);
   await open(tab, { tenant: 'message', view: 'patterns', q: 'nowhere', ...range });
   await tab.sees('h1', /^No lines$/);
 });
@@ -327,7 +327,7 @@ test('on a phone, a tap chooses a row and shows its filters', async (t) => {
   await tab.sees('.evidence h2', /like payment … refused/);
   assert.equal(await isTooWide(tab), false);
   await assertAccessible(tab);
-  await row.getByRole('button', { name: 'only this' }).tap();
+  await row.getByRole('button', { name: 'include' }).tap();
   await tab.sees('.state', /^Comparing 4 min/);
   await tab.page.getByRole('link', { name: 'Patterns' }).tap();
   await tab.sees('h1', /^1 pattern in /);

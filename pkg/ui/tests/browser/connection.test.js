@@ -60,11 +60,11 @@ test('the page works below a prefix, and keeps its lines while signed out', asyn
   await eventually(() => assert.equal(proxy.sockets.size, 1));
   proxy.fault = 'signed-out';
   proxy.cut();
-  await tab.sees('.status', /^You are signed out\. The lines here stay.*Sign in/);
+  await tab.sees('.status', /^You are signed out\. Loaded lines are kept.*Sign in/);
   await server.pushNumbered('a', 10, 351);
   assertSequence(numbersIn(await tab.text('.log')), 0, 10);
   proxy.fault = 'none';
-  await tab.sees('.state', /^Back\. The 341 lines of the meantime are here/);
+  await tab.sees('.state', /^Reconnected\. Caught up on 341 lines/);
   await hasAll(tab, 351);
 });
 
@@ -72,7 +72,7 @@ test('without WebSockets the page polls, says so, and finds late lines', async (
   const { server, proxy, tab } = await setUp(t);
   proxy.fault = 'no-upgrade';
   await tab.follow(proxy, '');
-  await tab.sees('.state', /^Live through polling every 2 s: the proxy does not pass WebSockets/);
+  await tab.sees('.state', /^Live \(polling\) every 2 s: the proxy does not forward WebSockets/);
   const late = Date.now();
   await sleep(5);
   await server.pushNumbered('a', 11, 50);
@@ -101,7 +101,7 @@ test('a slow link is shown as behind, and a jump to now keeps the count', async 
   await tab.follow(proxy, '');
   proxy.bandwidth = 500_000;
   await server.pushNumbered('a', 10, 60_000);
-  await tab.sees('.state', /^\d+ s behind [\d,]+ lines to come; none is lost/);
+  await tab.sees('.state', /^\d+ s behind [\d,]+ lines pending; none lost/);
   await tab.click('Jump to now');
   await tab.sees('.log', /n=59999 /);
   await tab.sees('.status', /^Live.* of 60,000/);
@@ -113,9 +113,9 @@ test('missing lines and silent nodes are shown, also after clearing', async (t) 
   await eventually(() => assert.equal(proxy.sockets.size, 1));
   const dropped = { timestamp: nanos(Date.now()), labels: { dropped_lines: '1310', reason: 'log_trimmed' } };
   proxy.inject({ streams: [], dropped_entries: [dropped], notices: [{ type: 'away', what: 'log' }] });
-  await tab.sees('.banner', /One log node does not answer/);
+  await tab.sees('.banner', /One ingester is unreachable/);
   proxy.inject({ streams: [], notices: [{ type: 'away', what: 'log', member: 'ingester-2' }] });
-  await tab.sees('.banner', /ingester-2 does not answer/);
+  await tab.sees('.banner', /ingester-2 is unreachable/);
   await tab.sees('.counts', /missing1,310/);
   await tab.press('C');
   await tab.sees('.seam', /Cleared/);
@@ -128,14 +128,14 @@ test('the limits of a tenant are named or worked around', async (t) => {
   await hasAll(await tab.follow(server, ''), 10);
   const second = await Tab.create(browser, t);
   await second.page.goto(tab.page.url());
-  await second.sees('.state', /^1 live view is open, the limit of this tenant/);
+  await second.sees('.state', /^1 live tail is open, the tenant limit/);
   await tab.press('S');
   await second.sees('.state', /^Live/);
 });
 
 for (const [config, state] of /** @type {const} */ ([
-  [{}, /^Live (?!through)/],
-  [{ auth_enabled: true }, /cannot name the tenant/],
+  [{}, /^Live (?!\(polling)/],
+  [{ auth_enabled: true }, /cannot set the tenant/],
 ])) {
   test(`a tenant can be chosen with ${JSON.stringify(config)}`, async (t) => {
     const { server, tab } = await setUp(t, { config });
@@ -166,7 +166,7 @@ for (const [button, next] of [
     release();
     await eventually(async () => assert.match((await tab.visibleRows()).at(-1)?.text ?? '', /n=199 /));
     await server.pushNumbered('a', 200, 205);
-    await tab.sees('.state', button === 'Pause' ? /^Paused 5 new lines wait/ : /^Stopped/);
+    await tab.sees('.state', button === 'Pause' ? /^Paused 5 new lines waiting/ : /^Stopped/);
     assert.doesNotMatch(await tab.text('.log'), /n=200 /);
     await tab.click(next);
     await hasAll(tab, 205);
@@ -201,7 +201,7 @@ test('parts that fail to load during an outage come within seconds of its end', 
   await tab.follow(proxy, 'app=a');
   await tab.page.route('**/time-range.js', (route) => route.abort(), { times: 1 });
   await tab.click(/Last 1 h/);
-  await tab.sees('dialog', /could not be loaded/);
+  await tab.sees('dialog', /failed to load/);
   await tab.press('Escape');
   await tab.click(/Last 1 h/);
   await tab.sees('dialog', /Zoom out/);
@@ -209,9 +209,9 @@ test('parts that fail to load during an outage come within seconds of its end', 
 
   proxy.fault = 'down';
   await tab.page.getByRole('link', { name: 'Chart', exact: true }).click();
-  await tab.sees('.empty', /could not be loaded/);
+  await tab.sees('.empty', /failed to load/);
   await sleep(2500);
-  assert.match(await tab.text('.empty'), /keeps trying/);
+  assert.match(await tab.text('.empty'), /Retrying/);
   proxy.fault = 'none';
   await tab.sees('.legend tbody', /10/, 25_000);
 });

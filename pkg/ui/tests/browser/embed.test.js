@@ -116,7 +116,7 @@ test('a sign-in holds in consoles of the same site, and other sites are told why
   await inside.getByText('live for ada').waitFor();
 
   await frame(t, OTHER_SITE, source, tab);
-  await inside.getByText('A frame within another site cannot sign in').waitFor();
+  await inside.getByText('Sign-in does not work in a cross-site frame').waitFor();
   assert.equal(await inside.getByText('only for ada').count(), 0);
   const [own] = await Promise.all([tab.page.waitForEvent('popup'), inside.getByText('open it in its own tab').click()]);
   await own.getByText('only for ada').waitFor();

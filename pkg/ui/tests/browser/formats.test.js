@@ -142,14 +142,14 @@ for (const fault of /** @type {const} */ (['no-detect', 'old-member'])) {
     t.after(() => proxy.close());
     proxy.fault = fault;
     const tab = await (await Tab.create(browser, t)).overview(proxy);
-    await tab.sees('.shapes', /^Where they are.*3paynewest: charge.*cannot group lines/s);
+    await tab.sees('.shapes', /^Top error sources.*3paynewest: charge.*cannot detect patterns/s);
     await tab.page.locator('.shapes li a').first().click();
     await tab.shows(3);
     await tab.press('x');
-    await tab.sees('.state', /cannot group lines/);
+    await tab.sees('.state', /cannot detect patterns/);
 
     await tab.follow(proxy, 'status=200');
-    await tab.sees('.banner', /cannot read the fields of access logs/);
+    await tab.sees('.banner', /cannot parse access log fields/);
     await tab.sees('.counts dd', / of 400$/m);
   });
 }

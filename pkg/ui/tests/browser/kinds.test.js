@@ -66,7 +66,7 @@ test('a long range has totals, which stay while the server is away', async (t) =
   await server.stop();
   t.after(() => server.restart());
   await tab.click('All services');
-  await tab.sees('.banner', /does not answer.* The figures are of/);
+  await tab.sees('.banner', /is unreachable.* Showing data as of/);
   await tab.sees('.services .number', totals);
 });
 
@@ -86,12 +86,12 @@ test('lines and charts follow a query with the stage new', async (t) => {
 
 test('one click makes the rule for new errors, once', async (t) => {
   const tab = await (await Tab.create(browser, t)).overview(server);
-  await tab.click('Tell me of new errors');
+  await tab.click('Alert on new errors');
   await tab.sees('dialog', /is saved.*No receiver/);
   await assertAccessible(tab);
   await tab.press('Escape');
-  await tab.click('Tell me of new errors');
-  await tab.sees('dialog', /exists already.*\| new 7d/);
+  await tab.click('Alert on new errors');
+  await tab.sees('dialog', /already exists.*\| new 7d/);
 
   await tab.page.getByRole('link', { name: 'Open the rule' }).click();
   await server.pushTexts('shop', ['ERROR nobody expected this']);

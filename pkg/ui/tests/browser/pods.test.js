@@ -106,7 +106,7 @@ test('ticked nodes give exactly their lines', async (t) => {
   const tab = await openTree(t);
   /** @param {string} words */
   const tick = async (words) => {
-    await tab.page.getByLabel('Narrow the tree').fill(words);
+    await tab.page.getByLabel('Filter the tree').fill(words);
     await tab.press('ArrowDown', 'Space');
   };
   await tick('shop db-0');
@@ -130,9 +130,9 @@ test('ticked nodes give exactly their lines', async (t) => {
 
 test('on a phone, a count of errors leads to as many lines', async (t) => {
   const tab = await openTree(t, PHONE);
-  await tab.page.getByLabel('Narrow the tree').fill('xx');
+  await tab.page.getByLabel('Filter the tree').fill('xx');
   assert.equal(await tab.page.getByRole('treeitem').count(), 1551);
-  await tab.page.getByLabel('Narrow the tree').fill('proxy');
+  await tab.page.getByLabel('Filter the tree').fill('proxy');
   assert(await tab.page.locator('.tree').evaluate((tree) => tree.scrollWidth <= tree.clientWidth));
   await assertAccessible(tab);
   await tab.page.locator('.tree .bad').first().click();
@@ -149,7 +149,7 @@ test('the tree counts with the filters that following keeps', async (t) => {
     'bulk, namespace, 0 errors, 0 lines',
     'edge, namespace, 0 errors, 1 line',
   ]);
-  await tab.page.getByLabel('Narrow the tree').fill('edge');
+  await tab.page.getByLabel('Filter the tree').fill('edge');
   await tab.press('Enter');
   await tab.shows(1);
 });

@@ -120,7 +120,7 @@ test('the largest values are those of the whole range, and lead to their lines',
   const tab = await open(await Tab.create(browser, t), 'app=api&lines.columns=took');
   await tab.click('took');
   await tab.page.getByRole('menuitem', { name: 'Largest first' }).click();
-  await tab.sees('dialog .hint', /30 largest values of all its lines/);
+  await tab.sees('dialog .hint', /30 largest values of all lines/);
   assert.equal(await tab.text('.ranking b'), Array.from({ length: 30 }, (_, n) => 2500 - n).join('\n'));
   await tab.page.locator('.ranking button').first().click();
   await tab.sees('.line[aria-current] .cells', /^2500 $/);
@@ -165,7 +165,7 @@ test('a search of all logs finds text in attributes, and says where it searched'
   await tab.shows(2);
   await tab.sees('.log .text', /^email send failed: SMTP 421.*\nupstream said smtp 421$/);
   await tab.click(/^text and \d+ attributes$/);
-  await tab.sees('dialog', /exception_message.*attributes of the sender.*are not searched/);
+  await tab.sees('dialog', /exception_message.*resource attributes.*are not searched/);
   await assertAccessible(tab);
 
   await tab.follow(server, 'service_name=mailer -"try later"');
@@ -185,25 +185,25 @@ test('among many lines, a filter reads attributes only if one has its text', asy
   await tab.click('text only');
   await tab.sees('dialog', /no line had the text in these attributes:exception_message/);
   await tab.click('Search all attributes');
-  await tab.sees('dialog', /No other attribute of this range has the text/);
+  await tab.sees('dialog', /No other attribute contains the text in this range/);
 });
 
 test('an empty result searches the attributes that the sample lacks', async (t) => {
   const tab = await (await Tab.create(browser, t)).follow(server, 'umbrella');
   await tab.sees('.log .text', /^job done customer="Umbrella Corp"$/);
   await tab.follow(server, 'nowhere');
-  await tab.sees('.empty', /No other attribute of this range has the text/);
+  await tab.sees('.empty', /No other attribute contains the text in this range/);
 });
 
 for (const [name, options] of Object.entries({ desktop: {}, phone: PHONE })) {
   test(`on a ${name}, the opened line is grouped, and keeps the lines of its trace`, async (t) => {
     const tab = await (await Tab.create(browser, t, options)).follow(server, 'service_name=mailer');
     await tab.press('Enter');
-    await tab.sees('.entry h2', /^Exception\nTrace\nThis line\nIts sender$/);
+    await tab.sees('.entry h2', /^Exception\nTrace\nFields\nLabels$/);
     assert.equal(await tab.page.locator('.stack td').innerText(), STACK);
     await tab.sees('.stack .rest', /^ {2}File "\/usr\/lib.*\n {4}raise SMTPDataError\(code, resp\)$/);
     await tab.sees('.group:last-child th', /^service_name\nhost_name\nservice_version$/m);
-    await tab.click(/^\d more, of host/);
+    await tab.click(/^\d more \(host/);
     await tab.sees('.fields tr:focus', /^process_runtime_namecpython/);
 
     const cutNames = await tab.page
@@ -248,7 +248,7 @@ test('a trace ID leads to the trace viewer, and its value is escaped', async (t)
   assert.match((await link.getAttribute('href')) ?? '', /\/trace\/a%2Fb%3Fc%26d\?/);
   await tab.follow(server, 'app=relay');
   await tab.press('R');
-  await tab.sees('.state', /no trace id/);
+  await tab.sees('.state', /no trace ID/);
 });
 
 test('streams without a service are named by what differs', async (t) => {
@@ -313,11 +313,11 @@ test('newest first follows at the top, pauses, pages and keeps its keys', async 
   await eventually(async () => assert((await visibleNumbers(tab))[0] < 1505));
   const paused = await tab.visibleRows();
   await server.pushNumbered('turned', 1510, 1515);
-  await tab.sees('.state', /5 new lines wait/);
+  await tab.sees('.state', /5 new lines waiting/);
   assert.deepEqual(await tab.visibleRows(), paused);
   await tab.page.mouse.wheel(0, -2000);
   await startsWith(1514);
-  await tab.sees('.log li', /n=1510 .*\nYou paused here. 5 lines came meanwhile\n.*n=1509 /);
+  await tab.sees('.log li', /n=1510 .*\nYou paused here. 5 lines arrived since\n.*n=1509 /);
 
   await tab.press('j', 'j', 'j');
   await tab.sees('.line[aria-current]', /n=1512 /);

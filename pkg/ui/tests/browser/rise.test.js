@@ -40,7 +40,7 @@ test('a burst over a steady base keeps its times, and is over', async (t) => {
 
   const tab = await Tab.create(browser, t);
   const sentence = new RegExp(
-    `rise from (\\d+ \\w+ )?${clock(start)} to .*${clock(start + 2 * MINUTE)} is over; it began in pay$`,
+    `spike from (\\d+ \\w+ )?${clock(start)} to .*${clock(start + 2 * MINUTE)} is over; it started in pay$`,
   );
   await tab.page.goto(`${server.url}/ui/?tenant=burst`);
   await tab.sees('.trend p.since', sentence);
@@ -53,7 +53,7 @@ test('a burst over a steady base keeps its times, and is over', async (t) => {
     await tab.sees('.trend p.since', sentence);
   }
   await tab.page.goto(`${server.url}/ui/?tenant=burst&to=${start + MINUTE}`);
-  await tab.sees('.trend .bad', new RegExp(`^a rise since .*${clock(start)}$`));
+  await tab.sees('.trend .bad', new RegExp(`^spike since .*${clock(start)}$`));
 });
 
 test('errors that are as old as the logs are no rise', async (t) => {
@@ -62,7 +62,7 @@ test('errors that are as old as the logs are no rise', async (t) => {
   await pushEvery('api', { ...all, every: 1000 }, 'ERROR call failed', 'young');
   const tab = await Tab.create(browser, t);
   await tab.page.goto(`${server.url}/ui/?tenant=young`);
-  await tab.sees('.trend p.since', /^the last at /);
+  await tab.sees('.trend p.since', /^last seen at /);
 });
 
 test('a rise names its cause, and leads to the comparison', async (t) => {
@@ -70,15 +70,12 @@ test('a rise names its cause, and leads to the comparison', async (t) => {
   await pushIncident(server, 'version', { from: from - 20 * MINUTE, to: Date.now() }, { from, to: Infinity });
   const tab = await Tab.create(browser, t);
   await tab.page.goto(`${server.url}/ui/?tenant=version`);
-  await tab.sees('.trend p.since', new RegExp(`^a rise since .*${clock(from).slice(0, 7)}\\d, first in checkout$`));
+  await tab.sees('.trend p.since', new RegExp(`^spike since .*${clock(from).slice(0, 7)}\\d, first in checkout$`));
   await tab.sees('.failing-now', /^Errors now: checkout \d+\/min/);
-  await tab.sees(
-    '.explanation',
-    /^What is different: version=4\.19\.0, in \d\d % of the lines around the rise and none /,
-  );
+  await tab.sees('.explanation', /^What changed: version=4\.19\.0, in \d\d % of the lines around the spike and none /);
   await assertAccessible(tab);
   await tab.page.getByRole('link', { name: 'Compare' }).click();
-  await tab.sees('.headline', /^Most of all version=4\.19\.0/);
+  await tab.sees('.headline', /^Biggest change: version=4\.19\.0/);
 });
 
 test('a rise that began within a second names all its services, and its comparison has the cause', async (t) => {
@@ -93,7 +90,7 @@ test('a rise that began within a second names all its services, and its comparis
 
   const tab = await Tab.create(browser, t);
   await tab.page.goto(`${server.url}/ui/?tenant=tie`);
-  await tab.sees('.trend p.since', new RegExp(`^a rise since .*${clock(start)}, first in db and nginx together$`));
+  await tab.sees('.trend p.since', new RegExp(`^spike since .*${clock(start)}, first in db and nginx together$`));
   assert.match((await tab.page.locator('p.since a').getAttribute('href')) ?? '', /=db(,|%2C)nginx&/);
   await tab.page.locator('.explanation a').click();
   await tab.sees('.halves tr', /^new config reloaded/m);
@@ -115,20 +112,20 @@ test('logs that stop are no recovery', async (t) => {
   ]) {
     const silence = `${senders}since about .*${clock(before.to)}`;
     await tab.page.goto(`${server.url}/ui/?tenant=${tenant}`);
-    await tab.sees('.trend p.since', new RegExp(`^a rise from .*, and no lines ${silence}; it began in pay$`));
+    await tab.sees('.trend p.since', new RegExp(`^spike from .*, and no lines ${silence}; it started in pay$`));
     await tab.sees('.failing-now', new RegExp(`^No lines have arrived ${silence}$`));
   }
 
   // The baseline ends with the logs, so their steady lines have not grown.
   await tab.page.goto(`${server.url}/ui/?tenant=all`);
   await tab.page.locator('.explanation a').click();
-  await tab.sees('.halves p', /^About the same: 1 other message/m);
+  await tab.sees('.halves p', /^About the same: 1 other pattern/m);
   assert.equal(Date.parse(new URL(tab.page.url()).searchParams.get('to') ?? ''), before.to);
 
   // With bars of a minute, it is too early to call the rise over.
   await tab.page.goto(`${server.url}/ui/?tenant=none&since=1h`);
   await tab.sees('.failing-now', /^No errors now$/);
-  await tab.sees('.trend p.since', /^a rise from .* (had its last error at .*|is over); it began in pay$/);
+  await tab.sees('.trend p.since', /^spike from .*(, last error at .*| is over); it started in pay$/);
 });
 
 test('groups count all errors, not the newest, and tell their first times', async (t) => {
@@ -144,7 +141,7 @@ test('groups count all errors, not the newest, and tell their first times', asyn
   await tab.page.goto(`${server.url}/ui/?tenant=many`);
   await tab.sees('.shapes li', new RegExp(`^1,500disknewdisk is fullfrom .*${clock(start)}\n400apinewcart failed`));
   await tab.sees('.shapes li', /^1dbnewFATALout of memory/m);
-  await tab.sees('.shapes h2', /^What they say$/);
+  await tab.sees('.shapes h2', /^Top errors$/);
   await tab.page.getByRole('link', { name: 'and 450 other errors' }).click();
   await tab.sees('h1', /^7 patterns in 3,001 lines$/);
 });

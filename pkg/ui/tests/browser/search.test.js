@@ -218,7 +218,7 @@ test('habits work, or get the filter that they mean', async (t) => {
   await lists(tab, 'Find “card timeout” in the lines|as one phrase', 'Lines with each word, anywhere|42 lines');
   await type(tab, 'app=worker OR timeout');
   await tab.press('Enter');
-  await tab.sees('.suggest .why', /^OR joins texts/);
+  await tab.sees('.suggest .why', /^OR combines search terms/);
   await assertAccessible(tab);
   await hasFilter(tab, '');
   await type(tab, 'app=worker OR status>=500');
@@ -320,10 +320,10 @@ test('the LogQL dialog completes functions, stages and groups', async (t) => {
   await tab.click('LogQL');
   await tab.page.locator('textarea:focus').waitFor();
   await type(tab, 'sum(count_o');
-  await lists(tab, 'Functions', 'count_over_time|number of lines');
+  await lists(tab, 'Functions', 'count_over_time|line count');
   await tab.press('Tab');
   await tab.page.keyboard.type('{app="worker"} | logf');
-  await lists(tab, 'Stages', 'logfmt|fields of name=value');
+  await lists(tab, 'Stages', 'logfmt|parse name=value fields');
   await tab.press('Tab');
   await tab.page.keyboard.type(' [5m])) by (');
   await lists(tab, 'msg|text|293', 'queue|text|293', 'took|duration|293');

@@ -178,7 +178,7 @@ describe('sessions', { concurrency: true }, () => {
     await tab.sees('.counts', /time left(4:5|5:0)/);
     assert.equal(await tab.text('.ending:not([hidden])'), '');
     await change(open, 'extend', { session_id: id, timeout_seconds: 1 });
-    await tab.sees('.state', /^Ended\. Its time ran out\.$/);
+    await tab.sees('.state', /^Ended\. It timed out\.$/);
 
     await tab.page.getByLabel('All sessions').tap();
     await tab.page.getByLabel('Show ended').check();
@@ -192,7 +192,7 @@ describe('sessions', { concurrency: true }, () => {
     await guarded.push('shop', [[nanos(Date.now()), 'paid']], 'shop');
     const bob = await visit(t, `${proxy.url}/ui/?session=${id}`);
     await signIn(bob, tokens.reader);
-    await bob.sees('.gate', /may not see sessions/);
+    await bob.sees('.gate', /cannot view sessions/);
     await bob.page.getByText('Go to the overview').click();
     await bob.sees('.services', /shop/);
     assert.equal(await bob.page.getByRole('link', { name: 'Sessions' }).count(), 0);

@@ -199,7 +199,7 @@ test('somebody without a role learns why, and can choose another account or a to
   const tab = await open(t, link);
 
   await signIn(tab, 'nobody');
-  await tab.sees('.provider .why', /^The provider has not signed you in: No <b>entry\.$/);
+  await tab.sees('.provider .why', /^The identity provider did not sign you in: No <b>entry\.$/);
 
   await signIn(tab, 'eve');
   await tab.sees('.provider .why', /^No role for eve\.s: the claim groups is \["\/sales"\], and no rule/);
@@ -229,12 +229,12 @@ test('the code of one attempt signs no other browser in', async (t) => {
   const stolen = new URL((await returned).url());
 
   const thief = await open(t, stolen.href);
-  await thief.sees('.provider .why', /begun in another tab/);
+  await thief.sees('.provider .why', /started in another tab/);
 
   await thief.click(/^Sign in with/);
   await thief.page.getByLabel('Account').waitFor();
   await thief.page.goto(stolen.href);
-  await thief.sees('.provider .why', /begun in another tab/);
+  await thief.sees('.provider .why', /started in another tab/);
 
   const leaving = thief.page.waitForRequest((request) => request.url().includes('/auth?'));
   await thief.click(/^Sign in with/);
@@ -256,13 +256,13 @@ test('behind a proxy with a prefix, a changed rule signs out, and a new tab sign
 
   server.write('config.yaml', example('Keycloak', provider).replace('claim: /support', 'claim: /staff'));
   await server.restart();
-  await tab.sees('.status', /^You are signed out\. The lines here stay/);
+  await tab.sees('.status', /^You are signed out\. Loaded lines are kept/);
 
   await tab.click('Sign in');
   await assertAccessible(tab);
   await tab.page.getByRole('link', { name: /^Sign in with/ }).click();
   await tab.sees('.role', /support/);
-  await tab.sees('.state', /^(Back|Live)/);
+  await tab.sees('.state', /^(Reconnected|Live)/);
   assert.equal(await tab.text('dialog[open]'), '');
 });
 

@@ -65,7 +65,7 @@ const click =
 const thenALineArrives = (step) => async (tab) => {
   await step(tab);
   await server.pushTexts('frontend', ['INFO GET /cart took 77 ms rid=req-1119']);
-  await tab.sees('.state', /Paused 1 new line waits/);
+  await tab.sees('.state', /Paused 1 new line waiting/);
 };
 /** @param {Tab} tab */
 const dragOverRise = async ({ page }) => {

@@ -74,7 +74,7 @@ test('a number without its unit tells of the lines in other units', async (t) =>
   const ada = await open(t, '?q=service_name=jobs');
   await ada.shows(3);
   await select(ada, '3990');
-  await ada.click('Make a field of it');
+  await ada.click('Extract as a field');
   await ada.sees('.trial', /^1 of 3 lines.*misses 1 line in other units/);
 });
 
@@ -83,7 +83,7 @@ test('one person charts a selected value, and another opens the view', async (t)
   const ada = await open(t, '?q=service_name=db');
   await ada.shows(102);
   await select(ada, '98.000');
-  await ada.click('Make a field of it');
+  await ada.click('Extract as a field');
   await ada.sees('.trial', /^101 of 102 lines of db.*100\.000.*no value.*checkpoint/);
   await ada.sees('.text-field code', /^\| regexp `.*\(\?P<duration_ms>/);
   await assertAccessible(ada);
@@ -92,8 +92,8 @@ test('one person charts a selected value, and another opens the view', async (t)
 
   await ada.press('b');
   await ada.page.getByLabel('Name').fill('Slow / <b>queries</b>');
-  await ada.click('For the team …');
-  await ada.sees('.saving', /From textduration_ms/);
+  await ada.click('Shared view …');
+  await ada.sees('.saving', /Extractedduration_ms/);
   await assertAccessible(ada);
   await ada.click('Save');
   await ada.sees('.saved .name', /^Slow \/ <b>queries/);
@@ -149,7 +149,7 @@ test('on a phone, taps make a field with its chart', async (t) => {
   await tab.shows(102);
   await tab.page.locator('.log .text').last().tap();
   await tab.click('Actions for this line');
-  await tab.page.getByRole('menuitem', { name: 'Make a field' }).tap();
+  await tab.page.getByRole('menuitem', { name: 'Extract a field' }).tap();
   await tab.page.locator('.sample').getByText('100.000').tap();
   await tab.sees('.trial', /^101 of 102/);
   await assertAccessible(tab);
@@ -207,7 +207,7 @@ test('a service opens with its default, and a link keeps its lines', async (t) =
   });
   const tab = await open(t, '');
   await tab.page.getByTitle('Follow pg').click();
-  await tab.sees('.saved', /Usual.*default of pg/);
+  await tab.sees('.saved', /Usual.*default for pg/);
   await tab.shows(101);
   await tab.click('Usual');
   await tab.page.getByRole('menuitem', { name: 'Close this view' }).click();
@@ -222,7 +222,7 @@ test('a service opens with its default, and a link keeps its lines', async (t) =
   await tab.page.getByLabel('Name').fill('Other');
   await tab.click('Save as new');
   await tab.click('Make this the default');
-  await tab.sees('.saved', /Other.*default of pg/);
+  await tab.sees('.saved', /Other.*default for pg/);
   assert.equal((await stored('Usual')).default_for, undefined);
 });
 
@@ -242,7 +242,7 @@ test('pinned charts keep their own filters, and share the range', async (t) => {
   await eventually(async () => assert.doesNotMatch(await server.tails(), /max_over_time/));
   await tab.click('Show charts');
   await tab.press('[');
-  await tab.sees('.tile', /No line of this range.*\n.*No line of this range/);
+  await tab.sees('.tile', /No lines .*in this range.*\n.*No lines .*in this range/);
 });
 
 test('one click shares a view of the browser', async (t) => {
@@ -273,7 +273,7 @@ test('a role without the right saves only in its browser', async (t) => {
   await tab.sees('.status', /^Live/);
 
   await tab.press('b');
-  await tab.click('For the team …');
-  await tab.sees('.saving', /needs the right “views”/);
+  await tab.click('Shared view …');
+  await tab.sees('.saving', /requires the “views” permission/);
   assert(await tab.page.getByRole('button', { name: 'Save', exact: true }).isDisabled());
 });

@@ -22,7 +22,7 @@ export const VIEWS = {
   async entry(tab) {
     await tab.enter('/', 'timeout');
     await tab.press('Enter');
-    await tab.sees('.entry', /only this/);
+    await tab.sees('.entry', /include/);
   },
   async fields(tab) {
     await tab.press('Escape', 'F');
@@ -32,7 +32,7 @@ export const VIEWS = {
     await tab.press('F');
     await tab.painted();
     await tab.press('.');
-    await tab.sees('.menu', /Hide lines alike/);
+    await tab.sees('.menu', /Hide this pattern/);
   },
   keys: dialog('?'),
   commands: dialog(':'),
@@ -58,7 +58,7 @@ export const VIEWS = {
   },
   async refused(tab) {
     await tab.enter('/', '{app="checkout"} |= timeout');
-    await tab.sees('.why', /The server says/);
+    await tab.sees('.why', /Server error/);
   },
   async chart(tab, server) {
     await tab.page.goto(`${server.url}/ui/?view=chart&since=15m`);

@@ -110,8 +110,8 @@ test('other values of view stay a label', () => {
 test('a sentence has defaults, and reports what it cannot read', () => {
   /** @param {Parameters<typeof readSentence>[0]} choice */
   const title = (choice) => sentenceTitle(readSentence(choice).sentence);
-  assert.equal(title({}), 'number of lines by level');
-  assert.equal(title({ by: '' }), 'number of lines');
+  assert.equal(title({}), 'line count by level');
+  assert.equal(title({ by: '' }), 'line count');
   assert.equal(title({ show: 'p99.9', of: 'http.ms', by: 'a") or' }), 'p99.9 of http_ms by a___or');
   assert.match(readSentence({ show: 'constructor' }).problem, /chart\.show/);
   assert.match(readSentence({ top: '1e9' }).problem, /chart\.top/);
@@ -131,7 +131,7 @@ test('ready questions use fields that occur together', () => {
       '5xx by http_route; http_status>=500',
       'errors by pod; level>=error',
       'sum of amount; ',
-      'different values of user; ',
+      'unique count of user; ',
     ],
   );
 });

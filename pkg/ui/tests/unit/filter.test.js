@@ -110,7 +110,7 @@ test('times are read as the shared cases say', (t) => {
 test('a link says that its OR is searched as text', () => {
   const problemOf = (/** @type {string} */ q) => parseRoute(`?${new URLSearchParams({ q })}`).problem;
   for (const q of ['app=api OR status>=500', 'app=api or pod=a', 'app=api (timeout OR refused)', '(a OR b)'])
-    assert.match(problemOf(q), /searched as text\. OR joins texts/, q);
+    assert.match(problemOf(q), /searched as text\. OR combines search terms/, q);
   for (const q of ['app=api timeout OR refused', 'app=a OR app=b', 'a=1 "OR"i b OR c', '{a="b"} | c="d" OR e="f"'])
     assert.equal(problemOf(q), '', q);
 });

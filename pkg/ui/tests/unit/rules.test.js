@@ -215,7 +215,7 @@ test('rules are put into words only where those are exact', () => {
       'p95 of ms in 1 h by p, above 1.5 s for 90 s:',
     ],
     ['absent_over_time({a="b"}[5m])', 'No line in 5 min, for 90 s:'],
-    ['{a="b"} |= "panic"', 'Any new line of'],
+    ['{a="b"} |= "panic"', 'Any new line in'],
     ['sum(max_over_time({a="b"} | unwrap ms [1m])) > 5', 'True for 90 s:'],
     ['sum(rate({a="b"}[1m] offset 1d)) > 5', 'True for 90 s:'],
     [`${LINES} * 2 > 5`, 'True for 90 s:'],
@@ -244,11 +244,11 @@ test('a row says why its rule cannot tell', () => {
   const cause = (fields) =>
     causeOf({ key: '', group, rule: rule(fields), verdict: verdictOf(rule(fields), group) }, false);
   assert.equal(cause({}), '');
-  assert.equal(cause({ health: 'unknown' }), 'It has not been checked yet. Checks come every 1 min.');
+  assert.equal(cause({ health: 'unknown' }), 'Not evaluated yet. The rule runs every 1 min.');
   assert.equal(cause({ health: 'unknown', state: 'firing' }), '');
   assert.equal(
     cause({ health: 'err', incomplete: true, state: 'firing', lastError: 'a log is away' }),
-    'Data is incomplete: a log is away. Its alerts are held.',
+    'Data is incomplete: a log is away. Its alerts keep their state.',
   );
 });
 

@@ -113,11 +113,11 @@ export function tenantChoice({ tenants }, current, choose) {
   if (tenants.includes('*')) {
     const input = textInput({ class: 'input', value: current || DEFAULT_TENANT, required: true, autofocus: true });
     const accept = (/** @type {string} */ tenant) => {
-      if (/[^!-~]/.test(tenant)) return 'The name of a tenant has only ASCII letters, digits and signs.';
+      if (/[^!-~]/.test(tenant)) return 'A tenant name can contain only ASCII letters, digits and punctuation.';
       choose(tenant);
       return '';
     };
-    const hint = `You may see all tenants. Lines that were sent without one are usually in ${DEFAULT_TENANT}.`;
+    const hint = `You can access all tenants. Logs sent without a tenant are usually in ${DEFAULT_TENANT}.`;
     return h('div', '', oneField('Name', input, 'Show', '', accept), h('p', 'hint', hint));
   }
   const first = tenants.includes(current) ? current : tenants[0];
@@ -151,7 +151,7 @@ export function roleFacts(identity, writeTime) {
       tenants.includes('*') ? 'all' : tenants.join(', '),
     ),
     fact('Streams', ...(select.length ? select.map((text) => h('p', '', 'only ', h('code', '', text))) : ['all'])),
-    fact('Lines', hidesLines ? 'only those that the role’s filter passes' : 'all of these streams'),
+    fact('Lines', hidesLines ? 'only lines that match the role’s filter' : 'all lines of these streams'),
     fact(
       'Redacted',
       kinds || 'nothing',

@@ -63,7 +63,7 @@ export async function askSession(method, proof, timeout = 10_000) {
     const problem = body.code === 'token_missing' ? '' : sentence(body.error);
     return { status, problem: wait ? `${problem} Try again in ${wait} s.` : problem };
   } catch {
-    return { status: 0, problem: 'The server does not answer.' };
+    return { status: 0, problem: 'The server is unreachable.' };
   }
 }
 
@@ -88,7 +88,7 @@ export const redactedKinds = ({ redacts }) => redacts.map((name) => PATTERN_NAME
 export function limitsOf(identity) {
   const { role, select, hides_lines: hidesLines } = identity;
   const kinds = redactedKinds(identity);
-  const named = kinds.length > 3 ? [...kinds.slice(0, 2), `${kinds.length - 2} other kinds of text`] : kinds;
+  const named = kinds.length > 3 ? [...kinds.slice(0, 2), `${kinds.length - 2} other data types`] : kinds;
   const streams = select.length > 2 ? 'some streams' : select.join(' and ');
   const scope = hidesLines ? `some lines${streams && ` of ${streams}`}` : streams;
   const limits = [

@@ -56,14 +56,14 @@ export async function goToProvider({ otherAccount }) {
   const init = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body };
   const answer = await call('/authorize', init)
     .then((response) => response.json())
-    .catch(() => ({ error: 'the server does not answer' }));
+    .catch(() => ({ error: 'the server is unreachable' }));
   if (!answer.url) return sentence(answer.error);
 
   const state = new URL(answer.url).searchParams.get('state');
   try {
     sessionStorage.setItem(ATTEMPT_KEY, JSON.stringify({ secret: answer.secret, state, link: location.search }));
   } catch {
-    return 'The browser does not let this page store anything. Are cookies blocked?';
+    return 'Browser storage is unavailable. Are cookies blocked?';
   }
   location.assign(answer.url);
   return '';
@@ -91,9 +91,9 @@ export async function finishSignIn() {
   history.replaceState(null, '', location.pathname + (attempt?.link ?? ''));
 
   if (!attempt || attempt.state !== state) {
-    return { status: 401, problem: 'This sign-in was begun in another tab, or is used up. Try again.' };
+    return { status: 401, problem: 'This sign-in was started in another tab or was already used. Try again.' };
   }
-  if (!code) return { status: 401, problem: sentence(`the provider has not signed you in: ${why || error}`) };
+  if (!code) return { status: 401, problem: sentence(`the identity provider did not sign you in: ${why || error}`) };
 
   return askSession('POST', { code, state, iss, secret: attempt.secret, redirect_uri: page() }, TIMEOUT);
 }

@@ -27,7 +27,7 @@ export class ApiError extends Error {
   }
 }
 
-const lost = () => Promise.reject(new ApiError(0, 'The server does not answer'));
+const lost = () => Promise.reject(new ApiError(0, 'The server is unreachable'));
 
 /** @typedef {{ kind: 'lost' | 'no-tenant' | 'signed-out' | 'refused', text: string }} Failure */
 

@@ -45,7 +45,7 @@ const TERM = new RegExp(String.raw`(?<not>[-!](?=[^\s-]))?(?:${FORMS.join('|')})
 const OPERATOR = /^(OR|AND|NOT)$/i;
 const NAME_AND_COLON = new RegExp(String.raw`${QUOTED}|(?<=(?:^|\s)[-!=]?)(\w[\w.-]*):(?=[^\s/:=<>])`, 'g');
 export const PARENTHESES = new RegExp(String.raw`${QUOTED}|(?<!\S)\(([^()]+ (?:OR|AND) [^()]+)\)(?!\S)`, 'g');
-export const STRAY_OR = 'OR joins texts, or values of one name. It needs no parentheses.';
+export const STRAY_OR = 'OR combines search terms, or values of the same field. It needs no parentheses.';
 const METRIC_FUNCTIONS = String.raw`sum|avg|min|max|count|std(?:dev|var)|(?:approx_)?topk|approx_count_distinct|bottomk|variants|sort(?:_desc)?|vector|label_replace|(?:bytes_)?rate|rate_counter|\w+_over_time`;
 /** Any word counts as a function if a selector follows, so that a typing error gets its message. */
 const MISSPELLED_CALL = String.raw`[a-z_]\w*(?:\s+(?:by|without)\b)?\s*\((?:[^"]*\()?\s*\{\s*\w+\s*(?:=~?|![=~])\s*["\x60]`;

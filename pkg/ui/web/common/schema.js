@@ -14,7 +14,7 @@ import { detectLines } from './shapes.js';
 
 /** @typedef {{ start: Ts, end: Ts, direction: 'backward' }} Newest */
 
-export const NO_REQUESTS = 'the server cannot read the fields of access logs, perhaps because an upgrade is under way';
+export const NO_REQUESTS = 'the server cannot parse access log fields, possibly because an upgrade is in progress';
 
 const SAMPLE_LINES = 300;
 /** A service is judged by this many lines, and then left out of the next sample. */

@@ -8,7 +8,7 @@ import { fieldTerm } from './terms.js';
 /** @import { Line } from './line.js' */
 
 export const SHAPE = 'detected_shape';
-export const NO_SHAPES = 'The server cannot group lines, perhaps because an upgrade is under way.';
+export const NO_SHAPES = 'The server cannot detect patterns, possibly because an upgrade is in progress.';
 const REFUSED_BY_MEMBER = 'the query is refused';
 
 /**

@@ -111,9 +111,13 @@ export class ChartView {
       'div',
       'tools',
       button('button', () => this.explorer.commands.saveView.run(), 'Save'),
-      button({ class: 'button', title: 'Show it above the lines' }, () => this.explorer.commands.pin.run(), 'Pin'),
+      button(
+        { class: 'button', title: 'Pin the chart above the lines' },
+        () => this.explorer.commands.pin.run(),
+        'Pin',
+      ),
       button('button', () => this.explorer.commands.link.run(), 'Copy link'),
-      button({ class: 'button', title: 'Save the points as CSV' }, () => this.save('points'), 'CSV'),
+      button({ class: 'button', title: 'Download chart data as CSV' }, () => this.save('points'), 'CSV'),
       button('button edged', () => this.askTime(), 'Before and after'),
       button('button edged', () => this.explorer.commands.newRule.run(), 'Alert on this'),
     );
@@ -146,7 +150,7 @@ export class ChartView {
   }
 
   #after() {
-    const table = button('offer', () => this.save('table'), 'This table as CSV');
+    const table = button('offer', () => this.save('table'), 'Download table as CSV');
     return h('div', 'after', table, h('div', 'when-narrow', this.#tools()));
   }
 
@@ -156,11 +160,11 @@ export class ChartView {
     if (!this.slots.restoreFocus()) this.explorer.focusContent();
     this.sample.then((sample) => this.#drawQuestions(questionsOf(sample)));
     if (this.lacksField) {
-      status.drawState({ style: '', title: 'No field is chosen' });
+      status.drawState({ style: '', title: 'No field selected' });
       const fields = describeFields(await this.sample);
       const lacksMeasure = measureOf(sentence).reads === 'numbers' && !fields.some((field) => field.isMeasure);
-      const reason = lacksMeasure ? 'A sample of these lines has no duration, size or other measure. ' : '';
-      return this.#showEmpty(`${reason}Choose a field in the sentence above.`);
+      const reason = lacksMeasure ? 'The sampled lines have no duration, size or other numeric field. ' : '';
+      return this.#showEmpty(`${reason}Choose a field in the chart title.`);
     }
 
     const named = metric ? lineTerms : withFields(terms, sentence.of, sentence.by);
@@ -264,7 +268,7 @@ export class ChartView {
     );
     const isNew = this.#empty.hidden;
     this.#showEmpty(
-      this.metric ? 'The query has no values in this range.' : 'No line of this range matches.',
+      this.metric ? 'The query returned no data in this range.' : 'No lines match in this range.',
       ...offers,
     );
     if (isNew) this.#empty.append(correctionList(this.explorer), attributesHint(this.explorer.lineView) ?? '');
@@ -323,7 +327,7 @@ export class ChartView {
       const within = parseTime(text, to, to - 1);
       const time = within !== undefined && within >= from ? within : parseTime(text, to);
       if (time === undefined) return notATime(text);
-      if (time >= now()) return 'That time has not come yet.';
+      if (time >= now()) return 'That time is in the future.';
       go(comparing({ from: time }));
       return undefined;
     });

@@ -23,7 +23,7 @@ export const BASELINES = [
   { name: 'the rest of the range', word: 'rest', spanOf: (_, range) => range },
   {
     key: 'before',
-    name: 'the equally long time before',
+    name: 'the previous period',
     word: 'before',
     spanOf: (span) => shifted(span, span.to - span.from),
   },

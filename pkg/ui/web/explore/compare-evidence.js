@@ -87,7 +87,7 @@ export class Evidence {
     if (this.#row !== row) return void this.show(this.#row);
 
     const subject = 'shape' in row ? shapeParts(row) : [conditionsTitle(row)];
-    const title = `The first lines ${isHere ? 'here' : 'of the baseline'} ${'shape' in row ? 'like' : 'with'} `;
+    const title = `The first lines ${isHere ? 'here' : 'in the baseline'} ${'shape' in row ? 'like' : 'with'} `;
     const all = isHere ? `Show all ${number(row.lines)}` : 'Show them';
     const header = h('header', '', h('h2', '', title, h('span', 'mono', ...subject)), fill(this.#link, all));
     this.updateLink();

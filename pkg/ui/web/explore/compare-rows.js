@@ -185,9 +185,9 @@ export function bindRowKeys(element, signal) {
  */
 export function notesOf({ sample, warnings, other_lines: other }) {
   const notes = [
-    ...warnings.map((warning) => `Lines may be missing. The server says: ${warning}`),
+    ...warnings.map((warning) => `Lines may be missing: ${warning}`),
     sample && `This is a sample. ${sample}`,
-    other.range > 0 && `There are too many different messages, so ${counted(other.range, 'line')} are in no row.`,
+    other.range > 0 && `There are too many patterns, so the list omits ${counted(other.range, 'line')}.`,
   ];
   return notes.flatMap((note) => (note ? h('p', 'banner warn', note) : []));
 }
@@ -198,11 +198,11 @@ export function notesOf({ sample, warnings, other_lines: other }) {
  */
 export function failureText(error, task) {
   if (error instanceof ApiError && error.status === 404) {
-    return `This server cannot ${task}: it does not know /api/v1/compare. Upgrade it, or let its proxy pass that path.`;
+    return `This server cannot ${task}: /api/v1/compare was not found. Upgrade the server, or allow this endpoint in its proxy.`;
   }
   const { kind, text } = failureOf(error);
   if (text.includes("stage '| new "))
-    return `The server cannot ${task} with the stage | new. Remove it, or open Lines, which has each new kind.`;
-  if (kind === 'lost') return 'The server does not answer.';
-  return kind === 'signed-out' ? 'You are signed out.' : `The server says: ${text}`;
+    return `The server cannot ${task} with the stage | new. Remove it, or open Lines, which shows each new pattern.`;
+  if (kind === 'lost') return 'The server is unreachable.';
+  return kind === 'signed-out' ? 'You are signed out.' : `Server error: ${text}`;
 }

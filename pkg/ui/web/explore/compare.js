@@ -82,10 +82,10 @@ function fieldList(opening, names) {
  * @param {boolean} hasFallen
  */
 function openingOf(subject, { lines }, hasFallen) {
-  if (!hasFallen) return ['Most of all ', ...subject];
+  if (!hasFallen) return ['Biggest change: ', ...subject];
   return lines
-    ? ['Most of all, fewer lines have ', ...subject]
-    : ['Most of all, the lines with ', ...subject, ' are gone'];
+    ? ['Biggest change: fewer lines have ', ...subject]
+    : ['Biggest change: the lines with ', ...subject, ' are gone'];
 }
 
 class Panel {
@@ -97,7 +97,7 @@ class Panel {
   element = h(
     'div',
     'comparison',
-    h('header', 'lead', h('h1', '', 'What is different here'), this.#tools, this.#headline),
+    h('header', 'lead', h('h1', '', 'What changed'), this.#tools, this.#headline),
     this.#body,
   );
   #state = h('p', { class: 'state', role: 'status' });
@@ -114,7 +114,7 @@ class Panel {
     this.request = request;
     const choice = baselineOf(context.route.compare?.with);
     const isRestBefore = !choice.key && request.range.to >= request.baseline.to;
-    this.baseline = isRestBefore ? { name: 'the time before', word: 'before' } : choice;
+    this.baseline = isRestBefore ? { name: 'the period before', word: 'before' } : choice;
     this.links = new Links(context, request, request.range);
     this.baselineLinks = new Links(context, request, request.baseline);
     this.evidence = new Evidence(context.api, (row) => ({ links: this.#linksOf(row), isHere: row.lines > 0 }));
@@ -141,7 +141,7 @@ class Panel {
       this.#confirmLinks(answer.fields.slice(0, FIRST_ROWS)).catch(() => {});
     } catch (error) {
       const retry = button('button edged', () => this.load(), 'Try again');
-      fill(this.#state, h('b', '', 'Not compared'));
+      fill(this.#state, h('b', '', 'Comparison failed'));
       fill(this.#body, h('div', 'empty', h('p', { role: 'alert' }, failureText(error, 'compare')), h('p', '', retry)));
     }
   }
@@ -171,7 +171,7 @@ class Panel {
     const { range } = this.request;
     const span = this.context.route.compare ?? range;
     const items = BASELINES.map(({ key, name }) => ({ name, run: () => go({ compare: { ...span, with: key } }) }));
-    const attributes = { class: 'slot', 'aria-haspopup': 'menu', title: 'Compare with another time' };
+    const attributes = { class: 'slot', 'aria-haspopup': 'menu', title: 'Change the baseline' };
     return button(attributes, (anchor) => openMenu(anchor, [items]), h('span', '', this.baseline.name), icon('down'));
   }
 
@@ -193,7 +193,7 @@ class Panel {
       this.#state,
       h('b', '', answer.sample ? 'Comparing a sample of' : 'Comparing'),
       ` ${here} with ${there}`,
-      left > 0 && `; the incomplete ${duration(left)} are left out`,
+      left > 0 && `; ${duration(left)} of incomplete data excluded`,
     );
     const count = (/** @type {string} */ name, /** @type {number} */ lines) =>
       h('div', '', h('dt', '', name), h('dd', '', counted(lines, 'line')));
@@ -201,7 +201,7 @@ class Panel {
 
     fill(this.#headline, ...this.#verdict(answer));
     const beginning = answer.range.start ?? answer.baseline.start;
-    const note = beginning && `These logs begin at ${moment(toMs(beginning))}, so the time before is left out.`;
+    const note = beginning && `These logs begin at ${moment(toMs(beginning))}, so earlier times are excluded.`;
     fill(this.#body, ...notesOf(answer), note && h('p', 'banner', note));
     if (!answer.baseline.lines) return;
 
@@ -219,7 +219,7 @@ class Panel {
     const { range, baseline } = answer;
     const slot = this.#slot();
     if (!baseline.lines) {
-      const cause = baseline.seconds ? 'There are no lines in ' : 'This span leaves nothing of ';
+      const cause = baseline.seconds ? 'There are no lines in ' : 'The selection covers all of ';
       return ['Nothing to compare with. ', cause, slot];
     }
     if (!range.lines) return [`There are no lines here, but ${number(baseline.lines)} in `, slot];
@@ -227,14 +227,14 @@ class Panel {
     const best = bestOf(answer);
     if (!best) {
       const [here, there] = [range, baseline].map(({ lines, seconds }) => (60 * lines) / seconds);
-      const volume = `No field or message stands out. There are ${rate(here)} lines a minute here, and ${rate(there)} in `;
+      const volume = `No field or pattern stands out. There are ${rate(here)} lines a minute here, and ${rate(there)} in `;
       return [volume, slot];
     }
     if ('shape' in best) {
       const [here, there] = [best.lines / range.seconds, best.baseline_lines / baseline.seconds];
       const there60 = there ? `${rate(60 * there)} a minute` : 'none';
       const amounts = there ? `${rate(60 * here)} a minute` : counted(best.lines, 'line');
-      const message = [`the ${best.change === 'new' ? 'new ' : ''}message `, h('b', 'mono', ...shapeParts(best))];
+      const message = [`the ${best.change === 'new' ? 'new ' : ''}pattern `, h('b', 'mono', ...shapeParts(best))];
       const opening = openingOf(message, best, ['fewer', 'gone'].includes(best.change));
       return [...opening, `: ${amounts} here, and ${there60} in `, slot];
     }
@@ -266,8 +266,8 @@ class Panel {
       h(
         'td',
         'offers',
-        links.offer(row, 'only this', { showsLines }),
-        links.offer(row, 'not this', { not: true, showsLines }),
+        links.offer(row, 'include', { showsLines }),
+        links.offer(row, 'exclude', { not: true, showsLines }),
       ),
     );
     const choose = () => {
@@ -382,14 +382,14 @@ class Panel {
     const body = h('tbody', '', ...first.map(element));
     const smaller = changed.filter((row) => !first.includes(row));
     const unlisted = total - messages.length;
-    const after = unlisted > 0 ? `Not listed: ${counted(unlisted, 'further message')}` : undefined;
-    const sameText = counted(total - changed.length, changed.length ? 'other message' : 'message');
+    const after = unlisted > 0 ? `Not listed: ${counted(unlisted, 'more pattern')}` : undefined;
+    const sameText = counted(total - changed.length, changed.length ? 'other pattern' : 'message');
     return h(
       'section',
-      { 'aria-label': 'Messages' },
-      this.#table('Messages', 'per minute', body),
-      !changed.length && h('p', '', 'No message differs.'),
-      this.#folded(body, smaller.map(element), { opening: '', text: counted(smaller.length, 'further difference') }),
+      { 'aria-label': 'Patterns' },
+      this.#table('Patterns', 'per minute', body),
+      !changed.length && h('p', '', 'No pattern differs.'),
+      this.#folded(body, smaller.map(element), { opening: '', text: counted(smaller.length, 'more difference') }),
       this.#folded(body, same.map(element), { opening: 'About the same: ', text: sameText, after }) ??
         (after && h('p', '', after)),
     );

@@ -143,7 +143,7 @@ export class ChartCursor {
     update(this.#lines, { href, hidden: !series || !plot.linesOf });
 
     const canCompare = plot.linesOf !== null && (selection !== null || from > plot.steps[0].from);
-    setText(this.#compare, selection ? 'Compare this span' : `Compare before and after ${exactTime(from, from)}`);
+    setText(this.#compare, selection ? 'Compare selection' : `Compare before and after ${exactTime(from, from)}`);
     update(this.#compare, {
       href: canCompare && hrefOf({ ...this.screen, ...comparing(selection ?? { from }) }),
       hidden: !canCompare,

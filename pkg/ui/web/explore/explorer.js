@@ -48,10 +48,12 @@ function explorerCommands(explorer) {
   });
   const own = {
     find: command('Filter', '/', /** @returns {unknown} */ () => explorer.toolbar.focus()),
-    graph: onChart('Into the chart; arrows move, Shift selects, Enter opens', 'h', (chart) => chart.graph.area.focus()),
+    graph: onChart('Focus the chart; arrows move, Shift selects, Enter opens', 'h', (chart) =>
+      chart.graph.area.focus(),
+    ),
     around: onChart('Compare before and after a time', 'c', (chart) => chart.cursor.compareAround() || chart.askTime()),
-    points: onChart('Save the points as CSV', 's', (chart) => chart.save('points')),
-    table: onChart('Save the table as CSV', '', (chart) => chart.save('table')),
+    points: onChart('Download chart data as CSV', 's', (chart) => chart.save('points')),
+    table: onChart('Download table as CSV', '', (chart) => chart.save('table')),
     pin: onChart(
       'Pin the chart above the lines',
       'p',
@@ -60,7 +62,7 @@ function explorerCommands(explorer) {
     newRule: command('Alert on this', '', /** @returns {unknown} */ () => explorer.openNewRule()),
     link: command('Copy link to this view', 'Y', /** @returns {unknown} */ () => explorer.copyLink()),
     logql: command('LogQL', '', /** @returns {unknown} */ () => openLogql(explorer, explorer.chart?.logql)),
-    back: command('Take back a step', 'Esc', goBack),
+    back: command('Go back one step', 'Esc', goBack),
     overview: command('All services', 'q', () => go({ terms: null })),
   };
   return withCommonCommands(own, explorer.screen.api, explorer.range);
@@ -179,7 +181,7 @@ export class Explorer {
 
   openNewRule() {
     const { chart, terms } = this;
-    if (chart?.lacksField) return this.status.say('Choose a field in the sentence first');
+    if (chart?.lacksField) return this.status.say('Choose a field in the chart title first');
     openNewRule(this, chart ? chart.origin : this.schema.then((schema) => ({ terms, schema })));
   }
 
@@ -198,6 +200,6 @@ export class Explorer {
    * @param {string} what
    */
   async copy(text, what) {
-    this.status.say((await copyText(text)) ? `Copied ${what}` : 'The browser does not allow copying');
+    this.status.say((await copyText(text)) ? `Copied ${what}` : 'The browser blocked clipboard access');
   }
 }

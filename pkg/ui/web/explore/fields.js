@@ -236,7 +236,7 @@ export function questionsOf(sample) {
   const person = named(varying(fields), PERSON_NAMES);
   if (person) {
     const chart = { show: 'distinct', of: person.name };
-    questions.push({ title: `different values of ${person.name}`, chart, filter: [] });
+    questions.push({ title: `unique count of ${person.name}`, chart, filter: [] });
   }
   return questions;
 }

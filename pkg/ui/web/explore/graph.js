@@ -137,7 +137,7 @@ export class Graph {
       this.#ground,
       ...hatches,
       isLive && svg('rect', { class: 'newest-step', ...this.#band({ from: to - size, to }) }),
-      isLive && hasRoomAbove && svg('text', { x: '100%', y: -8, 'text-anchor': 'end' }, 'still filling'),
+      isLive && hasRoomAbove && svg('text', { x: '100%', y: -8, 'text-anchor': 'end' }, 'in progress'),
       svg('rect', { class: 'time-axis', y: '100%', width: '100%', height: '2.2em' }),
       svg('text', { y: -8 }, plot.caption),
       svg('g', { class: 'grid' }, ...grid),

@@ -39,8 +39,8 @@ class Row {
   #spark = svg('svg', { class: 'spark', 'aria-hidden': 'true' });
   #bar = svg('rect', { height: '100%' });
   #lines = h('a');
-  #only = h('a', 'offer', 'only this');
-  #not = h('a', 'offer', 'not this');
+  #only = h('a', 'offer', 'include');
+  #not = h('a', 'offer', 'exclude');
   cells = {
     bar: h('td', '', svg('svg', { class: 'share', 'aria-hidden': 'true' }, this.#bar)),
     at: h('td'),

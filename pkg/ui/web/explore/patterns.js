@@ -225,11 +225,11 @@ class Patterns {
   #drawFailure(error) {
     const text = failureText(error, 'list patterns');
     this.status.className = 'status error';
-    if (this.#counted) return void fill(this.#state, `${text} The figures are of ${moment(this.#counted.range.to)}.`);
+    if (this.#counted) return void fill(this.#state, `${text} Showing data as of ${moment(this.#counted.range.to)}.`);
 
     const retry = button('button edged', () => this.#count(), 'Try again');
     fill(this.#heading, 'Patterns');
-    fill(this.#state, h('b', '', 'Not counted'));
+    fill(this.#state, h('b', '', 'Query failed'));
     fill(this.#notes, h('div', 'empty', h('p', { role: 'alert' }, text), h('p', '', retry)));
   }
 
@@ -262,17 +262,17 @@ class Patterns {
     const beginning = answer.baseline.start && toMs(answer.baseline.start);
     const before = `the ${duration(beginning ? range.from - beginning : range.to - range.from)} before`;
     const caveat = beginning ? `These logs begin at ${moment(beginning)}, so a rare pattern may only seem new. ` : '';
-    if (!answer.range.lines) return ['No line in this range passes the filters. Remove one, or choose a longer range.'];
-    if (!answer.baseline.lines) return [`There are no such lines in ${before}, so no pattern is marked as new.`];
+    if (!answer.range.lines) return ['No lines match in this range. Remove a filter, or choose a longer range.'];
+    if (!answer.baseline.lines) return [`There are no matching lines in ${before}, so no pattern is marked as new.`];
 
     const fresh = answer.messages.filter((row) => row.change === 'new').length;
-    if (!fresh) return [`None is new: all occur in ${before}, too.`];
+    if (!fresh) return [`No new patterns: all also occur in ${before}.`];
     const amount = `${fresh === this.#limit ? 'At least ' : ''}${number(fresh)} ${fresh === 1 ? 'is' : 'are'} new`;
     return [
       h('b', '', amount),
       `: not among the ${counted(answer.baseline.lines, 'line')} of ${before}. `,
       caveat,
-      button('offer', () => this.#sort('change'), 'New ones first'),
+      button('offer', () => this.#sort('change'), 'New patterns first'),
     ];
   }
 

@@ -371,7 +371,7 @@ export class SentenceSource {
     const countUnit = show === 'rate' ? { ...PLAIN, suffix: '/s' } : { ...COUNT, isEstimate };
     const mark = isEstimate ? ', estimated' : '';
     /** @type {Record<string, string>} */
-    const summed = { count: 'lines', distinct: 'different values', sum: 'sum' };
+    const summed = { count: 'lines', distinct: 'unique values', sum: 'sum' };
     const without = this.lacking.map(({ name, terms }) => {
       const counts = samples.points({ [PART]: `without ${name} lines` }, steps);
       return { name: fieldTitle(name), terms, lines: sum(counts.map((count) => count ?? 0)) };

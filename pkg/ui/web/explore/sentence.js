@@ -42,9 +42,9 @@ const percentile = (percent) => ({
 
 /** @type {Map<string, Measure>} */
 export const MEASURES = new Map([
-  ['count', { title: 'number of lines', reads: 'lines', merge: add }],
+  ['count', { title: 'line count', reads: 'lines', merge: add }],
   ['rate', { title: 'lines per second', reads: 'lines', merge: add }],
-  ['distinct', { title: 'different values', hint: 'of a field', reads: 'values' }],
+  ['distinct', { title: 'unique count', hint: 'of a field', reads: 'values' }],
   ['median', { ...percentile(50), title: 'median', hint: 'the typical line' }],
   ['p90', percentile(90)],
   ['p95', percentile(95)],
@@ -93,7 +93,7 @@ export function readSentence(choice = {}) {
   const by = fieldName(choice.by ?? (countsLines ? LEVEL : ''));
   return {
     sentence: { show, of, by: by === of ? '' : by, top },
-    problem: problem && `A part of this link is ignored. ${problem}`,
+    problem: problem && `Part of this link was ignored. ${problem}`,
   };
 }
 

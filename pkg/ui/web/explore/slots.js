@@ -28,7 +28,7 @@ import { fieldTitle, LEVEL, MAX_TOP, MEASURES, measureOf } from './sentence.js';
 const TOPS = [3, 5, 8, 10, MAX_TOP];
 const MAX_CHOICES = 100;
 const MAX_EXAMPLE_LENGTH = 24;
-const LABELS = { show: 'What to show', of: 'Of which field', by: 'Split by', top: 'How many series' };
+const LABELS = { show: 'Aggregation', of: 'Field to aggregate', by: 'Split by', top: 'Series limit' };
 
 /**
  * The blank that was filled last. It has the focus in the chart that follows.
@@ -126,7 +126,7 @@ function groupingChoices(fields) {
   const route = { value: ROUTE, title: fieldTitle(ROUTE), hint: 'without query and IDs' };
   return [
     { value: LEVEL, title: 'level', hint: 'error, warn, info …' },
-    { value: SHAPE, title: fieldTitle(SHAPE), hint: 'lines alike together' },
+    { value: SHAPE, title: fieldTitle(SHAPE), hint: 'grouped by pattern' },
     ...(own.length < fields.length ? [route] : []),
     ...own.toSorted((a, b) => rank(a) - rank(b)).map(fieldChoice),
   ];
@@ -178,7 +178,7 @@ export class Slots {
     const choices = TOPS.map((count) => ({ value: String(count), title: String(count) }));
     /** @param {HTMLElement} anchor */
     const open = (anchor) =>
-      openChoices(anchor, 'top', [{ title: 'The largest', choices }], top, (value) => choose('top', { top: value }));
+      openChoices(anchor, 'top', [{ title: 'Top series', choices }], top, (value) => choose('top', { top: value }));
     return h('span', '', 'top ', this.#slot('top', top, open));
   }
 
@@ -195,7 +195,7 @@ export class Slots {
     const all = [...MEASURES].map(([value, { title, hint, reads }]) => ({ value, title, hint, reads }));
     const groups = [
       { title: 'Count', choices: all.filter(({ reads }) => reads !== 'numbers') },
-      { title: 'Of a number', choices: all.filter(({ reads }) => reads === 'numbers') },
+      { title: 'Numeric fields', choices: all.filter(({ reads }) => reads === 'numbers') },
     ];
     openChoices(anchor, 'show', groups, this.sentence.show, async (show) => {
       const { reads } = measureOf({ show });

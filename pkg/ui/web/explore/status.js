@@ -35,7 +35,7 @@ export const COUNTING = { style: '', title: 'Counting …' };
  */
 export function failedState({ kind, text }, retry) {
   const again = { name: 'Try again', run: retry };
-  if (kind === 'lost') return { style: 'warn', title: 'Connection lost;', detail: 'trying again', action: again };
+  if (kind === 'lost') return { style: 'warn', title: 'Connection lost;', detail: 'retrying', action: again };
   if (kind === 'signed-out')
     return { style: 'warn', title: 'You are signed out.', action: { name: 'Sign in', run: signIn } };
   if (kind === 'no-tenant') {
@@ -45,7 +45,7 @@ export function failedState({ kind, text }, retry) {
       action: { name: 'Choose a tenant', run: openTenant },
     };
   }
-  return { style: 'error', title: 'The server says:', detail: text, action: again };
+  return { style: 'error', title: 'Server error:', detail: text, action: again };
 }
 
 /**
@@ -63,7 +63,7 @@ export function chartState(feed, schema) {
   if (incomplete.length) {
     const isAll = plot.steps.every((step) => step.isIncomplete);
     const spans =
-      incomplete.length > 1 ? `${incomplete.length} spans are` : `${period(incomplete[0].from, incomplete[0].to)} is`;
+      incomplete.length > 1 ? `${incomplete.length} periods are` : `${period(incomplete[0].from, incomplete[0].to)} is`;
     const title = isAll ? 'Lines may be missing at any time:' : `${spans} incomplete:`;
     return { style: 'warn', title, detail: feed.warning.replace(/^the answer [\w ]+: /, ''), action: again };
   }
@@ -76,8 +76,8 @@ export function chartState(feed, schema) {
   const pause = { name: 'Pause', run: () => go(range) };
   const { kind = 'connecting', text = '' } = tail?.state ?? {};
   if (kind === 'open' || kind === 'connecting') return { style: 'live', title: 'Live', action: pause };
-  const reason = kind === 'limit' ? 'this tenant has as many live views as it may' : text;
-  return { style: 'warn', title: `Live through polling${reason && ':'}`, detail: reason, action: pause };
+  const reason = kind === 'limit' ? 'the tenant’s live tail limit is reached' : text;
+  return { style: 'warn', title: `Live (polling)${reason && ':'}`, detail: reason, action: pause };
 }
 
 /**
@@ -94,7 +94,7 @@ export function figuresOf(plot, size) {
     ...(plot.kind === 'query' ? [] : [{ name: 'counted', text: counted(lines, 'line'), isOptional: true }]),
     ...(undrawn.length ? [drawn] : []),
     ...without.map(({ name, lines: count, terms }) => ({
-      name: `left out (no ${name})`,
+      name: `skipped (no ${name})`,
       text: counted(count, 'line'),
       href: linesHref(plot, terms),
     })),

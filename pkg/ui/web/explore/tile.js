@@ -107,7 +107,7 @@ export class ChartTile {
     else
       this.#say(
         'hint',
-        lacking ? `No line of this range has a value of ${lacking}.` : 'No line of this range matches.',
+        lacking ? `No lines in this range have a value for ${lacking}.` : 'No lines match in this range.',
       );
 
     this.#graph.element.hidden = !isDrawn;

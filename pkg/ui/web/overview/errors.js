@@ -58,7 +58,7 @@ export function chooseListed(groups) {
 
 export class Errors {
   #heading = h('h1', '', 'Counting …');
-  tell = h('button', 'button edged', 'Tell me of new errors');
+  tell = h('button', 'button edged', 'Alert on new errors');
   #since = h('p', 'since');
   #explanation = h('p', { class: 'explanation', hidden: true });
   #failing = h('p', { class: 'failing-now', hidden: true });
@@ -66,7 +66,7 @@ export class Errors {
   #explained = 0;
   #bars = new Bars();
   #axis = new Axis();
-  #caption = h('h2', '', 'What they say');
+  #caption = h('h2', '', 'Top errors');
   #list = h('ol');
   #others = h('p', 'hint');
   #shapes = h(
@@ -160,25 +160,20 @@ export class Errors {
     const link = names.length > 0 && h('a', { href: hrefOf(place) }, listOf(names));
     const origin = link ? [link, names.length > 1 && ' together'] : [];
     const time = moment(toMs(line.ts));
-    if (!rise) return void fill(this.#since, 'the last at ', h('b', '', time), link && ', in ', link);
+    if (!rise) return void fill(this.#since, 'last seen at ', h('b', '', time), link && ', in ', link);
     if (rise.to === undefined && groups.some((group) => group.errorRate > 0)) {
-      return void fill(this.#since, h('b', 'bad', `a rise since ${time}`), link && ', first in ', ...origin);
+      return void fill(this.#since, h('b', 'bad', `spike since ${time}`), link && ', first in ', ...origin);
     }
 
     const to = rise.to ?? toMs((last ?? line).ts) + 1;
     const silence = silenceAfter(chart, groups, { from: rise.from, to });
-    const began = [link && '; it began in ', ...origin];
+    const began = [link && '; it started in ', ...origin];
     if (silence) {
-      fill(
-        this.#since,
-        `a rise from ${time}, and `,
-        h('b', 'bad', `no lines ${silenceText(silence, label)}`),
-        ...began,
-      );
+      fill(this.#since, `spike from ${time}, and `, h('b', 'bad', `no lines ${silenceText(silence, label)}`), ...began);
     } else if (rise.to === undefined) {
-      fill(this.#since, `a rise from ${time} had its last error at `, h('b', '', moment(to - 1, rise.from)), ...began);
+      fill(this.#since, `spike from ${time}, last error at `, h('b', '', moment(to - 1, rise.from)), ...began);
     } else {
-      fill(this.#since, `a rise from ${time} to about ${moment(to, rise.from)} `, h('b', '', 'is over'), ...began);
+      fill(this.#since, `spike from ${time} to about ${moment(to, rise.from)} `, h('b', '', 'is over'), ...began);
     }
   }
 
@@ -195,7 +190,7 @@ export class Errors {
     fill(
       this.#explanation,
       ...(explanation ? describe(explanation) : []),
-      h('a', { href }, explanation ? 'Compare' : 'What is different in the rise'),
+      h('a', { href }, explanation ? 'Compare' : 'What changed during the spike'),
     );
     this.#explanation.hidden = false;
     this.#explained = from;
@@ -208,16 +203,16 @@ export class Errors {
    */
   drawGroups({ groups, total, isSample, hasShapes, unlistedNew, cannotTellNew }, label) {
     if (this.#shapes.matches(':focus-within')) return;
-    const subject = isSample ? `the newest ${number(total)}` : 'they';
-    setText(this.#caption, hasShapes ? `What ${subject} say` : `Where ${subject} are`);
+    const subject = isSample ? ` (newest ${number(total)})` : '';
+    setText(this.#caption, hasShapes ? `Top errors${subject}` : `Top error sources${subject}`);
 
     const listed = hasShapes ? chooseListed(groups) : groups.slice(0, TOP_SHAPES);
     const others = total - sum(listed.map((group) => group.lines));
     const othersText = others > 0 && `and ${counted(others, 'other error')}`;
     const patterns = hrefOf({ terms: [minimumLevel(ERROR)], view: 'patterns' });
     const newLines = hrefOf({ terms: [{ kind: 'logql', value: newErrorsQuery(label), not: false }] });
-    const news = unlistedNew ? [', with ', h('a', { href: newLines }, counted(unlistedNew, 'new kind'))] : [];
-    const doubt = cannotTellNew && `${othersText ? '. ' : ''}The server cannot tell which are new.`;
+    const news = unlistedNew ? [', with ', h('a', { href: newLines }, counted(unlistedNew, 'new error group'))] : [];
+    const doubt = cannotTellNew && `${othersText ? '. ' : ''}New error detection is unavailable.`;
     if (hasShapes) fill(this.#others, othersText && h('a', { href: patterns }, othersText), ...news, doubt);
     else fill(this.#others, othersText && `${othersText}. `, NO_SHAPES);
 
@@ -250,7 +245,7 @@ export class Errors {
             isMarked && h('b', 'level', 'FATAL'),
             title,
           ),
-          first !== undefined && h('time', { title: 'The first one in this range' }, `from ${moment(first)}`),
+          first !== undefined && h('time', { title: 'First seen in this range' }, `from ${moment(first)}`),
         ),
       );
     });
@@ -264,10 +259,10 @@ function describe({ row, comparison: { range, baseline, sample } }) {
   const amount = (/** @type {number} */ part, /** @type {number} */ whole) => (part ? share(part, whole) : 'none');
   const title = 'shape' in row ? `“${shapeTitle(row.shape)}”` : conditionsTitle(row);
   return [
-    'What is different: ',
+    'What changed: ',
     h('b', '', shorten(title, 80)),
-    `, in ${amount(row.lines, range.lines)} of the lines around the rise and ${amount(row.baseline_lines, baseline.lines)} of the rest`,
-    sample ? ', by a sample. ' : '. ',
+    `, in ${amount(row.lines, range.lines)} of the lines around the spike and ${amount(row.baseline_lines, baseline.lines)} of the rest`,
+    sample ? ' (sampled). ' : '. ',
   ];
 }
 
@@ -277,7 +272,7 @@ export class LevelMix {
   #total = h('p');
   element = h(
     'section',
-    { class: 'mix', 'aria-label': 'Level mix' },
+    { class: 'mix', 'aria-label': 'Lines by level' },
     h(
       'div',
       'levels',

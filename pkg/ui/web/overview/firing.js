@@ -35,7 +35,7 @@ export class Firing {
       const isRefused = status >= 400 && status < 500 && status !== 429;
       if (!isRefused) this.#dueAt = now() + INTERVAL;
       const isKnown = isRefused || (status === 0 && this.element.hidden);
-      this.#show(isKnown ? [] : [h('p', '', h('a', { href: rulesHref() }, 'The states of alerts are not known'))]);
+      this.#show(isKnown ? [] : [h('p', '', h('a', { href: rulesHref() }, 'Alert states are unavailable'))]);
     }
   }
 
@@ -58,7 +58,7 @@ export class Firing {
     const unsure = all.filter(({ verdict }) => verdict === 'failing' || verdict === 'unknown').length;
     const rest = [
       firing.length > MAX_NAMED && `${counted(firing.length - MAX_NAMED, 'more rule')} firing`,
-      unsure && `${counted(unsure, 'rule')} cannot tell whether all is well`,
+      unsure && `${counted(unsure, 'rule')} failing or unknown`,
       problems.length && `${counted(problems.length, 'problem')} with alerts`,
     ].filter(Boolean);
     this.#show(rest.length ? [...named, h('p', '', h('a', { href: rulesHref() }, rest.join(', ')))] : named);

@@ -6,7 +6,7 @@ import { MINUTE, now, restAfter, toMs } from '../common/time.js';
 /** @import { Comparison, MessageRow } from '../common/comparison.js' */
 
 export const NEW_WITHIN = '7d';
-export const NEW_TITLE = 'Its service had no such error in the 7 days before';
+export const NEW_TITLE = 'Not seen in this service in the previous 7 days';
 
 /** @param {string} service the label that names services */
 export const newErrorsQuery = (service) =>

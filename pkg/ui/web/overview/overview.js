@@ -98,12 +98,12 @@ export class Overview {
     const commands = withCommonCommands(
       {
         search: { name: 'Search all logs', keys: ['/'], run: () => input.focus() },
-        open: { name: 'Open; at first the worst errors', keys: ['Enter'], run: () => this.services.enter() },
+        open: { name: 'Open the selection, or the worst errors', keys: ['Enter'], run: () => this.services.enter() },
         down: { name: 'Next service', keys: ['j', '↓'], run: () => this.services.move(1) },
         up: { name: 'Previous service', keys: ['k', '↑'], run: () => this.services.move(-1) },
         select: { name: 'Select a service', keys: ['Space'], run: () => this.services.select() },
         errors: { name: 'Open all errors', keys: ['e', '1'], run: () => go({ terms: [minimumLevel(ERROR)] }) },
-        everything: { name: 'Follow everything', keys: ['G'], run: () => go({ terms: [] }) },
+        everything: { name: 'Follow all logs', keys: ['G'], run: () => go({ terms: [] }) },
       },
       api,
       this.range,
@@ -136,9 +136,9 @@ export class Overview {
       button('button', commands.range.run, rangeName(this.range), icon('down')),
       zone,
       access.button,
-      button({ class: 'button', 'aria-label': 'Keys and filters' }, commands.help.run, '?'),
+      button({ class: 'button', 'aria-label': 'Shortcuts and filter syntax' }, commands.help.run, '?'),
     );
-    const [title, action] = route.to ? ['Last lines', 'Show everything'] : ['Live, everything', 'Follow everything'];
+    const [title, action] = route.to ? ['Latest lines', 'Show all logs'] : ['Live, all services', 'Follow all logs'];
     const newest = h(
       'section',
       { class: 'newest-lines', 'aria-label': title },
@@ -335,18 +335,18 @@ export class Overview {
     const service = this.#survey?.schema.service ?? SERVICE_NAME;
     const shownAt = this.#countedAt || this.#keptAt;
     const causes = {
-      lost: 'The server does not answer; trying again.',
-      refused: `The server says: ${failure?.text}.`,
+      lost: 'The server is unreachable; retrying.',
+      refused: `Server error: ${failure?.text}.`,
       'signed-out': 'You are signed out.',
-      'no-tenant': 'This server needs the name of a tenant.',
+      'no-tenant': 'This server needs a tenant name.',
     };
     const text = [
       this.screen.problem,
       failure && causes[failure.kind],
-      failure && shownAt && `The figures are of ${moment(shownAt)}.`,
+      failure && shownAt && `Showing data as of ${moment(shownAt)}.`,
       this.#survey?.lacksLevels && 'Errors are not counted, because discover_log_levels is off.',
       service !== SERVICE_NAME && `Only streams with the label ${service} are shown.`,
-      ...[...this.screen.api.warnings].map((warning) => `The server says: ${warning}`),
+      ...[...this.screen.api.warnings].map((warning) => `Warning: ${warning}`),
     ]
       .filter(Boolean)
       .join(' ');

@@ -22,7 +22,7 @@ const FIRST_ROWS = 12;
 const MAX_ROWS = 40;
 
 class ServiceRow {
-  errors = h('a', { title: 'Open its errors' });
+  errors = h('a', { title: 'Show errors' });
   lines = h('td', 'number lines');
   bytes = h('td', 'number optional');
   bars = new Bars();
@@ -117,7 +117,7 @@ export class Services {
     const titles = [
       ...figures.map((title) => [title, 'number']),
       [duration(span), 'curve'],
-      ['newest error, or line', ''],
+      ['latest error or line', ''],
     ];
     const head = h(
       'tr',

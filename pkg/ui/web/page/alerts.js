@@ -62,7 +62,7 @@ export class Alerts {
       openMenu(anchor, [
         [
           { name: `Show ${this.#alert?.name}`, run: () => this.#show() },
-          { name: 'End the alert', run: () => this.end() },
+          { name: 'Stop notifications', run: () => this.end() },
         ],
       ]),
     icon('bell'),
@@ -92,7 +92,7 @@ export class Alerts {
   toggle({ page, tenant }, terms, schema, name) {
     if (this.#alert && writeFilter(this.#alert.terms) === writeFilter(terms)) {
       this.end();
-      return 'The alert is off';
+      return 'Notifications are off';
     }
     globalThis.Notification?.requestPermission();
     const replaced = this.#alert ? `, instead of ${this.#alert.name}` : '';

@@ -91,7 +91,7 @@ function openPalette(commands) {
     fill(
       list,
       ...matching.map((command) => itemButton(command)),
-      !matching.length && h('p', 'hint', 'No command has this name.'),
+      !matching.length && h('p', 'hint', 'No matching commands.'),
     );
   };
   input.addEventListener('input', draw);
@@ -105,15 +105,15 @@ function openPalette(commands) {
 }
 
 const FILTER_EXAMPLES = [
-  ['timeout', 'Find, in any case'],
+  ['timeout', 'Find, ignoring case'],
   ['"Exact text"', 'Find exactly'],
   ['/5\\d\\d/', 'Find a regular expression'],
-  ['=word', 'Only lines with it'],
-  ['-word', 'Hide lines with it'],
+  ['=word', 'Include matching lines'],
+  ['-word', 'Exclude matching lines'],
   ['a OR b', 'Lines with either'],
-  ['level>=warn', 'Warnings and worse'],
+  ['level>=warn', 'Warnings and above'],
   ['app=api,db', 'A label or field'],
-  ['pod=web-*', 'Values that begin so'],
+  ['pod=web-*', 'Values with a prefix'],
   ['status>=500', 'A number or duration'],
   ['id:d2c0499a', 'One request'],
   ['{app="api"}', 'LogQL'],
@@ -133,11 +133,11 @@ function openHelp(commands, hasQueryField) {
   const footer = h(
     'footer',
     '',
-    settings.keys ? '' : 'Keys of one character are switched off.',
+    settings.keys ? '' : 'Single-key shortcuts are disabled.',
     button('button edged', openDisplay, 'Display settings'),
   );
   const filters = hasQueryField ? [h('h3', '', 'In the query field'), table(FILTER_EXAMPLES)] : [];
-  openDialog('Keys', 'wide', table(keys), ...filters, footer);
+  openDialog('Shortcuts', 'wide', table(keys), ...filters, footer);
 }
 
 const hasSessions = () => mayStream() && !currentRoute().embed;
@@ -173,7 +173,7 @@ export function withCommonCommands(own, api, range) {
       run: () => hasSessions() && go({ session: '' }),
     },
     rules: {
-      name: 'Alerts and their rules',
+      name: 'Alert rules',
       keys: ['!'],
       isOffered: () => !currentRoute().embed,
       run: () => currentRoute().embed || visit(rulesHref()),
@@ -194,7 +194,7 @@ export function withCommonCommands(own, api, range) {
     role: { name: 'Role, sign out', isOffered: () => !access.button.hidden, run: () => access.button.click() },
     palette: { name: 'All commands', keys: [':', 'Ctrl-K'], run: () => openPalette(all) },
     help: {
-      name: 'Keys and filters',
+      name: 'Shortcuts and filter syntax',
       keys: ['?'],
       run: () => openHelp(all, range !== null && currentRoute().rule === undefined),
     },

@@ -258,7 +258,8 @@ export function parseEnd(text, from) {
 }
 
 /** @param {string} text */
-export const notATime = (text) => `“${text}” is no time. Write 14:32, yesterday 14:00, 2h ago or 2026-01-31 14:32:00.`;
+export const notATime = (text) =>
+  `“${text}” is not a valid time. Use 14:32, yesterday 14:00, 2h ago or 2026-01-31 14:32:00.`;
 
 /**
  * Says which logs do not answer.
@@ -266,7 +267,7 @@ export const notATime = (text) => `“${text}” is no time. Write 14:32, yester
  */
 export function describeAway(members) {
   const isOne = members.length === 1;
-  const unnamed = isOne ? 'One log node' : `${members.length} log nodes`;
+  const unnamed = isOne ? 'One ingester' : `${members.length} ingesters`;
   const subject = members.includes('') ? unnamed : members.join(', ');
-  return `${subject} ${isOne ? 'does not answer; its' : 'do not answer; their'} lines come later`;
+  return `${subject} ${isOne ? 'is unreachable; its' : 'are unreachable; their'} lines are delayed`;
 }

@@ -34,14 +34,14 @@ export async function explainNoLogs(api) {
     const to = (Math.floor(newest / SECOND) + 1) * SECOND;
     return [
       h('h2', '', 'No lines in this range'),
-      h('p', '', `The newest line is of ${moment(newest)}.`),
+      h('p', '', `The newest line is from ${moment(newest)}.`),
       button('', () => go({ from: to - HOUR, to }), 'Show the hour before it'),
     ];
   }
   const { control } = access;
   await control?.identify();
   const otherTenant = hasTenantChoice() && button('', openTenant, 'Choose another tenant');
-  if (control?.limits) return [h('h2', '', 'No logs that your role may see'), otherTenant];
+  if (control?.limits) return [h('h2', '', 'No logs are visible to your role'), otherTenant];
   if (control && !control.mayPush) return [h('h2', '', 'No logs have arrived yet'), otherTenant];
   return [
     h('h2', '', 'No logs have arrived yet'),

@@ -76,4 +76,4 @@ export function loadStyles(name) {
 
 /** @param {string} title */
 export const reportUnloaded = (title) =>
-  openDialog(title, '', h('p', 'why', 'This part of the page could not be loaded. Try again, or reload the page.'));
+  openDialog(title, '', h('p', 'why', 'This part of the web UI failed to load. Try again, or reload the page.'));

@@ -59,12 +59,12 @@ export function openSaveInBrowser(api) {
   const hint = button(
     'button edged',
     () => withSavedViews(api, (part) => part.openForm(api, { name: input.value.trim() })),
-    'For the team …',
+    'Shared view …',
   );
   const input = ask({ title: 'Save this view', label: 'Name', hint, action: 'In this browser' }, (name) => {
     if (!name) return 'Give the view a name.';
     if (keepView(name.slice(0, MAX_NAME_LENGTH))) return undefined;
-    return `The browser has no room for it, or already keeps ${MAX_SAVED} views. Forget one, or bookmark the address.`;
+    return `Browser storage is full, or already has ${MAX_SAVED} views. Remove a view, or bookmark the URL.`;
   });
 }
 
@@ -78,7 +78,7 @@ export function openDisplay() {
 export function openTenant() {
   if (access.control) return access.control.openTenant();
   ask({ title: 'Tenant', label: 'Name', hint: 'As in X-Scope-OrgID', value: currentRoute().tenant }, (tenant) => {
-    if (/[^!-~]/.test(tenant)) return 'The name of a tenant has only ASCII letters, digits and signs.';
+    if (/[^!-~]/.test(tenant)) return 'A tenant name can contain only ASCII letters, digits and punctuation.';
     go({ tenant });
     return undefined;
   });

@@ -46,7 +46,7 @@ export async function openPodTree(api, range) {
     // Meanwhile, this dialog keeps typed letters from acting as commands.
     const notice = h('p', 'hint', 'Loading …');
     const dialog = openDialog('Kubernetes', '', notice);
-    podTree = await loadPart('pods', { styles: true }).catch(() => setText(notice, 'It could not be loaded.'));
+    podTree = await loadPart('pods', { styles: true }).catch(() => setText(notice, 'Failed to load.'));
     if (!dialog.open) return;
   }
   podTree?.openPods(api, range);
@@ -69,8 +69,8 @@ export async function openResources(api, range) {
   const bounds = boundsOf(range);
   const input = textInput({
     class: 'input',
-    'aria-label': 'Narrow the list',
-    placeholder: 'Narrow the list',
+    'aria-label': 'Filter the list',
+    placeholder: 'Filter the list',
     autofocus: true,
     'data-stop': true,
   });
@@ -109,7 +109,7 @@ export async function openResources(api, range) {
     });
     const hint =
       found.length > MAX_OPTIONS
-        ? `${number(found.length - MAX_OPTIONS)} more. Type to narrow the list.`
+        ? `${number(found.length - MAX_OPTIONS)} more. Type to filter the list.`
         : !found.length && 'None in this range.';
     fill(list, ...options, hint && h('p', 'hint', hint));
   };

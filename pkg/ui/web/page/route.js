@@ -127,16 +127,16 @@ export function parseRoute(search) {
   if (params.get('since') && !route.since) problem = 'Write since as 30m, 6h or 7d.';
   if (!/^(newest|oldest|)$/.test(params.get('lines.order') ?? '')) problem = 'Write lines.order as newest or oldest.';
   if (new Set(columns).size > MAX_COLUMNS) problem = `A view has at most ${MAX_COLUMNS} columns.`;
-  if (params.get('line') && !route.line) problem = 'Its reference to a line is cut off or damaged.';
+  if (params.get('line') && !route.line) problem = 'Its line reference is truncated or invalid.';
   if (route.from !== undefined && route.to !== undefined && route.from >= route.to) {
     [route.from, problem] = [undefined, 'Its range ends before it begins.'];
   }
   if (route.compare && route.compare.from >= (route.compare.to ?? Infinity)) {
     route.compare = undefined;
-    problem = 'Its compared span ends before it begins.';
+    problem = 'Its comparison range ends before it begins.';
   }
   const problems = [
-    problem && `A part of this link is ignored. ${problem}`,
+    problem && `Part of this link was ignored. ${problem}`,
     hasStrayOr(params.get('q') ?? '') && `This link’s OR or its parentheses are searched as text. ${STRAY_OR}`,
   ];
   return { route, problem: problems.filter(Boolean).join(' ') };

@@ -98,7 +98,7 @@ export class BacktestView {
       firings.length > MAX_LISTED && `These are the last ${MAX_LISTED}.`,
       brief &&
         `${counted(brief, firings.length ? 'more peak' : 'peak')} lasted less than ${lengthName(policy.pendingFor)}.`,
-      isRising && `The test looks every ${lengthName(history.step)}; the rule also fires in between.`,
+      isRising && `The backtest evaluates every ${lengthName(history.step)}; the rule also fires in between.`,
       trial.isPerStream &&
         `Each stream has its own alert, until ${lengthName(policy.keepFiringFor)} after its last line.`,
     ];
@@ -115,7 +115,7 @@ export class BacktestView {
     const total = sum(firings.map(({ firedAt, resolvedAt = now() }) => resolvedAt - firedAt));
     const sentence = [
       h('b', '', `Would have fired ${bound}${times(firings.length)} in ${spanName(span)},`),
-      ` for ${duration(total)} in all. `,
+      ` for ${duration(total)} in total. `,
     ];
     if (isPerStream || firings.length <= (MANY_FIRINGS * span) / DAY) return sentence;
 
@@ -139,7 +139,7 @@ export class BacktestView {
     const extreme = formatValue(isLow ? Math.min(...values) : Math.max(...values), unit);
     const detail = history.series.length
       ? `The ${isLow ? 'lowest' : 'highest'} value was ${extreme}.`
-      : `No line matches${countsLines && !isLow ? '' : ', unless it has come since the last turn'}.`;
+      : `No line matches${countsLines && !isLow ? '' : ', unless one arrived after the last evaluation'}.`;
     const title = history.warning
       ? `No firing was found in ${spanName(span)}.`
       : `Would not have fired in ${spanName(span)}.`;
@@ -188,7 +188,7 @@ export class BacktestView {
 
     const picture = svg(
       'svg',
-      { role: 'img', 'aria-label': `The values since ${moment(first, now(), 5)}, with the limit` },
+      { role: 'img', 'aria-label': `The values since ${moment(first, now(), 5)}, with the threshold` },
       svg('g', { class: 'grid' }, ...grid),
       svg('g', { class: 'times' }, ...labels),
       ...curveWithLimit({ points, condition, isColoured: true, isIncomplete: history.warning !== '' }, y),

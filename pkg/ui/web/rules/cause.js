@@ -14,16 +14,18 @@ import { lengthName } from './expression.js';
  */
 export function causeOf({ rule, group, verdict }, isStale) {
   const { health, incomplete, lastError = '', lastEvaluation, duration = 0, state } = rule;
-  const held = state === 'firing' || state === 'pending' ? ' Its alerts are held.' : '';
+  const held = state === 'firing' || state === 'pending' ? ' Its alerts keep their state.' : '';
   const reason = lastError.replace(/\.?$/, '.');
-  if (health === 'err') return `${incomplete ? 'Data is incomplete' : 'The rule cannot run'}: ${reason}${held}`;
+  if (health === 'err') return `${incomplete ? 'Data is incomplete' : 'Evaluation failed'}: ${reason}${held}`;
   // A line can start an alert before the first turn.
   if (health !== 'ok' && verdict === 'firing') return '';
-  if (health !== 'ok') return `It has not been checked yet. Checks come every ${lengthName(group.interval * SECOND)}.`;
+  if (health !== 'ok') return `Not evaluated yet. The rule runs every ${lengthName(group.interval * SECOND)}.`;
   if (verdict === 'unknown')
-    return `${isStale ? 'Its last known check was' : 'It was last checked'} at ${moment(Date.parse(lastEvaluation))}.`;
+    return `${isStale ? 'Last known evaluation' : 'Last evaluated'} at ${moment(Date.parse(lastEvaluation))}.`;
 
   const firesAt = sinceOf(rule, 'pending') + duration * SECOND;
   if (verdict !== 'pending' || firesAt === Infinity) return rule.warning ? `Warning: ${rule.warning}.` : '';
-  return firesAt > now() ? `Fires at ${moment(firesAt)} if it stays.` : 'Fires at its next check if it stays.';
+  return firesAt > now()
+    ? `Fires at ${moment(firesAt)} if the condition holds.`
+    : 'Fires at the next evaluation if the condition holds.';
 }

@@ -65,7 +65,7 @@ function openYaml({ api, onChange }, group, seen) {
   area.addEventListener('input', () => setText(why, ''));
   const submit = async () => {
     const text = area.value.replace(/\n?$/, '\n');
-    if (GROUP_NAME.test(text)) return setText(why, 'Leave out the key “name”; a group keeps its name.');
+    if (GROUP_NAME.test(text)) return setText(why, 'Remove the key “name”: a group cannot be renamed.');
     if (!/^["']?rules["']?\s*:/m.test(text))
       return setText(why, 'A group needs the key “rules” at the start of a line.');
 
@@ -146,7 +146,7 @@ export function confirmDelete(host, group) {
   const consequence = isOne
     ? 'The rule is removed, and its alerts are resolved.'
     : `This removes all its ${counted(group.rules.length, 'rule')}. To remove one of them, edit the group.`;
-  const keep = button({ class: 'button edged', autofocus: true }, () => dialog.close(), 'Keep it');
+  const keep = button({ class: 'button edged', autofocus: true }, () => dialog.close(), 'Cancel');
   const footer = h('footer', '', keep, button('button main', remove, 'Delete'));
   const dialog = openDialog(`Delete ${name}?`, 'medium', h('p', '', consequence), footer);
 }

@@ -50,8 +50,8 @@ async function isVacant(api, { namespace, group }) {
 export async function saveGroup(api, place, { seen, yaml }) {
   const isNew = seen === null && (await isVacant(api, place));
   if (!isNew && (await loadGroup(api, place)) !== seen) {
-    const taken = `There is a rule “${place.group}” already. Choose another name, or edit that rule under Alerts`;
-    const changed = 'Somebody has changed or deleted this group meanwhile. Copy your text, and open it again';
+    const taken = `The rule “${place.group}” already exists. Choose another name, or edit that rule under Alerts`;
+    const changed = 'Someone else changed or deleted this group. Copy your changes, and reopen the group';
     throw new Error(seen === null ? taken : changed);
   }
 
@@ -84,5 +84,5 @@ export const unmute = (api, name) => api.change('DELETE', 'api/v1/rules/mute', {
 export function reasonOf(error) {
   const { kind, text } = failureOf(error);
   const isTheServers = error instanceof ApiError && kind !== 'lost';
-  return `${isTheServers ? 'The server says: ' : ''}${text.replace(/\.?$/, '.')}`;
+  return `${isTheServers ? 'Server error: ' : ''}${text.replace(/\.?$/, '.')}`;
 }

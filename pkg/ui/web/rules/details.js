@@ -32,7 +32,7 @@ class AlertItem {
   #labels = h('code');
   #state = h('span', 'quiet');
   #annotations = h('dl', 'keyed');
-  #link = h('a', 'offer', 'Its lines');
+  #link = h('a', 'offer', 'Show lines');
   #head = h('p', '', this.#labels, this.#state, this.#link);
   #actions = h('div', 'actions');
   element = h('li');
@@ -163,11 +163,11 @@ export class RuleDetails {
     const checks = [
       `every ${length(group.interval)}`,
       checkedAt > 0 && `last at ${moment(checkedAt)}`,
-      group.queryOffset && `${length(group.queryOffset)} in the past`,
+      group.queryOffset && `query offset ${length(group.queryOffset)}`,
       group.member && `by ${group.member}`,
       group.role && `under the role ${group.role}`,
       keepFiringFor && `keeps firing for ${length(keepFiringFor)}`,
-      rule.polled && 'by a query of its whole window',
+      rule.polled && 'by querying the full window',
     ];
     const offset = Math.ceil(suggestedQueryOffset);
     const remedy =
@@ -178,13 +178,16 @@ export class RuleDetails {
     redraw(
       this.#definition,
       ...facts([
-        ['muted', rule.mutedUntil && `until ${moment(Date.parse(rule.mutedUntil))}, at Slack and webhooks${exception}`],
+        [
+          'muted',
+          rule.mutedUntil && `until ${moment(Date.parse(rule.mutedUntil))}, for Slack and webhooks${exception}`,
+        ],
         ['query', h('code', '', expressionOf(rule).trim())],
         ['labels', !hasAlerts && labels && h('code', '', labels)],
         ...(hasAlerts ? [] : Object.entries(rule.annotations ?? {})),
         ['group', `${group.name}, in ${group.file}`],
-        ['checked', checks.filter(Boolean).join(', ')],
-        ['late', lateLines > 0 && `${counted(lateLines, 'line')} arrived after the check of their time.${remedy}`],
+        ['evaluated', checks.filter(Boolean).join(', ')],
+        ['late', lateLines > 0 && `${counted(lateLines, 'line')} arrived too late for evaluation.${remedy}`],
       ]),
     );
   }

@@ -37,14 +37,14 @@ export const linesHref = (alert) =>
   hrefOf({ terms: logqlTerms(alert.linesQuery ?? ''), ...lastRange(undefined), from: startOf(alert) });
 
 export class Evidence {
-  #lines = h('ol', { class: 'log', 'aria-label': 'The newest lines that caused it' });
+  #lines = h('ol', { class: 'log', 'aria-label': 'Latest lines that triggered the alert' });
   #note = h('p', 'hint');
   #drawn = '';
   #dueAt = 0;
   hasLines = false;
   element = h('div', 'evidence-lines', this.#lines, this.#note);
   all = h('a', 'button main', 'Show all lines');
-  different = h('a', 'button edged optional', 'What is different');
+  different = h('a', 'button edged optional', 'What changed');
 
   /**
    * @param {Api} api
@@ -77,7 +77,7 @@ export class Evidence {
       const request = { query, ...range, limit: LINES, direction: /** @type {const} */ ('backward') };
       const { lines } = await api.lines(request, undefined, (text) => (warning ||= text));
       this.#draw(lines);
-      const none = lines.length ? '' : `No such line has a time since ${moment(from)}.`;
+      const none = lines.length ? '' : `No matching lines since ${moment(from)}.`;
       setText(this.#note, warning ? `Lines may be missing: ${warning}` : none);
       onLines();
 

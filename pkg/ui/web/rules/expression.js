@@ -202,7 +202,7 @@ const withoutRoutine = (log) => log.replace(` ${PARSERS}`, '').replaceAll(` ${GU
  */
 export function describe(rule) {
   const expression = bare(expressionOf(rule));
-  if (isLogQuery(expression)) return { words: 'Any new line of', query: withoutRoutine(expression) };
+  if (isLogQuery(expression)) return { words: 'Any new line in', query: withoutRoutine(expression) };
 
   const { measured, condition } = split(expression);
   const name = measureName(measured);

@@ -75,7 +75,7 @@ const asTemplates = (labels) =>
 
 class RuleForm {
   #op = h('select', { class: 'input', 'aria-label': 'Comparison' });
-  #limit = amountInput('Limit', '');
+  #limit = amountInput('Threshold', '');
   #window = amountInput('Window', lengthName(MINUTE));
   #pendingFor = amountInput('Duration', '0');
   #isSplit = h('input', { type: 'checkbox' });
@@ -133,18 +133,12 @@ class RuleForm {
         'When',
         h('p', '', title && h('b', '', title), title ? h('span', 'quiet', ` in ${scope}`) : h('code', '', scope)),
       ),
-      row(
-        'Is',
-        this.#op,
-        this.#amounts,
-        by && h('label', 'tick', this.#isSplit, `for any one ${by.title}`),
-        this.#caveat,
-      ),
+      row('Is', this.#op, this.#amounts, by && h('label', 'tick', this.#isSplit, `for any ${by.title}`), this.#caveat),
       h('label', 'field', h('span', '', 'Name'), this.#name),
       h('label', 'field', h('span', '', 'Labels'), this.#labels),
-      row('Tells', this.#receivers),
+      row('Notifies', this.#receivers),
       this.#backtest.element,
-      edited ? button('offer', edited.editYaml, 'Edit all of it as YAML') : this.#file,
+      edited ? button('offer', edited.editYaml, 'Edit as YAML') : this.#file,
       this.#why,
       h('footer', '', this.#hint, this.#action),
     );
@@ -167,7 +161,7 @@ class RuleForm {
     const { subject, edited } = this;
     const { condition, unit } = subject;
     const options = Object.entries(COMPARISONS).map(([value, { title }]) => h('option', { value }, title));
-    fill(this.#op, ...options, subject.log && h('option', { value: ANY_LINE }, 'any such line'));
+    fill(this.#op, ...options, subject.log && h('option', { value: ANY_LINE }, 'any matching line'));
     this.#op.value = condition?.op ?? '>';
     this.#limit.value = condition ? formatExactly(condition.limit, unit) : '';
     this.#isLimited = condition !== undefined;
@@ -186,7 +180,7 @@ class RuleForm {
     // The filter keeps the answer small, since the dialog needs no rules.
     this.#states = await loadStates(this.api, `?file=${NAMESPACE}&type=record`).catch((error) => {
       if (error.status === 404) return { groups: [] };
-      fill(this.#receivers, h('p', 'hint', `The receivers are not known. ${reasonOf(error)}`));
+      fill(this.#receivers, h('p', 'hint', `The receivers could not be loaded. ${reasonOf(error)}`));
       return undefined;
     });
     if (!this.#isWritable) this.#file.open = true;
@@ -221,17 +215,17 @@ class RuleForm {
    */
   #faultOf({ condition, window, pendingFor }) {
     if (this.subject.window === undefined && !(window >= MIN_WINDOW && window <= MAX_LENGTH)) {
-      return { text: 'Write the time after “in” as 30 s, 5 min or 1 h, from 10 s to 30 d.', input: this.#window };
+      return { text: 'Enter the window after “in” as 30 s, 5 min or 1 h, from 10 s to 30 d.', input: this.#window };
     }
     if (!(pendingFor <= MAX_LENGTH)) {
-      return { text: 'Write the time after “for” as 0, 2 min or 1 h, up to 30 d.', input: this.#pendingFor };
+      return { text: 'Enter the duration after “for” as 0, 2 min or 1 h, up to 30 d.', input: this.#pendingFor };
     }
     if (!Number.isNaN(condition?.limit)) return undefined;
 
     /** @type {Record<string, string>} */
     const examples = { time: '1.5 s or 200 ms', size: '500 KB', percent: '90 %' };
     return {
-      text: `Write the limit as a number, such as ${examples[this.subject.unit.kind] ?? 5}.`,
+      text: `Enter the threshold as a number, such as ${examples[this.subject.unit.kind] ?? 5}.`,
       input: this.#limit,
     };
   }
@@ -250,7 +244,7 @@ class RuleForm {
     if (!name) return { text: 'Give the alert a name.', input: this.#name };
 
     const labels = parseLabels(this.#labels.value);
-    if (!labels) return { text: 'Write labels as team=shop severity="very high".', input: this.#labels };
+    if (!labels) return { text: 'Enter labels as team=shop severity="very high".', input: this.#labels };
 
     const chosen = {
       name,
@@ -291,8 +285,8 @@ class RuleForm {
 
     const hasRuler = this.#states.writable !== undefined;
     const refusal = hasRuler
-      ? 'The rules of this server are files, or your role lacks the right “rules”. Put the YAML into a rule file.'
-      : 'This server does not take rules from the page. Put the YAML into a rule file.';
+      ? 'This server reads rules from files, or your role lacks the “rules” permission. Put the YAML into a rule file.'
+      : 'This server does not accept rules from the web UI. Put the YAML into a rule file.';
     setText(this.#hint, this.#isWritable ? '' : refusal);
     this.#drawReceivers(this.#states);
   }
@@ -306,8 +300,9 @@ class RuleForm {
     const isBare = unit.name !== '' && condition.limit !== 0 && /\d\s*$/.test(this.#limit.value);
     const lacksZero = isFloor(condition) && !/\bvector\b/.test(masked(measuredBy(this.subject, choice)));
     return [
-      isBare && `The limit is in ${unit.name}.`,
-      lacksZero && `Without any line${choice.isSplit ? ` of a ${by?.title}` : ''} there is no value, and no alert.`,
+      isBare && `The threshold is in ${unit.name}.`,
+      lacksZero &&
+        `If there are no lines${choice.isSplit ? ` for a ${by?.title}` : ''}, the query returns no data and no alert fires.`,
     ]
       .filter(Boolean)
       .join(' ');
@@ -323,16 +318,16 @@ class RuleForm {
         this.#labels.focus();
         this.#draw();
       };
-      return button('offer', add, `Tell ${name}: ${writeLabels(needed)}`);
+      return button('offer', add, `Notify ${name}: ${writeLabels(needed)}`);
     });
     if (told.length) {
       const isSure = states.receiverLabels !== undefined || `${told}` === 'Alertmanager';
-      const proviso = !isSure && h('span', 'quiet', ', unless a receiver’s “match” asks for other labels');
+      const proviso = !isSure && h('span', 'quiet', ', unless a receiver’s “match” requires other labels');
       return redraw(this.#receivers, h('p', '', told.join(', '), proviso), ...offers);
     }
 
-    const reason = others.length ? 'No receiver takes alerts with these labels' : 'The server has no receiver';
-    const warning = h('p', 'warnings', h('b', '', 'Nobody.'), ` ${reason}, so the alert shows only in this page.`);
+    const reason = others.length ? 'No receiver matches these labels' : 'The server has no receiver';
+    const warning = h('p', 'warnings', h('b', '', 'Nobody.'), ` ${reason}, so the alert shows only in the web UI.`);
     const help =
       !others.length && h('details', '', h('summary', '', 'Send alerts to Slack or a webhook'), ...receiversHelp());
     redraw(this.#receivers, warning, ...offers, help);
@@ -453,7 +448,7 @@ class RuleForm {
     if (!draft) return;
 
     const isCopied = await copyText(fileYaml(draft));
-    setText(this.#hint, isCopied ? 'Copied the rule file.' : 'The browser does not allow copying.');
+    setText(this.#hint, isCopied ? 'Copied the rule file.' : 'The browser blocked clipboard access.');
   }
 
   async #submit() {

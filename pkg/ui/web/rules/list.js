@@ -70,7 +70,7 @@ function entriesOf({ groups }, isStale) {
  */
 function matches({ rule, group, verdict }, words) {
   const labels = Object.entries(rule.labels).map(([name, value]) => `${name}=${value}`);
-  const state = `${verdict === 'calm' ? 'quiet' : verdict} ${rule.mutedUntil ? 'muted' : ''}`;
+  const state = `${verdict === 'calm' ? 'ok' : verdict} ${rule.mutedUntil ? 'muted' : ''}`;
   const text = [rule.name, group.name, group.file, expressionOf(rule), ...labels, state].join('\n').toLowerCase();
   return words.every((word) => text.includes(word));
 }
@@ -129,7 +129,7 @@ export class RuleList {
         search: { name: 'Find a rule', keys: ['/'], run: () => this.#input.focus() },
         down: { name: 'Next rule', keys: ['j', '↓'], run: () => step(1) },
         up: { name: 'Previous rule', keys: ['k', '↑'], run: () => step(-1) },
-        create: { name: 'New alert, from a chart', keys: ['n'], run: () => visit(this.chartHref) },
+        create: { name: 'New alert from a chart', keys: ['n'], run: () => visit(this.chartHref) },
         receivers: { name: 'Receivers', run: /** @returns {unknown} */ () => openReceivers(this.states) },
         overview: { name: 'All services', keys: ['q', 'Esc'], run: () => visit(home) },
       },
@@ -156,12 +156,12 @@ export class RuleList {
         screen,
         button('button', commands.range.run, rangeName(this.range), icon('down')),
         access.button,
-        button({ class: 'button', 'aria-label': 'Keys' }, commands.help.run, '?'),
+        button({ class: 'button', 'aria-label': 'Shortcuts' }, commands.help.run, '?'),
       ),
     );
     this.#tools.append(
       button('button', commands.receivers.run, 'Receivers'),
-      h('a', { class: 'button edged', href: this.chartHref }, icon('plus'), 'New, from a chart'),
+      h('a', { class: 'button edged', href: this.chartHref }, icon('plus'), 'New alert rule'),
     );
     const lead = h('header', 'lead', this.#title, this.#tools, this.#summary);
     this.#main.append(this.#why, access.banner, this.#banners, lead, this.#head, this.#list, this.#rest);
@@ -243,7 +243,7 @@ export class RuleList {
   /** Returns the number of rules. */
   #draw() {
     if (!this.#loadedAt) {
-      if (this.isStale) setText(this.#title, 'The states of alerts are not known');
+      if (this.isStale) setText(this.#title, 'Alert states are unavailable');
       return 0;
     }
 
@@ -264,7 +264,7 @@ export class RuleList {
     redraw(this.#rest, ...this.#explainRest(entries.length, found.length, text));
     this.#status.drawFigures([
       { name: 'rules', text: number(entries.length) },
-      { name: 'states of', text: moment(this.#loadedAt) },
+      { name: 'updated', text: moment(this.#loadedAt) },
     ]);
     return entries.length;
   }
@@ -285,7 +285,7 @@ export class RuleList {
     this.#sparks.watch([...this.#rows.values()].map((row) => row.spark));
 
     const end = this.range.to ?? now();
-    const times = [moment(startOf(this.range), end, 5), 'dashed: the limit', moment(end, now(), 5)];
+    const times = [moment(startOf(this.range), end, 5), 'dashed: threshold', moment(end, now(), 5)];
     const span = h('span', 'span', ...times.map((time) => h('span', '', time)));
     redraw(this.#head, h('span', '', 'state'), h('span', '', 'rule'), h('span', '', 'now'), span);
     this.#head.hidden = !entries.length;
@@ -301,15 +301,15 @@ export class RuleList {
     const unsure = count('failing', 'unknown');
 
     let title = `${counted(firing, 'rule')} ${firing === 1 ? 'is' : 'are'} firing`;
-    if (!firing) title = unsure ? 'No rule is known to fire' : 'No rule is firing';
+    if (!firing) title = unsure ? 'No rule is known to be firing' : 'No rule is firing';
     if (!entries.length) title = 'No rules yet';
-    if (this.isStale) title = `The states are those of ${moment(this.#loadedAt)}`;
+    if (this.isStale) title = `Alert states as of ${moment(this.#loadedAt)}`;
     setText(this.#title, title);
     this.screen.alerts.setTitle(firing && !this.isStale ? title : 'alerts');
     this.#tools.hidden = false;
 
-    const about = pending > 0 && `${number(pending)}${firing ? ' more' : ''} ${pending === 1 ? 'is' : 'are'} about to`;
-    const doubt = unsure > 0 && [h('b', '', `${number(unsure)} cannot tell`), ' whether all is well'];
+    const about = pending > 0 && `${number(pending)}${firing ? ' more' : ''} ${pending === 1 ? 'is' : 'are'} pending`;
+    const doubt = unsure > 0 && [h('b', '', `${number(unsure)} failing`), ' or unknown'];
     redraw(this.#summary, about, about && doubt && ', and ', ...(doubt || []));
   }
 
@@ -326,7 +326,7 @@ export class RuleList {
       this.arrival && h('p', 'banner', this.arrival, !hasArrived && ' It appears here when the server has loaded it.'),
       ...problems.slice(0, MAX_PROBLEMS).map((problem) => h('p', 'banner warn', h('b', '', 'Problem: '), problem)),
       more > 0 && h('p', 'banner warn', `The server’s log has ${counted(more, 'more problem')}.`),
-      isUntold && h('p', 'banner warn', 'The server has no receiver, so alerts show only in this page.', addOne),
+      isUntold && h('p', 'banner warn', 'The server has no receiver, so alerts show only in the web UI.', addOne),
     );
   }
 
@@ -351,20 +351,14 @@ export class RuleList {
     };
     return [
       !found && !this.arrival && h('p', '', `No rule has “${text}” in its name, group, query, labels or state.`),
-      found > this.#shown && button('', showMore, `Show more; ${number(found - this.#shown)} are left`),
+      found > this.#shown && button('', showMore, `Show more (${number(found - this.#shown)} remaining)`),
       found < all && button('', showAll, all === 1 ? 'Show the only rule' : `Show all ${number(all)} rules`),
     ];
   }
 
   #explainNone() {
     if (this.#isAbsent) {
-      return [
-        h(
-          'p',
-          '',
-          'The server’s API of rules is switched off (ruler.enable_api), or a proxy does not pass /prometheus/.',
-        ),
-      ];
+      return [h('p', '', 'The ruler API is disabled (ruler.enable_api), or a proxy does not forward /prometheus/.')];
     }
     if (this.states.writable === undefined) {
       return [h('p', '', 'This server does not run rules. They need Tailwater 0.3.0 or later.')];
@@ -373,10 +367,10 @@ export class RuleList {
     const lines = h('a', { href: hrefOf({ terms: [minimumLevel(ERROR)], ...lastRange(HOUR) }) }, 'some lines');
     const chart = h('a', { href: this.chartHref }, 'a chart');
     const files = this.states.writable
-      ? 'Loki’s rule files run as they are:'
-      : 'The rules of this server are files, or your role lacks the right “rules”. The dialog then gives you the YAML.';
+      ? 'Loki rule files work unchanged:'
+      : 'This server reads rules from files, or your role lacks the “rules” permission. The dialog gives you the YAML instead.';
     return [
-      h('p', '', 'An alert tells you within seconds when certain lines appear, and shows them.'),
+      h('p', '', 'An alert notifies you within seconds when matching lines appear, and shows them.'),
       h('p', '', 'Open ', lines, ' or ', chart, ', set the filters, and press ', h('b', '', 'Alert on this'), '.'),
       h('p', '', files),
       this.states.writable && h('pre', '', `tailwater rules sync${serverFlags(this.api)} FILE`),

@@ -18,7 +18,7 @@ import { receiversHelp } from './receivers.js';
 /** @import { Draft } from './draft.js' */
 
 const NAME = 'New errors';
-const EFFECT = 'It reports each kind of error once, if its service has not had it for 7 days.';
+const EFFECT = 'It reports each error group once, if the service has not logged it in the previous 7 days.';
 
 /**
  * @param {string} service the label that names one
@@ -50,13 +50,13 @@ const essenceOf = (query) => query.replace(/\s+/g, '').replace(/\|new\d\w+$/, '|
  * @param {{ name: string, labels: Labels, mutedUntil?: string }} rule
  */
 function audience(states, { name, labels, mutedUntil }) {
-  if (mutedUntil) return [h('p', 'warnings', 'It is muted, so nobody is told.')];
+  if (mutedUntil) return [h('p', 'warnings', 'It is muted, so nobody is notified.')];
   const { told, others } = receiversFor(states, { ...labels, alertname: name });
   if (told.length) return [h('p', '', `It notifies ${told.join(', ')}.`)];
 
   const needs = others.map((other) => h('p', '', `${other.name} gets only alerts with ${writeLabels(other.needed)}.`));
   return [
-    h('p', 'warnings', 'No receiver gets its alerts, so they show only in this page.'),
+    h('p', 'warnings', 'No receiver gets its alerts, so they show only in the web UI.'),
     ...(needs.length ? needs : receiversHelp()),
   ];
 }
@@ -80,7 +80,7 @@ async function subscribe(api, body) {
   if (existing) {
     return fill(
       body,
-      h('p', '', `The rule “${existing.name}” exists already:`),
+      h('p', '', `The rule “${existing.name}” already exists:`),
       h('pre', '', expressionOf(existing)),
       ...audience(states, existing),
       h('footer', '', ruleLink(existing.name)),
@@ -88,7 +88,7 @@ async function subscribe(api, body) {
   }
   if (!states.writable) {
     const why =
-      'Nothing was saved: the rules of this server are files, or your role lacks the right “rules”. This file has the rule:';
+      'Nothing was saved: this server reads rules from files, or your role lacks the “rules” permission. Use this rule file:';
     return fill(body, h('p', 'warnings', why), h('pre', '', fileYaml(draft)));
   }
 

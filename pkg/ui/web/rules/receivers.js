@@ -9,9 +9,9 @@ import { writeLabels } from './draft.js';
 const EXAMPLE = ['ruler:', '  receivers:', '    - name: oncall', '      slack_url: https://hooks.slack.com/services/…'];
 
 export const receiversHelp = () => [
-  h('p', '', 'Receivers stand in the server’s configuration, which it reads when it starts:'),
+  h('p', '', 'Define receivers in the server configuration, then restart the server:'),
   h('pre', '', EXAMPLE.join('\n')),
-  h('p', '', 'A webhook has webhook_url instead, and an Alertmanager is named by ruler.alertmanager_url.'),
+  h('p', '', 'For a webhook, use webhook_url instead. For Alertmanager, set ruler.alertmanager_url.'),
 ];
 
 /** @param {States} states */
@@ -23,7 +23,9 @@ export function openReceivers({ receivers = [], receiverLabels = {} }) {
   openDialog(
     'Receivers',
     'broad receivers',
-    rows.length ? h('ul', '', ...rows) : h('p', 'warnings', 'There is none, so alerts show only in this page.'),
+    rows.length
+      ? h('ul', '', ...rows)
+      : h('p', 'warnings', 'No receivers are configured, so alerts show only in the web UI.'),
     ...receiversHelp(),
   );
 }

@@ -17,7 +17,7 @@ import { Spark } from './sparks.js';
 
 /** @typedef {{ key: string, group: Group, rule: Rule, verdict: Verdict }} Entry */
 
-const TITLES = { firing: 'Firing', pending: 'Pending', failing: 'Failing', unknown: 'Unknown', calm: 'Quiet' };
+const TITLES = { firing: 'Firing', pending: 'Pending', failing: 'Failing', unknown: 'Unknown', calm: 'OK' };
 
 export class RuleRow {
   #verdict = h('b');
@@ -117,6 +117,6 @@ export class RuleRow {
     setText(this.#value, verdict === 'unknown' ? '?' : verdict === 'failing' ? '–' : text);
 
     const limit = condition && formatExactly(condition.limit, meaning.unit);
-    setText(this.#limit, limit ? `${isFloor(condition) ? 'lower limit' : 'limit'} ${limit}` : '');
+    setText(this.#limit, limit ? `${isFloor(condition) ? 'lower threshold' : 'threshold'} ${limit}` : '');
   }
 }

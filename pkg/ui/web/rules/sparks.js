@@ -28,7 +28,7 @@ const SETTLING = 150;
 const HEADROOM = 1.15;
 
 export class Spark {
-  element = svg('svg', { class: 'spark', role: 'img', 'aria-label': 'The curve is not loaded yet' });
+  element = svg('svg', { class: 'spark', role: 'img', 'aria-label': 'The chart is not loaded yet' });
   dueAt = 0;
   /**
    * The value of the present. The end of the curve can be minutes older.
@@ -123,9 +123,9 @@ export class Spark {
       const history = await loadHistory(api, query, { from: startOf(range), to: range.to ?? begin, step });
       this.#draw(history);
     } catch (error) {
-      const reason = `No curve. ${reasonOf(error)}`;
+      const reason = `No chart. ${reasonOf(error)}`;
       update(this.element, { 'aria-label': reason });
-      fill(this.element, svg('title', {}, reason), svg('text', { y: '50%', dy: 4 }, 'no curve'));
+      fill(this.element, svg('title', {}, reason), svg('text', { y: '50%', dy: 4 }, 'no chart'));
     }
 
     const rest = Math.max(MIN_REST, spanOf(range) / POINTS, restAfter(now() - begin));

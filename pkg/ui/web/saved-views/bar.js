@@ -54,7 +54,7 @@ class Bar {
       'about',
       name,
       this.#state,
-      fields.length > 0 && h('span', 'stages', h('span', 'hint', 'From text'), ...fields),
+      fields.length > 0 && h('span', 'stages', h('span', 'hint', 'Extracted'), ...fields),
       this.charts.length > 0 && this.#toggle,
     );
     this.element = h('section', { class: 'saved', 'aria-label': 'This view' }, row, this.#charts);
@@ -75,7 +75,7 @@ class Bar {
     const route = currentRoute();
     const stored = findView(this.#listing, route.saved);
     const save = this.#listing?.writable !== false && button('link', this.host.commands.saveView.run, 'Save …');
-    if (!stored) return fill(this.#state, this.#listing && h('span', 'hint', 'not among your team’s views'), save);
+    if (!stored) return fill(this.#state, this.#listing && h('span', 'hint', 'not a shared view'), save);
 
     const { view } = stored;
     const href = teamViewHref(view.name);
@@ -86,7 +86,7 @@ class Bar {
         h('a', { href }, 'Open it'),
       );
     if (isEdited(view, route)) return fill(this.#state, h('span', 'hint', 'changed'), save, h('a', { href }, 'Reset'));
-    return fill(this.#state, stored.is_default && h('span', 'hint optional', `default of ${view.default_for}`));
+    return fill(this.#state, stored.is_default && h('span', 'hint optional', `default for ${view.default_for}`));
   }
 
   /** @param {HTMLElement} anchor */
@@ -105,7 +105,7 @@ class Bar {
     const closed = { ...withoutFields(currentRoute(), textFields), columns: [], charts: [], saved: '', revision: '' };
     openMenu(anchor, [
       [
-        { name: saved ? 'Edit and save …' : 'Save for the team …', run: () => openForm(api) },
+        { name: saved ? 'Edit and save …' : 'Save as shared view …', run: () => openForm(api) },
         { name: 'Add a chart', run: () => go({ view: 'chart' }) },
         ...fields,
         ...(saved ? [link] : []),

@@ -45,7 +45,9 @@ export function refusalOf(error) {
     return { code: answer.code, reason: asSentence(answer.error) };
   } catch {
     const isUnknown = error instanceof ApiError && error.status === 404;
-    const reason = isUnknown ? 'This server keeps no views, perhaps because an upgrade is under way' : text;
+    const reason = isUnknown
+      ? 'This server does not support shared views, possibly because an upgrade is in progress'
+      : text;
     return { code: '', reason: asSentence(reason) };
   }
 }
@@ -56,7 +58,7 @@ export function refusalOf(error) {
  */
 export function limitOf({ writable, warning }) {
   if (warning) return asSentence(warning);
-  return writable ? '' : 'Changing the views of the team needs the right “views”.';
+  return writable ? '' : 'Changing shared views requires the “views” permission.';
 }
 
 /**

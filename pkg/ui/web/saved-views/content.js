@@ -196,7 +196,7 @@ const partsOf = (view) => ({
   Order: view.newest_first ? 'newest first' : 'oldest first',
   'Opens with': view.tab ?? 'lines',
   'Searched attributes': view.search_in?.join(', ') ?? '',
-  'Default of': view.default_for ?? '',
+  'Default for': view.default_for ?? '',
 });
 
 /**

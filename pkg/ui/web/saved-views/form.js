@@ -31,7 +31,7 @@ const TABS = { lines: 'charts and lines', chart: 'the first chart', patterns: 't
  * @param {SavedView} mine
  */
 function differenceTable(theirs, mine) {
-  const heads = ['Part', 'Theirs', 'Yours'].map((name) => h('th', { scope: 'col' }, name));
+  const heads = ['Setting', 'Theirs', 'Yours'].map((name) => h('th', { scope: 'col' }, name));
   const rows = differences(theirs, mine).map((row) =>
     h('tr', '', h('th', { scope: 'row' }, row.part), h('td', '', row.theirs || '–'), h('td', '', row.mine || '–')),
   );
@@ -64,7 +64,7 @@ class ViewForm {
 
     /** @type {Pick<SavedView, 'since' | 'from' | 'to'>[]} */
     const ranges = [stored ?? draft, draft, ...USUAL_RANGES, {}];
-    this.ranges = new Map(ranges.map((range) => [describeRange(range) || 'None of its own', range]));
+    this.ranges = new Map(ranges.map((range) => [describeRange(range) || 'Not set', range]));
     this.range = h('select', 'input', ...[...this.ranges.keys()].map((name) => h('option', { value: name }, name)));
     this.tab = h('select', 'input', ...Object.entries(TABS).map(([value, name]) => h('option', { value }, name)));
     this.tab.value = (stored ?? draft).tab ?? 'lines';
@@ -81,7 +81,7 @@ class ViewForm {
       field('Opens with', this.tab),
       ...this.charts.map((row) => row.element),
       h('p', 'field', 'Columns', h('code', '', draft.columns?.join(', ') || '–')),
-      names.length > 0 && h('p', 'field', 'From text', h('code', '', names.join(', '))),
+      names.length > 0 && h('p', 'field', 'Extracted', h('code', '', names.join(', '))),
       this.defaultRow,
       h('p', 'hint', limitOf(listing)),
       this.#why,
@@ -93,7 +93,7 @@ class ViewForm {
         h('button', { class: 'button main', disabled: !listing.writable }, 'Save'),
       ),
     );
-    openDialog(base ? 'Edit the team’s view' : 'Save for the team', 'broad saving', this.form, this.#conflict);
+    openDialog(base ? 'Edit shared view' : 'Save as shared view', 'broad saving', this.form, this.#conflict);
   }
 
   /** @param {SavedChart} chart */
@@ -121,7 +121,7 @@ class ViewForm {
 
   #drawDefault() {
     this.defaultRow.hidden = !this.#service;
-    setText(this.#defaultLabel, `The default of ${this.#service}: its lines open with this view`);
+    setText(this.#defaultLabel, `Default for ${this.#service}: its logs open with this view`);
   }
 
   /** @returns {SavedView} */
@@ -174,8 +174,8 @@ class ViewForm {
         button('button edged', () => this.#save(base, true), 'Make this the default'),
       );
     if (code === 'not_found') {
-      const anew = button('button edged', () => this.#save(undefined), 'Save it anew');
-      return this.#showConflict('Somebody has deleted or renamed this view meanwhile.', null, anew);
+      const anew = button('button edged', () => this.#save(undefined), 'Recreate view');
+      return this.#showConflict('Someone else deleted or renamed this view.', null, anew);
     }
 
     const isRenamed = base !== undefined && base.name !== view.name;
@@ -240,6 +240,6 @@ export async function openForm(api, { name, draft } = {}) {
     new ViewForm(api, listing, draft ?? (opensWithChart ? shown : aboveLines(shown, route)), base);
   } catch (error) {
     const local = button('link', () => openSaveInBrowser(api), 'Only in this browser');
-    if (!api.closed) openDialog('Save for the team', '', h('p', 'why', refusalOf(error).reason), local);
+    if (!api.closed) openDialog('Save as shared view', '', h('p', 'why', refusalOf(error).reason), local);
   }
 }

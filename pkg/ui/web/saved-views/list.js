@@ -59,7 +59,7 @@ class ViewList {
       this.#listing = await loadTeamViews(this.api);
       const advice = this.#listing.views.length
         ? ''
-        : 'None yet. Open some lines, and choose “Save this view” in their menu.';
+        : 'No saved views yet. Open logs, and choose “Save this view” in the menu.';
       this.#note = limitOf(this.#listing) || advice;
     } catch (error) {
       this.#note = refusalOf(error).reason;
@@ -71,7 +71,7 @@ class ViewList {
   #matching(rows) {
     const text = this.#search.value.trim().toLowerCase();
     const found = rows.filter((row) => row.firstChild?.textContent?.toLowerCase().includes(text));
-    return found.length ? h('ul', '', ...found) : rows.length > 0 && h('p', 'hint', 'None has this text.');
+    return found.length ? h('ul', '', ...found) : rows.length > 0 && h('p', 'hint', 'No matching views.');
   }
 
   #draw() {
@@ -79,7 +79,7 @@ class ViewList {
     const own = storedViews().filter((view) => view.name);
     fill(
       this.#rows,
-      h('h3', '', 'Of the team'),
+      h('h3', '', 'Shared views'),
       this.#matching(team.map((listed) => this.#teamRow(listed))),
       this.#note && h('p', 'hint', this.#note),
       own.length > 0 && h('h3', '', 'In this browser'),
@@ -90,7 +90,7 @@ class ViewList {
   /** @param {Listed} listed */
   #teamRow(listed) {
     const { view, role, is_default } = listed;
-    const notes = [is_default && `default of ${view.default_for}`, role && `role ${role}`, lastChange(listed)];
+    const notes = [is_default && `default for ${view.default_for}`, role && `role ${role}`, lastChange(listed)];
     const remove = button(
       { class: 'link', 'aria-label': `Delete ${view.name}` },
       (element) => this.#confirm(element, view),
@@ -110,7 +110,7 @@ class ViewList {
       () => this.#finish(deleteView(this.api, view), `Deleted “${view.name}”.`),
       'Delete for all',
     );
-    const keep = button('link', () => this.#finish(null, ''), 'Keep');
+    const keep = button('link', () => this.#finish(null, ''), 'Cancel');
     asked.replaceWith(remove, keep);
     keep.focus();
   }
@@ -122,9 +122,9 @@ class ViewList {
     const isShared = namesake !== undefined && !differences({ ...namesake, default_for: '' }, view).length;
     const share = button({ class: 'link', 'aria-label': `Share ${view.name}` }, () => this.#share(view), 'Share');
     const forget = button(
-      { class: 'link', 'aria-label': `Forget ${view.name}` },
+      { class: 'link', 'aria-label': `Remove ${view.name}` },
       () => this.#finish(forgetView(own), ''),
-      'Forget',
+      'Remove',
     );
     const { href } = new URL(own.search, location.href);
     return rowOf(view, href, [isShared && 'shared'], this.#listing?.writable && !isShared && share, forget);
@@ -133,7 +133,7 @@ class ViewList {
   /** @param {SavedView} view */
   #share(view) {
     if (findView(this.#listing, view.name)) openForm(this.api, { draft: view });
-    else this.#finish(saveView(this.api, view.name, view), `The team has “${view.name}” now.`);
+    else this.#finish(saveView(this.api, view.name, view), `“${view.name}” is now a shared view.`);
   }
 
   /**

@@ -82,7 +82,7 @@ export async function pinChart({ screen, terms, lineTerms, status }) {
   const added = terms.filter((term) => isQuery || !kept.map(writeTerm).includes(writeTerm(term)));
 
   const chart = savedChart({ ...(isQuery ? { top: route.chart?.top } : route.chart), filter: writeFilter(added) });
-  if (!chart) return status.say('Choose a field in the sentence first');
+  if (!chart) return status.say('Choose a field in the chart title first');
   const charts = [...new Set([...chartsOf(route), chart].map(writeChart))];
   if (charts.length > MAX_CHARTS) return status.say(TOO_MANY_CHARTS);
   go({ terms: kept, view: undefined, charts });

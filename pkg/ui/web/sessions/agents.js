@@ -107,9 +107,9 @@ class Row {
       this.#rates,
       shown.length > 0 && h('ul', '', ...shown.map(sourceItem)),
       more > 0 && h('p', 'hint', `and ${counted(more, 'more source')}`),
-      isOnline && !!agent.queue_bytes && h('p', 'hint', `${bytes(agent.queue_bytes)} in its queue`),
+      isOnline && !!agent.queue_bytes && h('p', 'hint', `${bytes(agent.queue_bytes)} queued`),
       isOnline && !!agent.drops_per_second && h('p', 'bad', `drops ${rate(agent.drops_per_second)} lines/s`),
-      isOnline && !sources.length && h('p', 'hint', 'No counts yet. They come every few minutes.'),
+      isOnline && !sources.length && h('p', 'hint', 'No counts yet. Agents report them every few minutes.'),
     );
     return this.element;
   }
@@ -185,7 +185,7 @@ export class Agents {
     const { api } = this.context;
     redraw(
       this.#empty,
-      h('h3', '', access.control?.limits ? 'No agent that your role may see' : 'No agent has connected yet'),
+      h('h3', '', access.control?.limits ? 'No agents are visible to your role' : 'No agent has connected yet'),
       h('p', '', 'An on-demand agent sends only counts until somebody starts a session. Run it where the logs are:'),
       h('pre', '', `tailwater agent --on-demand${serverFlags(api)} '/var/log/*.log'`),
       api.hasAccessControl &&
@@ -210,7 +210,7 @@ export class Agents {
     arrange(this.#body, elements);
     this.#table.hidden = !found.length;
     const more = found.length - elements.length;
-    const none = this.#entries.length && !found.length ? 'No agent has these words.' : '';
-    setText(this.#note, more ? `${counted(more, 'more agent')}. Type to narrow the list.` : none);
+    const none = this.#entries.length && !found.length ? 'No matching agents.' : '';
+    setText(this.#note, more ? `${counted(more, 'more agent')}. Type to filter the list.` : none);
   }
 }

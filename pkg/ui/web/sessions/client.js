@@ -67,7 +67,7 @@ export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1).r
  */
 export function problemOf(error) {
   const { status = 500, message } = /** @type {{ status?: number, message: string }} */ (error);
-  if (status === 0 || status === 502) return { kind: 'lost', code: '', text: 'The server does not answer.' };
+  if (status === 0 || status === 502) return { kind: 'lost', code: '', text: 'The server is unreachable.' };
   let [code, text] = ['', message];
   try {
     ({ code = '', error: text = message } = JSON.parse(message));
@@ -76,7 +76,7 @@ export function problemOf(error) {
     text = message.replace(/^\{.*?"error":"/, '');
   }
   if (code === 'no_tenant' || text.startsWith('no org id')) {
-    return { kind: 'no-tenant', code, text: 'This server needs the name of a tenant.' };
+    return { kind: 'no-tenant', code, text: 'This server needs a tenant name.' };
   }
   if (status === 401) return { kind: 'signed-out', code, text: 'You are signed out.' };
   // The name of a field keeps its spelling.

@@ -54,9 +54,9 @@ export function openStart({ client }, { agent, selector: given, filters, reason:
   fields.level.autofocus = Boolean(agent);
   const selector = textInput({ class: 'input', value: given, placeholder: '{app="shop"}', autofocus: true });
   selector.required = true;
-  const timeout = timeChoice('Timeout', 'Server’s default', TIMEOUTS);
+  const timeout = timeChoice('Timeout', 'Server default', TIMEOUTS);
   const history = timeChoice('History', 'None', HISTORIES);
-  const reason = textInput({ class: 'input', value: givenReason, placeholder: 'Why, or a ticket' });
+  const reason = textInput({ class: 'input', value: givenReason, placeholder: 'Purpose or ticket ID' });
   const wait = h('input', { type: 'checkbox', checked: agent?.isOffline });
   const why = h('p', { class: 'why', role: 'alert' });
   let isBusy = false;

@@ -60,7 +60,7 @@ class Row {
     redraw(
       this.#name,
       subjectOf(session),
-      status === 'waiting' && h('p', 'warnings', 'waits for the agent'),
+      status === 'waiting' && h('p', 'warnings', 'waiting for the agent'),
       filter && h('p', 'hint', filter),
     );
     redraw(this.#owner, oneLine(session.owner ?? ''));
@@ -158,7 +158,7 @@ export class SessionList {
     main.append(this.#banner, access.banner, sessions, this.agents.element);
     const home = h('a', { class: 'brand', href: hrefOf({ terms: null }) }, icon('mark'), 'Tailwater');
     const overview = h('a', { class: 'button', href: hrefOf({ terms: null }) }, 'Overview');
-    const help = button({ class: 'button', 'aria-label': 'Keys' }, commands.help.run, '?');
+    const help = button({ class: 'button', 'aria-label': 'Shortcuts' }, commands.help.run, '?');
     const toolbar = h('header', 'toolbar', home, overview, tools(context, access.button, help));
     this.element = h('div', 'first sessions', toolbar, main);
     alerts.setTitle('sessions');
@@ -232,7 +232,7 @@ export class SessionList {
     redraw(
       this.#note,
       more > 0 && `${counted(more, 'older session')} not listed.`,
-      !shown.length && `${none} A session shows the lines of an agent for some minutes, and ends by itself.`,
+      !shown.length && `${none} A session streams an agent’s logs for a limited time, then ends automatically.`,
     );
   }
 
@@ -242,7 +242,7 @@ export class SessionList {
     redraw(
       this.#banner,
       problem && oneLine(problem.text),
-      problem?.kind === 'lost' && ' Trying again; the figures may be old.',
+      problem?.kind === 'lost' && ' Retrying; the data may be stale.',
       problem?.kind === 'signed-out' && button('', signIn, 'Sign in'),
       problem?.kind === 'no-tenant' && button('', openTenant, 'Choose a tenant'),
     );

@@ -148,7 +148,7 @@ export class Rows {
     this.#list.append(...items.map((item) => this.#elementOf(item)));
     const gone = this.received - this.#shownLines;
     this.#droppedSeam.hidden = !gone;
-    setText(this.#droppedText, `${counted(gone, 'older line')} dropped: the page keeps ${number(MAX_ROWS)} rows`);
+    setText(this.#droppedText, `${counted(gone, 'older line')} dropped: the web UI keeps ${number(MAX_ROWS)} rows`);
     this.onChange();
     this.#toEnd();
     // Under a flood, drawing leaves most of the time to the keys and the socket.

@@ -42,7 +42,7 @@ const STABLE_TIME = 2 * SECOND;
 /** Time after which the record of a session must agree with an open socket. */
 const SETTLE_TIME = 8 * SECOND;
 const INTERNAL_ERROR = 1011;
-const BLOCKED = 'The session or the tenant has too many viewers, or a proxy does not pass WebSockets.';
+const BLOCKED = 'The session or the tenant has too many viewers, or a proxy does not forward WebSockets.';
 
 export class SessionSocket {
   /** @type {SocketState} */

@@ -6,7 +6,7 @@ import { END_REASONS, oneLine } from './words.js';
 
 /** @import { SessionView } from './view.js' */
 
-/** @typedef {'Pause' | 'Resume' | 'Try now' | 'Sign in' | 'Choose a tenant' | 'Start again'} Action */
+/** @typedef {'Pause' | 'Resume' | 'Retry now' | 'Sign in' | 'Choose a tenant' | 'Start again'} Action */
 /** @typedef {{ style: string, title: string, detail: string, action?: Action }} State */
 
 /**
@@ -20,18 +20,23 @@ export function stateOf({ socket, rows, session, isAgentOffline, logsAway }) {
     case 'unknown':
       return { style: 'error', title: 'No such session.', detail: '' };
     case 'ended': {
-      const detail = `${END_REASONS.get(session?.status ?? '') ?? 'It is over'}.`;
+      const detail = `${END_REASONS.get(session?.status ?? '') ?? 'It has ended'}.`;
       const again = session?.agent_id || session?.selector ? 'Start again' : undefined;
       return { style: '', title: 'Ended.', detail, action: rows.waiting ? resume : again };
     }
     case 'signed-out':
-      return { style: 'error', title: text, detail: 'The lines here stay.', action: 'Sign in' };
+      return { style: 'error', title: text, detail: 'Loaded lines are kept.', action: 'Sign in' };
     case 'no-tenant':
       return { style: 'error', title: text, detail: '', action: 'Choose a tenant' };
     case 'refused':
-      return { style: 'error', title: 'Not connected.', detail: oneLine(text), action: 'Try now' };
+      return { style: 'error', title: 'Not connected.', detail: oneLine(text), action: 'Retry now' };
     case 'lost':
-      return { style: 'error', title: 'Connection lost.', detail: 'It continues where it was.', action: 'Try now' };
+      return {
+        style: 'error',
+        title: 'Connection lost.',
+        detail: 'The stream will resume where it stopped.',
+        action: 'Retry now',
+      };
     case 'connecting':
       return { style: '', title: 'Connecting …', detail: '', action: resume };
     default:
@@ -42,7 +47,11 @@ export function stateOf({ socket, rows, session, isAgentOffline, logsAway }) {
     return { style: 'paused', title: 'Paused.', detail, action: 'Resume' };
   }
   if (isAgentOffline) {
-    return { style: 'warn', title: 'The agent is offline.', detail: 'The session waits, and its time runs.' };
+    return {
+      style: 'warn',
+      title: 'The agent is offline.',
+      detail: 'The session is waiting, and its timeout still applies.',
+    };
   }
   if (logsAway.size) {
     return { style: 'warn', title: 'Live.', detail: `${describeAway([...logsAway.values()])}.`, action: 'Pause' };

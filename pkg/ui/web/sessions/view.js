@@ -123,7 +123,7 @@ export class SessionView {
     const actions = {
       Pause: () => this.rows.pause(),
       Resume: () => this.rows.resume(),
-      'Try now': () => this.socket.start(),
+      'Retry now': () => this.socket.start(),
       'Sign in': signIn,
       'Choose a tenant': openTenant,
       'Start again': () => this.#startAgain(),
@@ -180,7 +180,7 @@ export class SessionView {
     const stop = (session) => confirmStop(session, session.viewers - 1, () => this.#change('stop'));
     const copyLink = async () => {
       const isCopied = await copyText(hrefOf({ session: this.id }));
-      this.#say(isCopied ? 'Copied the link to this session' : 'The browser does not allow copying');
+      this.#say(isCopied ? 'Copied the link to this session' : 'The browser blocked clipboard access');
     };
     const filter = () => {
       this.#unfold(true);
@@ -325,7 +325,7 @@ export class SessionView {
         this.#unfold(false);
         break;
       case 'error':
-        setText(this.#why, `${oneLine(sentence(fields.message ?? 'refused'))} The old filter stays.`);
+        setText(this.#why, `${oneLine(sentence(fields.message ?? 'refused'))} The previous filter still applies.`);
         break;
       case 'agent_offline':
       case 'agent_online':
@@ -425,7 +425,7 @@ export class SessionView {
     this.#empty.hidden = this.rows.received > 0;
     if (kind === 'unknown') {
       const list = h('a', { href: hrefOf({ session: '' }) }, 'All sessions');
-      const text = 'It ended more than an hour ago, belongs to another tenant or role, or the link is cut off.';
+      const text = 'It ended more than an hour ago, belongs to another tenant or role, or the link is truncated.';
       redraw(this.#empty, h('h2', '', 'There is no such session'), h('p', '', text), h('p', '', list));
     } else if (kind === 'ended' && !this.#wasOpen && session) {
       const time = moment(Date.parse(session.ended_at ?? session.expires_at));
@@ -434,7 +434,7 @@ export class SessionView {
         this.#empty,
         h('h2', '', `This session ended at ${time}`),
         h('p', '', `${END_REASONS.get(session.status)}.`),
-        !hidden && h('p', '', h('a', { href }, 'Show the lines that the server has stored')),
+        !hidden && h('p', '', h('a', { href }, 'Show stored logs')),
       );
     } else if (kind === 'open') {
       const filter = this.#filterText ? `The filter is: ${this.#filterText}.` : 'New lines appear here.';

@@ -6,30 +6,30 @@ import { counted } from '../page/format.js';
 
 /** The levels that a filter can begin at. */
 export const THRESHOLDS = new Map([
-  ['debug', 'debug and worse'],
-  ['info', 'info and worse'],
-  ['warn', 'warnings and worse'],
-  ['error', 'errors and worse'],
+  ['debug', 'debug and above'],
+  ['info', 'info and above'],
+  ['warn', 'warnings and above'],
+  ['error', 'errors and above'],
 ]);
 
 const LOSS_REASONS = new Map([
   ['agent_buffer', 'the agent read faster than it could send'],
   ['agent_restarted', 'the agent restarted before it had sent them'],
-  ['refused', 'the limits of the server refused them'],
-  ['history_incomplete', 'the history does not reach back as far as asked'],
-  ['not_requested', 'nobody had this filter while you were away'],
-  ['session_ended', 'the session ended while they were waiting'],
+  ['refused', 'rejected by server limits'],
+  ['history_incomplete', 'the history is shorter than requested'],
+  ['not_requested', 'no viewer had this filter while you were disconnected'],
+  ['session_ended', 'the session ended while they were queued'],
   ['log_trimmed', 'trimmed before they could be read'],
-  ['log_away', 'their log node did not answer'],
-  ['log_gone', 'their log is gone'],
-  ['log_unavailable', 'their log could not be read'],
+  ['log_away', 'their ingester was unreachable'],
+  ['log_gone', 'their WAL no longer exists'],
+  ['log_unavailable', 'their WAL could not be read'],
 ]);
 
 /** By the status of a session. */
 export const END_REASONS = new Map([
   ['stopped', 'It was stopped'],
-  ['expired', 'Its time ran out'],
-  ['revoked', 'The token of its owner was revoked or has expired'],
+  ['expired', 'It timed out'],
+  ['revoked', 'The owner’s token was revoked or has expired'],
 ]);
 
 /**
@@ -57,7 +57,7 @@ export const sourcesOf = ({ source, sources }) => (source ? [source] : (sources 
 export function levelText({ level }) {
   if (!level?.length) return '';
   if (typeof level !== 'string') return `only ${level.join(', ').toLowerCase()}`;
-  return THRESHOLDS.get(level.toLowerCase()) ?? `${level.toLowerCase()} and worse`;
+  return THRESHOLDS.get(level.toLowerCase()) ?? `${level.toLowerCase()} and above`;
 }
 
 /**

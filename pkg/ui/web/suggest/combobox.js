@@ -30,7 +30,7 @@ const MAX_ROWS_IN_DIALOG = 6;
 const PARALLEL_COUNTS = 2;
 const EDITING_KEYS = [
   ['Enter', 'change'],
-  ['Esc', 'leave as it was'],
+  ['Esc', 'cancel'],
 ];
 /** The list of an earlier text stays at most so long. */
 const STALE_TIME = 600;
@@ -186,7 +186,7 @@ export class Combobox {
       ...option.label.map((part) => (typeof part === 'string' ? h('span', '', part) : part)),
       option.note && h('span', 'quiet', option.note),
       count,
-      option.forget && h('span', { class: 'step forget', title: 'Forget', 'aria-hidden': 'true' }, icon('close')),
+      option.forget && h('span', { class: 'step forget', title: 'Remove', 'aria-hidden': 'true' }, icon('close')),
     );
     return { option, group, element, count, key: option.edit?.text ?? `${group.title} ${element.textContent}` };
   }

@@ -270,7 +270,7 @@ async function* valueLists(question, spot, others) {
     const isChosen = isComplete && !isExact && !isWildcard && !isRegex && beginning.length > 0 && part !== '';
     if (isWildcard) {
       const typed = filterOption(question, spot, question.text.slice(spot.start, spot.end));
-      options.unshift({ ...typed, label: ['All that fit', marked(spot.part, part)], isChosen: true });
+      options.unshift({ ...typed, label: ['All matches', marked(spot.part, part)], isChosen: true });
     } else if (beginning.length > 1 && !isRegex && /^[^\s,"]+$/.test(part) && sample === undefined) {
       const all = filterOption(question, spot, `${lead}${part}*${trail}`);
       const count = isComplete ? number(sum(beginning.map(({ lines }) => lines))) : all.count;
@@ -287,13 +287,13 @@ async function* valueLists(question, spot, others) {
       note: failure
         ? `Not all lines were counted: ${failureOf(failure).text}`
         : hidden > 0
-          ? 'Type more to narrow the list.'
+          ? 'Type more to filter the list.'
           : '',
       keys: [
         spot.part ? ['Enter', 'filter'] : ['↑ ↓', 'choose'],
         ['Tab', 'complete'],
-        ['Comma', 'one more value'],
-        ['!=', 'all but'],
+        ['Comma', 'add a value'],
+        ['!=', 'exclude'],
       ],
     };
     const isMissing = isComplete && !values.length && !part.includes('*') && !isRegex;

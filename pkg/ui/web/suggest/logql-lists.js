@@ -31,14 +31,14 @@ const KEYWORDS = {
   stage: { title: 'Stages', words: STAGES },
   grouping: { title: 'Grouping', words: { 'by (': 'one series for each value', 'without (': 'by all other labels' } },
   range: { title: 'Ranges', words: { '1m]': '', '5m]': '', '15m]': '', '1h]': '', '1d]': '' } },
-  close: { title: 'Selector', words: { '}': 'end it', ', ': 'one more label' } },
+  close: { title: 'Selector', words: { '}': 'close the selector', ', ': 'add a label' } },
   pipe: {
     title: 'Next',
     words: {
       '| ': 'a stage or a field',
-      '|= "': 'with a text',
-      '!= "': 'without a text',
-      '|~ "': 'with a regular expression',
+      '|= "': 'line contains',
+      '!= "': 'line does not contain',
+      '|~ "': 'line matches regex',
     },
   },
 };

@@ -17,13 +17,13 @@ import { nearest } from './near.js';
  */
 
 export const STAGES = {
-  json: 'fields of JSON',
-  logfmt: 'fields of name=value',
+  json: 'parse JSON fields',
+  logfmt: 'parse name=value fields',
   detect: 'message, error, ID and request',
-  'pattern "': 'the text between fixed texts',
+  'pattern "': 'extract fields with a pattern',
   'regexp "': 'named groups',
-  'unwrap ': 'take the numbers of a field',
-  'new 7d': 'kinds of lines not seen for 7 days',
+  'unwrap ': 'use a field as the sample value',
+  'new 7d': 'patterns not seen for 7 days',
   'context ': 'lines around each match',
   'line_format "': 'replace the line',
   'label_format ': 'set or rename a label',
@@ -34,12 +34,12 @@ export const STAGES = {
 };
 
 export const FUNCTIONS = {
-  'sum(': 'add series',
-  'count_over_time(': 'number of lines',
+  'sum(': 'sum of series',
+  'count_over_time(': 'line count',
   'rate(': 'lines per second',
   'topk(': 'the largest series',
   'quantile_over_time(': 'a percentile of a field',
-  'approx_count_distinct(': 'different values of a field, estimated',
+  'approx_count_distinct(': 'approximate unique count of a field',
   'avg_over_time(': 'average of a field',
   'sum_over_time(': 'sum of a field',
   'max_over_time(': 'maximum of a field',
@@ -51,7 +51,7 @@ export const FUNCTIONS = {
   'bottomk(': 'the smallest series',
   'bytes_over_time(': 'bytes of lines',
   'bytes_rate(': 'bytes per second',
-  'absent_over_time(': '1 without lines',
+  'absent_over_time(': '1 if there are no lines',
   'first_over_time(': 'first value of a field',
   'last_over_time(': 'last value of a field',
   'stddev_over_time(': 'standard deviation of a field',

@@ -120,7 +120,7 @@ export async function* viewLists(question) {
     keys: [
       ['↑ ↓', 'choose'],
       ['Enter', 'open'],
-      ['Delete', 'forget'],
+      ['Delete', 'remove'],
     ],
   };
   yield list;
@@ -129,7 +129,7 @@ export async function* viewLists(question) {
   const waited = Promise.race([team.loaded, sleep(TEAM_PATIENCE)]);
   for await (const { groups } of filterLists(question)) {
     await waited;
-    const shared = { title: 'Views of the team', options: team.views.slice(0, MAX_OF_TEAM).map(teamOption) };
+    const shared = { title: 'Shared views', options: team.views.slice(0, MAX_OF_TEAM).map(teamOption) };
     yield { ...list, groups: [list.groups[0], shared, list.groups[1], ...groups] };
   }
 }

@@ -80,7 +80,7 @@ class FieldDialog {
         h('button', 'button main', regexp ? 'Apply' : 'Add as a column'),
       ),
     );
-    this.dialog = openDialog('Field from text', 'broad inline text-field', content);
+    this.dialog = openDialog('Extract a field', 'broad inline text-field', content);
     this.dialog.addEventListener('close', () => {
       lifetime.abort();
       this.preview.say('');
@@ -88,7 +88,7 @@ class FieldDialog {
 
     const part = selection && locate(this.text, selection);
     if (part) picker?.choose(part);
-    else if (selection) this.preview.say('The raw line writes the selected text in another way. Pick the value above.');
+    else if (selection) this.preview.say('The selected text differs in the raw line. Pick the value above.');
     if (regexp) {
       this.#expression.value = regexp;
       this.#onExpression();
@@ -108,7 +108,7 @@ class FieldDialog {
     }
 
     const labels = Object.fromEntries(proposals.map(({ way }, index) => [index, WAYS[way]]));
-    const ways = radioGroup('Find it by', labels, '0', (index) => this.#use(proposals[Number(index)]));
+    const ways = radioGroup('Match by', labels, '0', (index) => this.#use(proposals[Number(index)]));
     fill(this.#ways, proposals.length > 1 && ways);
     this.#use(proposals[0]);
   }
@@ -119,7 +119,9 @@ class FieldDialog {
     this.#expression.value = proposal ? expressionOf(proposal, NAME.test(name) ? name : 'value') : '';
     this.#try();
     if (!proposal)
-      this.preview.say('Nothing around this part tells it from others. Select another, or write the expression.');
+      this.preview.say(
+        'The surrounding text does not identify this selection. Select another part, or write the expression.',
+      );
   }
 
   #onName() {
@@ -143,8 +145,9 @@ class FieldDialog {
     const reserved = names.find((name) => name.startsWith('detected_'));
     if (!this.#expression.value) return 'Pick a value, or write an expression.';
     if (!names.length) return String.raw`The expression needs a named group, such as (?P<took>\d+).`;
-    if (!NAME.test(this.#name.value.trim())) return 'A name has letters, digits and _, and begins with a letter.';
-    if (taken) return `These lines have a field ${taken} already. Use that, or choose another name.`;
+    if (!NAME.test(this.#name.value.trim()))
+      return 'A name must start with a letter and contain only letters, digits and _.';
+    if (taken) return `These lines already have a field ${taken}. Use it, or choose another name.`;
     return reserved ? `LogQL reserves the name ${reserved}. Choose another one.` : '';
   }
 
@@ -186,7 +189,7 @@ class FieldDialog {
     const charts = [...new Set([...chartsOf(route), ...(use === 'chart' ? [chart] : [])].map(writeChart))];
     if (charts.length > MAX_CHARTS) return this.#refuse(TOO_MANY_CHARTS);
     if (route.textFields.length > MAX_TEXT_FIELDS)
-      return this.#refuse(`A view has at most ${MAX_TEXT_FIELDS} fields from text.`);
+      return this.#refuse(`A view has at most ${MAX_TEXT_FIELDS} extracted fields.`);
     go({ ...route, charts, view: use === 'chart' ? undefined : route.view });
   }
 

@@ -18,7 +18,7 @@ export const WAYS = {
   before: 'the text before it',
   after: 'the text after it',
   around: 'both sides',
-  position: 'its place in the line',
+  position: 'its position in the line',
 };
 
 const MAX_KEY_LENGTH = 100;

@@ -109,7 +109,7 @@ export class Preview {
     fill(
       this.#verdict,
       h('b', '', `${number(count)} of ${counted(total, 'line')}`),
-      ` of ${title} in this range yield it${total ? ` (${share(count, total)})` : ''}.`,
+      ` of ${title} in this range match${total ? ` (${share(count, total)})` : ''}.`,
       inAnyUnit > count &&
         h('span', 'why', ` It misses ${counted(inAnyUnit - count, 'line')} in other units. Select the unit too.`),
       api.warnings.size > 0 && h('span', 'why', ` Lines may be missing: ${[...api.warnings][0]}`),

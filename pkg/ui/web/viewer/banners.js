@@ -33,7 +33,7 @@ export class Banners {
     this.hide = button(
       { hidden: true },
       () => viewer.addFilter([shapeTerm(this.#loudest.shape, true)]),
-      'Hide the loudest shape',
+      'Hide the top pattern',
     );
     this.flood = h(
       'p',
@@ -70,9 +70,9 @@ export class Banners {
     if (!feed || feed.rates.lines < FLOOD.rate || viewer.paused) this.#calmAt = time;
     if (!feed?.behind) this.#currentAt = time;
     const away = feed?.away ?? [];
-    const notices = warnings.map((warning) => `Lines may be absent: ${warning}.`);
-    if (lacksRequests) notices.push(`Lines may be absent: ${NO_REQUESTS}.`);
-    if (feed?.lacksHistory) notices.push('The server cannot tell which lines are new; they come later.');
+    const notices = warnings.map((warning) => `Lines may be missing: ${warning}.`);
+    if (lacksRequests) notices.push(`Lines may be missing: ${NO_REQUESTS}.`);
+    if (feed?.lacksHistory) notices.push('New pattern detection is unavailable, so lines are delayed.');
     if (away.length) notices.push(describeAway(away));
     setText(this.#server, notices.join(' '));
 
@@ -95,6 +95,6 @@ export class Banners {
     this.hide.hidden = !loudest;
     if (!loudest) return;
     this.#loudest.shape = loudest.shape;
-    setText(this.hide, `Hide the loudest shape (${share(loudest.lines, loudest.total)})`);
+    setText(this.hide, `Hide the top pattern (${share(loudest.lines, loudest.total)})`);
   }
 }

@@ -57,7 +57,7 @@ export function termTitle(term) {
     const kind = term.name === SHAPE && kindTitle(term.values[0]);
     if (kind) return `${term.op === '=~' ? '' : 'not '}like ${kind}`;
     const form = Object.entries(VALUE_FORMS).find(([, pattern]) => pattern === term.values[0])?.[0];
-    if (form) return `${term.name} is ${term.op === '=~' ? 'a' : 'no'} ${form}`;
+    if (form) return `${term.name} is ${term.op === '=~' ? 'a' : 'not a'} ${form}`;
   }
   if (term.kind === 'field') {
     const op = writtenOp(term);

@@ -81,7 +81,7 @@ export class Columns {
   #openDialog(dialog, name) {
     loadPart('column-dialogs').then(
       (part) => this.viewer.screen.signal.aborted || part[dialog](this.viewer, name),
-      () => this.viewer.statusLine.say('This part of the page could not be loaded'),
+      () => this.viewer.statusLine.say('This part of the web UI failed to load'),
     );
   }
 

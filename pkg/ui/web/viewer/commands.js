@@ -50,7 +50,7 @@ async function withShape(viewer, { ts, identity }, not, action) {
   try {
     const shape = await viewer.call('findShape', ts, identity);
     if (shape === null) viewer.statusLine.say(NO_SHAPES);
-    else if (shape === undefined) viewer.statusLine.say('The server does not find this line');
+    else if (shape === undefined) viewer.statusLine.say('This line was not found on the server');
     else action(shapeTerm(shape, not));
   } catch (error) {
     viewer.statusLine.say(failureOf(error).text);
@@ -67,7 +67,7 @@ async function withLine(viewer, action) {
   const place = placeOf(viewer.cursor.target());
   const line = place && (await viewer.call('describe', place));
   if (line) action(line);
-  else viewer.statusLine.say('There is no line to act on');
+  else viewer.statusLine.say('No line is selected');
 }
 
 /**
@@ -84,7 +84,7 @@ const portable = (viewer, line) => (viewer.terms.some((term) => term.kind === 'l
 function showContext(viewer, line) {
   const isAgain = writeFilter(viewer.terms) === writeFilter(line.stream);
   const href = hrefOf({ terms: isAgain ? [] : line.stream, line: portable(viewer, line), ...widenedRange(3 * MINUTE) });
-  visit(href, `Around the line of ${moment(toMs(line.ts))}, in ${isAgain ? 'all streams' : 'its stream'}.`);
+  visit(href, `Context of the line at ${moment(toMs(line.ts))}, in ${isAgain ? 'all streams' : 'its stream'}.`);
 }
 
 /**
@@ -143,7 +143,7 @@ function cycleTime(viewer) {
 function openTrace(viewer, { traceId, ts }) {
   const link = traceLink(traceId, toMs(ts));
   if (link) link.click();
-  else viewer.statusLine.say(hasTraceViewer ? 'This line has no trace id' : 'The server has no server.trace_url');
+  else viewer.statusLine.say(hasTraceViewer ? 'This line has no trace ID' : 'server.trace_url is not configured');
 }
 
 /**
@@ -256,7 +256,7 @@ export function viewerCommands(viewer) {
       pause: command('Pause, resume', 'Space f', () =>
         !viewer.isLive ? scroll(0.9, 0) : viewer.paused ? viewer.resume() : viewer.pause(),
       ),
-      stop: command('Stop, start again', 'S', () => (viewer.status?.feed?.stoppedAt ? viewer.resume() : viewer.stop())),
+      stop: command('Stop, restart', 'S', () => (viewer.status?.feed?.stoppedAt ? viewer.resume() : viewer.stop())),
       clear: command('Clear', 'C', clear),
       down: command('Next line', 'j ↓', () => viewer.cursor.move(1)),
       up: command('Previous line', 'k ↑', () => viewer.cursor.move(-1)),
@@ -282,23 +282,23 @@ export function viewerCommands(viewer) {
       nextError: command('Next error', 'e', () => viewer.seek('error', downwards)),
       previousError: command('Previous error', 'E', () => viewer.seek('error', upwards)),
       errorsOnly: level('Errors only', '1', ERROR),
-      warnings: level('Warnings and worse', '2', WARN),
-      info: level('Info and worse', '3', INFO),
+      warnings: level('Warnings and above', '2', WARN),
+      info: level('Info and above', '3', INFO),
       allLevels: level('All levels', '4', DEBUG),
-      open: onLine('Open, close the line', 'Enter', () => viewer.toggleEntry(placeOf(viewer.cursor.target()))),
-      lineMenu: onLine('Menu of the line', '.', (line) => openLineMenu(viewer, line)),
-      context: onLine('Lines around it', 'c', (line) => showContext(viewer, line)),
-      follow: onLine('Follow its id', 'r', (line) =>
-        line.id ? visit(requestHref(line.id)) : say('This line has no request id'),
+      open: onLine('Expand, collapse the line', 'Enter', () => viewer.toggleEntry(placeOf(viewer.cursor.target()))),
+      lineMenu: onLine('Line menu', '.', (line) => openLineMenu(viewer, line)),
+      context: onLine('Show context', 'c', (line) => showContext(viewer, line)),
+      follow: onLine('Follow the request', 'r', (line) =>
+        line.id ? visit(requestHref(line.id)) : say('This line has no request ID'),
       ),
       trace: { ...onLine('Open the trace', 'R', (line) => openTrace(viewer, line)), isOffered: () => hasTraceViewer },
-      hideAlike: onLine('Hide lines alike', 'x', (line) =>
+      hideAlike: onLine('Hide this pattern', 'x', (line) =>
         withShape(viewer, line, true, (term) => viewer.addFilter([term])),
       ),
-      onlyAlike: onLine('Only lines alike', '', (line) =>
+      onlyAlike: onLine('Only this pattern', '', (line) =>
         withShape(viewer, line, false, (term) => viewer.addFilter([term])),
       ),
-      shapes: command('Patterns: group lines alike', 'z', () => go({ view: 'patterns' })),
+      shapes: command('Show patterns', 'z', () => go({ view: 'patterns' })),
       select: command('Select lines', 'V', () =>
         viewer.cursor.choose(placeOf(viewer.cursor.target()), !viewer.cursor.origin),
       ),
@@ -320,21 +320,21 @@ export function viewerCommands(viewer) {
         ),
         isOffered: () => !viewer.screen.route.embed,
       },
-      alert: command('Notify this tab of new lines', 'A', () =>
+      alert: command('Notify on new lines in this tab', 'A', () =>
         toggleAlert(viewer, searchOf(viewer.toolbar.input.value)),
       ),
-      alertAlike: onLine('Notify this tab of lines alike', '', (line) =>
+      alertAlike: onLine('Notify on this pattern in this tab', '', (line) =>
         withShape(viewer, line, false, (term) => toggleAlert(viewer, term)),
       ),
-      wrap: command('Wrap on, off', 'w', () => changeSettings({ wrap: !settings.wrap })),
+      wrap: command('Toggle line wrap', 'w', () => changeSettings({ wrap: !settings.wrap })),
       order: command(newestFirst ? 'Oldest first' : 'Newest first', 'o', () => viewer.reverse()),
       columns: command('Choose columns', '', () => viewer.columns.choose()),
-      textField: onLine('Make a field from its text', 'X', (line) => makeField(viewer, line)),
-      brief: command('Only the columns, whole lines', 'P', () => viewer.columns.toggleWholeLines()),
-      layout: command('Lay out JSON and logfmt', 'p', () => changeSettings({ layout: !settings.layout })),
+      textField: onLine('Extract a field from the line', 'X', (line) => makeField(viewer, line)),
+      brief: command('Toggle columns, whole lines', 'P', () => viewer.columns.toggleWholeLines()),
+      layout: command('Prettify JSON and logfmt', 'p', () => changeSettings({ layout: !settings.layout })),
       time: command('Local, UTC, ago, since last', 'T', () => cycleTime(viewer)),
       fields: command('Field list, columns', 'F', () => viewer.facets.toggle()),
-      histogram: command('Into the histogram', 'h', () => viewer.chart.focus()),
+      histogram: command('Focus the histogram', 'h', () => viewer.chart.focus()),
       table: command('Histogram as a table', '', () => withReports(viewer, (part) => part.openChartTable(viewer))),
       read: command('Read the newest 100 lines', '', () => withReports(viewer, (part) => part.openReader(viewer))),
       logql: command(
@@ -342,7 +342,7 @@ export function viewerCommands(viewer) {
         '',
         /** @returns {unknown} */ () => withReports(viewer, (part) => part.openLogql(viewer)),
       ),
-      back: command('Close, or take back a step', 'Esc', () => dismiss(viewer)),
+      back: command('Close, or go back one step', 'Esc', () => dismiss(viewer)),
       overview: {
         ...command('All services', 'q', () => viewer.screen.route.embed || go({ terms: null })),
         isOffered: () => !viewer.screen.route.embed,

@@ -184,6 +184,6 @@ export class Cursor {
     before.setStart(line.element, 0);
     before.setEnd(range.startContainer, range.startOffset);
     this.selectedText = { ts: line.row.ts, text: String(range), before: String(before).slice(-CONTEXT_LENGTH) };
-    statusLine.offer('Make a field of it', FIELD_OFFER_TIME, commands.textField.run);
+    statusLine.offer('Extract as a field', FIELD_OFFER_TIME, commands.textField.run);
   }
 }

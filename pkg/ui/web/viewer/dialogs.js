@@ -71,17 +71,17 @@ export function openSave(viewer, asCapture) {
     dialog.close();
     viewer.statusLine.say(`Saved ${counted(lines, 'line')}`);
   };
-  const all = cleared ? 'all since clearing' : `all ${total === null ? '' : `${number(total)} `}of the range`;
+  const all = cleared ? 'all since clearing' : `all ${total === null ? '' : `${number(total)} `}in the range`;
   const choices = asCapture
     ? [
         h('p', '', `One file with the lines that the filter selects: ${all}. It opens on any machine with:`),
         h('pre', '', 'tailwater capture open FILE'),
       ]
     : [
-        radioGroup('What', { all, loaded: `the ${number(shown)} loaded` }, 'all', (what) =>
+        radioGroup('Scope', { all, loaded: `the ${number(shown)} loaded` }, 'all', (what) =>
           Object.assign(options, { whole: what === 'all' }),
         ),
-        radioGroup('As', { txt: 'text', jsonl: 'JSON lines', csv: 'CSV' }, 'txt', (format) =>
+        radioGroup('Format', { txt: 'text', jsonl: 'JSON lines', csv: 'CSV' }, 'txt', (format) =>
           Object.assign(options, { format }),
         ),
       ];

@@ -58,7 +58,7 @@ function traceParts(text) {
   return runs.flatMap((run, index) => {
     const part = h('span', { class: run.isLibrary && 'rest', tabindex: -1 }, run.lines.join('\n'));
     const isFolded = run.isLibrary && lines.length > MAX_UNFOLDED_LINES && run.lines.length >= MIN_FOLDED_LINES;
-    const label = `  ${counted(run.lines.length, 'line')} of libraries`;
+    const label = `  ${counted(run.lines.length, 'library line')}`;
     return [index > 0 && '\n', isFolded ? unfolding('folded-frames', label, part) : part];
   });
 }
@@ -89,8 +89,8 @@ function tableMaker(viewer, { id, traceId }) {
   const offers = h(
     'span',
     'offers',
-    button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value])]), 'only this'),
-    button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value], '!=')]), 'not this'),
+    button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value])]), 'include'),
+    button('link', () => viewer.addFilter([fieldTerm(current.name, [current.value], '!=')]), 'exclude'),
     button('link', () => withReports(viewer, (part) => part.openCountBy(viewer, current.name)), 'count by'),
     !viewer.screen.route.embed && button('link', () => visit(chartHref(current.name, current.value)), 'chart'),
     button('link', () => viewer.columns.toggle(current.name), 'column'),
@@ -154,7 +154,7 @@ function rawGroup(viewer, details) {
   );
   const link = button('link', () => viewer.copyLink(ts, reference), 'Copy link');
   const copy = button('link', () => viewer.copy(text, 'the raw text'), 'Copy raw text');
-  const field = button('link', () => makeField(viewer, details), 'Make a field');
+  const field = button('link', () => makeField(viewer, details), 'Extract a field');
   return h('div', 'raw', h('p', '', time), raw, h('div', 'offers', copy, link, field));
 }
 
@@ -170,10 +170,10 @@ export function entryElement(viewer, details) {
   const own = from('line');
   const sender = from('sender');
   const technical = from('technical');
-  const more = `${number(technical.length)} more, of host, runtime and SDK`;
+  const more = `${number(technical.length)} more (host, runtime and SDK)`;
   const fields = [
-    own.length > 0 && group('This line', null, table(own)),
-    group('Its sender', null, table(sender), technical.length > 0 && unfolding('link', more, table(technical))),
+    own.length > 0 && group('Fields', null, table(own)),
+    group('Labels', null, table(sender), technical.length > 0 && unfolding('link', more, table(technical))),
   ];
 
   const ids = from('trace');

@@ -126,7 +126,7 @@ export class Histogram {
     setText(this.#errors, counted(sum(counts.map(errorsOf)), 'error'));
     for (const [rank, total] of levelTotals(counts).entries()) setText(this.#totals[rank], number(total));
     const rise = riseOf(chart);
-    const summary = rise ? `Errors rise at ${moment(start + rise.start * size)}` : 'Errors do not rise';
+    const summary = rise ? `Error spike at ${moment(start + rise.start * size)}` : 'No error spike';
     update(this.#plot, {
       'aria-label': `${summary}. Arrows move, Shift extends, Enter zooms`,
       'aria-valuemax': counts.length,

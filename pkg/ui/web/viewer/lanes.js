@@ -57,7 +57,7 @@ export class Lanes {
       ` in ${extent}, ${seconds(duration)} from ${moment(start, now(), 12)} `,
       traceLink(request.traceId, start),
       request.coarse.size > 0 &&
-        h('span', 'hint', ' ~ marks a time in whole seconds. Such a line may be the last of its second.'),
+        h('span', 'hint', ' ~ marks one-second precision. The line may have been written last in its second.'),
     );
     fill(
       this.#list,

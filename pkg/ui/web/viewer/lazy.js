@@ -84,11 +84,7 @@ const searchedTitle = ({ attributes }) =>
 export function searchedFigure(view) {
   if (!view.terms.some(searchesAttributes)) return null;
 
-  const title = button(
-    { title: 'Where text is searched' },
-    () => withReports(view, (part) => part.openSearched(view)),
-    'text',
-  );
+  const title = button({ title: 'Search scope' }, () => withReports(view, (part) => part.openSearched(view)), 'text');
   view.schema.then((schema) => setText(title, searchedTitle(schema)));
   return h('div', '', h('dt', '', 'searched'), h('dd', '', title));
 }

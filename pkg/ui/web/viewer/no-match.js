@@ -77,12 +77,12 @@ export async function explainNoMatch(viewer, element) {
     !isLive || range.from ? 'this range' : `the last ${range.since === HOUR ? 'hour' : duration(range.since)}`;
   return fill(
     element,
-    h('h2', '', `No line of ${period} matches`),
-    isLive && h('p', '', 'The next one will appear here.'),
-    terms.some(isPhrase) && h('p', 'hint', 'Several words are one phrase: they must follow each other in a line.'),
+    h('h2', '', `No lines match in ${period}`),
+    isLive && h('p', '', 'New lines will appear here.'),
+    terms.some(isPhrase) && h('p', 'hint', 'Multiple words are searched as one phrase.'),
     correctionList(viewer),
     attributesHint(viewer),
-    access.control?.limits && h('p', 'hint', `${access.control.limits} No filter finds what is hidden.`),
+    access.control?.limits && h('p', 'hint', `${access.control.limits} Filters cannot match hidden data.`),
     field &&
       h(
         'p',

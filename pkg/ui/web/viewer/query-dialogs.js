@@ -61,9 +61,17 @@ export function openProxyHelp({ screen }) {
   openDialog(
     'Live without polling',
     'broad',
-    h('p', '', 'Lines appear at once if the proxy passes WebSockets. For nginx, add these lines beside proxy_pass:'),
+    h(
+      'p',
+      '',
+      'Lines appear immediately if the proxy forwards WebSockets. For nginx, add these lines beside proxy_pass:',
+    ),
     h('pre', '', lines.join('\n')),
     screen.route.tenant &&
-      h('p', '', 'With auth_enabled, a proxy must name the tenant, because a browser’s WebSocket has no headers.'),
+      h(
+        'p',
+        '',
+        'With auth_enabled, a proxy must set the tenant header, because browsers cannot set WebSocket headers.',
+      ),
   );
 }

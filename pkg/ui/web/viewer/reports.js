@@ -75,7 +75,7 @@ export async function openCountBy(viewer, name) {
     fill(
       body,
       h('p', 'hint', `${rangeName(viewer.range)}: ${counted(total, 'line')} with this field`),
-      schema.accessLines === 'unread' && h('p', 'why', `Lines may be absent: ${NO_REQUESTS}.`),
+      schema.accessLines === 'unread' && h('p', 'why', `Lines may be missing: ${NO_REQUESTS}.`),
       ranking(
         viewer,
         total,
@@ -84,7 +84,7 @@ export async function openCountBy(viewer, name) {
       items.length === TOP_VALUES && others > 0 && h('p', 'hint', `${counted(others, 'line')} with other values`),
     );
   } catch (error) {
-    fill(body, h('p', 'why', `The server says: ${failureOf(error).text}`));
+    fill(body, h('p', 'why', `Server error: ${failureOf(error).text}`));
   }
 }
 

@@ -16,8 +16,8 @@ import { SOURCE_TITLE } from './columns.js';
 /** @type {Record<string, string>} */
 const LOSS_REASONS = {
   log_trimmed: 'trimmed before they could be read',
-  log_away: 'their log node did not answer',
-  log_gone: 'their log is gone',
+  log_away: 'their ingester was unreachable',
+  log_gone: 'their WAL no longer exists',
 };
 
 class RowView extends LineView {
@@ -203,12 +203,12 @@ export class RowPainter {
       case 'paused':
         return {
           style: 'here',
-          text: `You paused here${row.lines ? `. ${counted(row.lines, 'line')} came meanwhile` : ''}`,
+          text: `You paused here${row.lines ? `. ${counted(row.lines, 'line')} arrived since` : ''}`,
         };
       case 'cleared':
         return {
           style: 'here',
-          text: 'Cleared. The server keeps the lines',
+          text: 'Cleared. The lines are still stored',
           action: ['Undo', () => viewer.setCleared(false)],
         };
       case 'missing': {

@@ -82,7 +82,11 @@ async function searchAllAttributes(view, element, isAsked) {
     const unsearched = route.searched ? names : fresh;
     if (unsearched.some((name) => foundNames.has(name))) showAgain(route);
     else if (names.length) fill(element, `It is also in ${[...new Set(names)].join(', ')}. Filter by that name.`);
-    else fill(element, warning ? `Lines may be absent: ${warning}.` : 'No other attribute of this range has the text.');
+    else
+      fill(
+        element,
+        warning ? `Lines may be missing: ${warning}.` : 'No other attribute contains the text in this range.',
+      );
   } catch (error) {
     const reason = api.closed ? 'the range has many lines' : failureOf(error).text;
     fill(element, `Not all attributes were searched: ${reason}. `, searchButton('link', view, element));
@@ -100,13 +104,13 @@ export async function openSearched(view) {
   const names = (attributes ?? checkedAttributes)?.join(', ');
 
   openDialog(
-    'Where text is searched',
+    'Search scope',
     'medium',
     h('p', '', attributes ? 'In the text of the lines, and in these attributes:' : 'In the text of the lines.'),
     checkedAttributes && h('p', '', 'When this view was opened, no line had the text in these attributes:'),
-    names ? h('pre', '', names) : !isGiven && h('p', '', 'A sample of the lines has no attributes of its own.'),
-    isGiven && h('p', '', 'The link says so, in order to show the lines of the number that it came from.'),
-    h('p', 'hint', 'Labels, attributes of the sender, and attributes that the sample lacks are not searched.'),
+    names ? h('pre', '', names) : !isGiven && h('p', '', 'The sampled lines have no log attributes.'),
+    isGiven && h('p', '', 'The link sets this scope, so that the lines match the count it came from.'),
+    h('p', 'hint', 'Labels, resource attributes and attributes missing from the sample are not searched.'),
     result,
     wantedTexts(view).length > 0 && h('footer', '', 'This reads every line of the range.', search),
   );

@@ -8,8 +8,8 @@ import { counted, duration, moment, number, rangeName, rate } from '../page/form
 /** @import { TailState } from '../window/tail.js' */
 
 /**
- * @typedef {'Pause' | 'Resume' | 'Start' | 'Try now' | 'Try again' | 'Jump to now' | 'Follow live' | 'Every line'
- *   | 'How to change that' | 'Sign in' | 'Choose a tenant'} Action
+ * @typedef {'Pause' | 'Resume' | 'Start' | 'Retry now' | 'Try again' | 'Jump to now' | 'Follow live' | 'Every line'
+ *   | 'How to fix' | 'Sign in' | 'Choose a tenant'} Action
  */
 /** @typedef {{ style: string, title: string, detail: string, action?: Action }} State */
 
@@ -35,24 +35,24 @@ export function failureState({ kind, text }, since) {
   switch (kind) {
     case 'lost':
       if (now() - since > MINUTE)
-        return state('error', 'The server is gone', `since ${moment(since)}; the lines here stay`, 'Try now');
+        return state('error', 'Server unreachable', `since ${moment(since)}; loaded lines are kept`, 'Retry now');
       return state(
         'warn',
         'Connection lost',
-        `${Math.floor((now() - since) / SECOND)} s ago, trying again; lines are kept by the server`,
-        'Try now',
+        `${Math.floor((now() - since) / SECOND)} s ago, retrying; lines are kept by the server`,
+        'Retry now',
       );
     case 'refused':
-      return state('error', 'The server says:', text, 'Try now');
+      return state('error', 'Server error:', text, 'Retry now');
     case 'limit':
       return state(
         'warn',
-        `${text === '1' ? '1 live view is' : `${text} live views are`} open,`,
-        'the limit of this tenant',
+        `${text === '1' ? '1 live tail is' : `${text} live tails are`} open,`,
+        'the tenant limit',
         'Try again',
       );
     case 'signed-out':
-      return state('warn', 'You are signed out.', 'The lines here stay', 'Sign in');
+      return state('warn', 'You are signed out.', 'Loaded lines are kept', 'Sign in');
     case 'no-tenant':
       return state('warn', 'This server needs a tenant.', '', 'Choose a tenant');
     default:
@@ -68,7 +68,7 @@ export function failureState({ kind, text }, since) {
  */
 export function stateOf({ feed, failure, total, unseen }, range, paused) {
   const loadFailed =
-    failure && (failure.kind === 'lost' ? state('warn', 'Connection lost;', 'trying again') : failureState(failure, 0));
+    failure && (failure.kind === 'lost' ? state('warn', 'Connection lost;', 'retrying') : failureState(failure, 0));
   if (!feed)
     return loadFailed ?? state('', rangeName(range), total === null ? '' : counted(total, 'line'), 'Follow live');
   const { connection, backlog, behind, back, quiet } = feed;
@@ -77,7 +77,8 @@ export function stateOf({ feed, failure, total, unseen }, range, paused) {
   if (failed) return failed;
   if (paused) {
     const lines = unseen + feed.waiting + (backlog ?? 0);
-    const waiting = lines === 1 ? '1 new line waits' : lines ? `${number(lines)} new lines wait` : 'no new lines yet';
+    const waiting =
+      lines === 1 ? '1 new line waiting' : lines ? `${number(lines)} new lines waiting` : 'no new lines yet';
     const isExact = connection.kind === 'open' || connection.kind === 'connecting';
     return state(
       'paused',
@@ -89,27 +90,23 @@ export function stateOf({ feed, failure, total, unseen }, range, paused) {
   if (feed.sampling)
     return state('warn', 'Live,', 'the newest 100 lines each second; the others load when you scroll', 'Every line');
   if (connection.kind === 'blocked')
-    return state('warn', 'Live through polling', `every 2 s: ${connection.text}`, 'How to change that');
+    return state('warn', 'Live (polling)', `every 2 s: ${connection.text}`, 'How to fix');
   if (connection.kind !== 'open' && now() - feed.downSince > CONNECT_GRACE) return CONNECTING;
   if (behind)
     return state(
       '',
       `${duration(behind)} behind`,
-      `${backlog ? `${counted(backlog, 'line')} to come; none` : 'no line'} is lost`,
+      `${backlog ? `${counted(backlog, 'line')} pending; none` : 'no lines'} lost`,
       'Jump to now',
     );
   if (back !== null) {
     return state(
       'live',
-      'Back.',
-      back === 1
-        ? 'The line of the meantime is here'
-        : back
-          ? `The ${number(back)} lines of the meantime are here`
-          : '',
+      'Reconnected.',
+      back === 1 ? 'Caught up on 1 line' : back ? `Caught up on ${number(back)} lines` : '',
       'Pause',
     );
   }
   const flow = feed.rates.lines ? `${rate(feed.rates.lines)} lines/s` : '';
-  return state('live', 'Live', quiet >= MINUTE ? `nothing new for ${duration(quiet)}` : flow, 'Pause');
+  return state('live', 'Live', quiet >= MINUTE ? `no new lines for ${duration(quiet)}` : flow, 'Pause');
 }

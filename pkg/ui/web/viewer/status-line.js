@@ -52,21 +52,18 @@ export class StatusLine {
       Pause: () => viewer.pause(),
       Resume: () => viewer.resume(),
       Start: () => viewer.resume(),
-      'Try now': reconnect,
+      'Retry now': reconnect,
       'Try again': reconnect,
       'Jump to now': () => viewer.call('jumpToNow', false),
       'Every line': () => viewer.call('jumpToNow', false),
       'Follow live': () => viewer.followLive(),
-      'How to change that': () => withReports(viewer, (part) => part.openProxyHelp(viewer)),
+      'How to fix': () => withReports(viewer, (part) => part.openProxyHelp(viewer)),
       'Sign in': signIn,
       'Choose a tenant': openTenant,
     };
     this.action = button({ hidden: true }, () => this.#state.action && actions[this.#state.action]());
     this.stop = button({ class: 'button optional', hidden: true }, viewer.commands.stop.run, icon('stop'), 'Stop');
-    this.late = button(
-      { title: 'Lines that came after younger ones. Go to the last of them' },
-      viewer.commands.late.run,
-    );
+    this.late = button({ title: 'Lines that arrived out of order. Go to the latest' }, viewer.commands.late.run);
     /**
      * @param {string} name
      * @param {HTMLElement} value

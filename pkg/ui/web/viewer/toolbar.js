@@ -44,7 +44,7 @@ export class Toolbar {
   });
   #count = h('output', { 'aria-live': 'off' });
   #why = h('p', { class: 'why', role: 'alert' });
-  #keep = button({ class: 'link', title: 'Shift-Enter' }, () => this.#filter(), 'Only these');
+  #keep = button({ class: 'link', title: 'Shift-Enter' }, () => this.#filter(), 'Add filter');
   #searchFailure = '';
   /** @type {string[]} */
   #labels = [];

@@ -375,7 +375,7 @@ export class Viewer {
       const { place, gone } = await this.call('locate', reference).finally(() => {
         this.scroller.expectsTarget = false;
       });
-      if (gone && isLink) this.banners.add('This line is no longer stored. The view is at its time.');
+      if (gone && isLink) this.banners.add('This line is no longer stored. Showing logs around its timestamp.');
       if (!place) await this.resume();
       else if (reference) await this.#show(place);
       else await this.scroller.centre(place);
@@ -445,6 +445,6 @@ export class Viewer {
    * @param {string} what
    */
   async copy(text, what) {
-    this.statusLine.say((await copyText(text)) ? `Copied ${what}` : 'The browser does not allow copying');
+    this.statusLine.say((await copyText(text)) ? `Copied ${what}` : 'The browser blocked clipboard access');
   }
 }

@@ -144,7 +144,7 @@ export async function* exportLines(log, { format, whole, columns }) {
   try {
     for await (const page of pages) {
       if (page.length && (lines >= MAX_SAVED.lines || bytes >= MAX_SAVED.bytes)) {
-        incomplete = 'a file holds a million lines or 1 GB; tailwater query --limit 0 saves more';
+        incomplete = 'a download is limited to a million lines or 1 GB; use tailwater query --limit 0 for more';
         break;
       }
       log.sources.notice(page);

@@ -160,7 +160,7 @@ export class Tail {
       return { kind: 'connecting', text: '' };
     }
     if (failure.kind === 'no-tenant' && this.api.tenant)
-      return { kind: 'blocked', text: 'a WebSocket cannot name the tenant' };
+      return { kind: 'blocked', text: 'a WebSocket cannot set the tenant header' };
     const isBlocked = /^(400 )?Bad Request/.test(failure.text) || [404, 405, 414, 426, 501].includes(status);
     return isBlocked ? this.#blocked() : failure;
   }
@@ -173,7 +173,7 @@ export class Tail {
     this.#needsTicket = this.api.hasAccessControl;
     const isCertain = ++this.#blockedUpgrades >= (this.token ? 3 : 2);
     return isCertain
-      ? { kind: 'blocked', text: 'the proxy does not pass WebSockets' }
+      ? { kind: 'blocked', text: 'the proxy does not forward WebSockets' }
       : { kind: 'connecting', text: '' };
   }
 
