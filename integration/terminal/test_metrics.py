@@ -49,4 +49,4 @@ class Metrics(Case):
     def test_a_rise_that_is_over_has_an_end(self) -> None:
         start = time.time_ns() - 400 * SECOND
         self.push("pay", ((start + n * SECOND // 2, "level=error declined") for n in range(120)))
-        self.view(size=SIZE).sees(r"a rise from \d\d:\d\d:\d\d to about \d\d:\d\d:\d0 is over; it began in pay")
+        self.view(size=SIZE).sees(r"spike from \d\d:\d\d:\d\d to about \d\d:\d\d:\d0 is over; it started in pay")

@@ -12,7 +12,7 @@ class Refusals(Case):
         self.push("few", [(start - 100 * SECOND, "old"), (start + 900 * SECOND, "HIT last")])
 
         pane = self.view('{app=~".+"} |= "HIT" | context 1', size=(80, 24))
-        pane.sees("context is left out here; c shows the lines around a match")
+        pane.sees("context is ignored here; c shows the lines around a match")
         pane.sees("of 2,501")
         pane.press("g", "g").sees("HIT 0;")
 

@@ -49,7 +49,7 @@ class Shop(Case):
         pane.press("Space").sees("Paused")
         before = pane.text().splitlines()[2:-1]
         self.push("checkout", [(time.time_ns(), "first new"), (time.time_ns(), "second new")])
-        pane.sees("Paused   2 new lines wait")
+        pane.sees("Paused   2 new lines waiting")
         assert pane.text().splitlines()[2:-1] == before
         pane.press("Space").sees(r"payment 598 .*\n.*you paused here.*\n.*first new\n.*second new\nLive")
 
@@ -67,7 +67,7 @@ class Shop(Case):
         pane.sees("of 1,021")
         pane.press("x").sees(r"^not like .*GET /health[\s\S]*shown 421 of 421")
         pane.press("/", "!refused", "Enter").sees("shown 301 of 301")
-        pane.press("/", "=/(/", "Enter").sees(r"order 598 [\s\S]*The server says: ")
+        pane.press("/", "=/(/", "Enter").sees(r"order 598 [\s\S]*Server error: ")
         pane.press("Escape").sees("shown 421 of 421")
         pane.press("z").sees(r"300  .*order <_> taken")
         pane.press("Escape", "F").sees(r"app +71%  api")
@@ -105,7 +105,7 @@ class Shop(Case):
 
     def test_an_empty_view_says_what_each_filter_hides(self) -> None:
         self.view("app=api nothing").sees(
-            r"No line of this range matches[\s\S]*without nothing: 300\n.*without app=api: 0"
+            r"No lines match in this range[\s\S]*without nothing: 300\n.*without app=api: 0"
         )
 
     def test_a_click_chooses_a_line(self) -> None:
@@ -120,7 +120,7 @@ class Shop(Case):
         pane.press("'", "a", "Enter").sees(r"order 2 taken .*\n +time .*\n +app +api")
         for name in ["a.txt", "a.jsonl", "a.csv", "a"]:
             pane.press("s", name, "Enter").sees(f"Saved 300 lines to {name}( |$)")
-        pane.press("s", "a.txt", "Enter").sees("Nothing is saved")
+        pane.press("s", "a.txt", "Enter").sees("Nothing was saved")
         assert (
             json.loads((self.folder / "a.jsonl").read_text().splitlines()[1])["line"]
             == "level=info order 2 taken rid=d2c00002"
@@ -279,7 +279,7 @@ class Polling(Case):
     def test_a_refused_tail_is_replaced_by_polling(self) -> None:
         self.view("").sees("Live   0")
         pane = self.view("")
-        pane.sees("Live through polling every 2 s: the tenant has too many")
+        pane.sees(r"Live \(polling\) every 2 s: the tenant's live tail limit")
         for end in [10, 20]:
             self.push_numbered(end - 10, end)
             pane.sees(f"shown {end} of {end} ")

@@ -56,7 +56,7 @@ impl App {
             Command::Clock => self.change_clock(),
             Command::Back if self.saving.as_ref().is_some_and(|task| task.is_running()) => {
                 self.saving = None;
-                self.say("Saving is stopped; what it wrote is incomplete");
+                self.say("Save cancelled; the output is incomplete");
             }
             _ => match self.screen {
                 Screen::Overview(_) => self.run_in_overview(command),
@@ -85,7 +85,7 @@ impl App {
             }
             Command::Newest => self.narrow(Vec::new()),
             Command::Back => self.go_back(),
-            _ => self.say("That key needs lines: Enter opens some, G all"),
+            _ => self.say("Open logs first: Enter opens the selection, G all logs"),
         }
     }
 
@@ -110,7 +110,7 @@ impl App {
                 self.copy_link(Route { from, to, ..self.route() });
             }
             Command::Back => self.go_back(),
-            _ => self.say("That key needs lines: / and a filter opens some"),
+            _ => self.say("Open logs first: press / and type a filter"),
         }
     }
 
@@ -155,7 +155,7 @@ impl App {
             }
             (Command::Request, Some(line)) => match request_route(log, &line) {
                 Some(route) => self.visit(route),
-                None => self.say("This line has no request id"),
+                None => self.say("This line has no request ID"),
             },
             (Command::HideAlike, Some(line)) => self.narrow(vec![Term::shape(MatchOp::Neq, line.reading().shape())]),
             (Command::Shapes, _) => self.mode = Mode::Picker(pickers::shapes(log)),
@@ -211,7 +211,7 @@ impl App {
         let lines = log.window.lines.range(indexes.clone());
         let bytes: usize = lines.clone().map(|line| line.text.len() + COPIED_HEAD_BYTES).sum();
         if bytes > MAX_COPIED_BYTES {
-            self.say("That is too much for the clipboard of a terminal; s saves a file");
+            self.say("Too large for the terminal clipboard; s saves a file");
             return;
         }
 
@@ -278,7 +278,7 @@ impl App {
     fn toggle_alert(&mut self) {
         let previous = self.alert.take();
         if previous.is_some_and(|task| task.is_running()) {
-            self.say("The alert has ended");
+            self.say("The alert is off");
             return;
         }
 
@@ -291,7 +291,7 @@ impl App {
 
         self.alert = Some(self.backend.spawn(|backend| async move {
             let mut feed = Feed::open(&backend.endpoint, &query, Timestamp::now()).await?;
-            let note = "The bell rings for a new line of this filter, at most once a minute; A ends it";
+            let note = "The bell rings on new matching lines, at most once a minute; A turns it off";
             backend.send(Event::Note(note.to_owned())).await;
 
             let mut builder = LineBuilder::default();
@@ -310,7 +310,7 @@ impl App {
             self.marks.insert(letter, log.focus_on_target());
             self.say(format!("Mark {letter} is set"));
         } else {
-            self.say("A mark is a letter");
+            self.say("A mark must be a letter");
         }
     }
 
@@ -324,7 +324,7 @@ impl App {
         match focus {
             Some(focus) => self.go_to(focus),
             None if letter.is_ascii_alphabetic() => self.say(format!("There is no mark {letter}")),
-            None => self.say("A mark is a letter"),
+            None => self.say("A mark must be a letter"),
         }
     }
 

@@ -317,7 +317,7 @@ impl App {
                 } else {
                     self.show(route);
                 }
-                self.say("No line has these words in this order, so each of them is a filter");
+                self.say("No line contains this phrase, so each word is a separate filter");
             }
             Event::Alert(line) => self.raise_alert(&line),
             Event::Note(text) => self.say(text),

@@ -72,7 +72,7 @@ impl Purpose {
         match self {
             Self::Find => "/",
             Self::Time => "Go to (14:32, -10m, a date): ",
-            Self::Save => "Save as (.txt, .jsonl, .csv, or a folder for a capture): ",
+            Self::Save => "Save as (.txt, .jsonl, .csv, or a capture directory): ",
             Self::Label => "Label (name=value): ",
         }
     }

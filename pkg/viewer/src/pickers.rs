@@ -18,16 +18,16 @@ const VALUES_PER_FIELD: usize = 5;
 const MAX_SHOWN_VALUE_BYTES: usize = 500;
 
 pub(crate) fn keys(is_logtap: bool) -> Picker {
-    Picker::new("Keys", "j k scroll   Enter runs   Esc closes", commands::items(is_logtap))
+    Picker::new("Shortcuts", "j k scroll   Enter runs   Esc closes", commands::items(is_logtap))
 }
 
 pub(crate) fn palette(is_logtap: bool) -> Picker {
-    Picker::searchable("Command:", "Type to narrow   Enter runs   Esc closes", commands::items(is_logtap))
+    Picker::searchable("Command:", "Type to filter   Enter runs   Esc closes", commands::items(is_logtap))
 }
 
 /// Returns an empty list, which fills as the server answers.
 pub(crate) fn labels() -> Picker {
-    Picker::searchable("Labels:", "Type to narrow   Space collect   Enter open   Esc close", Vec::new())
+    Picker::searchable("Labels:", "Type to filter   Space select   Enter open   Esc close", Vec::new())
 }
 
 pub(crate) fn shapes(log: &Log) -> Picker {
@@ -37,8 +37,8 @@ pub(crate) fn shapes(log: &Log) -> Picker {
     }
 
     let sampled = count(sample(log).count() as u64, "line");
-    let title = format!("Shapes of {sampled} near the view, of {} in the range", number(log.matched()));
-    Picker::new(title, "Enter only these   x hide   Esc close", items)
+    let title = format!("Patterns in {sampled} near the view, of {} in the range", number(log.matched()));
+    Picker::new(title, "Enter include   x exclude   Esc close", items)
 }
 
 /// Lists the fields of the opened line, or else the most frequent values of all.
@@ -61,7 +61,7 @@ pub(crate) fn fields(log: &Log) -> Picker {
     }
 
     let title = format!("Fields of {}", count(lines.len() as u64, "line"));
-    Picker::new(title, "Enter only this   x not this   Space collect   c column   Esc close", items)
+    Picker::new(title, "Enter include   x exclude   Space select   c column   Esc close", items)
 }
 
 fn sample(log: &Log) -> impl Iterator<Item = &Line> {

@@ -81,7 +81,7 @@ impl App {
         let is_offset = text.starts_with('-') || text.starts_with("now");
         let reference = if is_offset { self.route().to.unwrap_or_else(now) } else { now() };
         let time = parse_time(&whole, reference, &self.settings.shown_zone())
-            .map_err(|_| format!("{text} is no time; write 14:32, yesterday 14:00, -10m or 2026-03-01 14:32"))?;
+            .map_err(|_| format!("{text} is not a valid time; use 14:32, yesterday 14:00, -10m or 2026-03-01 14:32"))?;
 
         Ok(if is_time_of_day && time > now() { time.saturating_sub(DAY) } else { time })
     }

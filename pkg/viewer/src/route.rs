@@ -135,10 +135,10 @@ impl Link {
             "from" => route.from = Some(parse_time(&value, Timestamp::now(), &zone)?),
             "to" if value == "now" => route.to = None,
             "to" => route.to = Some(parse_end(&value, route.from, Timestamp::now(), &zone)?),
-            "line" => route.focus = Focus::parse(&value).ok_or("its reference to a line is cut off or damaged")?,
+            "line" => route.focus = Focus::parse(&value).ok_or("its line reference is truncated or invalid")?,
             "tenant" => self.tenant = Some(value),
             "session" | "sessions" => {
-                return Err("it is that of a session; `tailwater sessions` shows those".to_owned());
+                return Err("it links to a session; use `tailwater sessions` instead".to_owned());
             }
             "view" if ["chart", "patterns"].contains(&value.as_str()) => {}
             "embed" if value == "1" => {}

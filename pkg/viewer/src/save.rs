@@ -111,7 +111,7 @@ impl Target {
 pub(crate) async fn save(backend: Backend, query: String, range: TimeRange, path: PathBuf) -> Result<Event, Error> {
     let mut target = match Target::create(&path, &query) {
         Ok(target) => target,
-        Err(cause) => return Ok(Event::Note(format!("Nothing is saved: {cause}"))),
+        Err(cause) => return Ok(Event::Note(format!("Nothing was saved: {cause}"))),
     };
 
     let mut pages = backend.all_pages(&query, range);

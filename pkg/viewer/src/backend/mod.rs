@@ -36,11 +36,11 @@ impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         let text = match &error {
             Error::Client(ClientError::Refused { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, text }) => {
-                format!("You are signed out. The lines here stay. The server says: {text}")
+                format!("You are signed out. Loaded lines are kept. Server error: {text}")
             }
-            Error::Client(ClientError::Refused { text, .. }) => format!("The server says: {text}"),
+            Error::Client(ClientError::Refused { text, .. }) => format!("Server error: {text}"),
             Error::Client(ClientError::Connect { address, reason }) => {
-                format!("No connection to {address}, trying again: {reason}")
+                format!("No connection to {address}, retrying: {reason}")
             }
             other => other.to_string().lines().next().unwrap_or_default().to_owned(),
         };

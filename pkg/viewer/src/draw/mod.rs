@@ -139,16 +139,16 @@ fn term_text(term: &Term, service_label: &str) -> String {
 
 /// Returns the sentences that stand in place of lines.
 fn empty_text(log: &Log) -> Vec<String> {
-    let next = if log.is_live() { " The next one will appear here." } else { "" };
+    let next = if log.is_live() { " New lines will appear here." } else { "" };
     let mut texts = match log.connection.error() {
         Some(error) => vec![error.text.clone()],
         None if log.is_loading() || log.viewport.is_paused() => Vec::new(),
         None if log.terms().is_empty() => {
-            vec![format!("This range has no line.{next}"), "t goes to an earlier time, such as -24h.".to_owned()]
+            vec![format!("No lines in this range.{next}"), "t goes to an earlier time, such as -24h.".to_owned()]
         }
         None => vec![
-            format!("No line of this range matches.{next}"),
-            "Esc takes back the last filter; t goes to an earlier time, such as -24h.".to_owned(),
+            format!("No lines match in this range.{next}"),
+            "Esc removes the last filter; t goes to an earlier time, such as -24h.".to_owned(),
         ],
     };
 

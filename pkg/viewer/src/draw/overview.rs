@@ -75,11 +75,11 @@ fn errors(summary: &Summary, is_chosen: bool, settings: &Settings, width: usize)
         let time = |time| settings.format(time, "%T");
         let rise = match &summary.rise {
             Some(Rise { time: first, services, end: None }) => {
-                format!("a rise since {}, first in {}", time(*first), origins(services))
+                format!("spike since {}, first in {}", time(*first), origins(services))
             }
             Some(Rise { time: first, services, end: Some(end) }) => {
                 format!(
-                    "a rise from {} to about {} is over; it began in {}",
+                    "spike from {} to about {} is over; it started in {}",
                     time(*first),
                     time(*end),
                     origins(services)

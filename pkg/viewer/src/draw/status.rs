@@ -65,7 +65,7 @@ fn overview_footer(app: &App, overview: &Overview) -> Row {
     } else if overview.summary.is_none() {
         Row::of("Connecting …", PLAIN)
     } else {
-        Row::of("Enter open   Space collect   / narrow   G follow everything   ? keys", DIM)
+        Row::of("Enter open   Space select   / filter   G follow all logs   ? keys", DIM)
     }
 }
 
@@ -117,7 +117,7 @@ fn without_connection(log: &Log, settings: &Settings) -> Option<Row> {
         ConnectionState::Stopped { at } => Row::of(&format!("Stopped at {}", settings.format(*at, "%T")), NOTABLE),
         ConnectionState::Lost { since } => {
             let seconds = since.elapsed().as_secs();
-            Row::of(&format!("Connection lost {seconds} s ago, trying again; lines are kept by the server"), BAD)
+            Row::of(&format!("Connection lost {seconds} s ago, retrying; lines are kept by the server"), BAD)
         }
         ConnectionState::Open | ConnectionState::Polling(_) | ConnectionState::Back { .. } => return None,
     })
@@ -140,8 +140,8 @@ fn without_following(log: &Log, settings: &Settings) -> Option<Row> {
     }
 
     let text = match log.statistics.arrived - log.viewport.paused?.arrived {
-        1 => "Paused   1 new line waits".to_owned(),
-        waiting => format!("Paused   {} new lines wait", number(waiting)),
+        1 => "Paused   1 new line waiting".to_owned(),
+        waiting => format!("Paused   {} new lines waiting", number(waiting)),
     };
     Some(Row::of(&text, NOTABLE))
 }
@@ -163,29 +163,29 @@ fn live_state(log: &Log) -> Row {
     match connection.state {
         ConnectionState::Back { since, arrived_before } if since.elapsed() < BACK_TIME => {
             let lines = count(statistics.arrived - arrived_before, "line");
-            Row::of(&format!("Back. {lines} since the connection was lost"), GOOD)
+            Row::of(&format!("Reconnected. {lines} since the connection was lost"), GOOD)
         }
         ConnectionState::Polling(reason) => {
             let reason = match reason {
-                TailUnavailable::TooManyTails => "the tenant has too many live views",
-                TailUnavailable::Refused => "WebSockets are refused",
+                TailUnavailable::TooManyTails => "the tenant's live tail limit is reached",
+                TailUnavailable::Refused => "WebSockets are rejected",
             };
-            Row::of(&format!("Live through polling every 2 s: {reason}"), NOTABLE)
+            Row::of(&format!("Live (polling) every 2 s: {reason}"), NOTABLE)
         }
         _ if !connection.away_logs.is_empty() => {
             let members: Option<Vec<_>> = connection.away_logs.values().map(Option::as_deref).collect();
             let subject = match members.as_deref() {
-                Some([member]) => format!("{} does", escape::one_line(member)),
+                Some([member]) => format!("{} is", escape::one_line(member)),
                 Some(members) => format!("{} do", escape::one_line(&members.join(", "))),
-                None if connection.away_logs.len() == 1 => "A log node does".to_owned(),
-                None => "Several log nodes do".to_owned(),
+                None if connection.away_logs.len() == 1 => "An ingester is".to_owned(),
+                None => "Several ingesters are".to_owned(),
             };
-            Row::of(&format!("{subject} not answer; the lines come later"), NOTABLE)
+            Row::of(&format!("{subject} unreachable; lines are delayed"), NOTABLE)
         }
         _ if connection.behind >= NOTABLE_LAG => {
-            Row::of(&format!("{} s behind; none is lost", connection.behind.as_secs()), NOTABLE)
+            Row::of(&format!("{} s behind; no lines lost", connection.behind.as_secs()), NOTABLE)
         }
-        _ if quiet_minutes > 0 => Row::of(&format!("Live   nothing new for {quiet_minutes} min"), GOOD),
+        _ if quiet_minutes > 0 => Row::of(&format!("Live   no new lines for {quiet_minutes} min"), GOOD),
         _ => Row::of(&format!("Live   {} lines/s", number(statistics.lines_per_second().ceil() as u64)), GOOD),
     }
 }
@@ -216,7 +216,7 @@ fn hints(log: &Log) -> &'static [&'static str] {
         _ if log.replay.is_some() => &["Space pause", "[ ] speed", "G end"],
         _ if log.search.is_some() => &["n N next, previous", "c context", "Esc clear"],
         _ if is_paused && log.is_live() => &["Space resume", "Enter open", "c context", "r request", "Y link"],
-        _ if !is_paused && is_too_fast => &["Too fast to read: 1 errors only", "z shapes", "Space pause"],
+        _ if !is_paused && is_too_fast => &["Too fast to read: 1 errors only", "z patterns", "Space pause"],
         _ if log.is_live() => &["Space pause", "/ find", "c context", "r request", "Y link"],
         _ => &["/ find", "] replay", "c context", "Esc back"],
     }

@@ -41,7 +41,7 @@ use crate::window::{Side, Window};
 
 const MAX_ALTERNATIVES: usize = 4;
 const MAX_LOSSES: usize = 1000;
-const NO_CONTEXT: &str = "| context is left out here; c shows the lines around a match";
+const NO_CONTEXT: &str = "| context is ignored here; c shows the lines around a match";
 
 pub(crate) struct Log {
     backend: Backend,

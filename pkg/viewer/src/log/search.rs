@@ -26,7 +26,7 @@ impl Search {
             Err(error) => {
                 let report = error.to_string();
                 let cause = report.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                Err(format!("No regular expression: {cause}"))
+                Err(format!("Invalid regular expression: {cause}"))
             }
         }
     }
@@ -50,7 +50,7 @@ impl Log {
             (Sought::Error, _) => Term::minimum_level(ERROR),
             (Sought::Match, Some(search)) => Term::Pattern(search.pattern.clone()),
             (Sought::Match, None) => {
-                self.message = Some("Type / and a text first".to_owned());
+                self.message = Some("Search with / first".to_owned());
                 return;
             }
         };
