@@ -295,7 +295,7 @@ class AgentOnNode(unittest.TestCase):
 
         [entry] = server.wait_for('{pod="web-0"}', 1)
         self.assertEqual((entry.line, entry.labels["app"], entry.labels.get("workload")), ("short", "web", None))
-        wait_for("the refusal of its own log", lambda: "refused" in agent.output())
+        wait_for("the refusal of its own log", lambda: "rejected" in agent.output())
         self.assertIn("kubectl auth can-i list pods", agent.output())
         self.assertIn("with the labels of their path", agent.output())
 

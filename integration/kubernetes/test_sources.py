@@ -564,7 +564,7 @@ class Access(Case):
             "with certificate-authority": self.kubeconfig(ADMIN, {"certificate-authority": str(PKI / "admin.crt")}),
             "is not valid for the name localhost": self.kubeconfig(ADMIN, {"server": renamed["server"]}),
             "the key does not belong": self.kubeconfig(ADMIN | {"client-key": old["client-key"]}),
-            "refuses the credentials": self.kubeconfig({"token": "wrong"}),
+            "rejected the credentials": self.kubeconfig({"token": "wrong"}),
         }.items():
             with self.subTest(message):
                 self.assertIn(message, self.read("k8s:", flag, code=1).stderr())

@@ -48,7 +48,7 @@ class Faults(TapTest):
 
         self.namespace.kubectl("create", "quota", "small", "--hard=requests.memory=100Mi")
         wait_for("the quota's status", lambda: self.namespace.items("quota")[0]["status"].get("used"))
-        self.assertIn("nothing is tapped: the quota small has no room", self.kube(f"{tap} --image {IMAGE}", 1))
+        self.assertIn("nothing is tapped: the quota small does not allow", self.kube(f"{tap} --image {IMAGE}", 1))
         quota = {"name": "small", "mem_hard": "100Mi", "mem_used": "64Mi", "cpu_hard": "", "cpu_used": ""}
         self.assertEqual(json.loads(self.kube("check --json"))["quotas"], [quota])
 

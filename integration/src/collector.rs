@@ -252,7 +252,7 @@ impl Process {
 
     /// Waits until `stream` names its server, and returns a client of it.
     pub async fn server(&self) -> Client {
-        self.client_after("web page: http://").await
+        self.client_after("web UI: http://").await
     }
 
     /// Waits until `agent` names the address of its metrics, and returns a client of it.

@@ -18,7 +18,7 @@ Examples:
   tailwater bench --rate 100 --batch 1                        latency under light load
   tailwater bench --rate 50000 --streams 100 --duration 20s   one tail of a busy server
   tailwater bench --rate 5000 --batch 5 --tails 0             1,000 small pushes per second
-  tailwater bench --rate 500 --tails 100                      many equal tails
+  tailwater bench --rate 500 --tails 100                      many identical tails
   tailwater bench --rate max --streams 100 --batch 1000 --tails 0 --pid $(pidof tailwater)
   tailwater bench --idle-tails 1000 --duration 0s --pid $(pidof tailwater)
   tailwater bench --addr http://querier:3100 --push-addr http://ingester-1:3100 \\
@@ -30,10 +30,10 @@ Lines are numbered per stream and carry the time at which they were due. The rep
 that a tail did not receive (lost), received again (duplicated) or received after a later line of
 the same stream (out of order). Latency is the time from when a line was due until its frame was
 read, by this machine's clock. It includes waiting behind a slow push. The exit code is 1 if there
-was any problem; those of the server of --compare are only reported.
+was any problem; problems of the --compare server are only reported.
 
 The default limits of a server are too low for most benchmarks: 4 MB/s per tenant, 3 MB/s per
-stream, 100 tails (Loki: 10). To raise them, in its configuration:
+stream, 100 tails (Loki: 10). Raise them in the server configuration:
   limits_config:
     ingestion_rate_mb: 10000
     ingestion_burst_size_mb: 10000
@@ -44,11 +44,11 @@ stream, 100 tails (Loki: 10). To raise them, in its configuration:
 
 const MAX_BATCH_LINES: u32 = 100_000;
 
-/// Measure a server: throughput, latency, and whether every line arrives
+/// Benchmark a server's throughput, latency and line delivery
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
-    /// Lines per second over all connections, or max
+    /// Lines per second across all connections, or max
     #[arg(long, value_name = "N|max", default_value = "1000", value_parser = parse_rate)]
     rate: TargetRate,
     /// How long to push
@@ -57,7 +57,7 @@ pub(crate) struct BenchArgs {
     /// Number of streams
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_STREAMS)))]
     streams: u32,
-    /// Number of connections for pushes, at most one per stream
+    /// Number of push connections, at most one per stream
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     connections: u32,
     /// Lines per push (default: a size that makes 100 pushes per second, at most 1000)
@@ -66,7 +66,7 @@ pub(crate) struct BenchArgs {
     /// Bytes per line
     #[arg(long, value_name = "BYTES", default_value_t = 180, value_parser = parse_size)]
     size: usize,
-    /// Encoding of the pushes
+    /// Push encoding
     #[arg(long, value_enum, default_value_t = PushFormat::Protobuf)]
     format: PushFormat,
     /// Number of tails that read as fast as they can
@@ -78,13 +78,13 @@ pub(crate) struct BenchArgs {
     /// Number of additional tails that receive no lines
     #[arg(long, value_name = "N", default_value_t = 0)]
     idle_tails: u32,
-    /// Number of additional tails, each with another line filter that no line passes
+    /// Number of additional tails, each with a different line filter that matches nothing
     #[arg(long, value_name = "N", default_value_t = 0)]
     filter_tails: u32,
     /// Number of additional tails that never read; Tailwater closes them after 15 s
     #[arg(long, value_name = "N", default_value_t = 0)]
     stuck_tails: u32,
-    /// Number of tenants that the pushes go to in turn, each with all streams; needs --tails 0
+    /// Number of tenants to push to round-robin, each with all streams; requires --tails 0
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     tenants: u32,
     /// Request POST /flush after the last push, and count its CPU time too
@@ -102,20 +102,19 @@ pub(crate) struct BenchArgs {
     /// How long to wait for missing lines after the last one before they count as lost
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     settle: Duration,
-    /// Process of the server on this machine, to report its CPU time and memory (repeatable: their
-    /// sum)
+    /// PID of a local server, to report its CPU time and memory (repeatable: values are summed)
     #[arg(long, value_name = "PID")]
     pid: Vec<u32>,
     /// A node to push to instead of --addr (repeatable: connections are spread over the nodes)
     #[arg(long, value_name = "URL")]
     push_addr: Vec<String>,
-    /// Another server to run the same scenario against, in turns; prints medians and their ratios
+    /// Second server to run the same scenario against, alternately; prints medians and their ratios
     #[arg(long, value_name = "URL")]
     compare: Option<String>,
-    /// Like --pid, for the server of --compare
+    /// Like --pid, for the --compare server
     #[arg(long, value_name = "PID", requires = "compare")]
     compare_pid: Vec<u32>,
-    /// Like --header, for the server of --compare, which gets no other headers or credentials
+    /// Like --header, for the --compare server, which gets no other headers or credentials
     #[arg(long, value_name = "HEADER", requires = "compare")]
     compare_header: Vec<String>,
     /// Number of runs against each server with --compare

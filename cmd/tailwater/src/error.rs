@@ -17,7 +17,7 @@ pub(crate) enum Error {
     #[error("failed")]
     AlreadyReported,
     /// An answer lacks lines, and `--fail-on-partial` is set. Exit code 3.
-    #[error("the answer is partial")]
+    #[error("the result is partial")]
     Partial,
     /// The server or a log has not answered `mark` or `expect`. Exit code 3.
     #[error("{0}")]

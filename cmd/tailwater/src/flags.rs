@@ -20,7 +20,8 @@ use crate::error::Error;
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct ServerArgs {
-    /// URL of a Loki-compatible server; it may have a path [default: http://127.0.0.1:3100]
+    /// URL of a Loki-compatible server, with an optional path prefix [default:
+    /// http://127.0.0.1:3100]
     #[arg(long, alias = "url", value_name = "URL", env = "LOKI_ADDR", hide_env_values = true)]
     pub(crate) addr: Option<String>,
     /// Tenant, sent as X-Scope-OrgID; 'a|b' reads several tenants together
@@ -35,10 +36,10 @@ pub(crate) struct ServerArgs {
     /// Token for bearer authentication
     #[arg(long, value_name = "TOKEN", env = "LOKI_BEARER_TOKEN", hide_env_values = true)]
     pub(crate) bearer_token: Option<String>,
-    /// File that holds the token for bearer authentication; it may be renewed at any time
+    /// File that contains the bearer token; the token can be rotated at any time
     #[arg(long, value_name = "FILE", env = "LOKI_BEARER_TOKEN_FILE")]
     pub(crate) bearer_token_file: Option<PathBuf>,
-    /// An additional request header, `Name: value`, or @FILE with one on each line (repeatable)
+    /// Additional request header, `Name: value`, or @FILE with one header per line (repeatable)
     #[arg(long = "header", value_name = "HEADER")]
     pub(crate) headers: Vec<String>,
     #[command(flatten)]
@@ -91,14 +92,13 @@ impl ServerArgs {
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct TlsArgs {
-    /// File with the certificates to trust: the server's own, or a CA above it (PEM)
-    /// [default: those of this machine]
+    /// Certificates to trust (PEM): the server's certificate or its CA [default: the system's CAs]
     #[arg(long, value_name = "FILE", env = "LOKI_CA_CERT_PATH")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// File with the client certificate to send to the server (PEM)
+    /// Client certificate to send to the server (PEM)
     #[arg(long, value_name = "FILE", env = "LOKI_CLIENT_CERT_PATH")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// File with the private key of the client certificate (PEM) [default: in --tls-cert]
+    /// Private key for the client certificate (PEM) [default: in --tls-cert]
     #[arg(long, value_name = "FILE", env = "LOKI_CLIENT_KEY_PATH")]
     pub(crate) tls_key: Option<PathBuf>,
 }
@@ -106,7 +106,7 @@ pub(crate) struct TlsArgs {
 /// The range of the commands that read the past.
 #[derive(Args, Debug)]
 pub(crate) struct RangeArgs {
-    /// Length of the range before its end [default: 1h]
+    /// How far to look back from the end of the range [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) since: Option<Duration>,
     /// Start of the range, inclusive: 14:00, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
@@ -130,7 +130,7 @@ impl RangeArgs {
         let start = from.unwrap_or(end.saturating_sub(self.since.unwrap_or(Self::DEFAULT_SINCE)));
 
         if end < start && self.to.is_none() {
-            return Err(Error::Usage("the range is invalid: --from lies in the future".to_owned()));
+            return Err(Error::Usage("the range is invalid: --from is in the future".to_owned()));
         }
         if end < start {
             return Err(Error::Usage("the range is invalid: --to is earlier than --from".to_owned()));
@@ -170,7 +170,8 @@ pub(crate) fn end_of_flag(
 /// The zone of the times that a command reads and prints.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ZoneArgs {
-    /// Time zone of printed and typed times: Europe/Berlin, +02:00, utc or local [default: local]
+    /// Time zone for time arguments and output: Europe/Berlin, +02:00, utc or local [default:
+    /// local]
     #[arg(short = 'z', long, value_name = "ZONE", allow_hyphen_values = true, value_parser = parse_zone)]
     timezone: Option<TimeZone>,
 }
@@ -185,16 +186,16 @@ impl ZoneArgs {
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Output")]
 pub(crate) struct OutputArgs {
-    /// Format of the entries
+    /// Output format
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", overrides_with = "output")]
     pub(crate) output: OutputFormat,
-    /// Print no colours (as with NO_COLOR set, or when standard output is not a terminal)
+    /// Disable colours (also disabled by NO_COLOR, or when standard output is not a terminal)
     #[arg(long)]
     pub(crate) no_color: bool,
-    /// Omit the labels, also from JSON
+    /// Omit labels, including in JSON output
     #[arg(long, conflicts_with = "include_common_labels")]
     pub(crate) no_labels: bool,
-    /// Print every label of every line, including those that all lines share
+    /// Print all labels, including labels common to all lines
     #[arg(long)]
     pub(crate) include_common_labels: bool,
     #[command(flatten)]
@@ -219,10 +220,10 @@ impl OutputArgs {
 /// Formats of a list that the server sends as one document.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TableFormat {
-    /// Aligned columns; in a pipe separated by tabs
+    /// Aligned columns; tab-separated when piped
     #[default]
     Table,
-    /// The server's JSON document
+    /// The server's JSON response
     Json,
 }
 

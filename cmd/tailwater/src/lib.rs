@@ -56,32 +56,32 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater demo                                     try it, with nothing else to set up
   tailwater stream                                   the logs of this compose project
-  tailwater stream logs/ -- npm run dev              or of files and a program
+  tailwater stream logs/ -- npm run dev              the logs of files and a program
   tailwater open /var/log/nginx app.log*             old files and archives, merged by time
   tailwater agent journal --addr http://logs:3100    send the logs of this machine
   tailwater serve                                    a server on 127.0.0.1:3100
   tailwater view                                     errors, services and lines, in the terminal
-  tailwater tail '{app=\"web\"} |= \"error\"'            lines with a word, as they arrive
-  tailwater query --since 24h '{app=\"web\"}'          lines of the past
+  tailwater tail '{app=\"web\"} |= \"error\"'            live tail of matching lines
+  tailwater query --since 24h '{app=\"web\"}'          search stored logs
   tailwater labels app                               the values of a label
-  tailwater compare app=web --at 11:41               what is different since then
+  tailwater compare app=web --at 11:41               what changed at that time
   tailwater mcp                                      the logs as tools for a coding agent
-  tailwater expect 'app=web ready' -- ./deploy.sh    act, and wait for the line that proves it
+  tailwater expect 'app=web ready' -- ./deploy.sh    run a command and wait for a log line
   tailwater rules backtest shop.yaml --since 7d      when its alerts would have fired
   some-program | tailwater push --label app=web      send lines to a server
-  tailwater import --source http://loki:3100         copy the history of a Loki
+  tailwater import --source http://loki:3100         copy stored logs from Loki
   tailwater sessions start edge-01 --level error     the errors of an agent, for 5 minutes
-  tailwater capture record '{app=\"web\"}' --for 5m    a folder of lines to share and open anywhere
+  tailwater capture record '{app=\"web\"}' --for 5m    save logs as a portable capture
   tailwater kube tap --help                          the logs of a workload, from inside its cluster
   tailwater cluster                                  the members of a cluster
   tailwater token create --help                      tokens and roles
 
---json and -o json mean the same. --since, --from and --at take a length (10m) or a time (yesterday).
+--json and -o json are equivalent. --since, --from and --at take a duration (10m) or a time (14:00).
 
-Exit codes: 0 success, 1 failure, 2 bad usage or configuration, 3 a partial answer with
---fail-on-partial, or no complete answer for mark and expect.";
+Exit codes: 0 success, 1 failure, 2 bad usage or configuration, 3 a partial result with
+--fail-on-partial, or an inconclusive result from mark and expect.";
 
-/// Live tail for logs that speaks Loki's API and loses no line silently
+/// Loki-compatible log server with a live tail that never drops lines silently
 #[derive(Parser)]
 #[command(name = "tailwater", version, after_help = EXAMPLES, arg_required_else_help = true)]
 struct Cli {

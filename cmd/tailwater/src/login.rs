@@ -26,18 +26,17 @@ const MIN_INTERVAL: u64 = 1;
 const MAX_INTERVAL: u64 = 60;
 const MAX_WAIT: u64 = 3600;
 
-/// Sign in with the server's identity provider, so that commands need no token
+/// Sign in with SSO (OIDC), so that commands need no token
 ///
-/// The command prints an address and a code. Open the address in any browser, also on another
-/// machine, and confirm the code there. The other commands then use the sign-in for this --addr,
-/// unless they are given a credential.
+/// The command prints a URL and a code. Open the URL in a browser on any machine, and confirm the
+/// code. Other commands then use this login for the same --addr, unless you pass other credentials.
 #[derive(Args)]
 pub(crate) struct LoginArgs {
     #[command(flatten)]
     server: Address,
 }
 
-/// End the sign-in of `tailwater login`, and remove its token
+/// Sign out, and remove the token saved by `tailwater login`
 #[derive(Args)]
 pub(crate) struct LogoutArgs {
     #[command(flatten)]
@@ -48,10 +47,10 @@ pub(crate) struct LogoutArgs {
 #[derive(Args)]
 #[command(next_help_heading = "Server")]
 struct Address {
-    /// URL of the server; it may have a path [default: http://127.0.0.1:3100]
+    /// URL of the server, with an optional path prefix [default: http://127.0.0.1:3100]
     #[arg(long, alias = "url", value_name = "URL", env = "LOKI_ADDR", hide_env_values = true)]
     addr: Option<String>,
-    /// An additional request header, `Name: value`, or @FILE with one on each line (repeatable)
+    /// Additional request header, `Name: value`, or @FILE with one header per line (repeatable)
     #[arg(long = "header", value_name = "HEADER")]
     headers: Vec<String>,
     #[command(flatten)]
@@ -122,7 +121,10 @@ pub(crate) async fn log_in(args: LoginArgs) -> Result<(), Error> {
     let signed_in = wait_for_confirmation(&mut http, &code).await?;
     let path = logins.save(http.endpoint(), &signed_in.token).map_err(|error| {
         let path = logins.path_of(http.endpoint());
-        Error::Failed(format!("{} cannot be written: {error}\n  XDG_STATE_HOME names another folder", path.display()))
+        Error::Failed(format!(
+            "{} cannot be written: {error}\n  set XDG_STATE_HOME to use another directory",
+            path.display()
+        ))
     })?;
 
     print_status(&escape::one_line(&summary(&signed_in)));
@@ -210,7 +212,7 @@ fn read<T: DeserializeOwned>(response: &HttpResponse) -> Result<T, Error> {
         return Err(refusal(response));
     }
     serde_json::from_slice(&response.body)
-        .map_err(|_| Error::Failed("the answer is not that of a Tailwater server; check --addr".to_owned()))
+        .map_err(|_| Error::Failed("the response is not from a Tailwater server; check --addr".to_owned()))
 }
 
 fn refusal(response: &HttpResponse) -> Error {

@@ -16,18 +16,19 @@ use crate::project::{self, Lender, ProjectServer, Visit, Visitor};
 
 const EXAMPLES: &str = "\
 Examples:
-  claude mcp add tailwater -- tailwater mcp                           the lines of this project
-  claude mcp add tailwater -- tailwater mcp --addr http://logs:3100   those of a server
+  claude mcp add tailwater -- tailwater mcp                           this project's logs
+  claude mcp add tailwater -- tailwater mcp --addr http://logs:3100   a server's logs
 
-A client of the Model Context Protocol starts this command, and talks to it on standard input and
-output. Its tools only read: overview, search, measure, fields, request, compare, mark, since and
-wait. In a project of `tailwater stream`, they read its lines. A server has the same tools at /mcp.";
+A Model Context Protocol (MCP) client starts this command and communicates with it over standard
+input and output. All tools are read-only: overview, search, measure, fields, request, compare,
+mark, since and wait. In a `tailwater stream` project, they read the project's logs. A server offers
+the same tools at the /mcp endpoint.";
 
-/// Give a coding agent tools to read logs, by the Model Context Protocol
+/// Serve log tools to a coding agent over the Model Context Protocol (MCP)
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct McpArgs {
-    /// Run the project's server for the command that has started this one
+    /// Run the project's server for the parent command
     #[arg(long, hide = true)]
     lend_store: bool,
     #[command(flatten)]
@@ -80,7 +81,7 @@ pub(crate) async fn run(args: McpArgs, joined: &mut Option<ProjectServer>) -> Re
 
     let server = Arc::new(args.server.endpoint()?);
     if std::io::stdin().is_terminal() {
-        print_status("waiting for a client of MCP on standard input; `tailwater mcp --help` shows how to set one up");
+        print_status("waiting for an MCP client on standard input; `tailwater mcp --help` shows how to set one up");
     }
 
     let logs = Arc::new(ProjectOrServer { visitor: Visitor::new(args.server), server });

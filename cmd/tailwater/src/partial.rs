@@ -14,7 +14,7 @@ use crate::error::Error;
 
 #[derive(Args, Debug)]
 pub(crate) struct PartialArgs {
-    /// Exit with code 3 if lines may be missing from the answer, which is printed all the same
+    /// Exit with code 3 if the result may be partial; the result is still printed
     #[arg(long)]
     fail_on_partial: bool,
     /// Set by the warnings of all requests of the command.

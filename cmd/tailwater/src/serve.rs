@@ -16,7 +16,7 @@ use crate::huge_pages;
 const EXAMPLES: &str = "\
 Examples:
   tailwater serve                                on 127.0.0.1:3100, data in ./data
-  tailwater serve --data-dir /var/lib/tailwater  data in another folder
+  tailwater serve --data-dir /var/lib/tailwater  data in another directory
   tailwater serve --storage-url s3://logs/prod   blocks in a bucket; keys from AWS_*
   tailwater serve --http-listen 0.0.0.0:3100     reachable from other machines
   tailwater serve --http-listen 127.0.0.1:0      on a free port, printed to standard error
@@ -24,18 +24,20 @@ Examples:
   tailwater serve --gossip-listen :7946 --http-listen :3100 --grpc-listen :9095 \\
     --storage-url s3://logs/prod --join other:7946    a member of a cluster
   tailwater serve --target querier --join a:7946,b:7946 --storage-url s3://logs/prod
-  tailwater serve --config tailwater.yaml        with a file, which may be one of Loki
+  tailwater serve --config tailwater.yaml        with a Tailwater or Loki configuration file
   TAILWATER_LIMITS_CONFIG_INGESTION_RATE_MB=50 tailwater serve
   TAILWATER_INGESTER_WAL_ENABLED=false tailwater serve    lines in memory only
 
 --join, --gossip-listen or a --target other than all make the server a member of a cluster. All
 members must use the same store.
 
-Order of settings: defaults < file < TAILWATER_* environment < flags. A line on standard error shows
-the addresses: listening http=ADDRESS, and those in use of grpc=, gossip= and otlp-grpc=. SIGHUP
-reloads certificates and tokens, and reopens the audit file. SIGTERM or Ctrl-C drains tails and
-requests, then exits; a second one exits at once. Exit codes: 0 success, 1 failure, 2 bad usage or
-configuration.";
+Precedence: defaults < file < TAILWATER_* environment < flags. At startup, the server prints
+listening http=ADDRESS to standard error, followed by grpc=, gossip= and otlp-grpc= if enabled.
+
+SIGHUP reloads certificates and tokens, and reopens the audit file. SIGTERM or Ctrl-C drains tails
+and requests, then exits; a second signal exits immediately.
+
+Exit codes: 0 success, 1 failure, 2 bad usage or configuration.";
 
 /// The port to which OpenTelemetry's SDKs send by default.
 const OTLP_GRPC_PORT: u16 = 4317;
@@ -47,53 +49,53 @@ pub(crate) struct ServeArgs {
     /// Configuration file (YAML)
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Parts to run in this process
+    /// Components to run in this process
     #[arg(long, value_enum)]
     target: Option<Target>,
-    /// Address for HTTP and WebSocket; port 0 picks a free one [default: 127.0.0.1:3100]
+    /// Address for HTTP and WebSocket; port 0 picks a free port [default: 127.0.0.1:3100]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     http_listen: Option<ListenAddr>,
-    /// Address for Loki's pushes over gRPC and for calls from other members; port 0 picks a free
-    /// one [default: in a cluster host of HTTP, port 9095; otherwise none]
+    /// Address for Loki gRPC pushes and calls from other members; port 0 picks a free port
+    /// [default: in a cluster, the HTTP host, port 9095; otherwise none]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     grpc_listen: Option<ListenAddr>,
-    /// Accept OTLP over gRPC on this address [without ADDR: host of HTTP, port 4317]
+    /// Accept OTLP over gRPC on this address [without ADDR: the HTTP host, port 4317]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     otlp_grpc_listen: Option<Option<ListenAddr>>,
-    /// UDP address for gossip with other members; port 0 picks a free one [default: host of gRPC,
+    /// UDP address for gossip with other members; port 0 picks a free port [default: the gRPC host,
     /// port 7946]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_addr)]
     gossip_listen: Option<ListenAddr>,
     /// Member to join by gossip, HOST or HOST:PORT; names are resolved repeatedly (repeatable)
     #[arg(long, value_name = "ADDR", value_delimiter = ',')]
     join: Vec<String>,
-    /// In Kubernetes: take the member's zone from this label of the node in the variable NODE_NAME,
-    /// unless the configuration names a zone
+    /// In Kubernetes: read the member's zone from this label of the Kubernetes node named by
+    /// NODE_NAME, unless a zone is configured
     #[arg(long, value_name = "KEY")]
     zone_label: Option<String>,
-    /// Folder for data that must survive a restart [default: ./data]
+    /// Directory for persistent data [default: ./data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Location of the blocks: a folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+    /// Block storage location: a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
     /// az://CONTAINER/PREFIX [default: DIR/store]
     #[arg(long, value_name = "URL")]
     storage_url: Option<String>,
-    /// Lowest level of log messages [default: info]
+    /// Server log level [default: info]
     #[arg(long, value_enum, ignore_case = true)]
     log_level: Option<LogLevel>,
-    /// Format of log messages [default: logfmt]
+    /// Server log format [default: logfmt]
     #[arg(long, value_enum, ignore_case = true)]
     log_format: Option<LogFormat>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Target {
-    /// Everything
+    /// All components
     All,
-    /// Accepts pushes and keeps a log
+    /// Accepts pushes and writes them to its WAL
     #[value(alias = "write")]
     Ingester,
-    /// Answers queries and tails; forwards pushes to an ingester
+    /// Serves queries and tails; forwards pushes to an ingester
     #[value(alias = "read", alias = "backend")]
     Querier,
 }
@@ -131,7 +133,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     }
     if let Some(relocation) = relocation {
         let notice = format!(
-            "{relocation}. To move the data, stop the server and run, as its user, in its folder and environment: {}",
+            "{relocation}. To move the data, stop the server and run this with its user, working directory and \
+             environment: {}",
             args.move_command()
         );
         // No log level hides where the data is.
@@ -169,7 +172,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     });
 
     print_status(&format!("listening {}", server.addrs()));
-    print_status(&format!("web page: {}", server.page_url()));
+    print_status(&format!("web UI: {}", server.page_url()));
     server.run_until(async move { stop.cancelled().await }).await;
     Ok(())
 }

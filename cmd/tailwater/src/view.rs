@@ -28,24 +28,24 @@ use crate::query::write_table;
 const EXAMPLES: &str = "\
 Examples:
   tailwater view                              errors and services of the last 15 minutes
-  tailwater view 'app=api level>=warn'        a filter, as in the web page
-  tailwater view '{app=\"api\"} |= \"timeout\"'   or a query of LogQL
+  tailwater view 'app=api level>=warn'        a filter, as in the web UI
+  tailwater view '{app=\"api\"} |= \"timeout\"'   or a LogQL query
   tailwater view 'sum by (app) (rate({app=~\".+\"}[1m]))'   a live chart
-  tailwater view 'http://logs:3100/ui/?q=…'   a link of the web page
+  tailwater view 'http://logs:3100/ui/?q=…'   a web UI link
 
 ? lists the keys, q quits. Without a terminal, or with --plain, it prints lines as `tail` does.";
 
-/// Read, search and follow lines in the terminal
+/// Browse, search and follow logs in the terminal viewer
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ViewArgs {
-    /// A filter, a log or metric query, or a link of the web page
+    /// A filter, a log or metric query, or a web UI link
     #[arg(value_name = "QUERY|LINK")]
     query: Option<String>,
-    /// Show this level and above; lines without one count as info
+    /// Show this level and above; lines without a level count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
-    /// Show this much of the past [default: 1h, on the first screen 15m]
+    /// How far to look back [default: 1h; 15m in the overview]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "from")]
     since: Option<Duration>,
     /// Start of the range: 14:00, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
@@ -54,13 +54,13 @@ pub(crate) struct ViewArgs {
     /// End of the range; without it the view is live
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     to: Option<String>,
-    /// Lines to keep in memory, within 128 MB; others are loaded again when they are needed
+    /// Number of lines to keep in memory, up to 128 MB; other lines are reloaded on demand
     #[arg(long, value_name = "LINES", default_value_t = DEFAULT_KEPT_LINES, value_parser = clap::value_parser!(u32).range(5000..))]
     keep: u32,
-    /// Print one line after the other, for screen readers
+    /// Print lines sequentially, for screen readers
     #[arg(long)]
     plain: bool,
-    /// Use no colours (as with NO_COLOR set)
+    /// Disable colours (also disabled by NO_COLOR)
     #[arg(long)]
     no_color: bool,
     #[command(flatten)]

@@ -80,8 +80,8 @@ async fn commands_without_the_right_deliver_the_rest_and_say_so_once() {
         let output = run(&[command, &common].concat(), &[]).await;
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{errors}");
-        assert_eq!(errors.matches("the right `admin`").count(), 1, "{errors}");
-        assert!(errors.contains("reject_old_samples_max_age") && errors.contains("2 lines refused"), "{errors}");
+        assert_eq!(errors.matches("`admin` or `backfill`").count(), 1, "{errors}");
+        assert!(errors.contains("reject_old_samples_max_age") && errors.contains("2 lines rejected"), "{errors}");
         assert_eq!(stored(&server).await, lines);
     }
 }

@@ -34,7 +34,7 @@ async fn old_odd_and_equal_lines_are_all_served() {
     capture_of(&project, "", shop().chain(odd.map(|entry| entry.to_string())).chain([long(), long()])).await;
     let temporary = project.path("tmp/x").parent().unwrap().to_owned();
     let mut process = spawn(&project.clone().env("TMPDIR", &temporary), "open capture");
-    let client = process.client_after("Web page:  http://").await;
+    let client = process.client_after("Web UI:    http://").await;
     assert_eq!(query(&client, r#"{service_name=~".+"}"#).await.len(), 605, "{}", process.stderr());
     assert_eq!(query(&client, r#"{a_b="y", b_cker="x"}"#).await, ["odd"]);
     assert!(process.stderr().contains("\"bäcker\" is b_cker"));
@@ -49,7 +49,7 @@ async fn a_live_capture_is_followed_and_a_replay_is_paced() {
     let (mut writer, pusher) = receiver(&project, "--max-file 4KB").await;
     push_raw(&pusher, shop().take(100).collect()).await;
     let process = spawn(&project, "open capture --label app=till");
-    let client = process.client_after("Web page:  http://").await;
+    let client = process.client_after("Web UI:    http://").await;
     assert_eq!(query(&client, r#"{app=~".+"}"#).await.len(), 50);
     push_raw(&pusher, shop().skip(100).collect()).await;
     writer.stop("TERM").await;
@@ -57,7 +57,7 @@ async fn a_live_capture_is_followed_and_a_replay_is_paced() {
     assert_eq!(query(&client, r#"{app=~".+"}"#).await.len(), 300);
 
     let mut replay = spawn(&project, "open capture --speed 2x");
-    let client = replay.client_after("Web page:  http://").await;
+    let client = replay.client_after("Web UI:    http://").await;
     eventually("the second line", async || (2..600).contains(&query(&client, r#"{app=~".+"}"#).await.len())).await;
     assert_eq!(replay.stop("TERM").await, 0);
 }

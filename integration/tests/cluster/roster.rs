@@ -151,7 +151,7 @@ async fn member_with_the_only_copy_keeps_its_folder() {
     let mut cluster = Cluster::start(S3_SERVER, crate::with_two_replicas(), 2, 1).await;
     cluster.tenant("i1", "a").push_ok(&Batch::one(STREAM, "on i1")).await;
     cluster.kill("i1").await;
-    let is_read = async || command(&cluster, "i0", &[]).await.1.contains("is read from its copy on i0");
+    let is_read = async || command(&cluster, "i0", &[]).await.1.contains("is read from its replica on i0");
     eventually("the owner to be missed", is_read).await;
     let (_, log) = cluster.terminate("i0").await;
     assert!(log.contains("leaves with a copy of lines") && !log.contains("may be deleted"), "{log}");

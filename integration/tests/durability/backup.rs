@@ -80,7 +80,7 @@ async fn restore_has_unflushed_and_held_lines_and_deletes() {
     expect(2, "overlap", &["backup", &format!("{data}/store/x"), "--data-dir", &data, "--no-flush"]).await;
     let other = Server::start().await;
     back_up(&other, &backup, 2, "--replace").await;
-    expect(1, "can be restored, but is not whole", &["restore", "--dry-run", target]).await;
+    expect(1, "can be restored, but is incomplete", &["restore", "--dry-run", target]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -164,7 +164,7 @@ async fn stopped_server_behind_a_proxy_is_backed_up_whole() {
     let server = home.start().await;
     server.client().push_ok(&Batch::one(LOAD, "unflushed")).await;
 
-    expect(1, "a proxy answers 502", &command).await;
+    expect(1, "a proxy returned 502", &command).await;
     server.kill().await;
     expect(0, "1 block, 1 line", &command).await;
 }
@@ -231,6 +231,10 @@ async fn refused_flush_fails_the_command_after_the_copy() {
     let refusing = S3Server::start(S3_SERVER).await;
     let args = ["backup", text(target.path()), "--data-dir", text(server.home().data()), "--addr", refusing.endpoint()];
     expect(1, "a server has not flushed", &args).await;
-    expect(1, "is not whole", &["restore", text(target.path()), "--dry-run", "--data-dir", text(server.home().data())])
-        .await;
+    expect(
+        1,
+        "but is incomplete",
+        &["restore", text(target.path()), "--dry-run", "--data-dir", text(server.home().data())],
+    )
+    .await;
 }

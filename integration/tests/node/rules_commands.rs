@@ -318,7 +318,7 @@ async fn sync_changes_nothing_unless_all_files_are_valid() {
     for (paths, expected) in [
         (["rules", "rules"], "rules/b.yaml:5:"),
         (["rules/a.yaml", "other"], "both have the namespace a"),
-        (["empty", "--prune"], "the folder has no files of rules"),
+        (["empty", "--prune"], "the directory contains no rule files"),
         (["blank.yaml", "--prune"], "the file is empty"),
         (["two.yaml", "--prune"], "only its first YAML document"),
         (["linked", "--prune"], "b.yaml: the link leads to no file"),

@@ -122,7 +122,7 @@ async fn batch_that_is_too_large_is_split() {
 
     setup.project.append("app.log", bulky(0..50).replace('\n', " ") + "\nline 200\n");
     let agent = ends(setup.agent(&["app.log", "--no-follow"]), 1).await;
-    assert_contains(&agent.stderr(), &["refused"]);
+    assert_contains(&agent.stderr(), &["rejected"]);
     assert_numbered(&setup.stored_of("app").await, 0..201);
 }
 

@@ -65,7 +65,7 @@ async fn summaries_count_backfill() {
 
     for command in [&["push", "-l", "app=a"][..], &["agent", "--from-start", "--no-follow"]] {
         let process = setup.project.run(&[command, &["--addr", &url, "--time=auto", "old.log"]].concat(), 1).await;
-        assert_contains(&process.stderr(), &["2 as backfill", "1 line refused"]);
+        assert_contains(&process.stderr(), &["2 as backfill", "1 line rejected"]);
         assert!(!process.stderr().contains("--input-zone"), "{}", process.stderr());
     }
 }
@@ -97,9 +97,9 @@ async fn lines_beyond_retention_are_reported() {
 
     let url = setup.server.url();
     let push = setup.project.run(&["push", "--addr", &url, "-l", "app=a", "--time=auto", "old.log"], 1).await;
-    assert_contains(&push.stderr(), &["beyond retention", "pushed 1 line", "1 line refused"]);
+    assert_contains(&push.stderr(), &["beyond retention", "pushed 1 line", "1 line rejected"]);
     let stream = setup.project.run(&["stream", "--addr", &url, "old.log", "--no-follow", "--time=auto"], 1).await;
-    assert_contains(&stream.stderr(), &["beyond retention", "1 line refused"]);
+    assert_contains(&stream.stderr(), &["beyond retention", "1 line rejected"]);
     assert_eq!(stored(&setup).await, ["b", "b"]);
 }
 

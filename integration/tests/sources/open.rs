@@ -28,7 +28,7 @@ fn temporary_folders(project: &Project) -> Vec<PathBuf> {
 async fn open(project: &Project, args: &[&str]) -> (Process, Client) {
     let process = project.spawn(&[&["open"], args].concat());
     process.wait_for_stderr("Loaded ").await;
-    let client = process.client_after("Web page:  http://").await;
+    let client = process.client_after("Web UI:    http://").await;
     (process, client)
 }
 
@@ -58,7 +58,7 @@ async fn services_and_folders_may_have_their_own_zones() {
     let (process, client) = open(&project, &[zones.as_flattened(), &["logs"]].concat()).await;
 
     assert_eq!(offsets(&entries(&client, ALL).await, start), [0, SECOND, 2 * SECOND]);
-    assert_contains(&process.stderr(), &["--input-zone names oders, which is none"]);
+    assert_contains(&process.stderr(), &["--input-zone names oders, which matches no"]);
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn answers_are_marked_until_loading_ends() {
     let start = recently();
     project.write("app.log", format!("{} first\n", clock(start, 0)));
     let mut process = Process::spawn(project.command(&["open", "app.log", "-"]).stdin(Stdio::piped()));
-    let client = process.client_after("Web page:  http://").await;
+    let client = process.client_after("Web UI:    http://").await;
 
     assert_eq!(entries(&client, ALL).await.len(), 1);
     assert_contains(&warnings(&client).await.to_string(), &["still loading"]);
@@ -218,7 +218,7 @@ async fn lines_of_an_open_pipe_are_shown() {
     let mut process = Process::spawn(project.command(&["open", "-"]).stdin(Stdio::piped()));
 
     process.input(format!("{time} first\n{time} sec")).await;
-    let client = process.client_after("Web page:  http://").await;
+    let client = process.client_after("Web UI:    http://").await;
     assert_eq!(texts(&entries(&client, ALL).await), [format!("{time} first")]);
 
     process.input("ond\n").await;

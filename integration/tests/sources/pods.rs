@@ -103,7 +103,7 @@ async fn first_start_sends_old_lines_or_reports_their_refusal() {
 
     let agent = send_once(&setup, &[SOURCE], 1).await;
 
-    assert_contains(&agent.stderr(), &["1 refused by the server"]);
+    assert_contains(&agent.stderr(), &["1 rejected by the server"]);
     let query = RangeQuery { start: now_ns() - 29 * DAY, ..RangeQuery::all(ALL) };
     assert_eq!(query.read(&setup.server.client()).await.unwrap().lines.len(), 20);
 }

@@ -236,7 +236,7 @@ async fn a_reload_takes_a_valid_file_and_keeps_the_old_one_otherwise() {
     setup.wait_for(1).await;
     configure(&setup, &format!("{FILE_JOB}    pipeline_stages: [regex: {{expression: '('}}]"));
     agent.signal("HUP").await;
-    agent.wait_for_stderr("the old one goes on").await;
+    agent.wait_for_stderr("the previous configuration stays in effect").await;
     setup.project.append("app.log", numbered(1..2));
     setup.wait_for(2).await;
     configure(&setup, &format!("{FILE_JOB}    pipeline_stages: [static_labels: {{stage: new}}]"));

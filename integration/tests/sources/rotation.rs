@@ -60,7 +60,10 @@ async fn search_that_reaches_its_bound_is_reported() {
     let (setup, mut agent) = following(&["app.log"]).await;
     assert_eq!(agent.stop("TERM").await, 0);
     change(&setup, "mkdir $(seq 300) z; lines 5 9 >>app.log; mv app.log z/app.log.1; touch app.log").await;
-    assert_contains(&setup.send_once(&["app.log"]).await.stderr(), &["bounds of the search", "lines may be missing"]);
+    assert_contains(
+        &setup.send_once(&["app.log"]).await.stderr(),
+        &["too many entries to search", "lines may be missing"],
+    );
 }
 
 #[tokio::test]
@@ -199,7 +202,7 @@ async fn positions_outlive_an_empty_mount_point() {
     change(&setup, "mkdir -p far/away/disk; mv logs/app.log far/away/disk; lines 5 9 >>far/away/disk/app.log").await;
 
     let mut agent = setup.agent(&["logs"]);
-    agent.wait_for_stderr("its folder is empty").await;
+    agent.wait_for_stderr("its directory is empty").await;
     change(&setup, "cp far/away/disk/app.log .new; mv .new logs/app.log").await;
     setup.wait_for(10).await;
     assert_eq!(agent.stop("TERM").await, 0);

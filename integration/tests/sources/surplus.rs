@@ -24,7 +24,7 @@ async fn overflow(setup: &Setup, start: impl FnOnce() -> Process) -> Process {
     for job in 0..30 {
         setup.project.write(&format!("logs/job{job}x.log"), "done\n");
     }
-    command.wait_for_stderr("other streams go on").await;
+    command.wait_for_stderr("other streams continue").await;
     setup.project.append("logs/main.log", "two\n");
 
     let stored = setup.wait_for(21).await;
@@ -58,7 +58,7 @@ async fn stream_finds_the_surplus_without_a_count() {
     let mut stream = overflow(&setup, || setup.stream(&["logs", "--from-start"])).await;
 
     assert_eq!(stream.stop("TERM").await, 1);
-    assert_contains(&stream.stderr(), &["11 refused"]);
+    assert_contains(&stream.stderr(), &["11 rejected"]);
     let accepted = metric(&setup.server.client(), "tailwater_ingester_lines_total").await;
     assert_eq!(accepted, Some(21.0));
 }

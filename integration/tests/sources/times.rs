@@ -194,7 +194,7 @@ async fn push_unpacks_by_content_and_refuses_damage() {
     setup.project.write("short.gz", &gzip(numbered(300..50_000))[..9000]);
 
     push(&setup, &["a", "b.log"], 0).await;
-    assert_contains(&push(&setup, &["damaged.gz"], 1).await.stderr(), &["damaged.gz: ", "damaged ("]);
+    assert_contains(&push(&setup, &["damaged.gz"], 1).await.stderr(), &["damaged.gz: ", "corrupt ("]);
     assert_numbered(&texts(&setup.stored().await), 0..300);
 
     assert_contains(&push(&setup, &["short.gz"], 1).await.stderr(), &["short.gz: ", "truncated"]);

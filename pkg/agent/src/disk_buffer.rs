@@ -96,7 +96,7 @@ impl DiskBuffer {
     /// The number of lines of the oldest batch, and its body.
     pub(crate) fn oldest(&self) -> Option<(u64, io::Result<Body>)> {
         let batch = *self.batches.front()?;
-        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "it is damaged");
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "it is corrupt");
         let body = fs::read(self.path(batch)).and_then(|file| decode(&file.into(), batch.lines).ok_or_else(damaged));
         Some((batch.lines, body))
     }

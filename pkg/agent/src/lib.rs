@@ -44,7 +44,7 @@ pub use tally::Tally;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The text is not a pipeline of LogQL.
-    #[error("{0}\n  write stages of LogQL, for example '|= \"order\" | json | status >= 500'")]
+    #[error("{0}\n  write LogQL stages, for example '|= \"order\" | json | status >= 500'")]
     Stages(String),
     /// The folder of the disk buffer cannot be used.
     #[error("cannot use the disk buffer {}: {source}", folder.display())]

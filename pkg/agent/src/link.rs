@@ -212,7 +212,7 @@ impl Link {
             Ok(socket) => Ok(socket),
             Err((ClientError::Refused { status: StatusCode::NOT_FOUND, .. }, _)) => {
                 let address = self.endpoint.address();
-                Err(LinkError::Refused(format!("{address} has no on-demand agents; is it a Tailwater?")))
+                Err(LinkError::Refused(format!("{address} has no on-demand agents; is it a Tailwater server?")))
             }
             Err((error, retry_after)) if error.is_temporary() => {
                 let reason = error.to_string().lines().next().unwrap_or_default().to_owned();
@@ -257,7 +257,7 @@ impl Link {
                 () = sleep_until(self.next_report), if self.is_welcome => self.report(),
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     if asked_at.is_some() {
-                        return Err(LinkError::lost("the server does not answer"));
+                        return Err(LinkError::lost("the server did not respond"));
                     }
                     asked_at = Some(Instant::now());
                     write(socket.send(Message::Ping(Default::default()))).await?;
@@ -342,7 +342,7 @@ impl Link {
         }
 
         if welcome.replaced && self.welcome.is_none() {
-            let text = "another process was connected with this agent's ID; a copy needs its own --agent-id";
+            let text = "another process was connected with this agent's ID; each agent needs its own --agent-id";
             self.sink.notify(NoticeKind::Warning, "server", text);
         }
         if !self.is_welcome && self.connections.allow().is_some() {

@@ -53,8 +53,8 @@ const SOURCE_COUNTERS: [SourceCounter; 6] = [
     ("read_lines_total", "Entries read", |counts| counts.lines),
     ("read_bytes_total", "Bytes of the entries read", |counts| counts.bytes),
     ("dropped_lines_total", "Lines known to be lost", |counts| counts.dropped),
-    ("cut_lines_total", "Lines cut for their length", |counts| counts.cut),
-    ("gaps_total", "Places at which lines may be missing", |counts| counts.gaps),
+    ("cut_lines_total", "Lines truncated for exceeding the size limit", |counts| counts.cut),
+    ("gaps_total", "Gaps in which lines may be missing", |counts| counts.gaps),
     ("source_errors_total", "Failed attempts to read", |counts| counts.errors),
 ];
 
@@ -72,11 +72,11 @@ pub fn write_metrics(page: &mut Page, sink: &Sink, delivery: &Delivery) {
         ("sent_lines_total", "Lines that the server stored", delivery.sent),
         ("backfill_lines_total", "Lines that the server stored as backfill", delivery.backfill),
         ("filtered_lines_total", "Lines that stages dropped", delivery.filtered),
-        ("refused_lines_total", "Lines that the server refused", delivery.refused),
+        ("refused_lines_total", "Lines rejected by the server", delivery.refused),
         ("pushes_total", "Push requests", delivery.pushes),
-        ("retries_total", "Push requests that failed and were repeated", delivery.retries),
-        ("buffer_bytes", "Lines that wait in memory", sink.to_server.bytes() as u64),
-        ("disk_buffer_bytes", "Batches that wait on disk", delivery.disk_bytes),
+        ("retries_total", "Push requests that failed and were retried", delivery.retries),
+        ("buffer_bytes", "Lines buffered in memory", sink.to_server.bytes() as u64),
+        ("disk_buffer_bytes", "Batches buffered on disk", delivery.disk_bytes),
     ] {
         page.counter_or_gauge(&format!("tailwater_agent_{name}"), &format!("{help}.")).sample(&[], value as f64);
     }

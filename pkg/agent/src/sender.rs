@@ -130,7 +130,8 @@ impl<'a, D: Destination> Sender<'a, D> {
             return Outcome::Drop(error);
         }
 
-        let text = "refuses syslog messages for their age; they get the present time, and keep theirs in sender_time";
+        let text = "rejects syslog messages as too old; they get the current time, and their original time is \
+             kept in sender_time";
         self.reporter.sink.notify(NoticeKind::Warning, &self.reporter.name, text);
         let has_all = match &mut error.refused_lines {
             Some(lines) => {
@@ -205,14 +206,14 @@ impl Reporter<'_> {
         let text = (self.describe)(error);
         let lines = format_count(refused, "line");
         if error.kind == PushErrorKind::StreamLimit {
-            self.warn(&self.surplus, format!("{bound}{lines} refused and dropped, other streams go on: {text}"));
+            self.warn(&self.surplus, format!("{bound}{lines} rejected and dropped, other streams continue: {text}"));
         } else {
-            self.warn(&self.refusals, format!("{bound}{lines} refused: {text}"));
+            self.warn(&self.refusals, format!("{bound}{lines} rejected: {text}"));
         }
 
         if let Some(advice) = error.backfill_advice.filter(|advice| !self.given_advice.contains(advice)) {
             self.given_advice.push(advice);
-            let text = format!("{advice}. A later run sends refused lines only with a new --state and --from-start");
+            let text = format!("{advice}. To resend the rejected lines, run again with a new --state and --from-start");
             self.sink.notify(NoticeKind::Warning, &self.name, text);
         }
 

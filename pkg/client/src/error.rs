@@ -61,7 +61,7 @@ pub enum ClientError {
         reason: HandshakeError,
     },
     /// The response exceeds what a client keeps in memory.
-    #[error("the server's answer is larger than {} MiB", MAX_RESPONSE_BYTES >> 20)]
+    #[error("the server's response is larger than {} MiB", MAX_RESPONSE_BYTES >> 20)]
     TooLarge,
     /// The connection broke, or the response took too long. The server may or may not have
     /// processed the request.
@@ -73,7 +73,7 @@ pub enum ClientError {
         reason: TransportError,
     },
     /// The server refused the request. [`ClientError::refusal_cause`] tells what its text means.
-    #[error("the server answered {status}: {text}{hint}", hint = hint(*.status, text))]
+    #[error("the server returned {status}: {text}{hint}", hint = hint(*.status, text))]
     Refused {
         /// Any status outside of 2xx.
         status: StatusCode,
@@ -81,7 +81,7 @@ pub enum ClientError {
         text: String,
     },
     /// The response does not have the expected format.
-    #[error("the server's answer cannot be read: {reason}\n  is {address} a Loki-compatible server?")]
+    #[error("the server's response cannot be read: {reason}\n  is {address} a Loki-compatible server?")]
     InvalidResponse {
         /// `host:port`.
         address: String,
@@ -128,7 +128,7 @@ pub enum ConnectError {
     #[error("{0}")]
     TooManyFiles(String),
     /// Name resolution, TCP, the tunnel and TLS together took longer than this.
-    #[error("no answer within {} s", .0.as_secs())]
+    #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),
     /// The proxy cannot be reached.
     #[error("the proxy {proxy}: {error}")]
@@ -139,7 +139,7 @@ pub enum ConnectError {
         error: io::Error,
     },
     /// The proxy opens no tunnel.
-    #[error("the proxy {proxy}: it answers {status:.100}")]
+    #[error("the proxy {proxy}: it returned {status:.100}")]
     TunnelRefused {
         /// `host:port`.
         proxy: String,
@@ -174,10 +174,10 @@ pub enum TransportError {
     #[error("{0}; if the server uses TLS, write https://")]
     NotHttp(String),
     /// The response took longer than this.
-    #[error("no answer within {} s", .0.as_secs())]
+    #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),
     /// The answer to the upgrade of a WebSocket took longer than this.
-    #[error("no answer to the WebSocket handshake within {} s", .0.as_secs())]
+    #[error("no response to the WebSocket handshake within {} s", .0.as_secs())]
     UpgradeTimeout(Duration),
 }
 

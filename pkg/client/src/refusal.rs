@@ -160,20 +160,19 @@ impl RefusalCause {
             Self::TenantMissing => {
                 "this server needs a tenant: set it with --org-id or LOKI_ORG_ID; lines without one are in `fake`"
             }
-            Self::TenantForbidden => "name one of the token's tenants with --org-id or LOKI_ORG_ID",
+            Self::TenantForbidden => "specify one of the token's tenants with --org-id or LOKI_ORG_ID",
             Self::SeveralTenants => {
-                "name a single tenant; to read several together, set querier.multi_tenant_queries_enabled to true in \
-                 the server's configuration"
+                "specify a single tenant; to read several together, set querier.multi_tenant_queries_enabled to true \
+                 in the server's configuration"
             }
             Self::TokenMissing => {
-                "give it with LOKI_BEARER_TOKEN, --bearer-token or --bearer-token-file, or sign in with `tailwater login`"
+                "pass the token with LOKI_BEARER_TOKEN, --bearer-token or --bearer-token-file, or sign in with \
+                 `tailwater login`"
             }
             Self::SignInEnded => "sign in again with `tailwater login`",
-            Self::TokenInsufficient => {
-                "this needs another token; `tailwater token create --help` shows how to make one"
-            }
+            Self::TokenInsufficient => "use a different token; see `tailwater token create --help` to create one",
             Self::StreamForbidden => {
-                "sessions and the list of agents need the right `stream`, which a token of the role `read` has"
+                "sessions and the agent list require the `stream` permission, which the `read` role has"
             }
             Self::AgentIdTaken => {
                 "revoke that token and give the new one its name, take the ID over with a token of `tailwater token \
@@ -200,9 +199,9 @@ impl RefusalCause {
                  configuration"
             }
             Self::TooManyEntries { .. } => {
-                "use a smaller --limit; limits_config.max_entries_limit_per_query sets the largest"
+                "use a smaller --limit; limits_config.max_entries_limit_per_query sets the maximum"
             }
-            Self::UnknownPath => "check --addr: is it a Loki-compatible server, and is the path right?",
+            Self::UnknownPath => "check --addr: is it a Loki-compatible server, and is the path correct?",
             Self::NotOwner
             | Self::ResumeTokenOfOtherQuery
             | Self::ResumeTokenInvalid
@@ -318,7 +317,7 @@ mod tests {
     fn refusal_shows_server_text_and_hint() {
         let refused = |code, text: &str| ClientError::Refused { status: status(code), text: text.into() }.to_string();
 
-        assert_eq!(refused(400, "parse error : x"), "the server answered 400 Bad Request: parse error : x");
+        assert_eq!(refused(400, "parse error : x"), "the server returned 400 Bad Request: parse error : x");
         assert!(refused(401, "no org id").contains("--org-id or LOKI_ORG_ID; lines without one are in `fake`"));
         assert!(refused(400, "multiple org IDs present").contains("querier.multi_tenant_queries_enabled"));
         assert!(refused(429, "ingestion rate limit exceeded for user x").contains("limits_config.ingestion_rate_mb"));

@@ -67,7 +67,7 @@ impl TlsOptions {
         if let Some(path) = non_empty(self.tls_ca.as_deref()) {
             let file = PemFile::read(names.tls_ca, path).map_err(Error::Usage)?;
             return Verifier::with_named(file.certificates().map_err(Error::Usage)?)
-                .ok_or_else(|| Error::Usage(file.error("its certificates are damaged")));
+                .ok_or_else(|| Error::Usage(file.error("its certificates are corrupt")));
         }
 
         // Unreadable certificates of the machine are skipped. If one of them is needed, the
@@ -140,7 +140,7 @@ pub enum HandshakeError {
     #[error("{0}")]
     Certificate(String),
     /// The answer is not TLS.
-    #[error("the server does not answer with TLS; try http:// in --addr")]
+    #[error("the server did not respond with TLS; try http:// in --addr")]
     NotTls,
     /// The server has sent the alert `handshake_failure`, which has several causes.
     #[error(

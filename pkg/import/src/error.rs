@@ -46,7 +46,7 @@ pub(crate) fn describe(side: Side, error: &ClientError) -> String {
 
     match error {
         ClientError::Refused { status, text } => {
-            format!("{side} answered {status}: {text}{}", for_side(&hint(*status, text)))
+            format!("{side} returned {status}: {text}{}", for_side(&hint(*status, text)))
         }
         ClientError::Connect { address, reason } => {
             format!("cannot connect to {side} at {address}: {reason}\n  {}", for_side("check --addr"))

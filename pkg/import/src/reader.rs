@@ -149,8 +149,8 @@ impl Reader {
         };
         let url = self.http.endpoint().url();
         Err(Error::Usage(format!(
-            "{url} does not answer as a Tailwater: {TAILS_PATH} gives {reason}\n  name the destination with \
-             --addr; a proxy must pass on that path"
+            "{url} does not respond like a Tailwater server: {TAILS_PATH} returned {reason}\n  specify the \
+             destination with --addr; a proxy must forward that path"
         )))
     }
 

@@ -109,8 +109,8 @@ impl State {
 
         if let Err(error) = tailwater_private::files::replace_secret(path, &bytes) {
             self.progress.warn(&format!(
-                "{} cannot be written, so another run reads all lines again: {error}\n  XDG_STATE_HOME names another \
-                 folder",
+                "{} cannot be written, so another run reads all lines again: {error}\n  set XDG_STATE_HOME to use \
+                 another directory",
                 path.display()
             ));
         }

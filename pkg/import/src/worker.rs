@@ -287,8 +287,8 @@ impl Worker {
             return Err(Error::Failed(format!("a push to the destination has failed: {error}")));
         }
         if self.pushes.has_given_up() {
-            let text = "the destination keeps answering pushes with 429\n  raise its rate limits and burst \
-                        sizes, and run the import again";
+            let text = "the destination keeps rejecting pushes with 429\n  raise its rate limits and burst sizes, \
+                 and run the import again";
             return Err(Error::Failed(text.to_owned()));
         }
 
@@ -347,8 +347,7 @@ fn announce_refusal(progress: &Progress, error: &PushError, lines: u64) {
     let advice = advice.map_or_else(|| error.hint(), |advice| format!("\n  {advice}"));
 
     for reason in error.reasons() {
-        let text =
-            format!("the destination has refused {bound}{lines} of a push: {reason:.MAX_REFUSAL_CHARS$}{advice}");
+        let text = format!("the destination rejected {bound}{lines} of a push: {reason:.MAX_REFUSAL_CHARS$}{advice}");
         progress.warn_of(&wording(reason), &text);
     }
 }

@@ -335,8 +335,5 @@ fn diffable_yaml(object: &Value) -> String {
 
 fn timed_out(limit: Duration) -> Error {
     let limit = format_duration(limit);
-    Error::new(
-        ErrorKind::Network,
-        format!("timed out: the cluster has not answered within {limit}; --timeout allows more"),
-    )
+    Error::new(ErrorKind::Network, format!("timed out: the cluster did not respond within {limit}; raise --timeout"))
 }

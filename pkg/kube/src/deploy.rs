@@ -143,8 +143,8 @@ async fn remove_receiver(cluster: &Cluster, options: &CleanupOptions) -> Result<
     let has_ended = receiver.end_reason().is_some();
     if receiver.owner() == Some(Owner::Recv) && !has_ended && !options.is_forced {
         return Err(Error::failed(format!(
-            "the receiver belongs to a `recv --in-cluster` and is left alone; `{}` in its folder ends it, \
-             --force deletes it with its capture",
+            "the receiver belongs to a `recv --in-cluster` and is left alone; `{}` in its directory ends it, --force \
+             deletes it with its capture",
             options.recv_command
         )));
     }

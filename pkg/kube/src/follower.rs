@@ -108,7 +108,7 @@ pub(crate) async fn account(cluster: &Cluster) -> Result<&'static str, Error> {
     let account = match &created {
         Ok(_) | Err(Error { kind: ErrorKind::Conflict, .. }) => rbac::NAME,
         Err(Error { kind: ErrorKind::Permission | ErrorKind::Refused | ErrorKind::NotFound, .. }) => {
-            cluster.warn("no service account can be created, so the account `default` gets the right to read logs");
+            cluster.warn("no service account can be created, so the account `default` gets permission to read logs");
             "default"
         }
         Err(error) => return Err(error.clone()),

@@ -97,7 +97,7 @@ fn quota_warning(quota: &Value, key: &str, needed: Quantity) -> Option<String> {
 
     let is_exceeded = used.value() + needed.value() > hard.value() * (1.0 + 1e-9);
     let name = name_of(quota);
-    is_exceeded.then(|| format!("the quota {name} has no room for {needed} more of {key}: {used} of {hard} are used"))
+    is_exceeded.then(|| format!("the quota {name} does not allow {needed} more of {key}: {used} of {hard} are used"))
 }
 
 /// `requested` is the sidecar's request of the resource `name`. Its limit is twice that.

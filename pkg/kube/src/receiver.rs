@@ -468,7 +468,7 @@ async fn create_objects(
     }
 
     let advice = "--receiver-memory and --receiver-cpu set its resources";
-    Err(refusal.reworded(|reason| format!("the cluster refuses the receiver: {reason}. {advice}")))
+    Err(refusal.reworded(|reason| format!("the cluster rejected the receiver: {reason}. {advice}")))
 }
 
 async fn create_pod(cluster: &Cluster, pod: &Value) -> Result<Value, Error> {

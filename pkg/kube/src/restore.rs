@@ -203,8 +203,8 @@ impl Restoration<'_> {
         let namespace = self.cluster.namespace();
         error.reworded(|reason| {
             format!(
-                "{workload} does not replace a tapped pod that is not ready; \
-                 `kubectl {command} -n {namespace}` repairs that, which was refused here: {reason}"
+                "{workload} does not replace a tapped pod that is not ready; `kubectl {command} -n {namespace}` \
+                 repairs that, which was rejected here: {reason}"
             )
         })
     }

@@ -124,7 +124,7 @@ impl RuleMaps {
         files::create_folder(&self.folder).map_err(|error| self.failure(&error))?;
         if !self.present_files().map_err(|error| self.failure(&error))?.is_empty() {
             let folder = self.folder.display();
-            let text = format!("{folder} has files, which would be removed; name an empty folder");
+            let text = format!("{folder} has files, which would be removed; specify an empty directory");
             return Err(Error::new(ErrorKind::Usage, text));
         }
         files::write(&marker, "").map_err(|error| self.failure(&error))
@@ -253,7 +253,7 @@ impl RuleMaps {
     }
 
     fn failure(&self, error: &io::Error) -> Error {
-        Error::failed(format!("the folder {} cannot be used: {error}", self.folder.display()))
+        Error::failed(format!("the directory {} cannot be used: {error}", self.folder.display()))
     }
 }
 

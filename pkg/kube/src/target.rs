@@ -111,7 +111,7 @@ async fn request_counters(url: &str) -> Result<Counters, String> {
     let mut client = HttpClient::new(Arc::new(endpoint));
 
     let response = tokio::time::timeout(METRICS_TIMEOUT, client.get_response("/metrics", &[])).await;
-    let response = response.map_err(|_| "no answer within 5 s")?;
+    let response = response.map_err(|_| "no response within 5 s")?;
     let text = response.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())?.text();
 
     let samples = text.lines().filter_map(|line| line.strip_prefix("logtap_")?.rsplit_once(' '));
@@ -236,7 +236,7 @@ impl Target {
             }
             // The status of a pod lags behind a crash.
             Err(_) if tunnel.failure().is_some_and(|error| error.text.contains("connection refused")) => {
-                Reachability::NotReady(format!("Pod/{name} refuses connections"))
+                Reachability::NotReady(format!("Pod/{name} does not accept connections"))
             }
             Err(_) => Reachability::Service(None),
         }

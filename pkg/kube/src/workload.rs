@@ -211,7 +211,7 @@ impl WorkloadSelector {
         }
 
         for error in refusals {
-            cluster.warn(format!("a kind of workload is left out: {error}"));
+            cluster.warn(format!("skipped a workload type: {error}"));
         }
         Ok(all)
     }

@@ -37,7 +37,7 @@ impl Arguments {
                 Value::String(text) if text.trim().is_empty() => continue,
                 Value::String(text) => text.trim().to_owned(),
                 Value::Bool(_) | Value::Number(_) => value.to_string(),
-                Value::Array(_) | Value::Object(_) => return Err(Error::Usage(format!("{name} must be one text"))),
+                Value::Array(_) | Value::Object(_) => return Err(Error::Usage(format!("{name} must be a string"))),
             };
 
             if definition.parameters.iter().all(|parameter| parameter.name != name) {

@@ -61,39 +61,39 @@ pub(crate) const TOOLS: [Definition; 9] = [
     Definition {
         tool: Tool::Overview,
         name: "overview",
-        description: "Start here: services, errors over time, and messages grouped by shape, with exact counts and \
-                      which are new.",
+        description: "Start here: services, errors over time, and message patterns (shapes), with exact counts and \
+             which are new.",
         parameters: &[QUERY, SINCE, FROM, TO, MAX_BYTES],
     },
     Definition {
         tool: Tool::Search,
         name: "search",
-        description: "The newest log lines that match, and their exact number. Similar lines are grouped.",
+        description: "The newest matching log lines, grouped by pattern, and their exact count.",
         parameters: &[
             Parameter::text(
                 "query",
                 "Filters, which must all hold: app=api,web level>=warn status>=500 took>1.5s pod=web-* word -word \
                  \"Exact text\" /regex/ a OR b. Or LogQL. Default: all lines",
             ),
-            Parameter::text("since", "Length of the range: 15m, 2d. Default 1h"),
+            Parameter::text("since", "Range length: 15m, 2d. Default 1h"),
             Parameter::text("from", "RFC 3339, 14:00 (UTC) or -30m"),
             Parameter::text("to", "Default now"),
             Parameter::new("forward", "boolean", "The oldest lines instead"),
             Parameter::new("context", "integer", "Lines around each match"),
             Parameter::new("raw", "boolean", "Consecutive lines as written, ungrouped"),
             Parameter::new("skip", "integer", "For the next page of raw"),
-            Parameter::new("max_bytes", "integer", "Size of the answer. Default 8000"),
+            Parameter::new("max_bytes", "integer", "Result size limit. Default 8000"),
         ],
     },
     Definition {
         tool: Tool::Measure,
         name: "measure",
-        description: "Numbers from logs, in total and over time, such as show=p95 of=duration_ms by=route.",
+        description: "Metrics from logs, in total and over time, such as show=p95 of=duration_ms by=route.",
         parameters: &[
             Parameter::text("query", "Filter or LogQL, also a metric query"),
             Parameter::text("show", "count (default), rate, distinct, sum, avg, min, max, median, p95, p99…"),
             Parameter::text("of", "The field to measure"),
-            Parameter::text("by", "Labels or fields, with commas"),
+            Parameter::text("by", "Comma-separated labels or fields"),
             Parameter::text("step", "Such as 5m"),
             SINCE,
             FROM,
@@ -110,7 +110,7 @@ pub(crate) const TOOLS: [Definition; 9] = [
     Definition {
         tool: Tool::Request,
         name: "request",
-        description: "The timeline of one request over all services.",
+        description: "The timeline of one request across services.",
         parameters: &[
             Parameter::text("id", "Request or trace ID, or a part of it").required(),
             QUERY,
@@ -127,7 +127,7 @@ pub(crate) const TOOLS: [Definition; 9] = [
         parameters: &[
             Parameter::text("at", "RFC 3339, 14:00 (UTC) or -30m").required(),
             QUERY,
-            Parameter::text("before", "Length of the span before. Default 15m"),
+            Parameter::text("before", "Baseline length. Default 15m"),
             Parameter::text("after", "And after. Default 15m"),
             MAX_BYTES,
         ],
@@ -141,7 +141,7 @@ pub(crate) const TOOLS: [Definition; 9] = [
     Definition {
         tool: Tool::Since,
         name: "since",
-        description: "All lines that arrived after a mark, grouped by shape, and the next mark.",
+        description: "All lines that arrived after a mark, grouped by pattern, and the next mark.",
         parameters: &[Parameter::text("after", "A mark").required(), QUERY, MAX_BYTES],
     },
     Definition {

@@ -57,7 +57,7 @@ impl Error {
     pub(crate) fn to_answer(&self) -> Answer {
         // The client's own advice is about the flags of commands.
         let reason = match self {
-            Self::Client(ClientError::Refused { status, text }) => format!("the server answered {status}: {text}"),
+            Self::Client(ClientError::Refused { status, text }) => format!("the server returned {status}: {text}"),
             Self::Client(ClientError::Connect { address, reason }) => format!("cannot connect to {address}: {reason}"),
             other => other.to_string(),
         };

@@ -301,7 +301,7 @@ where
                 let reason = response.error_description().and_then(|text| text.lines().next());
                 let reason = reason.map(|text| format!(" ({text:.300})")).unwrap_or_default();
 
-                let text = format!("the provider answers {code:.100}{reason}").replace(char::is_control, " ");
+                let text = format!("the provider returned {code:.100}{reason}").replace(char::is_control, " ");
 
                 match code.as_str() {
                     "invalid_client" => Self::Misconfigured(format!("{text}; check client_id and client_secret_file")),
@@ -312,9 +312,9 @@ where
             }
             // The parser's message and the body may hold a token.
             RequestTokenError::Parse(error, _) => {
-                Self::Unavailable(format!("the provider's answer is not one of OAuth, at {}", error.path()))
+                Self::Unavailable(format!("the provider's response is not valid OAuth, at {}", error.path()))
             }
-            RequestTokenError::Other(text) => Self::Unavailable(format!("the provider's answer is unusable: {text}")),
+            RequestTokenError::Other(text) => Self::Unavailable(format!("the provider's response is unusable: {text}")),
         }
     }
 }

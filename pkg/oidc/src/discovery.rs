@@ -54,7 +54,7 @@ impl Metadata {
         if iss.map_or(!is_expected, |issuer| issuer == self.issuer) {
             return Ok(());
         }
-        Err(Error::Refused("its answer does not name this server's provider in iss".to_owned()))
+        Err(Error::Refused("its response does not name this server's provider in iss".to_owned()))
     }
 
     /// Fetches the provider's JWKS document.

@@ -50,7 +50,7 @@ impl Transport {
     /// Gets a JSON document.
     pub(crate) async fn get_json(&self, url: &str) -> Result<Value, Error> {
         let body = self.get(url, None).await?;
-        serde_json::from_slice(&body).map_err(|_| unavailable(url, "the answer is no JSON"))
+        serde_json::from_slice(&body).map_err(|_| unavailable(url, "the response is not JSON"))
     }
 
     pub(crate) async fn get(&self, url: &str, bearer_token: Option<&str>) -> Result<Vec<u8>, Error> {
@@ -62,7 +62,7 @@ impl Transport {
 
         let response = self.send(request).await?;
         if !response.status().is_success() {
-            return Err(unavailable(url, format_args!("the answer is {}", response.status())));
+            return Err(unavailable(url, format_args!("the response is {}", response.status())));
         }
         Ok(response.into_body())
     }
@@ -88,16 +88,16 @@ impl Transport {
         let sending = Box::pin(http.send_to(head.method, target, head.headers, Bytes::from(body)));
         let received = match tokio::time::timeout(TIMEOUT, sending).await {
             Ok(Ok(received)) => received,
-            Ok(Err(ClientError::TooLarge)) => return Err(unavailable(&url, "the answer has more than 1 MiB")),
+            Ok(Err(ClientError::TooLarge)) => return Err(unavailable(&url, "the response is larger than 1 MiB")),
             // The library's own text advises a command's user to start a server.
             Ok(Err(ClientError::Connect { reason, .. })) => {
                 return Err(unavailable(&url, format_args!("cannot connect: {reason}")));
             }
             Ok(Err(error)) => return Err(unavailable(&url, error)),
-            Err(_) => return Err(unavailable(&url, format_args!("no answer came within {TIMEOUT:?}"))),
+            Err(_) => return Err(unavailable(&url, format_args!("no response within {TIMEOUT:?}"))),
         };
         if tailwater_client::is_temporary(received.status) {
-            return Err(unavailable(&url, format_args!("the answer is {}", received.status)));
+            return Err(unavailable(&url, format_args!("the response is {}", received.status)));
         }
 
         let mut response = HttpResponse::new(received.body.into());

@@ -82,7 +82,7 @@ impl Destination for Metered {
         let began = Instant::now();
         let result = match timeout(self.timeout, self.connection.post(body.bytes.clone(), tenant)).await {
             Ok(result) => result,
-            Err(_) => Err(PushError::connection(format!("no answer within {:?} (timeout)", self.timeout))),
+            Err(_) => Err(PushError::connection(format!("no response within {:?} (timeout)", self.timeout))),
         };
 
         let duration = began.elapsed();

@@ -164,7 +164,7 @@ impl PositionsFile {
 
 /// Warns of a damaged file, or fails if all files would be read from their start unasked.
 fn tolerate_damage(config: &PositionsConfig, problem: &str, sink: &Sink) -> Result<(), Error> {
-    let text = format!("{} is damaged ({problem})", config.file.display());
+    let text = format!("{} is corrupt ({problem})", config.file.display());
     if !config.ignores_invalid && sink.checkpoints.is_empty() {
         let advice = "remove it to read all files from their start, or set positions.ignore_invalid_yaml";
         return Err(Error::Positions(format!("{text}\n  {advice}")));

@@ -83,7 +83,7 @@ pub fn start_of(file: &File) -> Vec<u8> {
 }
 
 fn damaged(error: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("the archive is truncated or damaged ({error})"))
+    io::Error::other(format!("the archive is truncated or corrupt ({error})"))
 }
 
 /// Visits the files of a tar archive.

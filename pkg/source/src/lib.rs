@@ -71,12 +71,12 @@ pub enum Error {
     Usage(String),
     /// Another process holds the state file.
     #[error(
-        "another tailwater command uses the state file {}\n  end it, or give this one its own with --state FILE",
+        "another tailwater command uses the state file {}\n  stop it, or use a separate state file with --state FILE",
         .0.display()
     )]
     StateInUse(std::path::PathBuf),
     /// The state file cannot be read or written.
-    #[error("cannot use the state file {}: {source}\n  --state FILE names another", path.display())]
+    #[error("cannot use the state file {}: {source}\n  choose another with --state FILE", path.display())]
     State {
         /// The state file.
         path: std::path::PathBuf,

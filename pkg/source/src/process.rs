@@ -97,7 +97,7 @@ impl Program {
             self.run_and_restart(&context).await.unwrap_or_else(|error| {
                 let (code, reason) = match error.kind() {
                     io::ErrorKind::NotFound => {
-                        (NOT_FOUND, "not found (for a line of shell, write -- sh -c '…')".to_owned())
+                        (NOT_FOUND, "not found (for a shell command, write -- sh -c '…')".to_owned())
                     }
                     _ => (NOT_EXECUTABLE, error.to_string()),
                 };
@@ -197,7 +197,7 @@ impl Program {
                 }
                 () = wait_until(hint_at) => {
                     hint_at = None;
-                    let text = "no output yet; some programs hold it back in a pipe, --pty helps";
+                    let text = "no output yet; some programs buffer their output in a pipe, so try --pty";
                     sink.notify(NoticeKind::Info, name, text);
                 }
             }

@@ -111,7 +111,7 @@ impl Sink {
         };
 
         if tokio::time::timeout(COMMIT_TIMEOUT, committed).await.is_err() {
-            self.notify(NoticeKind::Warning, "tailwater", "a broker does not answer; a restart may repeat lines");
+            self.notify(NoticeKind::Warning, "tailwater", "a broker did not respond; a restart may repeat lines");
         }
     }
 

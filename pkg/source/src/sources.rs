@@ -119,7 +119,9 @@ impl Sources {
                     Ok(metadata) if metadata.file_type().is_fifo() => Kind::Pipe(Some(text.into())),
                     Err(_) if kind != text && kind.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
                         let known = "docker, compose, k8s, pods, journal, syslog, kafka and nats";
-                        return Err(invalid(format!("unknown kind of source; there are {known}. A file is ./{text}")));
+                        return Err(invalid(format!(
+                            "unknown source type; the types are {known}. For a file, write ./{text}"
+                        )));
                     }
                     _ => Kind::Files(file::Pattern::parse(text, &options.excludes).map_err(invalid)?),
                 },
@@ -131,7 +133,7 @@ impl Sources {
                 && let Some(known) = self.0.iter().find(|known| known.key() == source.key())
             {
                 // Both would use the same positions.
-                let advice = "another source reads the same pods; give each its own namespace or pattern of folders";
+                let advice = "another source reads the same pods; give each its own namespace or directory pattern";
                 return if known.options.group == options.group { Ok(()) } else { Err(invalid(advice.to_owned())) };
             }
 

@@ -104,7 +104,7 @@ impl Read for Unpacked<'_> {
             kind @ io::ErrorKind::UnexpectedEof => {
                 io::Error::new(kind, "the compressed data is truncated, so its last lines are missing")
             }
-            _ => io::Error::new(io::ErrorKind::InvalidData, format!("the compressed data is damaged ({error})")),
+            _ => io::Error::new(io::ErrorKind::InvalidData, format!("the compressed data is corrupt ({error})")),
         })
     }
 }
@@ -259,6 +259,6 @@ mod tests {
         file.write_all(&gzip).unwrap();
         file.rewind().unwrap();
 
-        assert!(examine(&file).unwrap_err().to_string().contains("damaged"));
+        assert!(examine(&file).unwrap_err().to_string().contains("corrupt"));
     }
 }

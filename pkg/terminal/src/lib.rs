@@ -34,7 +34,7 @@ pub enum OutputFormat {
     Default,
     /// Like default, with the message first, then the error, then the other fields
     Pretty,
-    /// The line alone
+    /// The line only
     Raw,
     /// One JSON object per line: labels, line, timestamp
     Jsonl,

@@ -16,22 +16,23 @@ use crate::error::Error;
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Sessions")]
 pub(super) struct IdentityArgs {
-    /// Report only counts, and send lines while a session asks for them
+    /// Report only counts, and send lines only while a session requests them
     #[arg(long, conflicts_with_all = ["no_follow", "disk_buffer"])]
     pub(super) on_demand: bool,
-    /// Name in the server's list of agents [default: the host name]
+    /// Name in the server's agent list [default: the host name]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// ID of the agent [default: a UUID that the state file keeps]
+    /// Agent ID [default: a UUID saved in the state file]
     #[arg(long, value_name = "ID", value_parser = parse_agent_id)]
     agent_id: Option<String>,
-    /// With --on-demand: memory for compressed lines, for history and for a slow link
+    /// With --on-demand: memory for compressed lines, used for history and to buffer a slow
+    /// connection
     #[arg(long, value_name = "SIZE", default_value = "16MiB", value_parser = parse_size)]
     history_buffer: usize,
-    /// With --on-demand: age up to which lines are kept
+    /// With --on-demand: maximum age of buffered lines
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_duration)]
     history_age: Duration,
-    /// With --on-demand: most compressed bytes sent per second
+    /// With --on-demand: maximum compressed bytes sent per second
     #[arg(long, value_name = "SIZE", default_value = "1MiB", value_parser = parse_size)]
     max_rate: usize,
     /// Redact before lines leave this machine: all, or patterns such as credit_card,email

@@ -40,34 +40,34 @@ Examples:
   tailwater agent app.log --stages '!= \"GET /health\"' --addr http://logs:3100
   tailwater agent --on-demand journal --name edge-01 --addr https://logs.example
   tailwater agent --config /etc/tailwater/agent.yaml
-  tailwater agent --config /etc/promtail/config.yml    a file of Promtail; --help beside it lists its flags
-  tailwater agent check FILE                           say what a file will do, and exit
+  tailwater agent --config /etc/promtail/config.yml    a Promtail file; add --help for its flags
+  tailwater agent check FILE                           show what a file will do, and exit
 
-The keys of --config are the long flags. Each of its `sources` may have flags of its own:
+The keys of --config are the long flags. Each of its `sources` may have its own flags:
   addr: http://logs:3100
   labels: {env: prod}
   sources:
     - journal
     - {source: /var/log/shop/, multiline: true, labels: {team: shop}}
 
-A restart continues after the last line that the server has acknowledged. --tail, --since and
+After a restart, the agent resumes after the last acknowledged line. --tail, --since and
 --from-start apply only to the first start.";
 
 const DEFAULT_DISK_BYTES: u64 = 1 << 30;
 
-/// Send the logs of this machine to a server
+/// Collect logs on this machine and send them to a server
 #[derive(Args, Debug)]
 #[command(after_help = format!("{SOURCES_HELP}\n\n{EXAMPLES}"))]
-#[command(mut_arg("addr", |addr| addr.help("URL of a Loki-compatible server; it may have a path")))]
+#[command(mut_arg("addr", |addr| addr.help("URL of a Loki-compatible server, with an optional path prefix")))]
 pub(crate) struct AgentArgs {
-    /// Configuration file (YAML); the command line wins
+    /// Configuration file (YAML); flags take precedence
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Keep lines on disk while the server is away: SIZE (beside the state file), DIR (1GiB) or
-    /// DIR,SIZE
+    /// Buffer lines on disk while the server is unreachable: SIZE (next to the state file), DIR
+    /// (1GiB) or DIR,SIZE
     #[arg(long, value_name = "SIZE", value_parser = parse_disk_buffer)]
     disk_buffer: Option<DiskBufferArg>,
-    /// Shortest time between pushes that are not full
+    /// Minimum interval between pushes of partial batches
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
     batch_wait: Duration,
     /// Serve /metrics and /ready on this address
@@ -204,7 +204,7 @@ impl Inputs {
 
         if inputs.sources.is_empty() && inputs.program.is_none() {
             return Err(Error::Usage(format!(
-                "name a source, on the command line or in the `sources` of --config\n\n{SOURCES_HELP}"
+                "specify a source, on the command line or in the `sources` of --config\n\n{SOURCES_HELP}"
             )));
         }
         Ok(inputs)
@@ -253,7 +253,7 @@ pub(crate) async fn run(args: AgentArgs, given: &ArgMatches) -> Result<(), Error
 
     let (args, configured) = config::apply(args, given)?;
     if args.server.addr.is_none() {
-        return Err(Error::Usage("name the server with --addr URL; `tailwater stream` needs none".to_owned()));
+        return Err(Error::Usage("specify the server with --addr URL; `tailwater stream` needs none".to_owned()));
     }
     let mut endpoint = args.server.endpoint()?;
     let redactor = args.identity.redactor()?;

@@ -28,13 +28,13 @@ Examples:
 Exit codes: 0 success, 1 failure, 2 bad usage, 3 not found, 4 permission denied, 5 network,
 6 findings (diff --ci, sign --verify).";
 
-/// Record, search, export and open captures: folders of lines that can be copied anywhere
+/// Record, search, export and open captures: portable directories of logs
 #[derive(Args, Debug)]
 #[command(arg_required_else_help = true, subcommand_required = true)]
 pub(crate) struct CaptureArgs {
     #[command(subcommand)]
     pub(super) command: Command,
-    /// Time limit of calls to a Kubernetes cluster
+    /// Timeout for Kubernetes API calls
     #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = parse_duration)]
     pub(super) timeout: Option<Duration>,
 }
@@ -44,14 +44,14 @@ pub(super) enum Command {
     Record(Box<RecordArgs>),
     Recv(Box<RecvArgs>),
     Open(Box<OpenArgs>),
-    /// Show the size, labels and timeline of a capture, and what is missing
+    /// Show a capture's size, labels, timeline and gaps
     Inspect {
-        /// A capture: a folder, or a snapshot of one
+        /// Capture directory or snapshot
         dir: PathBuf,
         /// Read all lines instead of trusting the index
         #[arg(long)]
         verify: bool,
-        /// Write the index anew from the data files
+        /// Rebuild the index from the data files
         #[arg(long)]
         write_index: bool,
         #[command(flatten)]
@@ -60,7 +60,7 @@ pub(super) enum Command {
     Grep(GrepArgs),
     /// Print the last lines, and follow the capture while it is written
     Watch {
-        /// A capture
+        /// Path to the capture
         dir: PathBuf,
         /// Number of matching lines to start with
         #[arg(short = 'n', long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
@@ -72,9 +72,9 @@ pub(super) enum Command {
     },
     /// Copy matching lines into a new capture
     Slice {
-        /// A capture
+        /// Path to the capture
         dir: PathBuf,
-        /// The new capture
+        /// Directory for the new capture
         #[arg(short, long, value_name = "DIR")]
         out: PathBuf,
         #[command(flatten)]
@@ -84,15 +84,15 @@ pub(super) enum Command {
     },
     /// Write matching lines as Parquet, CSV or JSON lines
     Export {
-        /// A capture
+        /// Path to the capture
         dir: PathBuf,
-        /// The format of the file
+        /// Output format
         #[arg(long, value_enum)]
         format: FileFormat,
-        /// The file; it is replaced
+        /// Output file; overwritten if it exists
         #[arg(short, long, value_name = "FILE")]
         out: PathBuf,
-        /// CSV: put no apostrophe before cells that a spreadsheet would run as formulas
+        /// CSV: do not prefix an apostrophe to cells that a spreadsheet would run as formulas
         #[arg(long)]
         exact: bool,
         /// Print the result as JSON
@@ -101,9 +101,9 @@ pub(super) enum Command {
         #[command(flatten)]
         filter: FilterArgs,
     },
-    /// Group the errors, and find their peak and the services that fail together
+    /// Group errors, and find their peak and the services that fail together
     Triage {
-        /// Errors, and values per label, in the result
+        /// Number of error groups, and of values per label, to report
         #[arg(long, value_name = "N", default_value_t = 50)]
         top: usize,
         /// Also write report.html
@@ -112,12 +112,12 @@ pub(super) enum Command {
         #[command(flatten)]
         args: TriageArgs,
     },
-    /// Rate a capture's errors, and write report.json and report.html
+    /// Rate the severity of a capture's errors, and write report.json and report.html
     Report {
-        /// Errors in the result
+        /// Number of error groups to report
         #[arg(long, value_name = "N", default_value_t = 20)]
         top: usize,
-        /// --html=false leaves report.html out
+        /// Write report.html; disable with --html=false
         #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
         #[arg(default_value = "true", default_missing_value = "true", value_parser = parse_bool)]
         html: bool,
@@ -125,36 +125,36 @@ pub(super) enum Command {
         args: TriageArgs,
     },
     Diff(DiffArgs),
-    /// Copy several captures into one
+    /// Merge several captures into a new capture
     Merge {
         /// Two or more captures
         #[arg(value_name = "DIR", num_args = 2.., required = true)]
         dirs: Vec<PathBuf>,
-        /// The new capture
+        /// Directory for the new capture
         #[arg(short, long, value_name = "DIR")]
         out: PathBuf,
-        /// Shift captures by up to 60 s, so that the errors which they share begin together
+        /// Correct clock skew of up to 60 s by aligning the errors that the captures share
         #[arg(long)]
         clock_correct: bool,
         #[command(flatten)]
         _json: JsonArgs,
     },
-    /// List the captures in a folder, newest first
+    /// List the captures in a directory, newest first
     Catalog {
-        /// The folder
+        /// Directory to search
         #[arg(default_value = ".")]
         dir: PathBuf,
-        /// Search all folders below it
+        /// Also search subdirectories
         #[arg(short, long)]
         recursive: bool,
         #[command(flatten)]
         _json: JsonArgs,
     },
-    /// Pack a capture into one file (tar in zstd), or unpack it
+    /// Pack a capture into one file (zstd-compressed tar), or unpack it
     Snapshot {
-        /// A capture, or with --extract a snapshot
+        /// Capture to pack, or with --extract the snapshot to unpack
         source: PathBuf,
-        /// The file, or with --extract the new capture
+        /// Snapshot file to write, or with --extract the directory for the new capture
         #[arg(short, long, alias = "out", value_name = "PATH")]
         output: PathBuf,
         /// Unpack a snapshot
@@ -163,9 +163,9 @@ pub(super) enum Command {
         #[command(flatten)]
         _json: JsonArgs,
     },
-    /// Write the SHA-256 hashes of a capture's files, or check them
+    /// Write or verify the SHA-256 hashes of a capture's files
     Sign {
-        /// A capture
+        /// Path to the capture
         dir: PathBuf,
         /// Compare the files with manifest.sha256; exit code 6 if they differ
         #[arg(long)]
@@ -176,12 +176,12 @@ pub(super) enum Command {
     /// Delete old captures
     #[command(group = ArgGroup::new("limit").required(true).multiple(true))]
     Gc {
-        /// The folder that holds the captures
+        /// Directory that contains the captures
         dir: PathBuf,
-        /// Delete captures that started longer ago, such as 7d or 24h
+        /// Delete captures that started longer ago than this, such as 7d or 24h
         #[arg(long, value_name = "DURATION", group = "limit", value_parser = parse_duration)]
         max_age: Option<Duration>,
-        /// Delete the oldest captures until the rest fits, such as 10GB
+        /// Delete the oldest captures until the total is within this size, such as 10GB
         #[arg(long, value_name = "SIZE", group = "limit", value_parser = parse_size)]
         max_total: Option<u64>,
         /// Only list what would be deleted
@@ -195,20 +195,20 @@ pub(super) enum Command {
     Download {
         /// s3://BUCKET/PREFIX or gs://BUCKET/PREFIX
         url: String,
-        /// The new capture
+        /// Directory for the new capture
         #[arg(short, long, value_name = "DIR")]
         out: PathBuf,
-        /// Files at a time
+        /// Number of files to transfer in parallel
         #[arg(long, value_name = "N", default_value_t = 4)]
         concurrency: usize,
         #[command(flatten)]
         _json: JsonArgs,
     },
-    /// Write ~/.logtap/config.yaml with the settings of recv, unless it exists
+    /// Write ~/.logtap/config.yaml with the recv settings, unless it exists
     Init(JsonArgs),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
     /// Print the version
@@ -227,11 +227,11 @@ pub(super) enum FileFormat {
 /// Print the lines whose text or label values match a regular expression
 #[derive(Args, Debug)]
 pub(super) struct GrepArgs {
-    /// A regular expression; (?i) at its start ignores case
+    /// Regular expression; prefix it with (?i) to ignore case
     pub(super) pattern: String,
-    /// A capture
+    /// Path to the capture
     pub(super) dir: PathBuf,
-    /// json: one entry per line; text: for people, sorted by time
+    /// json: one entry per line; text: human-readable, sorted by time
     #[arg(long, default_value = "json", value_parser = ["json", "text"])]
     pub(super) format: String,
     #[arg(long, hide = true)]
@@ -251,18 +251,18 @@ pub(super) struct GrepArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct TriageArgs {
-    /// A capture
+    /// Path to the capture
     pub(super) dir: PathBuf,
-    /// The folder for the files; needed without --json
+    /// Output directory; required without --json
     #[arg(short, long, value_name = "DIR")]
     pub(super) out: Option<PathBuf>,
-    /// Threads [default: one per core]
+    /// Number of threads [default: one per core]
     #[arg(long, value_name = "N")]
     pub(super) jobs: Option<usize>,
-    /// Signatures that are kept: the most frequent ones
+    /// Maximum number of error groups; the most frequent are kept
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub(super) max_signatures: usize,
-    /// Time per point of the timeline
+    /// Timeline resolution
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
     pub(super) window: Duration,
     #[command(flatten)]
@@ -275,10 +275,10 @@ pub(super) struct TriageArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct ErrorRules {
-    /// Lines that match this regular expression are errors (repeatable)
+    /// Treat lines that match this regular expression as errors (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(super) error: Vec<String>,
-    /// Lines that match this regular expression are no errors (repeatable)
+    /// Do not treat lines that match this regular expression as errors (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(super) not_error: Vec<String>,
 }
@@ -290,10 +290,10 @@ pub(super) struct DiffArgs {
     pub(super) a: PathBuf,
     /// The second capture
     pub(super) b: PathBuf,
-    /// Judge B against A
+    /// Treat A as the baseline, and give a verdict on B
     #[arg(long)]
     pub(super) baseline: bool,
-    /// As --baseline, with exit code 6 for a verdict of --fail-on
+    /// Like --baseline, but exit with code 6 if the verdict is listed in --fail-on
     #[arg(long)]
     pub(super) ci: bool,
     /// The verdicts that fail --ci (repeatable)
@@ -312,21 +312,21 @@ pub(super) struct DiffArgs {
     AWS_PROFILE, AWS_REGION, AWS_ENDPOINT_URL, AWS_CA_BUNDLE, or GOOGLE_APPLICATION_CREDENTIALS."
 )]
 pub(super) struct UploadArgs {
-    /// A capture
+    /// Path to the capture
     pub(super) dir: PathBuf,
     /// s3://BUCKET/PREFIX or gs://BUCKET/PREFIX
     #[arg(long, value_name = "URL")]
     pub(super) to: String,
-    /// Files at a time
+    /// Number of files to transfer in parallel
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub(super) concurrency: usize,
-    /// Print links that need no credentials
+    /// Print presigned URLs, which need no credentials
     #[arg(long)]
     pub(super) share: bool,
-    /// Lifetime of the links, at most 168h
+    /// Lifetime of the URLs, at most 168h
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
     pub(super) expiry: Duration,
-    /// Share a capture that was not redacted, or write over another capture
+    /// Allow sharing an unredacted capture, or overwriting another capture
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]

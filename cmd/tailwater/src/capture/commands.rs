@@ -225,7 +225,7 @@ fn triage(args: TriageArgs, files: TriageFiles, output: Output) -> Result<(), Co
     let TriageFiles { top, has_html, is_report } = files;
     let TriageArgs { dir, out, jobs, max_signatures, window, rules, filter, .. } = args;
     if out.is_none() && !output.is_json {
-        return Err(CommandError::usage("--out is required: name a folder for the files, or ask for --json"));
+        return Err(CommandError::usage("--out is required: specify an output directory, or use --json"));
     }
     if window < Duration::from_secs(1) {
         return Err(CommandError::usage("--window must be 1s or more"));

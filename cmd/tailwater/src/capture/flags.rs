@@ -42,13 +42,13 @@ pub(super) struct ScopeArgs {
     /// Latest time, inclusive
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     to: Option<String>,
-    /// Only lines with this label: NAME=VALUE, or a selector of LogQL (repeatable)
+    /// Only lines with this label: NAME=VALUE, or a LogQL selector (repeatable)
     #[arg(long, value_name = "LABEL")]
     label: Vec<String>,
     /// Only lines that a log query selects, such as '{app="api"} | json | status >= 500'
     #[arg(long, value_name = "LOGQL")]
     query: Option<String>,
-    /// Keep the text of damaged lines, with the label _unreadable
+    /// Keep the text of corrupt lines, with the label _unreadable
     #[arg(long)]
     salvage: bool,
 }
@@ -78,13 +78,13 @@ impl ScopeArgs {
 #[derive(Args, Debug, Default)]
 #[command(about = None, long_about = None)]
 pub(crate) struct ClusterArgs {
-    /// Namespace [default: that of the context]
+    /// Namespace [default: the context's namespace]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
-    /// Context of the kubeconfig
+    /// Kubeconfig context
     #[arg(long, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// File with clusters and credentials [default: as for kubectl]
+    /// Kubeconfig file [default: same as kubectl]
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 }
@@ -92,10 +92,10 @@ pub(crate) struct ClusterArgs {
 #[derive(Args, Debug)]
 #[command(about = None, long_about = None)]
 pub(crate) struct ReceiverResourceArgs {
-    /// The receiver's request of memory; the limit is twice that [default: 128Mi, up to 512Mi]
+    /// Receiver memory request; the limit is twice that [default: 128Mi, up to 512Mi]
     #[arg(long, value_name = "QUANTITY")]
     pub(crate) receiver_memory: Option<String>,
-    /// Its request of processor time; the limit is twice that [default: 50m, up to 1]
+    /// Receiver CPU request; the limit is twice that [default: 50m, up to 1]
     #[arg(long, value_name = "QUANTITY")]
     pub(crate) receiver_cpu: Option<String>,
 }
@@ -110,7 +110,7 @@ fn resolve_words(text: String) -> String {
 }
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    tailwater_capture::parse_duration(text).ok_or_else(|| "write a length of time, such as 30s, 1h30m or 7d".to_owned())
+    tailwater_capture::parse_duration(text).ok_or_else(|| "write a duration, such as 30s, 1h30m or 7d".to_owned())
 }
 
 pub(super) fn parse_size(text: &str) -> Result<u64, String> {

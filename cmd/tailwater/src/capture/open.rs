@@ -32,27 +32,27 @@ use crate::project::temporary_config;
 /// A replay skips the rest of a longer pause.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// Show a capture in the terminal, and serve it to the web page and every client of Loki
+/// View a capture in the terminal, and serve it to the web UI and Loki clients
 #[derive(Args, Debug)]
 pub(super) struct OpenArgs {
-    /// A capture: a folder, or a snapshot of one
+    /// Capture directory or snapshot
     dir: PathBuf,
-    /// Address of the server; port 0 picks a free one
+    /// Address to listen on; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = parse_listen_addr)]
     http_listen: ListenAddr,
-    /// Replay the lines at this multiple of their pace, such as 1 or 10x; 0 shows all at once
+    /// Replay speed, such as 1 or 10x; 0 shows all lines at once
     #[arg(long, value_name = "FACTOR", value_parser = parse_speed)]
     speed: Option<f64>,
-    /// Show no viewer in the terminal
+    /// Do not show the terminal viewer
     #[arg(long)]
     headless: bool,
-    /// Add a fault: error-spike, service-down=APP or latency-spike=APP (repeatable)
+    /// Inject a fault: error-spike, service-down=APP or latency-spike=APP (repeatable)
     #[arg(long, value_name = "FAULT", value_delimiter = ',')]
     inject: Vec<String>,
     /// Start of the faults [default: start of the capture]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
-    /// Length of the faults
+    /// Duration of the faults
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
     duration: Duration,
     /// Write a capture with the faults instead of serving it
@@ -106,7 +106,7 @@ pub(super) fn run(args: OpenArgs, output: Output) -> Result<(), CommandError> {
     let mut pace = None;
     if shows_viewer {
         let is_incomplete = capture.data_period().is_ok() && !capture.losses().problems.is_empty();
-        let note = is_incomplete.then(|| "The capture is incomplete; `inspect` says what it lacks".to_owned());
+        let note = is_incomplete.then(|| "The capture is incomplete; `inspect` shows what is missing".to_owned());
         let defaults = tailwater_viewer::Options::new(Route::default());
         viewer = Some(tailwater_viewer::Options { is_logtap, replay_speed: speed, note, ..defaults });
     } else if let Some(speed) = speed {
@@ -306,7 +306,7 @@ impl Load {
 
         let pushed = self.runtime.block_on(self.loader.push(&body));
         if let Some(text) = pushed.map_err(|error| Error::failed(error.to_string()))? {
-            warn(format_args!("lines are missing, because the server refused them: {text}"));
+            warn(format_args!("lines are missing, because the server rejected them: {text}"));
         }
         Ok(())
     }
@@ -349,7 +349,7 @@ impl Load {
         if let Some(url) = &self.url {
             let address = url.trim_end_matches("/ui/");
             print_status(&format!(
-                "{state}. Ctrl-C ends the server.\n  Web page:  {url}?{view}\n  Loki API:  {address}\n  \
+                "{state}. Ctrl-C ends the server.\n  Web UI:    {url}?{view}\n  Loki API:  {address}\n  \
                  Example:   tailwater query --addr {address}{flags} '{{service_name=~\".+\"}}'"
             ));
         }

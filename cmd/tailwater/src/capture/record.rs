@@ -44,38 +44,38 @@ Examples:
 Without --for, --since, --from or --when, it records until Ctrl-C. If lines may be missing, the
 capture says so, and the exit code is 1.";
 
-/// Save the lines of a query on a server as a capture
+/// Save the lines that match a query on a server as a capture
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct RecordArgs {
     /// Log query [default: the selector of --when]
     #[arg(required_unless_present = "when")]
     query: Option<String>,
-    /// The new capture [default: capture-TIME]
+    /// Directory for the new capture [default: capture-TIME]
     #[arg(short, long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Record for this long; with --when, wait at most this long for a match
     #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
     length: Option<Duration>,
-    /// Save this much of the past; --for adds to it
+    /// Save stored logs from this far back; add --for to keep recording
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with_all = ["from", "when"])]
     since: Option<Duration>,
-    /// Save the past from this time: RFC 3339, -30m, Unix seconds …
+    /// Save stored logs from this time: RFC 3339, -30m, Unix seconds …
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "when")]
     from: Option<String>,
-    /// Save the past up to this time
+    /// Save stored logs up to this time
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, requires = "from", conflicts_with = "length")]
     to: Option<String>,
-    /// Wait for a line of this log query, and save the lines around it
+    /// Wait for a line that matches this log query, and save the lines around it
     #[arg(long, value_name = "QUERY")]
     when: Option<String>,
-    /// Time before that line
+    /// Time to save before the --when match
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration, requires = "when")]
     before: Duration,
-    /// Time after that line
+    /// Time to save after the --when match
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration, requires = "when")]
     after: Duration,
-    /// Size of the folder at which the oldest files are deleted; 0 for no cap
+    /// Capture size at which the oldest files are deleted; 0 for no limit
     #[arg(long, value_name = "SIZE", default_value = "50GB", value_parser = parse_size)]
     max_disk: u64,
     #[command(flatten)]
@@ -182,7 +182,7 @@ fn plan(args: &RecordArgs) -> Result<Plan, CommandError> {
         return Err(CommandError::usage("the time to record is empty: it ends before it begins"));
     }
     if args.to.is_some() && to > now {
-        return Err(CommandError::usage("--to lies in the future; --for records what is to come"));
+        return Err(CommandError::usage("--to is in the future; use --for to record new lines"));
     }
     Ok(Plan { from, to, live })
 }

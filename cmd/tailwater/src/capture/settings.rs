@@ -140,7 +140,7 @@ pub(super) struct Initialized {
 }
 
 pub(super) fn init() -> Result<Initialized, CommandError> {
-    let path = user_file().ok_or_else(|| CommandError::failed("there is no home folder; set HOME"))?;
+    let path = user_file().ok_or_else(|| CommandError::failed("cannot find the home directory; set HOME"))?;
 
     let write = || {
         files::create_folder(path.parent().unwrap_or(&path))?;
@@ -162,6 +162,6 @@ pub(super) fn init() -> Result<Initialized, CommandError> {
 impl fmt::Display for Initialized {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} {}", if self.created { "Created" } else { "Kept the existing" }, self.config_path)?;
-        if self.local_found { writeln!(f, "{LOCAL_FILE} in this folder overrides it") } else { Ok(()) }
+        if self.local_found { writeln!(f, "{LOCAL_FILE} in this directory overrides it") } else { Ok(()) }
     }
 }

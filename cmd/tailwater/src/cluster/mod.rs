@@ -21,45 +21,45 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater cluster                                   the members, as seen by 127.0.0.1:3100
   tailwater cluster --addr http://10.0.0.7:3100       as seen by another member
-  tailwater cluster --check                           exit code 1 if anything needs action
-  tailwater cluster --json | jq '.members[].name'     for programs
+  tailwater cluster --check                           exit code 1 if anything needs attention
+  tailwater cluster --json | jq '.members[].name'     for scripts
   tailwater cluster | awk '$2 != \"active\"'            in a pipe: tab-separated, no header
   tailwater cluster usage                             received, stored and scanned bytes per tenant
-  tailwater cluster forget ingester-2                 give up a member that is gone for good
+  tailwater cluster forget ingester-2                 remove a permanently lost member
 
-Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs. Messages below the table, on
-standard error, name what needs attention, such as an outage of the store.";
+Columns: name, state, role, zone, version, HTTP, gRPC, gossip, logs (WAL IDs). Problems that need
+attention, such as a storage outage, are printed below the table on standard error.";
 
 const FORGET_HELP: &str = "\
-An ingester that has died, or has left without a flush, may have lines that are nowhere else. \
-Queries name it in their warnings, strict ones fail, and delete requests wait, until it is back. \
-This command ends that. It deletes nothing: if the member starts again with its data folder, its \
-lines are back.
+An ingester that crashed or left without flushing may hold lines that exist nowhere else. Until it
+returns, queries warn about it, strict queries fail, and delete requests stay pending. This command
+makes the cluster stop waiting for the member. It deletes nothing: if the member restarts with its
+data directory, its lines become available again.
 
-A member of an earlier release also holds back a block version that it cannot read, even while it \
-is away. This command ends that too.";
+A member on an earlier release also prevents the switch to a block version that it cannot read, even
+while it is down. Forgetting the member allows the switch.";
 
 const USAGE_HELP: &str = "\
-Columns: tenant, received, stored, scanned. In a pipe they are tab-separated bytes without a header, \
-and an unknown size is empty. Received and scanned bytes are the sums over the running members, each \
-since its start. Stored bytes are the size of the tenant's blocks now.";
+Columns: tenant, received, stored, scanned. Piped output is tab-separated, in bytes and without a
+header; unknown sizes are empty. Received and scanned bytes are summed over the running members,
+each counting from its last start. Stored bytes are the current size of the tenant's blocks.";
 
 const RING_PATH: &str = "/ring";
 
-/// Show the members of a cluster and the usage of tenants, or give up a member
+/// Show cluster members and tenant usage, or remove a lost member
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_subcommand = true, mut_args = share_with_subcommand)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     command: Option<ClusterCommand>,
 
-    /// Exit with 1 if anything needs action
+    /// Exit with code 1 if anything needs attention
     #[arg(long)]
     check: bool,
-    /// Print the server's answer unchanged, as JSON
+    /// Print the server's raw JSON response
     #[arg(long)]
     json: bool,
-    /// Print no colours (as with NO_COLOR set, or when standard output is not a terminal)
+    /// Disable colours (also disabled by NO_COLOR, or when standard output is not a terminal)
     #[arg(long)]
     no_color: bool,
     #[command(flatten)]
@@ -71,17 +71,17 @@ enum ClusterCommand {
     /// Show the received, stored and scanned bytes of each tenant
     #[command(after_help = USAGE_HELP)]
     Usage {
-        /// Print the server's answer unchanged, as JSON
+        /// Print the server's raw JSON response
         #[arg(long)]
         json: bool,
-        /// Print no colours
+        /// Disable colours
         #[arg(long)]
         no_color: bool,
     },
-    /// Give up a member that is gone for good, and accept the loss of the lines that only it had
+    /// Remove a permanently lost member, and accept the loss of any lines that only it held
     #[command(after_help = FORGET_HELP)]
     Forget {
-        /// Name of the member, as in warnings and in `tailwater cluster`
+        /// Member name, as shown in warnings and by `tailwater cluster`
         member: String,
     },
 }
@@ -180,25 +180,26 @@ async fn forget(member: &str, server: &ServerArgs) -> Result<(), Error> {
     let body = http.delete(RING_PATH, &[("member", member)]).await?;
     let response: ForgetResponse = serde_json::from_slice(&body).map_err(|error| ClientError::InvalidResponse {
         address: http.endpoint().address(),
-        reason: format!("it does not list logs: {error}"),
+        reason: format!("it does not list WALs: {error}"),
     })?;
 
     if response.released_block_version {
         print_status(&escape::message(&format!("{member} no longer holds back the block version")));
     }
     if !response.logs.is_empty() {
-        let done = format!("queries stop waiting for {member} within seconds; it had these logs, or copies of them");
+        let done =
+            format!("queries will stop waiting for {member} within seconds; it held these WALs or their replicas");
         print_status(&escape::message(&done));
     }
 
     for ForgottenLog { log, abandoned } in response.logs {
         let fate = if abandoned {
-            "its lines that are not in blocks are lost: at most those of its last ingester.max_block_age, if it could \
-             reach the store"
+            "its unflushed lines are lost: at most the last ingester.max_block_age of data, if it could reach the \
+             store"
         } else {
             "other members have it"
         };
-        print_status(&escape::message(&format!("log {log}: {fate}")));
+        print_status(&escape::message(&format!("WAL {log}: {fate}")));
     }
     Ok(())
 }
@@ -259,8 +260,8 @@ fn write_table(
     members: &[RingMember],
 ) -> io::Result<()> {
     let copies = match cluster.replication_factor {
-        0 | 1 => "one copy of each log".to_owned(),
-        n => format!("{n} copies of each log"),
+        0 | 1 => "WAL replication factor 1".to_owned(),
+        n => format!("WAL replication factor {n}"),
     };
     let name = escape::message(&cluster.name);
     writeln!(out, "{}  {}, {copies}\n", palette.bold(name), format_count(members.len() as u64, "member"))?;
@@ -350,7 +351,7 @@ mod tests {
     #[test]
     fn copy_of_a_member_that_has_left_is_named() {
         let log = AwayLog { log: "01C".to_owned(), away: Vec::new(), running: vec!["d".to_owned()] };
-        assert!(log.advice(&[]).unwrap().contains("is read from its copy on d"));
+        assert!(log.advice(&[]).unwrap().contains("is read from its replica on d"));
         let starting = RingMember { name: "d".to_owned(), state: "joining".to_owned(), ..RingMember::default() };
         assert_eq!(log.advice(&[starting]), None);
     }
@@ -373,7 +374,7 @@ mod tests {
         let text = String::from_utf8(out).unwrap();
         assert_eq!(
             text,
-            "prod  1 member, 2 copies of each log\n\n  name  state   role  version  http              grpc       gossip     logs\n  \
+            "prod  1 member, WAL replication factor 2\n\n  name  state   role  version  http              grpc       gossip     logs\n  \
              a     active  all   1        http://1.2.3.4:1  1.2.3.4:2  1.2.3.4:3  01A,01B\n"
         );
     }

@@ -3,8 +3,8 @@
 use serde::Deserialize;
 use tailwater_store::catalog::HeldDay;
 
-const HEARS_NOBODY: &str = "warning: this member hears no other; if they run, give none of them up, and check \
-                            cluster.secret, --join and UDP";
+const HEARS_NOBODY: &str = "warning: this member receives no gossip from other members; if they are running, do not \
+     forget them, but check cluster.secret, --join and UDP connectivity";
 
 /// A log whose owner does not answer.
 #[derive(Debug, Default, Deserialize)]
@@ -61,7 +61,7 @@ impl StoreStatus {
         }
 
         let error = self.flush_error.as_ref()?;
-        Some(format!("warning: the last flush to the store {url} has failed, and is tried again: {error}"))
+        Some(format!("warning: the last flush to the store {url} failed and will be retried: {error}"))
     }
 }
 
@@ -90,7 +90,7 @@ impl BlockVersionStatus {
             let remedy = if *alive {
                 "upgrade it".to_owned()
             } else {
-                format!("start it with a newer release, or give it up: tailwater cluster forget {name}")
+                format!("restart it with a newer release, or remove it: tailwater cluster forget {name}")
             };
             advice.push(format!("block version {wanted} is held back by {name}, which cannot read it; {remedy}"));
         }
@@ -103,7 +103,7 @@ impl RingResponse {
     pub(super) fn messages(&self) -> Vec<String> {
         // A node outside its cluster takes the healthy members for strangers, or for dead.
         if let Some(reason) = &self.refusal {
-            return vec![format!("warning: pushes are refused here: {reason}")];
+            return vec![format!("warning: pushes are rejected here: {reason}")];
         }
         let is_alone = self.members.iter().filter(|member| member.alive).count() == 1;
         let is_shut_out = is_alone && self.troubles.iter().any(|trouble| trouble.kind == "foreign_gossip");
@@ -195,16 +195,16 @@ impl AwayLog {
             if running.is_empty() || members.iter().any(is_starting) {
                 return None;
             }
-            return Some(format!("log {log} is read from its copy on {running} while its owner is away"));
+            return Some(format!("WAL {log} is read from its replica on {running} while its owner is down"));
         };
 
         Some(if self.running.is_empty() {
             format!(
-                "warning: log {log} may have lines that are not in blocks, and is only on {away}; start that with its \
-                 data folder, or give it up: tailwater cluster forget {first}"
+                "warning: WAL {log} may have unflushed lines, and every member that holds it is down: {away}. \
+                 Restart one with its data directory, or accept the data loss: tailwater cluster forget {first}"
             )
         } else {
-            format!("log {log} is read from its copy on {running} while {away} is away")
+            format!("WAL {log} is read from its replica on {running} while {away} is down")
         })
     }
 }

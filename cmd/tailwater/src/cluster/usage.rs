@@ -104,7 +104,7 @@ pub(super) async fn print_summary(http: &mut HttpClient, palette: Palette) -> Re
         Ok(response) => response,
         Err(ClientError::Refused { status, .. }) if status.as_u16() == 404 => return Ok(()),
         Err(error) => {
-            print_status(&escape::message(&format!("warning: the usage of tenants is unknown: {error}")));
+            print_status(&escape::message(&format!("warning: tenant usage is unknown: {error}")));
             return Ok(());
         }
     };

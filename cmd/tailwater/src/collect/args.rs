@@ -21,16 +21,16 @@ use crate::push::parse_label;
 
 pub(crate) const SOURCES_HELP: &str = "\
 Sources:
-  app.log  logs/  'logs/**/*.log'  -           files, folders, patterns, standard input
+  app.log  logs/  'logs/**/*.log'  -           files, directories, globs, standard input
   docker  docker:api  docker:label=env=dev     containers
   compose  compose:api,worker                  services of a compose file
   k8s:  k8s:deploy/web  k8s:app=web            pods
   pods:  pods:/var/log/pods                    the log files of all pods on this node
-  journal  journal:nginx                       systemd's journal
-  syslog  syslog:udp://0.0.0.0:1514            messages of syslog senders
-  kafka://broker:9092/logs                     topics of Kafka
-  'nats://host:4222/logs.>'                    subjects of NATS, with JetStream
-  -- PROGRAM ARGS…                             both outputs of a program";
+  journal  journal:nginx                       the systemd journal
+  syslog  syslog:udp://0.0.0.0:1514            syslog messages
+  kafka://broker:9092/logs                     Kafka topics
+  'nats://host:4222/logs.>'                    NATS subjects, with JetStream
+  -- PROGRAM ARGS…                             a program's stdout and stderr";
 
 const DEFAULT_TAIL: u64 = 10;
 const MIN_SIZE: usize = 1 << 10;
@@ -53,25 +53,25 @@ enum FileFormatArg {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Collecting")]
 pub(crate) struct CollectArgs {
-    /// Files, containers, pods and others; see below
+    /// Files, containers, pods and other sources; see below
     #[arg(value_name = "SOURCE", help_heading = None)]
     pub(crate) sources: Vec<String>,
     /// A program to run, with its arguments
     #[arg(value_name = "PROGRAM", last = true, help_heading = None)]
     pub(crate) program: Vec<OsString>,
-    /// Read the present lines and exit
+    /// Read the existing lines and exit
     #[arg(long, alias = "once")]
     pub(crate) no_follow: bool,
-    /// File for the positions of the sources [default: in the user's state folder]
+    /// State file that stores read positions [default: in the user's state directory]
     #[arg(long, value_name = "FILE")]
     pub(crate) state: Option<PathBuf>,
-    /// Memory for lines that wait for the server
+    /// Memory buffer for lines waiting to be sent
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
     pub(crate) buffer: usize,
-    /// Give the program a pseudo-terminal, so that it does not hold its output back
+    /// Run the program in a pseudo-terminal, so that it does not buffer its output
     #[arg(long)]
     pty: bool,
-    /// Start the program again whenever it ends
+    /// Restart the program whenever it exits
     #[arg(long)]
     restart: bool,
     /// Print only errors and losses to standard error
@@ -96,67 +96,67 @@ impl CollectArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Collecting")]
 pub(crate) struct SourceArgs {
-    /// Begin with this many lines of each input [default: 10; all with --no-follow, and for the
-    /// agent's pods: and consumer groups]
+    /// Start with this many of the last lines of each input [default: 10; all with --no-follow, and
+    /// for the agent's pods: and consumer groups]
     #[arg(long, value_name = "N")]
     tail: Option<u64>,
-    /// Begin with the lines of this period
+    /// Start with lines from this far back
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     since: Option<Duration>,
-    /// Begin with the first line of each input
+    /// Read each input from the beginning
     #[arg(long, overrides_with_all = ["tail", "since"])]
     from_start: bool,
     /// Set a label; NAME= removes it (repeatable)
     #[arg(long = "label", alias = "labels", value_name = "NAME=VALUE", value_parser = parse_label_change)]
     labels: Vec<(String, String)>,
-    /// Copy this label of containers and pods (repeatable)
+    /// Copy this container or pod label (repeatable)
     #[arg(long, value_name = "KEY")]
     keep_label: Vec<String>,
     #[command(flatten)]
     pub(crate) time: TimeArgs,
     #[command(flatten)]
     multiline: MultilineArgs,
-    /// A pattern whose first group is a correlation ID (repeatable)
+    /// Regular expression whose first capture group is a correlation ID (repeatable)
     #[arg(long, value_name = "REGEX")]
     pub(crate) id_pattern: Vec<Regex>,
-    /// Cut longer lines
+    /// Truncate lines longer than this
     #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = parse_line_size)]
     max_line_size: usize,
-    /// With a full buffer, drop the oldest lines of programs and syslog, or make them wait
+    /// When the buffer is full: drop the oldest program and syslog lines, or block (backpressure)
     #[arg(long, value_enum, value_name = "ACTION", default_value = "drop")]
     when_full: WhenFull,
-    /// Most containers to read at a time
+    /// Maximum number of containers to read concurrently
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     max_streams: u32,
-    /// Leave out files and folders that match (repeatable)
+    /// Exclude matching files and directories (repeatable)
     #[arg(long, value_name = "PATTERN", help_heading = "Files")]
     exclude: Vec<String>,
-    /// Encoding of files, pipes and syslog: auto, raw (every byte as it is), or a name such as
+    /// Encoding of files, pipes and syslog: auto, raw (bytes unchanged), or a name such as
     /// windows-1251 or cp850
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = EncodingChoice::parse, help_heading = "Files")]
     encoding: EncodingChoice,
-    /// Plain text, or the records of a container runtime
+    /// File format: plain text or container runtime records
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "auto", help_heading = "Files")]
     file_format: FileFormatArg,
-    /// Read the journal in this folder
+    /// Read the journal in this directory
     #[arg(long, value_name = "DIR", help_heading = "Files")]
     journal_directory: Option<PathBuf>,
-    /// Compose file (repeatable) [default: the one in this folder or above]
+    /// Compose file (repeatable) [default: found in the current directory or a parent]
     #[arg(short, long, value_name = "FILE", help_heading = "Docker")]
     pub(crate) file: Vec<PathBuf>,
-    /// Name of the compose project
+    /// Compose project name
     #[arg(long, value_name = "NAME", help_heading = "Docker")]
     project: Option<String>,
     /// Include the containers of `docker compose run`
     #[arg(long, help_heading = "Docker")]
     oneoff: bool,
-    /// Address of the engine [default: as for the docker command]
+    /// Docker engine address [default: same as the docker command]
     #[arg(long, value_name = "URL", help_heading = "Docker")]
     docker_host: Option<String>,
-    /// Namespace [default: that of the context; all for pods:]
+    /// Namespace [default: the context's namespace; all for pods:]
     #[arg(short, long, value_name = "NAME", help_heading = "Kubernetes")]
     namespace: Option<String>,
-    /// Read the pods of all namespaces
+    /// Read pods in all namespaces
     #[arg(short = 'A', long, overrides_with = "namespace", help_heading = "Kubernetes")]
     all_namespaces: bool,
     /// Read only this container of each pod (repeatable)
@@ -165,16 +165,16 @@ pub(crate) struct SourceArgs {
     /// Read only the new pods of a rollout
     #[arg(long, help_heading = "Kubernetes")]
     new: bool,
-    /// Leave out init containers
+    /// Exclude init containers
     #[arg(long, help_heading = "Kubernetes")]
     no_init: bool,
-    /// Send the name of the pod as structured metadata instead of a label
+    /// Send the pod name as structured metadata instead of a label
     #[arg(long, help_heading = "Kubernetes")]
     pod_as_metadata: bool,
-    /// Context of the kubeconfig
+    /// Kubeconfig context
     #[arg(long, value_name = "NAME", help_heading = "Kubernetes")]
     context: Option<String>,
-    /// File with clusters and credentials [default: as for kubectl]
+    /// Kubeconfig file [default: same as kubectl]
     #[arg(long, value_name = "FILE", help_heading = "Kubernetes")]
     kubeconfig: Option<PathBuf>,
     #[command(flatten)]

@@ -16,8 +16,8 @@ const PASSWORD_VARIABLE: &str = "TAILWATER_BROKER_PASSWORD";
 /// The group, the credentials and the certificates for brokers.
 #[derive(Args, Debug)]
 pub(crate) struct BrokerArgs {
-    /// Share the messages with this consumer group of Kafka, or durable consumer of NATS [default:
-    /// tailwater for agent; stream joins none]
+    /// Kafka consumer group or NATS durable consumer to join [default: tailwater for agent; none
+    /// for stream]
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), help_heading = HEADING)]
     pub(crate) consumer_group: Option<String>,
     /// User name for the broker
@@ -26,37 +26,37 @@ pub(crate) struct BrokerArgs {
     /// Password for the broker
     #[arg(long, value_name = "PASSWORD", env = PASSWORD_VARIABLE, hide_env_values = true, help_heading = HEADING)]
     broker_password: Option<String>,
-    /// File that holds that password
+    /// File that contains the broker password
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     broker_password_file: Option<PathBuf>,
-    /// Connect to the broker with TLS; the next flags imply it
+    /// Connect to the broker with TLS; implied by the other broker TLS flags
     #[arg(long, help_heading = HEADING)]
     broker_tls: bool,
-    /// CA certificates (PEM) that sign the broker's, in place of those of this machine
+    /// CA certificates (PEM) to verify the broker with, instead of the system's
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     broker_tls_ca: Option<PathBuf>,
     /// Client certificate (PEM) for the broker
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     broker_tls_cert: Option<PathBuf>,
-    /// Its key, unless that is in the same file
+    /// Private key for --broker-tls-cert, unless included in that file
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     broker_tls_key: Option<PathBuf>,
     /// SASL mechanism: plain, scram-sha-256 or scram-sha-512 [default: plain]
     #[arg(long, value_name = "NAME", value_parser = parse_mechanism, help_heading = HEADING)]
     kafka_mechanism: Option<Mechanism>,
-    /// Set a property of librdkafka (repeatable)
+    /// Set a librdkafka property (repeatable)
     #[arg(long, value_name = "NAME=VALUE", help_heading = HEADING)]
     kafka_option: Vec<String>,
-    /// JetStream stream to read [default: the one that stores the subject]
+    /// JetStream stream to read [default: the stream that stores the subject]
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     nats_stream: Option<String>,
-    /// File with a token for NATS
+    /// File that contains a NATS token
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     nats_token_file: Option<PathBuf>,
-    /// File with the seed of an NKey
+    /// File that contains an NKey seed
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     nats_nkey_file: Option<PathBuf>,
-    /// File with a JWT and its seed, as nsc writes it
+    /// NATS credentials file with a JWT and seed, as written by nsc
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     nats_credentials_file: Option<PathBuf>,
 }

@@ -158,7 +158,7 @@ impl Collection {
         let announce_drain = async {
             has_read.cancelled().await;
             sleep(DRAIN_NOTICE_DELAY).await;
-            sink.notify(NoticeKind::Info, "tailwater", "sending the remaining lines; Ctrl-C gives up");
+            sink.notify(NoticeKind::Info, "tailwater", "sending the remaining lines; Ctrl-C aborts");
             std::future::pending().await
         };
         let result = tokio::select! {

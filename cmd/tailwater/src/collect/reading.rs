@@ -8,19 +8,21 @@ use tailwater_source::{Multiline, TraceHint};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum TimeChoice {
-    /// The moment at which the line is read
+    /// The time at which the line is read
     Read,
-    /// The time in the line; a line without one follows the line before
+    /// The timestamp in the line; a line without a timestamp follows the previous line
     Auto,
 }
 
 /// The source of the time of a line.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TimeArgs {
-    /// Time of lines of files, pipes and programs: read (when they are read), or auto (their own)
+    /// Timestamp source for files, pipes and programs: read (time of reading) or auto (parsed from
+    /// the line)
     #[arg(long, value_enum, value_name = "FROM", default_value = "read", hide_possible_values = true)]
     time: TimeChoice,
-    /// Zone of own times that name none: Europe/Berlin, +02:00, utc or local [default: local]
+    /// Time zone for timestamps without a zone: Europe/Berlin, +02:00, utc or local [default:
+    /// local]
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
     input_zone: Option<TimeZone>,
     #[command(flatten)]
@@ -30,7 +32,7 @@ pub(crate) struct TimeArgs {
 /// The order of the numbers in dates.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DateOrderArg {
-    /// Order of dates such as 03/04/26: dmy, mdy or ymd [default: as the input shows]
+    /// Field order in dates such as 03/04/26: dmy, mdy or ymd [default: detected from the input]
     #[arg(long, value_name = "ORDER", value_parser = parse_date_order)]
     pub(crate) date_order: Option<DateOrder>,
 }
@@ -38,7 +40,8 @@ pub(crate) struct DateOrderArg {
 /// The end of inputs that are complete.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LastDateArg {
-    /// Date of the last line, if times have no date or year [default: the file's last change]
+    /// Date of the last line, if timestamps lack a date or year [default: the file's modification
+    /// time]
     #[arg(long, value_name = "YYYY-MM-DD")]
     pub(crate) last_date: Option<jiff::civil::Date>,
 }
@@ -69,13 +72,14 @@ impl TimeArgs {
 /// The rule that joins lines into entries.
 #[derive(Args, Debug)]
 pub(crate) struct MultilineArgs {
-    /// Join the lines of stack traces; the default of stream, open, pods: and push --time auto
+    /// Join stack traces into multiline entries; the default for stream, open, pods: and push
+    /// --time auto
     #[arg(long)]
     multiline: bool,
-    /// Keep each line an entry of its own; the default of agent and push
+    /// Keep each line as a separate entry; the default for agent and push
     #[arg(long, overrides_with_all = ["multiline", "multiline_start"])]
     no_multiline: bool,
-    /// Join each line that does not match to the one before
+    /// Start a new entry at each matching line, and append other lines to the previous entry
     #[arg(long, value_name = "REGEX")]
     multiline_start: Option<Regex>,
 }

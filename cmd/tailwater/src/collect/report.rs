@@ -94,8 +94,8 @@ impl Outcome {
         let gaps = ledger.sum(|counts| counts.gaps);
         let losses = non_zero(&[
             (ledger.sum(|counts| counts.dropped), "dropped"),
-            (delivery.refused, "refused by the server"),
-            (delivery.lost, "lost, because the server did not take them in time"),
+            (delivery.refused, "rejected by the server"),
+            (delivery.lost, "lost, because the server did not accept them in time"),
             (gaps, gaps_name(gaps)),
         ]);
         for loss in losses {

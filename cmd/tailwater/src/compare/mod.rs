@@ -27,50 +27,50 @@ use crate::project::{self, ProjectServer};
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater compare app=checkout --at 11:41            15 minutes after that, against 15 before
+  tailwater compare app=checkout --at 11:41            the 15 minutes before and after
   tailwater compare 'level>=error' --at 'yesterday 14:00' --before 2h --after 5m
-  tailwater compare '{app=\"web\"}' --at -10m -o json    for programs
+  tailwater compare '{app=\"web\"}' --at -10m -o json    for scripts
 
-It lists the values of labels and fields whose share of the lines has changed most, and the messages
-that are new, more or less frequent, or gone. The best explanation comes first, with the command
-that prints its lines. The server must be Tailwater.";
+Lists the label and field values whose share of lines changed most, and the patterns that are new,
+more frequent, less frequent or gone. The best explanation comes first, with a command that prints
+its lines. Requires a Tailwater server.";
 
 const SECOND_NANOS: i64 = 1_000_000_000;
 
-/// Print what is different in the lines after a time
+/// Compare logs before and after a point in time
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct CompareArgs {
-    /// A filter or a log query that chooses the lines [default: all]
+    /// Filter or log query that selects the lines [default: all]
     #[arg(value_name = "QUERY")]
     query: Option<String>,
     /// The time of the change: 11:41, 'yesterday 14:00', -30m, RFC 3339, Unix seconds …
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, required_unless_present = "since")]
     at: Option<String>,
-    /// As --at, but the span after that time lasts until now, or until --to
+    /// Like --at, but the window after the change extends to now, or to --to
     #[arg(long, alias = "from", value_name = "TIME", allow_hyphen_values = true, conflicts_with_all = ["at", "after"])]
     since: Option<String>,
-    /// End of the span after that time
+    /// End of the window after the change
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "after")]
     to: Option<String>,
-    /// Length of the span before that time
+    /// Length of the window before the change
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_span)]
     before: Duration,
-    /// Length of the span after that time; it ends now at the latest
+    /// Length of the window after the change; it never extends past now
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_span)]
     after: Duration,
-    /// Maximum number of rows for fields, and for messages
+    /// Maximum number of rows in each table (fields and patterns)
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
-    /// Print the command for the lines of every row, and not only of the best
+    /// Print a query command for every row, not only for the best explanation
     #[arg(long)]
     commands: bool,
-    /// Format of the result
+    /// Output format
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
     output: CompareFormat,
     #[command(flatten)]
     zone: ZoneArgs,
-    /// Print no colours (as with NO_COLOR set, or when standard output is not a terminal)
+    /// Disable colours (also disabled by NO_COLOR, or when standard output is not a terminal)
     #[arg(long)]
     no_color: bool,
     /// Print only errors and warnings to standard error
@@ -84,11 +84,12 @@ pub(crate) struct CompareArgs {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum CompareFormat {
-    /// Sentences and tables
+    /// Human-readable summary and tables
     #[default]
     #[value(alias = "pretty")]
     Default,
-    /// One JSON object: the server's data, with the spans, the warnings and a command for each row
+    /// One JSON object: the server's data, with the time windows, the warnings and a command for
+    /// each row
     #[value(alias = "jsonl")]
     Json,
 }

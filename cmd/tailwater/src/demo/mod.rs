@@ -31,13 +31,13 @@ use crate::serve::is_port_taken;
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater demo                              everything that the services of a small shop write
-  tailwater demo '{env=\"demo\"} |= \"error\"'    only some of it
-  tailwater demo --rate 2000 --seed 7         much more, and the same lines every time
+  tailwater demo                              all logs of a simulated shop
+  tailwater demo '{env=\"demo\"} |= \"error\"'    only matching lines
+  tailwater demo --rate 2000 --seed 7         a higher rate, with reproducible lines
 
-The server listens on 127.0.0.1:3100, or on a free port if that is taken, and keeps no data after
-the end. It starts with an hour of history, which its web page shows. While it runs, any client of
-Loki's API can push to it, tail it and query it.";
+The server listens on 127.0.0.1:3100, or on a free port if that is taken, and discards its data on
+exit. It starts with an hour of history, which you can browse in the web UI. Any Loki client can
+push to it, tail it and query it.";
 
 const ALL_LINES: &str = "{env=\"demo\"}";
 const DEFAULT_PORT: u16 = 3100;
@@ -49,7 +49,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Admits the history, which is pushed at once.
 const BURST_MB: f64 = 32.0;
 
-/// Try Tailwater: run a server, a source of logs and a tail
+/// Try Tailwater: run a server with sample logs and a live tail
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DemoArgs {
@@ -62,13 +62,13 @@ pub(crate) struct DemoArgs {
     /// Approximate number of lines per second
     #[arg(long, value_name = "LINES", default_value = "20", value_parser = parse_rate)]
     rate: f64,
-    /// Seed of the generated lines; the same seed gives the same lines
+    /// Random seed; the same seed generates the same lines
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
     /// Stop after this time
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     duration: Option<Duration>,
-    /// Show the viewer of `tailwater view` instead of a tail
+    /// Open the terminal viewer (`tailwater view`) instead of a tail
     #[arg(long)]
     view: bool,
     #[command(flatten)]
@@ -212,7 +212,7 @@ fn welcome(palette: Palette, address: SocketAddr, page: &str, port_taken: bool, 
     let reason = if port_taken { format!("  (port {DEFAULT_PORT} is taken)") } else { String::new() };
     format!(
         "{title}\n  \
-         page    {page}\n  \
+         web UI  {page}\n  \
          server  http://{address}{reason}\n  \
          source  12 services of a small shop, about {rate} lines/s, --seed {seed}\n  \
          tail    {query}\n\n\

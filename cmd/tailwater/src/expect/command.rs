@@ -63,7 +63,7 @@ pub(super) async fn run(
     let mut child = Command::new(program).args(arguments).stdout(io::stderr()).spawn().map_err(|error| {
         Error::Usage(match error.kind() {
             io::ErrorKind::NotFound => {
-                format!("cannot run {name}: not found (for a line of shell, write -- sh -c '…')")
+                format!("cannot run {name}: not found (for a shell command, write -- sh -c '…')")
             }
             _ => format!("cannot run {name}: {error}"),
         })

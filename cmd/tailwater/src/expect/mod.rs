@@ -36,20 +36,21 @@ Examples:
   tailwater expect --after \"$mark\" --none --within 1m 'app=web level>=error'
 
 A mark is valid for any query of the same tenant, on any member of the cluster. The exit code is 3
-if the server or one of its logs does not answer.";
+if the server or one of its WALs is unavailable.";
 
 const EXPECT_EXAMPLES: &str = "\
 Examples:
-  tailwater expect 'app=web listening' -- systemctl restart web    mark, run and judge
+  tailwater expect 'app=web listening' -- systemctl restart web    mark, run and check
   tailwater expect --count 3 --within 2m 'app=worker ready'        at least 3 lines from now on
-  tailwater expect --none --within 5s 'level>=error' -- make test  no error, also 5 s afterwards
+  tailwater expect --none --within 5s 'level>=error' -- make test  no errors until 5 s afterwards
   tailwater expect --after \"$mark\" '{app=\"web\"} |= \"paid\"'         after a `tailwater mark`
 
-Lines count by their arrival at the server, whatever their timestamps. Backfill does not count. The
-lines that decide are printed to standard output, and all output of COMMAND to standard error.
+Lines count by when they arrive at the server, regardless of their timestamps. Backfill does not
+count. The lines that decide the result go to standard output, and all COMMAND output goes to
+standard error.
 
-Exit codes: 0 as expected; 1 not as expected, or COMMAND has failed; 2 bad usage; 3 cannot tell,
-because the server or one of its logs did not answer.";
+Exit codes: 0 expectation met; 1 expectation not met, or COMMAND failed; 2 bad usage; 3
+inconclusive, because the server or one of its WALs was unavailable.";
 
 /// Time for which `mark` waits for a log. A cluster notices a dead member within it.
 const MARK_PATIENCE: Duration = Duration::from_secs(10);
@@ -57,7 +58,7 @@ const MARK_PATIENCE: Duration = Duration::from_secs(10);
 /// Longer than any command runs, yet a valid deadline.
 const LONGEST_WAIT: Duration = Duration::from_hours(10 * 365 * 24);
 
-/// Print a mark: the present moment in the order in which lines arrive
+/// Print a mark: the current position in the arrival order of lines
 #[derive(Args, Debug)]
 #[command(after_help = MARK_EXAMPLES)]
 pub(crate) struct MarkArgs {
@@ -68,32 +69,34 @@ pub(crate) struct MarkArgs {
     server: ServerArgs,
 }
 
-/// Wait for lines that arrive after a mark, or prove that none does
+/// Wait for matching lines after a mark, or assert that none arrive
 #[derive(Args, Debug)]
 #[command(after_help = EXPECT_EXAMPLES)]
 pub(crate) struct ExpectArgs {
     /// A filter such as 'app=web level>=warn', or a log query such as '{app="web"} |= "error"'
     #[arg(value_name = "QUERY")]
     query: String,
-    /// A command to run after the mark, with its arguments; its lines are judged once it has ended
+    /// Command to run after taking the mark, with its arguments; lines are checked after it exits
     #[arg(value_name = "COMMAND", last = true)]
     command: Vec<OsString>,
-    /// Count the lines after this mark of `tailwater mark` [default: the start of this command]
+    /// Count lines after this mark from `tailwater mark` [default: when this command starts]
     #[arg(long, value_name = "MARK", value_parser = parse_mark)]
     after: Option<Mark>,
-    /// Time to wait, from now or from the end of COMMAND; 0 judges the lines that have arrived
+    /// Time to wait, from now or from when COMMAND exits; 0 checks only lines that have already
+    /// arrived
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     within: Duration,
     /// Expect at least this many lines
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count)]
     count: u64,
-    /// Expect no line: wait all of --within, and fail at the first one
+    /// Expect no matching lines: wait for all of --within, and fail on the first match
     #[arg(long, conflicts_with = "count")]
     none: bool,
-    /// Count this level and above, by the label detected_level; lines without one count as info
+    /// Count this level and above, by the detected_level label; lines without a level count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
-    /// Count only lines of a kind that their service has not written for this long, such as 7d
+    /// Count only lines with a pattern or error group that their service has not logged for this
+    /// long, such as 7d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     new: Option<Duration>,
     /// Print only errors to standard error

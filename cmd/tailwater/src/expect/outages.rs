@@ -49,7 +49,7 @@ impl Outages {
             let began_at = Instant::now();
             let Ok(outcome) = timeout_at(began_at.max(self.deadline) + ANSWER_TIME, request()).await else {
                 return Err(Error::Failed(format!(
-                    "no answer of the server within {} s",
+                    "no response from the server within {} s",
                     began_at.elapsed().as_secs()
                 )));
             };

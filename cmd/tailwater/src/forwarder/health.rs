@@ -59,7 +59,7 @@ impl Sending {
             // Any answer will do, since servers differ in their paths.
             self.problem = match timeout(REQUEST_TIMEOUT, self.client.get_response("/ready", &[])).await {
                 Ok(response) => response.err().map(|error| first_line(&error.to_string())),
-                Err(_) => Some("the receiver does not answer within 5 s".to_owned()),
+                Err(_) => Some("the receiver did not respond within 5 s".to_owned()),
             };
             self.next_request = Instant::now() + if self.problem.is_some() { RETRY_INTERVAL } else { IDLE_TIME };
         }
@@ -78,7 +78,7 @@ async fn read_problem(options: &KubernetesOptions, pod: &str, container: &str) -
         // The node may not have reported the start of this container yet.
         Ok(Ok(_) | Err(SourceError { status: Some(400 | 404 | 429), .. })) => None,
         Ok(Err(error)) => Some(first_line(&error.text)),
-        Err(_) => Some("the API server does not answer within 10 s".to_owned()),
+        Err(_) => Some("the API server did not respond within 10 s".to_owned()),
     }
 }
 

@@ -156,7 +156,7 @@ impl Settings {
         let folder = if Path::new(SERVICE_ACCOUNT_TOKEN).exists() {
             PathBuf::from(POD_MEMORY)
         } else {
-            crate::project::state_folder().map_err(|_| "there is no folder for positions")?
+            crate::project::state_folder().map_err(|_| "there is no directory for the positions file")?
         };
 
         let identity = [self.target.to_string(), self.session.clone(), self.namespace.clone(), self.pod.clone()];
@@ -221,8 +221,8 @@ impl Reporter {
 fn own_metrics(page: &mut Page, sink: &Sink, delivery: &Delivery) {
     let drops = delivery.refused + sink.ledger().sum(|counts| counts.dropped);
     for (name, help, value) in [
-        ("retries_total", "Pushes that were repeated.", delivery.retries),
-        ("buffer_usage_bytes", "Lines that wait for the receiver.", sink.to_server.bytes() as u64),
+        ("retries_total", "Retried pushes.", delivery.retries),
+        ("buffer_usage_bytes", "Bytes buffered for the receiver.", sink.to_server.bytes() as u64),
         ("drops_total", "Lines known to be lost.", drops),
     ] {
         page.counter_or_gauge(&format!("logtap_forwarder_{name}"), help).sample(&[], value as f64);

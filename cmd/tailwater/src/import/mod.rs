@@ -26,24 +26,24 @@ Examples:
   tailwater import --source http://loki:3100 --source-org-id 'shop|billing'
   LOKI_SOURCE_PASSWORD=… tailwater import --source https://logs.example.net --source-username 1234
 
-The flags under Source are for the server that has the lines, and those under Server for the one
-that gets them. Neither is sent the credentials of the other. The destination's token needs the
-rights read, push and backfill. Lines are stored as backfill, which reaches no live tail.
+The Source flags configure the server to copy from, and the Server flags configure the destination.
+Neither server receives the other's credentials. The destination token needs the read, push and
+backfill permissions. Lines are stored as backfill, which live tails do not show.
 
-The same command continues an interrupted import, and stores no line twice. At the end it prints the
-lines per day of both servers. The exit code is 1 if they differ, if the destination has refused
-lines, or if a server could not return or count all of them.";
+Run the same command again to resume an interrupted import without duplicates. At the end, it prints
+the daily line counts of both servers. The exit code is 1 if the counts differ, the destination
+rejected lines, or a server could not return or count all lines.";
 
 const DEFAULT_SINCE: Duration = Duration::from_hours(30 * 24);
 
-/// Copy the history of a Loki, or of another server with its API
+/// Copy stored logs from Loki or a Loki-compatible server
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ImportArgs {
     /// The streams to copy, such as '{namespace="shop"}' [default: all]
     #[arg(value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Length of the range before its end [default: 30d]
+    /// How far to look back from the end of the range [default: 30d]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     since: Option<Duration>,
     /// Start of the range, inclusive: 2026-01-01, 'yesterday 14:00', -7d, RFC 3339, Unix seconds …
@@ -54,10 +54,10 @@ pub(crate) struct ImportArgs {
     to: Option<String>,
     #[command(flatten)]
     zone: ZoneArgs,
-    /// Number of time slices to copy at once
+    /// Number of time ranges to copy in parallel
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
     parallel: u32,
-    /// Number of retries of a request
+    /// Maximum retries per request
     #[arg(long, value_name = "N", default_value_t = 20)]
     retries: u32,
     /// Print only errors and losses to standard error

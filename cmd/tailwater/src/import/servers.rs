@@ -20,11 +20,11 @@ use crate::flags::ServerArgs;
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Source")]
 pub(super) struct SourceArgs {
-    /// URL of the Loki-compatible server that has the lines; it may have a path
+    /// URL of the Loki-compatible server to copy from, with an optional path prefix
     #[arg(long, value_name = "URL")]
     source: String,
-    /// Tenant to copy; 'a|b' or a repeated flag copies several. Each keeps its name, unless
-    /// --org-id names another for a single one
+    /// Tenant to copy; use 'a|b' or repeat the flag for several. Tenants keep their names, but
+    /// --org-id can rename a single tenant
     #[arg(long, value_name = "TENANT", env = "LOKI_SOURCE_ORG_ID")]
     source_org_id: Vec<String>,
     /// User name for basic authentication
@@ -36,20 +36,19 @@ pub(super) struct SourceArgs {
     /// Token for bearer authentication
     #[arg(long, value_name = "TOKEN", env = "LOKI_SOURCE_BEARER_TOKEN", hide_env_values = true)]
     source_bearer_token: Option<String>,
-    /// File that holds the token for bearer authentication; it may be renewed at any time
+    /// File that contains the bearer token; the token can be rotated at any time
     #[arg(long, value_name = "FILE", env = "LOKI_SOURCE_BEARER_TOKEN_FILE")]
     source_bearer_token_file: Option<PathBuf>,
-    /// An additional request header, `Name: value`, or @FILE with one on each line (repeatable)
+    /// Additional request header, `Name: value`, or @FILE with one header per line (repeatable)
     #[arg(long = "source-header", value_name = "HEADER")]
     source_headers: Vec<String>,
-    /// File with the certificates to trust: the source's own, or a CA above it (PEM)
-    /// [default: those of this machine]
+    /// Certificates to trust (PEM): the source's certificate or its CA [default: the system's CAs]
     #[arg(long, value_name = "FILE")]
     source_tls_ca: Option<PathBuf>,
-    /// File with the client certificate to send to the source (PEM)
+    /// Client certificate to send to the source (PEM)
     #[arg(long, value_name = "FILE")]
     source_tls_cert: Option<PathBuf>,
-    /// File with the private key of the client certificate (PEM) [default: in --source-tls-cert]
+    /// Private key for the client certificate (PEM) [default: in --source-tls-cert]
     #[arg(long, value_name = "FILE")]
     source_tls_key: Option<PathBuf>,
 }

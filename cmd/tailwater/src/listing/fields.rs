@@ -15,12 +15,12 @@ use crate::project::ProjectServer;
 const EXAMPLES: &str = "\
 Examples:
   tailwater fields app=web                   the fields of a service, with frequent values
-  tailwater fields 'level>=error' -o json    those of errors, for programs
-  tailwater fields '{app=\"web\"} | pattern \"<ip> <_>\"'   also those that a parser makes
+  tailwater fields 'level>=error' -o json    the fields of errors, for scripts
+  tailwater fields '{app=\"web\"} | pattern \"<ip> <_>\"'   including fields from a parser
 
-Fields come from JSON, logfmt, access logs and structured metadata. They are named as filters and
-LogQL need them: http.status is http_status. The counts are those of a sample, the newest lines of
-the range. A pipe gets one name per line.";
+Fields come from JSON, logfmt, access logs and structured metadata. Names are shown as filters and
+LogQL expect them: http.status becomes http_status. Counts are based on a sample of the newest lines
+in the range. Piped output has one name per line.";
 
 const MAX_SAMPLE_LINES: u64 = 100_000;
 /// The memory for names and values. The sample ends with the line that fills it.
@@ -29,14 +29,14 @@ const MAX_SAMPLE_BYTES: usize = 256 << 20;
 const MAX_ROWS: usize = 40;
 const MAX_JSON_VALUES: usize = 10;
 
-/// List the fields of lines, with their most frequent values
+/// List log fields with their most frequent values
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct FieldsArgs {
-    /// A filter or a log query that chooses the lines [default: all]
+    /// Filter or log query that selects the lines [default: all]
     #[arg(value_name = "QUERY")]
     query: Option<String>,
-    /// Number of lines to read, newest first
+    /// Number of lines to sample, newest first
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=MAX_SAMPLE_LINES))]
     limit: u64,
     #[command(flatten)]

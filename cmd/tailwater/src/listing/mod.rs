@@ -22,7 +22,7 @@ use crate::project::{self, ProjectServer};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum ListFormat {
-    /// As pretty on a terminal, and as raw in a pipe
+    /// Same as pretty on a terminal, and raw when piped
     #[default]
     Default,
     /// A table
@@ -44,10 +44,10 @@ struct ListArgs {
     range: RangeArgs,
     #[command(flatten)]
     zone: ZoneArgs,
-    /// Format of the list
+    /// Output format
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
     output: ListFormat,
-    /// Print no colours (as with NO_COLOR set, or when standard output is not a terminal)
+    /// Disable colours (also disabled by NO_COLOR, or when standard output is not a terminal)
     #[arg(long)]
     no_color: bool,
     /// Print only errors and warnings to standard error

@@ -28,29 +28,29 @@ const LABELS_EXAMPLES: &str = "\
 Examples:
   tailwater labels                              the labels of the last hour
   tailwater labels app --since 7d               the values of one label
-  tailwater labels pod 'app=web level>=error'   only those with matching lines
+  tailwater labels pod 'app=web level>=error'   only values with matching lines
   tailwater labels '{app=\"web\"}'                the labels of some streams
 
-A pipe gets one name or value per line. `tailwater fields` lists what the lines themselves contain.";
+Piped output has one name or value per line. `tailwater fields` lists the fields inside lines.";
 
 const SERIES_EXAMPLES: &str = "\
 Examples:
   tailwater series                          all streams of the last hour
-  tailwater series '{app=\"web\"}'            those of a selector
-  tailwater series 'app=web level>=error'   those with matching lines
+  tailwater series '{app=\"web\"}'            streams that match a selector
+  tailwater series 'app=web level>=error'   streams with matching lines
 
-A pipe gets one selector per line.";
+Piped output has one selector per line.";
 
 const ALL_STREAMS: &str = "{}";
 
-/// List the labels of streams, or the values of one label
+/// List label names, or the values of one label
 #[derive(Args, Debug)]
 #[command(after_help = LABELS_EXAMPLES)]
 pub(crate) struct LabelsArgs {
-    /// The label whose values are listed
+    /// Label whose values to list
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// A filter or a log query that chooses the streams; it may stand without NAME
+    /// Filter or log query that selects the streams; can be used without NAME
     #[arg(value_name = "QUERY")]
     query: Option<String>,
     #[command(flatten)]
@@ -61,7 +61,7 @@ pub(crate) struct LabelsArgs {
 #[derive(Args, Debug)]
 #[command(after_help = SERIES_EXAMPLES)]
 pub(crate) struct SeriesArgs {
-    /// A filter or a log query that chooses the streams [default: all]
+    /// Filter or log query that selects the streams [default: all]
     #[arg(value_name = "QUERY")]
     query: Option<String>,
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub(crate) async fn list_labels(mut args: LabelsArgs, server: &mut Option<Projec
     if let Some(text) = args.name.take_if(|text| !is_name(text)) {
         if args.query.as_deref().is_some_and(is_name) {
             return Err(Error::Usage(format!(
-                "{text:?} is no name of a label; write the name first, and then the query"
+                "{text:?} is not a label name; write the name first, and then the query"
             )));
         }
         let words: Vec<_> = std::iter::once(text).chain(args.query.take()).collect();

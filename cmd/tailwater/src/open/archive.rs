@@ -196,7 +196,7 @@ impl Worker {
         if capture.losses().problems.is_empty() {
             return Ok(());
         }
-        Err(io::Error::other("the capture is incomplete; tailwater capture inspect says what it lacks"))
+        Err(io::Error::other("the capture is incomplete; tailwater capture inspect shows what is missing"))
     }
 }
 

@@ -138,7 +138,7 @@ impl Load {
         let shared = Arc::clone(&self.shared);
         if !shared.stop.is_cancelled() {
             for name in shared.rules.zones.unused() {
-                self.report(&format!("--input-zone names {name}, which is none of the files, folders and services"));
+                self.report(&format!("--input-zone names {name}, which matches no file, directory or service"));
             }
         }
         self.status.is_done = true;
@@ -216,7 +216,7 @@ impl Load {
         let name = self.open[index].name.clone();
         let failure = |reason: String| {
             let folder = self.folder.parent().unwrap_or(&self.folder).display();
-            format!("loading has stopped in {name}, because {folder} {reason}; TMPDIR names another folder")
+            format!("loading has stopped in {name}, because {folder} {reason}; set TMPDIR to use another directory")
         };
 
         self.stored_bytes += batch.body.len() as u64;
@@ -230,7 +230,7 @@ impl Load {
         let refusal =
             self.loader.push(&batch.body).await.map_err(|error| failure(format!("cannot be written: {error}")))?;
         if let Some(text) = refusal {
-            self.report(&format!("{name}: the server has refused lines: {text}"));
+            self.report(&format!("{name}: the server rejected lines: {text}"));
         }
 
         self.status.entries += batch.entries;

@@ -53,35 +53,36 @@ use crate::project::temporary_config;
 const EXAMPLES: &str = "\
 Examples:
   tailwater open app.log                          one file in the terminal
-  tailwater open /var/log/nginx logs/*.log*       folders and rotated files, merged by time
-  tailwater open --web incident.tar.gz            an archive in the web page
+  tailwater open /var/log/nginx logs/*.log*       directories and rotated files, merged by time
+  tailwater open --web incident.tar.gz            an archive in the web UI
   tailwater open --input-zone utc app.log.2.gz    times without a zone, written in UTC
   tailwater open --input-zone orders=+02:00 logs  one service is in another zone
 
-Each line has the time that it names, and stack traces are one entry. Files in gzip, zstd and bzip2,
-archives in tar and zip, and captures are recognised by their content. The rotations of a log are
-one service, and the label filename tells them apart.
+Timestamps are parsed from the lines, and each stack trace becomes one entry. Compressed files
+(gzip, zstd, bzip2), archives (tar, zip) and captures are detected by content. Rotated files of one
+log form one service, distinguished by the filename label.
 
-The lines are kept in a private folder below TMPDIR until the command ends. The exit code is 1 if
-a file could not be read whole.";
+Lines are stored in a private directory under TMPDIR until the command exits. The exit code is 1 if
+a file could not be read completely.";
 
 /// Files that load within this time are shown complete from the start.
 const COMPLETE_WITHIN: Duration = Duration::from_millis(400);
 /// The longest wait for the beginnings of files that overlap.
 const BEGINNING_WITHIN: Duration = Duration::from_millis(700);
 
-/// Show log files, folders and archives, merged by their own times
+/// View log files, directories and archives, merged by timestamp
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct OpenArgs {
-    /// Files, folders, patterns, archives and captures; - = standard input
+    /// Files, directories, globs, archives and captures; - reads standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
-    /// Print the address of the web page, and show no viewer; the default without a terminal
+    /// Print the web UI address instead of opening the terminal viewer; the default without a
+    /// terminal
     #[arg(long, alias = "headless")]
     web: bool,
-    /// Zone of times that name none: Europe/Berlin, +02:00, utc or local. NAME=ZONE is for one
-    /// file, folder or service (repeatable) [default: local]
+    /// Time zone for timestamps without a zone: Europe/Berlin, +02:00, utc or local. NAME=ZONE
+    /// applies to one file, directory or service (repeatable) [default: local]
     #[arg(long, value_name = "[NAME=]ZONE", value_parser = ZoneRule::parse, allow_hyphen_values = true)]
     input_zone: Vec<ZoneRule>,
     #[command(flatten)]
@@ -90,16 +91,16 @@ pub(crate) struct OpenArgs {
     end: LastDateArg,
     #[command(flatten)]
     multiline: MultilineArgs,
-    /// Encoding: auto, raw (every byte as it is), or a name such as windows-1252
+    /// Encoding: auto, raw (bytes unchanged), or a name such as windows-1252
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = EncodingChoice::parse)]
     encoding: EncodingChoice,
-    /// Leave out files and folders that match (repeatable)
+    /// Exclude matching files and directories (repeatable)
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
-    /// Address of the server; port 0 picks a free one
+    /// Address to listen on; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = parse_listen_addr)]
     http_listen: ListenAddr,
-    /// Use no colours
+    /// Disable colours
     #[arg(long)]
     no_color: bool,
 }
@@ -137,7 +138,7 @@ pub(crate) async fn run(args: OpenArgs) -> Result<(), Error> {
     let mut signals = EndSignals::listen()?;
     let data = tempfile::Builder::new().prefix("tailwater-open-").permissions(Permissions::from_mode(0o700)).tempdir();
     let data = data.map_err(|error| {
-        Error::Failed(format!("cannot create a temporary folder: {error}\n  TMPDIR names another place"))
+        Error::Failed(format!("cannot create a temporary directory: {error}\n  set TMPDIR to use another location"))
     })?;
 
     tailwater_server::raise_open_file_limit();
@@ -238,7 +239,7 @@ impl View {
             no_color: self.no_color,
             panel: Some(Box::new(move || rows.borrow().rows())),
             import: Some(Arc::new(move || status.borrow().import())),
-            note: first.is_done.then(|| format!("{}. Web page: {}", first.summary(), self.page)),
+            note: first.is_done.then(|| format!("{}. Web UI: {}", first.summary(), self.page)),
             ..tailwater_viewer::Options::new(route)
         };
         Ok(tailwater_viewer::show(Arc::new(endpoint), options).await?)
@@ -252,7 +253,7 @@ impl View {
         let page = if status.is_done { format!("{}?{}", self.page, status.view()) } else { self.page.clone() };
         let page = Screen::detect(self.no_color).err.good(page);
         format!(
-            "{state}. Ctrl-C ends the server.\n  Web page:  {page}\n  Loki API:  {address}\n  \
+            "{state}. Ctrl-C ends the server.\n  Web UI:    {page}\n  Loki API:  {address}\n  \
              Example:   tailwater query --addr {address} {} '{{service_name=~\".+\"}}'",
             status.range_flags()
         )

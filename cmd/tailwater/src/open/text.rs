@@ -120,7 +120,7 @@ pub(super) fn read(worker: &Worker, text: &Text<'_>, content: &mut dyn Read) -> 
     times.look_ahead(text.start, rules.encoding, text.last_write);
     let mut records = Records::of(text.start, &rules.multiline);
     if records.is_none() && !times.has_time() && !text.start.is_empty() && !text.start.starts_with(b"[{") {
-        notify("its first lines name no time, so they are shown at the time of its last change")?;
+        notify("its first lines have no timestamp, so they are shown at the file's modification time")?;
     }
 
     let mut lines = text.line_reader(rules.encoding);

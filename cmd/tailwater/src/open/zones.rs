@@ -19,7 +19,7 @@ pub(super) struct ZoneRule {
 impl ZoneRule {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         match text.rsplit_once('=') {
-            Some(("", _)) => Err("write a file, a folder or a service before the '='".to_owned()),
+            Some(("", _)) => Err("write a file, a directory or a service before the '='".to_owned()),
             Some((files, zone)) => Ok(Self { files: Some(files.to_owned()), zone: parse_zone(zone)? }),
             None => Ok(Self { files: None, zone: parse_zone(text)? }),
         }

@@ -40,7 +40,7 @@ pub(crate) fn state_folder() -> Result<PathBuf, Error> {
 
     match std::env::home_dir() {
         Some(home) => Ok(home.join(".local/state/tailwater")),
-        None => Err(Error::Usage("there is no state folder; set HOME or XDG_STATE_HOME".to_owned())),
+        None => Err(Error::Usage("cannot find the state directory; set HOME or XDG_STATE_HOME".to_owned())),
     }
 }
 
@@ -74,7 +74,8 @@ impl Project {
     }
 
     fn nearest(is_project: impl Fn(&Path) -> bool) -> Result<Self, Error> {
-        let here = std::env::current_dir().map_err(|e| Error::Failed(format!("the current folder is gone: {e}")))?;
+        let here = std::env::current_dir()
+            .map_err(|e| Error::Failed(format!("the current directory no longer exists: {e}")))?;
         let home = std::env::home_dir();
 
         for folder in here.ancestors() {

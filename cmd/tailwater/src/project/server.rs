@@ -119,7 +119,7 @@ impl ProjectServer {
 
             if Instant::now() > deadline {
                 if is_silent {
-                    return Err(Error::Failed(format!("{} does not answer", self.address)));
+                    return Err(Error::Failed(format!("{} did not respond", self.address)));
                 }
                 return Err(start_timeout(project));
             }
@@ -136,7 +136,9 @@ impl ProjectServer {
 
 fn start_timeout(project: &Project) -> Error {
     let folder = project.folder.display();
-    Error::Failed(format!("the server of {folder} does not start; without that folder it begins anew"))
+    Error::Failed(format!(
+        "the server for {folder} failed to start; remove that directory to start with an empty store"
+    ))
 }
 
 fn listen_at(address: SocketAddr) -> ListenAddr {
@@ -194,8 +196,9 @@ async fn take_over(project: &Project, address: SocketAddr, stop: &CancellationTo
 
 /// Starts the server, unless another process has the lock.
 async fn try_host(project: &Project, listen: &Listen) -> Result<Option<Hosted>, Error> {
-    let failed =
-        |error| Error::Failed(format!("{}: {error}\n  XDG_STATE_HOME names another folder", project.folder.display()));
+    let failed = |error| {
+        Error::Failed(format!("{}: {error}\n  set XDG_STATE_HOME to use another directory", project.folder.display()))
+    };
     let Some(project_lock) = project.try_lock().map_err(failed)? else { return Ok(None) };
 
     let (Listen::Required(address) | Listen::Preferred(address)) = listen;

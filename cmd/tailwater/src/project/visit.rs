@@ -68,7 +68,7 @@ impl Visitor {
 
         let Ok(running) = timeout(READY_TIMEOUT, ready_server(&project)).await else {
             return Err(Error::Failed(
-                "the project's server does not answer; if its tailwater command is suspended, resume it".to_owned(),
+                "the project's server is not responding; if its tailwater command is suspended, resume it".to_owned(),
             ));
         };
         match running? {

@@ -10,13 +10,13 @@ use crate::collect::args::parse_size;
 use crate::push::parse_label;
 
 pub(super) const HELP: &str = "\
-Run a configuration file of Promtail
+Run a Promtail configuration file
 
 Usage: promtail -config.file=FILE [FLAGS]
        tailwater agent --config FILE [FLAGS]
        tailwater agent check FILE [FLAGS]
 
-A flag wins over the file. It takes one dash or two.
+Flags override the file, and take one dash or two.
   -config.file=A,B            the first of these files that exists
   -config.expand-env          replace ${NAME} in the file
   -check-syntax               check the file, its stages and its expressions, and exit
@@ -25,7 +25,7 @@ A flag wins over the file. It takes one dash or two.
   -stdin                      read standard input with the first job
   -print-config-stderr        print the file with the flags applied
   -version                    print the version
-  -client.url=URL             one more server; also -client.tenant-id, .batch-wait, .timeout,
+  -client.url=URL             an extra server; also -client.tenant-id, .batch-wait, .timeout,
                               .batch-size-bytes, .min-backoff, .max-backoff, .max-retries
   -client.external-labels=a=b,c=d   labels for all servers
   -positions.file=FILE        also -positions.sync-period, -positions.ignore-invalid-yaml
@@ -33,10 +33,10 @@ A flag wins over the file. It takes one dash or two.
   -log.level=LEVEL            debug, info, warn or error; -log.format=json
 
 Flags that Promtail does not have:
-  --state FILE                our own positions [default: the file of positions.filename with .tailwater]
-  --disk-buffer SIZE          disk for each server that is away: SIZE, DIR or DIR,SIZE [default: 1GiB]
-  --buffer SIZE               memory for the lines of each job [default: 4MiB]
-  --no-follow                 read the present lines and exit
+  --state FILE                Tailwater's state file [default: positions.filename with .tailwater]
+  --disk-buffer SIZE          buffer per unreachable server: SIZE, DIR or DIR,SIZE [default: 1GiB]
+  --buffer SIZE               memory buffer per job [default: 4MiB]
+  --no-follow                 read the existing lines and exit
   --addr URL, --org-id TENANT, --label NAME=VALUE, --metrics-listen ADDR, --quiet
 
 Example:

@@ -97,12 +97,12 @@ fn load(args: &Args) -> Result<Loaded, String> {
     let text = match path {
         Some(path) => read_text(path).map_err(|error| error.to_string())?,
         None if has_client => String::new(),
-        None => return Err("name the configuration with -config.file=FILE; -help says more".to_owned()),
+        None => return Err("specify the configuration with -config.file=FILE; see -help".to_owned()),
     };
 
     let name = path.map(|path| path.display().to_string()).unwrap_or_default();
     let config = Config::parse(&name, &text, &args.overrides).map_err(|error| match &error {
-        tailwater_promtail::Error::Config(findings) => format!("{name} is refused: {}\n{error}", count(findings)),
+        tailwater_promtail::Error::Config(findings) => format!("{name} was rejected: {}\n{error}", count(findings)),
         _ => error.to_string(),
     })?;
 
@@ -207,7 +207,11 @@ impl Reloader<'_> {
             let result = self.reload();
             self.status.count_reload(result.is_ok());
             if let Err(problem) = &result {
-                printer.say(NoticeKind::Error, "config", "the new file is not used, and the old one goes on");
+                printer.say(
+                    NoticeKind::Error,
+                    "config",
+                    "the new file was not applied; the previous configuration stays in effect",
+                );
                 for line in problem.lines() {
                     printer.say(NoticeKind::Error, "config", line);
                 }

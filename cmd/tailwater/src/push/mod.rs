@@ -27,41 +27,42 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater push --label app=web access.log             the lines of a file
   tailwater push --label app=web --label env=dev *.log  several files, in this order
-  tailwater push --label app=web --time auto app.log*   old files, at the times in their lines
+  tailwater push --label app=web --time auto app.log*   old files, with their own timestamps
   my-program 2>&1 | tailwater push --label app=my-program
   tail -F app.log | tailwater push --label app=web --batch-wait 100ms
 
-All lines go to one stream, with the time at which they are read, or with --time auto their own.
-Equal times are numbered, so order is kept and equal lines stay separate. Input in gzip, zstd, bzip2,
-tar or zip is unpacked. 429, 5xx and broken connections are retried. Lines that the server refuses
-(400) and files that cannot be read are reported, the rest is sent, and the exit code is 1.
-With --time auto, old lines are stored as
-backfill, which reaches no live tail and needs the right backfill or admin.
+All lines go to one stream. They are timestamped when read, or keep their own timestamps with --time
+auto. Equal timestamps are made unique, which preserves order and identical lines. Input in gzip,
+zstd, bzip2, tar or zip format is unpacked. With --time auto, old lines are stored as backfill,
+which live tails do not show and which requires the backfill or admin permission.
 
-Lines are sent as UTF-8. UTF-16 and Windows-1252 are recognised and converted, a byte-order mark and
-the CR of CR LF are removed, and a line that is too long for the server is cut and marked; each with
-a notice. A pipe that stays open needs --encoding for Windows-1252. --encoding raw changes nothing.
+Pushes are retried after 429, 5xx and connection errors. If the server rejects lines (400) or a file
+is unreadable, the command reports it, sends the rest, and exits with code 1.
 
-A server's default limits are 4 MB/s per tenant, 3 MB/s per stream and 256 KiB per line;
-limits_config.ingestion_rate_mb, per_stream_rate_limit and max_line_size in its configuration
-raise them.";
+Lines are sent as UTF-8. UTF-16 and Windows-1252 are detected and converted, byte-order marks and
+the CR of CR LF are removed, and lines too long for the server are truncated and marked. A notice
+reports each of these changes. A pipe that stays open needs --encoding for Windows-1252. Use
+--encoding raw to send bytes unchanged.
+
+The default server limits are 4 MB/s per tenant, 3 MB/s per stream and 256 KiB per line. To raise
+them, set ingestion_rate_mb, per_stream_rate_limit and max_line_size in the server's limits_config.";
 
 /// Bounds the memory of a line.
 const MAX_LINE_BYTES: usize = 64 << 20;
 /// The longest line that servers accept by default.
 const DEFAULT_LINE_LIMIT: usize = 256 << 10;
 
-/// Push lines of files or standard input
+/// Push lines from files or standard input
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PushArgs {
-    /// Files, folders and archives to read; none or - = standard input
+    /// Files, directories and archives to read; omit or use - for standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// A label of the stream (repeatable)
+    /// Stream label (repeatable)
     #[arg(short, long = "label", value_name = "NAME=VALUE", required = true, value_parser = parse_label)]
     labels: Vec<(String, String)>,
-    /// Encoding of the input: auto, raw (every byte as it is), or a name such as windows-1252
+    /// Encoding of the input: auto, raw (bytes unchanged), or a name such as windows-1252
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = EncodingChoice::parse)]
     encoding: EncodingChoice,
     #[command(flatten)]
@@ -76,7 +77,7 @@ pub(crate) struct PushArgs {
     /// Send a batch this long after its first line, even if it is not full
     #[arg(long, value_name = "DURATION", default_value = "250ms", value_parser = parse_duration)]
     batch_wait: Duration,
-    /// How often to retry a batch
+    /// Maximum retries per batch
     #[arg(long, value_name = "N", default_value_t = 20)]
     retries: u32,
     /// Print only errors and losses to standard error

@@ -189,7 +189,7 @@ impl Pusher {
             RetryNotice::Slowed { text, error } => {
                 progress::update(share, &text);
                 if announces_slowdown && slowdown.is_none() {
-                    print_status(&format!("{text}; lines wait for their turn"));
+                    print_status(&format!("{text}; lines are queued"));
                 }
                 *slowdown = Some(Slowdown { at: Instant::now(), text, hint: error.hint() });
             }
@@ -305,7 +305,7 @@ impl Pusher {
             );
             text.push_str(&palette.failure(refused).to_string());
         } else if totals.refused_lines > 0 {
-            let refused = format!("; {} refused", format_count(totals.refused_lines, "line"));
+            let refused = format!("; {} rejected", format_count(totals.refused_lines, "line"));
             text.push_str(&palette.failure(refused).to_string());
         }
         if totals.unreadable > 0 {

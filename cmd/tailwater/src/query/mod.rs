@@ -35,7 +35,7 @@ use crate::project::{self, ProjectServer};
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater query -o pretty 'app=web level>=warn timeout'     a filter, as in the web page
+  tailwater query -o pretty 'app=web level>=warn timeout'     a filter, as in the web UI
   tailwater query --from 'yesterday 14:00' --to 'yesterday 15:00' --limit 0 -o csv 'status>=500'
   tailwater query '{app=\"web\"} |= \"error\"'                    the newest lines of the last hour
   tailwater query --since 24h --limit 0 -o raw '{app=\"web\"}'  every line of a day
@@ -44,29 +44,30 @@ Examples:
   tailwater query 'sum by (app) (rate({app=~\".+\"}[5m]))'     the value of a metric query now
   tailwater query --step 1m 'sum(rate({app=\"web\"}[5m]))'     and over time
 
-Lines are printed newest first unless --forward is given. Labels that all lines share are printed
-once, to standard error. If the server cannot read all lines, a warning says so. The exit code is
-then still 0, or 3 with --fail-on-partial.
+Lines are printed newest first unless you pass --forward. Labels common to all lines are printed
+once, to standard error. A partial result produces a warning, but the exit code is still 0, or 3
+with --fail-on-partial.
 
-The result of a metric query is a table with rounded values on a terminal, and with -o pretty. A
-pipe, -o raw, -o jsonl and -o csv get the exact values.";
+On a terminal or with -o pretty, a metric query prints a table of rounded values. Piped output, -o
+raw, -o jsonl and -o csv have exact values.";
 
 const QUERY_PATH: &str = "/loki/api/v1/query";
 
-/// Print lines of the past, or the result of a metric query
+/// Search stored logs, or run a metric query
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct QueryArgs {
-    /// A filter such as 'app=web level>=warn', or a log or metric query of LogQL
+    /// A filter such as 'app=web level>=warn', or a LogQL log or metric query
     #[arg(value_name = "QUERY")]
     query: String,
-    /// Print this level and above, by the label detected_level; lines without one count as info
+    /// Print this level and above, by the detected_level label; lines without a level count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
-    /// Print only lines of a kind that their service has not written for this long, such as 7d
+    /// Print only lines with a pattern or error group that their service has not logged for this
+    /// long, such as 7d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     new: Option<Duration>,
-    /// Also print N lines before and after each match in its stream, as the stage `| context N`
+    /// Also print N lines before and after each match in its stream, like the `| context N` stage
     #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(context::MAX_LINES)))]
     context: Option<u16>,
     #[command(flatten)]

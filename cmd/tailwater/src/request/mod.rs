@@ -32,21 +32,21 @@ use crate::project::{self, ProjectServer};
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater request req-abc-123            its lines from all services, in order of time
+  tailwater request req-abc-123            its lines from all services, in time order
   tailwater request abc-123 --since 24h    a part of the ID is enough if only one matches
   tailwater request abc-123 --from 'yesterday 14:00' --to 'yesterday 15:00'
-  tailwater request req-abc-123 -f         and the lines that are still to come
+  tailwater request req-abc-123 -f         also follow new lines
 
-A line belongs to the request if it has the ID in its text, or as the structured metadata
-correlation_id or trace_id. In a project of `tailwater stream`, its lines are read. The exit code is
-1 if no ID or several match.";
+A line belongs to the request if the ID appears in its text, or in its correlation_id or trace_id
+structured metadata. In a `tailwater stream` project, the command searches the project's logs. The
+exit code is 1 if no ID matches or several IDs match.";
 
 const MAX_LINES: u64 = 20_000;
 const PAGE_LINES: u64 = 5000;
 /// Lines may come from a clock that is ahead.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
-/// Print the timeline of one request over all services
+/// Print the timeline of one request across all services
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RequestArgs {

@@ -120,8 +120,8 @@ fn request_error(error: ClientError) -> Error {
         return error.with_plain_text().into();
     }
 
-    let text = "the server has no API for rules\n  it is of an earlier release, its ruler is off, \
-                ruler.enable_api is false, or the path in --addr is wrong";
+    let text = "the server has no rules API\n  it runs an earlier release, its ruler is off, ruler.enable_api is \
+         false, or the path in --addr is wrong";
     Error::Failed(text.to_owned())
 }
 
@@ -130,8 +130,8 @@ fn mute_error(error: ClientError) -> Error {
         return error.into();
     }
 
-    let text = "the server cannot mute rules\n  it is Loki or of an earlier release, or its API for rules is off; \
-                use a silence in Alertmanager";
+    let text = "the server cannot mute rules\n  it is Loki or an earlier release, or its rules API is off; use a \
+         silence in Alertmanager";
     Error::Failed(text.to_owned())
 }
 

@@ -35,8 +35,8 @@ Examples:
   tailwater rules backtest shop.yaml --since 30d --output openmetrics > shop.om
   promtool tsdb create-blocks-from openmetrics shop.om data/
 
-Nothing is sent or stored. Exit codes: 0 success, whether alerts fire or not, 1 a rule has failed,
-2 bad usage, 3 a partial answer with --fail-on-partial.";
+Nothing is sent or stored. Exit codes: 0 success, whether alerts fire or not, 1 a rule failed,
+2 bad usage, 3 a partial result with --fail-on-partial.";
 
 /// Most lines that are fetched for an alert on a log query.
 const MAX_LINES: u64 = 1_000_000;
@@ -45,21 +45,21 @@ const LINES_PER_REQUEST: u64 = 5000;
 const COLUMNS: [(&str, Align); 6] =
     [("ALERT", Left), ("FIRED", Left), ("ENDED", Left), ("LASTED", Right), ("VALUE", Right), ("LABELS", Left)];
 
-/// Show when the alerts of a file would have fired, or compute the past of its recordings
+/// Show when alerts would have fired, or evaluate recording rules over stored logs
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct BacktestArgs {
-    /// Files of rules, or folders
+    /// Rule files or directories
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<PathBuf>,
     #[command(flatten)]
     range: RangeArgs,
-    /// Only the rules of this name (repeatable)
+    /// Only rules with this name (repeatable)
     #[arg(long = "rule", value_name = "NAME")]
     rules: Vec<String>,
     #[command(flatten)]
     interval: IntervalArgs,
-    /// Format of the result
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     output: BacktestFormat,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(super) struct BacktestArgs {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum BacktestFormat {
-    /// The alerts in aligned columns; in a pipe separated by tabs
+    /// The alerts in aligned columns; tab-separated when piped
     #[default]
     Table,
     /// The alerts as one JSON document

@@ -20,7 +20,7 @@ use crate::error::Error;
 const EXAMPLES: &str = "\
 Examples:
   tailwater rules check shop.yaml
-  tailwater rules check /etc/loki/rules                a folder with those of its tenants
+  tailwater rules check /etc/loki/rules                one subdirectory per tenant
   tailwater rules check --strict --ignore loki rules/  in CI, for rules that only Tailwater runs
 
 Exit codes: 0 no errors, 1 errors, or warnings with --strict, 2 bad usage.";
@@ -28,23 +28,23 @@ Exit codes: 0 no errors, 1 errors, or warnings with --strict, 2 bad usage.";
 /// The number of names in `TENANT/FILE`.
 const TENANT_FILE_DEPTH: usize = 2;
 
-/// Find mistakes in files of rules, without a server
+/// Validate rule files without a server
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct CheckArgs {
-    /// Files, or folders that are searched with their subfolders
+    /// Rule files, or directories to search recursively
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<PathBuf>,
-    /// Exit with code 1 also for warnings
+    /// Also exit with code 1 on warnings
     #[arg(long)]
     strict: bool,
-    /// Leave out the warnings and notes of this check (repeatable)
+    /// Suppress the warnings and notes of this check (repeatable)
     #[arg(long, value_name = "CHECK", value_delimiter = ',')]
     #[arg(value_parser = PossibleValuesParser::new(Check::ALL.map(Check::name)))]
     ignore: Vec<String>,
     #[command(flatten)]
     interval: IntervalArgs,
-    /// Format of the findings
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     output: ReportFormat,
 }
@@ -124,8 +124,8 @@ fn misplaced_files<'a>(folder: &Path, loaded: &'a [Loaded]) -> Vec<Row<'a>> {
     for file in loaded {
         let advice = match depth_in(folder, &file.path) {
             None | Some(TENANT_FILE_DEPTH) => continue,
-            Some(1) => "move it into the folder of its tenant, which is `fake` if there are no tenants",
-            Some(_) => "move it up into the folder of its tenant",
+            Some(1) => "move it into the directory of its tenant, which is `fake` if there are no tenants",
+            Some(_) => "move it up into the directory of its tenant",
         };
 
         let message =

@@ -56,7 +56,7 @@ pub(super) fn load(arguments: &[PathBuf]) -> Result<Vec<Loaded>, Error> {
         for path in paths {
             let text = read(&path);
             if !is_named && !holds_rules(&path, text.as_deref().ok()) {
-                print_status(&escape::one_line(&format!("Skipped {}, which is no file of rules", path.display())));
+                print_status(&escape::one_line(&format!("Skipped {}, which is not a rule file", path.display())));
                 continue;
             }
 
@@ -69,7 +69,8 @@ pub(super) fn load(arguments: &[PathBuf]) -> Result<Vec<Loaded>, Error> {
         }
 
         if !has_rules {
-            let reason = if argument.is_dir() { "the folder has no files of rules" } else { "there is no such file" };
+            let reason =
+                if argument.is_dir() { "the directory contains no rule files" } else { "there is no such file" };
             return Err(Error::Failed(format!("{}: {reason}", argument.display())));
         }
     }
@@ -110,7 +111,7 @@ fn parse(text: &str) -> Result<RuleFile, Vec<Problem>> {
             return problems;
         }
 
-        let message = "this is a file of tests; run it with `tailwater rules test`".to_owned();
+        let message = "this is a test file; run it with `tailwater rules test`".to_owned();
         vec![Problem { position: Position::default(), message }]
     })
 }

@@ -21,7 +21,7 @@ Examples:
   tailwater rules list --alerts
   tailwater rules list -o json | jq '.groups[].rules[] | select(.health == \"err\")'
 
-Problems of the server, such as a file that it cannot load, are printed as warnings.";
+Server problems, such as a rule file that fails to load, are printed as warnings.";
 
 const RULE_COLUMNS: [(&str, Align); 7] = [
     ("NAMESPACE", Left),
@@ -36,14 +36,14 @@ const RULE_COLUMNS: [(&str, Align); 7] = [
 const ALERT_COLUMNS: [(&str, Align); 6] =
     [("RULE", Left), ("STATE", Left), ("ACTIVE SINCE", Left), ("VALUE", Right), ("LABELS", Left), ("SUMMARY", Left)];
 
-/// List the rules of a server with their states
+/// List a server's rules and their states
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ListArgs {
     /// One row per pending or firing alert, instead of one per rule
     #[arg(long)]
     alerts: bool,
-    /// Format of the list
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     output: TableFormat,
     #[command(flatten)]
@@ -74,7 +74,7 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Error> {
     }
 
     if rows.is_empty() {
-        let no_rules = "The server shows no rules. `tailwater rules sync FILE` gives it some.";
+        let no_rules = "The server shows no rules. Upload some with `tailwater rules sync FILE`.";
         print_status(if items(&status["groups"]).is_empty() { no_rules } else { "No alert is pending or firing." });
         return Ok(());
     }

@@ -9,37 +9,38 @@ use crate::error::Error;
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater rules mirror /rules --once    fill the folder before the server starts
+  tailwater rules mirror /rules --once    fill the directory before the server starts
   tailwater rules mirror /rules -A        follow the ConfigMaps of all namespaces
 
-Each key becomes the file FOLDER/TENANT/NAMESPACE_NAME_KEY. The command lists the ConfigMaps every
-10 seconds, and needs no other right. While the cluster does not answer, the files stay.";
+Each key is written to DIR/TENANT/NAMESPACE_NAME_KEY. The command lists ConfigMaps every 10 seconds,
+and needs no other permission. The files are kept while the Kubernetes API is unreachable.";
 
-/// Copy the rules in ConfigMaps of Kubernetes into the folder that a server reads
+/// Mirror rules from Kubernetes ConfigMaps into a server's rules directory
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct MirrorArgs {
-    /// The server's ruler_storage.local.directory; it must be empty at the first run
+    /// The server's ruler_storage.local.directory; it must be empty on the first run
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
-    /// Labels of the ConfigMaps, such as loki_rule=yes
+    /// ConfigMap label selector, such as loki_rule=yes
     #[arg(short = 'l', long, value_name = "LABELS", default_value = "loki_rule")]
     selector: String,
-    /// Annotation with a folder, whose last part is the tenant of a ConfigMap
+    /// ConfigMap annotation that holds a directory path, whose last component is the tenant
     #[arg(long, value_name = "KEY", default_value = "k8s-sidecar-target-directory")]
     folder_annotation: String,
-    /// Tenant of ConfigMaps without that annotation
+    /// Tenant for ConfigMaps without the annotation
     #[arg(long, default_value = "fake", value_parser = TenantId::parse)]
     tenant: TenantId,
-    /// Namespace [default: that of the pod or the context]
+    /// Namespace [default: the pod's or the context's namespace]
     #[arg(short = 'n', long, value_name = "NAME")]
     namespace: Option<String>,
     /// Search all namespaces
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// With -A, a namespace whose ConfigMaps may name their tenant, or * for all; repeatable
+    /// With -A: namespace whose ConfigMaps may choose their tenant, or * for all (repeatable)
     #[arg(long = "trusted-namespace", value_name = "NAME", requires = "all_namespaces")]
     trusted_namespaces: Vec<String>,
-    /// Copy the present rules and exit
+    /// Copy the current rules and exit
     #[arg(long)]
     once: bool,
 }

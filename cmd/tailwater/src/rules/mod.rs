@@ -23,15 +23,15 @@ use crate::flags::ServerArgs;
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater rules check rules/                      mistakes in files, without a server
-  tailwater rules test shop_test.yaml               the alerts that given lines cause
+  tailwater rules check rules/                      validate rule files offline
+  tailwater rules test shop_test.yaml               run unit tests
   tailwater rules backtest shop.yaml --since 7d     when the alerts would have fired
   tailwater rules sync rules/ --dry-run             the difference between files and server
   tailwater rules list                              the rules of a server, with their states
-  tailwater rules mute PaymentErrors --for 2h       no messages to webhooks and Slack for a while
+  tailwater rules mute PaymentErrors --for 2h       pause webhook and Slack notifications
 
-All but mute and unmute also work with Loki.
-Exit codes: 0 success, 1 failure, invalid file or failed test, 2 bad usage, 3 a partial answer with
+All subcommands except mute and unmute also work with Loki.
+Exit codes: 0 success, 1 failure, invalid file or failed test, 2 bad usage, 3 a partial result with
 --fail-on-partial.";
 
 const DELETE_EXAMPLES: &str = "\
@@ -44,7 +44,7 @@ Examples:
   tailwater rules mute PaymentErrors --for 2h
   tailwater rules unmute PaymentErrors
 
-The rule goes on, and Alertmanager still gets its alerts; use a silence there.";
+A muted rule is still evaluated, and Alertmanager still receives its alerts; use a silence there.";
 
 /// Check, test and manage alerting and recording rules
 #[derive(Args, Debug)]
@@ -62,31 +62,31 @@ enum Action {
     List(list::ListArgs),
     Sync(sync::SyncArgs),
     Mirror(mirror::MirrorArgs),
-    /// Delete a group from the server, or all groups of a namespace
+    /// Delete a rule group, or all groups in a namespace, from the server
     #[command(after_help = DELETE_EXAMPLES)]
     Delete {
-        /// The namespace, as `tailwater rules list` shows it
+        /// Namespace, as shown by `tailwater rules list`
         namespace: String,
-        /// The group [default: all of the namespace]
+        /// Rule group [default: all groups in the namespace]
         group: Option<String>,
         #[command(flatten)]
         server: ServerArgs,
     },
-    /// Keep the alerts of a rule from webhooks and Slack for a while
+    /// Temporarily mute a rule's webhook and Slack notifications
     #[command(after_help = MUTE_EXAMPLES)]
     Mute {
-        /// Name of the alert; all alerting rules of this name are muted
+        /// Alert name; all alerting rules with this name are muted
         name: String,
-        /// Time from now until the mute ends
+        /// How long to mute the rule
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_positive_duration)]
         duration: Duration,
         #[command(flatten)]
         server: ServerArgs,
     },
-    /// End the mute of a rule
+    /// Unmute a rule
     #[command(after_help = MUTE_EXAMPLES)]
     Unmute {
-        /// Name of the alert
+        /// Alert name
         name: String,
         #[command(flatten)]
         server: ServerArgs,
@@ -95,7 +95,7 @@ enum Action {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum ReportFormat {
-    /// For people
+    /// Human-readable text
     #[default]
     Text,
     /// One JSON document
@@ -105,7 +105,7 @@ enum ReportFormat {
 /// The one setting of a server on which the meaning of a file depends.
 #[derive(Args, Debug)]
 struct IntervalArgs {
-    /// Interval of groups that have none; the server's ruler.evaluation_interval
+    /// Evaluation interval for groups that set none; use the server's ruler.evaluation_interval
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_positive_duration)]
     evaluation_interval: Duration,
 }

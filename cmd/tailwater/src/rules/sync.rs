@@ -28,23 +28,23 @@ Examples:
   tailwater rules sync rules/ --prune              also delete all other namespaces
   tailwater rules sync rules/team-a --org-id team-a
 
-The namespace of a file is its key `namespace`, or else its name without the ending. All files go to
-one tenant. Nothing changes if one of them is invalid.";
+A file's namespace is its `namespace` key, or else its name without the extension. All files are
+synced to one tenant. Nothing changes if any file is invalid.";
 
-/// Make the rules of a server equal to those of files
+/// Sync a server's rules with rule files
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct SyncArgs {
-    /// Files, or folders that are searched with their subfolders
+    /// Rule files, or directories to search recursively
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<PathBuf>,
-    /// Show the difference, and change nothing
+    /// Show the diff without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Also delete the groups of namespaces that none of the files has
+    /// Also delete namespaces that are not in any of the files
     #[arg(long)]
     prune: bool,
-    /// Format of the difference
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     output: ReportFormat,
     #[command(flatten)]
@@ -144,8 +144,8 @@ fn by_namespace(files: &[Valid]) -> Result<BTreeMap<String, &Valid>, Error> {
 
         if let Some(other) = by_namespace.insert(namespace.clone(), file) {
             return Err(Error::Failed(format!(
-                "{} and {} both have the namespace {namespace}\n  give one of them the key `namespace`, or, if \
-                 they are of different tenants, sync each folder with its --org-id",
+                "{} and {} both have the namespace {namespace}\n  give one of them the key `namespace`, or, if they \
+                 are of different tenants, sync each directory with its --org-id",
                 other.path.display(),
                 file.path.display()
             )));

@@ -19,7 +19,7 @@ const EXAMPLES: &str = "\
 Examples:
   tailwater rules test shop_test.yaml
 
-A file of tests has the format of `promtool test rules`, with input_lines in place of input_series:
+A test file has the format of `promtool test rules`, with input_lines in place of input_series:
   rule_files: [shop.yaml]
   tests:
     - input_lines:
@@ -35,14 +35,14 @@ A file of tests has the format of `promtool test rules`, with input_lines in pla
 
 Exit codes: 0 all tests pass, 1 a test fails or a file is invalid, 2 bad usage.";
 
-/// Run rules on given lines with a simulated clock, without a server
+/// Unit-test rules on sample lines with a simulated clock, without a server
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct TestArgs {
-    /// Files of tests
+    /// Test files
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Format of the results
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     output: ReportFormat,
 }

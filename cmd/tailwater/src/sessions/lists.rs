@@ -89,7 +89,7 @@ pub(super) fn sessions(answer: &Value, format: TableFormat) -> Result<(), Error>
         ]);
     }
 
-    print(answer, format, &table, "No session runs. `tailwater sessions start AGENT` starts one.")
+    print(answer, format, &table, "No sessions are running. Start one with `tailwater sessions start AGENT`.")
 }
 
 pub(super) fn agents(answer: &Value, format: TableFormat) -> Result<(), Error> {
@@ -122,7 +122,12 @@ pub(super) fn agents(answer: &Value, format: TableFormat) -> Result<(), Error> {
         ]);
     }
 
-    print(answer, format, &table, "No agent is known. `tailwater agent --on-demand SOURCE --addr URL` connects one.")
+    print(
+        answer,
+        format,
+        &table,
+        "No agents are known. Connect one with `tailwater agent --on-demand SOURCE --addr URL`.",
+    )
 }
 
 /// Sums the lines per second of all sources, for the levels that count.

@@ -27,11 +27,11 @@ Examples:
 A session makes an agent that runs with --on-demand send its lines, for a limited time.
 Exit codes: 0 success, 1 failure or missing lines, 2 bad usage.";
 
-/// Stream the lines of an agent for a while, and see who else does
+/// Stream logs from on-demand agents, and manage their sessions
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 #[command(mut_args(|arg| arg.global(true)))]
-#[command(mut_arg("addr", |addr| addr.help("URL of the server; it may have a path [default: http://127.0.0.1:3100]")))]
+#[command(mut_arg("addr", |addr| addr.help("Server URL, with an optional path [default: http://127.0.0.1:3100]")))]
 pub(crate) struct SessionsArgs {
     #[command(subcommand)]
     action: Option<Action>,
@@ -43,39 +43,39 @@ pub(crate) struct SessionsArgs {
 enum Action {
     /// List the running sessions (the default)
     List {
-        /// Also those that ended within an hour
+        /// Include sessions that ended in the last hour
         #[arg(long)]
         all: bool,
-        /// Format of the list
+        /// Output format
         #[arg(long, short, value_enum, default_value_t)]
         output: TableFormat,
     },
     /// List the agents with their rates
     Agents {
-        /// Format of the list
+        /// Output format
         #[arg(long, short, value_enum, default_value_t)]
         output: TableFormat,
     },
     /// Start a session and print its lines; Ctrl-C stops it
     Start(Box<StartArgs>),
-    /// Print the lines of a running session; Ctrl-C only leaves it
+    /// Print the lines of a running session; Ctrl-C detaches without stopping it
     Watch {
-        /// ID of the session
+        /// Session ID
         id: String,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Move the end of a session
+    /// Change when a session expires
     Extend {
-        /// ID of the session
+        /// Session ID
         id: String,
-        /// Time from now until its end [default: 5m]
+        /// Time from now until the session expires [default: 5m]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         timeout: Option<Duration>,
     },
     /// End a session for all its viewers
     Stop {
-        /// ID of the session
+        /// Session ID
         id: String,
     },
 }
@@ -84,7 +84,7 @@ enum Action {
 struct StartArgs {
     /// Name or ID of an agent, or a selector such as '{app="shop"}'
     agent: String,
-    /// Only this level and above; several (error,fatal) are exactly these
+    /// Only this level and above; a list (error,fatal) selects exactly those levels
     #[arg(long, short, value_name = "LEVEL", value_delimiter = ',')]
     level: Vec<String>,
     /// Only this source (repeatable)
@@ -93,19 +93,19 @@ struct StartArgs {
     /// Only lines that contain this text
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pattern: Option<String>,
-    /// Only lines that match this expression (RE2)
+    /// Only lines that match this regular expression (RE2)
     #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
     regex: Option<String>,
-    /// Length of the session [default: 5m]
+    /// Session duration [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     timeout: Option<Duration>,
-    /// Begin with lines so old, up to 15m
+    /// Start with this much history, up to 15m
     #[arg(long, visible_alias = "since", value_name = "DURATION", value_parser = parse_duration)]
     history: Option<Duration>,
-    /// Why the lines are needed, for the list and the audit
+    /// Reason for the session, shown in the session list and the audit log
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Begin even if the agent is offline
+    /// Start even if the agent is offline
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -210,7 +210,7 @@ fn request_error(error: ClientError) -> Error {
     match json["code"].as_str() {
         Some("bad_request") => Error::Usage(sentence),
         Some("agent_unknown") => Error::Failed(format!("{sentence}\n  `tailwater sessions agents` lists them")),
-        Some("agent_offline") => Error::Failed(format!("{sentence}\n  --wait starts the session all the same")),
+        Some("agent_offline") => Error::Failed(format!("{sentence}\n  --wait starts the session anyway")),
         _ => ClientError::Refused { status, text: sentence }.into(),
     }
 }

@@ -56,7 +56,7 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     if !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-        return Err(Error::Usage(format!("{id:?} is no ID of a session; `tailwater sessions` lists them")));
+        return Err(Error::Usage(format!("{id:?} is not a session ID; `tailwater sessions` lists them")));
     }
 
     let screen = Screen::detect(output.no_color);

@@ -16,18 +16,19 @@ use crate::error::Error;
 use crate::flags::ServerArgs;
 
 const HELP: &str = "\
-If a part of a write-ahead log or of the store is lost, queries over its time warn, and `storage
-check` and `storage backup` fail. This command ends that for all losses that are known now, which
-those two commands list. It deletes nothing from the store, but the next backup drops the lost
-lines that it has kept. To get them back, restore that backup instead.
+If part of a write-ahead log (WAL) or of the store is lost, queries over the affected time range
+warn, and `storage check` and `storage backup` list the losses and fail. This command accepts all
+currently known losses, which clears the warnings and failures. It deletes nothing from the store,
+but the next backup drops any lost lines that the backup still holds. To recover those lines,
+restore the backup instead.
 
-The server must run. In a cluster, any member will do. With access control, the command needs an
-admin's token of --tenant '*'.";
+The server must be running. In a cluster, you can use any member. With access control, the command
+needs an admin token created with --tenant '*'.";
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(super) struct AcceptLossArgs {
-    /// Configuration file (YAML), as for serve; it gives the address unless --addr does
+    /// Server configuration file (YAML); provides the address unless --addr is set
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]

@@ -30,20 +30,21 @@ Examples:
   tailwater storage backup /mnt/backup/logs --config /etc/tailwater/tailwater.yaml
   tailwater storage backup s3://backups/logs --data-dir /var/lib/tailwater
 
-The server, or every ingester of a cluster, is asked to flush first. Without --addr, its address is
-that of the configuration; with access control it needs an admin's token of --tenant '*'.
-If the server is stopped, the lines of its write-ahead log are backed up too, by way of a copy in
+The command first asks the server, or every ingester in a cluster, to flush. The address comes from
+--addr or the configuration. With access control, this needs an admin token created with --tenant
+'*'. If the server is stopped, the lines in its WAL are backed up too, through a temporary copy in
 TMPDIR.
 
-Only new blocks are copied. The previous backup stays usable until the new one replaces it. What
-retention and delete requests have removed leaves the backup too; for generations use several
-targets. The configuration, the tokens file, the audit file and sessions are not in the backup.
+Backups are incremental: only new blocks are copied. The previous backup stays usable until the new
+backup replaces it. Lines removed by retention or delete requests are also removed from the backup,
+so use several targets to keep generations. The configuration, tokens file, audit file and sessions
+are not backed up.
 
-Lines that the store has lost stay in the backup, and each run fails and names their days. That
-ends when they expire, with `storage accept-loss`, or with --replace.
+Lines that the store has lost stay in the backup. Each run fails and lists the affected days until
+the lines expire, you run `storage accept-loss`, or you pass --replace.
 
-Exit code 1 if the backup lacks acknowledged lines, or the store has damage. The rest is backed up,
-and `storage restore --dry-run` reports the same gaps later.";
+The exit code is 1 if the backup lacks acknowledged lines or the store has corrupt data. Everything
+else is still backed up, and `storage restore --dry-run` reports the same gaps later.";
 
 const RESTORE_HELP: &str = "\
 Examples:
@@ -51,21 +52,21 @@ Examples:
   tailwater storage restore --dry-run s3://backups/logs    only verify the backup
   tailwater storage restore --dry-run --max-age 26h /mnt/backup/logs
 
-Stop the server first, and run the command as its user. The store must be empty. An interrupted
-restore can be repeated. Exit code 1 if the backup has damage, and with --dry-run also if it lacked
-lines when it was made.";
+Unless you pass --dry-run, stop the server first and run the command as the server's user. The store
+must be empty. You can rerun an interrupted restore. The exit code is 1 if the backup is corrupt,
+and with --dry-run also if it was incomplete when it was made.";
 
 #[derive(Args, Debug)]
 #[command(after_help = BACKUP_HELP)]
 pub(super) struct BackupArgs {
-    /// Location of the backup: a folder, s3://bucket/prefix, gs://…, az://…
+    /// Location of the backup: a directory, s3://bucket/prefix, gs://…, az://…
     #[arg(value_name = "TARGET")]
     target: String,
-    /// Do not ask a server to flush; the lack of its unflushed lines is then no failure
+    /// Do not ask the server to flush, and do not fail because unflushed lines are missing
     #[arg(long)]
     no_flush: bool,
-    /// Replace the backup in TARGET even if it is of another store, or has lines that the store
-    /// has lost
+    /// Replace the backup in TARGET even if it belongs to another store, or has lines that the
+    /// store has lost
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -83,11 +84,11 @@ pub(super) struct RestoreArgs {
     /// Only verify the backup; write nothing
     #[arg(long)]
     dry_run: bool,
-    /// With --dry-run, also fail if the backup began longer ago than this
+    /// With --dry-run, also fail if the backup started longer ago than this
     #[arg(long, value_name = "DURATION", requires = "dry_run", value_parser = parse_duration)]
     max_age: Option<Duration>,
-    /// Restore the rest of a damaged backup. Queries name the missing blocks; if delete requests
-    /// are missing, their lines may be back
+    /// Restore the intact parts of a corrupt backup. Queries warn about missing blocks; if delete
+    /// requests are missing, deleted lines may reappear
     #[arg(long, conflicts_with = "dry_run")]
     skip_damaged: bool,
     #[command(flatten)]
@@ -96,7 +97,8 @@ pub(super) struct RestoreArgs {
 
 #[derive(Args, Debug)]
 struct CommonArgs {
-    /// Reach the backup's bucket by the environment (AWS_* and others), not by the store's settings
+    /// Access the backup bucket with settings from the environment (AWS_* and others) instead of
+    /// the store's settings
     #[arg(long)]
     env_credentials: bool,
     /// Print only warnings and errors
@@ -195,7 +197,7 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
     if let Some(folder) = folder_of(&args.source)
         && !folder.is_dir()
     {
-        return Err(Error::Usage(format!("there is no folder {}", folder.display())));
+        return Err(Error::Usage(format!("there is no directory {}", folder.display())));
     }
     let source = open_backup(&config, &args.source, false, !common.env_credentials)?;
     print_warnings(&source);
@@ -236,10 +238,10 @@ pub(super) async fn restore(args: RestoreArgs) -> Result<(), Error> {
 fn judge(summary: &Summary, args: &RestoreArgs) -> Result<(), Error> {
     let time = format_utc(summary.created);
     if !summary.problems.is_empty() {
-        let advice = "to repair the backup, delete the damaged objects and back up again";
+        let advice = "to repair the backup, delete the corrupt objects and back up again";
         return report_problems(summary.gaps.iter().chain(&summary.problems), advice);
     }
-    report_problems(&summary.gaps, &format!("the backup of {time} can be restored, but is not whole"))?;
+    report_problems(&summary.gaps, &format!("the backup of {time} can be restored, but is incomplete"))?;
 
     let age = Timestamp::now().since(Timestamp(summary.created));
     if let Some(max_age) = args.max_age.filter(|max_age| age > *max_age) {

@@ -19,16 +19,16 @@ use crate::flags::OutputArgs;
 
 #[derive(Args, Debug)]
 pub(super) struct CatArgs {
-    /// Tenant of the lines
+    /// Tenant to read
     #[arg(value_name = "TENANT", value_parser = super::parse_tenant)]
     tenant: TenantId,
     /// Log query
     #[arg(value_name = "QUERY")]
     query: String,
-    /// Only lines of this day (UTC)
+    /// Only lines from this day (UTC)
     #[arg(long, value_name = "YYYY-MM-DD", value_parser = super::parse_day)]
     day: Option<Day>,
-    /// Only this block, as named by ls
+    /// Only this block, as listed by ls
     #[arg(long, value_name = "PATH")]
     block: Option<String>,
     #[command(flatten)]

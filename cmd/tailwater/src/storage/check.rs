@@ -23,7 +23,7 @@ use crate::error::Error;
 
 #[derive(Args, Debug)]
 pub(super) struct CheckArgs {
-    /// Tenant whose blocks are verified [default: all tenants]
+    /// Tenant to verify [default: all tenants]
     #[arg(value_name = "TENANT", value_parser = super::parse_tenant)]
     tenant: Option<TenantId>,
     /// Print only errors to standard error

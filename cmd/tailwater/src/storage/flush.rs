@@ -105,7 +105,7 @@ impl From<ClientError> for FlushError {
                 responder: Responder::Nobody,
             },
             ClientError::Refused { status: StatusCode::BAD_GATEWAY, .. } => {
-                Self { reason: "a proxy answers 502 Bad Gateway".to_owned(), responder: Responder::Proxy }
+                Self { reason: "a proxy returned 502 Bad Gateway".to_owned(), responder: Responder::Proxy }
             }
             other => Self { reason: other.to_string().replace("\n  ", "; "), responder: Responder::Server },
         }
@@ -158,8 +158,8 @@ impl StoreFlush<'_> {
 
         let mut gaps = Vec::new();
         for AwayLog { log, away, .. } in ring.away_logs.iter().filter(|away| !self.has_read(away)) {
-            let who = if away.is_empty() { format!("the owner of log {log}") } else { away.join(", ") };
-            gaps.push(self.gap(&who, "it is away; see `tailwater cluster`"));
+            let who = if away.is_empty() { format!("the owner of WAL {log}") } else { away.join(", ") };
+            gaps.push(self.gap(&who, "it is down; see `tailwater cluster`"));
         }
 
         let flusher = &flusher;
@@ -235,7 +235,7 @@ impl StoreFlush<'_> {
             )));
         }
 
-        let reason = format!("no member answers at {url}; start the cluster, or name a member with --addr");
+        let reason = format!("no member responds at {url}; start the cluster, or specify a member with --addr");
         let unread = logs.iter().filter(|(log, _)| self.local.end_of(log) == LogEnd::Uncertain);
         unread.map(|(_, owner)| self.gap(owner, &reason)).collect()
     }
@@ -301,7 +301,9 @@ impl Flusher {
 
         let why_withheld = match self.asked.with_addr(url) {
             Some(endpoint) if self.has_secret => return store_of(post(Arc::new(endpoint), &[]).await?),
-            Some(_) => "the configuration of this command has no cluster.secret, so a stranger may have announced it",
+            Some(_) => {
+                "the configuration of this command has no cluster.secret, so an untrusted node may have announced it"
+            }
             None => "it has no TLS",
         };
 

@@ -91,7 +91,7 @@ impl LocalLog {
 
 fn create_scratch() -> Result<TempDir, String> {
     clean_up_on_signal(remove_scratch).map_err(|error| error.to_string())?;
-    let scratch = tempfile::tempdir().map_err(|error| format!("{error}; set TMPDIR to a writable folder"))?;
+    let scratch = tempfile::tempdir().map_err(|error| format!("{error}; set TMPDIR to a writable directory"))?;
     SCRATCH.get_or_init(|| scratch.path().to_owned());
     Ok(scratch)
 }

@@ -20,7 +20,7 @@ use crate::error::Error;
 
 #[derive(Args, Debug)]
 pub(super) struct LsArgs {
-    /// Tenant whose days are listed [default: all tenants]
+    /// Tenant whose days to list [default: all tenants]
     #[arg(value_name = "TENANT", value_parser = super::parse_tenant)]
     tenant: Option<TenantId>,
     /// List each block

@@ -34,13 +34,15 @@ Examples:
   tailwater storage cat --day 2026-11-20 -o jsonl fake '{app=\"web\"}'
   tailwater storage backup /mnt/backup/logs                  copy what is new since the last backup
   tailwater storage restore /mnt/backup/logs                 into an empty store
-  tailwater storage restore --dry-run /mnt/backup/logs       verify that a backup is whole
-  tailwater storage accept-loss                              end the warnings about lost lines
-  tailwater storage move --config loki.yaml                  from ./data to where the file says
+  tailwater storage restore --dry-run /mnt/backup/logs       verify that a backup is complete
+  tailwater storage accept-loss                              clear the warnings about lost lines
+  tailwater storage move --config loki.yaml                  from ./data to the configured paths
 
-Only repair, restore and move need the server to be stopped. ls and cat do not show lines that the server
-has not written to blocks yet. Settings are those of serve: the file, TAILWATER_* and AWS_*
-environment, flags.";
+Stop the server before restore or move. Stop a single server before repair; a cluster with a bucket
+can keep running. Dry runs and all other subcommands work while the server is running.
+
+ls and cat do not show unflushed lines. Settings are read as for serve: from the configuration file,
+the TAILWATER_* and AWS_* environment variables, and flags.";
 
 /// Inspect, repair, back up, restore or move a store
 #[derive(Args, Debug)]
@@ -54,33 +56,33 @@ pub(crate) struct StorageArgs {
 enum StorageCommand {
     /// List tenants, the days of a tenant, or its blocks
     Ls(ls::LsArgs),
-    /// Verify every block, and name lost lines; exit code 1 if something is wrong
+    /// Verify every block and report lost lines; exit code 1 on any problem
     Check(check::CheckArgs),
-    /// List the blocks again whose manifest is missing, damaged or an older copy
+    /// Rebuild missing, corrupt or stale manifests from the blocks
     Repair(repair::RepairArgs),
-    /// Accept that lines are lost, which ends the warnings of queries and backups
+    /// Accept known data loss, which clears the query and backup warnings
     AcceptLoss(Box<accept_loss::AcceptLossArgs>),
-    /// Print the lines of a tenant that match a query
+    /// Print a tenant's lines that match a query
     Cat(cat::CatArgs),
-    /// Copy the store to a folder or bucket, beside a running server
+    /// Back up the store to a directory or bucket; the server can keep running
     Backup(Box<backup::BackupArgs>),
-    /// Verify a backup and copy it into an empty store
+    /// Verify a backup and restore it into an empty store
     Restore(backup::RestoreArgs),
-    /// Move the data of a stopped server from ./data to where its configuration file wants it
+    /// Move a stopped server's data from ./data to the locations in its configuration file
     Move(StoreArgs),
 }
 
 /// Location of the store.
 #[derive(Args, Debug)]
 struct StoreArgs {
-    /// Configuration file (YAML), as for serve
+    /// Server configuration file (YAML)
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The server's data folder; the store is its subfolder `store` unless a URL is given [default:
+    /// Server data directory; the store is its `store` subdirectory unless a URL is set [default:
     /// ./data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Location of the store: a folder, file:///…, s3://bucket/prefix, gs://…, az://…
+    /// Location of the store: a directory, file:///…, s3://bucket/prefix, gs://…, az://…
     #[arg(long, value_name = "URL")]
     storage_url: Option<String>,
 }

@@ -35,7 +35,7 @@ pub(super) async fn run(args: &StoreArgs) -> Result<(), Error> {
 
         let wal = loaded.config.wal_dir();
         let store = loaded.config.storage_url();
-        print_status(&format!("nothing to move: the log is in {} and the blocks are in {store}", wal.display()));
+        print_status(&format!("nothing to move: the WAL is in {} and the blocks are in {store}", wal.display()));
         return Ok(());
     };
 
@@ -73,8 +73,8 @@ fn failed(action: &str, path: &Path) -> impl Fn(io::Error) -> Error {
 
 fn conflict(source: &Path, destination: &str) -> Error {
     Error::Failed(format!(
-        "{destination} exists and differs from {}: both locations hold data, which cannot be merged\n  \
-         name an empty location in the configuration, or move one of the two away",
+        "{destination} exists and differs from {}: both locations hold data, which cannot be merged\n  name an empty \
+         location in the configuration, or move one of the two elsewhere",
         source.display()
     ))
 }
@@ -116,7 +116,7 @@ fn files(root: &Path) -> Result<Vec<PathBuf>, Error> {
     while let Some(below) = pending.pop() {
         let folder = root.join(&below);
         if below.components().count() > MAX_DEPTH {
-            return Err(Error::Failed(format!("{} is not a folder of a server; move it away", folder.display())));
+            return Err(Error::Failed(format!("{} is not a server directory; move it elsewhere", folder.display())));
         }
 
         for entry in fs::read_dir(&folder).map_err(failed("read", &folder))? {
@@ -152,7 +152,7 @@ fn check_destination(from: &Path, to: &Path) -> Result<(), Error> {
 
     let resolve = |folder: &Path| folder.canonicalize().map_err(failed("read", folder));
     if resolve(to)?.starts_with(resolve(from)?) {
-        return Err(Error::Usage(format!("{} is inside {}; name another folder", to.display(), from.display())));
+        return Err(Error::Usage(format!("{} is inside {}; choose another directory", to.display(), from.display())));
     }
 
     for file in files(from)?.iter().filter(|file| !is_auxiliary(file)) {

@@ -21,28 +21,28 @@ Examples:
   tailwater storage repair --dry-run --config /etc/tailwater/tailwater.yaml
   tailwater storage repair --data-dir /var/lib/tailwater fake
 
-If the manifest of a day is missing, damaged or an older copy, this lists the day's blocks again.
-Deleted and expired lines do not return, and no object is deleted. Blocks that are gone become a
-loss, of which queries warn until `storage accept-loss`.
+If a day's manifest is missing, corrupt or stale, this command rebuilds it from the day's blocks.
+Deleted and expired lines do not reappear, and no object is deleted. Missing blocks are recorded as
+data loss, and queries warn about them until you run `storage accept-loss`.
 
-Stop a single server first, and run the command as its user. A cluster with a bucket may keep
-running, and so may any server with --dry-run.
+Stop a single server first, and run the command as the server's user. A cluster with a bucket can
+keep running. With --dry-run, any server can keep running.
 
-Exit code 1 if a day is not whole afterwards, or with --dry-run would not be.";
+The exit code is 1 if a day is still incomplete after the repair, or with --dry-run would be.";
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(super) struct RepairArgs {
-    /// Tenant whose days are repaired [default: all tenants]
+    /// Tenant to repair [default: all tenants]
     #[arg(value_name = "TENANT", value_parser = super::parse_tenant)]
     tenant: Option<TenantId>,
 
-    /// Only print what is wrong; write nothing
+    /// Report problems without writing anything
     #[arg(long)]
     dry_run: bool,
 
-    /// Also list blocks that an earlier release may have left out on purpose; deleted or expired
-    /// lines may then return
+    /// Also add blocks that an earlier release may have left out deliberately; deleted or expired
+    /// lines may reappear
     #[arg(long)]
     include_uncertain: bool,
 

@@ -17,24 +17,24 @@ use crate::error::Error;
 const MAX_LISTED_SERVICES: usize = 50;
 
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Filters (every line is stored all the same)")]
+#[command(next_help_heading = "Filters (all lines are still stored)")]
 pub(super) struct FilterArgs {
-    /// Print only these services; !NAME leaves one out (repeatable)
+    /// Print only these services; !NAME excludes a service (repeatable)
     #[arg(short, long, alias = "service", value_name = "NAMES", value_delimiter = ',')]
     pub(super) services: Vec<String>,
     /// Print this level and above: trace, debug, info, warn, error, fatal
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
-    /// Print lines that match; case matters if the pattern has capitals (repeatable)
+    /// Print only matching lines; case-sensitive if the pattern has uppercase letters (repeatable)
     #[arg(short, long, value_name = "REGEX", value_parser = parse_pattern)]
     pattern: Vec<Regex>,
-    /// Leave out lines that match (repeatable)
+    /// Hide matching lines (repeatable)
     #[arg(short = 'v', long, value_name = "REGEX", value_parser = parse_pattern)]
     exclude_pattern: Vec<Regex>,
-    /// Leave out requests such as GET /health, /ready and /metrics
+    /// Hide health check requests such as GET /health, /ready and /metrics
     #[arg(long)]
     no_health_checks: bool,
-    /// LogQL stages after all other filters, for example '| json | status >= 500'
+    /// LogQL stages to apply after all other filters, for example '| json | status >= 500'
     #[arg(long, value_name = "LOGQL")]
     query: Option<String>,
 }

@@ -56,7 +56,7 @@ impl Merge {
         self.file.write_all(&run.last).map_err(|error| {
             let folder = std::env::temp_dir();
             io::Error::other(format!(
-                "cannot merge the lines in {}: {error}; TMPDIR names another folder",
+                "cannot merge the lines in {}: {error}; set TMPDIR to use another directory",
                 folder.display()
             ))
         })?;

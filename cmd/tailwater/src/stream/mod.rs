@@ -41,16 +41,16 @@ use crate::project::{Project, ProjectServer, Role, state_folder};
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater stream                             the services of the compose file in this folder
-  tailwater stream -s api,worker -l warn       the warnings and errors of two of them
+  tailwater stream                             the Compose services in this directory
+  tailwater stream -s api,worker -l warn       the warnings and errors of two services
   tailwater stream --preset dev --since 5m     without debug lines and health checks
   tailwater stream logs/ -- npm run dev        files and a program
   tailwater stream k8s:deploy/web -n shop      all pods of a deployment
-  tailwater stream --no-follow --time auto .   old files, merged by their own times
-  tailwater stream --no-follow -o jsonl > out  the present lines, for programs
+  tailwater stream --no-follow --time auto .   old files, merged by timestamp
+  tailwater stream --no-follow -o jsonl > out  existing lines, for scripts
 
-All lines are kept for 24 hours. In the same project, also after the end:
-  tailwater request req-abc-123                one request through all services
+All lines are kept for 24 hours. Query them from the same project, even after stream exits:
+  tailwater request req-abc-123                one request across all services
   tailwater query '{service_name=\"api\"}'       any query
   tailwater query --fail-on-partial -l error --limit 0 --forward '{service_name=~\".+\"}' > errors.txt
 
@@ -63,15 +63,15 @@ const BATCH_WAIT: Duration = Duration::from_millis(20);
 /// The project's server is never away for long, but may be busy with a backlog.
 const OWN_SERVER_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Print the logs of a compose project, files, containers, pods or a program
+/// Follow the logs of a Compose project, files, containers, pods or a program
 #[derive(Args, Debug)]
 #[command(after_help = format!("{SOURCES_HELP}\n\n{EXAMPLES}"))]
 // With LOKI_ADDR, the logs of a desk would reach production by accident.
-#[command(mut_arg("addr", |addr| addr.env(None).help("Send the lines to this server instead of the project's own")))]
+#[command(mut_arg("addr", |addr| addr.env(None).help("Send lines to this server instead of the embedded server")))]
 pub(crate) struct StreamArgs {
     #[command(flatten)]
     filter: FilterArgs,
-    /// Flags by name: dev, debug, or one below `presets:` in .tailwater.yaml
+    /// Named set of flags: dev, debug, or an entry under `presets:` in .tailwater.yaml
     #[arg(long, value_name = "NAME")]
     preset: Option<String>,
     #[command(flatten)]
@@ -79,10 +79,10 @@ pub(crate) struct StreamArgs {
     /// Print the correlation ID at the end of each line
     #[arg(long)]
     ids: bool,
-    /// Show the viewer of `tailwater view` instead of printing; a program then has no input
+    /// Open the terminal viewer (`tailwater view`) instead of printing; PROGRAM then gets no input
     #[arg(long, conflicts_with = "no_follow")]
     view: bool,
-    /// Omit the times
+    /// Omit timestamps
     #[arg(long)]
     no_time: bool,
     #[command(flatten)]
@@ -273,8 +273,8 @@ async fn find_sources(args: &StreamArgs, options: &Arc<Options>) -> Result<Sourc
         let has_file = here.ancestors().any(|folder| COMPOSE_FILES.iter().any(|name| folder.join(name).is_file()));
         if !has_file && std::env::var_os("COMPOSE_FILE").is_none() {
             return Err(Error::Usage(format!(
-                "there is no compose file in this folder or above, so name a source\n\n\
-                 Usage: tailwater stream [OPTIONS] [SOURCE]... [-- <PROGRAM>...]\n\n{SOURCES_HELP}\n\n{EXAMPLES}"
+                "there is no compose file in this directory or its parents; specify a source\n\nUsage: tailwater \
+                 stream [OPTIONS] [SOURCE]... [-- <PROGRAM>...]\n\n{SOURCES_HELP}\n\n{EXAMPLES}"
             )));
         }
         texts.push("compose".to_owned());
@@ -323,10 +323,10 @@ fn open_state(args: &StreamArgs, sources: &Sources, default: PathBuf, prints_lin
 fn welcome(page: Option<&str>, args: &StreamArgs, screen: Screen) {
     let Some(page) = page else { return print_status(&format!("sending to {}", args.server.url())) };
 
-    print_status(&format!("web page: {}", screen.err.good(page)));
+    print_status(&format!("web UI: {}", screen.err.good(page)));
     let hint = match std::env::var_os("LOKI_ADDR") {
         Some(_) => "LOKI_ADDR is ignored here; unset it so that `tailwater request` and `query` read these lines",
-        None => "in this folder, also afterwards: tailwater request ID · tailwater query '{service_name=~\".+\"}'",
+        None => "in this directory, also afterwards: tailwater request ID · tailwater query '{service_name=~\".+\"}'",
     };
     print_status(&screen.err.dim(hint).to_string());
 }

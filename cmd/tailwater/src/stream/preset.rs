@@ -65,7 +65,7 @@ pub(super) fn apply(args: StreamArgs, given: &ArgMatches) -> Result<StreamArgs, 
     let Some(Preset { file, mut settings }) = presets.remove(name) else {
         let known = Vec::from_iter(presets.into_keys()).join(", ");
         return Err(Error::Usage(format!(
-            "unknown preset {name:?}; there are: {known}. Own ones go below `presets:` in {PRESETS_FILE}"
+            "unknown preset {name:?}; there are: {known}. Define your own under `presets:` in {PRESETS_FILE}"
         )));
     };
 

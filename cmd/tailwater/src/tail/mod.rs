@@ -27,57 +27,58 @@ use crate::project::{self, ProjectServer};
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater tail -o pretty 'app=web level>=warn'        a filter, as in the web page
+  tailwater tail -o pretty 'app=web level>=warn'        a filter, as in the web UI
   tailwater tail '{app=\"web\"}'                          every line of app web, as it arrives
   tailwater tail '{app=~\"web|api\"} |= \"timeout\"'        only lines with a word
   tailwater tail '{app=\"web\"} | json | status >= 500'   only lines with a status
   tailwater tail --since 10m --limit 1000 '{app=\"web\"}' the last ten minutes first
-  tailwater tail --limit 0 -o raw '{app=\"web\"}' > file  only what is new, only the lines
-  tailwater tail -o jsonl '{app=\"web\"}' | jq .labels    for programs
+  tailwater tail --limit 0 -o raw '{app=\"web\"}' > file  new lines only, unformatted
+  tailwater tail -o jsonl '{app=\"web\"}' | jq .labels    for scripts
   tailwater tail --resume-file web.pos '{app=\"web\"}'    continue where the last run ended
   tailwater tail --org-id 'blue|red' '{app=\"web\"}'      two tenants together (if allowed)
 
-The columns are time, level, source and line. A source keeps its colour. After a broken connection
-the tail reconnects and prints the lines in between, none of them twice, and reports lines that the
-server no longer has. With --resume-file the same holds from one run to the next, if the server is
-Tailwater. Ctrl-C ends the tail and prints its ledger: the lines that were received and missed.";
+The columns are time, level, source and line. Each source has a fixed colour. After a disconnect,
+the tail reconnects, catches up without duplicates, and reports any lines that the server no longer
+has. With --resume-file and a Tailwater server, this also works across runs. Ctrl-C stops the tail
+and prints how many lines were received and missed.";
 
 const MAX_LIMIT: u32 = 1_000_000;
 /// The server's own maximum, in seconds.
 const MAX_DELAY_FOR: i64 = 5;
 
-/// Print lines as they arrive
+/// Print lines as they arrive (live tail)
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TailArgs {
     /// A filter such as 'app=web level>=warn', or a log query such as '{app="web"} |= "error"'
     #[arg(value_name = "QUERY")]
     query: String,
-    /// Print this level and above, by the label detected_level; lines without one count as info
+    /// Print this level and above, by the detected_level label; lines without a level count as info
     #[arg(short, long, value_name = "LEVEL", value_parser = level::parse)]
     level: Option<Level>,
-    /// Print only lines of a kind that their service has not written for this long, such as 7d
+    /// Print only lines with a pattern or error group that their service has not logged for this
+    /// long, such as 7d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     new: Option<Duration>,
-    /// Also print N lines before and after each match in its stream, as the stage `| context N`
+    /// Also print N lines before and after each match in its stream, like the `| context N` stage
     #[arg(short = 'C', long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=i64::from(context::MAX_LINES)))]
     context: Option<u16>,
-    /// Start with the newest lines of this period
+    /// Start with the newest lines from this far back
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     since: Duration,
     /// Start with the newest lines since this time: 14:00, -30m, RFC 3339, Unix seconds …
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, conflicts_with = "since")]
     from: Option<String>,
-    /// Number of lines of history to start with; 0 = only new lines
+    /// Number of stored lines to start with; 0 = only new lines
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=i64::from(MAX_LIMIT)))]
     limit: u32,
-    /// Wait this many seconds (0 to 5) for late lines, and print all streams in order of time
+    /// Wait this many seconds (0 to 5) for late lines, and print all streams in time order
     #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=MAX_DELAY_FOR))]
     delay_for: u8,
-    /// Save the position of the tail in this file, and continue from it in the next run
+    /// Save the tail position in this file, and resume from it on the next run
     #[arg(long, value_name = "FILE")]
     resume_file: Option<PathBuf>,
-    /// Exit when the connection breaks
+    /// Exit instead of reconnecting when the connection drops
     #[arg(long)]
     no_reconnect: bool,
     /// Print only errors and losses to standard error

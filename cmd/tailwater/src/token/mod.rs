@@ -27,10 +27,12 @@ Examples:
   tailwater token list --file tokens.yaml
   tailwater token revoke grafana --file tokens.yaml
 
-A server asks for tokens once its configuration has auth.tokens_file, and follows changes of that
-file within seconds. The built-in roles are push, read, agent, metrics and admin; auth.roles defines
-others. Clients send the token as a bearer token (LOKI_BEARER_TOKEN), or as the password of basic
-authentication. Exit codes: 0 success, 1 failure, 2 bad usage.";
+A server requires tokens when auth.tokens_file is set, and reloads the file within seconds of a
+change. The built-in roles are push, read, agent, metrics and admin; define others in auth.roles.
+Clients send the token as a bearer token (LOKI_BEARER_TOKEN) or as the basic authentication
+password.
+
+Exit codes: 0 success, 1 failure, 2 bad usage.";
 
 const COLUMNS: [(&str, Align); 7] = [
     ("ID", Align::Left),
@@ -42,16 +44,16 @@ const COLUMNS: [(&str, Align); 7] = [
     ("STATE", Align::Left),
 ];
 
-/// Create, list and revoke the tokens of a server
+/// Create, list and revoke access tokens
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
     action: Action,
-    /// Tokens file [default: auth.tokens_file of --config]
+    /// Tokens file [default: auth.tokens_file from --config]
     #[arg(long, global = true, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Configuration file of the server, which names the tokens file and the roles
+    /// Server configuration file, which sets the tokens file and defines the roles
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -61,15 +63,15 @@ enum Action {
     /// Add a token to the file, and print it once
     #[command(after_help = EXAMPLES)]
     Create(CreateArgs),
-    /// List the tokens of the file
+    /// List the tokens in the file
     List {
-        /// Format of the list
+        /// Output format
         #[arg(long, short, value_enum, default_value_t = Output::Table)]
         output: Output,
     },
-    /// Revoke tokens; their entries stay for the audit
+    /// Revoke tokens; their entries are kept for auditing
     Revoke {
-        /// IDs, or names that only one token has
+        /// Token IDs or unique token names
         #[arg(required = true, value_name = "ID")]
         tokens: Vec<String>,
     },
@@ -77,19 +79,19 @@ enum Action {
 
 #[derive(Args, Debug)]
 struct CreateArgs {
-    /// Who holds the token, for lists and audit records
+    /// Name of the token holder, shown in lists and audit records
     name: String,
-    /// push, read, agent, metrics, admin, or a role of auth.roles
+    /// push, read, agent, metrics, admin, or a role defined in auth.roles
     #[arg(long)]
     role: String,
-    /// Tenant of the token; '*' is all (repeatable) [default: that of requests without a tenant,
-    /// fake; for the role metrics all]
+    /// Tenant that the token can access, or '*' for all (repeatable) [default: the tenant of
+    /// requests that name none, fake; all tenants for the metrics role]
     #[arg(long, value_name = "TENANT", value_delimiter = ',')]
     tenant: Vec<String>,
-    /// A duration, a date, or never
+    /// Expiry: a duration, a date, or never
     #[arg(long, value_name = "WHEN", default_value = "365d")]
     expires: String,
-    /// Bind the token to the agent with this ID; it takes the ID over from any other token
+    /// Bind the token to this agent ID, taking the ID over from any other token
     #[arg(long, value_name = "ID", value_parser = crate::agent::parse_agent_id)]
     agent: Option<String>,
 }
@@ -113,7 +115,7 @@ pub(crate) fn run(args: TokenArgs) -> Result<(), Error> {
     let path = args.file.unwrap_or_else(|| config.auth.tokens_file.clone());
     if path.as_os_str().is_empty() {
         return Err(Error::Usage(
-            "no tokens file is named; give --file FILE, or a --config with auth.tokens_file".to_owned(),
+            "no tokens file specified; pass --file FILE, or a --config with auth.tokens_file".to_owned(),
         ));
     }
 
@@ -154,7 +156,7 @@ fn revoke(path: &Path, tokens: &[String], now: Timestamp) -> Result<(), Error> {
     })?;
 
     for title in titles {
-        print_status(&format!("{title} is revoked. Servers that read this file follow within 5 seconds."));
+        print_status(&format!("{title} is revoked. Servers that read this file apply the change within 5 seconds."));
     }
     Ok(())
 }
@@ -196,7 +198,7 @@ fn parse_expiry(text: &str, now: Timestamp) -> Result<Option<Timestamp>, Error> 
     match time {
         Ok(time) if time > now => Ok(Some(time)),
         _ => Err(Error::Usage(format!(
-            "--expires: {text:?} is no time in the future; write for example 90d, 2030-12-18 or never"
+            "--expires: {text:?} is not a time in the future; write for example 90d, 2030-12-18 or never"
         ))),
     }
 }

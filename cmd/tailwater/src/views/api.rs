@@ -59,6 +59,6 @@ fn request_error(error: ClientError) -> Error {
         return error.with_plain_text().into();
     }
 
-    let text = "the server keeps no views\n  it is Loki or of an earlier release, or the path in --addr is wrong";
+    let text = "the server keeps no views\n  it is Loki or an earlier release, or the path in --addr is wrong";
     Error::Failed(text.to_owned())
 }

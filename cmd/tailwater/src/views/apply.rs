@@ -21,23 +21,23 @@ Examples:
   tailwater views apply views.yaml                      an export that you have edited
   tailwater views apply views/*.yaml --force --prune    the server gets exactly these views
 
-A view that differs on the server is replaced if the file has its present `revision`, as a fresh
+A view that differs on the server is replaced if the file has its current `revision`, as a fresh
 export does. Otherwise nothing changes without --force.";
 
 /// Create and replace views from YAML files
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ApplyArgs {
-    /// Files as `tailwater views export` writes them
+    /// Files in the format of `tailwater views export`
     #[arg(value_name = "FILE", required = true)]
     paths: Vec<PathBuf>,
-    /// Show the difference, and change nothing
+    /// Show the diff without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Replace views whatever their revision, and take over the defaults of services
+    /// Replace views regardless of revision, and override the existing default views of services
     #[arg(long)]
     force: bool,
-    /// Also delete the views that none of the files has
+    /// Also delete views that are not in any of the files
     #[arg(long)]
     prune: bool,
     #[command(flatten)]

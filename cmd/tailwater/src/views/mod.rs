@@ -17,9 +17,9 @@ use crate::flags::{ServerArgs, TableFormat};
 
 const EXAMPLES: &str = "\
 Examples:
-  tailwater views                          the views that your team has saved in the web page
-  tailwater views export > views.yaml      all of them as a file
-  tailwater views apply views.yaml         the edited file back, or to another server
+  tailwater views                          list the shared views saved in the web UI
+  tailwater views export > views.yaml      export all views to a file
+  tailwater views apply views.yaml         apply a file to this or another server
   tailwater views delete 'Slow queries'
 
 To read lines in the terminal, use `tailwater view`.";
@@ -34,7 +34,7 @@ const COLUMNS: [(&str, Align); 7] = [
     ("FILTER", Left),
 ];
 
-/// List, export and apply the views that a team shares in the web page
+/// List, export and apply the web UI's shared views
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub(crate) struct ViewsArgs {
@@ -46,12 +46,12 @@ pub(crate) struct ViewsArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List the views of a tenant
+    /// List a tenant's shared views
     #[command(alias = "ls")]
     List(ListArgs),
     /// Print views as YAML
     Export {
-        /// Names of views [default: all]
+        /// View names [default: all]
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         #[command(flatten)]
@@ -61,7 +61,7 @@ enum Action {
     /// Delete a view
     #[command(alias = "rm")]
     Delete {
-        /// The name, as `tailwater views` shows it
+        /// View name, as shown by `tailwater views`
         name: String,
         #[command(flatten)]
         server: ServerArgs,
@@ -70,7 +70,7 @@ enum Action {
 
 #[derive(Args, Debug)]
 struct ListArgs {
-    /// Format of the list
+    /// Output format
     #[arg(long, short, value_enum, default_value_t, value_name = "FORMAT")]
     output: TableFormat,
     #[command(flatten)]
@@ -104,7 +104,7 @@ async fn list(args: &ListArgs) -> Result<(), Error> {
         return Ok(writeln!(out, "{}", escape::json_document(&document))?);
     }
     if listing.views.is_empty() {
-        print_status("There are no views. Save one in the web page, or run `tailwater views apply FILE`.");
+        print_status("There are no views. Save one in the web UI, or run `tailwater views apply FILE`.");
         return Ok(());
     }
 

@@ -288,7 +288,7 @@ async fn folder_of_killed_member_does_not_replace_its_replica() {
     eventually("the absence of i0", async || {
         let outcome = run(&args, &cluster.store().environment()).await;
         assert_eq!(outcome.code, 1, "{}", outcome.stderr);
-        outcome.stderr.contains("i0 has not flushed (it is away")
+        outcome.stderr.contains("i0 has not flushed (it is down")
     })
     .await;
 }

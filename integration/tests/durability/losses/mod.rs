@@ -342,9 +342,9 @@ async fn backup_without_acknowledged_lines_fails() {
     push(&server.client(), &["a"]).await;
 
     back_up(home, NOWHERE).await.is(1, "the server that runs on");
-    verify(home, "1h").await.is(1, "is not whole");
+    verify(home, "1h").await.is(1, "but is incomplete");
     back_up(home, &other.url()).await.is(1, "name the server of this store");
-    verify(home, "1h").await.is(1, "is not whole");
+    verify(home, "1h").await.is(1, "but is incomplete");
 
     let target = backup_of(home);
     run(&["storage", "backup", text(&target), "--data-dir", text(home.data()), "--no-flush"], &[]).await.is(0, "lacks");

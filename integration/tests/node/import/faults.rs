@@ -95,7 +95,7 @@ async fn lasting_fault_is_a_gap_and_the_next_run_fills_it() {
     let args = ["--since", "3d", "--retries", "0"];
 
     let outcome = user.import(&loki.url(), &destination.url(), &args).await;
-    outcome.assert(1, &["may be missing: the source answered 500", "failed to load chunk \\x1b"]);
+    outcome.assert(1, &["may be missing: the source returned 500", "failed to load chunk \\x1b"]);
     assert_eq!(outcome.rows(), ["1 1 equal", "2 1 gap"]);
 
     user.import(&loki.url(), &destination.url(), &args).await.assert(0, &["copied 1 line"]);
@@ -200,7 +200,7 @@ async fn lookback_that_cannot_be_read_fails_the_import() {
 
     let outcome = User::new().import(&source.url(), &servers[1].url(), &["--retries", "1"]).await;
 
-    outcome.assert(1, &["the source answered 429"]);
+    outcome.assert(1, &["the source returned 429"]);
     assert_eq!(source.take_seen().iter().filter(|request| request.path.ends_with("/limits")).count(), 2);
 }
 
@@ -212,7 +212,7 @@ async fn destination_must_be_a_tailwater() {
     })
     .await;
 
-    User::new().import(&server.url(), &loki.url(), &[]).await.assert(2, &["does not answer as a Tailwater"]);
+    User::new().import(&server.url(), &loki.url(), &[]).await.assert(2, &["does not respond like a Tailwater"]);
 }
 
 #[tokio::test]

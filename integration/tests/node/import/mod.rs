@@ -234,7 +234,7 @@ async fn tenants_keep_their_names_or_get_another() {
         assert_eq!(entries(&destination.tenant(tenant), ALL).await.len(), lines, "{tenant}");
     }
 
-    import(&["--org-id", "a"]).await.assert(1, &["the source answered 401", "--source-org-id or LOKI_SOURCE_ORG_ID"]);
+    import(&["--org-id", "a"]).await.assert(1, &["the source returned 401", "--source-org-id or LOKI_SOURCE_ORG_ID"]);
     import(&["--source-org-id", "a|b", "--org-id", "c"]).await.assert(2, &["renames one tenant"]);
 
     let single = Server::with_config("auth_enabled: false").await;
@@ -304,5 +304,5 @@ async fn mistakes_name_the_flag_of_the_right_server() {
         outcome.assert(code, &[message]);
         assert!(!outcome.err.contains("secret"));
     }
-    user.import(&url, &closed.url(), &[]).await.assert(1, &["the destination answered 401", "with --username and"]);
+    user.import(&url, &closed.url(), &[]).await.assert(1, &["the destination returned 401", "with --username and"]);
 }

@@ -87,7 +87,7 @@ async fn refused_lines_are_counted_and_passed() {
     run.read(&["a", "b"], 1);
     sleep(MOMENT).await;
     assert_eq!(run.position(), Some(1));
-    assert!(run.notices()[0].starts_with("up to 2 lines refused: 400"));
+    assert!(run.notices()[0].starts_with("up to 2 lines rejected: 400"));
 
     let delivery = run.end().await;
     assert_eq!(delivery.refused, 2);
@@ -114,7 +114,7 @@ async fn oversized_line_is_refused_after_a_second_try() {
     run.read(&["a"], 1);
     sleep(MOMENT).await;
 
-    assert!(run.notices()[0].starts_with("1 line refused: 413"));
+    assert!(run.notices()[0].starts_with("1 line rejected: 413"));
     assert_eq!(run.end().await.refused, 1);
 }
 

@@ -141,8 +141,8 @@ fn readable(path: &Path) -> Result<String, String> {
 /// Words an error of the settings without their values.
 fn describe_refusal(error: KafkaError) -> String {
     match error {
-        KafkaError::ClientConfig(_, reason, name, _) => format!("Kafka's client refuses {name}: {reason}"),
-        KafkaError::ClientCreation(reason) => format!("Kafka's client refuses the settings: {reason}"),
+        KafkaError::ClientConfig(_, reason, name, _) => format!("the Kafka client rejected {name}: {reason}"),
+        KafkaError::ClientCreation(reason) => format!("the Kafka client rejected the settings: {reason}"),
         other => other.to_string(),
     }
 }

@@ -101,7 +101,9 @@ impl Connection {
         }
 
         Box::pin(options.connect(&self.hosts)).await.map_err(|error| match error.kind() {
-            ConnectErrorKind::AuthorizationViolation => format!("the server refuses the credentials; see {AUTH_FLAGS}"),
+            ConnectErrorKind::AuthorizationViolation => {
+                format!("the server rejected the credentials; see {AUTH_FLAGS}")
+            }
             _ => format!("cannot connect: {error}"),
         })
     }

@@ -180,7 +180,7 @@ impl Target {
         } else if config.ack_policy != AckPolicy::Explicit {
             Some("does not wait for the acknowledgement of each message")
         } else if config.max_deliver > 0 {
-            Some("gives up a message after some deliveries")
+            Some("drops a message after a limited number of deliveries")
         } else if config.headers_only {
             Some("delivers only headers")
         } else {

@@ -235,7 +235,7 @@ fn delete(folder: &Path, warn: &mut impl FnMut(Error)) -> Result<(), Error> {
     }
 
     if fs::remove_dir(folder).is_err() {
-        let text = format!("{}: the capture is deleted; the other files in its folder stay", folder.display());
+        let text = format!("{}: the capture is deleted; the other files in its directory stay", folder.display());
         warn(Error::failed(text));
     }
     Ok(())

@@ -104,7 +104,7 @@ impl Capture {
     pub fn sign(&self) -> Result<Signed, Error> {
         if (self.is_live && self.metadata.writer.is_some()) || !Path::new(&self.shown).is_dir() {
             return Err(Error::failed(format!(
-                "{} is a snapshot or is being written; sign a finished folder",
+                "{} is a snapshot or is being written; sign a finished directory",
                 self.shown
             )));
         }

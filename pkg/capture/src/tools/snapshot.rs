@@ -162,13 +162,16 @@ pub(crate) fn unpack(archive: &Path, folder: &Path) -> Result<(), Error> {
     let too_large = |what: String| {
         Error::new(
             ErrorKind::TooLarge,
-            format!("{shown} {what}; if you trust it, unpack it with tar and name the folder"),
+            format!("{shown} {what}; if you trust it, unpack it with tar and pass the directory"),
         )
     };
     let damaged = |error: io::Error| match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::at(folder)(error),
         io::ErrorKind::OutOfMemory => invalid(format!("a header is larger than {} MiB", MAX_HEADER_BYTES >> 20)),
-        _ => invalid(format!("{}; name a capture's folder, or a tar archive in zstd", excerpt(&error.to_string(), 60))),
+        _ => invalid(format!(
+            "{}; specify a capture directory or a zstd-compressed tar archive",
+            excerpt(&error.to_string(), 60)
+        )),
     };
 
     let file = open_regular(archive).map_err(Error::at(archive))?;
@@ -217,7 +220,10 @@ pub(crate) fn unpack(archive: &Path, folder: &Path) -> Result<(), Error> {
         let place: Vec<_> =
             path.parent().into_iter().flatten().filter(|part| *part != ".").map(ToOwned::to_owned).collect();
         if !kind.is_file() || !is_inside || !is_flat(&name) || *common.get_or_insert_with(|| place.clone()) != place {
-            return Err(invalid(format!("\"{}\" is not a file of one folder", excerpt(&path.to_string_lossy(), 200))));
+            return Err(invalid(format!(
+                "\"{}\" is not a file in a single directory",
+                excerpt(&path.to_string_lossy(), 200)
+            )));
         }
         if free_bytes(folder).is_some_and(|free| free < entry.size()) {
             let place = parent(folder).display();

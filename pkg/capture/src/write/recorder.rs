@@ -118,7 +118,7 @@ fn lock_folder(folder: &Path) -> io::Result<File> {
         }
     }
 
-    Err(io::Error::other("another process is writing this capture; name another folder"))
+    Err(io::Error::other("another process is writing this capture; choose another directory"))
 }
 
 impl Recorder {
@@ -180,7 +180,7 @@ impl Recorder {
         let is_unfinished_logtap = earlier.metadata.writer.is_none() && earlier.metadata.stopped.is_none();
         if is_unfinished_logtap && crate::read::writer::is_open_for_writing(folder) {
             return Err(Error::failed(format!(
-                "{}: another process is writing this capture; name another folder",
+                "{}: another process is writing this capture; choose another directory",
                 folder.display()
             )));
         }
@@ -332,9 +332,9 @@ impl Recorder {
             self.metadata.add_gap(Gap {
                 time: Time::now(),
                 lines,
-                reason: "the folder was removed while it was written".to_owned(),
+                reason: "the directory was removed while it was written".to_owned(),
             });
-            self.notice("the folder was removed; it is created again".to_owned());
+            self.notice("the directory was removed; it is created again".to_owned());
             self.create_files()?;
         }
 

@@ -25,7 +25,7 @@ use crate::tools::snapshot::Packer;
 pub fn check_free(target: &Path) -> Result<(), Error> {
     if target.exists() && list_files(target)?.keys().any(|name| is_part(name)) {
         return Err(Error::failed(format!(
-            "{} holds a capture already; name another folder, or remove it",
+            "{} holds a capture already; choose another directory, or remove it",
             target.display()
         )));
     }
@@ -87,7 +87,7 @@ impl Staging {
         check_free(&self.target)?;
         let mut paths = names.iter().map(|name| self.target.join(name));
         if let Some(taken) = paths.find(|path| path.symlink_metadata().is_ok()) {
-            return Err(Error::failed(format!("{} exists already; name another folder", taken.display())));
+            return Err(Error::failed(format!("{} exists already; choose another directory", taken.display())));
         }
 
         // The metadata comes last, so that it marks a complete capture.

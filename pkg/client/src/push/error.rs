@@ -18,13 +18,13 @@ const REFUSED_LINES_HEADER: &str = "x-tailwater-refused-lines";
 const MAX_REASON_CHARS: usize = 400;
 const GROUP_MARK: &str = " errors like: ";
 
-const BACKFILL_DENIED: &str = "old lines need backfill, which needs a token with the right `admin` or \
-    `backfill`; without it, the server's limits_config.reject_old_samples_max_age and ingester.max_chunk_age \
-    say which lines it takes";
-const BACKFILL_UNKNOWN: &str = "old lines need backfill, which this server does not know; its \
-    limits_config.reject_old_samples_max_age and the newer lines of the stream say which lines it takes";
-const BACKFILL_NEEDS_UPGRADE: &str = "old lines need backfill, which the ingesters of this cluster do not know; \
-    upgrade them, and send these lines again";
+const BACKFILL_DENIED: &str = "old lines need backfill, which requires a token with the `admin` or `backfill` \
+     permission; without it, the server's limits_config.reject_old_samples_max_age and ingester.max_chunk_age \
+     determine which lines are accepted";
+const BACKFILL_UNKNOWN: &str = "old lines need backfill, which this server does not support; its \
+     limits_config.reject_old_samples_max_age and the newer lines of the stream determine which lines are accepted";
+const BACKFILL_NEEDS_UPGRADE: &str = "old lines need backfill, which the ingesters of this cluster do not support; \
+     upgrade them, and send these lines again";
 const BEYOND_RETENTION: &str = "`tailwater open FILE` shows files of any age without this server";
 
 /// The reason why a push is not stored, or only in part.
@@ -205,7 +205,7 @@ impl From<ClientError> for PushError {
 impl fmt::Display for PushError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.status {
-            Some(status) => write!(f, "the server answered {status}: {}{}", self.text, hint(status, &self.text)),
+            Some(status) => write!(f, "the server returned {status}: {}{}", self.text, hint(status, &self.text)),
             None => f.write_str(&self.text),
         }
     }

@@ -101,7 +101,7 @@ impl PushSender {
                     has_failed = true;
                     let limit = self.max_retries;
                     on_retry(RetryNotice::Failed(format!(
-                        "{error}\n  retrying up to {limit} times (--retries); Ctrl-C gives up"
+                        "{error}\n  retrying up to {limit} times (--retries); Ctrl-C aborts"
                     )));
                 }
             }
@@ -166,7 +166,7 @@ mod tests {
         let sent = send(vec![(400, "entry too old\n")]).await;
 
         let PushOutcome::Refused(error) = &sent.outcome else { panic!("{:?}", sent.outcome) };
-        assert_eq!(error.to_string(), "the server answered 400 Bad Request: entry too old");
+        assert_eq!(error.to_string(), "the server returned 400 Bad Request: entry too old");
         assert_eq!(sent.retries, 0);
         assert_eq!(sent.stored_lines, 0);
     }

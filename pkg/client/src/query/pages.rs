@@ -112,7 +112,7 @@ impl<'a> Pages<'a> {
 
         match result {
             QueryResult::Streams(entries) => Ok(BatchResponse { entries, has_skipped }),
-            _ => Err(Error::Failed("the server answered a log query with metrics instead of lines".to_owned())),
+            _ => Err(Error::Failed("the server returned metrics instead of lines for a log query".to_owned())),
         }
     }
 }

@@ -145,7 +145,7 @@ async fn plain_requests_pass_a_proxy_through_a_tunnel() {
     let (head, result) = tokio::join!(refusal, client.post_to("/push", HeaderMap::new(), Bytes::new()));
     assert!(head.starts_with(&format!("CONNECT {} HTTP/1.1\r\n", server.address())), "{head}");
     let error = result.unwrap_err();
-    assert!(error.is_temporary() && error.to_string().contains("it answers 403 Forbidden"), "{error}");
+    assert!(error.is_temporary() && error.to_string().contains("it returned 403 Forbidden"), "{error}");
 
     let tunnel = async {
         let (mut stream, _) = proxy.accept().await.unwrap();

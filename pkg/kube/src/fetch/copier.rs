@@ -94,7 +94,7 @@ impl Copier {
         let problem =
             match tokio::time::timeout(REQUEST_TIMEOUT, self.client.post(path, "application/json", body)).await {
                 Ok(Ok(response)) if response.status.is_success() => return Ok(response),
-                Ok(Ok(response)) => format!("the receiver answers {}: {:.200}", response.status, response.text()),
+                Ok(Ok(response)) => format!("the receiver returned {}: {:.200}", response.status, response.text()),
                 Ok(Err(_)) => match tunnel_error() {
                     Some(error) => return Err(error),
                     None => "the tunnel has broken".to_owned(),
@@ -108,7 +108,7 @@ impl Copier {
     pub(super) async fn store(&mut self, piece: HttpResponse, local: &Arc<LocalReceiver>) -> Result<bool, Error> {
         let header = |name: &str| piece.headers.get(name).map_or(&b""[..], HeaderValue::as_bytes);
         let cursor: Cursor = serde_json::from_slice(header(CURSOR_HEADER))
-            .map_err(|_| Error::failed("the receiver's answer has no cursor"))?;
+            .map_err(|_| Error::failed("the receiver's response has no cursor"))?;
 
         let has_lines = !piece.body.is_empty();
         if has_lines {

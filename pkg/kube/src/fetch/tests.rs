@@ -121,7 +121,7 @@ async fn refusal_of_the_receiver_is_a_network_error() {
     let error = local.copy_all(&mut local.copier(address, "pod").unwrap()).await.unwrap_err();
 
     assert_eq!(error.kind, ErrorKind::Network);
-    assert!(error.to_string().starts_with("the receiver answers 503"), "{error}");
+    assert!(error.to_string().starts_with("the receiver returned 503"), "{error}");
 }
 
 #[tokio::test]

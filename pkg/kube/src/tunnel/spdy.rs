@@ -86,7 +86,7 @@ pub(super) async fn copy(connection: Connection, port: u16, socket: &mut TcpStre
         loop {
             match read_frame(&mut input).await?.id {
                 SYN_REPLY => break,
-                RST_STREAM | GOAWAY => return Err(io::Error::other("the node refuses the stream")),
+                RST_STREAM | GOAWAY => return Err(io::Error::other("the node rejected the stream")),
                 _ => {}
             }
         }

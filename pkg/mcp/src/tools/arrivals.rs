@@ -73,7 +73,7 @@ pub(super) async fn since(call: &Call<'_>) -> Result<Answer, Error> {
 pub(super) async fn wait(arguments: &Arguments, budget: usize, logs: &dyn Logs) -> Result<Answer, Error> {
     let within = arguments.duration("within")?.unwrap_or(DEFAULT_WITHIN);
     if within > MAX_WITHIN {
-        return Err(Error::Usage("within is at most 5m; to wait longer, call again with the answer's mark".to_owned()));
+        return Err(Error::Usage("within is at most 5m; to wait longer, call again with the returned mark".to_owned()));
     }
     let count = arguments.number("count", 1..=MAX_LINES)?.unwrap_or(1);
     let started = Instant::now();

@@ -190,7 +190,7 @@ impl Client {
                 url.error("write a URL such as http://loki:3100/loki/api/v1/push");
             }
             Some(text) if text.split('/').skip(3).all(str::is_empty) => {
-                url.warn("has no path, so Loki would refuse all lines; append /loki/api/v1/push");
+                url.warn("has no path, so Loki would reject all lines; append /loki/api/v1/push");
             }
             _ => {}
         }

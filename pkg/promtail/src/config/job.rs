@@ -241,7 +241,7 @@ fn parse_journal(item: &Item<'_>) -> Source {
 
     let path = std::env::var_os("PATH").unwrap_or_default();
     if !std::env::split_paths(&path).any(|folder| folder.join("journalctl").exists()) {
-        item.warn("needs the program journalctl, which is not on the PATH");
+        item.warn("needs journalctl, which is not on the PATH");
     }
 
     Source::Journal(journal, item.get("path").string().map(PathBuf::from))

@@ -118,7 +118,7 @@ impl Receiver {
         match result {
             Ok(()) => (204, String::new()),
             Err(Refusal { status, text }) => {
-                self.sink.notify(NoticeKind::Warning, self.job.name(), format!("a push is refused: {text:.300}"));
+                self.sink.notify(NoticeKind::Warning, self.job.name(), format!("a push was rejected: {text:.300}"));
                 (status, text + "\n")
             }
         }

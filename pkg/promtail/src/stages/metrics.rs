@@ -115,7 +115,7 @@ impl Metric {
 
         let name = format!("{}{key}", item.get("prefix").string().unwrap_or("promtail_custom_".to_owned()));
         if !is_label_name(&name.replace(':', "_")) {
-            return item.fail(format!("{name:?} is no name of a metric"));
+            return item.fail(format!("{name:?} is not a valid metric name"));
         }
 
         let mut buckets: Vec<f64> = config.get("buckets").list().iter().filter_map(Item::number).collect();

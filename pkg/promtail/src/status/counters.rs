@@ -137,7 +137,7 @@ impl State {
             page.sample(&[("host", host)], value(counts.sent) as f64);
         }
 
-        page.family(&format!("promtail_dropped_{unit}_total"), "counter", &format!("The {unit} that were given up."));
+        page.family(&format!("promtail_dropped_{unit}_total"), "counter", &format!("The {unit} that were dropped."));
         for (client, counts) in &self.tenants {
             let of_limit = |amount| if clients.contains(client) { amount } else { Amount::default() };
             for (reason, amount) in [

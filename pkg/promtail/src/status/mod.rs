@@ -115,7 +115,7 @@ impl Status {
 
     fn metrics(&self, running: &Running) -> String {
         let mut page = Page::default();
-        page.family("promtail_build_info", "gauge", "The version of the program.");
+        page.family("promtail_build_info", "gauge", "The version of the binary.");
         page.sample(&[("program", "tailwater"), ("version", env!("CARGO_PKG_VERSION"))], 1.0);
 
         let reloads = *self.reloads.lock();
@@ -138,7 +138,7 @@ impl Status {
         }
 
         self.counters.write(&mut page, &running.clients, &limits);
-        page.family("tailwater_agent_disk_buffer_bytes", "gauge", "Batches that wait on disk.");
+        page.family("tailwater_agent_disk_buffer_bytes", "gauge", "Batches buffered on disk.");
         page.sample(&[], running.fanout.delivery().disk_bytes as f64);
 
         running.metrics.write(&mut page);
@@ -198,7 +198,7 @@ impl Running {
         };
         write("read_lines_total", "Entries read.", |counts| counts.lines);
         write("dropped_lines_total", "Lines known to be lost.", |counts| counts.dropped);
-        write("gaps_total", "Places at which lines may be missing.", |counts| counts.gaps);
+        write("gaps_total", "Gaps in which lines may be missing.", |counts| counts.gaps);
         write("source_errors_total", "Failed attempts to read.", |counts| counts.errors);
     }
 

@@ -64,14 +64,14 @@ impl Display for Metrics {
         let mut page = Page::default();
         for (name, help, value) in [
             ("logs_received_total", "Lines stored.", self.stats.lines_written),
-            ("logs_dropped_total", "Lines refused with 429 or 503, which senders retry.", self.dropped),
-            ("backpressure_events_total", "Pushes refused with 429.", self.backpressure_events),
+            ("logs_dropped_total", "Lines rejected with 429 or 503, which senders retry.", self.dropped),
+            ("backpressure_events_total", "Pushes rejected with 429.", self.backpressure_events),
             ("bytes_written_total", "Uncompressed bytes stored.", self.stats.bytes_written),
             ("disk_usage_bytes", "Size of the capture.", self.stats.disk_usage),
             ("active_connections", "Pushes in progress.", self.active_pushes),
-            ("writer_queue_length", "Lines that wait for the disk.", self.queue_length as u64),
+            ("writer_queue_length", "Lines waiting to be written to disk.", self.queue_length as u64),
             ("rotation_errors_total", "Files that were not compressed or indexed.", self.rotation_errors),
-            ("webhook_errors_total", "Events that a webhook did not get.", self.unsent_webhooks),
+            ("webhook_errors_total", "Events not delivered to a webhook.", self.unsent_webhooks),
         ] {
             page.counter_or_gauge(&format!("logtap_{name}"), help).sample(&[], value as f64);
         }
@@ -84,7 +84,7 @@ impl Display for Metrics {
             page.sample(&[("pattern", name)], *hits as f64);
         }
 
-        page.family("logtap_push_duration_seconds", "histogram", "Time to answer a push.");
+        page.family("logtap_push_duration_seconds", "histogram", "Push request duration.");
         page.histogram(&[], &BUCKETS, &self.push_seconds);
 
         f.write_str(&page.into_text())

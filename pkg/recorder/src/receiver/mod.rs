@@ -333,7 +333,7 @@ impl Receiver {
         let is_first = self.metrics.lock().add_refusal(status, lines);
         if is_first {
             let sender = origin.address.to_canonical();
-            let text = format!("a push from {sender} was refused with {status}; audit.jsonl lists further ones");
+            let text = format!("a push from {sender} was rejected with {status}; audit.jsonl lists further ones");
             self.reporter.warn(text);
         }
 
@@ -371,7 +371,7 @@ impl Receiver {
                 self.webhooks.send("error", None, Some(&text));
             }
             Event::Failing(text) => {
-                self.reporter.warn(format_args!("pushes are refused until the capture can be written: {text}"));
+                self.reporter.warn(format_args!("pushes are rejected until the capture can be written: {text}"));
                 self.webhooks.send("error", None, Some(&text));
             }
             Event::DiskWarning => {

@@ -83,7 +83,7 @@ fn report(receiver: &Receiver, path: &str, method: &Method) -> Response<String> 
         }
         _ => {
             let text =
-                "404 page not found\na receiver only takes pushes; `tailwater capture open DIR` answers queries\n";
+                "404 page not found\na receiver only accepts pushes; `tailwater capture open DIR` serves queries\n";
             return response(StatusCode::NOT_FOUND, TEXT, text.to_owned());
         }
     };

@@ -209,9 +209,9 @@ async fn post(url: &RequestUrl, request: Request) -> Result<(), String> {
 
     match timeout(TIMEOUT, http.post_to(&url.target, request.headers, request.body)).await {
         Ok(Ok(response)) if response.status.is_success() => Ok(()),
-        Ok(Ok(response)) => Err(format!("it answered {}", response.status)),
+        Ok(Ok(response)) => Err(format!("it returned {}", response.status)),
         Ok(Err(ClientError::Connect { reason, .. })) => Err(reason.to_string()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err("no answer within 5 s".to_owned()),
+        Err(_) => Err("no response within 5 s".to_owned()),
     }
 }

@@ -173,8 +173,9 @@ impl Recording {
             let mut feed = Feed::open(&self.endpoint, trigger.query, now).await?;
             self.reporter.status(format_args!("waiting for a line of {}", trigger.query));
 
-            let no_line =
-                || failed("no new line matched --when, so nothing is recorded; --since and --from save the past");
+            let no_line = || {
+                failed("no new line matched --when, so nothing is recorded; use --since or --from to save stored logs")
+            };
             let mut timeout = std::pin::pin!(tokio::time::sleep(trigger.timeout));
             let entry = loop {
                 tokio::select! {
@@ -230,7 +231,7 @@ impl Recording {
 
             let has_more = entries.last().is_some_and(|last| last.timestamp.saturating_add(NANOSECOND) < end);
             if source == Source::Past && has_more && self.stop.is_cancelled() {
-                return Err(failed("stopped before all lines of the past were saved"));
+                return Err(failed("stopped before all stored logs were saved"));
             }
         }
 

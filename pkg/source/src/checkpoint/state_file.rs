@@ -154,7 +154,7 @@ fn read(file: File) -> io::Result<Content> {
     }
 
     let Ok(header) = serde_json::from_slice::<Header>(&header) else {
-        return Ok(Content { damage: Some("is damaged or not a state file".to_owned()), ..content });
+        return Ok(Content { damage: Some("is corrupt or not a state file".to_owned()), ..content });
     };
     if header.tailwater_state != VERSION {
         return Ok(Content { damage: Some(format!("has the unknown version {}", header.tailwater_state)), ..content });
@@ -168,7 +168,7 @@ fn read(file: File) -> io::Result<Content> {
             Ok((key, None)) => content.positions.remove(key.as_str()),
             // The other records of a snapshot do not depend on this one.
             Err(_) if records < header.records => {
-                content.damage = Some("is damaged".to_owned());
+                content.damage = Some("is corrupt".to_owned());
                 continue;
             }
             // A crash may tear appended records. The positions before them are older, and so safe.
@@ -178,7 +178,7 @@ fn read(file: File) -> io::Result<Content> {
     }
 
     if records < header.records {
-        content.damage = Some("is damaged".to_owned());
+        content.damage = Some("is corrupt".to_owned());
     }
     Ok(content)
 }

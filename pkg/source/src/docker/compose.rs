@@ -97,7 +97,8 @@ impl Project {
             (None, None) => {
                 let names = COMPOSE_FILES.join(", ");
                 return Err(Error::Usage(format!(
-                    "no compose file in this folder or above ({names}); name one with -f FILE, or a project with --project NAME"
+                    "no compose file in this directory or its parents ({names}); specify one with -f FILE, or a \
+                     project with --project NAME"
                 )));
             }
         };

@@ -273,7 +273,7 @@ impl Engine {
     async fn get(&self, path: &str) -> Result<Response<Body>, SourceError> {
         let url = self.address.shown_url();
         let failed = |error: &dyn std::error::Error| {
-            SourceError::temporary(format!("the Docker engine at {url} does not answer: {}", root_cause(error)))
+            SourceError::temporary(format!("the Docker engine at {url} did not respond: {}", root_cause(error)))
         };
         let exchange = async {
             let socket = TokioIo::new(self.address.connect().await?);
@@ -293,7 +293,7 @@ impl Engine {
             return Ok(response);
         }
 
-        let mut text = format!("the Docker engine answers {status}: {}", response.into_body().message().await);
+        let mut text = format!("the Docker engine returned {status}: {}", response.into_body().message().await);
         if text.contains("client version") && variable("DOCKER_API_VERSION").is_some() {
             text.push_str("; unset DOCKER_API_VERSION");
         }

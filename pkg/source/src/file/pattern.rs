@@ -172,7 +172,7 @@ impl Pattern {
                 listing.ancestors.push((metadata.dev(), metadata.ino()));
                 if is_new { self.visit_folder(&path, is_selected, depth + 1, listing) } else { Ok(()) }
             }
-            Ok(_) if depth == 0 => Err(io::Error::other("it is not a file or folder")),
+            Ok(_) if depth == 0 => Err(io::Error::other("it is not a file or directory")),
             other => other.map(drop),
         };
         match result {

@@ -53,7 +53,7 @@ pub(super) fn report_first_listing(pattern: &Pattern, context: &Context, files: 
     let notify = |kind, text: &str| context.sink.notify(kind, &context.name, text);
 
     if pattern.is_only_a_folder() {
-        notify(NoticeKind::Warning, "is a folder, which selects no file; add /*.log to __path__");
+        notify(NoticeKind::Warning, "is a directory, which selects no file; add /*.log to __path__");
     } else if files > MANY_FILES {
         notify(NoticeKind::Info, &format_count(files as u64, "file"));
     } else if files == 0 && !pattern.path.exists() {
@@ -143,7 +143,7 @@ impl Files {
             let is_unmounted =
                 sources.any(|(pattern, _)| pattern.has_empty_folder(file.origin(), file.position.inode.device));
             if file.status != Status::Replaced && is_unmounted && file.absence.is_none() {
-                let text = "its folder is empty; the positions of its files are kept until they return";
+                let text = "its directory is empty; the positions of its files are kept until they return";
                 self.sink.notify(NoticeKind::Warning, &file.context.name, text);
             }
 
@@ -156,8 +156,8 @@ impl Files {
                 file.forget();
             } else if file.status == Status::Replaced || !file.await_return(is_unmounted) {
                 if is_search_cut && file.may_have_unread_lines() {
-                    let text = "its rotation may lie beyond the bounds of the search, because the folders around it \
-                                have too many entries; rotate it within its own folder";
+                    let text = "its rotated file may not be found, because the nearby directories have too many \
+                         entries to search; rotate it within its own directory";
                     self.sink.notify(NoticeKind::Warning, &file.name, text);
                 }
                 file.note_compressed_copy(&mut folders);

@@ -54,9 +54,9 @@ impl Filter {
                 Ok(format!("--{key}={value}"))
             }
             ("container", name) => Ok(format!("CONTAINER_NAME={name}")),
-            (key, _) => {
-                Err(format!("{key:?} is no filter; write a unit, or identifier=, container=, priority= or user-unit="))
-            }
+            (key, _) => Err(format!(
+                "{key:?} is not a filter; write a unit, or identifier=, container=, priority= or user-unit="
+            )),
         };
 
         let parts = text.split(',').filter(|part| !part.is_empty());
@@ -219,7 +219,7 @@ async fn check_units(context: &Context, filter: &Filter) {
         }
 
         let text = match unit {
-            KERNEL => "the kernel is no unit; name it as a source of its own, journal:kernel".to_owned(),
+            KERNEL => "the kernel is not a unit; name it as a source of its own, journal:kernel".to_owned(),
             _ => format!(
                 "the unit {unit} has no entries yet. A program is journal:identifier={unit}, a container \
                  journal:container={unit}, and the instances of a template are 'journal:{unit}@*'"
@@ -340,7 +340,7 @@ impl Journal {
             while let Ok(Some(line)) = reader.next_line() {
                 match serde_json::from_slice(&line.text) {
                     Ok(record) => self.push(record, &line.text),
-                    Err(_) => sink.report_dropped(&self.context.name, 1, "an entry is damaged or larger than 64 MiB"),
+                    Err(_) => sink.report_dropped(&self.context.name, 1, "an entry is corrupt or larger than 64 MiB"),
                 }
             }
 

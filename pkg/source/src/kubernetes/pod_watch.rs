@@ -77,7 +77,7 @@ impl PodWatch {
                 }
                 Some(version) => match self.watch(api, version).await {
                     Err(SourceError { status: Some(403 | 405), text, .. }) => {
-                        let text = format!("listing the pods every 5 s, without the right to watch them: {text}");
+                        let text = format!("listing the pods every 5 s, without permission to watch them: {text}");
                         context.sink.notify(NoticeKind::Warning, &context.name, text);
                         self.may_watch = false;
                         continue;

@@ -29,25 +29,25 @@ const DEFAULT_MAX_DISK: u64 = 50 << 30;
 const EXAMPLES: &str = "\
 Senders push to /loki/api/v1/push, /otlp/v1/logs or /logtap/raw. Defaults for --listen, --dir,
 --max-disk, --redact and the webhooks come from ~/.logtap/config.yaml, ./.logtap.yaml and the
-variables LOGTAP_RECV_*. Ctrl-C finishes the capture.";
+LOGTAP_RECV_* variables. Ctrl-C finishes the capture.";
 
-/// Take pushes as Loki does, and write them into a capture
+/// Accept Loki pushes and write them to a capture
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct RecvArgs {
     /// Address to listen on; :3100 for all interfaces [default: 127.0.0.1:3100]
     #[arg(long, value_name = "ADDR")]
     listen: Option<String>,
-    /// The capture; an existing one is continued [default: ./capture]
+    /// Capture directory; an existing capture is appended to [default: ./capture]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Uncompressed size at which a file is rotated
     #[arg(long, value_name = "SIZE", default_value = "256MB", value_parser = parse_size)]
     max_file: u64,
-    /// Size of the folder at which the oldest files are deleted; 0 for no cap [default: 50GB]
+    /// Capture size at which the oldest files are deleted; 0 for no limit [default: 50GB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_disk: Option<u64>,
-    /// --compress=false keeps finished files plain
+    /// Compress rotated files; disable with --compress=false
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "true", default_missing_value = "true", value_parser = parse_bool)]
     compress: bool,
@@ -55,53 +55,53 @@ pub(super) struct RecvArgs {
     /// as email,jwt
     #[arg(long, value_name = "NAMES", num_args = 0..=1, default_missing_value = "true")]
     redact: Option<String>,
-    /// YAML list of further patterns, each with name, pattern and replacement
+    /// YAML list of additional redaction patterns, each with name, pattern and replacement
     #[arg(long, value_name = "FILE")]
     redact_patterns: Option<PathBuf>,
-    /// Lines that may wait for the disk; further pushes wait, and then get 429
+    /// Maximum lines queued for writing; further pushes block, and then get 429
     #[arg(long, value_name = "N", default_value_t = 65_536, value_parser = clap::value_parser!(u32).range(..=1 << 20))]
     buffer: u32,
-    /// Show no viewer in the terminal
+    /// Do not show the terminal viewer
     #[arg(long)]
     headless: bool,
     /// Certificate chain for HTTPS (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
-    /// Its key (PEM)
+    /// Private key for --tls-cert (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// URL that gets events as JSON (repeatable)
+    /// URL to send events to as JSON (repeatable)
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     webhook: Vec<String>,
-    #[arg(long, value_name = "EVENTS", help = format!("The events to send, with commas [default: {}]", WEBHOOK_EVENTS.join(",")))]
+    #[arg(long, value_name = "EVENTS", help = format!("Comma-separated events [default: {}]", WEBHOOK_EVENTS.join(",")))]
     webhook_events: Option<String>,
-    /// bearer:TOKEN or hmac-sha256:SECRET. Other users see flags, so prefer
+    /// bearer:TOKEN or hmac-sha256:SECRET. Flags are visible to other users, so prefer
     /// LOGTAP_RECV_WEBHOOK_AUTH
     #[arg(long, value_name = "AUTH")]
     webhook_auth: Option<String>,
-    /// YAML file of rules that send the event alert
+    /// YAML file with rules that trigger the `alert` event
     #[arg(long, value_name = "FILE")]
     alert_rules: Option<PathBuf>,
-    /// Receive in a pod of a Kubernetes cluster, and copy the lines into --dir while it runs. A
-    /// receiver that runs there already is adopted
+    /// Run the receiver in a Kubernetes pod, and continuously copy its lines into --dir. An
+    /// existing receiver is reused
     #[arg(long, conflicts_with_all = ["listen", "tls_cert"], help_heading = "Kubernetes")]
     in_cluster: bool,
-    /// The image of the pod [default: LOGTAP_TAP_IMAGE]
+    /// Receiver image [default: LOGTAP_TAP_IMAGE]
     #[arg(long, value_name = "IMAGE", help_heading = "Kubernetes")]
     image: Option<String>,
-    /// Its namespace, which is made if it is missing [default: logtap]
+    /// Receiver namespace, created if missing [default: logtap]
     #[arg(short, long, value_name = "NAME", help_heading = "Kubernetes")]
     namespace: Option<String>,
-    /// The time after which the cluster ends the pod
+    /// Time after which Kubernetes terminates the pod
     #[arg(long, value_name = "DURATION", default_value = "4h", value_parser = parse_duration, help_heading = "Kubernetes")]
     ttl: Duration,
-    /// Context of the kubeconfig
+    /// Kubeconfig context
     #[arg(long, value_name = "NAME", requires = "in_cluster", help_heading = "Kubernetes")]
     context: Option<String>,
-    /// File with clusters and credentials [default: as for kubectl]
+    /// Kubeconfig file [default: same as kubectl]
     #[arg(long, value_name = "FILE", requires = "in_cluster", help_heading = "Kubernetes")]
     kubeconfig: Option<PathBuf>,
-    /// Hand the capture over to requests with this secret; for the pod of --in-cluster and deploy
+    /// Secret that authorizes fetching the capture; used by the pods of --in-cluster and deploy
     #[arg(long, value_name = "SECRET", hide = true)]
     fetch_token: Option<String>,
     #[command(flatten, next_help_heading = "Kubernetes")]

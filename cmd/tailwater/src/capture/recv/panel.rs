@@ -34,7 +34,7 @@ struct Talker<'a> {
 fn rows(now: &Metrics, before: &Metrics, seconds: f64, patterns: usize) -> Vec<String> {
     let rate = |now: u64, before: u64| (now.saturating_sub(before) as f64 / seconds).ceil() as u64;
     let cap = if now.stats.disk_cap == 0 { String::new() } else { format!(" / {}", size(now.stats.disk_cap)) };
-    let dropped_note = if now.dropped > 0 { " (refused; senders retry)" } else { "" };
+    let dropped_note = if now.dropped > 0 { " (rejected; senders retry)" } else { "" };
     let redaction = match patterns {
         0 => "OFF; lines may hold secrets".to_owned(),
         _ => format!("on ({})", count(patterns as u64, "pattern")),
@@ -92,7 +92,7 @@ pub(super) async fn show(
         }
 
         let heading = match &last.metrics.failure {
-            Some(cause) => format!("Pushes are refused: {cause}"),
+            Some(cause) => format!("Pushes are rejected: {cause}"),
             None => title.clone(),
         };
         [heading].into_iter().chain(last.rows.clone()).chain([String::new()]).collect()

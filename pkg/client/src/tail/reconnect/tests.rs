@@ -261,7 +261,7 @@ async fn refused_tail_is_not_retried() {
     let (_, _, _, outcome) = tail(&loki, 1, true).await;
     assert_eq!(
         outcome.unwrap_err().to_string(),
-        "the server answered 400 Bad Request: parse error at line 1, col 2: oh"
+        "the server returned 400 Bad Request: parse error at line 1, col 2: oh"
     );
     assert_eq!(loki.requests().len(), 1);
 

@@ -227,7 +227,7 @@ impl PodLogs {
             self.problems.report(&context.sink, path, &error);
         }
         for link in found.broken_links {
-            let error = io::Error::other("the target of this link is missing; mount its folder at the same path");
+            let error = io::Error::other("the target of this link is missing; mount its directory at the same path");
             self.problems.report(&context.sink, link, &error);
         }
         listing

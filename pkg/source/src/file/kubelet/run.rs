@@ -241,7 +241,7 @@ impl Run {
         let first = files.iter().rposition(|file| file.place != Place::Current && is_earlier(file));
         let first = first.map_or(0, |earlier| earlier + 1);
         if files.len() - first > 1 {
-            self.report_gap("the kubelet has rotated and deleted its files between two looks");
+            self.report_gap("the kubelet has rotated and deleted its files between two polls");
         }
         first
     }
@@ -475,7 +475,7 @@ impl Run {
             None => self.waiting.pop_front().is_some_and(|log| size(&log.file) > 0),
         };
         if has_unread {
-            self.report_gap("a deleted file was given up unread, because such files take over 1 GiB of the disk");
+            self.report_gap("a deleted file was abandoned unread, because such files take over 1 GiB of the disk");
         }
 
         self.tracked.abandon(shared);

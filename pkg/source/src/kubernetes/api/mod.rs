@@ -268,7 +268,7 @@ impl Api {
         let failure = match head.status.as_u16() {
             401 => {
                 *self.client.lock() = None;
-                SourceError::permanent(format!("the cluster refuses the credentials ({message}); log in again"))
+                SourceError::permanent(format!("the cluster rejected the credentials ({message}); log in again"))
             }
             403 => {
                 let scope = if namespace.is_empty() { "-A".to_owned() } else { format!("-n {namespace}") };
@@ -279,7 +279,7 @@ impl Api {
                 let delay = seconds.map(|seconds| Duration::from_secs(seconds.clamp(1, MAX_RETRY_AFTER)));
                 SourceError {
                     delay,
-                    ..SourceError::temporary(format!("the cluster answers {}: {message}", head.status))
+                    ..SourceError::temporary(format!("the cluster returned {}: {message}", head.status))
                 }
             }
         };

@@ -359,7 +359,7 @@ impl ContainerReader {
     /// Reports the runs that the API no longer returns, and moves the position past them.
     fn skip_runs(&mut self, oldest_unread: u64, oldest_readable: u64) {
         let runs = format_count(oldest_readable - oldest_unread, "run");
-        let text = format!("{runs} could not be read: it restarted more than once between two looks");
+        let text = format!("{runs} could not be read: it restarted more than once between two polls");
         self.input.notify(NoticeKind::Gap, text);
 
         self.input.position.run = Some(oldest_readable);

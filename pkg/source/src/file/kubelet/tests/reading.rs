@@ -356,7 +356,7 @@ async fn deleted_files_are_held_up_to_a_bound() {
     node.log(LOG, &["next"]);
     agent.settle().await;
 
-    agent.assert_gap("given up unread");
+    agent.assert_gap("abandoned unread");
     assert_eq!(agent.lines(), ["next"]);
 }
 
