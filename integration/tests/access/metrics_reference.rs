@@ -13,9 +13,13 @@ const COMMAND: &str = "TAILWATER_TEST_UPDATE=1 cargo test --workspace reference_
 const INTRODUCTION: &str = "\
 # Metrics
 
-`GET /metrics` has these series in Prometheus' text format. A process has those of the parts that it
-runs. Series of the listed label values exist from the start. The
-[glossary](../CONTRIBUTING.md#glossary) explains the terms.
+`GET /metrics` exposes these metrics in the Prometheus text format. Each process exposes only the
+metrics of the components that it runs. Series with the listed label values exist from startup. See
+[Concepts](concepts.md) for the terms, and [Monitoring](monitoring.md) for the dashboard and alerts.
+
+In metric names, `log` means the write-ahead log (WAL), `copy` a WAL replica, `pager` flushing,
+`housekeeping` compaction, `slice` a query split, `subset` a shuffle shard, and `turn` a rule
+evaluation.
 ";
 
 /// Titles, and the beginnings of their metrics after `tailwater_`. The first match counts.
@@ -26,7 +30,7 @@ const SECTIONS: [(&str, &[&str]); 10] = [
     ("Queries", &["querier_query_", "history_", "queries_", "result_cache_", "slices_"]),
     ("Tails", &["tail", "followers", "querier_"]),
     ("Cluster", &["membership_", "limits_", "directory_", "replication_", "copies", "copy_", "rpc_"]),
-    ("Usage of tenants", &["tenant_"]),
+    ("Tenant usage", &["tenant_"]),
     ("Access control and sessions", &["auth_", "audit_", "sessions_"]),
     ("Agents, at `/metrics/agents`", &["agent_"]),
     ("Process and connections", &[""]),

@@ -49,7 +49,7 @@ pub enum Error {
     #[error(transparent)]
     InvalidRestriction(#[from] tailwater_visibility::Error),
     /// A name that no role has.
-    #[error("{name:?} is no role; known are {}", known.join(", "))]
+    #[error("{name:?} is not a role; known roles are {}", known.join(", "))]
     UnknownRole {
         /// The name as it was given.
         name: String,

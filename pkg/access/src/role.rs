@@ -139,7 +139,7 @@ impl Role {
         }
 
         if self.config.rights.is_empty() {
-            return Err("rights: it has none; write for example rights: [read]".to_owned());
+            return Err("rights: the role has no permissions; write for example rights: [read]".to_owned());
         }
         if self.restriction.is_some() && (self.has(Right::Admin) || self.has(Right::Metrics)) {
             let reason = "select, lines and redact cannot hold for admin or metrics, which tell of all lines";
@@ -147,10 +147,10 @@ impl Role {
         }
 
         if !self.config.set_labels.is_empty() && !self.has(Right::Push) {
-            return Err("set_labels: it needs the right push".to_owned());
+            return Err("set_labels: requires the push permission".to_owned());
         }
         if let Some(label) = self.config.set_labels.keys().find(|label| !is_label_name(label)) {
-            return Err(format!("set_labels: {label:?} is no label name; allowed: letters, digits and _"));
+            return Err(format!("set_labels: {label:?} is not a label name; allowed: letters, digits and _"));
         }
 
         Ok(())
@@ -254,7 +254,7 @@ mod tests {
         let select = |text: &str| RoleConfig { select: vec![text.to_owned()], ..read() };
         for (name, config, reason) in [
             ("read", read(), "read: this role is built in"),
-            ("r", RoleConfig::default(), "r: rights: it has none"),
+            ("r", RoleConfig::default(), "r: rights: the role has no permissions"),
             ("r", select("team=a"), "r: select: \"team=a\" is no selector"),
             ("r", select("{a=\"b\"} |= \"c\""), "r: select: "),
             ("r", select("{a=~\"(\"}"), "r: select: "),
@@ -262,7 +262,7 @@ mod tests {
             ("r", RoleConfig { lines: "json".to_owned(), ..read() }, "r: lines: \"json\" is no pipeline"),
             ("r", RoleConfig { redact: vec!["card".to_owned()], ..read() }, "r: redact: \"card\" is no pattern"),
             ("r", RoleConfig { rights: vec![Right::Metrics], ..select("{a=\"b\"}") }, "r: select, lines and redact"),
-            ("r", RoleConfig { set_labels: [("a".into(), "b".into())].into(), ..read() }, "r: set_labels: it needs"),
+            ("r", RoleConfig { set_labels: [("a".into(), "b".into())].into(), ..read() }, "r: set_labels: requires"),
         ] {
             let error = Roles::new(&[(name.to_owned(), config)].into(), &Patterns::default()).unwrap_err().to_string();
             assert!(error.starts_with(reason), "{error}");

@@ -130,7 +130,8 @@ fn check_name(name: &str) -> Result<(), Error> {
 fn parse_time(text: &str) -> Result<Timestamp, Error> {
     let in_utc = |_| text.parse::<DateTime>().and_then(|time| TimeZone::UTC.to_timestamp(time));
     let time = text.parse::<jiff::Timestamp>().or_else(in_utc);
-    let time = time.map_err(|_| invalid(format!("{text:?} is no time; write 2027-12-18 or 2027-12-18T09:00:00Z")))?;
+    let time =
+        time.map_err(|_| invalid(format!("{text:?} is not a time; write 2027-12-18 or 2027-12-18T09:00:00Z")))?;
     Ok(Timestamp(time.as_nanosecond().clamp(i64::MIN.into(), i64::MAX.into()) as i64))
 }
 
@@ -443,10 +444,10 @@ mod tests {
     #[test]
     fn faults_of_a_file_name_their_line() {
         for (text, reason) in [
-            (FILE.replace("role: read", "role: raed"), "line 3: role: \"raed\" is no role"),
+            (FILE.replace("role: read", "role: raed"), "line 3: role: \"raed\" is not a role"),
             (FILE.replace("role:", "rolle:"), "line 6"),
             (FILE.replace("sha256:a8", "sha256:"), "line 3: hash: "),
-            (FILE.replace("2027-12-18", "18.12.2027"), "line 3: expires: \"18.12.2027\" is no time"),
+            (FILE.replace("2027-12-18", "18.12.2027"), "line 3: expires: \"18.12.2027\" is not a time"),
             (FILE.replace("2027-12-18", token::EXAMPLE), "[REDACTED:token]"),
             (FILE.replace("[shop]", "[]"), "line 3: tenants: no tenant"),
             (format!("{FILE}{}", &FILE[19..]), "line 9: an earlier token has the id"),

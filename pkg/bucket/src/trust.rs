@@ -33,7 +33,7 @@ impl Trust {
         let file = PemFile::read(setting, path)?;
         let certificates = file.certificates()?;
         if Verifier::with_named(certificates.clone()).is_none() {
-            return Err(file.error("its certificates are damaged"));
+            return Err(file.error("its certificates are corrupt"));
         }
 
         self.named.extend(certificates);

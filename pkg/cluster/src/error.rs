@@ -14,13 +14,13 @@ pub enum Error {
         reason: String,
     },
     /// Other nodes cannot reach the advertised address.
-    #[error("{listen} is no address that other nodes can reach; name one to advertise")]
+    #[error("other nodes cannot reach {listen}; set an address to advertise")]
     Advertise {
         /// The advertised address.
         listen: SocketAddr,
     },
     /// The name of the node is invalid.
-    #[error("{name:?} cannot be the name of a node: 1 to 253 bytes without white space are needed")]
+    #[error("{name:?} is not a valid node name: use 1 to 253 bytes without white space")]
     Name {
         /// The invalid name.
         name: String,

@@ -317,7 +317,8 @@ impl ValueFormat for Networks {
     fn parse(node: &Yaml) -> Result<Self::Value, String> {
         let network = |text: &String| {
             let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-            parsed.map_err(|_| format!("{text:?} is no address or network; allowed: 10.0.0.7, 10.0.0.0/8, fd00::/8"))
+            parsed
+                .map_err(|_| format!("{text:?} is not an address or network; allowed: 10.0.0.7, 10.0.0.0/8, fd00::/8"))
         };
         TextList::parse(node)?.iter().map(network).collect()
     }
@@ -357,7 +358,7 @@ impl ValueFormat for OwnPatterns {
 }
 
 /// The error for a key of [`is_guarding`] with an unset variable.
-pub(super) const INCOMPLETE: &str = "it guards lines, so no part of it may be missing";
+pub(super) const INCOMPLETE: &str = "it protects log data, so no part of it may be missing";
 
 /// Returns true if a key must not lose a part to an unset variable.
 pub(super) fn is_guarding(path: &str) -> bool {
@@ -402,8 +403,9 @@ pub(super) fn check_cluster(config: &Config) -> Option<(&'static str, String)> {
     let is_guarded = !config.cluster.secret.is_empty()
         || !config.cluster.secret_file.as_os_str().is_empty()
         || config.server.grpc_tls.client_auth_type == ClientAuth::RequireAndVerifyClientCert;
-    let what = "with access control, members must prove themselves, or whoever reaches the gRPC port reads every \
-                tenant; set cluster.secret, or server.grpc_tls_config.client_auth_type: RequireAndVerifyClientCert";
+    let what = "with access control, members must authenticate each other, or anyone who can reach the gRPC port can \
+         read every tenant; set cluster.secret, or server.grpc_tls_config.client_auth_type: \
+         RequireAndVerifyClientCert";
     (config.auth.is_on() && config.is_clustered() && !is_guarded).then(|| ("cluster.secret", what.to_owned()))
 }
 
@@ -470,7 +472,7 @@ mod tests {
             ("auth: {tokens_file: '${UNSET}'}".to_owned(), "the environment does not set UNSET"),
             ("auth: {jwt: {keys_file: k}}".to_owned(), "auth.jwt.issuer: it is missing"),
             (format!("auth: {{jwt: [{{{JWT}, leeway: 6m}}]}}"), "entry 1: leeway: it is too long"),
-            ("auth: {jwt: {issuer: i, audience: a, keys_url: 'id/keys'}}".to_owned(), "keys_url: it is no URL"),
+            ("auth: {jwt: {issuer: i, audience: a, keys_url: 'id/keys'}}".to_owned(), "keys_url: it is not a URL"),
             (format!("auth: {{jwt: {{{JWT}, keys_url: 'https://i'}}}}"), "exactly one of keys_file, keys_url and"),
             ("auth: {oidc: {client_id: c}}".to_owned(), "auth.oidc.issuer: it is missing"),
             ("auth: {oidc: {issuer: 'https://i'}}".to_owned(), "auth.oidc.client_id: it is missing"),
@@ -481,7 +483,7 @@ mod tests {
             ),
             (
                 "auth: {oidc: {issuer: 'https://i', client_id: c, role_map: [{claim: g, role: r}]}}".to_owned(),
-                "auth.oidc.role_map: \"r\" is no role",
+                "auth.oidc.role_map: \"r\" is not a role",
             ),
             (role("select: []"), "r: select: it is empty"),
             (role("select: ['{a=\"b\"}', '${UNSET}']"), "does not set UNSET"),

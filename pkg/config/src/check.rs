@@ -24,8 +24,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         }
     };
 
-    let not_zero =
-        |zero: bool, what: &str| if zero { Err(format!("0 is too little; allowed: {what}")) } else { Ok(()) };
+    let not_zero = |zero: bool, what: &str| if zero { Err(format!("0 is too small; allowed: {what}")) } else { Ok(()) };
     let some_time = |time: Duration| not_zero(time.is_zero(), "more than 0s");
     let within = |value: u32, most: u32| {
         if (1..=most).contains(&value) { Ok(()) } else { Err(format!("{value} is out of range; allowed: 1 to {most}")) }
@@ -36,7 +35,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
 
     match path {
         "no_auth_tenant" => TenantId::parse(&config.no_auth_tenant).map(drop).map_err(|e| e.to_string()),
-        "data_dir" if config.data_dir.as_os_str().is_empty() => Err("it is empty; allowed: a folder".to_owned()),
+        "data_dir" if config.data_dir.as_os_str().is_empty() => Err("it is empty; allowed: a directory".to_owned()),
         "server.log_level" => one_of(&server.log_level, &["debug", "info", "warn", "error"]),
         "server.log_format" => one_of(&server.log_format, &["logfmt", "json"]),
         "server.http_server_read_timeout" => some_time(server.http_server_read_timeout),
@@ -47,7 +46,8 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         "ingester.target_block_mb" => within(ingester.target_block_mb, MAX_BLOCK_MB),
         "ingester.min_block_mb" => within(ingester.min_block_mb, MAX_BLOCK_MB),
         "ingester.wal.sync_interval" if ingester.wal.sync_interval.is_zero() => {
-            Err("0 is too little; allowed: more than 0s; for a sync before every answer set ingester.wal.sync: always"
+            Err("0 is too small; allowed: more than 0s; to sync before every acknowledgement, set ingester.wal.sync: \
+                 always"
                 .to_owned())
         }
         "ingester.wal.segment_mb" => within(ingester.wal.segment_mb, MAX_SEGMENT_MB),
@@ -64,7 +64,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
                 Ok(())
             } else {
                 let endpoint = tailwater_private::url::hide_secrets(endpoint);
-                Err(format!("{endpoint:?} is no address of a service; allowed: https://HOST or http://HOST:PORT"))
+                Err(format!("{endpoint:?} is not a service URL; allowed: https://HOST or http://HOST:PORT"))
             }
         }
         "compactor.compaction_interval" => some_time(config.compactor.compaction_interval),
@@ -78,7 +78,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
 /// Checks the value of a limit.
 pub(super) fn check_limit(limits: &Limits, name: &str) -> Result<(), String> {
     if name == "query_timeout" && limits.query_timeout.is_zero() {
-        return Err("0 is too little; allowed: more than 0s".to_owned());
+        return Err("0 is too small; allowed: more than 0s".to_owned());
     }
     Ok(())
 }
@@ -90,16 +90,17 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
     let wal = &config.ingester.wal;
     let s3 = &config.storage.s3;
     if !wal.enabled && wal.flush_on_shutdown == Some(true) {
-        let what = "without ingester.wal.enabled there are no blocks, so lines would be lost all the same; leave one of them out";
+        let what = "without ingester.wal.enabled there are no blocks, so lines would be lost anyway; remove one of \
+             the two settings";
         errors.push(("ingester.wal.flush_on_shutdown", what.to_owned()));
     }
 
     let least = u64::from(wal.keep_mb.max(ingester.target_block_mb)) + 2 * u64::from(wal.segment_mb);
     if wal.max_mb > 0 && u64::from(wal.max_mb) < least {
         let what = format!(
-            "{} is too little: the log would be full before a block is made of it; it has to hold ingester.wal.keep_mb ({}) or \
-             ingester.target_block_mb ({}), whichever is more, and two segments ({} each); allowed: 0 (as much as the disk holds), \
-             {least} and more",
+            "{} is too small: the WAL would fill up before a flush; it must hold ingester.wal.keep_mb ({}) or \
+             ingester.target_block_mb ({}), whichever is larger, and two segments ({} each); allowed: 0 (as much as \
+             the disk holds), {least} and more",
             wal.max_mb, wal.keep_mb, ingester.target_block_mb, wal.segment_mb
         );
         errors.push(("ingester.wal.max_mb", what));
@@ -107,7 +108,8 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
 
     let storage = config.storage_url();
     if storage.strip_prefix("file://").unwrap_or(&storage) == config.wal_dir().to_string_lossy() {
-        errors.push(("ingester.wal.dir", "it is the folder of storage.url; give each a folder of its own".to_owned()));
+        errors
+            .push(("ingester.wal.dir", "it is the same directory as storage.url; use separate directories".to_owned()));
     }
 
     let s3_keys = [
@@ -122,7 +124,7 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
     if !config.storage.url.starts_with("s3://")
         && let Some((path, _)) = s3_keys.into_iter().find(|(_, set)| *set)
     {
-        let what = "storage.url names no bucket of S3; set storage.url: s3://BUCKET/PREFIX, or leave this out";
+        let what = "storage.url is not an S3 bucket; set storage.url: s3://BUCKET/PREFIX, or leave this out";
         errors.push((path, what.to_owned()));
     }
 
@@ -139,7 +141,7 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
     }
 
     if s3.endpoint.starts_with("http://") && s3.allow_http == Some(false) {
-        let what = "it is without TLS; if that is meant set storage.s3.allow_http: true, otherwise use https://";
+        let what = "it does not use TLS; if this is intended, set storage.s3.allow_http: true, otherwise use https://";
         errors.push(("storage.s3.endpoint", what.to_owned()));
     }
     errors
@@ -179,7 +181,7 @@ pub(super) fn reason_without_effect(config: &Config, path: &str) -> Option<&'sta
 
     let needs_log = path.starts_with("ingester.wal.") || path.starts_with("ingester.log_");
     if needs_log && config.target == Target::Querier {
-        return Some("target is querier: it keeps no log");
+        return Some("target is querier: it has no WAL");
     }
 
     let is_retention = matches!(path, "limits_config.retention_period" | "limits_config.retention_stream");

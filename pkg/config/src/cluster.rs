@@ -290,7 +290,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         let is_valid = text
             .rsplit_once(':')
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0));
-        if is_valid { Ok(()) } else { Err(format!("{text:?} is no address; allowed: HOST:PORT")) }
+        if is_valid { Ok(()) } else { Err(format!("{text:?} is not an address; allowed: HOST:PORT")) }
     };
 
     match path {
@@ -317,14 +317,14 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
                 Ok(())
             } else {
                 let url = tailwater_private::url::hide_secrets(url);
-                Err(format!("{url:?} is no URL; allowed: http://HOST:PORT or https://HOST:PORT"))
+                Err(format!("{url:?} is not a URL; allowed: http://HOST:PORT or https://HOST:PORT"))
             }
         }
         "cluster.grpc_advertise_addr" if !cluster.grpc_advertise_addr.is_empty() => {
             host_port(&cluster.grpc_advertise_addr)
         }
         "ingester.replication_timeout" if config.ingester.replication_timeout.is_zero() => {
-            Err("0 is too little; allowed: more than 0s".to_owned())
+            Err("0 is too small; allowed: more than 0s".to_owned())
         }
         _ => Ok(()),
     }
@@ -339,14 +339,15 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
     if has_replicas && !config.ingester.wal.enabled {
         errors.push(wrong(
             "common.replication_factor",
-            "copies are copies of the write-ahead log, and ingester.wal.enabled is false; leave one of them out",
+            "replication needs the write-ahead log, but ingester.wal.enabled is false; remove one of the two settings",
         ));
     }
 
     if has_replicas && !config.is_clustered() {
         errors.push(wrong(
             "common.replication_factor",
-            "there is nobody to keep copies; name other members with memberlist.join_members (--join), or leave it out",
+            "there are no other members to hold replicas; list them in memberlist.join_members (--join), or remove \
+             this setting",
         ));
     }
 
@@ -358,7 +359,7 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
     }
 
     if !config.cluster.secret.is_empty() && !config.cluster.secret_file.as_os_str().is_empty() {
-        errors.push(wrong("cluster.secret_file", "there is cluster.secret as well; give one of them"));
+        errors.push(wrong("cluster.secret_file", "cluster.secret is also set; use only one of the two"));
     }
 
     for (tls, cert, key, ca, auth) in [
@@ -386,12 +387,13 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
 
         let verifies_clients = tls.client_auth_type != ClientAuth::NoClientCert;
         if verifies_clients && !given(&tls.client_ca_file) {
-            errors.push((auth, format!("nobody says whose certificates are right; set {ca}")));
+            errors.push((auth, format!("there is no CA to verify client certificates; set {ca}")));
         }
 
         if given(&tls.client_ca_file) && !verifies_clients {
-            let what =
-                format!("nobody is asked for a certificate; set {auth}: RequireAndVerifyClientCert, or leave it out");
+            let what = format!(
+                "clients are not asked for a certificate; set {auth}: RequireAndVerifyClientCert, or leave it out"
+            );
             errors.push((ca, what));
         }
 
@@ -417,12 +419,13 @@ pub(super) fn check_combinations(config: &Config) -> Vec<(&'static str, String)>
         let (path, what) = if tls.is_on() {
             (
                 "cluster.tls.ca_file",
-                "members call each other with TLS, but this one answers without; set server.grpc_tls_config.cert_file",
+                "members call each other with TLS, but this member listens without TLS; set \
+                 server.grpc_tls_config.cert_file",
             )
         } else {
             (
                 "server.grpc_tls_config.cert_file",
-                "members answer with TLS, but this one calls without; set cluster.tls.ca_file",
+                "members listen with TLS, but this member calls them without TLS; set cluster.tls.ca_file",
             )
         };
         errors.push(wrong(path, what));
@@ -437,8 +440,8 @@ pub(super) fn find_warning(config: &Config) -> Option<(&'static str, &'static st
     }
     (config.is_storage_local() && config.ingester.wal.enabled).then_some((
         "storage.url",
-        "blocks are in a folder, and only one process may write to it: a node that has another one cannot join; \
-         use s3://, gs:// or az://",
+        "blocks are stored in a directory, which only one process may write to, and a node with a different directory \
+         cannot join; use s3://, gs:// or az://",
     ))
 }
 

@@ -60,6 +60,6 @@ fn read_rule(node: &Yaml) -> Result<DropRule, String> {
     }
     let query = query.ok_or("it has no query; which lines does it drop?")?;
     LogQuery::parse(query)
-        .map_err(|error| format!(r#"{query:?} is no log query such as '{{app="x"}} |= "ping"': {error}"#))?;
+        .map_err(|error| format!(r#"{query:?} is not a log query such as '{{app="x"}} |= "ping"': {error}"#))?;
     Ok(DropRule { name: name.to_owned(), query: query.to_owned() })
 }

@@ -38,7 +38,7 @@ impl ValueFormat for Flag {
         match scalar(node, ALLOWED)?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Ok(true),
             "false" | "no" | "off" => Ok(false),
-            other => Err(format!("{other:?} is not a yes or no; allowed: {ALLOWED}")),
+            other => Err(format!("{other:?} is not a boolean; allowed: {ALLOWED}")),
         }
     }
 
@@ -114,7 +114,7 @@ impl ValueFormat for FilePath {
     type Value = PathBuf;
 
     fn parse(node: &Yaml) -> Result<PathBuf, String> {
-        if *node == Yaml::Null { Ok(PathBuf::new()) } else { scalar(node, "a folder").map(PathBuf::from) }
+        if *node == Yaml::Null { Ok(PathBuf::new()) } else { scalar(node, "a directory").map(PathBuf::from) }
     }
 
     fn to_json(value: &PathBuf) -> Value {
@@ -160,7 +160,7 @@ impl ValueFormat for TextList {
                 Ok(text.split(',').map(str::trim).filter(|t| !t.is_empty()).map(str::to_owned).collect())
             }
             Yaml::List(items) => items.iter().map(|item| Text::parse(&item.value)).collect(),
-            Yaml::Map(_) => Err("found a map of keys; allowed: a list of texts".to_owned()),
+            Yaml::Map(_) => Err("found a map of keys; allowed: a list of strings".to_owned()),
         }
     }
 

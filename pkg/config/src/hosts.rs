@@ -26,7 +26,9 @@ impl ValueFormat for Hosts {
 fn normalise(text: &str) -> Result<String, String> {
     let name = text.trim().trim_end_matches('.').to_ascii_lowercase();
     if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b)) {
-        return Err(format!("{text:?} is no host name; allowed: names in ASCII, without a scheme, port or wildcard"));
+        return Err(format!(
+            "{text:?} is not a host name; allowed: names in ASCII, without a scheme, port or wildcard"
+        ));
     }
     Ok(name)
 }

@@ -111,7 +111,7 @@ fn check_url(key: &'static str, text: &str) -> Result<(), Mistake> {
     match url.authority() {
         Some(authority) if authority.as_str().contains('@') => mistake(key, "it must not have a user or a password"),
         Some(_) if matches!(url.scheme_str(), Some("http" | "https")) => Ok(()),
-        _ => mistake(key, "it is no URL; allowed: https://HOST/PATH"),
+        _ => mistake(key, "it is not a URL; allowed: https://HOST/PATH"),
     }
 }
 
@@ -146,7 +146,9 @@ pub(super) fn warnings(auth: &AuthConfig) -> Vec<String> {
 
     let in_clear = of_jwts.chain(of_provider).filter(|(_, url)| is_in_clear(url));
     in_clear
-        .map(|(key, _)| format!("{key}: it begins with http://, so whoever is on the way can sign in with every role"))
+        .map(|(key, _)| {
+            format!("{key}: it begins with http://, so anyone on the network path can sign in with any role")
+        })
         .collect()
 }
 

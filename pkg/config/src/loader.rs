@@ -245,7 +245,7 @@ impl Loader {
 
         if is_stranded {
             report.warnings.push(format!(
-                "existing data stays in use: the log in {} and the blocks in {}; once the configuration names a \
+                "existing data stays in use: the WAL in {} and the blocks in {}; once the configuration names a \
                  usable location, `tailwater storage move --config {file_name}` moves it there",
                 earlier.wal_dir().display(),
                 earlier.storage_url()

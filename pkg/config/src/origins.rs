@@ -16,8 +16,9 @@ impl ValueFormat for Origins {
     fn parse(node: &Yaml) -> Result<Vec<String>, String> {
         const ALLOWED: &str =
             "SCHEME://HOST or SCHEME://HOST:PORT in ASCII, without a path or wildcard, or '*' for all";
-        let origin =
-            |text: &String| normalise(text.trim()).ok_or_else(|| format!("{text:?} is no origin; allowed: {ALLOWED}"));
+        let origin = |text: &String| {
+            normalise(text.trim()).ok_or_else(|| format!("{text:?} is not an origin; allowed: {ALLOWED}"))
+        };
         TextList::parse(node)?.iter().map(origin).collect()
     }
 

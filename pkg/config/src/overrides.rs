@@ -188,7 +188,7 @@ trait PerTenant: PartialEq + Send + Sync + Sized + 'static {
 }
 
 impl PerTenant for Limits {
-    const NAME: &str = "the limits of tenants";
+    const NAME: &str = "tenant limits";
 
     fn select(_: &Config, overrides: AllOverrides) -> Overrides {
         overrides.limits
@@ -196,7 +196,7 @@ impl PerTenant for Limits {
 }
 
 impl PerTenant for RulerLimits {
-    const NAME: &str = "the ruler's settings of tenants";
+    const NAME: &str = "per-tenant ruler settings";
 
     fn select(config: &Config, overrides: AllOverrides) -> BTreeMap<TenantId, Self> {
         overrides.ruler.into_iter().map(|(id, tenant)| (id, config.ruler_limits_of(&tenant))).collect()

@@ -48,7 +48,7 @@ impl ValueFormat for FrameOrigins {
 
         let is_plain = |origin: &str| origin.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.:/".contains(&b));
         match origins.iter().find(|origin| !is_plain(origin)) {
-            Some(origin) => Err(format!("{origin:?} cannot be allowed to frame the page; allowed: {ALLOWED}")),
+            Some(origin) => Err(format!("{origin:?} cannot be allowed to frame the web UI; allowed: {ALLOWED}")),
             None => Ok(origins),
         }
     }
@@ -91,7 +91,7 @@ fn check_trace_url(template: &str) -> Result<(), &'static str> {
 
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     if authority.contains('@') {
-        return Err("has a user or password, which every visitor of the page could read");
+        return Err("has a user or password, which every user of the web UI could read");
     }
     if authority.contains('{') {
         return Err("has a placeholder in its host");

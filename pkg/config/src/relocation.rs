@@ -118,7 +118,7 @@ impl Relocation {
 
 impl fmt::Display for Relocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let places = |c: &Config| format!("the log in {} and the blocks in {}", c.wal_dir().display(), c.storage_url());
+        let places = |c: &Config| format!("the WAL in {} and the blocks in {}", c.wal_dir().display(), c.storage_url());
         write!(
             f,
             "existing data stays in use: {}; the configuration wants {}",

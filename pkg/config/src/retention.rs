@@ -65,13 +65,13 @@ fn read_selector(node: &Yaml) -> Result<String, String> {
     let text = scalar(node, "a stream selector such as '{app=\"x\"}'")?;
     parse_selector(text)
         .and_then(|matchers| Matchers::new(&matchers))
-        .map_err(|e| format!("{text:?} is no stream selector such as '{{app=\"x\"}}': {e}"))?;
+        .map_err(|e| format!("{text:?} is not a stream selector such as '{{app=\"x\"}}': {e}"))?;
     Ok(text.to_owned())
 }
 
 fn read_priority(node: &Yaml) -> Result<i32, String> {
     let text = scalar(node, "a whole number")?;
-    text.parse().map_err(|_| format!("{text:?} is not a whole number; the higher goes before"))
+    text.parse().map_err(|_| format!("{text:?} is not a whole number; the highest priority wins"))
 }
 
 fn read_period(node: &Yaml) -> Result<Duration, String> {

@@ -82,7 +82,7 @@ pub(super) fn check_value(config: &Config, path: &str) -> Result<(), String> {
         }
         "server.public_url" if !url.is_empty() && !is_base_url(url) => {
             let url = tailwater_private::url::hide_secrets(url);
-            return Err(format!("{url:?} is no address of a server; allowed: https://HOST or http://HOST:PORT/PREFIX"));
+            return Err(format!("{url:?} is not a server URL; allowed: https://HOST or http://HOST:PORT/PREFIX"));
         }
         _ => return Ok(()),
     };

@@ -250,9 +250,9 @@ impl StorageConfig {
     /// Checks the syntax of the URL.
     pub(super) fn check_url(&self) -> Result<(), String> {
         const ALLOWED: &str =
-            "a folder, file:///FOLDER, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+            "a directory, file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 
-        let no_place = || format!("{:?} is no place; allowed: {ALLOWED}", hide_secrets(&self.url));
+        let no_place = || format!("{:?} is not a storage location; allowed: {ALLOWED}", hide_secrets(&self.url));
 
         let Some((scheme, rest)) = self.url.split_once("://") else {
             let forgotten = ["file:", "s3:", "gs:", "az:"].iter().any(|scheme| self.url.starts_with(scheme));

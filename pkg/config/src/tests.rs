@@ -97,7 +97,7 @@ fn invalid_values_are_reported_with_the_allowed_ones() {
         ("common: {replication_factor: 0}", "1 to 9"),
         ("common: {replication_facto: 3}", r#"nearest known key is "common.replication_factor""#),
         ("common: {replication_factor: 3}", "memberlist.join_members (--join)"),
-        ("common: {replication_factor: 3}\ningester: {wal: {enabled: false}}", "copies of the write-ahead log"),
+        ("common: {replication_factor: 3}\ningester: {wal: {enabled: false}}", "replication needs the write-ahead log"),
         ("target: querier\ningester: {wal: {enabled: false}}", "a querier reads lines from blocks"),
         ("memberlist: {bind_addr: [a, b]}", "one address"),
         ("memberlist: {join_members: ['host:port']}", "HOST:PORT"),
@@ -106,7 +106,7 @@ fn invalid_values_are_reported_with_the_allowed_ones() {
         ("cluster: {gossip_interval: 1ms}", "10ms to 1m"),
         ("cluster: {http_advertise_url: host}", "http://HOST:PORT"),
         ("cluster: {grpc_advertise_addr: host}", "HOST:PORT"),
-        ("cluster: {secret: x, secret_file: y}", "cluster.secret as well"),
+        ("cluster: {secret: x, secret_file: y}", "cluster.secret is also set"),
         ("cluster: {tls: {cert_file: x}}", "cluster.tls.key_file; set both"),
         ("cluster: {tls: {key_file: x}}", "cluster.tls.cert_file; set both"),
         ("cluster: {tls: {server_name: x}}", "only with cluster.tls.ca_file"),
@@ -126,7 +126,7 @@ fn invalid_values_are_reported_with_the_allowed_ones() {
         ("server: {http_tls_config: {client_auth_type: RequireAnyClientCert}}", "RequireAndVerifyClientCert"),
         ("ingester: {replication_timeout: 0s}", "more than 0s"),
         ("querier: {resume_secret: '********'}", "put the secret itself"),
-        ("data_dir: ''", "allowed: a folder"),
+        ("data_dir: ''", "allowed: a directory"),
         ("ingester: {max_block_age: 0s}", "more than 0s"),
         ("ingester: {target_block_mb: 0}", "1 to 4096"),
         ("ingester: {target_block_mb: -1}", "0 to 4294967295"),
@@ -136,11 +136,11 @@ fn invalid_values_are_reported_with_the_allowed_ones() {
         ("ingester: {wal: {segment_mb: 2000}}", "1 to 1024"),
         ("ingester: {wal: {max_mb: 639}}", "640 and more"),
         ("ingester: {wal: {max_mb: 100, keep_mb: 0, segment_mb: 1}}", "130 and more"),
-        ("ingester: {wal: {enabled: false, flush_on_shutdown: true}}", "leave one of them out"),
-        ("ingester: {wal: {dir: data/x}}\nstorage: {url: data/x}", "a folder of its own"),
+        ("ingester: {wal: {enabled: false, flush_on_shutdown: true}}", "remove one of the two settings"),
+        ("ingester: {wal: {dir: data/x}}\nstorage: {url: data/x}", "use separate directories"),
         ("storage: {url: ftp://x}", "s3://BUCKET/PREFIX"),
         ("storage: {url: 's3://'}", "s3://BUCKET/PREFIX"),
-        ("storage: {url: 'file://folder'}", "file:///FOLDER"),
+        ("storage: {url: 'file://folder'}", "file:///DIRECTORY"),
         ("storage: {max_bytes: -5}", "a size"),
         ("storage: {request_timeout: 0s}", "more than 0s"),
         ("storage: {s3: {region: x}}", "set storage.url: s3://BUCKET/PREFIX"),
@@ -431,12 +431,15 @@ querier: {allow_partial: false, resume_secret: hush}
 fn local_storage_in_a_cluster_is_reported() {
     let warnings = |text: &str| Config::parse(text, "c.yaml").unwrap().warnings;
     let found = warnings("target: ingester\n");
-    assert!(found.len() == 1 && found[0].starts_with("defaults: storage.url: blocks are in a folder"), "{found:?}");
+    assert!(
+        found.len() == 1 && found[0].starts_with("defaults: storage.url: blocks are stored in a directory"),
+        "{found:?}"
+    );
 
     let found = warnings("target: querier\nstorage: {url: /shared}\ningester: {log_memory_mb: 7}\n");
     assert_eq!(found.len(), 2, "{found:?}");
-    assert!(found[0].contains("target is querier: it keeps no log"), "{found:?}");
-    assert!(found[1].starts_with("c.yaml:2:16: storage.url: blocks are in a folder"), "{found:?}");
+    assert!(found[0].contains("target is querier: it has no WAL"), "{found:?}");
+    assert!(found[1].starts_with("c.yaml:2:16: storage.url: blocks are stored in a directory"), "{found:?}");
     let found = warnings("memberlist: {node_name: x}\n");
     assert!(found.len() == 1 && found[0].contains("has no effect while this process is alone"), "{found:?}");
 }

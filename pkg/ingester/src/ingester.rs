@@ -182,7 +182,7 @@ impl Ingester {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
         let (log, found) = ArrivalLog::open_replica(memory, wal, disk, origin, role, Arc::clone(&clock))?;
-        log_opening("a copy of a log", log.id(), found);
+        log_opening("a WAL replica", log.id(), found);
         Ok(Self::with_log(
             log,
             wal::Metrics::default(),
@@ -340,7 +340,7 @@ impl Ingester {
             return unavailable("Ingester is starting");
         }
         if self.log.is_replica() {
-            return unavailable("a copy of a log takes no pushes");
+            return unavailable("a WAL replica does not accept pushes");
         }
         if self.log.is_forked() {
             return unavailable(FORKED);

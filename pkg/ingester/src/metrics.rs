@@ -140,14 +140,19 @@ impl Metrics {
             self.backfill_streams.clone(),
         );
         registry.register("tailwater_ingester_streams_created", "Streams created", self.streams_created.clone());
-        registry.register("tailwater_discarded_lines", "Lines refused", self.discarded_lines.clone());
+        registry.register("tailwater_discarded_lines", "Lines rejected", self.discarded_lines.clone());
         registry.register(
             "tailwater_discarded_lines_all_tenants",
-            "Lines refused, of all tenants. Alerts should use this one: a tenant's series only begins with its first refusal",
+            "Lines rejected across all tenants. Alert on this metric, because a per-tenant series appears only with \
+             the tenant's first rejection",
             self.discarded_total.clone(),
         );
-        registry.register("tailwater_discarded_bytes", "Bytes refused", self.discarded_bytes.clone());
-        registry.register("tailwater_truncated_lines", "Lines cut to max_line_size", self.truncated_lines.clone());
+        registry.register("tailwater_discarded_bytes", "Bytes rejected", self.discarded_bytes.clone());
+        registry.register(
+            "tailwater_truncated_lines",
+            "Lines truncated to max_line_size",
+            self.truncated_lines.clone(),
+        );
         registry.register(
             "tailwater_duplicate_lines",
             "Lines dropped as a retry of an earlier push",
@@ -155,17 +160,13 @@ impl Metrics {
         );
         registry.register("tailwater_backfill_lines", "Accepted lines that are backfill", self.backfill_lines.clone());
         registry.register("tailwater_backfill_bytes", "Accepted bytes that are backfill", self.backfill_bytes.clone());
-        registry.register("tailwater_redactions", "Texts redacted before they were stored", self.redactions.clone());
+        registry.register("tailwater_redactions", "Values redacted at ingestion", self.redactions.clone());
         registry.register(
             "tailwater_tail_groups",
             "Distinct queries that are tailed at this ingester",
             self.tail_groups.clone(),
         );
-        registry.register(
-            "tailwater_followers",
-            "Readers that receive new lines of this ingester for tails",
-            self.followers.clone(),
-        );
+        registry.register("tailwater_followers", "Tail readers that follow this ingester", self.followers.clone());
         registry.register(
             "loki_distributor_lines_received",
             "Valid lines received, before rate limits",
@@ -178,8 +179,8 @@ impl Metrics {
         );
         registry.register("loki_ingester_memory_streams", "Active streams", self.streams.clone());
         registry.register("loki_ingester_streams_created", "Streams created", self.streams_created.clone());
-        registry.register("loki_discarded_samples", "Lines refused", self.discarded_lines.clone());
-        registry.register("loki_discarded_bytes", "Bytes refused", self.discarded_bytes.clone());
+        registry.register("loki_discarded_samples", "Lines rejected", self.discarded_lines.clone());
+        registry.register("loki_discarded_bytes", "Bytes rejected", self.discarded_bytes.clone());
     }
 
     /// Removes all series of a tenant.
@@ -249,29 +250,21 @@ impl Collector for LogCollector {
         gauge("tailwater_log_memory_bytes", "Memory that holds the newest lines", size.bytes)?;
         gauge(
             "tailwater_log_memory_limit_bytes",
-            "Limit of that memory: ingester.log_memory_mb",
+            "Memory limit for the newest lines: ingester.log_memory_mb",
             log.max_memory() as u64,
         )?;
         if log.is_durable() {
             let (unflushed, recovered) = (log.unflushed(), readiness.progress());
             gauge(
                 "tailwater_log_covered",
-                "Sequence number up to which all pushes are in blocks, held ones included",
+                "Sequence number up to which all pushes are flushed, including to held blocks",
                 unflushed.range.after.get(),
             )?;
-            gauge(
-                "tailwater_log_recovered_batches",
-                "Pushes replayed from the write-ahead log at the start",
-                recovered.batches,
-            )?;
-            gauge(
-                "tailwater_log_recovered_bytes",
-                "Bytes of the write-ahead log read at the start",
-                recovered.done_bytes,
-            )?;
+            gauge("tailwater_log_recovered_batches", "Pushes replayed from the WAL at startup", recovered.batches)?;
+            gauge("tailwater_log_recovered_bytes", "WAL bytes read at startup", recovered.done_bytes)?;
             gauge(
                 "tailwater_log_recovery_milliseconds",
-                "Duration of the replay of the write-ahead log at the start",
+                "Duration of the WAL replay at startup",
                 readiness.recovery_millis(),
             )?;
         }

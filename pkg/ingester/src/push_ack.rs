@@ -118,7 +118,8 @@ impl PendingAck {
             && ready!(replicated.poll(context)).is_err()
         {
             let text = format!(
-                "too few replicas have confirmed the push within {:?}: its lines may have been stored all the same, send it again later",
+                "too few replicas have confirmed the push within {:?}: its lines may have been stored anyway, send it \
+                 again later",
                 replicated.timeout()
             );
             return Poll::Ready(Err(PushError::new(PushErrorKind::Unavailable, text)));

@@ -9,8 +9,8 @@ use tailwater_wire::peer::{RecordStream, ReplicaState, ReplicationSource};
 use crate::Ingester;
 
 /// Error text for a configuration that requests replicas of a log without a write-ahead log.
-pub const REPLICATION_NEEDS_WAL: &str = "logs that are in memory only cannot be copied: ingester.replication_factor above 1 needs \
-     ingester.wal.enabled: true";
+pub const REPLICATION_NEEDS_WAL: &str = "lines that are in memory only cannot be replicated: \
+     ingester.replication_factor above 1 needs ingester.wal.enabled: true";
 
 impl ReplicationSource for Ingester {
     fn log_id(&self) -> LogId {

@@ -35,7 +35,7 @@ impl Loss {
         match self {
             Self::Full => "its queue is full",
             Self::Expired => "they have waited for a day",
-            Self::Refused => "it refuses them",
+            Self::Refused => "it rejects them",
             Self::Removed => "it is not in the settings",
             Self::Stopped => "the server stops and cannot save them",
         }
@@ -57,9 +57,9 @@ impl Metrics {
         let r = registry.sub_registry_with_prefix("tailwater_ruler_delivery");
         r.register("sent", "Alerts and samples that destinations have accepted", self.sent.clone());
         r.register("failures", "Requests to destinations that have failed", self.failures.clone());
-        r.register("dropped", "Alerts and samples that were given up, by reason", self.dropped.clone());
+        r.register("dropped", "Alerts and samples that were dropped, by reason", self.dropped.clone());
         r.register("waiting", "Alerts and samples that wait for a destination", self.waiting.clone());
-        r.register("outbox_failures", "Files of the outbox not read or written", self.outbox_failures.clone());
+        r.register("outbox_failures", "Failed reads and writes of outbox files", self.outbox_failures.clone());
         r.register("discovery_failures", "Failed SRV lookups of Alertmanagers", self.discovery_failures.clone());
     }
 

@@ -45,7 +45,7 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const UNSAVED: &str = "what is unsent will not survive a restart";
         match self {
-            Self::Damaged(reason) => write!(f, "is damaged ({reason}); it is set aside, and its content is not sent"),
+            Self::Damaged(reason) => write!(f, "is corrupt ({reason}); it is set aside, and its content is not sent"),
             Self::Newer => write!(f, "is left as it is, because a newer version wrote it; {UNSAVED}"),
             Self::Unreadable(error) => write!(f, "cannot be read: {error}; {UNSAVED}"),
             Self::Unwritable(error) => write!(f, "cannot be written: {error}; {UNSAVED}"),

@@ -166,7 +166,7 @@ impl Request {
     pub(crate) async fn send(self, known: Option<Connection>) -> Result<Connection, Failure> {
         match tokio::time::timeout(self.timeout, Box::pin(self.exchange(known))).await {
             Ok(result) => result,
-            Err(_) => Err(format!("no answer within {}", format_duration(self.timeout)).into()),
+            Err(_) => Err(format!("no response within {}", format_duration(self.timeout)).into()),
         }
     }
 
@@ -190,7 +190,7 @@ impl Request {
     }
 
     async fn prepare(&self) -> Result<Prepared, String> {
-        let url = Url::parse(&read(&self.url).await?).ok_or("its address is no URL with http:// or https://")?;
+        let url = Url::parse(&read(&self.url).await?).ok_or("its address is not a URL with http:// or https://")?;
         let path = if self.path.is_empty() { &url.path } else { url.path.trim_end_matches('/') };
         let mut prepared = Prepared {
             origin: url.origin(),
@@ -215,13 +215,13 @@ impl Request {
             prepared.set_secret_header(AUTHORIZATION, &authorization)?;
         }
         for (name, value) in &self.headers {
-            let name = HeaderName::try_from(name).map_err(|_| format!("{name:?} is no name of a header"))?;
+            let name = HeaderName::try_from(name).map_err(|_| format!("{name:?} is not a header name"))?;
             prepared.set_secret_header(name, value.reveal())?;
         }
 
         // Proxies allow tunnels only for TLS, so a plain request goes to them with its whole URL.
         if !self.proxy_url.is_empty() && prepared.url.scheme == "http" {
-            let proxy = Url::parse(self.proxy_url.reveal()).ok_or("proxy_url is no URL with http:// or https://")?;
+            let proxy = Url::parse(self.proxy_url.reveal()).ok_or("proxy_url is not a URL with http:// or https://")?;
             prepared.target.insert_str(0, &prepared.origin);
             prepared.origin = proxy.origin();
             if let Some(authorization) = proxy.authorization() {
@@ -259,7 +259,7 @@ impl Request {
 
     fn refusal(&self, prepared: &Prepared, response: &HttpResponse) -> Failure {
         let status = response.status;
-        let mut text = format!("it answers {status}");
+        let mut text = format!("it responds with {status}");
         let mut answer = response.text();
 
         if status.is_redirection() {
@@ -305,7 +305,7 @@ fn describe(error: &ClientError) -> String {
         ClientError::Tls { reason, .. } => format!("cannot connect: {reason}"),
         ClientError::Transport { reason, .. } => format!("the connection failed: {reason}"),
         ClientError::TooLarge | ClientError::Refused { .. } | ClientError::InvalidResponse { .. } => {
-            "its answer is too large or cannot be read".to_owned()
+            "its response is too large or cannot be read".to_owned()
         }
     }
 }

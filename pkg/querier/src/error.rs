@@ -31,7 +31,7 @@ pub enum Error {
         limit: u32,
     },
     /// The tail names too many tenants.
-    #[error("a tail is of at most {limit} tenants, and this one names {count}")]
+    #[error("a tail is limited to {limit} tenants, but the request names {count}")]
     TooManyTenants {
         /// Number of named tenants.
         count: usize,
@@ -39,15 +39,15 @@ pub enum Error {
         limit: usize,
     },
     /// The tail has too many sources (tenants × logs).
-    #[error("a tail follows at most {limit} logs, each once for every tenant")]
+    #[error("a tail follows at most {limit} WALs, counted once per tenant")]
     TooManySources {
         /// Maximum number of sources.
         limit: usize,
     },
     /// The feeds of the querier follow too many tenants.
     #[error(
-        "this server follows {count} tenants for distinct tails, and has no room for {more} more (limit: {limit}); close \
-         tails, tail fewer tenants at once, or add a querier"
+        "this server follows {count} tenants for distinct tails, and cannot follow {more} more (limit: {limit}); \
+         close tails, tail fewer tenants at once, or add a querier"
     )]
     TooManyFollows {
         /// Number of tenants of all feeds together.
@@ -144,7 +144,8 @@ pub enum Error {
     NoMark(String),
     /// The querier has no room for another request for arrivals.
     #[error(
-        "this server has room for {limit} requests for arrivals, and half of it for one tenant; retry, or add a querier"
+        "this server is limited to {limit} concurrent arrivals requests, and each tenant to half as many; retry, or \
+         add a querier"
     )]
     TooManyWaits {
         /// Maximum number of tenants of all requests together.
@@ -157,7 +158,7 @@ pub enum Error {
     #[error("no active ingester found")]
     NoIngester,
     /// Logs may exist that the querier does not know.
-    #[error("ingesters that are away may be unknown, because {0}")]
+    #[error("ingesters that are down may be unknown, because {0}")]
     UnknownLogs(String),
     /// The catalog or a block cannot be read.
     #[error("the store cannot be read: {0}")]

@@ -55,5 +55,5 @@ async fn state_within(limit: Duration, reader: &dyn LogReader, request: StateReq
 }
 
 fn timeout_error(reader: &dyn LogReader) -> LogError {
-    LogError::Unavailable { log: reader.log_id(), reason: "it did not answer in time".into() }
+    LogError::Unavailable { log: reader.log_id(), reason: "it did not respond in time".into() }
 }

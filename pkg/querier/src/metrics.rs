@@ -60,8 +60,8 @@ impl Metrics {
         let r = registry.sub_registry_with_prefix("tailwater_querier");
         r.register("tail_active", "Open tails", self.tails.clone());
         r.register("feed_active", "Distinct tailed queries (feeds) that open tails share", self.feeds.clone());
-        r.register("feed_sources", "Pairs of tenant and ingester log that feeds follow", self.sources.clone());
-        r.register("feed_logs_away", "Unavailable ingester logs, counted once per feed", self.unavailable.clone());
+        r.register("feed_sources", "Pairs of tenant and ingester WAL that feeds follow", self.sources.clone());
+        r.register("feed_logs_away", "Unavailable ingester WALs, counted once per feed", self.unavailable.clone());
         r.register("tail_frames_encoded", "Frames encoded, each once for all tails of a feed", self.frames.clone());
         r.register("tail_lines_encoded", "Lines in encoded frames", self.encoded_lines.clone());
         r.register("tail_lines_delivered", "Lines handed to sockets", self.delivered_lines.clone());
@@ -73,7 +73,7 @@ impl Metrics {
         );
         r.register(
             "tail_lines_trimmed",
-            "Lines that left the log before tails read them; this was reported to the client",
+            "Lines trimmed from the WAL before tails read them; this was reported to the client",
             self.trimmed_lines.clone(),
         );
         r.register("tail_lines_late", "Lines sent after a line with a later timestamp", self.late_lines.clone());
@@ -89,7 +89,7 @@ impl Metrics {
         );
         r.register(
             "tail_refused",
-            "Tails refused because the feeds follow too many tenants",
+            "Tails rejected because the feeds follow too many tenants",
             self.refused_tails.clone(),
         );
         r.register("tail_resumed", "Tails continued with a resume token", self.resumed.clone());
@@ -101,12 +101,12 @@ impl Metrics {
         );
         r.register(
             "tail_lines_unread",
-            "Lines that slow tails lost because an ingester's log was unreadable for a minute",
+            "Lines that slow tails lost because an ingester's WAL was unreadable for a minute",
             self.unread_lines.clone(),
         );
         r.register(
             "tail_histories_incomplete",
-            "Tails whose history lacked a part of some ingester's log",
+            "Tails whose history lacked part of an ingester's WAL",
             self.histories_incomplete.clone(),
         );
         r.register(
@@ -117,12 +117,12 @@ impl Metrics {
         r.register("arrivals_active", "Requests that read or wait for the lines after a mark", self.arrivals.clone());
         r.register(
             "arrivals_refused",
-            "Requests for the lines after a mark that were refused because too many were waiting",
+            "Requests for the lines after a mark that were rejected because too many were waiting",
             self.refused_arrivals.clone(),
         );
         r.register(
             "arrivals_incomplete",
-            "Answers with the lines after a mark that lacked a part of some log; this was reported to the client",
+            "Responses with the lines after a mark that lacked part of a WAL; this was reported to the client",
             self.incomplete_arrivals.clone(),
         );
         r.register(
@@ -132,7 +132,7 @@ impl Metrics {
         );
         r.register(
             "context_reads",
-            "Reads of the lines around matches, for the stage context",
+            "Reads of the lines around matches, for the `context` stage",
             self.context_reads.clone(),
         );
         r.register(
@@ -140,15 +140,15 @@ impl Metrics {
             "Times that a tail could not read lines around matches; this was reported to the client",
             self.context_failures.clone(),
         );
-        r.register("new_histories", "Reads of earlier lines for the stage `new`", self.new_histories.clone());
+        r.register("new_histories", "Reads of earlier lines for the `new` stage", self.new_histories.clone());
         r.register(
             "new_history_bytes",
-            "Memory of the shapes that tails, rules and waits remember for `new`",
+            "Memory used by the patterns that tails, rules and waiting requests track for the `new` stage",
             self.new_history_bytes.clone(),
         );
         r.register(
             "new_histories_incomplete",
-            "Reads for the stage `new` that failed, lacked lines or had too many shapes",
+            "Reads for the `new` stage that failed, lacked lines or had too many patterns",
             self.incomplete_new_histories.clone(),
         );
         r.register(

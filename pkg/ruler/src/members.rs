@@ -57,7 +57,7 @@ impl Call {
         let request = Bytes::from(serde_json::to_vec(self).expect("plain data is always JSON"));
         let ask = |member: String| {
             let call = tokio::time::timeout(CALL_TIMEOUT, peers.call(&member, request.clone()));
-            async move { (member, call.await.unwrap_or_else(|_elapsed| Err("it did not answer in time".to_owned()))) }
+            async move { (member, call.await.unwrap_or_else(|_elapsed| Err("it did not respond in time".to_owned()))) }
         };
         join_all(peers.others().into_iter().map(ask)).await
     }

@@ -22,25 +22,29 @@ impl Metrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         for (name, help, gauge) in [
-            ("groups", "Groups of rules that this process evaluates", &metrics.groups),
-            ("problems", "Files and objects of rules that cannot be used; the log names them", &metrics.problems),
+            ("groups", "Rule groups that this process evaluates", &metrics.groups),
+            ("problems", "Rule files and objects that cannot be used; the server log names them", &metrics.problems),
         ] {
             registry.register(format!("tailwater_ruler_{name}"), help, gauge.clone());
         }
 
         for (name, help, counter) in [
-            ("evaluations", "Turns of rules", &metrics.evaluations),
-            ("evaluation_failures", "Turns of rules that have failed", &metrics.failures),
-            ("held_evaluations", "Turns of rules that ended no alert, because lines may be missing", &metrics.holds),
-            ("replayed_turns", "Missed turns of rules that were evaluated from history", &metrics.replayed_turns),
-            ("skipped_turns", "Missed turns of rules that were never evaluated", &metrics.skipped_turns),
-            ("evidence_searches", "Queries for the lines of alerts", &metrics.evidence_searches),
+            ("evaluations", "Rule evaluations", &metrics.evaluations),
+            ("evaluation_failures", "Failed rule evaluations", &metrics.failures),
+            (
+                "held_evaluations",
+                "Rule evaluations that could not resolve alerts because of partial data",
+                &metrics.holds,
+            ),
+            ("replayed_turns", "Missed rule evaluations that were replayed from stored logs", &metrics.replayed_turns),
+            ("skipped_turns", "Missed rule evaluations that were never replayed", &metrics.skipped_turns),
+            ("evidence_searches", "Queries for the log lines attached to alerts", &metrics.evidence_searches),
             (
                 "evidence_failures",
-                "Queries for the lines of alerts that failed or were slow",
+                "Failed or slow queries for the log lines attached to alerts",
                 &metrics.evidence_failures,
             ),
-            ("state_failures", "Failed reads and writes of the states of groups", &metrics.state_failures),
+            ("state_failures", "Failed reads and writes of rule group state", &metrics.state_failures),
         ] {
             registry.register(format!("tailwater_ruler_{name}"), help, counter.clone());
         }

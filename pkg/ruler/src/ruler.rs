@@ -117,7 +117,7 @@ impl Ruler {
             Ok(definitions) => (definitions, true),
             Err(error) => {
                 let earlier = Arc::clone(&self.definitions.borrow());
-                let problems = vec![format!("the rules cannot be read, so the earlier ones go on: {error}")];
+                let problems = vec![format!("the rules cannot be read, so the previous rules keep running: {error}")];
                 (Definitions { problems, ..Definitions::clone(&earlier) }, false)
             }
         };

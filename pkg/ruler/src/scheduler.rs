@@ -73,7 +73,7 @@ pub(crate) async fn run(ruler: &Arc<Ruler>, mut stop: BoxFuture<'static, Instant
         orders.send_replace(Order::Release);
     }
     if tokio::time::timeout_at(deadline, scheduler.tasks.join_all()).await.is_err() {
-        tracing::warn!("the states of some rules were not saved in time; their last turns will be evaluated again");
+        tracing::warn!("the states of some rules were not saved in time; their last evaluations will be repeated");
     }
     deadline
 }

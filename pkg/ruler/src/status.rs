@@ -172,7 +172,7 @@ impl GroupStatus {
         self.is_silent = true;
         for rule in &mut self.rules {
             rule.health = Health::Err;
-            "the member that evaluates this rule does not answer".clone_into(&mut rule.last_error);
+            "the member that evaluates this rule does not respond".clone_into(&mut rule.last_error);
         }
     }
 }

@@ -55,16 +55,22 @@ async fn not_ready_reason(app: &App, needs_replicas: bool) -> Option<String> {
                 format!("the bucket of {store} does not exist; create it, or correct storage.url")
             }
             Obstacle::MissingCredentials => {
-                format!("there are no credentials for {store}; the log says where they were looked for")
+                format!("there are no credentials for {store}; the server log lists the sources that were tried")
             }
             Obstacle::RefusedCredentials => {
-                format!("{store} refuses the credentials; the log has its answer and their source")
+                format!(
+                    "{store} rejects the credentials; the server log has its response and the source of the \
+                     credentials"
+                )
             }
             Obstacle::RefusedWrites => {
-                format!("{store} refuses writes; permit them to the credentials, whose source is in the log")
+                format!(
+                    "{store} rejects writes; grant write permission to the credentials, whose source is in the \
+                     server log"
+                )
             }
             Obstacle::RefusedCertificate => {
-                format!("the certificate of {store} is not accepted; the log says why")
+                format!("the certificate of {store} is not accepted; the server log says why")
             }
             Obstacle::WrongRegion => {
                 format!(
@@ -92,7 +98,7 @@ async fn not_ready_reason(app: &App, needs_replicas: bool) -> Option<String> {
         return Some("Ingester not ready: ingester not ready: joining the cluster".to_owned());
     }
     if needs_replicas && app.cluster.as_ref().is_some_and(Cluster::awaits_replicas) {
-        return Some("Cluster not ready: copies of logs are catching up".to_owned());
+        return Some("Cluster not ready: WAL replicas are catching up".to_owned());
     }
     None
 }

@@ -43,8 +43,10 @@ fn close(folder: &Path) {
     }
 
     match files::close(folder) {
-        Ok(true) => tracing::info!(folder = %folder.display(), "closed a folder to other users"),
+        Ok(true) => tracing::info!(folder = %folder.display(), "removed other users' access to a directory"),
         Ok(false) => {}
-        Err(error) => tracing::debug!(folder = %folder.display(), %error, "cannot close a folder to other users"),
+        Err(error) => {
+            tracing::debug!(folder = %folder.display(), %error, "cannot remove other users' access to a directory")
+        }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn flush(State(app): State<Arc<App>>, uri: Uri, headers: Header
 
 async fn flush_own(app: &App) -> Result<FlushOutcome, ApiError> {
     if app.distributor.ingester().is_none() {
-        let text = "this process is a querier and keeps no log; ask the ingesters, which /ring names";
+        let text = "this process is a querier and has no WAL; send the request to the ingesters, which /ring lists";
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
 
@@ -64,7 +64,7 @@ async fn flush_member(app: &App, name: &str) -> Result<FlushOutcome, ApiError> {
             let text = format!("{name} has version {}, and flushes only if it is asked itself", member.version);
             Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, text))
         }
-        Err(reason) => Err(ApiError::new(StatusCode::BAD_GATEWAY, format!("{name} does not answer: {reason}"))),
+        Err(reason) => Err(ApiError::new(StatusCode::BAD_GATEWAY, format!("{name} does not respond: {reason}"))),
     }
 }
 
@@ -72,8 +72,7 @@ fn respond(FlushOutcome { error, store }: FlushOutcome) -> Response {
     let mut response = match error {
         None => StatusCode::NO_CONTENT.into_response(),
         Some(error) => {
-            let text =
-                format!("not everything could be put into blocks; no line is lost, and it is tried again: {error}");
+            let text = format!("the flush is incomplete; no line is lost, and it will be retried: {error}");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text).with_newline().into_response()
         }
     };

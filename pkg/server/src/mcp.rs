@@ -49,7 +49,8 @@ async fn respond(app: Arc<App>, calls: &Shares, caller: &Caller, request: Reques
     // A call takes one place, however many tenants it names.
     let first_tenant = Vec::from_iter(tenants.as_slice().first().cloned());
     let Some(_share) = calls.take(first_tenant) else {
-        let text = format!("this member has room for {MAX_CALLS} calls of MCP, and half of it for one tenant");
+        let text =
+            format!("this member is limited to {MAX_CALLS} concurrent MCP calls, and each tenant to half as many");
         return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, text).retry_after(1));
     };
 

@@ -89,16 +89,16 @@ pub(crate) struct AccessMetrics {
 impl AccessMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
-        registry.register("tailwater_auth_failures", "Credentials refused, by reason", metrics.failures.clone());
-        let help = "Credentials refused, by the check that failed; the log has an example of each cause";
+        registry.register("tailwater_auth_failures", "Credentials rejected, by reason", metrics.failures.clone());
+        let help = "Credentials rejected, by the check that failed; the server log has an example of each cause";
         registry.register("tailwater_auth_refusals", help, metrics.refusals.clone());
         let help = "Known keys of processes that sign cookies; above 1024 the oldest are dropped";
         registry.register("tailwater_auth_signing_keys", help, metrics.signing_keys.clone());
-        let help = "Reads of a file of tokens or keys that could not be used; its last good content stays in force";
+        let help = "Failed reloads of a token or key file; its last valid content stays in use";
         registry.register("tailwater_auth_file_failures", help, metrics.file_failures.clone());
-        let help = "Failed fetches of the keys of an issuer or of the provider; the last ones stay in force";
+        let help = "Failed key fetches from a JWT issuer or the SSO provider; the previous keys stay in use";
         registry.register("tailwater_auth_key_fetch_failures", help, metrics.fetch_failures.clone());
-        let help = "Sign-ins at the provider; failed means that it was away or refused this server";
+        let help = "SSO sign-ins; `failed` means that the identity provider was unreachable or rejected this server";
         registry.register("tailwater_auth_oidc_sign_ins", help, metrics.sign_ins.clone());
         registry.register("tailwater_audit_failures", "Audit records not written", metrics.audit_failures.clone());
         for reason in AUTH_FAILURES {
@@ -149,13 +149,13 @@ impl SessionMetrics {
         registry.register("running", "Running sessions of the cluster", metrics.running.clone());
         registry.register("viewers", "Viewers of sessions that are connected to this process", metrics.viewers.clone());
         registry.register("agents_connected", "Agents that are connected to this process", metrics.agents.clone());
-        registry.register("refused", "Sessions, viewers and agents refused at a limit", metrics.refused.clone());
+        registry.register("refused", "Sessions, viewers and agents rejected at a limit", metrics.refused.clone());
         registry.register(
             "sync_failures",
             "Failed exchanges of sessions with other members",
             metrics.sync_failures.clone(),
         );
-        registry.register("save_failures", "Failed writes of the file of sessions", metrics.save_failures.clone());
+        registry.register("save_failures", "Failed writes of the sessions file", metrics.save_failures.clone());
         for limit in SESSION_LIMITS {
             metrics.refused.get_or_create(&LimitLabels { limit }).inc_by(0);
         }
@@ -192,13 +192,13 @@ impl Metrics {
         let registry = &mut add;
         registry.register(
             "request_duration_seconds",
-            "Time from the headers of a request to those of its response",
+            "Time from receiving the request headers to sending the response headers",
             metrics.requests.clone(),
         );
         registry.register("connections", "Open HTTP connections, tails included", metrics.connections.clone());
         registry.register(
             "connections_refused",
-            "Connections and tails refused because only the reserve of open files was left",
+            "Connections and tails rejected because the process was near its open file limit",
             metrics.connections_refused.clone(),
         );
         registry.register(
@@ -214,12 +214,12 @@ impl Metrics {
         );
         registry.register(
             "queries_waiting",
-            "Queries that wait for others of their tenant to end",
+            "Queries waiting in their tenant's queue",
             metrics.queries_waiting.clone(),
         );
         registry.register(
             "queries_refused",
-            "Queries refused because the queue of their tenant was full",
+            "Queries rejected because their tenant's queue was full",
             metrics.queries_refused.clone(),
         );
         registry.register("tail_sockets", "Open tail sockets", metrics.tail_sockets.clone());
@@ -228,7 +228,7 @@ impl Metrics {
         registry.register("tails_closed", "Tails that ended, by reason", metrics.tails_closed.clone());
         registry.register(
             "forwarded_pushes",
-            "Pushes forwarded to another member; `elsewhere` means that it accepts none",
+            "Pushes forwarded to another member; `elsewhere` means that the member does not accept pushes",
             metrics.forwarded.clone(),
         );
         registry.register(

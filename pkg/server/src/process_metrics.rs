@@ -31,12 +31,12 @@ impl ProcessCollector {
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "1, with the version of the program";
+        let help = "Always 1, labelled with the version of the binary";
         let mut info = encoder.encode_descriptor("tailwater_build_info", help, None, MetricType::Gauge)?;
         ConstGauge::new(1_i64).encode(info.encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?)?;
 
         if let Some(seconds) = read_proc("stat").and_then(|stat| cpu_seconds(&stat)) {
-            let help = "Processor time of the process, user and system";
+            let help = "User and system CPU time of the process";
             let metric = encoder.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
             ConstCounter::new(seconds).encode(metric)?;
         }
@@ -47,7 +47,11 @@ impl Collector for ProcessCollector {
         let size = disk.as_ref().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
 
         for (name, help, value) in [
-            ("process_start_time_seconds", "Start of the server in seconds since 1970", self.started.try_into().ok()),
+            (
+                "process_start_time_seconds",
+                "Start time of the server in seconds since the Unix epoch",
+                self.started.try_into().ok(),
+            ),
             ("process_resident_memory_bytes", "Resident memory of the process", resident),
             ("tailwater_disk_free_bytes", "Space that is available on the file system of the write-ahead log", free),
             ("tailwater_disk_size_bytes", "Size of the file system of the write-ahead log", size),

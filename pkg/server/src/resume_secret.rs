@@ -88,13 +88,14 @@ pub(crate) async fn load(config: &Config, secret: Option<&str>, objects: Option<
         Ok(Err(error)) => {
             tracing::warn!(
                 error,
-                "resume tokens are good for this process alone; querier.resume_secret would change that"
+                "resume tokens are valid only for this process; set querier.resume_secret to avoid this"
             );
             None
         }
         Err(_elapsed) => {
             tracing::warn!(
-                "the store does not answer, so resume tokens are good for this process alone; querier.resume_secret would change that"
+                "the store does not respond, so resume tokens are valid only for this process; set \
+                 querier.resume_secret to avoid this"
             );
             None
         }
@@ -128,7 +129,7 @@ fn check(secret: &[u8]) -> Result<Vec<u8>, String> {
     if secret.len() >= SECRET_BYTES {
         Ok(secret.to_vec())
     } else {
-        Err(format!("{RESUME_SECRET_PATH} in the store is damaged"))
+        Err(format!("{RESUME_SECRET_PATH} in the store is corrupt"))
     }
 }
 

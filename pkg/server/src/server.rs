@@ -366,7 +366,7 @@ impl Server {
 
         finish.send_replace(true);
         if tokio::time::timeout_at(deadline, finish.closed()).await.is_err() {
-            tracing::warn!("requests are still being answered; they are cut off");
+            tracing::warn!("aborting requests that are still in progress");
         }
 
         if let Some((until, flush)) = flush

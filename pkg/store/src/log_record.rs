@@ -80,7 +80,7 @@ pub async fn advance(objects: &Objects, log: LogId, flushed: Seq) -> Result<(), 
 pub(crate) fn was_taken(result: Result<(), Error>) -> Result<bool, Error> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::Refused | ErrorKind::Full) => {
-            tracing::debug!(%error, "the store does not keep its record of a log");
+            tracing::debug!(%error, "the store does not keep its record of a WAL");
             Ok(false)
         }
         result => result.map(|()| true),

@@ -32,7 +32,7 @@ pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error>
     };
     match record::parse(&path.display().to_string(), &bytes) {
         Err(error) if !error.is_unknown_format() => {
-            tracing::warn!(%error, "the data folder has forgotten what it knew of the store");
+            tracing::warn!(%error, "the data directory has lost its record of the store's state");
             Ok(None)
         }
         parsed => parsed.map(Some),

@@ -43,7 +43,7 @@ pub(crate) fn hint(body: &[u8], read_as: Option<BodyKind>) -> Option<String> {
 
 /// Returns a sentence about a body that cannot be decompressed.
 pub(crate) fn wrong_encoding(name: &str) -> String {
-    format!("Content-Encoding is {name}, but the body is damaged or not compressed that way")
+    format!("Content-Encoding is {name}, but the body is corrupt or not compressed that way")
 }
 
 fn guess(body: &[u8]) -> Option<BodyKind> {

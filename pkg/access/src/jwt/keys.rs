@@ -166,7 +166,7 @@ impl Key {
     fn from_pem(section: &str) -> Result<Self, Error> {
         let (label, rest) = section.split_once("-----").unwrap_or_default();
         if label != "PUBLIC KEY" {
-            let hint = "`openssl pkey -pubout` or `openssl x509 -pubkey -noout` prints one";
+            let hint = "`openssl pkey -pubout` or `openssl x509 -pubkey -noout` prints the public key";
             return Err(invalid(format!("it has a {label:.30} where a PUBLIC KEY is expected; {hint}")));
         }
 
@@ -176,7 +176,7 @@ impl Key {
         let body: String = body.split_whitespace().collect();
         let pem = format!("{PEM_BEGIN}{label}-----\n{body}\n-----END {label}-----\n");
 
-        let damaged = || invalid("a PUBLIC KEY is damaged");
+        let damaged = || invalid("a PUBLIC KEY is corrupt");
         let der = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).map_err(|_| damaged())?;
         let info = SubjectPublicKeyInfoRef::from_der(&der).map_err(|_| damaged())?;
         let bytes = info.subject_public_key.raw_bytes();
@@ -330,7 +330,7 @@ fn without_leading_zeros(number: &[u8]) -> Vec<u8> {
 }
 
 fn listed_keys(document: &Value) -> Result<&Vec<Value>, Error> {
-    document["keys"].as_array().ok_or_else(|| invalid("it is no JWKS document: it has no list `keys`"))
+    document["keys"].as_array().ok_or_else(|| invalid("it is not a JWKS document: it has no list `keys`"))
 }
 
 fn parse_jwks(text: &str) -> Result<Vec<Key>, Error> {

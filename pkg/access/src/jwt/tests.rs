@@ -344,8 +344,8 @@ fn pem_may_be_indented_or_on_one_line() {
 fn unusable_key_files_say_why() {
     for (text, reason) in [
         (RSA_KEY.replace("PUBLIC KEY", "CERTIFICATE").as_str(), "it has a CERTIFICATE where a PUBLIC KEY"),
-        (&RSA_KEY.replace("OwIDAQAB", ""), "a PUBLIC KEY is damaged"),
-        ("{}", "it is no JWKS document"),
+        (&RSA_KEY.replace("OwIDAQAB", ""), "a PUBLIC KEY is corrupt"),
+        ("{}", "it is not a JWKS document"),
         (r#"{"keys":[{"kty":"RSA","use":"enc"}]}"#, "it has no key for RS256"),
         (r#"{"keys":[{"kty":"OKP"},{"kty":"RSA","e":"AQAB"}]}"#, "key 2: `n` is missing"),
         (r#"{"keys":[{"kty":"oct","k":"YQ"}]}"#, "key 1: the secret has 1 bytes"),

@@ -115,7 +115,7 @@ impl ContainerEndpoint {
 
         // The parser's message could quote a secret.
         let body = response.into_body().bytes().await?;
-        let answer: Answer = serde_json::from_slice(&body).map_err(|_| "its answer has no credentials")?;
+        let answer: Answer = serde_json::from_slice(&body).map_err(|_| "its response has no credentials")?;
         if [Some(&answer.access_key_id), answer.token.as_ref()]
             .into_iter()
             .flatten()

@@ -124,7 +124,7 @@ fn check_region(settings: &Settings) -> Result<(), Error> {
         && endpoint(settings).is_none()
         && !is_url(&format!("https://s3.{region}.amazonaws.com"))
     {
-        return Err(Error::Value(format!("{origin} has {region:?}, which is no name of a region")));
+        return Err(Error::Value(format!("{origin} has {region:?}, which is not a region name")));
     }
     Ok(())
 }
@@ -185,7 +185,7 @@ fn choose_profile_or_machine(profile: &Profile, settings: &mut Settings, warning
             return Choice { ca_bundle, ..Source::named(profile.describe()).into() };
         }
         Ok(false) => {}
-        Err(reason) => warnings.push(format!("{reason}; the role of the machine is asked instead")),
+        Err(reason) => warnings.push(format!("{reason}; falling back to the instance role")),
     }
 
     let address = hide_secrets(settings.get(Key::MetadataEndpoint).unwrap_or("http://169.254.169.254"));

@@ -227,7 +227,7 @@ impl RoutedFollow {
         for (head, route) in &heads {
             if *head < self.request.after {
                 let after = self.request.after;
-                self.reason = format!("the copy on {} ends at {head}, before {after}", route.name).into();
+                self.reason = format!("the replica on {} ends at {head}, before {after}", route.name).into();
                 continue;
             }
             if self.open(route) {
@@ -364,7 +364,7 @@ impl RoutedFollow {
             let better = list.iter().find(|(head, _)| is_exhausted && *head > position).cloned();
             let uncertainty = (is_exhausted && !silent.is_empty()).then(|| {
                 let current = current.unwrap_or_default();
-                format!("the copy on {current} may lack what {} has, which does not answer", silent.join(", ")).into()
+                format!("the replica on {current} may be behind {}, which does not respond", silent.join(", ")).into()
             });
             ProbeResult { better, uncertainty }
         })

@@ -22,29 +22,25 @@ impl DirectoryMetrics {
     /// Registers the metrics under `tailwater_directory`.
     pub fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("tailwater_directory");
-        r.register("logs", "Ingester logs that this node knows", self.logs.clone());
+        r.register("logs", "Ingester WALs known to this node", self.logs.clone());
         r.register(
             "logs_unreachable",
-            "Ingester logs for which neither the owner nor a replica is running",
+            "Ingester WALs for which neither the owner nor a replica is running",
             self.unreachable.clone(),
         );
-        r.register(
-            "calls_failed_over",
-            "Reads that a replica answered instead of the log's owner",
-            self.failovers.clone(),
-        );
+        r.register("calls_failed_over", "Reads served by a replica instead of the WAL's owner", self.failovers.clone());
         r.register(
             "calls_uncertain",
             "Reads from a replica that may lack lines, because another replica did not respond",
             self.uncertain.clone(),
         );
-        r.register("calls_unavailable", "Reads of an ingester log that no node answered", self.unavailable.clone());
-        r.register("follows", "Readers that receive new lines of ingester logs for tails", self.follows.clone());
-        r.register("follows_away", "Readers for tails that are disconnected from their log", self.follows_away.clone());
-        r.register("follow_breaks", "Broken connections of readers for tails", self.follow_breaks.clone());
+        r.register("calls_unavailable", "WAL reads that no node served", self.unavailable.clone());
+        r.register("follows", "Tail readers that follow ingester WALs", self.follows.clone());
+        r.register("follows_away", "Tail readers that are disconnected from their WAL", self.follows_away.clone());
+        r.register("follow_breaks", "Broken tail reader connections", self.follow_breaks.clone());
         r.register(
             "follow_returns",
-            "Times that a reader for tails returned from a replica to the log's owner",
+            "Times that a tail reader switched from a replica back to the WAL's owner",
             self.follow_returns.clone(),
         );
     }

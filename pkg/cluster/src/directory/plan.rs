@@ -127,9 +127,12 @@ fn absence(name: &str, members: &Members) -> String {
         Some(member) if member.alive && member.state == MemberState::Joining => {
             return format!("ingester {name} is starting");
         }
-        Some(member) if member.alive => "has started again without this log",
-        Some(member) if member.state == MemberState::Leaving => "has left without flushing its log",
-        Some(_) | None => "is away",
+        Some(member) if member.alive => "has restarted without this WAL",
+        Some(member) if member.state == MemberState::Leaving => "has left without flushing its WAL",
+        Some(_) | None => "is down",
     };
-    format!("ingester {name} {what} (start it with its data folder, or give it up: tailwater cluster forget {name})")
+    format!(
+        "ingester {name} {what} (restart it with its data directory, or accept the data loss: tailwater cluster \
+         forget {name})"
+    )
 }

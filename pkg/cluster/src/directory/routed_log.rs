@@ -93,12 +93,12 @@ where
             continue;
         }
         if head < required {
-            reasons.push(format!("the copy on {} ends at {head}, before {required}", route.name));
+            reasons.push(format!("the replica on {} ends at {head}, before {required}", route.name));
             continue;
         }
         if may_be_partial && log_routes.require_complete && !silent.is_empty() {
             reasons.push(format!(
-                "the copy on {} may lack what {} had, which did not answer",
+                "the replica on {} may be behind {}, which did not respond",
                 route.name,
                 silent.join(", ")
             ));
@@ -131,7 +131,7 @@ where
     }
     log_routes.metrics.unavailable.inc();
     if reasons.is_empty() {
-        reasons.extend(silent.iter().map(|name| format!("ingester {name} has a copy, but did not answer")));
+        reasons.extend(silent.iter().map(|name| format!("ingester {name} has a replica, but did not respond")));
     }
     reasons.extend(current.owner_absence.clone());
     if reasons.is_empty() {
@@ -145,8 +145,8 @@ fn with_warning<T: PartialAnswer>(log_routes: &LogRoutes, mut response: T, route
     log_routes.metrics.uncertain.inc();
     let (log, name, silent) = (log_routes.log, &route.name, silent.join(", "));
     response.add_warning(format!(
-        "the answer may be partial: of the log {log} only the copy on {name} could be asked; it may lack the newest lines, since {silent} \
-         did not answer"
+        "the answer may be partial: for WAL {log}, only the replica on {name} was reachable; it may lack the newest \
+         lines, because {silent} did not respond"
     ));
     response
 }

@@ -218,7 +218,7 @@ impl LogRoutes {
             let endpoint = match self.access.has_log(member, self.log).await {
                 Some(false) => return None,
                 Some(true) => self.access.endpoint(self.log, member, false),
-                None => Endpoint::Absent(format!("{} does not answer", member.name)),
+                None => Endpoint::Absent(format!("{} does not respond", member.name)),
             };
             let (name, endpoint, health) = (member.name.clone(), Arc::new(endpoint), Arc::default());
             Some(Arc::new(Route { name, owner: false, usable: true, away: false, needed: true, endpoint, health }))

@@ -57,8 +57,8 @@ pub fn findings(members: &Members) -> Vec<Finding> {
     let mut ingesters = running.iter().filter(|member| member.role.ingests() && member.health.is_some()).peekable();
     let is_store_down = ingesters.peek().is_some() && ingesters.all(|member| member.has_trouble(Trouble::Store));
     if is_store_down {
-        let message = "no ingester can use the store, so new lines wait in the write-ahead logs; the log of each has \
-                       the store's answer";
+        let message = "no ingester can use the store, so new lines stay in the WALs; see the ingesters' server logs \
+             for the store's response";
         findings.push(Finding::general(Trouble::Store.name(), message.to_owned()));
     }
 
@@ -104,8 +104,8 @@ fn outsiders(members: &Members) -> Vec<Finding> {
     let mut findings = Vec::new();
     for Member { name, gossip, .. } in members.running_strangers() {
         let message = format!(
-            "{name} at {gossip} has another store, and is no member; correct its storage.url, or give each cluster its \
-             own cluster.secret"
+            "{name} at {gossip} has another store, and is not a member; correct its storage.url, or give each cluster \
+             its own cluster.secret"
         );
         findings.push(Finding::general(OTHER_STORE, message));
     }
@@ -134,7 +134,7 @@ fn shortage(running: &[&Member]) -> Option<Finding> {
         _ if active >= copies => return None,
         _ => {
             let effect = if active > copies / 2 { "replicas are missing" } else { "pushes fail for lack of replicas" };
-            format!("{effect}: each log needs {copies} active ingesters, and the cluster has {active}; start more")
+            format!("{effect}: each WAL needs {copies} active ingesters, and the cluster has {active}; start more")
         }
     };
     Some(Finding::general(TOO_FEW_INGESTERS, message))
@@ -156,14 +156,14 @@ fn is_lack_of_replicas_explained(owner: &Member, running: &[&Member]) -> bool {
 fn describe(member: &Member, trouble: Trouble) -> String {
     let Member { name, grpc, .. } = member;
     match trouble {
-        Trouble::DiskStalled => format!("the disk of {name} does not answer; repair it, or stop the member"),
+        Trouble::DiskStalled => format!("the disk of {name} does not respond; repair it, or stop the member"),
         Trouble::DiskErrors => {
-            format!("the disk of {name} refuses writes; free or repair it, as the member's log says")
+            format!("the disk of {name} rejects writes; free up space or repair it (see the member's server log)")
         }
         Trouble::Store | Trouble::StoreAlone => {
             format!(
-                "{name} cannot use the store; check its network and credentials, and its log for the store's answer, \
-                 and send it no queries until then"
+                "{name} cannot use the store; check its network, credentials and server log, and send it no queries \
+                 until this is fixed"
             )
         }
         Trouble::IncomingCalls => format!(
@@ -173,17 +173,19 @@ fn describe(member: &Member, trouble: Trouble) -> String {
             "{name} cannot call other members; let it reach their gRPC ports, and send it no requests until then"
         ),
         Trouble::Clock if member.has_trouble(Trouble::OutgoingCalls) => format!(
-            "the clock of {name} is so far off that the others refuse its calls; synchronise it, as with NTP, and send \
-             it no requests until then"
+            "the clock of {name} is so far off that other members reject its calls; synchronise it, for example with \
+             NTP, and send it no requests until then"
         ),
         Trouble::Clock => {
             format!(
-                "the clock of {name} is more than {CLOCK_TOLERANCE:?} off those of the others; synchronise it, as with NTP"
+                "the clock of {name} is more than {CLOCK_TOLERANCE:?} off the other members' clocks; synchronise it, \
+                 for example with NTP"
             )
         }
         Trouble::SlowLink => format!("the link of {name} is too slow for its calls; check its network"),
         Trouble::Replicas => format!(
-            "too few replicas keep up with the log of {name}, so it acknowledges no push; the member's log says why"
+            "too few replicas keep up with the WAL of {name}, so it cannot acknowledge pushes; see its server log for \
+             the cause"
         ),
     }
 }
@@ -200,7 +202,8 @@ fn describe_way(caller: &Member, called: &Member, troubles: &Troubles) -> Option
         [Trouble::Clock, Trouble::IncomingCalls, Trouble::SlowLink].into_iter().find(|it| troubles.contains(it))?;
     let message = match trouble {
         Trouble::Clock => format!(
-            "the clocks of {first} and {second} differ by more than {CLOCK_TOLERANCE:?}; synchronise them, as with NTP"
+            "the clocks of {first} and {second} differ by more than {CLOCK_TOLERANCE:?}; synchronise them, for \
+             example with NTP"
         ),
         Trouble::SlowLink => {
             format!("the link between {first} and {second} is too slow for their calls; check the network")

@@ -118,7 +118,7 @@ impl Confirmations {
                         gossip = %id.gossip_advertise_addr,
                         reason,
                         suppressed,
-                        "a node is ignored until it proves itself; if it is a member that runs, check its certificate"
+                        "a node is ignored until it authenticates; if it is a running member, check its certificate"
                     );
                 }
             }
@@ -144,7 +144,7 @@ impl Node {
 
 /// Returns the values of the node that gossip has announced, or the reason why there are none.
 async fn ask(call: LogFuture<PeerInfo>, announced: Member) -> Result<Member, String> {
-    let info = timeout(CALL_TIMEOUT, call).await.map_err(|_| format!("no answer within {CALL_TIMEOUT:?}"))?;
+    let info = timeout(CALL_TIMEOUT, call).await.map_err(|_| format!("no response within {CALL_TIMEOUT:?}"))?;
     let info = info.map_err(|error| match error {
         LogError::Unavailable { reason, .. } => reason,
         other => other.to_string(),
@@ -155,10 +155,10 @@ async fn ask(call: LogFuture<PeerInfo>, announced: Member) -> Result<Member, Str
         return Ok(Member { logs, http: String::new(), ..announced });
     }
 
-    let member = keys::parse_description(&info.values).ok_or("its answer has invalid values")?;
+    let member = keys::parse_description(&info.values).ok_or("its response has invalid values")?;
     let is_same =
         member.name == announced.name && member.generation == announced.generation && member.gossip == announced.gossip;
-    if is_same { Ok(member) } else { Err(format!("another process answers at {}", announced.grpc)) }
+    if is_same { Ok(member) } else { Err(format!("another process responds at {}", announced.grpc)) }
 }
 
 #[cfg(test)]

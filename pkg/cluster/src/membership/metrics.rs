@@ -104,7 +104,7 @@ impl MembershipMetrics {
         r.register("members_unready", "Members whose attributes have not all arrived", self.unready.clone());
         r.register(
             "members_unconfirmed",
-            "Nodes that are ignored until they prove themselves over TLS",
+            "Nodes that are ignored until they authenticate over TLS",
             self.unconfirmed.clone(),
         );
         r.register("name_conflicts", "Names used by more than one running node; must be 0", self.conflicts.clone());

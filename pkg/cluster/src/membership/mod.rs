@@ -428,7 +428,7 @@ impl GossipTask {
                 };
                 match opened {
                     Ok(handle) => break handle,
-                    Err(error) => tracing::error!(reason = format!("{error:#}"), "gossip cannot go on; trying again"),
+                    Err(error) => tracing::error!(reason = format!("{error:#}"), "gossip cannot continue; retrying"),
                 }
             };
         }
@@ -456,7 +456,7 @@ impl GossipTask {
                 () = stop.notified() => return GossipEnd::Stopped,
                 ended = &mut ended => {
                     let reason = ended.err().map_or_else(|| "it ended".to_owned(), |error| format!("{error:#}"));
-                    tracing::error!(%reason, "gossip has broken down; beginning again");
+                    tracing::error!(%reason, "gossip failed; restarting it");
                     return GossipEnd::Failed;
                 }
                 // The sender lives as long as `self`.

@@ -64,8 +64,8 @@ pub(super) async fn run(
         if isolated_rounds == ROUNDS_BEFORE_WARNING && addresses.iter().any(|address| *address != own_address) {
             tracing::warn!(
                 ?addresses,
-                "no other member answers gossip; if one runs, check --join, the UDP port, cluster.secret and \
-                 memberlist.cluster_label"
+                "no other member responds to gossip; if another member is running, check --join, the UDP port, \
+                 cluster.secret and memberlist.cluster_label"
             );
         }
 
@@ -84,7 +84,7 @@ async fn resolve(seed: &str) -> Result<Vec<SocketAddr>, String> {
     match timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await {
         Ok(Ok(addresses)) => Ok(addresses.collect()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {LOOKUP_TIMEOUT:?}")),
+        Err(_) => Err(format!("no response within {LOOKUP_TIMEOUT:?}")),
     }
 }
 

@@ -145,12 +145,12 @@ impl Quotas {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "tailwater_limits_undecided_tenants",
-            "Tenants for which this member has no news of the cluster, and counts alone",
+            "Tenants whose limits this member enforces locally, because it has no recent cluster-wide usage",
             self.undecided.clone(),
         );
         registry.register(
             "tailwater_limits_failed_reports",
-            "Reports on the use of limits that got no answer, or did not fit into their message",
+            "Limit usage reports that got no response, or did not fit into their message",
             self.failures.clone(),
         );
     }

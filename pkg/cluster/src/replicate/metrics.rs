@@ -23,12 +23,16 @@ impl ReplicatorMetrics {
     /// Registers the metrics under `tailwater_replication`.
     pub fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("tailwater_replication");
-        r.register("copies_wanted", "Replicas of this node's log that other nodes should have", self.wanted.clone());
-        r.register("copies", "Replicas of this node's log that are up to date", self.copies.clone());
-        r.register("copies_catching_up", "Replicas of this node's log that are catching up", self.catching_up.clone());
+        r.register(
+            "copies_wanted",
+            "Desired number of replicas of this node's WAL on other nodes",
+            self.wanted.clone(),
+        );
+        r.register("copies", "Replicas of this node's WAL that are up to date", self.copies.clone());
+        r.register("copies_catching_up", "Replicas of this node's WAL that are catching up", self.catching_up.clone());
         r.register(
             "copies_missing",
-            "Replicas for which there is no node; pushes may wait or be refused",
+            "Replicas for which there is no node; pushes may wait or be rejected",
             self.missing.clone(),
         );
         r.register("in_flight_bytes", "Bytes sent to replicas and not yet confirmed", self.in_flight_bytes.clone());

@@ -249,10 +249,10 @@ impl ReplicaManager {
         }
         let (node, reason) = (&member.name, &end.reason);
         if now.duration_since(started_at) >= SHORTAGE_LOG_DELAY {
-            tracing::warn!(%node, %reason, "a copy of the log broke off; going on with the next node");
+            tracing::warn!(%node, %reason, "a WAL replication stream broke; trying the next node");
         } else {
             // Every retry of a failing node ends here. The shortage itself is logged once.
-            tracing::debug!(%node, %reason, "a copy of the log cannot be made");
+            tracing::debug!(%node, %reason, "cannot create a WAL replica");
         }
     }
 
@@ -409,7 +409,7 @@ impl ReplicaManager {
         self.metrics.missing.set(missing as i64);
         if missing == 0 {
             if let Some((_, true)) = self.shortage.take() {
-                tracing::info!(copies, "there are enough copies of the log again");
+                tracing::info!(copies, "the WAL has enough replicas again");
             }
             return;
         }
@@ -423,10 +423,10 @@ impl ReplicaManager {
                 copies,
                 missing,
                 known = member_count,
-                "too few nodes keep copies of the log: pushes wait until there are more"
+                "the WAL has too few replicas: pushes wait until more nodes are available"
             );
         } else {
-            tracing::warn!(copies, missing, known = member_count, "too few nodes keep copies of the log");
+            tracing::warn!(copies, missing, known = member_count, "the WAL has too few replicas");
         }
     }
 }

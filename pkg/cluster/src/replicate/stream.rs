@@ -73,7 +73,7 @@ pub(super) async fn write_replica(
         Err(_) => return StreamEnd { reason: format!("it did not begin within {CONNECT_TIMEOUT:?}"), stuck: true },
     };
     if !source.accepts_replica(connection.head) {
-        return StreamEnd::broken(&"its copy is ahead of the log");
+        return StreamEnd::broken(&"its replica is ahead of the WAL");
     }
 
     // A new replica begins after the flush checkpoint.
@@ -173,7 +173,7 @@ impl ReplicaWriter {
                         sending = Some(sink.send(chunk));
                     }
                     Some(Err(error)) => return StreamEnd::broken(&error),
-                    None => return StreamEnd::broken(&"the log is closed"),
+                    None => return StreamEnd::broken(&"the WAL is closed"),
                 },
                 _ = flush_check.tick() => {
                     let flushed_through = source.flushed_through();

@@ -29,8 +29,8 @@ impl RpcMetrics {
             "Open streams that receive new lines from other nodes for tails",
             self.follows.clone(),
         );
-        r.register("received_bytes", "Bytes received from other nodes that were called", self.received.clone());
-        r.register("sent_bytes", "Bytes sent to other nodes that were called", self.sent.clone());
+        r.register("received_bytes", "Bytes received in outgoing calls to other nodes", self.received.clone());
+        r.register("sent_bytes", "Bytes sent in outgoing calls to other nodes", self.sent.clone());
     }
 }
 
@@ -59,15 +59,15 @@ impl ServeMetrics {
             self.refused.get_or_create(&MethodLabels { method }).inc_by(0);
         }
         let r = registry.sub_registry_with_prefix("tailwater_rpc_served");
-        r.register("calls", "Calls of other nodes", self.calls.clone());
-        r.register("refused", "Calls of other nodes that were refused before they started", self.refused.clone());
-        r.register("connections_active", "Open connections of other nodes", self.connections.clone());
+        r.register("calls", "Calls received from other nodes", self.calls.clone());
+        r.register("refused", "Calls from other nodes that were rejected before they started", self.refused.clone());
+        r.register("connections_active", "Open connections from other nodes", self.connections.clone());
         r.register(
             "connections_closed",
-            "Connections of other nodes that were closed because there were more than 1024",
+            "Connections from other nodes that were closed because there were more than 1024",
             self.closed.clone(),
         );
-        r.register("received_bytes", "Bytes received from other nodes that call", self.received.clone());
-        r.register("sent_bytes", "Bytes sent to other nodes that call", self.sent.clone());
+        r.register("received_bytes", "Bytes received in incoming calls from other nodes", self.received.clone());
+        r.register("sent_bytes", "Bytes sent in incoming calls from other nodes", self.sent.clone());
     }
 }

@@ -440,7 +440,7 @@ impl Peer {
                 if matches!(&*connection, ConnectionState::Connecting(open) if open.same_channel(&attempt)) {
                     *connection = ConnectionState::None;
                 }
-                Err("the attempt to connect was given up".into())
+                Err("the connection attempt was abandoned".into())
             }
         };
         Ok(self.new_channel(result.inspect_err(|_| self.bad_calls.record())?))

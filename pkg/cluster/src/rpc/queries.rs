@@ -46,7 +46,7 @@ impl<T: Send + Sync + 'static> QueryCache<T> {
         let source = key.clone();
         let compiled = async move {
             let compiled = tokio::task::spawn_blocking(move || compile(&source)).await;
-            let compiled = compiled.map_err(|_| Status::internal("the query was given up"))?;
+            let compiled = compiled.map_err(|_| Status::internal("the query was abandoned"))?;
             compiled.map(Arc::new).map_err(|error| Status::invalid_argument(format!("the query is refused: {error}")))
         };
         self.0.get_or_insert_async(&key, compiled).await

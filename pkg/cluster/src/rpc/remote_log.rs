@@ -78,7 +78,7 @@ impl RemoteLog {
     }
 
     fn decode_error(&self, error: DecodeError) -> LogError {
-        self.peer.unavailable(&self.description, self.log, &format!("of its answer {error}"))
+        self.peer.unavailable(&self.description, self.log, &format!("in its response, {error}"))
     }
 
     /// Assembles a response from its pieces.
@@ -115,7 +115,7 @@ impl RemoteLog {
                 LogError::TooLarge { limit }
             }
             (ReassemblyError::TooLarge, ResponseLimit::Default) => {
-                let reason = format!("its answer has more than {MAX_RESPONSE_BYTES} bytes");
+                let reason = format!("its response has more than {MAX_RESPONSE_BYTES} bytes");
                 self.peer.unavailable(&self.description, self.log, &reason)
             }
         }

@@ -66,7 +66,7 @@ impl ReplicationCall {
                 Some(copy_down::What::Head(head)) => {
                     Ok(Self { head: Seq::new(head), log, description, peer, up, down: Mutex::new(down) })
                 }
-                _ => Err(peer.unavailable(&description, log, "it did not say what the copy has")),
+                _ => Err(peer.unavailable(&description, log, "it did not report the replica's position")),
             }
         })
     }
@@ -95,7 +95,7 @@ impl ReplicationCall {
         let sent = self.up.send(proto::CopyUp { what: Some(what) }).await;
         sent.map_err(|_| LogError::Unavailable {
             log: self.log,
-            reason: format!("{}: the copy has ended", self.description),
+            reason: format!("{}: the replica stream has ended", self.description),
         })
     }
 
@@ -111,9 +111,9 @@ impl ReplicationCall {
         {
             Some(copy_down::What::Acknowledged(through)) => Ok(Seq::new(through)),
             Some(copy_down::What::Head(_)) => {
-                Err(self.peer.unavailable(&self.description, self.log, "it said again what the copy has"))
+                Err(self.peer.unavailable(&self.description, self.log, "it reported the replica's position twice"))
             }
-            None => Err(self.peer.unavailable(&self.description, self.log, "it ended the copy")),
+            None => Err(self.peer.unavailable(&self.description, self.log, "it ended the replication stream")),
         }
     }
 }

@@ -150,7 +150,7 @@ fn routes(client_routes: Routes, services: Services, cluster: ClusterIdentity) -
             let request = check(request)?;
             let Some(log) = request.metadata().as_ref().get(OWNER_HEADER) else { return Ok(request) };
             let owns = host.logs().first().is_some_and(|owned| owned.to_string().as_bytes() == log.as_bytes());
-            if owns { Ok(request) } else { Err(Status::not_found("it is not the owner of the log")) }
+            if owns { Ok(request) } else { Err(Status::not_found("it is not the owner of the WAL")) }
         }
     };
     let node = NodeServer::new(services.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);

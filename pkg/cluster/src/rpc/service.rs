@@ -64,7 +64,7 @@ pub(super) struct Services {
 impl Services {
     fn reader(&self, log: &Bytes) -> Result<Arc<dyn log::LogReader>, Status> {
         let log = decode_log_id(log).ok_or_else(|| Status::invalid_argument("no log"))?;
-        self.host.log(log).ok_or_else(|| Status::not_found(format!("it does not have the log {log}")))
+        self.host.log(log).ok_or_else(|| Status::not_found(format!("it does not have WAL {log}")))
     }
 
     fn slice_scanner(&self) -> Result<Arc<dyn log::SliceScanner>, Status> {
@@ -345,7 +345,7 @@ impl proto::host_server::Host for Services {
     async fn copy(&self, request: Request<Streaming<proto::CopyUp>>) -> Result<Response<Self::CopyStream>, Status> {
         let mut messages = request.into_inner();
         let first = tokio::time::timeout(SILENCE_TIMEOUT, messages.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("the copy did not begin"))??;
+        let first = first.map_err(|_| Status::deadline_exceeded("replication did not start"))??;
         let Some(proto::copy_up::What::Begin(begin)) = first.and_then(|first| first.what) else {
             return Err(Status::invalid_argument("no beginning"));
         };

@@ -322,7 +322,7 @@ impl Subsets {
             return None;
         }
 
-        let reason = reads.failure.as_ref().map_or("the store has not answered yet", |(_, reason)| reason);
+        let reason = reads.failure.as_ref().map_or("the store has not responded yet", |(_, reason)| reason);
         Some(format!("the tenant may have moved to other ingesters: {reason}"))
     }
 

@@ -123,8 +123,8 @@ pub(super) fn require_wal(loki: &LokiSettings, draft: &mut Draft, report: &mut R
         && let Some(setting) = draft.origins.remove("ingester.wal.enabled")
     {
         draft.config.ingester.wal.enabled = true;
-        let what = "the log stays on, because lines reach the file's store through it; for lines in memory only set \
-                    TAILWATER_INGESTER_WAL_ENABLED=false";
+        let what = "the WAL stays enabled, because lines reach the file's store through it; for lines in memory only \
+             set TAILWATER_INGESTER_WAL_ENABLED=false";
         report.warn(&setting, what);
     }
 }
@@ -154,7 +154,7 @@ pub(super) fn apply_locations(loki: &LokiSettings, draft: &mut Draft, report: &m
         && !draft.is_set("data_dir")
         && !draft.is_set("ingester.wal.dir")
     {
-        let what = "lines are in ./data/wal until they reach this store; common.path_prefix sets another folder";
+        let what = "lines are in ./data/wal until they reach this store; common.path_prefix sets another directory";
         report.warn(store, what);
     }
 }
@@ -216,7 +216,7 @@ fn apply_replication(loki: &LokiSettings, draft: &mut Draft, report: &mut Report
         if draft.is_set("common.replication_factor") {
             report.warn(factor, "common.replication_factor takes precedence");
         } else if !config.is_clustered() || !config.ingester.wal.enabled {
-            report.warn(factor, "one copy is kept: more need the write-ahead log and memberlist.join_members");
+            report.warn(factor, "replication is off: it needs the write-ahead log and memberlist.join_members");
         } else if config.has_unmoved_data {
             // Members that are not upgraded yet accept no replicas.
             report.warn(factor, DEFERRED);

@@ -132,7 +132,8 @@ fn configured_kind<'l>(loki: &'l LokiSettings, section: &str) -> Option<(&'stati
 fn folder(loki: &LokiSettings, selection: &Selection<'_>, report: &mut Report) -> Option<RuleStorage> {
     let key = format!("{}.local.directory", selection.form.section);
     let Some(setting) = loki.take(&key).or_else(|| loki.take(COMMON_FOLDER)) else {
-        report.invalid(selection.origin, &format!("the rules are in a folder, but none is named; set {key}"));
+        report
+            .invalid(selection.origin, &format!("the rule store is local, but no directory is configured; set {key}"));
         return None;
     };
 

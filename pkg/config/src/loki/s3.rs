@@ -47,7 +47,7 @@ pub(super) fn apply(store: &mut Store<'_>) -> Option<()> {
     let url_setting = store.get(&["s3"]);
     let url = match url_setting {
         Some(setting) => S3Url::parse(location(setting, store.report)?)
-            .or_else(|| store.refuse(setting, "it is no URL of S3; allowed: s3://KEY:SECRET@REGION_OR_HOST/BUCKET"))?,
+            .or_else(|| store.refuse(setting, "it is not an S3 URL; allowed: s3://KEY:SECRET@REGION_OR_HOST/BUCKET"))?,
         None => S3Url::default(),
     };
 
@@ -80,7 +80,7 @@ pub(super) fn apply(store: &mut Store<'_>) -> Option<()> {
     let regions = [store.text(&["region"]), url.region, aws_region(&endpoint).unwrap_or_default()];
     let region = regions.into_iter().find(|region| !region.is_empty()).unwrap_or_default().to_owned();
     if !region.is_empty() && !is_name(&region) {
-        return store.refuse(store.get(&["region"]).unwrap_or(origin), &format!("{region:?} is no name of a region"));
+        return store.refuse(store.get(&["region"]).unwrap_or(origin), &format!("{region:?} is not a region name"));
     }
 
     let (key, secret) = match (store.text(&["access_key_id"]), store.text(&["secret_access_key"])) {

@@ -12,7 +12,7 @@ use crate::document::{Report, Setting};
 use crate::loader::Draft;
 
 const WAY_OUT: &str =
-    "set storage.url (--storage-url) to a folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+    "set storage.url (--storage-url) to a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 
 /// Kinds of object stores that Loki has.
 const KINDS: [&str; 10] = ["s3", "gcs", "azure", "swift", "alibabacloud", "alibaba", "bos", "cos", "oci", "filesystem"];
@@ -37,7 +37,7 @@ impl Content {
     fn way_out(self) -> &'static str {
         match self {
             Self::Blocks => WAY_OUT,
-            Self::Rules => "name a folder of rule files in ruler_storage.local.directory",
+            Self::Rules => "set ruler_storage.local.directory to a directory of rule files",
         }
     }
 }
@@ -204,7 +204,7 @@ impl<'a> Store<'a> {
     pub(super) fn set_bucket(&mut self, scheme: &str, bucket: &str, origin: &Setting) -> Option<()> {
         let name = bucket.split('/').next().unwrap_or_default();
         if !is_name(name) {
-            return self.refuse(origin, &format!("{name:?} is no name of a bucket; allowed: letters, digits, - _ ."));
+            return self.refuse(origin, &format!("{name:?} is not a bucket name; allowed: letters, digits, - _ ."));
         }
         self.set_url(&format!("{scheme}://{}", bucket.trim_end_matches('/')), origin)
     }
@@ -233,7 +233,7 @@ impl<'a> Store<'a> {
             let mut others = self.sections.iter().flat_map(|section| self.loki.below(section));
             let known = [".rules_directory", ".admin_api_directory"];
             return match others.find(|other| !known.iter().any(|key| other.path.ends_with(key))) {
-                Some(other) => self.refuse(other, "unknown key; the folder is `directory` or `chunks_directory`"),
+                Some(other) => self.refuse(other, "unknown key; set the path with `directory` or `chunks_directory`"),
                 None => Some(()),
             };
         };
@@ -315,7 +315,7 @@ impl<'a> Store<'a> {
             // The text is not repeated, because it may contain a password.
             self.refuse(
                 origin,
-                "it is no address of a service; allowed: HOST, HOST:PORT, https://HOST or http://HOST:PORT",
+                "it is not a service address; allowed: HOST, HOST:PORT, https://HOST or http://HOST:PORT",
             )
         }
     }

@@ -93,9 +93,9 @@ fn unusable_locations_are_errors_with_a_way_out() {
         ("common: {storage: {swift: {container_name: c}}}", "--storage-url"),
         ("storage_config: {gcs: {bucket_name: b}, filesystem: {directory: /d}}", "both gcs and filesystem"),
         ("storage_config: {filesystem: {directroy: /d}}", "directroy: unknown key"),
-        ("storage_config: {gcs: {bucket_name: <NAME>}}", "no name of a bucket"),
-        ("storage_config: {aws: {bucketnames: b, endpoint: '<HOST>:<PORT>'}}", "no address"),
-        ("storage_config: {aws: {s3: 'ftp://me:hush@localhost/b'}}", "no URL of S3"),
+        ("storage_config: {gcs: {bucket_name: <NAME>}}", "not a bucket name"),
+        ("storage_config: {aws: {bucketnames: b, endpoint: '<HOST>:<PORT>'}}", "not a service address"),
+        ("storage_config: {aws: {s3: 'ftp://me:hush@localhost/b'}}", "not an S3 URL"),
         ("storage_config: {aws: {bucketnames: b, access_key_id: a, secret_access_key: ${KEY}}}", "does not set KEY"),
         ("common: {path_prefix: ${ROOT}/logs}", "does not set ROOT"),
         (&with_schema("${KIND}", ""), "does not set KIND"),
@@ -164,7 +164,7 @@ fn equivalents_take_effect_unless_overridden() {
 
     let ring = "ingester: {lifecycler: {join_after: 1s, ring: {replication_factor: 2}}}\n";
     assert_eq!(load(&format!("{ring}target: write")).common.replication_factor, 2);
-    assert!(warnings(ring).contains("one copy is kept"));
+    assert!(warnings(ring).contains("replication is off"));
     assert!(warnings(ring).ends_with("no effect here: ingester.lifecycler.join_after"));
 }
 

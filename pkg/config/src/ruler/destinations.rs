@@ -108,7 +108,7 @@ impl AlertmanagerConfig {
             && let Some(host) = hosts.find(|host| !is_srv_name(host))
         {
             return Err(format!(
-                "{host:?} is no SRV name; write _http._tcp.NAME, or leave out enable_alertmanager_discovery"
+                "{host:?} is not an SRV name; write _http._tcp.NAME, or leave out enable_alertmanager_discovery"
             ));
         }
         check_certificate(&self.plain.tls, "alertmanager_client.tls_cert_path and tls_key_path")
@@ -223,7 +223,7 @@ impl ReceiverConfig {
             tailwater_model::TenantId::parse(tenant).map_err(|error| format!("tenants has {tenant:?}: {error}"))?;
         }
         if self.repeat.is_zero() {
-            return Err("a repeat of 0 is too little; allowed: more than 0s".to_owned());
+            return Err("a repeat of 0 is too small; allowed: more than 0s".to_owned());
         }
         if self.webhook.is_set() == self.slack.is_set() || self.webhook.has_both() || self.slack.has_both() {
             return Err("set exactly one of webhook_url, webhook_url_file, slack_url and slack_url_file".to_owned());

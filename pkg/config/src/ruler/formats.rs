@@ -37,7 +37,7 @@ fn address(text: &str) -> Result<Secret, String> {
     } else if text.is_empty() || host(text).is_some() {
         Ok(Secret::new(text.to_owned()))
     } else {
-        Err("it is no address; allowed: http://HOST[:PORT][/PATH], or the same with https".to_owned())
+        Err("it is not an address; allowed: http://HOST[:PORT][/PATH], or the same with https".to_owned())
     }
 }
 
@@ -122,7 +122,7 @@ impl ValueFormat for Headers {
             let name = name.trim();
             if HeaderName::try_from(name).is_err() {
                 let name = plain_start(name);
-                return Err(format!("{name:?} is no name of a header; allowed: letters, digits, - and _"));
+                return Err(format!("{name:?} is not a header name; allowed: letters, digits, - and _"));
             }
             if HeaderValue::try_from(value.trim()).is_err() {
                 return Err(format!("{name}: the value has a control character; remove it"));

@@ -102,7 +102,7 @@ impl RulerSettings {
             && !is_link
             && !variables::has_hidden(&entry.setting.value)
         {
-            let what = "Alertmanager may refuse alerts whose link has no scheme; begin it with https:// or http://";
+            let what = "Alertmanager may reject alerts whose link has no scheme; begin it with https:// or http://";
             reader.report.warn(&entry.setting, what);
         }
     }
@@ -159,7 +159,7 @@ fn check_role(setting: &Setting, name: &str, draft: &Draft) -> Result<(), String
     let Ok(roles) = draft.config.roles() else { return Ok(()) };
     match roles.get(name) {
         Ok(role) if role.has(Right::Read) => Ok(()),
-        Ok(_) => Err(format!("the role {name:?} may not read; name one with the right read")),
+        Ok(_) => Err(format!("the role {name:?} may not read; choose a role with the read permission")),
         Err(_) if draft.invalid.contains_key("auth.roles") => Ok(()),
         Err(error) => Err(error.to_string()),
     }

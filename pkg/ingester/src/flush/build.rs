@@ -168,7 +168,7 @@ impl BlockBuilder {
     fn check_cancelled(&self) -> Result<(), Error> {
         std::thread::yield_now();
         if self.cancel.load(Ordering::Relaxed) {
-            return Err(Error::Unavailable { what: "the pager".into(), reason: "it is being stopped".into() });
+            return Err(Error::Unavailable { what: "the flush worker".into(), reason: "it is being stopped".into() });
         }
         Ok(())
     }

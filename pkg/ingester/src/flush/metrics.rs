@@ -85,7 +85,7 @@ impl FlushMetrics {
         }
         registry.register(
             "tailwater_pager_cuts",
-            "Flushes of the write-ahead log to blocks; `flush` is a request, `pressure` a full log",
+            "WAL flushes, by trigger; `flush` is an explicit request, `pressure` is a full WAL",
             self.flushes.clone(),
         );
         registry.register("tailwater_pager_cut_seconds", "Duration of flushes, uploads included", self.seconds.clone());
@@ -97,7 +97,7 @@ impl FlushMetrics {
         registry.register("tailwater_pager_failures", "Failed attempts to flush", self.failures.clone());
         registry.register(
             "tailwater_pager_held_refusals",
-            "Pushes refused because too many lines of their tenant are held back",
+            "Pushes rejected because their tenant has too many held lines",
             self.held_refusals.clone(),
         );
         registry.register("tailwater_pager_blocks", "Blocks written by flushes", self.blocks.clone());
@@ -134,14 +134,14 @@ impl Collector for UnflushedCollector {
         for (name, help, value) in [
             (
                 "tailwater_pager_held_days",
-                "Days of tenants whose lines wait for their manifest, in the whole store",
+                "Tenant-days with held lines that wait for a manifest update, in the whole store",
                 days.len() as u64,
             ),
             ("tailwater_pager_held_bytes", "Bytes of blocks that wait for their manifests", held.size().bytes),
             ("tailwater_pager_held_age_seconds", "Age of the oldest line that waits for its manifest", age),
             (
                 "tailwater_wal_unaccepted_losses",
-                "Losses of write-ahead logs that no operator has accepted, in the whole store",
+                "WAL data losses that no operator has accepted, in the whole store",
                 self.log.open_losses() as u64,
             ),
         ] {

@@ -498,7 +498,7 @@ impl FlusherState {
                 %error,
                 attempts,
                 uncovered_bytes,
-                "lines cannot be put into blocks; they stay in the write-ahead log, and it is tried again"
+                "flush failed; the lines stay in the write-ahead log, and the flush will be retried"
             );
         }
         *failure = Some((FlushFailure { at: now, error: Arc::clone(error), attempts }, logged_at.unwrap_or(now)));
@@ -506,7 +506,7 @@ impl FlusherState {
 
     fn clear_failure(&self) {
         if let Some((failure, _)) = self.failure.lock().take() {
-            tracing::info!(attempts = failure.attempts, "lines are put into blocks again");
+            tracing::info!(attempts = failure.attempts, "flushes are succeeding again");
         }
     }
 
@@ -517,5 +517,5 @@ impl FlusherState {
 }
 
 fn stopped() -> Error {
-    Error::Unavailable { what: "the pager".into(), reason: "it is stopped".into() }
+    Error::Unavailable { what: "the flush worker".into(), reason: "it is stopped".into() }
 }

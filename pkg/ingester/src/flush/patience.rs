@@ -140,9 +140,9 @@ impl Patience<'_> {
                 let what = probe.objects.url_of(&path);
                 let cause = match probe.objects.last_error(&path, max_age) {
                     Some(error) => format!("failed ({})", error.replace(&format!(" {what}"), "")),
-                    None => "got no answer".to_owned(),
+                    None => "got no response".to_owned(),
                 };
-                let reason = format!("for {seconds:.1} s its requests {cause}, while the store answers others in {millis} ms");
+                let reason = format!("for {seconds:.1} s its requests {cause}, while the store serves others in {millis} ms");
                 Trouble::Group(Error::Unavailable { what, reason })
             })),
         };

@@ -63,7 +63,10 @@ impl Witness {
             drop(state);
 
             if let Err(error) = compared {
-                tracing::debug!(%error, log = %worker.log.id(), "the log cannot be compared with the store yet");
+                tracing::debug!(
+                    %error, log = %worker.log.id(),
+                    "the consistency check between the WAL and the store cannot run yet"
+                );
                 sleep(RETRY_DELAY).await;
                 continue;
             }
@@ -102,7 +105,7 @@ impl Witness {
             Verdict::Outdated => log_record::advance(worker.catalog.objects(), log.id(), summary.through).await?,
             Verdict::StoreBehind => {
                 state.has_passed_gap = true;
-                return Err(failure(log, "the store was put back or swapped during its flush"));
+                return Err(failure(log, "the store was restored or swapped during its flush"));
             }
             Verdict::Forked => return Err(failure(log, FORKED)),
         }

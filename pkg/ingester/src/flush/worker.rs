@@ -168,7 +168,7 @@ impl FlushWorker {
     ) -> Result<FlushSummary, Error> {
         let log = Arc::clone(&self.log);
         let pace = self.pace.clone();
-        let (plan, load, _pinned) = blocking("fetching lines from the log", move || {
+        let (plan, load, _pinned) = blocking("fetching lines from the WAL", move || {
             let pinned = log.pin_reads();
             let (mut batches, through) = log.read_batches(after, through, max_bytes)?;
             if id != log.id() {
@@ -270,7 +270,7 @@ impl FlushWorker {
         let (mut covered, filter) = patience.wait(manifest, reads).await?;
         if covered > self.log.head() && !self.log.is_replica() {
             // The release of held lines trusts only the blocks of a manifest.
-            let reason = format!("it covers the log {log} beyond its end");
+            let reason = format!("it covers WAL {log} beyond its end");
             return Err(Trouble::Group(Error::Corrupt { what: self.catalog.objects().url_of(&manifest()), reason }));
         }
         if let Some(mut filter) = filter {
@@ -369,7 +369,7 @@ impl FlushWorker {
             }
             let path = block.path(&group.tenant);
             if let Err(error) = self.catalog.objects().delete(&path).await {
-                tracing::warn!(path, %error, "a block that is not needed could not be deleted; housekeeping will");
+                tracing::warn!(path, %error, "cannot delete an unused block; the compactor will delete it later");
             }
         }
         Ok(())

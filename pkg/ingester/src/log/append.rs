@@ -204,7 +204,7 @@ impl ArrivalLog {
             }
             is_late = true;
         }
-        Err(Error::Unavailable { what: "the write-ahead log".into(), reason: "its disk does not answer".into() })
+        Err(Error::Unavailable { what: "the write-ahead log".into(), reason: "its disk does not respond".into() })
     }
 
     /// Waits for the pending batches on behalf of a push whose lines are all in the log already.

@@ -54,7 +54,7 @@ impl FlushCheckpoint {
 
         let text = print(seq.min(before_held), self.log);
         if let Err(error) = Replacement::new(&self.dir.join(FILE_NAME), Durability::Unsynced).write(text) {
-            tracing::debug!(%error, "cannot remember up to where the log is in blocks");
+            tracing::debug!(%error, "cannot save the WAL's flush checkpoint");
         }
     }
 }

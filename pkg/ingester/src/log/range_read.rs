@@ -244,7 +244,7 @@ impl ArrivalLog {
                 && let Some(missing) = read.missing.filter(|missing| missing.reason == GapReason::Corrupt)
             {
                 // Batches that only this replica has lost must not count as flushed.
-                let lost = || corrupt(missing.first, "this copy of the log cannot read it, the log itself may have it");
+                let lost = || corrupt(missing.first, "this replica cannot read it, but the original WAL may have it");
                 return if batches.is_empty() { Err(lost()) } else { Ok((batches, through)) };
             }
             if let Some(missing) = read.missing {

@@ -12,7 +12,7 @@ use super::ArrivalLog;
 
 /// The reason why a forked log refuses pushes.
 pub(crate) const FORKED: &str =
-    "another copy of this data folder has continued its log; restart this server, which then begins a new log";
+    "a clone of this data directory has continued its WAL; restart this server to begin a new WAL";
 
 #[derive(Debug, Default)]
 pub(super) struct Trust {
@@ -65,7 +65,7 @@ impl ArrivalLog {
             return;
         }
         if !self.is_replica() {
-            tracing::error!(log = %self.id, "pushes are refused: {FORKED}");
+            tracing::error!(log = %self.id, "pushes are rejected: {FORKED}");
         }
         self.trust.has_news.notify_one();
     }

@@ -140,7 +140,7 @@ impl OwnLogs {
 
     /// Registers the metrics of the retired logs.
     pub fn register_metrics(&self, registry: &mut Registry) {
-        let help = "Write-ahead logs that a start has retired, and that the store has not confirmed or got yet";
+        let help = "WALs retired at startup that are not yet flushed or confirmed by the store";
         registry.register("tailwater_wal_retired_logs", help, self.unflushed_retired.clone());
     }
 

@@ -113,14 +113,14 @@ impl RetiredLog {
         }
         let failure = self.ingester.flush_failure().map(|failure| failure.error.to_string());
         let reason = failure.unwrap_or_else(|| "it waits for the store, or is still being flushed".to_owned());
-        Err(Error::Unavailable { what: format!("the retired log {}", self.id()), reason })
+        Err(Error::Unavailable { what: format!("the retired WAL {}", self.id()), reason })
     }
 
     /// Blocks.
     pub(super) fn close(&self) {
         self.ingester.close();
         if let Err(error) = self.ingester.close_log() {
-            tracing::warn!(%error, log = %self.id(), "a retired log could not be closed in good order");
+            tracing::warn!(%error, log = %self.id(), "a retired WAL could not be closed cleanly");
         }
     }
 
@@ -142,13 +142,13 @@ impl RetiredLog {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => {
-                    tracing::debug!(%error, log = %self.id(), "a retired log cannot be flushed yet");
+                    tracing::debug!(%error, log = %self.id(), "a retired WAL cannot be flushed yet");
                     sleep(backoff.next_delay()).await;
                     continue;
                 }
             }
 
-            tracing::info!(log = %self.id(), "the lines of a retired log are in blocks");
+            tracing::info!(log = %self.id(), "a retired WAL has been flushed");
             self.ingester.log.set_doubted(false);
             logs.publish(|_| self.is_flushed.send_modify(|is_flushed| *is_flushed = true));
             // The copy of a server that still runs becomes outdated later.
@@ -183,7 +183,7 @@ impl RetiredLog {
             log = %log.id(),
             ends_at = %log.head(),
             known = %rest.through,
-            "the data folder is an older copy, or has lost the end of its log; pushes go to a new log"
+            "the data directory is an older copy, or has lost the end of its WAL; pushes go to a new WAL"
         );
         match ties.deployment() {
             Deployment::Single if rest.is_empty() => {

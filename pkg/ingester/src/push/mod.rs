@@ -138,7 +138,7 @@ fn accept(
     let least = if durable { MAX_DURABLE_PUSH_BYTES } else { 0 };
     let (size, max) = (size_in_log(&push), ingester.log.max_memory().clamp(least, MAX_PUSH_BYTES));
     if size > max {
-        let text = format!("push too large: it takes {size} bytes of the {max} bytes that the arrival log has");
+        let text = format!("push too large: it takes {size} bytes of the {max} bytes of the in-memory buffer");
         return Err(PushError::new(PushErrorKind::TooLarge, text));
     }
     let Some(tenant) = ingester.tenants.admit(id) else {

@@ -62,17 +62,20 @@ impl Replica {
         if in_blocks >= head {
             return true;
         }
-        tracing::info!(log = %id, %head, %in_blocks, "the lines of a log whose node is gone are put into blocks");
+        tracing::info!(log = %id, %head, %in_blocks, "flushing the WAL replica of a node that is down");
         let flusher = Arc::new(Flusher::start(log, catalog, config, clock, metrics.flusher.clone()));
         let (task_flusher, flushed_logs) = (Arc::clone(&flusher), metrics.flushed_logs.clone());
         let task = tokio::spawn(async move {
             let mut backoff = RETRY_BACKOFF;
             while let Err(error) = task_flusher.flush().await {
-                tracing::debug!(%error, log = %id, "a copy of a log cannot be put into blocks yet");
+                tracing::debug!(%error, log = %id, "a WAL replica cannot be flushed yet");
                 tokio::time::sleep(backoff.next_delay()).await;
             }
             flushed_logs.inc();
-            tracing::info!(log = %id, through = %head, "this copy of a log whose node is gone is in blocks; other copies may have more");
+            tracing::info!(
+                log = %id, through = %head,
+                "flushed the WAL replica of a node that is down; other replicas may have more lines"
+            );
         });
         *flush = Some(ReplicaFlush { flusher, task });
         true

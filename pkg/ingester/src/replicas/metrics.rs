@@ -47,7 +47,7 @@ impl Collector for ReplicaCollector {
         let count = gauge(replicas.len() as u64);
         count.encode(encoder.encode_descriptor(
             "tailwater_copies",
-            "Replicas of other members' logs on this node",
+            "Replicas of other members' WALs on this node",
             None,
             MetricType::Gauge,
         )?)?;
@@ -61,11 +61,11 @@ impl Collector for ReplicaCollector {
         encode_each("tailwater_copy_head", "Sequence number of the last push in a replica", |replica| {
             replica.head.get()
         })?;
-        encode_each("tailwater_copy_covered", "Sequence number up to which a replica is in blocks", |replica| {
+        encode_each("tailwater_copy_covered", "Sequence number up to which a replica is flushed", |replica| {
             replica.flushed_through.get()
         })?;
         encode_each("tailwater_copy_bytes", "Size of a replica on disk", |replica| replica.bytes)?;
-        encode_each("tailwater_copy_written", "1 while the owner of the log writes to the replica", |replica| {
+        encode_each("tailwater_copy_written", "1 while the WAL's owner writes to the replica", |replica| {
             replica.is_written.into()
         })
     }

@@ -141,7 +141,7 @@ impl ReplicaStore {
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
-        let io = |source| Error::Io { what: format!("read the copies of logs in {}", dir.display()), source };
+        let io = |source| Error::Io { what: format!("read the WAL replicas in {}", dir.display()), source };
         disk.create_dir(&dir).map_err(io)?;
         let mut slots = BTreeMap::new();
         for entry in std::fs::read_dir(&dir).map_err(io)? {
@@ -169,7 +169,7 @@ impl ReplicaStore {
         });
         let (stop, weak) = (Arc::clone(&inner.stop), Arc::downgrade(&inner));
         let thread = std::thread::Builder::new().name("copies".to_owned()).spawn(move || run_maintenance(&stop, &weak));
-        thread.map_err(|source| Error::Io { what: "start the thread that keeps copies of logs".into(), source })?;
+        thread.map_err(|source| Error::Io { what: "start the thread that keeps WAL replicas".into(), source })?;
         Ok(Self(inner))
     }
 
@@ -229,7 +229,7 @@ impl ReplicaStore {
         if let Some(replica) = self.0.replica(log).filter(|replica| replica.is_ready() && !replica.is_written())
             && let Err(error) = wal::leave_worker(|| replica.catch_up(flushed_through))
         {
-            tracing::debug!(%error, %log, "a copy of a log cannot note what is in blocks");
+            tracing::debug!(%error, %log, "a WAL replica cannot save its flush checkpoint");
         }
     }
 
@@ -314,7 +314,7 @@ impl StoreInner {
                     return Err(unavailable("this node is shutting down".to_owned()));
                 }
                 if slots.len() >= MAX_REPLICAS && !slots.contains_key(&start.log) {
-                    return Err(unavailable(format!("this node has {MAX_REPLICAS} copies of logs already")));
+                    return Err(unavailable(format!("this node already has {MAX_REPLICAS} WAL replicas")));
                 }
                 let new = || Arc::new(ReplicaSlot::new(start.log, self.dir.join(start.log.to_string())));
                 Arc::clone(slots.entry(start.log).or_insert_with(new))
@@ -349,7 +349,7 @@ impl StoreInner {
             self.disk_bytes.fetch_add(bytes, Ordering::Relaxed);
             return Ok(());
         }
-        Err(Error::Full { what: "copies of logs (ingester.copies_max_mb)".into() })
+        Err(Error::Full { what: "WAL replicas (ingester.copies_max_mb)".into() })
     }
 
     /// Computes the exact bytes on disk.
@@ -377,7 +377,7 @@ impl StoreInner {
         for slot in slots {
             if slot.delete_if_idle(idle) {
                 self.slots.lock().retain(|_, other| !Arc::ptr_eq(other, &slot));
-                tracing::info!(log = %slot.log, "deleted a copy of a log: all of it is in blocks");
+                tracing::info!(log = %slot.log, "deleted a fully flushed WAL replica");
                 self.distribute_memory();
             }
         }
@@ -393,7 +393,7 @@ impl StoreInner {
             match slot.open(self, None) {
                 Ok(Some(_)) => {}
                 Ok(None) => self.slots.lock().retain(|_, other| !Arc::ptr_eq(other, &slot)),
-                Err(error) => tracing::error!(%error, log = %slot.log, "a copy of a log cannot be opened"),
+                Err(error) => tracing::error!(%error, log = %slot.log, "cannot open a WAL replica"),
             }
         }
         self.opened.send_replace(true);

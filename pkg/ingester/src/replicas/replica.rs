@@ -178,7 +178,7 @@ impl ReplicaSlot {
         let _restorer = replica.restorer.lock();
         replica.ingester.close();
         if let Err(error) = replica.ingester.close_log() {
-            tracing::warn!(%error, log = %self.log, "a copy of a log could not be closed in good order");
+            tracing::warn!(%error, log = %self.log, "a WAL replica could not be closed cleanly");
         }
     }
 }
@@ -229,7 +229,7 @@ impl Replica {
     pub(super) fn catch_up(&self, flushed_through: Seq) -> Result<(), Error> {
         let _restorer = self.restorer.lock();
         if self.is_deleted.load(Ordering::Acquire) {
-            return Err(Error::Unavailable { what: "the copy".into(), reason: "it was deleted".into() });
+            return Err(Error::Unavailable { what: "the replica".into(), reason: "it was deleted".into() });
         }
         if self.ingester.log.head() < flushed_through {
             skip_records(&self.ingester, flushed_through, GapReason::Trimmed)?;
@@ -241,7 +241,7 @@ impl Replica {
     /// Appends records, and skips those that the replica has. Returns the last batch that is as
     /// durable as configured. Blocks.
     fn append(&self, restorer: &mut RecordRestorer, records: Vec<ReplicatedRecord>) -> Result<Seq, Error> {
-        let refused = |reason: String| Error::Unavailable { what: "the copy".into(), reason };
+        let refused = |reason: String| Error::Unavailable { what: "the replica".into(), reason };
         if self.is_deleted.load(Ordering::Acquire) {
             return Err(refused("it was deleted".to_owned()));
         }
@@ -377,13 +377,13 @@ pub(crate) fn delete_dir(dir: &Path) {
             Err(_) => match std::fs::remove_dir_all(&renamed).and_then(|()| std::fs::rename(dir, &renamed)) {
                 Ok(()) => renamed,
                 Err(error) => {
-                    tracing::warn!(%error, dir = %dir.display(), "a copy of a log cannot be deleted");
+                    tracing::warn!(%error, dir = %dir.display(), "cannot delete a WAL replica");
                     return;
                 }
             },
         }
     };
     if let Err(error) = std::fs::remove_dir_all(&renamed) {
-        tracing::warn!(%error, dir = %renamed.display(), "a copy of a log cannot be deleted; it is tried again at the next start");
+        tracing::warn!(%error, dir = %renamed.display(), "cannot delete a WAL replica; retrying at the next start");
     }
 }

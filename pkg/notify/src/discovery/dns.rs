@@ -98,7 +98,7 @@ impl Resolver {
                     Ok(Ok(targets)) if targets.is_empty() => break,
                     Ok(Ok(targets)) => return Ok(targets),
                     Ok(Err(error)) => problem = format!("the name server {server}: {error}"),
-                    Err(_) => problem = format!("the name server {server} does not answer"),
+                    Err(_) => problem = format!("the name server {server} does not respond"),
                 }
             }
         }
@@ -129,12 +129,12 @@ async fn ask(server: SocketAddr, query: &[u8]) -> io::Result<Vec<String>> {
         answer = ask_over_tcp(server, query).await?;
     }
 
-    let invalid = || io::Error::other("its answer is invalid");
+    let invalid = || io::Error::other("its response is invalid");
     match flags(&answer) & CODE {
         _ if !is_answer_to(query, &answer) => Err(invalid()),
         0 => read_targets(&answer, query.len()).ok_or_else(invalid),
         NO_SUCH_NAME => Ok(Vec::new()),
-        code => Err(io::Error::other(format!("it answers with the error {code}"))),
+        code => Err(io::Error::other(format!("it responds with the error {code}"))),
     }
 }
 

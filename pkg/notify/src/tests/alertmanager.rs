@@ -88,7 +88,7 @@ async fn outage_keeps_newest_sendings_and_undelivered_firings() {
 
     rig.send([firing("short"), firing("long"), again(firing("known"))]);
     well.take(1).await;
-    assert_eq!(rig.problem().await, format!("Alertmanager {}: it answers 503 Service Unavailable", away.url("")));
+    assert_eq!(rig.problem().await, format!("Alertmanager {}: it responds with 503 Service Unavailable", away.url("")));
 
     let newer = Alert { annotations: pairs(&[("summary", "newer")]), ..again(firing("long")) };
     let lapsed = Alert { ends_at: START, ..again(firing("short")) };
@@ -163,7 +163,7 @@ async fn silent_server_runs_into_the_timeout() {
 
     until(|| rig.problems().len() == 2).await;
     let problems = rig.problems().join("\n");
-    assert!(problems.contains("no answer within 50.0 ms") && problems.contains("is no URL"), "{problems}");
+    assert!(problems.contains("no response within 50.0 ms") && problems.contains("is not a URL"), "{problems}");
     assert!(!problems.contains("hunter"), "{problems}");
 }
 

@@ -124,7 +124,7 @@ async fn damaged_file_is_set_aside_and_newer_one_stays() {
 
     let rig = Rig::start_with(to_all(&mock), Some(folder.path()), None);
     let problems = rig.problems();
-    assert!(problems[0].contains("shop.alertmanager.json of the outbox is damaged"), "{problems:?}");
+    assert!(problems[0].contains("shop.alertmanager.json of the outbox is corrupt"), "{problems:?}");
     assert!(problems[1].contains("a newer version wrote it"), "{problems:?}");
     assert_eq!(rig.metric(&["outbox_failures"]), 3);
 

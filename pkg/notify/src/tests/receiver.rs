@@ -279,12 +279,12 @@ async fn problems_hide_the_address_and_redirects_are_not_followed() {
     until(|| mock.posts().len() > 1).await;
 
     let problem = rig.problem().await;
-    assert!(problem.starts_with("receiver team: it answers"), "{problem}");
+    assert!(problem.starts_with("receiver team: it responds with"), "{problem}");
     assert!(!problem.contains("hunter2") && !problem.contains("127.0.0.1"), "{problem}");
     assert!(elsewhere.posts().is_empty());
 
     mock.answer_once(answer(404, "channel_not_found"));
-    until(|| rig.problems() == ["receiver team: it answers 404 Not Found (channel_not_found)"]).await;
+    until(|| rig.problems() == ["receiver team: it responds with 404 Not Found (channel_not_found)"]).await;
 }
 
 #[tokio::test]

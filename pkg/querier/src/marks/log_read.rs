@@ -176,7 +176,7 @@ impl LogRead<'_> {
 
         let through = chunks.iter().map(|read| read.chunk.through).fold(head, Seq::min);
         if through <= start.after {
-            return Err("its answer does not go on".to_owned());
+            return Err("its response makes no progress".to_owned());
         }
 
         let is_after_mark = |line: &MatchedLine| {

@@ -61,9 +61,9 @@ const HISTORY_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause after a wait whose page has no line, so that a failing log keeps no core busy.
 const FALSE_WAKEUP_PAUSE: Duration = Duration::from_millis(50);
 
-const LOSS_WARNING: &str = "the answer is partial: lines after the mark may be lost, because they have left the \
-    memory, or retention, storage.max_bytes or a delete request has removed lines, or their log is damaged or was \
-    given up; only a new mark gives complete answers";
+const LOSS_WARNING: &str = "the answer is partial: lines after the mark may be lost, because they were evicted from \
+     memory, or retention, storage.max_bytes or a delete request has removed lines, or their WAL is corrupt or its \
+     member was removed; only a new mark gives complete results";
 
 /// Request of [`Querier::arrivals`].
 pub struct ArrivalsRequest<'a> {

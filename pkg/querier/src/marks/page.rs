@@ -193,7 +193,7 @@ impl Page {
             if lines >= search.limit {
                 self.has_more = true;
             } else {
-                self.warn(survey, log, "no answer within query_timeout");
+                self.warn(survey, log, "no response within query_timeout");
             }
         }
         parts

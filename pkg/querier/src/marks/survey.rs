@@ -108,8 +108,8 @@ impl<'a> Survey<'a> {
     /// Returns the name of a log in messages.
     pub(super) fn name(&self, log: LogId) -> String {
         match self.listed.get(&log).and_then(|reader| reader.owner()) {
-            Some(owner) => format!("the log {log} of {owner}"),
-            None => format!("the log {log}"),
+            Some(owner) => format!("the WAL {log} of {owner}"),
+            None => format!("the WAL {log}"),
         }
     }
 
@@ -117,7 +117,7 @@ impl<'a> Survey<'a> {
     pub(super) async fn state(&self, reader: &dyn LogReader) -> Result<Partial<LogState>, String> {
         match timeout(HEAD_TIMEOUT, self.querier.log_set().verified_state(reader)).await {
             Ok(state) => state.map_err(|error| error.to_string()),
-            Err(_elapsed) => Err(format!("no answer within {} s", HEAD_TIMEOUT.as_secs())),
+            Err(_elapsed) => Err(format!("no response within {} s", HEAD_TIMEOUT.as_secs())),
         }
     }
 

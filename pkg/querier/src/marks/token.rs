@@ -19,7 +19,7 @@ const HEADER: [u8; 2] = [b'M', 1];
 
 const TENANT_HASH_BYTES: usize = 8;
 
-const TOO_LONG: &str = "the positions of all logs take more than 8 KiB; name fewer tenants";
+const TOO_LONG: &str = "the positions of all WALs take more than 8 KiB; name fewer tenants";
 
 const EXACT: u64 = 0;
 const ESTIMATED: u64 = 1;

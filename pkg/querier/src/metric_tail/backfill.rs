@@ -101,7 +101,7 @@ async fn collect(plan: &Arc<StepPlan>, steps: Range<u32>, as_of: &LogPositions) 
                 continue;
             }
             Err(_elapsed) => {
-                read_warnings.push(unavailable("it did not answer in time").to_string());
+                read_warnings.push(unavailable("it did not respond in time").to_string());
                 continue;
             }
         };

@@ -154,7 +154,7 @@ impl LogCollector {
             already_read: false,
         };
         let unavailable = |reason: &str| LogError::Unavailable { log: self.reader.log_id(), reason: reason.to_owned() };
-        let (timed_out, clock_behind) = (unavailable("it did not answer in time"), unavailable("its clock is behind"));
+        let (timed_out, clock_behind) = (unavailable("it did not respond in time"), unavailable("its clock is behind"));
         let relisted = unavailable("it has come to the tenant or returned, and is read from the next step on");
         loop {
             // The watermark of an earlier step's read does not reflect the current time.

@@ -249,7 +249,7 @@ impl StepFeedTask {
         metrics.step_late_lines.inc_by(notices.late.lines);
         metrics.trimmed_lines.inc_by(notices.trimmed);
         if notices.has_gap {
-            tracing::warn!(lines = notices.trimmed, "a feed of steps fell behind a trimmed log");
+            tracing::warn!(lines = notices.trimmed, "a metric tail fell behind a trimmed WAL");
         }
         failures.extend(read_warnings);
         failures.extend(plan.cut_warning(step));

@@ -34,13 +34,16 @@ impl StepNotices {
         let plural = |n: u64, one: &'static str, many: &'static str| if n == 1 { one } else { many };
         let late = (lines > 0).then(|| {
             let lines_came = plural(lines, "line came", "lines came");
-            format!("{lines} {lines_came} too late for steps that had been answered, the oldest of {}", seconds(oldest))
+            format!(
+                "{lines} {lines_came} too late for steps that had already been sent, the oldest of {}",
+                seconds(oldest)
+            )
         });
         let trimmed = (trimmed > 0).then(|| {
             let lines_were = plural(trimmed, "line was", "lines were");
-            format!("at least {trimmed} {lines_were} trimmed from the log before being read")
+            format!("at least {trimmed} {lines_were} trimmed from the WAL before being read")
         });
-        let uncounted = has_gap.then(|| "lines may have been trimmed from the log before being read".to_owned());
+        let uncounted = has_gap.then(|| "lines may have been trimmed from the WAL before being read".to_owned());
         late.into_iter().chain(trimmed.or(uncounted))
     }
 }
@@ -92,12 +95,12 @@ mod tests {
         assert_eq!(
             notices.warnings().collect::<Vec<_>>(),
             [
-                "1 line came too late for steps that had been answered, the oldest of 7.25",
-                "at least 1 line was trimmed from the log before being read",
+                "1 line came too late for steps that had already been sent, the oldest of 7.25",
+                "at least 1 line was trimmed from the WAL before being read",
             ]
         );
         notices += StepNotices { late: late(2, 3_000_000_000), ..StepNotices::default() };
-        let text = "3 lines came too late for steps that had been answered, the oldest of 3";
+        let text = "3 lines came too late for steps that had already been sent, the oldest of 3";
         assert_eq!(notices.warnings().next().as_deref(), Some(text));
         assert_eq!(StepNotices::default().warnings().count(), 0);
         assert_eq!(seconds(Timestamp(-1)), "-1.999999999", "before 1970 there are no steps");

@@ -137,5 +137,5 @@ pub(super) fn warning_for(error: &LogError) -> String {
 }
 
 pub(super) fn missing_warning(reason: &str) -> String {
-    format!("lines in blocks of logs that no ingester has any more are missing: {reason}")
+    format!("flushed lines from WALs that no ingester has any more are missing: {reason}")
 }

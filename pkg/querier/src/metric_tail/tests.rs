@@ -157,7 +157,7 @@ async fn lines_after_the_delay_are_reported_as_late() {
     w.push_at(BEGIN + 700 * MS, "level=a");
     w.push_at(BEGIN + 600 * MS, "other");
     let second = frame(&mut session).await;
-    let text = "2 lines came too late for steps that had been answered, the oldest of 1800000000.6";
+    let text = "2 lines came too late for steps that had already been sent, the oldest of 1800000000.6";
     assert_eq!(warnings(&second), [text]);
     assert_eq!(samples(&second), query_samples(&w.querier, &tenant().into(), COUNT, 2 * SECOND).await);
     assert_eq!(warnings(&frame(&mut session).await), [""; 0]);
@@ -289,7 +289,7 @@ async fn unresponsive_log_is_named_and_read_later() {
     w.push("level=a");
     let first = frame(&mut session).await;
     assert_eq!((time(&first), samples(&first).len()), (SECOND, 1));
-    let text = "ingester 00000000000000000000000002 is unavailable: it did not answer in time";
+    let text = "ingester 00000000000000000000000002 is unavailable: it did not respond in time";
     assert_eq!(warnings(&first), [text]);
     assert_eq!(w.clock.now(), Timestamp(BEGIN + 2 * SECOND), "it waited for a step");
     w.logs[1].push(vec![SampleLine {
@@ -491,7 +491,7 @@ async fn unreadable_blocks_cause_warning_and_retry() {
     log_set.set(&[&w.logs[0], &w.logs[1]]);
     let first = frame(&mut session).await;
     assert_eq!(levels(&first), ["l01", "l02"]);
-    let text = "lines in blocks of logs that no ingester has any more are missing: they were not read in time";
+    let text = "flushed lines from WALs that no ingester has any more are missing: they were not read in time";
     assert_eq!(warnings(&first), [text]);
     w.logs[0].are_blocks_stuck.store(false, Ordering::Relaxed);
     let second = frame(&mut session).await;
@@ -508,12 +508,12 @@ async fn trimmed_lines_are_reported() {
     w.logs[0].trim();
     w.push("level=c");
     let first = frame(&mut session).await;
-    assert_eq!(warnings(&first), ["at least 2 lines were trimmed from the log before being read"]);
+    assert_eq!(warnings(&first), ["at least 2 lines were trimmed from the WAL before being read"]);
     assert_eq!((samples(&first).len(), session.ledger().trimmed), (1, 2));
 
     w.logs[0].push(Vec::new());
     w.logs[0].trim();
-    assert_eq!(warnings(&frame(&mut session).await), ["lines may have been trimmed from the log before being read"]);
+    assert_eq!(warnings(&frame(&mut session).await), ["lines may have been trimmed from the WAL before being read"]);
 }
 
 #[tokio::test(start_paused = true)]

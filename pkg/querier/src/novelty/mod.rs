@@ -33,8 +33,8 @@ use crate::tail::feed::FeedTenant;
 use crate::{Error, Lookback, Querier, Span, check_range, run_blocking};
 
 /// The warning for a history that does not fit into memory.
-const TOO_MANY_SHAPES: &str = "the lines have more different shapes than the stage new can remember, so rare ones \
-                               may be misjudged; narrow the query or shorten the window";
+const TOO_MANY_SHAPES: &str = "the lines have more distinct patterns than the stage new can remember, so rare ones \
+     may be misjudged; narrow the query or shorten the window";
 
 /// The last batch of each log that counts. Logs without one count with their lines in blocks.
 pub(crate) type AsOf<'a> = Option<&'a [(LogId, Seq)]>;

@@ -106,7 +106,7 @@ impl Past {
         let mut resolved = Partial::complete(Vec::new());
         for (log, position) in found {
             if let Err(reason) = &position {
-                resolved.warnings.push(format!("the earlier lines of log {log} are unknown: {reason}"));
+                resolved.warnings.push(format!("the earlier lines of WAL {log} are unknown: {reason}"));
             }
             resolved.value.push((log, position.unwrap_or(Seq::BEGINNING)));
         }

@@ -59,7 +59,7 @@ const QUERY_HASH_BYTES: usize = 16;
 const SIGNATURE_BYTES: usize = 32;
 
 /// Reasons for a missing token.
-const TOO_LONG: &str = "where the tail is takes more than the 8 KiB of a token: it has many sources (tenants x logs)";
+const TOO_LONG: &str = "the tail's position exceeds the 8 KiB of a token: it has too many sources (tenants x WALs)";
 const NO_SECRET: &str = "the server has no secret to sign tokens with";
 
 /// Content of a token.

@@ -98,7 +98,7 @@ impl DeleteWatch {
 
     /// Returns the warning of a turn for which the requests are unknown.
     pub(super) fn warning_at(&self, time: Timestamp) -> Option<String> {
-        let reason = if self.is_known_at(time) { self.error.as_deref()? } else { "the store did not answer in time" };
+        let reason = if self.is_known_at(time) { self.error.as_deref()? } else { "the store did not respond in time" };
         Some(format!("deleted lines may be counted, because the delete requests cannot be read: {reason}"))
     }
 

@@ -200,8 +200,8 @@ impl Logs {
     pub(super) fn warnings_at(&self, time: Timestamp) -> Vec<String> {
         let warning = |cursor: &Cursor| {
             let reason = match cursor.read {
-                Some(_) => "it did not answer in time",
-                None => "its clock is behind, or only some of its replicas answer",
+                Some(_) => "it did not respond in time",
+                None => "its clock is behind, or only some of its replicas respond",
             };
             let silent = || LogError::Unavailable { log: cursor.reader.log_id(), reason: reason.to_owned() };
             let error = cursor.error.clone().unwrap_or_else(silent);
@@ -287,7 +287,7 @@ async fn read(
     after: Option<Seq>,
 ) -> Result<LogRead, LogError> {
     let log = reader.log_id();
-    let timed_out = |_elapsed| LogError::Unavailable { log, reason: "it did not answer in time".to_owned() };
+    let timed_out = |_elapsed| LogError::Unavailable { log, reason: "it did not respond in time".to_owned() };
     let state = timeout(STATE_TIMEOUT, reader.state(StateRequest::default())).await.map_err(timed_out)??;
     let Some(after) = after.filter(|after| *after < state.head && !queries.is_empty()) else {
         return Ok(LogRead { state, lines: None });

@@ -28,14 +28,14 @@ impl StandingMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("tailwater_querier_standing");
         let gauges = [
-            ("windows", "Distinct range aggregations of rules", &self.windows),
-            ("windows_loading", "Windows of rules that wait for their earlier lines", &self.loading_windows),
+            ("windows", "Rule windows: distinct range aggregations in rules", &self.windows),
+            ("windows_loading", "Rule windows that are still loading their earlier lines", &self.loading_windows),
             (
                 "windows_polled",
-                "Windows of rules that are read again at every turn, to save memory",
+                "Rule windows that are reread at every evaluation, to save memory",
                 &self.polled_windows,
             ),
-            ("memory_bytes", "Estimated memory of the windows of rules", &self.memory_bytes),
+            ("memory_bytes", "Estimated memory used by rule windows", &self.memory_bytes),
         ];
         for (name, help, gauge) in gauges {
             registry.register(name, help, gauge.clone());
@@ -48,23 +48,23 @@ impl StandingMetrics {
                 "Lines that rules did not count, because an earlier push had them",
                 &self.repeated_lines,
             ),
-            ("loads", "Times that the window of a rule was read from logs and blocks", &self.loads),
+            ("loads", "Times that a rule window was loaded from WALs and blocks", &self.loads),
             ("loads_failed", "Loads of windows that failed or were incomplete; they are retried", &self.failed_loads),
-            ("evictions", "Windows of rules that were dropped because of ruler.max_memory", &self.evictions),
+            ("evictions", "Rule windows evicted because of ruler.max_memory", &self.evictions),
             (
                 "line_evictions",
                 "Times that a window dropped the lines for its alerts because of ruler.max_memory",
                 &self.line_evictions,
             ),
-            ("stream_evictions", "Times that the cache of the streams of rules was full", &self.stream_evictions),
-            ("turns", "Turns of rule groups", &self.turns),
-            ("turns_incomplete", "Turns of rule groups in which lines may be missing", &self.incomplete_turns),
+            ("stream_evictions", "Times that the ruler's stream cache was full", &self.stream_evictions),
+            ("turns", "Rule group evaluations", &self.turns),
+            ("turns_incomplete", "Rule group evaluations on partial data", &self.incomplete_turns),
             (
                 "turns_skipped",
-                "Turns that were skipped, because windows were loading or the ruler was slow",
+                "Evaluations skipped because windows were loading or the ruler was slow",
                 &self.skipped_turns,
             ),
-            ("early_results", "Results of rules that were reported before their turn", &self.early_results),
+            ("early_results", "Rule results reported before their scheduled evaluation", &self.early_results),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());

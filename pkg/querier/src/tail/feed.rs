@@ -409,7 +409,7 @@ impl FeedTask {
                 if let Some(source) = self.sources.get(source) {
                     let (log, tenant) = (source.reader.log_id(), source.view.tenant());
                     let (after, through) = (range.after.get(), range.through.get());
-                    tracing::warn!(%log, %tenant, after, through, lines, "a feed may have missed lines of a log");
+                    tracing::warn!(%log, %tenant, after, through, lines, "a tail may have missed lines from a WAL");
                 }
                 self.gaps += Gaps {
                     counted: u64::from(lines > 0),

@@ -313,7 +313,7 @@ impl HistoryReader {
         loop {
             let now = Instant::now();
             if now >= end {
-                return timed_out("it did not answer in time");
+                return timed_out("it did not respond in time");
             }
             if let Ok(result) = timeout_at(end.min(now + STORE_POLL_INTERVAL), response.as_mut()).await {
                 return result;
@@ -361,7 +361,7 @@ impl HistoryReader {
             } else if !has_blocks
                 || self.progress.checkpoint.emitted_through(id) < self.progress.checkpoint.inner().consumed(id)
             {
-                history.add_missing(MissingPart::Log(source_key.log), "nobody answers for it".to_owned());
+                history.add_missing(MissingPart::Log(source_key.log), "no member serves it".to_owned());
             }
         }
         (started, history)
@@ -400,7 +400,7 @@ impl HistoryReader {
                     // The lines of an ended log are in blocks, unless an operator has given it up.
                     Ok(Err(_)) if !self.resumed && !self.is_listed(log) => {}
                     Ok(Err(error)) => history.add_missing(MissingPart::Log(log), notice_reason(&error)),
-                    Err(_elapsed) => history.add_missing(MissingPart::Log(log), "it did not answer in time".into()),
+                    Err(_elapsed) => history.add_missing(MissingPart::Log(log), "it did not respond in time".into()),
                 }
             }
             // The start of unavailable logs is unknown, so all their lines may be live.

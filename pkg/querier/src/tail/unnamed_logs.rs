@@ -89,14 +89,14 @@ pub(crate) async fn complete_token(
             loop {
                 match starts(&logs, &tenant, &ended, since).await {
                     Ok(starts) => return starts,
-                    Err(reason) => tracing::debug!(%tenant, reason, "the blocks of ended logs cannot be read yet"),
+                    Err(reason) => tracing::debug!(%tenant, reason, "the blocks of ended WALs cannot be read yet"),
                 }
                 sleep(RETRY_INTERVAL).await;
             }
         };
 
         let Ok(starts) = timeout_at(deadline, search).await else {
-            tracing::warn!(%tenant, "a resumed tail goes on without the logs that have ended meanwhile");
+            tracing::warn!(%tenant, "a resumed tail continues without the WALs that ended while it was disconnected");
             let source_key = ended.first().map(|ended| SourceKey { log: ended.log, tenant });
             let after = Seq::BEGINNING;
             lost =
@@ -117,7 +117,7 @@ pub(crate) async fn position_of_source(
     source_key: &SourceKey,
     age: Duration,
 ) -> Result<FoundStart, String> {
-    let reader = logs.source(source_key).ok_or("nobody answers for it")?.reader;
+    let reader = logs.source(source_key).ok_or("no member serves it")?.reader;
     let search = logs.start_search(&source_key.tenant).ok_or(OTHER_TENANT)?;
     let since = logs.clock.now().saturating_sub(age).saturating_sub(CLOCK_MARGIN);
     let position = search.position(reader.as_ref(), age).await;

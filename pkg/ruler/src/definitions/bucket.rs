@@ -96,7 +96,7 @@ impl Bucket {
         Ok(Some(match object::decode(&content) {
             Ok(group) => Stored { listed, group: Some(Arc::new(group)), problem: None },
             Err(error) => {
-                let problem = format!("{} is no group of rules: {error}", self.objects.url_of(&listed.path));
+                let problem = format!("{} is not a rule group: {error}", self.objects.url_of(&listed.path));
                 Stored { listed, group: earlier.and_then(|earlier| earlier.group), problem: Some(problem) }
             }
         }))

@@ -50,7 +50,7 @@ impl Folder {
         let mut tenants: Vec<TenantId> = self.files.lock().keys().cloned().collect();
 
         let names = run_blocking(|| visible_names(&self.root)).unwrap_or_else(|error| {
-            definitions.problems.push(format!("the folder of rules {root} cannot be read: {error}"));
+            definitions.problems.push(format!("the rules directory {root} cannot be read: {error}"));
             Vec::new()
         });
         for name in names {
@@ -60,7 +60,7 @@ impl Folder {
                      tenants"
                 )),
                 Ok(tenant) => tenants.push(tenant),
-                Err(error) => definitions.problems.push(format!("{root}/{name} is no folder of a tenant: {error}")),
+                Err(error) => definitions.problems.push(format!("{root}/{name} is not a tenant directory: {error}")),
             }
         }
 

@@ -258,7 +258,7 @@ impl Lease {
             Ok(outcome) => outcome.map_err(Error::from),
             Err(_elapsed) => Err(Error::Unreadable {
                 url: self.objects().url_of(&self.path),
-                reason: "the store has not answered in time".to_owned(),
+                reason: "the store has not responded in time".to_owned(),
             }),
         };
         outcome.inspect_err(|error| self.report(error))
@@ -267,7 +267,10 @@ impl Lease {
     fn report(&self, error: &Error) {
         self.ruler.metrics.state_failures.inc();
         if let Some(suppressed) = FAILURES.allow() {
-            tracing::warn!(%error, suppressed, "rules go on without their saved state, so alerts may repeat or be late");
+            tracing::warn!(
+                %error, suppressed,
+                "rules continue without their saved state, so alerts may repeat or be late"
+            );
         }
     }
 }

@@ -237,7 +237,10 @@ impl RuleRun {
 
         if skipped > 0 {
             let rule = &self.state.name;
-            tracing::warn!(tenant = %context.id.tenant, rule, turns = skipped, "missed turns of a rule are not evaluated");
+            tracing::warn!(
+                tenant = %context.id.tenant, rule, turns = skipped,
+                "missed evaluations of a rule are skipped"
+            );
             metrics.skipped_turns.inc_by(skipped);
         }
         self.replay_attempts = 0;

@@ -31,7 +31,8 @@ pub const NEW_SERVICE_LABEL: &str = "new_service";
 /// Time after its first line for which a service is new.
 pub const NEW_SERVICE_PERIOD: Duration = Duration::from_hours(1);
 /// The annotation that tells receivers why they hear nothing further of such a service.
-pub(crate) const NEW_SERVICE_DESCRIPTION: &str = "This service is new, and so is all that it writes. Its first hour gives no further alert; the link lists each kind.";
+pub(crate) const NEW_SERVICE_DESCRIPTION: &str = "This service is new, and so is all that it writes. Its first hour \
+     gives no further alert; the link lists each error group or pattern.";
 
 /// Returns the series of a line that has passed the stage `new`, given the values of its labels.
 pub fn series_of_kind<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Pairs {

@@ -115,7 +115,10 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        parts.extensions.remove().ok_or_else(|| ApiError::internal("the route is open, and has no caller"))
+        parts
+            .extensions
+            .remove()
+            .ok_or_else(|| ApiError::internal("the endpoint is unauthenticated, and has no caller"))
     }
 }
 

@@ -78,7 +78,7 @@ impl WatchedFile {
     fn read_changed(&mut self, reread: Reread) -> Result<Option<Vec<u8>>, String> {
         let metadata = std::fs::metadata(&self.path).map_err(|error| format!("cannot be read: {error}"))?;
         if metadata.mode() & 0o002 != 0 {
-            return Err("is writable for everybody; run chmod 600 on it".to_owned());
+            return Err("is world-writable; run chmod 600 on it".to_owned());
         }
 
         let changed_at = (metadata.ctime(), metadata.ctime_nsec());
@@ -99,7 +99,7 @@ impl WatchedFile {
         self.digest = Some(digest);
 
         if metadata.mode() & 0o004 != 0 && !matches!(self.kind, Kind::Keys(_)) {
-            tracing::warn!("{}: {} is readable for everybody; run chmod 600 on it", self.key(), self.path.display());
+            tracing::warn!("{}: {} is world-readable; run chmod 600 on it", self.key(), self.path.display());
         }
         Ok(Some(bytes))
     }
@@ -133,11 +133,11 @@ impl WatchedFile {
         if matches!(self.kind, Kind::Secret(_)) && Keys::has_invisible_bytes(&bytes) {
             let path = self.path.display();
             let what = "has white space or a byte order mark around the secret, which counts as a part of it";
-            tracing::warn!("{}: {path} {what}; remove that if JWTs are refused", self.key());
+            tracing::warn!("{}: {path} {what}; remove it if JWTs are rejected", self.key());
         }
         if keys.is_empty() {
             let path = self.path.display();
-            tracing::warn!("{}: {path} has no key for signatures, so all JWTs of its issuer are refused", self.key());
+            tracing::warn!("{}: {path} has no key for signatures, so all JWTs of its issuer are rejected", self.key());
         }
 
         credentials.issuers = Arc::new(credentials.issuers.with_keys(index, keys));
@@ -218,7 +218,7 @@ impl Access {
     async fn look_at_files(self: &Arc<Self>, reread: Reread) {
         let access = Arc::clone(self);
         if let Err(error) = tokio::task::spawn_blocking(move || access.update_files(reread)).await {
-            tracing::error!(%error, "the files of credentials could not be looked at");
+            tracing::error!(%error, "cannot check the credential files for changes");
         }
     }
 

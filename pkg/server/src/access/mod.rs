@@ -263,7 +263,7 @@ impl Access {
     fn fail(&self, hash: &Digest, address: IpAddr, now: Timestamp) {
         let Some(block) = self.limiter.lock().fail(address, hash, now) else { return };
         let seconds = block.as_secs();
-        tracing::warn!(%address, seconds, "too many wrong credentials: new tokens from this address are refused");
+        tracing::warn!(%address, seconds, "too many wrong credentials: new tokens from this address are rejected");
         self.audit.note("auth.blocked", None, &[("address", address.to_string().into()), ("seconds", seconds.into())]);
     }
 

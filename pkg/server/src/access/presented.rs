@@ -51,7 +51,7 @@ pub(super) fn find(request: &Request, is_socket: bool) -> Result<Presented<'_>, 
     match (form.get("ticket"), form.get("token")) {
         ("", "") => {}
         ("", text) if is_socket => return Ok(Presented::token(text.to_owned().into(), None)),
-        ("", _) => return Err(CodedError::bad_request("a token does not belong into an address")),
+        ("", _) => return Err(CodedError::bad_request("a token must not be passed in a URL")),
         (ticket, _) if is_socket => {
             return Ok(Presented::Signed { text: ticket.to_owned().into(), via: Via::Ticket, user: None });
         }

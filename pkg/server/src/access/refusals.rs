@@ -30,7 +30,7 @@ impl RefusalLog {
             CredentialError::NotEntitled(text) => text.clone(),
         };
         let credential = public_name(text);
-        tracing::warn!(cause = cause.name(), %address, credential, suppressed, "a credential was refused: {detail}");
+        tracing::warn!(cause = cause.name(), %address, credential, suppressed, "a credential was rejected: {detail}");
     }
 }
 

@@ -41,7 +41,9 @@ impl AdvertisedAddresses {
             Some(own) => own,
             None if !listens.is_unspecified() => listens,
             None => outbound_ip(&memberlist.join_members).await.unwrap_or_else(|| {
-                tracing::warn!("no address is found by which others reach this node; set common.instance_addr");
+                tracing::warn!(
+                    "cannot determine an address at which other members can reach this node; set common.instance_addr"
+                );
                 loopback(listens)
             }),
         };

@@ -136,7 +136,7 @@ impl PushForwarder {
             self.subsets().zip(route).map(|(targets, route)| targets.candidates(&route.subset, route.preferred));
         let mut tried: Vec<String> = Vec::new();
         let mut too_old = 0;
-        let mut why = "there is none that takes pushes now".to_owned();
+        let mut why = "none is accepting pushes now".to_owned();
 
         for _ in 0..MAX_PICKS {
             let target = match &mut candidates {
@@ -151,7 +151,7 @@ impl PushForwarder {
 
             let answer = match tokio::time::timeout(PUSH_TIMEOUT, send(push.clone())).await {
                 Ok(answer) => answer,
-                Err(_elapsed) => Err(ForwardError::Unconfirmed(format!("no answer within {PUSH_TIMEOUT:?}"))),
+                Err(_elapsed) => Err(ForwardError::Unconfirmed(format!("no response within {PUSH_TIMEOUT:?}"))),
             };
             match answer {
                 Ok(PushResponse { status, message, .. }) if status == NOT_ACCEPTING.as_u16() => {
@@ -333,6 +333,6 @@ mod tests {
         let (result, receivers) = run(vec![("a", before()); 50]).await;
         assert_eq!((result.unwrap_err().0, receivers.len()), (503, 1));
         let (result, _) = run(Vec::new()).await;
-        assert_eq!(result, Err((503, "no ingester can be reached: there is none that takes pushes now".to_owned())));
+        assert_eq!(result, Err((503, "no ingester can be reached: none is accepting pushes now".to_owned())));
     }
 }

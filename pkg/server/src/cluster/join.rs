@@ -66,7 +66,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     if confirms_members {
         tracing::warn!(
             "gossip has no secret: only nodes with a certificate become members, but anybody who reaches UDP {} can \
-             list them and make them seem away; set cluster.secret on all members",
+             list them and make them appear to be down; set cluster.secret on all members",
             options.gossip_listen
         );
     }

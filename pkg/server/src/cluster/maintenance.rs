@@ -200,7 +200,7 @@ async fn log_flushed_until(node: &dyn LogReader) -> Result<Timestamp, LogError> 
 
 async fn state(node: &dyn LogReader, age: Option<Duration>) -> Result<tailwater_wire::log::LogState, LogError> {
     let late = |_elapsed| {
-        let reason = format!("it did not answer within {STATE_TIMEOUT:?}");
+        let reason = format!("it did not respond within {STATE_TIMEOUT:?}");
         Err(LogError::Unavailable { log: node.log_id(), reason })
     };
     timeout(STATE_TIMEOUT, node.state(StateRequest { age })).await.unwrap_or_else(late)

@@ -32,7 +32,7 @@ const HELD_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time after which a store that was asked on purpose counts as unavailable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-const MEMBERS_HEAD: &str = "<tr><th>name<th>state<th>role<th>zone<th>version<th>addresses<th>logs</tr>";
+const MEMBERS_HEAD: &str = "<tr><th>name<th>state<th>role<th>zone<th>version<th>addresses<th>WALs</tr>";
 
 const STYLE: &str = "body{font:14px/1.5 system-ui,sans-serif;margin:2em;color:#222;background:#fff}\
 table{border-collapse:collapse}th,td{text-align:left;padding:.3em .9em;border-bottom:1px solid #ddd;vertical-align:top}\
@@ -84,7 +84,7 @@ async fn try_forget(app: &App, uri: &Uri, headers: &HeaderMap) -> Result<Respons
     let form = Form::parse(b"", &query_string(uri, headers)).map_err(ApiError::bad_request)?;
     let name = form.get("member");
     if name.is_empty() {
-        return Err(ApiError::bad_request("the parameter member must name the member to give up"));
+        return Err(ApiError::bad_request("the parameter member must name the member to remove"));
     }
     let Some(roster) = app.cluster.as_ref().and_then(|cluster| cluster.roster.as_ref()) else {
         return Err(ApiError::new(StatusCode::CONFLICT, "this server is not a member of a cluster that stores lines"));
@@ -167,7 +167,7 @@ async fn store_status(app: &App) -> Option<StoreStatus> {
     let error = match tokio::time::timeout(PROBE_TIMEOUT, objects.probe()).await {
         Ok(probed) => probed.err().map(|error| error.to_string()),
         Err(_elapsed) => {
-            let silence = || format!("it has not answered within {} seconds", PROBE_TIMEOUT.as_secs());
+            let silence = || format!("it has not responded within {} seconds", PROBE_TIMEOUT.as_secs());
             Some(objects.last_error("", PROBE_TIMEOUT).unwrap_or_else(silence))
         }
     };
@@ -224,13 +224,14 @@ fn held_back_table(page: &mut String, status: &VersionStatus) {
     // Writing to a `String` cannot fail.
     let _written = write!(
         page,
-        "<h2>Block version {} is held back</h2><p>These members cannot read it. Upgrade them, or give up those that \
-         are away: <code>tailwater cluster forget NAME</code></p><table><tr><th>name<th>state<th>reads version</tr>",
+        "<h2>Block version {} is held back</h2><p>These members cannot read it. Upgrade them, or remove the members \
+         that are down: <code>tailwater cluster forget NAME</code></p>\
+         <table><tr><th>name<th>state<th>reads version</tr>",
         status.wanted,
     );
     for reader in &status.held_back_by {
         let name = escape(&reader.name);
-        let state = if reader.alive { "<td>running" } else { "<td class=\"away\">away" };
+        let state = if reader.alive { "<td>running" } else { "<td class=\"away\">down" };
         let _written = write!(page, "<tr><td>{name}{state}<td>{}</tr>", reader.max_block_version);
     }
     page.push_str("</table>");
@@ -242,15 +243,15 @@ fn table(page: &mut String, cluster: &Cluster) {
     // Writing to a `String` cannot fail.
     let _written = write!(
         page,
-        "<h1>{}</h1><p>{} members as <b>{}</b> sees them; {} of each log. <a href=\"?format=json\">JSON</a></p>\
+        "<h1>{}</h1><p>{} members as <b>{}</b> sees them; {} of each WAL. <a href=\"?format=json\">JSON</a></p>\
          <table>{MEMBERS_HEAD}",
         escape(&local.cluster_id),
         members.members.len(),
         escape(&local.name),
         if local.replication_factor == 1 {
-            "one copy".to_owned()
+            "one replica".to_owned()
         } else {
-            format!("{} copies", local.replication_factor)
+            format!("{} replicas", local.replication_factor)
         },
     );
     for member in &members.members {
@@ -269,8 +270,9 @@ fn table(page: &mut String, cluster: &Cluster) {
         return;
     }
     page.push_str(
-        "<h2>Logs without their owner</h2><p>They may have lines that are not in blocks. Start the members that are away, \
-         or give them up: <code>tailwater cluster forget NAME</code></p><table><tr><th>log<th>away<th>running</tr>",
+        "<h2>WALs without their owner</h2><p>They may have unflushed lines. Restart the members that are down, or \
+         remove them and accept the data loss: <code>tailwater cluster forget NAME</code></p>\
+         <table><tr><th>WAL<th>down<th>running</tr>",
     );
     for AwayLog { log, away, running } in logs {
         let away = escape(&away.join(", "));

@@ -407,7 +407,7 @@ impl Cluster {
     /// Leaves the cluster, within [`LEAVE_TIMEOUT`].
     pub(crate) async fn leave(&self) {
         if tokio::time::timeout(LEAVE_TIMEOUT, (self.leave)()).await.is_err() {
-            tracing::warn!("the cluster was left without a goodbye; others find out by themselves");
+            tracing::warn!("left the cluster without notifying the other members; they will detect it themselves");
         }
     }
 

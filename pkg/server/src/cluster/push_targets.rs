@@ -76,9 +76,9 @@ fn remote_target(member: &Member, peers: &Peers) -> ForwardTarget {
 
 /// Returns the reason why a push should not wait for a member.
 fn disability(name: &str, members: &Members) -> Option<&'static str> {
-    let Some(member) = members.get(name).filter(|member| member.alive) else { return Some("it is away") };
+    let Some(member) = members.get(name).filter(|member| member.alive) else { return Some("it is down") };
     let reason = match member {
-        _ if member.has_trouble(Trouble::DiskStalled) => "its disk does not answer",
+        _ if member.has_trouble(Trouble::DiskStalled) => "its disk does not respond",
         _ if member.has_trouble(Trouble::SlowLink) => "its link is too slow",
         _ => return None,
     };

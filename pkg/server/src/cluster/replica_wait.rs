@@ -37,7 +37,7 @@ impl ReplicaWait {
                 *self = Self::Since(since);
                 return false;
             }
-            tracing::warn!("copies of logs have not caught up within {MAX_WAIT:?}; reporting ready without them");
+            tracing::warn!("WAL replicas have not caught up within {MAX_WAIT:?}; reporting ready without them");
         }
 
         *self = Self::Over;

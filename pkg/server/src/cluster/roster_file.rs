@@ -38,7 +38,7 @@ pub(crate) enum RosterError {
     Store(#[from] tailwater_store::Error),
     #[error("{0} has format version {1}, which a newer release wrote; upgrade this node")]
     Newer(String, u32),
-    #[error("{0} is damaged: {1}; delete it, and the running members write it again")]
+    #[error("{0} is corrupt: {1}; delete it, and the running members write it again")]
     Damaged(String, String),
 }
 
@@ -171,7 +171,7 @@ mod tests {
 
     #[tokio::test]
     async fn unreadable_roster_is_named_and_kept() {
-        for (content, reason) in [(r#"{"version":2,"more":1}"#, "newer release"), (r#"{"version":1,"#, "is damaged")] {
+        for (content, reason) in [(r#"{"version":2,"more":1}"#, "newer release"), (r#"{"version":1,"#, "is corrupt")] {
             let mut file = RosterFile::new(store_with(content).await, "tailwater".to_owned());
             let error = file.read().await.unwrap_err().to_string();
             assert!(error.contains(PATH) && error.contains(reason), "{error}");

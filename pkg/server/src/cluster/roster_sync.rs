@@ -79,12 +79,13 @@ pub(crate) enum ForgetError {
     #[error("this node only reads the store; send the request to an ingester")]
     ReadOnly,
     #[error(
-        "{0} is running, or has only just stopped; give it up once `tailwater cluster` shows it as away, which takes up to 10 seconds"
+        "{0} is running, or has only just stopped; remove it once `tailwater cluster` shows it as away, which takes \
+         up to 10 seconds"
     )]
     Running(String),
-    #[error("no log waits for a member named {0}; `tailwater cluster` lists those that are away")]
+    #[error("no WAL is waiting for a member named {0}; `tailwater cluster` lists the members that are down")]
     Unknown(String),
-    #[error("{0} is given up on this node, and on the others once the store has recorded it: {1}")]
+    #[error("{0} is removed on this node, and on the others once the store has recorded it: {1}")]
     NotStored(String, RosterError),
     #[error("{0} still holds the block version back, because the store has not recorded the request; repeat it: {1}")]
     StillHoldsBack(String, tailwater_store::Error),
@@ -130,7 +131,7 @@ impl RosterSync {
             has_entered: AtomicBool::new(false),
             is_registered: AtomicBool::new(false),
             objection: Mutex::default(),
-            unknown: Mutex::new(Some("the store has not answered yet".to_owned())),
+            unknown: Mutex::new(Some("the store has not responded yet".to_owned())),
             lost_logs: watch::Sender::default(),
             orphaned_copy: Mutex::default(),
         });
@@ -179,14 +180,16 @@ impl RosterSync {
                 match &*self.orphaned_copy.lock() {
                     Some(log) => tracing::warn!(
                         %log,
-                        "this node leaves with a copy of lines whose owner is away; keep its data folder until they are in blocks"
+                        "this node is leaving with a WAL replica whose owner is down; keep its data directory until \
+                         the replica is flushed"
                     ),
-                    None => tracing::info!("all lines of this node are in blocks; its data folder may be deleted"),
+                    None => tracing::info!("all lines of this node are in blocks; its data directory may be deleted"),
                 }
                 self.membership.set_flushed(Some(state.head));
             }
             _ => tracing::warn!(
-                "this node leaves with lines that are not in blocks; keep its data folder, queries name it until they are"
+                "this node is leaving with unflushed lines; keep its data directory. Queries warn about this node \
+                 until the lines are flushed"
             ),
         }
 
@@ -201,7 +204,7 @@ impl RosterSync {
         }
 
         match &*self.unknown.lock() {
-            Some(reason) => LogCoverage::Unknown(format!("the roster cannot be read: {reason}")),
+            Some(reason) => LogCoverage::Unknown(format!("the WAL registry cannot be read: {reason}")),
             None if self.roster.borrow().iter().next().is_none() => LogCoverage::Unverified,
             None => LogCoverage::Complete,
         }
@@ -294,7 +297,7 @@ impl RosterSync {
                 is_settled.then_some(ForgottenLog { log: *log, is_abandoned: entry.status == LogStatus::Abandoned })
             };
             if let Some(outcomes) = logs.iter().map(outcome).collect() {
-                tracing::warn!(member = name, "a member is given up; queries do not wait for its lines");
+                tracing::warn!(member = name, "a member was removed; queries no longer wait for its lines");
                 return Ok(outcomes);
             }
             // A concurrent edit has replaced this one.
@@ -355,7 +358,7 @@ impl RosterSync {
         if let Err(error) = &result
             && let Some(suppressed) = FAILURES.allow()
         {
-            tracing::warn!(%error, suppressed, "the roster of logs cannot be updated; retrying");
+            tracing::warn!(%error, suppressed, "the WAL registry cannot be updated; retrying");
         }
         result.is_ok()
     }
@@ -398,7 +401,7 @@ fn hidden_original(members: &Members) -> Option<String> {
     for original in members.namesakes.iter().filter(|namesake| namesake.flushed.is_none()) {
         let copies = members.get(&original.name).and_then(|clone| clone.logs.get(1..)).unwrap_or_default();
         if original.own_log().is_some_and(|log| copies.contains(&log)) {
-            return Some(format!("two members named {} run on copies of one data folder", original.name));
+            return Some(format!("two members named {} run on copies of one data directory", original.name));
         }
     }
     None

@@ -232,8 +232,8 @@ impl Standing {
         }
         self.objection = objection;
 
-        let Some(reason) = reason else { return tracing::info!("this member takes pushes from now on") };
-        tracing::error!("pushes are refused: {reason}");
+        let Some(reason) = reason else { return tracing::info!("this member now accepts pushes") };
+        tracing::error!("pushes are rejected: {reason}");
         app.distributor.refuse(reason);
         if std::mem::take(&mut self.is_active) {
             cluster.set_state(MemberState::Leaving);
@@ -291,7 +291,7 @@ async fn recheck_store(identity: Arc<Identity>, mut members: watch::Receiver<Arc
                 name = stranger.name,
                 gossip = %stranger.gossip,
                 own_store = identity.objects().url(),
-                "a node has another store, and is no member; `tailwater cluster` names all such nodes"
+                "a node has another store, and is not a member; `tailwater cluster` names all such nodes"
             );
         }
         sleep(if has_answered { RECHECK_INTERVAL } else { TICK }).await;

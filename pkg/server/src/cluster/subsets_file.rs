@@ -36,11 +36,11 @@ struct Header {
 pub(super) enum SubsetsError {
     #[error(transparent)]
     Store(#[from] tailwater_store::Error),
-    #[error("the store has not answered in time")]
+    #[error("the store has not responded in time")]
     Timeout,
     #[error("{0} has format version {1}, which a newer release wrote; upgrade this node")]
     Newer(String, u32),
-    #[error("{0} is damaged: {1}; delete it, and the running members write it again")]
+    #[error("{0} is corrupt: {1}; delete it, and the running members write it again")]
     Damaged(String, String),
     #[error("{0} belongs to the cluster {1:?}; delete it if that cluster no longer runs")]
     Foreign(String, String),
@@ -156,8 +156,8 @@ mod tests {
     async fn unusable_layouts_are_named_and_kept() {
         for (content, reason) in [
             (r#"{"version":2}"#.to_owned(), "newer release"),
-            (r#"{"version":1,"#.to_owned(), "is damaged"),
-            (documented().replace(r#""active": 2"#, r#""active": 9"#), "is damaged"),
+            (r#"{"version":1,"#.to_owned(), "is corrupt"),
+            (documented().replace(r#""active": 2"#, r#""active": 9"#), "is corrupt"),
             (documented().replace(r#""tailwater""#, r#""other""#), "belongs to the cluster \"other\""),
         ] {
             let mut file = file_with(&content).await;

@@ -85,22 +85,23 @@ impl SubsetsSync {
     pub(super) fn register_metrics(&self, registry: &mut Registry) {
         registry.register(
             "tailwater_subsets_layout",
-            "Number of the layout of subsets under which this member takes pushes; 0 before the first",
+            "Number of the shuffle shard layout under which this member accepts pushes; 0 before the first layout",
             self.layout.clone(),
         );
         registry.register(
             "tailwater_subsets_floor",
-            "Oldest layout of which this member's log may have unflushed lines",
+            "Oldest shuffle shard layout for which this member's WAL may have unflushed lines",
             self.floor.clone(),
         );
         registry.register(
             "tailwater_subsets_large_tenants",
-            "Tenants with more ingesters than a small one. Beyond 4096, further ones do not grow",
+            "Tenants whose shuffle shard has grown beyond the initial size. At most 4096 tenants can have a larger \
+             shard",
             self.large_tenants.clone(),
         );
         registry.register(
             "tailwater_subsets_store_failures",
-            "Reads and writes of the layouts of subsets that failed",
+            "Failed reads and writes of shuffle shard layouts",
             self.failures.clone(),
         );
     }

@@ -35,7 +35,7 @@ impl ConnectionRefuser {
         self.0.inc();
         let limit = open_files::limit();
         if let Some(suppressed) = REFUSALS.allow() {
-            tracing::warn!(limit, suppressed, "connections and tails are refused: raise the limit of open files");
+            tracing::warn!(limit, suppressed, "connections and tails are rejected: raise the limit of open files");
         }
         format!("too many connections: the server is near its limit of {limit} open files (ulimit -n)")
     }

@@ -170,7 +170,7 @@ mod tests {
             let id = format!("push-{attempt}");
             let response = push(server, &id).await;
             assert!(response.contains(&format!("x-request-id: {id}\r\n")), "{response}");
-            if output.has_line(&["push refused", &format!("id={id} "), "route=push", "tenant=team-a"]) {
+            if output.has_line(&["push rejected", &format!("id={id} "), "route=push", "tenant=team-a"]) {
                 break;
             }
             assert!(attempt < 100);

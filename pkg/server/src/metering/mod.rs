@@ -228,13 +228,14 @@ struct UsageMetric {
 const USAGE_METRICS: [UsageMetric; 3] = [
     UsageMetric {
         name: "tailwater_tenant_received_bytes",
-        help: "Bytes of lines and structured metadata accepted. Unlike other series of a tenant, it outlasts idle times.",
+        help: "Bytes of lines and structured metadata accepted. Unlike other per-tenant series, it persists while the \
+             tenant is idle.",
         kind: MetricType::Counter,
         value: |usage| Some(usage.received_bytes),
     },
     UsageMetric {
         name: "tailwater_tenant_scanned_bytes",
-        help: "Bytes of lines scanned for the queries and rules that this process has answered.",
+        help: "Bytes of lines scanned for the queries and rules that this process has run.",
         kind: MetricType::Counter,
         value: |usage| Some(usage.scanned_bytes),
     },
@@ -280,7 +281,7 @@ impl Collector for UsageMetrics {
         }
 
         if metering.quotas.is_some() {
-            let help = "1 if this member applies the limits of tenants to the whole cluster.";
+            let help = "1 if this member applies tenant limits to the whole cluster.";
             let gauge = encoder.encode_descriptor("tailwater_limits_global", help, None, MetricType::Gauge)?;
             ConstGauge::new(i64::from(metering.scope.is_global())).encode(gauge)?;
         }

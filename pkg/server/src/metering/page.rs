@@ -56,7 +56,7 @@ enum Answer {
 
 async fn ask<'a>(quotas: &Quotas, member: &'a Member) -> (&'a Member, Answer) {
     if !member.alive {
-        return (member, Answer::Absent("it is away"));
+        return (member, Answer::Absent("it is down"));
     }
     if !member.knows_version_2() {
         return (member, Answer::Absent("its release does not count them; upgrade it"));
@@ -65,7 +65,7 @@ async fn ask<'a>(quotas: &Quotas, member: &'a Member) -> (&'a Member, Answer) {
     let answer = match tokio::time::timeout(MEMBER_TIMEOUT, Box::pin(quotas.usage_of(member))).await {
         Ok(Ok(usage)) => Answer::Counts(usage),
         Ok(Err(reason)) => Answer::Failed(reason),
-        Err(_elapsed) => Answer::Failed(format!("it has not answered within {} seconds", MEMBER_TIMEOUT.as_secs())),
+        Err(_elapsed) => Answer::Failed(format!("it has not responded within {} seconds", MEMBER_TIMEOUT.as_secs())),
     };
     (member, answer)
 }

@@ -28,9 +28,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 const RECHECKS: usize = 20;
 
-const COUNTS_ALONE: &str = "each member applies the limits of tenants alone, so a tenant gets its rate, streams and \
-    tails once per member; set cluster.global_limits to true on all members to apply them to the whole cluster, or to \
-    false to keep this";
+const COUNTS_ALONE: &str = "each member applies tenant limits separately, so a tenant gets its rate, streams and \
+     tails once per member; set cluster.global_limits to true on all members to apply them to the whole cluster, or \
+     to false to keep this";
 
 /// The members for which limits hold.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ impl Search {
 
         if is_found {
             result.store(true, Ordering::Relaxed);
-            tracing::info!("the limits of tenants hold for the whole cluster");
+            tracing::info!("tenant limits apply to the whole cluster");
         }
     }
 

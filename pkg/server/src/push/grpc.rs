@@ -57,7 +57,7 @@ fn router(receiver: &Arc<PushReceiver>, path: &'static str, format: PushFormat) 
 
 async fn call(receiver: &PushReceiver, request: Request, path: &str, format: PushFormat) -> Response {
     if is_from_page(&request) {
-        let text = "web pages cannot push to a port of gRPC; use that of --http-listen, and server.allowed_origins";
+        let text = "browsers cannot push to a gRPC port; use the port of --http-listen, and set server.allowed_origins";
         return crate::http::origin::forbidden(text.to_owned()).into_response();
     }
 

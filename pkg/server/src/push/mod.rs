@@ -65,7 +65,8 @@ fn granted_mode(caller: &Caller, headers: &HeaderMap) -> Result<PushMode, ApiErr
         Some(PushMode::Auto) if !may_backfill => Ok(PushMode::Denied),
         Some(PushMode::Backfill) if !may_backfill => {
             let role = caller.credential().map(|caller| caller.identity.role.name()).unwrap_or_default();
-            let text = format!("the role '{role}' may not push backfill, which needs the right `admin` or `backfill`");
+            let text =
+                format!("the role '{role}' may not push backfill, which needs the `admin` or `backfill` permission");
             Err(ApiError::new(StatusCode::FORBIDDEN, text))
         }
         Some(mode) => Ok(mode),
@@ -198,7 +199,10 @@ impl PushReceiver {
                 let text = self.redacted(tenant, &text);
                 let error = &text[..text.floor_char_boundary(MAX_LOGGED_ERROR_BYTES)];
                 let _span = id.enter_missing_span("push", Some(tenant.as_str()));
-                tracing::warn!(%tenant, status = status.as_u16(), error, suppressed, "push refused, in whole or in part");
+                tracing::warn!(
+                    %tenant, status = status.as_u16(), error, suppressed,
+                    "push rejected, in whole or in part"
+                );
             }
         } else if report.flaws().next().is_some()
             && let Some(suppressed) = CHANGED_PUSHES.allow()

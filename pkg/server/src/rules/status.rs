@@ -59,7 +59,7 @@ pub(crate) async fn alerts(
     let silent = status.groups.iter().filter(|group| group.is_silent);
     let warnings: Vec<_> = silent
         .map(|group| {
-            format!("the alerts of {}/{} are missing, because its member does not answer", group.file, group.name)
+            format!("the alerts of {}/{} are missing, because its member does not respond", group.file, group.name)
         })
         .collect();
 

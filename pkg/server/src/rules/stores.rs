@@ -11,7 +11,7 @@ use crate::storage::Storage;
 const LOKI_FOLDER: &str = "rules";
 
 const NOT_SHARED: &str = "the members of this cluster share no bucket that could keep rules; set storage.url to a \
-                          bucket, or give each member the same folder of rules by ruler.storage.local.directory";
+     bucket, or give each member the same rules directory with ruler.storage.local.directory";
 
 pub(crate) struct RuleStores {
     pub(super) rules: RuleStore,

@@ -89,7 +89,7 @@ impl SavedViews {
         });
         update.await.map_err(|error| unavailable(&error))?;
 
-        Ok(result.ok_or_else(|| unavailable(&"their object is damaged"))??)
+        Ok(result.ok_or_else(|| unavailable(&"their object is corrupt"))??)
     }
 }
 

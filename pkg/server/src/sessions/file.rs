@@ -64,7 +64,10 @@ impl RecordFile {
 
         let lines = table.merge(records, now);
         if lines > 0 {
-            tracing::warn!(lines, "lines of {NAME} in data_dir are damaged; their sessions and agents may be older");
+            tracing::warn!(
+                lines,
+                "lines of {NAME} in data_dir are corrupt; their sessions and agents may be out of date"
+            );
         }
         Some(Self { path, file: None, cursor: table.last_change(), rewritten_bytes: 0, appended_bytes: 0 })
     }

@@ -67,7 +67,7 @@ async fn keep_current(hub: &Hub, name: &str, address: SocketAddr, send: &SendRec
         let (records, next) = hub.read(|table| table.changes_after(cursor, known_before, MAX_CALL_BYTES));
         if !records.is_empty() {
             let sent = timeout(CALL_TIMEOUT, send(address, records.into())).await;
-            if let Err(error) = sent.unwrap_or_else(|_| Err("no answer".to_owned())) {
+            if let Err(error) = sent.unwrap_or_else(|_| Err("no response".to_owned())) {
                 hub.metrics.sync_failures.inc();
                 tracing::debug!(member = name, error, "records of sessions were not sent");
                 sleep(backoff.next_delay()).await;

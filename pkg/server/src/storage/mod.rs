@@ -402,7 +402,7 @@ impl Storage {
                     let days = found.days;
                     tracing::info!(tenants, days, "read the catalog of blocks");
                     for error in found.corrupt {
-                        tracing::error!(%error, "a part of the catalog is lost, answers are partial");
+                        tracing::error!(%error, "a part of the catalog is lost, query results are partial");
                     }
                 }
                 Err(error) => tracing::warn!(%error, "the store cannot be reached yet"),
@@ -461,8 +461,8 @@ impl Storage {
         };
         match tokio::task::spawn_blocking(end).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the write-ahead log was not closed in good order"),
-            Err(error) => tracing::warn!(%error, "the write-ahead log was not closed in good order"),
+            Ok(Err(error)) => tracing::warn!(%error, "the write-ahead log was not closed cleanly"),
+            Err(error) => tracing::warn!(%error, "the write-ahead log was not closed cleanly"),
         }
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn accept(method: &Method, headers: &HeaderMap) -> Result<Response, B
 
 fn refuse(status: StatusCode, cause: &str) -> Box<Response> {
     if let Some(suppressed) = REFUSED_HANDSHAKES.allow() {
-        tracing::warn!(cause, suppressed, "tail refused");
+        tracing::warn!(cause, suppressed, "tail rejected");
     }
 
     let reason = status.canonical_reason().unwrap_or("Bad Request");

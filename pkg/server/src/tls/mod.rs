@@ -247,7 +247,7 @@ impl Certificates {
             }
         });
         if let Err(error) = renewing.await {
-            tracing::error!(%error, "certificates could not be looked at");
+            tracing::error!(%error, "cannot check the certificates for changes");
         }
     }
 

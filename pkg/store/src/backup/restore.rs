@@ -139,7 +139,7 @@ async fn fetch(
     progress(entry.bytes);
     let fault = match found {
         Some((content, _)) if entry.matches(&content) => return Ok(Ok(content)),
-        Some(_) => "is damaged: its checksum is wrong",
+        Some(_) => "is corrupt: its checksum is wrong",
         None => "does not exist",
     };
     Ok(Err(format!("{path}: {} {fault}", backup.url_of(&entry.path()))))

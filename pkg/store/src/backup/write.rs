@@ -195,8 +195,10 @@ async fn read_previous(target: &Objects, replace: bool) -> Result<(Index, Option
         let Some(other) = folders.iter().find(|name| ![OBJECTS_FOLDER, "lost+found"].contains(&name.as_str())) else {
             return Ok((Index::default(), None));
         };
-        let reason =
-            format!("{} is no backup and is not empty: it has {other}; name a new folder or prefix", target.url());
+        let reason = format!(
+            "{} is not a backup and is not empty: it has {other}; name a new directory or prefix",
+            target.url()
+        );
         return Err(Error::Config { reason });
     };
     match Index::parse(&content, &target.url_of(INDEX_PATH)) {

@@ -138,7 +138,11 @@ impl ReaderMetrics {
             "Pages that queries skipped, by what excluded them: streams and times, structured metadata (`fields`), or the text index (`grams`)",
             self.pruned.clone(),
         );
-        r.register("keys_skipped_lines", "Lines that the index of keys spared searches", self.skipped_lines.clone());
+        r.register(
+            "keys_skipped_lines",
+            "Lines that searches skipped by using the key index",
+            self.skipped_lines.clone(),
+        );
         r.register("summarized_lines", "Lines that queries took from summaries", self.summarized_lines.clone());
         r.register(
             "derived_failures",
@@ -146,7 +150,8 @@ impl ReaderMetrics {
             self.derived_failures.clone(),
         );
         r.register("fetched_bytes", "Bytes that queries fetched from the object store", self.fetched_bytes.clone());
-        let damaged = "Damaged or missing parts of blocks and manifests that queries met; responses are partial, and the log names them";
+        let damaged = "Corrupt or missing parts of blocks and manifests found by queries; results are partial, and \
+             the server log names the parts";
         r.register("damaged_parts", damaged, self.damaged.clone());
         let unknown = "Blocks of a newer version (`footer`) and indexes of another version (`index`) that queries met";
         r.register("unknown_format_parts", unknown, self.unknown_formats.clone());

@@ -306,7 +306,7 @@ impl BlockReader {
             // A policy that was written for an earlier release may not permit this object.
             Err(error) if error.kind() == ErrorKind::Refused => {
                 // Scans turn only damage into a warning.
-                let what = "the list of lost lines cannot be read, so this answer may lack some".to_owned();
+                let what = "the list of lost lines cannot be read, so this result may lack some".to_owned();
                 lost.push(Unit::Lost(Arc::new(Error::Foreign { what, reason: format!("({error})") })));
             }
             Err(error) if error.kind() == ErrorKind::Corrupt => found.corrupt.push(error),
@@ -410,7 +410,7 @@ impl BlockReader {
             let error = Error::UnknownFormat { what: format!("block {}", block.path), reason };
             self.0.metrics.unknown_format(PartKind::Footer);
             if let Some(suppressed) = NEWER_BLOCKS.allow() {
-                tracing::warn!(%error, suppressed, "answers are partial until this process is upgraded");
+                tracing::warn!(%error, suppressed, "query results are partial until this process is upgraded");
             }
             return error;
         }
@@ -438,7 +438,7 @@ impl BlockReader {
         if damage_logged.is_none_or(|at| now.duration_since(at) >= DAMAGE_LOG_INTERVAL) {
             *damage_logged = Some(now);
             drop(damage_logged);
-            tracing::error!(object, %error, "a part of history is lost, answers are partial");
+            tracing::error!(object, %error, "some stored logs are lost, query results are partial");
         }
     }
 }

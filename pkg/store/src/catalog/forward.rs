@@ -178,7 +178,8 @@ impl Catalog {
             let store = self.objects.url();
             let request = to_json(&Request { store, tenant: tenant.clone(), day, change: change.clone(), tried });
             let Some(answer) = committers.send(&path, rank, request) else { break };
-            let answer = timeout(FORWARD_TIMEOUT, answer).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+            let answer =
+                timeout(FORWARD_TIMEOUT, answer).await.unwrap_or_else(|_| Err("no response in time".to_owned()));
 
             match answer.and_then(|json| serde_json::from_slice::<Committed>(&json).map_err(|error| error.to_string()))
             {

@@ -111,14 +111,14 @@ impl Loss {
     /// another tenant, or of streams that the reader must not see.
     #[must_use]
     pub fn warning() -> Error {
-        let what = "some lines of a write-ahead log are lost, and may be missing from this answer";
+        let what = "some lines of a write-ahead log are lost, and may be missing from this result";
         Error::Foreign { what: what.to_owned(), reason: ADVICE.to_owned() }
     }
 
     /// The same for a loss of blocks.
     pub(crate) fn warning_of_blocks() -> Error {
-        let what = "some stored lines are lost, and may be missing from this answer; check storage.url and its mount, \
-                    or restore a backup";
+        let what = "some stored lines are lost, and may be missing from this result; check storage.url and its mount, \
+             or restore a backup";
         Error::Foreign { what: what.to_owned(), reason: ADVICE.to_owned() }
     }
 }

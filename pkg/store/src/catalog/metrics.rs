@@ -60,13 +60,13 @@ impl CatalogMetrics {
         );
         registry.register(
             "tailwater_catalog_forwarded_commits",
-            "Changes of manifests that another member has answered for this one",
+            "Manifest changes that another member handled for this member",
             self.forwarded.clone(),
         );
         registry.register(
             "tailwater_catalog_forward_failures",
-            "Forwarded changes without an answer, or with one that the store contradicts; they are sent to the next \
-             member, or written directly",
+            "Forwarded manifest changes that got no response, or a response that the store contradicts; they are sent \
+             to the next member, or written directly",
             self.forward_failures.clone(),
         );
     }

@@ -451,7 +451,11 @@ impl Catalog {
                 Fetched::Valid(cached) => (cached.value.0.clone(), cached.version),
                 // The folders contain the same information, so nothing is lost.
                 Fetched::Invalid(DocumentError::Damaged(reason), version) => {
-                    tracing::warn!(object = self.objects.url_of(&path), reason, "damaged, made again from the folders");
+                    tracing::warn!(
+                        object = self.objects.url_of(&path),
+                        reason,
+                        "corrupt, rebuilt from the directories"
+                    );
                     (self.stored_days(tenant).await?, Some(version))
                 }
                 faulty @ Fetched::Invalid(..) => return self.validate(faulty, &path).map(|_| ()),

@@ -136,12 +136,12 @@ impl CompactionWorker {
         };
         if let Some(problem) = findings.problem() {
             self.metrics.failed_audits.inc();
-            tracing::error!(problem, "a manifest does not match its blocks, answers are partial");
+            tracing::error!(problem, "a manifest does not match its blocks, query results are partial");
         } else if let Some(block) = vanished.filter(|_| !findings.is_undecided)
             && auditor.record_if_lost(tenant, &block).await?
         {
             self.metrics.failed_audits.inc();
-            tracing::error!(%tenant, %day, "the folder of a day has lost blocks, answers are partial");
+            tracing::error!(%tenant, %day, "a day's directory has lost blocks, query results are partial");
         }
         auditor.publish(&findings).await?;
 

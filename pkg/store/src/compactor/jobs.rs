@@ -132,7 +132,10 @@ impl CompactionWorker {
         let admitted = self.jobs.failures.lock().admit((tenant.clone(), job), Instant::now());
         if let Some(omitted) = admitted {
             let job = job.description();
-            tracing::warn!(%tenant, job, %error, omitted, "housekeeping of a tenant failed, going on with others");
+            tracing::warn!(
+                %tenant, job, %error, omitted,
+                "compaction failed for a tenant, continuing with other tenants"
+            );
         }
         None
     }

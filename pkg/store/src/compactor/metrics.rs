@@ -110,17 +110,17 @@ impl DerivedMetrics {
         );
         registry.register(
             "tailwater_housekeeping_unindexed_bytes",
-            "Bytes of lines in blocks that wait for the index of keys",
+            "Bytes of lines in blocks that wait for the key index",
             self.unindexed_bytes.clone(),
         );
         registry.register(
             "tailwater_housekeeping_indexed_lines",
-            "Lines read for the index of keys",
+            "Lines read for the key index",
             self.indexed_lines.clone(),
         );
         registry.register(
             "tailwater_housekeeping_saturated_lines",
-            "Lines left out of the index of keys because their stripe has too much random text",
+            "Lines left out of the key index because their part of the block has too much random text",
             self.saturated_lines.clone(),
         );
     }

@@ -480,7 +480,7 @@ impl CompactionWorker {
                 }
                 Err(error) => {
                     self.metrics.failures.inc();
-                    tracing::warn!(%error, "housekeeping failed, going on later");
+                    tracing::warn!(%error, "compaction failed, retrying later");
                 }
             }
             ended = Instant::now();
@@ -546,7 +546,7 @@ impl CompactionWorker {
         if cache.damaged.insert(block.id, ()).is_none() {
             self.metrics.damaged_blocks.inc_by(u64::from(!error.is_unknown_format()));
             let (path, lines) = (block.path(tenant), block.lines);
-            tracing::error!(path, lines, %error, "a block cannot be read; housekeeping leaves it alone");
+            tracing::error!(path, lines, %error, "a block cannot be read; the compactor skips it");
         }
     }
 }
@@ -557,5 +557,5 @@ fn is_over(day: Day, now: Timestamp) -> bool {
 }
 
 fn stopped() -> Error {
-    Error::Unavailable { what: "housekeeping".into(), reason: "it is stopped".into() }
+    Error::Unavailable { what: "the compactor".into(), reason: "it is stopped".into() }
 }

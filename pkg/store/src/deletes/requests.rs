@@ -338,7 +338,7 @@ impl Deletes {
                 Ok(Ok(Err(error))) if error.is_unknown_format() => return Err(error),
                 Ok(Ok(Err(error))) => error.to_string(),
                 Ok(Err(error)) => error.to_string(),
-                Err(_elapsed) => format!("no answer within {} s", REFRESH_TIMEOUT.as_secs()),
+                Err(_elapsed) => format!("no response within {} s", REFRESH_TIMEOUT.as_secs()),
             };
             tracing::warn!(%tenant, error, "cannot look at the delete requests, going on with those that are known");
             // Renews the cached requests. Otherwise every query would wait for the storage.

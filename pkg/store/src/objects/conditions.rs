@@ -113,7 +113,7 @@ impl Objects {
                     Err(Closed::Undecided(_, reason)) => reason,
                 },
                 () = silence => {
-                    self.last_error(CHECK_PATH, START_TIMEOUT).unwrap_or_else(|| "it does not answer".to_owned())
+                    self.last_error(CHECK_PATH, START_TIMEOUT).unwrap_or_else(|| "it does not respond".to_owned())
                 }
             };
             tracing::warn!(

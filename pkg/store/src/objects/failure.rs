@@ -77,7 +77,7 @@ pub(super) fn classify(error: &object_store::Error, what: &str, credentials: Opt
 
     let response = ErrorResponse::from_error(error);
     if let Some(response) = response.as_ref().filter(|response| response.is_missing_bucket()) {
-        return refuse(format!("{}: the bucket does not exist; it has to be made first", response.summary()));
+        return refuse(format!("{}: the bucket does not exist; create it first", response.summary()));
     }
     if is_denied(error) {
         let summary = response.map_or_else(|| innermost(error), |response| response.summary());
@@ -144,7 +144,7 @@ fn classify_without_response(error: &object_store::Error, what: &str) -> ObjectE
     if let Some(http) = causes(error).find_map(|e| e.downcast_ref::<HttpError>()) {
         let cause = innermost(error);
         return ObjectError::Transient(match http.kind() {
-            HttpErrorKind::Timeout => "no answer in time".to_owned(),
+            HttpErrorKind::Timeout => "no response in time".to_owned(),
             HttpErrorKind::Connect => format!("cannot connect: {cause}"),
             _ => format!("the connection broke: {cause}"),
         });
@@ -156,7 +156,7 @@ fn classify_without_response(error: &object_store::Error, what: &str) -> ObjectE
                 ObjectError::Permanent(Error::Full { what: what.to_owned() })
             }
             io::ErrorKind::PermissionDenied => {
-                refuse(format!("{source}: check who owns the folder, and what its owner may do"))
+                refuse(format!("{source}: check the owner and permissions of the directory"))
             }
             _ => ObjectError::Permanent(Error::unavailable(what, source.to_string())),
         };

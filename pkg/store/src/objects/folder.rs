@@ -60,28 +60,30 @@ impl Folder {
         let io = |what: &str, source| Error::Io { what: format!("{what} {}", root.display()), source };
         let readers = Readers::inside_own(root);
         let lock = if write {
-            make_durably(root, readers).map_err(|source| io("make folder", source))?;
+            make_durably(root, readers).map_err(|source| io("create directory", source))?;
             let lock = readers.options().create(true).truncate(false).write(true).open(root.join(LOCK_FILE));
-            let lock = lock.map_err(|source| io("lock folder", source))?;
+            let lock = lock.map_err(|source| io("lock directory", source))?;
             match lock.try_lock() {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
-                    let reason = format!("the storage folder {} is in use by another process", root.display());
+                    let reason = format!("the storage directory {} is in use by another process", root.display());
                     return Err(Error::Config { reason });
                 }
-                Err(TryLockError::Error(source)) => return Err(io("lock folder", source)),
+                Err(TryLockError::Error(source)) => return Err(io("lock directory", source)),
             }
             remove_leftovers(root, MAX_DEPTH);
             Some(Arc::new(lock))
         } else {
             if !root.is_dir() {
                 let hint = "--data-dir, --storage-url or --config names another store";
-                return Err(Error::Config { reason: format!("there is no storage folder {}; {hint}", root.display()) });
+                return Err(Error::Config {
+                    reason: format!("there is no storage directory {}; {hint}", root.display()),
+                });
             }
             None
         };
         let store = LocalFileSystem::new_with_prefix(root)
-            .map_err(|source| Error::Config { reason: format!("storage folder {}: {source}", root.display()) })?;
+            .map_err(|source| Error::Config { reason: format!("storage directory {}: {source}", root.display()) })?;
         Ok(Self {
             root: root.to_owned(),
             writer: FolderWriter { store: Arc::new(store.with_fsync(true).with_automatic_cleanup(true)), readers },

@@ -136,10 +136,12 @@ impl ObjectMetrics {
         }
         registry.register(
             "tailwater_objects_operations",
-            "Operations on the store. The outcome is `refused` if it denied one, `unavailable` if it did not answer or its errors lasted; others are `ok`, `missing`, `unchanged`, `conflict` and `corrupt`",
+            "Object store operations. The outcome is `refused` if the store denied the operation, and `unavailable` \
+             if it did not respond or kept failing; other outcomes are `ok`, `missing`, `unchanged`, `conflict` and \
+             `corrupt`",
             self.operations.clone(),
         );
-        registry.register("tailwater_objects_retries", "Repeated requests to the store", self.retries.clone());
+        registry.register("tailwater_objects_retries", "Retried object store requests", self.retries.clone());
         registry.register(
             "tailwater_objects_seconds",
             "Duration of operations on the store, retries included",
@@ -150,12 +152,14 @@ impl ObjectMetrics {
         registry.register("tailwater_objects_in_flight", "Operations on the store in progress", self.in_flight.clone());
         registry.register(
             "tailwater_objects_open_files",
-            "Blocks in a folder that queries keep open. Beyond 64, further ones are read more slowly",
+            "Block files in a local directory that queries keep open. Beyond 64, additional blocks are read more \
+             slowly",
             self.open_files.clone(),
         );
         registry.register(
             "tailwater_objects_conditional_writes",
-            "1 for the result of the check of conditional writes; `emulated`: the store ignores them, and this process is alone",
+            "1 for the result of the conditional write check; `emulated` means that the store ignores conditions and \
+             this process is not in a cluster",
             self.conditions.clone(),
         );
     }

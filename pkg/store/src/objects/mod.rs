@@ -491,7 +491,7 @@ impl Objects {
 impl ObjectsInner {
     fn writable_path(&self, path: &str) -> Result<Path, Error> {
         if !self.writable {
-            return Err(Error::Config { reason: format!("{} is open for reading alone", self.url.url_of("")) });
+            return Err(Error::Config { reason: format!("{} is open read-only", self.url.url_of("")) });
         }
         self.url.path(path)
     }
@@ -504,7 +504,7 @@ impl ObjectsInner {
         match &self.folder {
             Some(folder) if !folder.exists() => Err(Error::Unavailable {
                 what: format!("{operation} {}", self.url.url_of(path)),
-                reason: "the storage folder is gone; is its disk mounted?".to_owned(),
+                reason: "the storage directory is gone; is its disk mounted?".to_owned(),
             }),
             _ => Ok(()),
         }

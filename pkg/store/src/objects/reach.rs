@@ -71,7 +71,7 @@ impl Objects {
             _ if self.answers(access) > answers => Ok(()),
             Ok(result) => result.map_err(|error| error.to_string()),
             Err(_) => {
-                Err(self.last_error(CLOCK_PATH, CHECK_TIMEOUT).unwrap_or_else(|| "it does not answer".to_owned()))
+                Err(self.last_error(CLOCK_PATH, CHECK_TIMEOUT).unwrap_or_else(|| "it does not respond".to_owned()))
             }
         }
     }

@@ -171,7 +171,7 @@ impl<'a> Retry<'a> {
                 if let Some(outage_probe) = self.outage_probe.as_ref().filter(|_| !is_silent) {
                     outage_probe.record_timeout(timing.attempt);
                 }
-                Err(ObjectError::Transient(format!("no answer in time ({limit:.1?}, see storage.request_timeout)")))
+                Err(ObjectError::Transient(format!("no response in time ({limit:.1?}, see storage.request_timeout)")))
             }
         };
         let has_failed = matches!(response, Err(ObjectError::Transient(_) | ObjectError::Permanent(_)));
@@ -204,7 +204,7 @@ impl<'a> Retry<'a> {
             };
             return Err(ObjectError::Permanent(Error::Unavailable { what: self.what.clone(), reason }));
         }
-        tracing::debug!(what = self.what, reason, "the object store does not answer as it should, trying again");
+        tracing::debug!(what = self.what, reason, "an object store request failed, retrying");
         self.repeated = true;
         self.inner.metrics.retried(self.operation);
         sleep(delay).await;

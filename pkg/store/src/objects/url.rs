@@ -40,10 +40,10 @@ impl StorageUrl {
         }
         let Some((scheme, rest)) = url.split_once("://") else {
             if url.is_empty() {
-                return Err(config("the storage url is empty; a folder or s3://bucket/prefix is wanted".to_owned()));
+                return Err(config("the storage url is empty; expected a directory or s3://bucket/prefix".to_owned()));
             }
             if let Some(scheme) = ["s3:", "gs:", "az:", "file:"].into_iter().find(|scheme| url.starts_with(scheme)) {
-                return Err(config(format!("storage url {shown}: {scheme}// is wanted")));
+                return Err(config(format!("storage url {shown}: expected {scheme}//")));
             }
             return Ok(Self { scheme: Scheme::Folder, root: url.to_owned(), prefix: String::new() });
         };
@@ -51,7 +51,7 @@ impl StorageUrl {
             "file" => {
                 let path = reqwest::Url::parse(url).ok().and_then(|url| url.to_file_path().ok());
                 let path = path.and_then(|path| path.into_os_string().into_string().ok());
-                let path = path.ok_or_else(|| config(format!("storage url {shown}: file:///folder is wanted")))?;
+                let path = path.ok_or_else(|| config(format!("storage url {shown}: expected file:///directory")))?;
                 return Ok(Self { scheme: Scheme::Folder, root: path, prefix: String::new() });
             }
             "s3" => Scheme::S3,
@@ -59,8 +59,8 @@ impl StorageUrl {
             "az" => Scheme::Azure,
             _ => {
                 let expected_forms =
-                    "a folder, file:///folder, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix";
-                return Err(config(format!("storage url {shown}: {expected_forms} is wanted")));
+                    "a directory, file:///directory, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix";
+                return Err(config(format!("storage url {shown}: expected {expected_forms}")));
             }
         };
         // The URL often comes from a secret, which may end with a newline.
@@ -69,10 +69,10 @@ impl StorageUrl {
         let prefix = prefix.trim_matches('/');
         let at_allowed = scheme == Scheme::Azure;
         if bucket.is_empty() || bucket.contains(['?', '#', ' ', ':']) || (bucket.contains('@') && !at_allowed) {
-            return Err(config(format!("storage url {shown}: it has no valid name of a bucket")));
+            return Err(config(format!("storage url {shown}: it has no valid bucket name")));
         }
         if prefix.contains(['?', '#']) || Path::parse(prefix).is_err() {
-            return Err(config(format!("storage url {shown}: its path is no prefix of objects")));
+            return Err(config(format!("storage url {shown}: its path is not a valid object prefix")));
         }
         let word = url.split("://").next().unwrap_or_default();
         Ok(Self { scheme, root: format!("{word}://{bucket}"), prefix: prefix.to_owned() })

@@ -126,20 +126,20 @@ impl Ties {
     async fn claim(&self, found: &FoundLog, place: Option<&Place>) -> Result<(), &'static str> {
         // Readers would not ask the replicas for the missing records while the owner answers.
         if self.deployment == Deployment::Replicated && found.may_lack_end() {
-            return Err("the log may lack its last records, since the machine lost power or its end cannot be read");
+            return Err("the WAL may lack its last records, since the machine lost power or its end cannot be read");
         }
         let has_moved = self.folder.lock().place.as_ref().is_some_and(|last| Some(last) != place);
         if has_moved && !found.was_closed() {
-            return Err("the log was copied or moved without having been closed");
+            return Err("the WAL was copied or moved without having been closed");
         }
 
-        let no_answer = "the store cannot be asked how far the log had come";
+        let no_answer = "the WAL's last position cannot be read from the store";
         if self.identity.known().is_none() {
             return Err(no_answer);
         }
         match timeout(CLAIM_TIMEOUT, Box::pin(self.replace_run(found.log(), found.last()))).await {
             Ok(Ok(true)) => Ok(()),
-            Ok(Ok(false)) => Err("the store does not know the log as this folder has it"),
+            Ok(Ok(false)) => Err("the store's record of the WAL does not match this directory"),
             Ok(Err(_)) | Err(_) => Err(no_answer),
         }
     }

@@ -189,7 +189,7 @@ async fn report_lost_blocks(catalog: &Catalog) -> Result<(), Error> {
     catalog.record_lost_blocks(LineBounds::UNKNOWN).await?;
     tracing::error!(
         store = catalog.objects().url(),
-        "the store was emptied, put back or swapped: {}",
+        "the store was emptied, restored or swapped: {}",
         Loss::warning_of_blocks()
     );
     Ok(())

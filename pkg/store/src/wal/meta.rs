@@ -125,7 +125,10 @@ impl Meta {
         bytes.truncate(read);
         let meta = Self::decode(&bytes)?;
         if meta.is_none() {
-            tracing::error!(dir = %dir.display(), "the write-ahead log's file meta is corrupt; the log is taken for one that lost power");
+            tracing::error!(
+                dir = %dir.display(),
+                "the write-ahead log's file meta is corrupt; recovering as after a power failure"
+            );
         }
         Ok(meta)
     }

@@ -40,32 +40,28 @@ impl Metrics {
         );
         registry.register(
             "tailwater_wal_append_failures",
-            "Failed writes to the write-ahead log; the pushes were answered 503",
+            "Failed writes to the write-ahead log; the pushes got 503",
             self.append_failures.clone(),
         );
         registry.register("tailwater_wal_syncs", "Syncs of the write-ahead log to disk", self.syncs.clone());
         registry.register(
             "tailwater_wal_sync_failures",
-            "Failed syncs of the write-ahead log; pushes that waited for them were answered 503",
+            "Failed syncs of the write-ahead log; pushes that waited for them got 503",
             self.sync_failures.clone(),
         );
         registry.register(
             "tailwater_wal_corrupt_stretches",
-            "Damaged ranges found in the write-ahead log; must stay 0",
+            "Corrupt ranges found in the write-ahead log; must stay 0",
             self.corrupt_stretches.clone(),
         );
         registry.register(
             "tailwater_wal_lost_records",
-            "Records lost to a damaged disk; must stay 0",
+            "Records lost to disk corruption; must stay 0",
             self.lost_records.clone(),
         );
-        registry.register(
-            "tailwater_wal_trimmed_segments",
-            "Files of the write-ahead log that were deleted",
-            self.trimmed_segments.clone(),
-        );
+        registry.register("tailwater_wal_trimmed_segments", "WAL segment files deleted", self.trimmed_segments.clone());
         registry.register("tailwater_wal_bytes", "Size of the write-ahead log on disk", self.bytes.clone());
-        registry.register("tailwater_wal_segments", "Files of the write-ahead log", self.segments.clone());
+        registry.register("tailwater_wal_segments", "WAL segment files on disk", self.segments.clone());
     }
 
     /// Counts and logs records that are lost because of corruption.

@@ -124,7 +124,7 @@ impl Wal {
 
 /// Locks the folder of a log, which is created if necessary.
 pub(super) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn LockGuard>, Error> {
-    disk.create_dir(dir).map_err(|error| Error::io(format!("make the folder {}", dir.display()), error))?;
+    disk.create_dir(dir).map_err(|error| Error::io(format!("create the directory {}", dir.display()), error))?;
     let what = format!("the write-ahead log {}", dir.display());
     let guard = disk.lock(&dir.join("lock")).map_err(|error| Error::io(format!("lock {what}"), error))?;
     guard.ok_or_else(|| Error::unavailable(what, "another process has it open"))
@@ -189,7 +189,7 @@ impl LogScan {
         let mut log = origin.map(|origin| origin.log).or(named_log).unwrap_or_else(LogId::generate);
         if let Some(other) = meta_log.filter(|meta_log| *meta_log != log) {
             return Err(Error::Config {
-                reason: format!("the write-ahead log {} is a copy of {log}, but it holds {other}", dir.display()),
+                reason: format!("the write-ahead log {} is a replica of {log}, but it holds {other}", dir.display()),
             });
         }
         let segments = opener.segments(log, files, trimmed.or(flushed))?;
@@ -198,7 +198,7 @@ impl LogScan {
         }
         if is_new && meta_log.is_some() && !clean && origin.is_none() {
             // The end of its sequence numbers is unknown, so the log cannot continue.
-            tracing::error!(%log, dir = %dir.display(), "the write-ahead log's segments are gone; a new log begins");
+            tracing::error!(%log, dir = %dir.display(), "the write-ahead log's segments are gone; a new WAL begins");
             log = LogId::generate();
             opener.min_next = Seq::new(1);
         }
@@ -329,7 +329,8 @@ impl Leftover {
                 result => result,
             },
             Self::SetAside(path) => {
-                tracing::error!(segment = %path.display(), "a segment of the write-ahead log is set aside: it is another log's, or nothing in it is valid");
+                tracing::error!(segment = %path.display(), "a segment of the write-ahead log is set aside: it belongs \
+                     to another WAL, or nothing in it is valid");
                 disk.rename(&path, &path.with_extension("bad"))
             }
             Self::Cut(path, offset) => disk.open(&path)?.truncate(offset),
@@ -481,7 +482,7 @@ impl Opener {
 
         let Some(lost) = self.lost_end(segments) else { return Ok(()) };
         self.summary.lost_records += lost.len();
-        self.metrics.record_loss(&file_name(lost.first()), 0, lost.len(), "the end of the log is gone");
+        self.metrics.record_loss(&file_name(lost.first()), 0, lost.len(), "the end of the WAL is gone");
 
         // A file that is about to be set aside may have the name of the next number.
         let is_taken = |first: Seq| {

@@ -129,7 +129,7 @@ impl FoundLog {
     /// The disk is full, or too many logs are retired.
     pub fn check_room(&self) -> Result<(), Error> {
         if list_retired(self.dir())?.len() >= MAX_RETIRED_LOGS {
-            return Err(Error::Full { what: format!("the folder of retired logs, which has {MAX_RETIRED_LOGS}") });
+            return Err(Error::Full { what: format!("the directory of retired WALs, which has {MAX_RETIRED_LOGS}") });
         }
 
         // A scan deletes such a file after a crash.
@@ -208,7 +208,7 @@ fn move_files(disk: &dyn Disk, dir: &Path, to: &Path) -> io::Result<()> {
     let mut complete = to.with_extension("");
     if complete.exists() {
         complete.set_extension(format!("{}.bad", LogId::generate()));
-        tracing::error!(dir = %complete.display(), "a second copy of a retired log is set aside");
+        tracing::error!(dir = %complete.display(), "a second copy of a retired WAL is set aside");
     }
     disk.rename(to, &complete)?;
     disk.sync_dir(&parent)

@@ -483,7 +483,7 @@ async fn partial_responses_have_a_warning_or_fail() {
                 Ok(Partial { value, warnings }) => {
                     assert_eq!((require_complete, value), (false, vec!["a".to_owned()]));
                     let says = |what| warnings.len() == 1 && warnings[0].contains(what);
-                    assert!(says("may be partial") && says("b did not answer"), "{warnings:?}");
+                    assert!(says("may be partial") && says("b did not respond"), "{warnings:?}");
                 }
                 Err(error) => assert!(require_complete && matches!(error, LogError::Unavailable { .. }), "{error}"),
             }
@@ -498,7 +498,7 @@ async fn partial_responses_have_a_warning_or_fail() {
         match ask().await {
             Ok(Partial { value, warnings }) => {
                 assert_eq!((require_complete, value), (false, vec!["a".to_owned()]));
-                assert!(warnings.len() == 1 && warnings[0].contains("b did not answer"), "{warnings:?}");
+                assert!(warnings.len() == 1 && warnings[0].contains("b did not respond"), "{warnings:?}");
             }
             Err(error) => assert!(require_complete && matches!(error, LogError::Unavailable { .. }), "{error}"),
         }
@@ -530,7 +530,7 @@ async fn follow_reports_that_a_silent_replica_may_have_more() {
             event => panic!("{event:?}"),
         }
     };
-    assert_eq!(&*reason, "the copy on a may lack what b has, which does not answer");
+    assert_eq!(&*reason, "the replica on a may be behind b, which does not respond");
     // `Unavailable` is yielded once until something changes.
     assert!(timeout(Duration::from_secs(5), tail.next()).await.is_err());
     cluster.up("b", true);

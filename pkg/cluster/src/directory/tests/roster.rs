@@ -156,7 +156,7 @@ async fn replica_that_left_is_waited_for() {
     cluster.remove("fresh", MemberState::Leaving).await;
     sleep(Duration::from_secs(5)).await;
     directory.end_flushed_orphans().await;
-    assert!(warnings(&directory).await[0].contains("fresh did not answer"));
+    assert!(warnings(&directory).await[0].contains("fresh did not respond"));
     let watermark = async || reader(&directory).state(StateRequest::default()).await.unwrap().watermark;
     assert_eq!(watermark().await, Timestamp::MIN, "rules must not take the log for read");
     assert_eq!(directory.forget("fresh"), [LOG]);
@@ -178,7 +178,7 @@ async fn owner_that_left_is_named_when_its_replica_fails() {
     // Gossip still reports the replica as alive.
     cluster.up("copy", false);
     let error = answering_member(&reader(&directory)).await.unwrap_err().to_string();
-    assert!(error.contains("ingester copy has a copy, but did not answer; ingester owner is away"), "{error}");
+    assert!(error.contains("ingester copy has a replica, but did not respond; ingester owner is down"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,7 +206,7 @@ async fn leftover_replica_of_an_unreplicated_log_is_partial() {
     for wait in [Duration::ZERO, Duration::from_secs(5)] {
         sleep(wait).await;
         directory.end_flushed_orphans().await;
-        assert!(warnings(&directory).await[0].contains("owner did not answer"));
+        assert!(warnings(&directory).await[0].contains("owner did not respond"));
     }
 }
 
@@ -221,7 +221,7 @@ async fn replica_is_found_before_gossip_announces_it() {
     cluster.push(&["new"], Seq::new(5));
     assert_eq!(answering_member(&reader(&directory)).await.unwrap(), "new");
     cluster.up("new", false);
-    assert!(warnings(&directory).await[0].contains("new did not answer"));
+    assert!(warnings(&directory).await[0].contains("new did not respond"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -230,7 +230,7 @@ async fn flush_stops_at_records_that_only_the_replica_lost() {
     wait_until(|| holder.replicas.state().iter().any(|replica| replica.is_ready)).await;
     let log = holder.log(&fixture);
     let error = flush_all(&fixture.worker_for(Arc::clone(&log), None), &log, u64::MAX).await.unwrap_err();
-    assert!(error.to_string().contains("the log itself may have it"), "{error}");
+    assert!(error.to_string().contains("the original WAL may have it"), "{error}");
     assert!(
         log.flushed_through() > Seq::BEGINNING && log.flushed_through() < log.head(),
         "the lines before the damage are flushed"

@@ -23,7 +23,7 @@ const MIN_SAMPLE_WINDOWS: i64 = 1000;
 
 /// The warning for an ingester that refuses the query, as one of 0.2.0 does.
 const EARLIER_RELEASE: &str =
-    "the answer is partial: an ingester runs an earlier release, and cannot count its lines that are not in blocks yet";
+    "the answer is partial: an ingester runs an earlier release, and cannot count its unflushed lines";
 
 /// The times from `start` until before `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -98,7 +98,7 @@ impl Querier {
                 }
                 Some(CachedLogState { unavailable: Some(error), .. }) => unavailable.push(error.clone()),
                 _ => unavailable
-                    .push(LogError::Unavailable { log, reason: "it did not say where its log is".to_owned() }),
+                    .push(LogError::Unavailable { log, reason: "it did not report its WAL position".to_owned() }),
             }
         }
         for (log, last) in as_of.unwrap_or_default() {
@@ -196,8 +196,7 @@ impl FlushedPositions {
 }
 
 /// Warning for results from blocks alone.
-const NO_INGESTER_WARNING: &str =
-    "the answer is partial: there is no active ingester, lines that are not in blocks yet are missing";
+const NO_INGESTER_WARNING: &str = "the answer is partial: there is no active ingester, so unflushed lines are missing";
 
 /// Returns the position of a log in a list.
 pub(crate) fn position_of(positions: &[(LogId, Seq)], log: LogId) -> Option<Seq> {
@@ -223,7 +222,7 @@ pub(crate) fn coverage_warning(doubt: &Error) -> String {
 
 /// Returns the warning for an unavailable log.
 fn partial_warning(error: &LogError, in_blocks: bool) -> String {
-    let what = if in_blocks { "its lines since the last ones that are in blocks" } else { "its lines" };
+    let what = if in_blocks { "its unflushed lines" } else { "its lines" };
     format!("the answer is partial: {error}; {what} are missing")
 }
 

@@ -527,7 +527,7 @@ async fn unavailable_log_causes_warning_or_error() {
     assert_eq!(
         warnings,
         [format!(
-            "the answer is partial: ingester {} is unavailable: it is gone; its lines since the last ones that are in blocks are missing",
+            "the answer is partial: ingester {} is unavailable: it is gone; its unflushed lines are missing",
             world.logs[0].0
         )]
     );

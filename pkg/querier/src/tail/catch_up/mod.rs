@@ -467,7 +467,7 @@ impl CatchUp {
             // Blocks have no more lines.
             progress.after = Some(through);
         } else if chunk.through <= after {
-            return self.on_failure(logs, index, started_at, "its answer does not go on");
+            return self.on_failure(logs, index, started_at, "its response makes no progress");
         } else {
             progress.after = Some(chunk.through.min(through));
         }
@@ -540,7 +540,7 @@ impl CatchUp {
         let source_key = progress.source_key.clone();
         let listed = logs.source(&source_key).is_some();
         let Some(after) = progress.after else {
-            tracing::warn!(log = %source_key.log, reason, "a resumed tail goes on without a part of a log");
+            tracing::warn!(log = %source_key.log, reason, "a resumed tail continues without part of a WAL");
             let through = (!progress.missing_from_feed).then(|| self.target.inner().start.seq(progress.id));
             progress.start_after(through.unwrap_or_default());
             progress.through.get_or_insert_default();
@@ -569,7 +569,7 @@ impl CatchUp {
         if can_wait {
             return Some(self.take_chunk(index, Vec::new())).filter(CatchUpChunk::has_content);
         }
-        tracing::warn!(log = %source_key.log, reason, after = after.get(), "a tail goes on without a part of a log");
+        tracing::warn!(log = %source_key.log, reason, after = after.get(), "a tail continues without part of a WAL");
         let lost =
             LostRange { source_key, after, through: end, lines: 0, reason: if listed { LOG_AWAY } else { LOG_GONE } };
         Some(self.take_chunk(index, vec![lost]))

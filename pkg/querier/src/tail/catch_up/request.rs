@@ -18,7 +18,7 @@ impl SourceProgress {
         if self.held.is_some() {
             return Box::pin(std::future::ready(Ok(ReadOutcome::Held)));
         }
-        let no_reader = || -> PendingOutcome { Box::pin(std::future::ready(Err("nobody answers for it".to_owned()))) };
+        let no_reader = || -> PendingOutcome { Box::pin(std::future::ready(Err("no member serves it".to_owned()))) };
         let (Some(after), Some(through)) = (self.after, self.through) else {
             let Some(source) = logs.source(&self.source_key) else { return no_reader() };
             if self.after.is_some() {
@@ -88,6 +88,6 @@ fn passed(range: SeqRange, chunk: &ReadChunk) -> SeqRange {
 async fn with_timeout<T>(response: impl Future<Output = Result<T, impl ToString>>) -> Result<T, String> {
     match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_elapsed) => Err(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs())),
+        Err(_elapsed) => Err(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())),
     }
 }

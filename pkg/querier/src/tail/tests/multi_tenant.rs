@@ -202,7 +202,7 @@ async fn strictest_limits_of_tenants_apply() {
     let many_tenants: Vec<_> = (0..257).map(|i| format!("t{i}")).collect();
     let refused =
         w.querier.tail(tail_of(&many_tenants.join("|"), Duration::ZERO)).await.err().expect("too many tenants");
-    assert_eq!(refused.to_string(), "a tail is of at most 256 tenants, and this one names 257");
+    assert_eq!(refused.to_string(), "a tail is limited to 256 tenants, but the request names 257");
     let many_tenants = &many_tenants[1..].join("|");
     assert!(w.querier.tail(tail_of(many_tenants, Duration::ZERO)).await.is_ok());
 }

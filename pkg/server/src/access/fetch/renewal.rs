@@ -45,7 +45,9 @@ impl Renewal {
             match &outcome {
                 _ if outcome == earlier => {}
                 Ok(()) => tracing::info!("{setting}: the keys can be fetched again"),
-                Err(error) => tracing::warn!("{setting}: the keys cannot be fetched; those from before stay: {error}"),
+                Err(error) => {
+                    tracing::warn!("{setting}: the keys cannot be fetched; the previous keys stay in use: {error}")
+                }
             }
             if outcome.is_err() {
                 failures.inc();
@@ -79,7 +81,7 @@ impl Renewal {
             Ok(Ok(last)) => last.as_ref().map(|fetch| fetch.outcome.clone()),
             _ => None,
         };
-        outcome.unwrap_or_else(|| Err(Error::Unavailable(format!("no answer came within {MAX_WAIT:?}"))))
+        outcome.unwrap_or_else(|| Err(Error::Unavailable(format!("no response within {MAX_WAIT:?}"))))
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) struct Document {
 pub(super) enum Unreadable {
     #[error("a newer version wrote it")]
     Newer,
-    #[error("it is damaged")]
+    #[error("it is corrupt")]
     Damaged,
 }
 
@@ -82,7 +82,7 @@ impl Document {
                 None
             }
             Err(Unreadable::Damaged) => {
-                tracing::warn!("{FILE_NAME} in data_dir is damaged; people may have to sign in again");
+                tracing::warn!("{FILE_NAME} in data_dir is corrupt; users may have to sign in again");
                 Some(Self::default())
             }
         }

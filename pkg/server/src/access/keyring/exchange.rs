@@ -51,7 +51,7 @@ async fn keep_informed(keyring: &Keyring, peer: &Peer, send: &SendKeys) {
     let mut backoff = BACKOFF;
     loop {
         let sent = timeout(CALL_TIMEOUT, send(peer.address, keyring.encode().into())).await;
-        let took_keys = match sent.unwrap_or_else(|_| Err("no answer".to_owned())) {
+        let took_keys = match sent.unwrap_or_else(|_| Err("no response".to_owned())) {
             Ok(took_keys) => took_keys,
             Err(error) => {
                 tracing::debug!(member = peer.name, error, "signing keys were not sent");

@@ -229,10 +229,11 @@ impl From<SignInError> for CodedError {
                 Self::new(StatusCode::CONFLICT, "provider_misconfigured", text)
             }
             SignInError::Provider(Error::Refused(what)) => {
-                Self::unauthorized("sign_in_refused", format!("the sign-in was refused: {what}"))
+                Self::unauthorized("sign_in_refused", format!("the sign-in was rejected: {what}"))
             }
             SignInError::Interrupted(what) => {
-                let text = format!("the identity provider went away during the sign-in; sign in again: {what}");
+                let text =
+                    format!("the identity provider became unreachable during the sign-in; sign in again: {what}");
                 Self::unauthorized("sign_in_refused", text)
             }
             SignInError::Throttled => {

@@ -118,7 +118,7 @@ impl Provider {
         if self.published.lock().is_none() {
             self.renewal.demand().await?;
         }
-        self.published.lock().clone().ok_or_else(|| Error::Unavailable("it has not answered yet".to_owned()))
+        self.published.lock().clone().ok_or_else(|| Error::Unavailable("it has not responded yet".to_owned()))
     }
 
     fn has_own_client(&self, flow: Flow) -> bool {

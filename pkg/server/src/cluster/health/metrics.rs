@@ -21,14 +21,14 @@ impl Collector for TroubleCollector {
         let members = Arc::clone(&self.members.borrow());
         let findings = findings(&members);
 
-        let help = "1 while this member has the trouble; `tailwater cluster` has the remedy";
+        let help = "1 while this member has this kind of problem; run `tailwater cluster` for the remedy";
         let mut own = encoder.encode_descriptor("tailwater_member_trouble", help, None, MetricType::Gauge)?;
         for kind in Trouble::ALL.into_iter().filter(|trouble| *trouble != Trouble::StoreAlone).map(Trouble::name) {
             let has_it = findings.iter().any(|it| it.kind == kind && it.member.as_ref() == Some(&self.me));
             own.encode_family(&[("kind", kind)])?.encode_gauge(&i64::from(has_it))?;
         }
 
-        let help = "1 while the cluster has the trouble, and no single member is at fault";
+        let help = "1 while the cluster has this kind of problem, and no single member is at fault";
         let mut general = encoder.encode_descriptor("tailwater_cluster_trouble", help, None, MetricType::Gauge)?;
         for kind in GENERAL_KINDS {
             let has_it = findings.iter().any(|it| it.kind == kind && it.member.is_none());

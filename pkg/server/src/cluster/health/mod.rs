@@ -187,10 +187,10 @@ fn log_changes(before: &Member, troubles: &Troubles) {
             (false, true) => {
                 tracing::warn!(
                     trouble = trouble.name(),
-                    "this member has a trouble; `tailwater cluster` has the remedy"
+                    "this member is unhealthy; run `tailwater cluster` for the remedy"
                 );
             }
-            (true, false) => tracing::info!(trouble = trouble.name(), "a trouble of this member has ended"),
+            (true, false) => tracing::info!(trouble = trouble.name(), "a health problem of this member is resolved"),
             _ => {}
         }
     }

@@ -261,7 +261,7 @@ async fn querier_forwards_pushes_and_returns_the_response() {
     assert!(!metrics.contains("tailwater_forwarded_pushes_total{result=\"stored\"} 0"), "{metrics}");
 
     world.set("i", |member| member.alive = false);
-    let text = "no ingester can be reached: there is none that takes pushes now\n";
+    let text = "no ingester can be reached: none is accepting pushes now\n";
     assert_eq!(querier.push("three").await, (503, text.to_owned()));
 }
 
@@ -349,7 +349,7 @@ async fn members_page_is_html_or_json() {
     let (status, page) = node.get("/ring").await;
     assert!(status == 200 && page.starts_with("<!doctype html>"), "{page}");
     assert!(page.contains("<td>&lt;b&gt;<td class=\"active\">active<td>all<td>z1"), "{page}");
-    assert!(page.contains("2 copies of each log") && !page.contains("<td><b>"), "{page}");
+    assert!(page.contains("2 replicas of each WAL") && !page.contains("<td><b>"), "{page}");
     for (target, headers) in [("/ring?format=json", ""), ("/memberlist", "application/json")] {
         let (status, body) = node.send("GET", target, &[("Accept", headers)], "").await;
         let response: Value = serde_json::from_str(&body).unwrap();

@@ -75,7 +75,8 @@ fn answer_probe(method: &Method, path: &[&str]) -> Result<Response, ApiError> {
             }
         }
         _ => {
-            let advice = "this server has only the bulk of Elasticsearch; turn on the sender's bulk mode, which posts to /insert/elasticsearch/_bulk";
+            let advice = "this server supports only the Elasticsearch bulk API; turn on the sender's bulk mode, which \
+                 posts to /insert/elasticsearch/_bulk";
             if !method.is_safe() {
                 crate::push::http::log_misdirected(advice);
             }

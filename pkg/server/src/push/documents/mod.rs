@@ -178,7 +178,7 @@ impl<'a> Upload<'a> {
         if let Some(ingester) = self.receiver.distributor.ingester() {
             ingester.count_malformed(&self.tenant, lines as u64);
         }
-        let error = ApiError::bad_request(format!("a document is refused: {}", first.reason));
+        let error = ApiError::bad_request(format!("a document is rejected: {}", first.reason));
         self.receiver.record(&self.tenant, &error.into(), &self.id);
     }
 

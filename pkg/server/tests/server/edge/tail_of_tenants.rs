@@ -84,7 +84,7 @@ async fn tail_of_several_tenants_must_be_enabled() {
     assert_eq!(refused.status, 400);
     let crowd: Vec<_> = (0..300).map(|i| i.to_string()).collect();
     let mut crowd = open_as(&server, &crowd.join("|"), r#"{app="a"}"#).await.unwrap();
-    let reason = "rpc error: code = Code(400) desc = a tail is of at most 256 tenants, and this one names 300";
+    let reason = "rpc error: code = Code(400) desc = a tail is limited to 256 tenants, but the request names 300";
     assert_eq!(crowd.next().await, Frame::Close(1011, reason.to_owned()));
 }
 

@@ -393,7 +393,11 @@ impl Dispatcher {
     fn retry(&mut self, number: usize, worker: usize, error: Option<LogError>) {
         match error {
             Some(LogError::Unavailable { reason, .. }) => {
-                tracing::debug!(member = self.workers[worker].member.name, reason, "a slice is scanned elsewhere");
+                tracing::debug!(
+                    member = self.workers[worker].member.name,
+                    reason,
+                    "a query split is retried elsewhere"
+                );
                 self.workers[worker].is_used = false;
             }
             _ => self.tasks[number].is_pinned = true,

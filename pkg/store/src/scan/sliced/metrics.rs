@@ -20,16 +20,16 @@ pub(super) struct SliceMetrics {
 impl SliceMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         let counters = [
-            ("tailwater_slices_local", "Slices of its own large queries that this process scanned", &self.local),
-            ("tailwater_slices_sent", "Slices sent to other members", &self.sent),
-            ("tailwater_slices_served", "Slices received from other members", &self.served),
+            ("tailwater_slices_local", "Query splits that this process scanned for its own queries", &self.local),
+            ("tailwater_slices_sent", "Query splits sent to other members", &self.sent),
+            ("tailwater_slices_served", "Query splits received from other members", &self.served),
             (
                 "tailwater_slices_retried",
-                "Slices started again because a member failed or was slow, or because they needed more memory",
+                "Query splits retried because a member failed or was slow, or because they needed more memory",
                 &self.retried,
             ),
-            ("tailwater_result_cache_hits", "Results taken from the cache of slices", &self.hits),
-            ("tailwater_result_cache_misses", "Results that the cache of slices lacked", &self.misses),
+            ("tailwater_result_cache_hits", "Query splits served from the result cache", &self.hits),
+            ("tailwater_result_cache_misses", "Query splits not found in the result cache", &self.misses),
             ("tailwater_result_cache_oversized", "Results that were too large to be cached", &self.oversized),
         ];
         for (name, help, counter) in counters {
