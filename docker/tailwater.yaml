@@ -1,4 +1,4 @@
-# Settings that Loki has too have the same keys and units. docs/configuration.md lists them all.
+# Settings shared with Loki have the same keys and units. docs/configuration.md lists them all.
 auth_enabled: false
 
 ingester:

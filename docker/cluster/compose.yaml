@@ -1,4 +1,4 @@
-# A cluster: three ingesters that keep two copies of every line, two queriers, a load balancer, one
+# A cluster: three ingesters with a replication factor of 2, two queriers, a load balancer, one
 # object store for all blocks, Prometheus with the alert rules, and Grafana with the dashboard.
 #
 #   docker compose -f docker/cluster/compose.yaml up --build
@@ -13,12 +13,12 @@
 #
 #   docker compose -f docker/cluster/compose.yaml kill ingester-1   another ingester has its lines
 #   docker compose -f docker/cluster/compose.yaml kill querier-0    the other one resumes its tails
-#   docker compose -f docker/cluster/compose.yaml stop objects      logs have the newest lines
+#   docker compose -f docker/cluster/compose.yaml stop objects      the WALs have the newest lines
 #
 # Pushes continue without the object store as well; see docs/storage.md.
 #
-# All nodes run the same program with the same configuration (tailwater.yaml). They differ in target
-# and name. Each ingester has a volume for its log, and must have the same volume and name after a
+# All nodes run the same binary with the same configuration (tailwater.yaml). They differ in target
+# and name. Each ingester has a volume for its WAL, and must have the same volume and name after a
 # restart.
 
 x-node: &node
@@ -30,7 +30,7 @@ x-node: &node
   environment: &environment
     # Authenticates gossip. Replace it by your own secret.
     TAILWATER_CLUSTER_SECRET: change-me-cluster
-    # Signs resume tokens. Equal on all nodes, so that a tail can resume on any querier.
+    # Signs resume tokens. The same on all nodes, so that a tail can resume on any querier.
     TAILWATER_QUERIER_RESUME_SECRET: change-me-tokens
     AWS_ACCESS_KEY_ID: tailwater
     AWS_SECRET_ACCESS_KEY: change-me-objects
@@ -48,7 +48,7 @@ services:
       <<: *environment
       TAILWATER_MEMBERLIST_NODE_NAME: ingester-0
       # Rack or availability zone. Nodes of one zone are expected to fail together, so the second
-      # copy of a line is stored in another zone.
+      # replica of a line is stored in another zone.
       TAILWATER_COMMON_INSTANCE_AVAILABILITY_ZONE: a
     volumes: ["./tailwater.yaml:/etc/tailwater.yaml:ro", "ingester-0:/var/lib/tailwater"]
 
@@ -101,7 +101,7 @@ services:
   # your cloud, or Ceph. docs/storage.md#object-stores lists the requirements.
   objects:
     image: quay.io/minio/minio:RELEASE.2025-09-07T16-13-09Z
-    # MinIO treats a folder as a bucket.
+    # MinIO treats a directory as a bucket.
     entrypoint: ["sh", "-c", "mkdir -p /data/logs && exec minio server /data"]
     environment:
       MINIO_ROOT_USER: tailwater

@@ -1,4 +1,4 @@
-# Configuration of all nodes. Settings that Loki has too have the same keys and units.
+# Configuration of all nodes. Settings shared with Loki have the same keys and units.
 # docs/configuration.md lists them all. The target is on the command line; names, secrets and zones
 # are in the environment (compose.yaml).
 auth_enabled: false
@@ -17,7 +17,7 @@ memberlist:
   cluster_label: example
   bind_addr: [0.0.0.0]
   bind_port: 7946
-  # First members to contact; one that answers is enough to find all others. The names are resolved
+  # Seed members; one reachable seed is enough to find all others. The names are resolved
   # repeatedly.
   join_members: ["ingester-0:7946", "ingester-1:7946", "ingester-2:7946"]
 
@@ -37,11 +37,11 @@ storage:
 ingester:
   # Memory for the newest lines. Queries and tails read older ones from the disk and from blocks.
   log_memory_mb: 512
-  # Time after which the log of an unreachable ingester is flushed into blocks by a replica.
+  # Time after which the WAL of an unreachable ingester is flushed into blocks by a replica.
   orphan_after: 1m
 
 querier:
-  # If an ingester and all replicas of its log are unreachable, responses have a warning. With
+  # If an ingester and all replicas of its WAL are unreachable, responses have a warning. With
   # false, such queries fail.
   allow_partial: true
 

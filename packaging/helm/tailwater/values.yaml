@@ -1,65 +1,65 @@
 # docs/kubernetes.md explains these values with examples.
 
 image:
-  # The image in your registry. None is published.
+  # The image in your own registry. There is no public image.
   repository: tailwater
-  # The default is the version of the chart.
+  # The default is the chart version.
   tag: ""
   pullPolicy: IfNotPresent
 # Secrets for a private registry, as [{name: NAME}].
 imagePullSecrets: []
 
-# The name of the service, and the beginning of all other names. The default is the name of the
-# release, followed by "-tailwater" unless it contains that word. If the release begins with a
+# The Service name, and the prefix of all other resource names. The default is the release
+# name, followed by "-tailwater" unless it contains that word. If the release begins with a
 # digit, "tailwater-" comes first.
 fullnameOverride: ""
 
-# The time for which lines are kept, such as 30d. If it is empty, they do not expire. A server
+# The retention period, such as 30d. If it is empty, logs never expire. A server
 # without a bucket also deletes its oldest lines when its volume is nearly full.
 retention: ""
 
-# The tenant of the agent, of Grafana's data source, and of requests and rules that name none.
+# The tenant for the agent, the Grafana data source, and requests and rules without a tenant.
 tenant: fake
 
-# Any keys of docs/configuration.md. They take precedence over those that the chart derives from
-# other values. This is stored in a ConfigMap, so write secrets as ${VARIABLE}, with extraEnvFrom.
+# Server settings from docs/configuration.md. They override the settings that the chart derives from
+# other values. They are stored in a ConfigMap, so write secrets as ${VARIABLE}, with extraEnvFrom.
 config: {}
 
-# A secret of yours in place of the one that the chart generates for a cluster and for access
+# An existing Secret to use instead of the Secret that the chart generates for clustering and access
 # control. Tools that only render templates, such as Argo CD, need it.
 existingSecret: ""
 
-# The bucket. A cluster needs one. Without it, a single server keeps all lines on its volume.
+# Object storage, required for a cluster. Without it, a single server keeps all logs on its volume.
 storage:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. The bucket must exist.
   url: ""
-  # Queries find only the lines of the present store. An upgrade to another one is therefore refused
-  # unless this names the store that it leaves: its URL, or "volume".
+  # Queries read only the current store, so an upgrade that changes the store is rejected unless
+  # this value names the old store: its URL, or "volume".
   leaveBehind: ""
-  # A secret whose keys become variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For
-  # a workload identity, leave it empty and set serviceAccount.annotations.
+  # A Secret with environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For
+  # workload identity, leave it empty and set serviceAccount.annotations.
   existingSecret: ""
   s3:
     region: ""
-    # The URL of a server other than AWS.
+    # The URL of an S3-compatible service other than AWS.
     endpoint: ""
   azure:
     accountName: ""
 
-# The identity of servers, ingesters and queriers.
+# The service account for servers, ingesters and queriers.
 serviceAccount:
   create: true
-  # The default is the name of the service.
+  # The default is the Service name.
   name: ""
   # eks.amazonaws.com/role-arn, iam.gke.io/gcp-service-account or azure.workload.identity/client-id.
   annotations: {}
 
 # The single server, which runs unless cluster.enabled is true.
 server:
-  # The limits of the write-ahead log and of the store follow from the size.
+  # The WAL and store size limits are derived from the volume size.
   persistence:
     size: 50Gi
-    # The default is the cluster's default class.
+    # The default is the cluster's default storage class.
     storageClass: ""
   resources:
     requests: {cpu: 500m, memory: 1Gi}
@@ -71,40 +71,40 @@ server:
 cluster:
   # Runs ingesters and queriers in place of the single server.
   enabled: false
-  # The number of ingesters that keep each line until it is in the bucket.
+  # The number of ingesters that keep each line until it is flushed to the bucket.
   replicationFactor: 2
 
-# The members of a cluster that take pushes.
+# The cluster members that accept pushes.
 ingester:
-  # One more than the replication factor lets pushes continue while one restarts.
+  # With one more ingester than the replication factor, pushes continue during a restart.
   replicas: 3
-  # The label of nodes that names their zone. Ingesters spread over the zones, and keep their
-  # replicas in other zones. They get the right to read nodes for that. "" turns zones off.
+  # The node label for zone awareness. Ingesters spread across zones and replicate to other zones,
+  # for which they get permission to read nodes. "" disables zone awareness.
   zoneLabel: topology.kubernetes.io/zone
-  # hard: each ingester needs a node of its own. soft: they may share one, which is for trials.
+  # hard: each ingester needs its own node. soft: ingesters may share a node, for testing only.
   podAntiAffinity: hard
   # An update waits until a restarted ingester is ready and all replicas have caught up, and then
-  # this long. Some versions of Kubernetes leave the pause out for pods that start in parallel.
+  # this long. Some Kubernetes versions skip this delay for pods that start in parallel.
   minReadySeconds: 60
-  # The limits of the write-ahead log and of the replicas follow from the size.
+  # The WAL and replica size limits are derived from the volume size.
   persistence:
     size: 20Gi
-    # The default is the cluster's default class.
+    # The default is the cluster's default storage class.
     storageClass: ""
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 2Gi}
   nodeSelector: {}
   tolerations: []
-  # A podAntiAffinity in here replaces the one above.
+  # A podAntiAffinity set here overrides ingester.podAntiAffinity.
   affinity: {}
 
-# The members of a cluster that answer queries and tails, and run rules. They keep no lines.
+# The cluster members that serve queries and tails, and evaluate rules. They store no logs.
 querier:
-  # With the autoscaler, this is the least number.
+  # With autoscaling, this is the minimum number of replicas.
   replicas: 2
   autoscaling:
-    # It needs a metrics server to add queriers.
+    # Autoscaling requires a metrics server.
     enabled: true
     maxReplicas: 8
     # In percent of resources.requests.cpu. A querier can use several cores.
@@ -134,9 +134,9 @@ extraVolumeMounts: []
 
 # The agent on each node, which sends the logs of all pods.
 agent:
-  # It mounts folders of the node, so its namespace must allow the Pod Security level `privileged`.
+  # The agent mounts host paths, so its namespace must allow the Pod Security level `privileged`.
   enabled: true
-  # Further flags of `tailwater agent`, such as [--label, cluster=eu-1].
+  # Additional flags for `tailwater agent`, such as [--label, cluster=eu-1].
   extraArgs: []
   extraEnv: []
   extraVolumes: []
@@ -147,29 +147,29 @@ agent:
   podLabels: {}
   podAnnotations: {}
   priorityClassName: ""
-  # It is merged into that of the pod. Where SELinux is enforced: {seLinuxOptions: {type: spc_t}}.
+  # Merged into the pod's security context. With SELinux enforced: {seLinuxOptions: {type: spc_t}}.
   podSecurityContext: {}
   nodeSelector: {kubernetes.io/os: linux}
   # The default tolerates all taints, so that no node's logs are left out.
   tolerations: [{operator: Exists}]
   affinity: {}
 
-# The service that takes all requests, on port 3100.
+# The Service for all requests, on port 3100.
 service:
   type: ClusterIP
   annotations: {}
-  # Further services for the same pods, so that senders and Grafana keep an address that they have:
+  # Additional Services for the same pods, so that senders and Grafana can keep their existing URLs:
   # [{name: loki-gateway, port: 80}].
   aliases: []
 
 ingress:
   enabled: false
   ingressClassName: ""
-  # Names such as logs.example.com. The first is the address in links, server.public_url.
+  # Host names such as logs.example.com. The first host is used in links (server.public_url).
   hosts: []
   # As in an Ingress: [{secretName: NAME, hosts: [HOST]}].
   tls: []
-  # The defaults let tails stay open, and large pushes pass. Other controllers ignore them.
+  # The defaults allow long-lived tails and large pushes. Other controllers ignore them.
   annotations:
     nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
     nginx.ingress.kubernetes.io/proxy-send-timeout: "3600"
@@ -179,41 +179,41 @@ ingress:
 
 # Access control.
 auth:
-  # Every request then needs a credential. The chart makes tokens for an administrator, the agent,
-  # Grafana and Prometheus.
+  # Requires a credential for every request. The chart creates tokens for an administrator, the
+  # agent, Grafana and Prometheus.
   enabled: false
-  # Further tokens: the entries that `tailwater token create` writes to its file. They hold hashes.
+  # Additional tokens: entries that `tailwater token create` writes to its file. They hold hashes.
   tokens: []
-  # The addresses of your ingress controller. The server believes their X-Forwarded-For and
+  # The addresses of your ingress controller. The server trusts their X-Forwarded-For and
   # X-Forwarded-Proto. With the network of all pods, such as [10.244.0.0/16], any pod may set them.
   trustedProxies: []
-  # Sign-in by OpenID Connect, as in docs/sign-in.md. Its other keys go into config.auth.oidc.
+  # SSO with OpenID Connect; see docs/sign-in.md. Other OIDC settings go in config.auth.oidc.
   oidc:
     issuer: ""
     clientId: ""
-    # A secret with the key client-secret. A public client has none.
+    # A Secret with the key client-secret. Leave it empty for a public client.
     existingSecret: ""
-    # The roles of groups, as [{claim: GROUP, role: ROLE, tenants: [TENANT]}].
+    # Maps groups to roles, as [{claim: GROUP, role: ROLE, tenants: [TENANT]}].
     roleMap: []
 
 rules:
-  # The URLs of Alertmanagers. Each gets every alert. They are stored in a ConfigMap, so write a
+  # Alertmanager URLs. Each gets every alert. The URLs are stored in a ConfigMap, so write a
   # password as ${VARIABLE}.
   alertmanagers: []
   configMaps:
-    # Takes the rules from ConfigMaps. The web page and the API then cannot change rules.
+    # Loads rules from ConfigMaps. The web UI and the API then cannot change rules.
     enabled: false
-    # The labels that these ConfigMaps have.
+    # The labels that select rule ConfigMaps.
     selector: loki_rule
-    # The annotation that names the folder of a ConfigMap, whose last part is the tenant. With "",
+    # The annotation that gives a ConfigMap's directory, whose last part is the tenant. With "",
     # no ConfigMap can choose its tenant.
     folderAnnotation: k8s-sidecar-target-directory
-    # Searches all namespaces instead of that of the release. Everybody who may create a ConfigMap
-    # can then make alerts that quote the lines of `tenant`.
+    # Searches all namespaces instead of the release namespace. Anyone who can create a ConfigMap
+    # can then define alerts that quote the lines of `tenant`.
     allNamespaces: false
-    # The namespaces, besides that of the release, whose ConfigMaps may name any tenant. "*" is all.
+    # Namespaces, besides the release namespace, whose ConfigMaps may name any tenant. "*" is all.
     trustedNamespaces: []
-    # The resources of the container that copies them.
+    # The resources of the container that syncs the rules.
     resources:
       requests: {cpu: 10m, memory: 32Mi}
       limits: {memory: 256Mi}
@@ -225,14 +225,14 @@ serviceMonitor:
   labels: {}
   interval: 30s
 
-# The alerts of docs/monitoring.md, for the Prometheus Operator.
+# The alerts in docs/monitoring.md, for the Prometheus Operator.
 prometheusRule:
   enabled: false
   labels: {}
 
 # Objects for the sidecars of Grafana's chart.
 grafana:
-  # Grafana's namespace, if its sidecars search only there. The default is that of the release.
+  # Grafana's namespace, if its sidecars search only there. The default is the release namespace.
   namespace: ""
   dashboard:
     enabled: false
@@ -241,5 +241,5 @@ grafana:
     enabled: false
     labels: {grafana_datasource: "1"}
     name: Tailwater
-    # Dashboards refer to a data source by this ID. The default is the name of the service.
+    # Dashboards refer to a data source by this ID. The default is the Service name.
     uid: ""

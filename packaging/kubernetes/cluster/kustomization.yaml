@@ -1,4 +1,4 @@
-# Three ingesters on different machines, which keep two copies of every line, and two queriers.
+# Three ingesters on different machines, with a replication factor of 2, and two queriers.
 # Kubernetes must be 1.30 or newer, and the bucket must exist.
 #
 #   kubectl create namespace tailwater
@@ -18,7 +18,7 @@ labels:
   - pairs: {app.kubernetes.io/name: tailwater}
     includeSelectors: true
 resources: [account.yaml, ingester.yaml, querier.yaml, members.yaml]
-# The name of the map contains a hash of the file, so a change restarts the pods.
+# The ConfigMap's name contains a hash of the file, so a change restarts the pods.
 configMapGenerator:
   - name: tailwater
     files: [tailwater.yaml]

@@ -5,7 +5,7 @@ server:
   http_listen_address: '::'
   http_listen_port: 3100
   grpc_listen_port: 9095
-  # Time in which an ingester flushes its log. With the pause of preStop, it must stay below
+  # Time in which an ingester flushes its WAL. With the pause of preStop, it must stay below
   # terminationGracePeriodSeconds.
   graceful_shutdown_timeout: 100s
 
@@ -17,14 +17,14 @@ memberlist:
 common:
   replication_factor: 2
 
-# The two limits fit into the volume of 20 GiB. The log reaches its limit only while the object
+# The two limits fit into the volume of 20 GiB. The WAL reaches its limit only while the object
 # store is unavailable.
 ingester:
   wal:
     max_mb: 6144
   copies_max_mb: 12288
 
-# All pods of a cluster share one tenant, so the program's own limits would be too low.
+# All pods of a cluster share one tenant, so the default limits would be too low.
 limits_config:
   ingestion_rate_mb: 64
   ingestion_burst_size_mb: 128

@@ -1,4 +1,4 @@
-# One server with one volume for its log and its blocks. Kubernetes must be 1.30 or newer.
+# One server with one volume for its WAL and its blocks. Kubernetes must be 1.30 or newer.
 #
 #   kubectl create namespace tailwater
 #   kubectl apply -k packaging/kubernetes/single
@@ -12,7 +12,7 @@ labels:
   - pairs: {app.kubernetes.io/name: tailwater}
     includeSelectors: true
 resources: [account.yaml, server.yaml]
-# The name of the map contains a hash of the file, so a change restarts the pods.
+# The ConfigMap's name contains a hash of the file, so a change restarts the pods.
 configMapGenerator:
   - name: tailwater
     files: [tailwater.yaml]

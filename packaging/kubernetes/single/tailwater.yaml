@@ -6,7 +6,7 @@ server:
   # A time below terminationGracePeriodSeconds.
   graceful_shutdown_timeout: 30s
 
-# The two limits fit into the volume of 50 GiB, with space for merges. Raise them with it.
+# The two limits fit into the volume of 50 GiB, with space for merges. Scale them with the volume.
 ingester:
   wal:
     max_mb: 4096
@@ -14,7 +14,7 @@ storage:
   # The oldest blocks are deleted at this size.
   max_bytes: 35840MB
 
-# All pods of a cluster share one tenant, so the program's own limits would be too low.
+# All pods of a cluster share one tenant, so the default limits would be too low.
 limits_config:
   ingestion_rate_mb: 64
   ingestion_burst_size_mb: 128

@@ -13,24 +13,24 @@
   {{- fail "storage.existingSecret has the credentials of a bucket. Name the bucket in storage.url." -}}
 {{- end -}}
 {{- if and (or $values.storage.s3.region $values.storage.s3.endpoint) (not (hasPrefix "s3://" $url)) -}}
-  {{- fail "storage.s3 is for a bucket of S3. Set storage.url to s3://BUCKET/PREFIX, or leave storage.s3 out." -}}
+  {{- fail "storage.s3 applies only to an S3 bucket. Set storage.url to s3://BUCKET/PREFIX, or leave storage.s3 out." -}}
 {{- end -}}
 {{- if and (hasPrefix "az://" $url) (not (or $values.storage.azure.accountName $values.storage.existingSecret $values.extraEnv $values.extraEnvFrom)) -}}
-  {{- fail "A container of Azure needs its account. Set storage.azure.accountName." -}}
+  {{- fail "An Azure container needs a storage account. Set storage.azure.accountName." -}}
 {{- end -}}
 {{- if and $values.serviceAccount.annotations (not $values.serviceAccount.create) -}}
-  {{- fail "serviceAccount.annotations needs serviceAccount.create. Set that, or annotate your own account." -}}
+  {{- fail "serviceAccount.annotations needs serviceAccount.create. Set it, or annotate your own account." -}}
 {{- end -}}
 {{- $needsRights := or $values.rules.configMaps.enabled (include "tailwater.hasZones" .) -}}
 {{- if and $needsRights (not (or $values.serviceAccount.create $values.serviceAccount.name)) -}}
-  {{- fail "The rights for zones and rules would go to every pod with the account `default`. Set serviceAccount.name." -}}
+  {{- fail "The permissions for zones and rules would be granted to every pod that uses the `default` service account. Set serviceAccount.name." -}}
 {{- end -}}
 
 {{- if and $values.retention (not (regexMatch "^([0-9]+[ywdh])+$" (toString $values.retention))) -}}
-  {{- fail "retention is no duration. Write it with the unit h, d, w or y, such as 30d." -}}
+  {{- fail "retention is not a duration. Write it with the unit h, d, w or y, such as 30d." -}}
 {{- end -}}
 {{- if not (regexMatch "^[0-9A-Za-z_-][0-9A-Za-z_.-]{0,149}$" (include "tailwater.tenant" .)) -}}
-  {{- fail "tenant is no name of a tenant. Use letters, digits, _, - and dots." -}}
+  {{- fail "tenant is not a valid tenant name. Use letters, digits, _, - and dots." -}}
 {{- end -}}
 
 {{- $component := ternary "ingester" "server" $values.cluster.enabled -}}
@@ -45,11 +45,11 @@
   {{- end -}}
   {{- if $values.querier.autoscaling.enabled -}}
     {{- if gt (int $values.querier.replicas) (int $values.querier.autoscaling.maxReplicas) -}}
-      {{- fail "querier.replicas is the least number of queriers. Raise querier.autoscaling.maxReplicas to at least that." -}}
+      {{- fail "querier.replicas is the minimum number of queriers. Raise querier.autoscaling.maxReplicas to at least that number." -}}
     {{- end -}}
     {{- $resources := $values.querier.resources | default dict -}}
     {{- if not (or (dig "requests" "cpu" "" $resources) (dig "limits" "cpu" "" $resources)) -}}
-      {{- fail "The autoscaler needs querier.resources.requests.cpu. Set that, or turn querier.autoscaling.enabled off." -}}
+      {{- fail "The autoscaler needs querier.resources.requests.cpu. Set it, or turn querier.autoscaling.enabled off." -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
@@ -58,17 +58,17 @@
   {{- fail "The probes, the ingress, the agent, Prometheus and Grafana reach the server by plain HTTP. Remove config.server.http_tls_config, and use ingress.tls or a service mesh." -}}
 {{- end -}}
 {{- if and $values.ingress.enabled (not $values.ingress.hosts) -}}
-  {{- fail "The ingress needs a name. Set ingress.hosts, such as [logs.example.com]." -}}
+  {{- fail "The ingress needs a host name. Set ingress.hosts, such as [logs.example.com]." -}}
 {{- end -}}
 
 {{- $oidc := $values.auth.oidc -}}
 {{- $hasOidc := or $oidc.issuer $oidc.clientId $oidc.existingSecret $oidc.roleMap -}}
 {{- $hasCredentials := pick ($values.config.auth | default dict) "tokens_file" "jwt" "oidc" -}}
 {{- if and (or $hasOidc $hasCredentials $values.auth.tokens) (not $values.auth.enabled) -}}
-  {{- fail "Tokens and sign-in need access control, which also gives the agent its token. Set auth.enabled to true." -}}
+  {{- fail "Tokens and SSO need access control, which also gives the agent its token. Set auth.enabled to true." -}}
 {{- end -}}
 {{- if and $hasOidc (not (and $oidc.issuer $oidc.clientId)) -}}
-  {{- fail "Sign-in needs the provider and the client. Set auth.oidc.issuer and auth.oidc.clientId." -}}
+  {{- fail "SSO needs an issuer and a client ID. Set auth.oidc.issuer and auth.oidc.clientId." -}}
 {{- end -}}
 {{- if and $values.auth.tokens $values.existingSecret -}}
   {{- fail "With existingSecret, the tokens are in its key tokens.yaml. Move auth.tokens there." -}}
@@ -81,7 +81,7 @@
 {{- end -}}
 
 {{- if and $values.rules.configMaps.enabled (or $values.config.ruler_storage (dig "ruler" "storage" "" $values.config)) -}}
-  {{- fail "Rules have one place. Turn rules.configMaps.enabled off, or remove the ruler's storage from config." -}}
+  {{- fail "Rules can have only one source. Turn rules.configMaps.enabled off, or remove the ruler's storage from config." -}}
 {{- end -}}
 {{- end }}
 
@@ -91,7 +91,7 @@
 {{- if .Values.agent.enabled -}}
   {{- $level := dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "privileged" (lookup "v1" "Namespace" "" $namespace) -}}
   {{- if ne $level "privileged" -}}
-    {{- fail (printf "The agent mounts folders of the node, which the Pod Security level %q of this namespace forbids. Set agent.enabled to false, or run: kubectl label --overwrite namespace %s pod-security.kubernetes.io/enforce=privileged" $level $namespace) -}}
+    {{- fail (printf "The agent mounts host directories, which the Pod Security level %q of this namespace forbids. Set agent.enabled to false, or run: kubectl label --overwrite namespace %s pod-security.kubernetes.io/enforce=privileged" $level $namespace) -}}
   {{- end -}}
 {{- end -}}
 
@@ -100,7 +100,7 @@
   {{- $present := dig "storage" "url" "" . | trimSuffix "/" | default "volume" -}}
   {{- $next := include "tailwater.storageUrl" $ | trimSuffix "/" | default "volume" -}}
   {{- if not (has $present (list $next (trimSuffix "/" $.Values.storage.leaveBehind))) -}}
-    {{- fail (printf "The store would change from %q to %q, and queries would no longer find the earlier lines. docs/kubernetes.md shows how to copy them. To go on, set storage.leaveBehind=%s" $present $next $present) -}}
+    {{- fail (printf "The store would change from %q to %q, and queries would no longer find the earlier lines. docs/kubernetes.md shows how to copy them. To continue, set storage.leaveBehind=%s" $present $next $present) -}}
   {{- end -}}
 {{- end -}}
 
