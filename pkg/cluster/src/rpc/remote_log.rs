@@ -78,7 +78,7 @@ impl RemoteLog {
     }
 
     fn decode_error(&self, error: DecodeError) -> LogError {
-        self.peer.unavailable(&self.description, self.log, &format!("in its response, {error}"))
+        self.peer.unavailable(&self.description, self.log, &format!("invalid response: {error}"))
     }
 
     /// Assembles a response from its pieces.

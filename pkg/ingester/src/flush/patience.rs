@@ -142,7 +142,8 @@ impl Patience<'_> {
                     Some(error) => format!("failed ({})", error.replace(&format!(" {what}"), "")),
                     None => "got no response".to_owned(),
                 };
-                let reason = format!("for {seconds:.1} s its requests {cause}, while the store serves others in {millis} ms");
+                let reason =
+                    format!("for {seconds:.1} s its requests {cause}, while the store serves others in {millis} ms");
                 Trouble::Group(Error::Unavailable { what, reason })
             })),
         };
