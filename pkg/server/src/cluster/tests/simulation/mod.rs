@@ -75,15 +75,22 @@ fn sick_member_harms_no_other() {
 
 fn run_seeds(usual_count: usize, run: fn(u64) -> bool) {
     crate::raise_open_file_limit();
-    let _log = show_log();
-    let (seeds, run): (_, fn(u64) -> bool) = match variable("SEED").map(|seed| seed.parse().unwrap()) {
-        Some(seed) => (seed..seed + 1, run),
-        None if variable("LONG").is_some_and(|long| long == "1") => (0..200, run_in_own_process),
-        None => (0..usual_count as u64, run),
+    let failed = match variable("SEED").map(|seed| seed.parse().unwrap()) {
+        Some(seed) => find_failing_seeds(seed..=seed, run),
+        None if variable("LONG").is_some_and(|long| long == "1") => find_failing_seeds(0..200, run_in_own_process),
+        // In a single thread, these tests would outlast all others and leave a core idle.
+        None => std::thread::scope(|scope| {
+            let odd = scope.spawn(|| find_failing_seeds((1..usual_count as u64).step_by(2), run));
+            let even = find_failing_seeds((0..usual_count as u64).step_by(2), run);
+            [even, odd.join().unwrap()].concat()
+        }),
     };
-
-    let failed: Vec<_> = seeds.filter(|seed| !run(*seed)).collect();
     assert!(failed.is_empty(), "these seeds have violations: {failed:?}");
+}
+
+fn find_failing_seeds(seeds: impl Iterator<Item = u64>, run: fn(u64) -> bool) -> Vec<u64> {
+    let _log = show_log();
+    seeds.filter(|seed| !run(*seed)).collect()
 }
 
 /// Runs the current test with one seed. Unlike a real kill, a simulated one leaves the threads and

@@ -189,8 +189,19 @@ impl Blocks {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn summary_changes_no_answer() {
+    // In a single task, this test would outlast all others and leave a core idle.
+    let first_half = tokio::spawn(compare_with_and_without_summary(0..4));
+    let second = compare_with_and_without_summary(4..8).await;
+    let first = first_half.await.unwrap();
+
+    let uses = [first[0] + second[0], first[1] + second[1]];
+    assert!(uses[0] > 50 && uses[1] > 10, "summaries have served too few counts and tallies: {uses:?}");
+}
+
+/// Returns how many counts and how many tallies a summary has served.
+async fn compare_with_and_without_summary(seeds: std::ops::Range<u64>) -> [u64; 2] {
     let mut uses = [0, 0];
-    for seed in 0..8 {
+    for seed in seeds {
         let mut trial = Trial::new(memory(), seed, true);
         let has_metadata = seed % 3 > 0;
         let mut earlier = trial.add_counted(trial.yesterday, &[], has_metadata).await;
@@ -256,7 +267,7 @@ async fn summary_changes_no_answer() {
             }
         }
     }
-    assert!(uses[0] > 50 && uses[1] > 10, "summaries have served too few counts and tallies: {uses:?}");
+    uses
 }
 
 #[tokio::test(flavor = "multi_thread")]
