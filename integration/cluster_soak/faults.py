@@ -53,7 +53,7 @@ class Faults:
                     break
 
                 was_sparing = schedule.is_sparing
-                kind = schedule.choose(wants_to_spare=time.monotonic() > spare_from)
+                kind = schedule.choose(wants_to_spare=time.monotonic() > spare_from and self._may_spare())
                 if schedule.is_sparing and not was_sparing:
                     self._spare_oldest()
                 if kind is None:
@@ -72,6 +72,10 @@ class Faults:
             self._report.fail(
                 f"never injected into {self._role}s: {', '.join(missing)}; raise --minutes, or choose other --faults"
             )
+
+    def _may_spare(self) -> bool:
+        """Until ingesters are spared, one of their faults may restart the queriers too."""
+        return self._role == INGESTER or any(member.is_spared for member in self._cluster.members)
 
     def _spare_oldest(self) -> None:
         by_age = sorted(self._cluster.of_role(self._role), key=lambda member: member.started_at)
