@@ -68,4 +68,10 @@ async fn mark_from_before_a_removal_warns() {
     let answer = server.tenant("blue").get_with("/api/v1/arrivals", &[("query", ALL), ("after", &mark)]).await.json();
     assert_eq!(client::lines(&answer).len(), 1, "{answer}");
     assert!(warnings(&answer).concat().contains("has removed lines"), "{answer}");
+
+    // A server that warned of every mark would pass the check above.
+    let mark = client::text(&server.tenant("blue").get("/api/v1/mark").await.json()["data"]["mark"]);
+    let response = server.tenant("blue").get_with("/api/v1/arrivals", &[("query", ALL), ("after", &mark)]).await;
+    assert_eq!(response.status, 200);
+    assert_eq!(warnings(&response.json()).concat(), "");
 }
