@@ -112,6 +112,7 @@ def check_installation(machine: Machine, prefix: str, licence: str) -> None:
         zsh -n share/zsh/*/_tailwater
         fish --no-config -c 'source share/fish/*/tailwater.fish; complete -C "tailwater se"' | grep ^serve
         ls share/tailwater/prometheus/alerts.yaml share/tailwater/grafana/dashboard.json
+        ls share/tailwater/tailwater.schema.json
         ls share/doc/tailwater/docs/monitoring.md {licence}
     """)
 

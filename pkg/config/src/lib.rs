@@ -23,7 +23,7 @@ mod overrides;
 mod page;
 mod print;
 #[cfg(test)]
-mod reference_tests;
+mod reference;
 mod relocation;
 mod retention;
 mod ruler;

@@ -2,7 +2,7 @@
 
 /// Sections and single keys by full path. All keys below an entry are included. `*` stands for the
 /// rest of a name, in families that change from release to release.
-const KEYS: &[&str] = &[
+pub(crate) const KEYS: &[&str] = &[
     "analytics",
     "ballast_bytes",
     "block_builder",

@@ -14,7 +14,7 @@ use crate::keys::{Key, key_table};
 pub(super) const RECEIVERS: &str = "ruler.receivers";
 pub(super) const CLIENTS: &str = "ruler.remote_write.clients";
 /// The only client of older files.
-pub(super) const ONLY_CLIENT: &str = "ruler.remote_write.client";
+pub(crate) const ONLY_CLIENT: &str = "ruler.remote_write.client";
 pub(super) const FOLDER: &str = "ruler_storage.local.directory";
 pub(super) const TENANT_ALERTMANAGER: &str = "ruler_alertmanager_config";
 pub(super) const TENANT_CLIENTS: &str = "ruler_remote_write_config";
@@ -25,7 +25,7 @@ pub(crate) struct Schema<T: 'static> {
     /// Keys for which 0 means the default, as in Loki.
     pub(super) not_zero: &'static [&'static str],
     /// Keys of Loki that have no effect here.
-    pub(super) ignored: &'static [&'static str],
+    pub(crate) ignored: &'static [&'static str],
     /// Keys of Loki without which requests would be wrong, and what to do instead.
     pub(super) unsupported: &'static [(&'static str, &'static str)],
 }
@@ -211,7 +211,7 @@ pub(crate) const TENANT: Schema<TenantConfig> = Schema {
 };
 
 /// Limits of older files, and the key that each replaces in all clients.
-pub(super) const OLDER_CLIENT_LIMITS: [(&str, &str); 13] = [
+pub(crate) const OLDER_CLIENT_LIMITS: [(&str, &str); 13] = [
     ("ruler_remote_write_url", "url"),
     ("ruler_remote_write_timeout", "remote_timeout"),
     ("ruler_remote_write_headers", "headers"),
