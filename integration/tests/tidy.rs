@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+#[path = "tidy/alerts.rs"]
+mod alerts;
 #[path = "tidy/features.rs"]
 mod features;
 #[path = "tidy/manual.rs"]

@@ -30,9 +30,7 @@ memberlist: {bind_addr: [127.0.0.1], bind_port: 7946}
 def check_rules() -> None:
     run("promtool", "check", "rules", RULES)
     run("promtool", "test", "rules", TESTS)
-    rows = set(re.findall(r"^\| `(Tailwater\w+)` \|", (TOP / "docs/monitoring.md").read_text(), re.MULTILINE))
     alerts = {rule.split()[0]: rule for rule in RULES.read_text().split("- alert: ")[1:]}
-    expect(rows == set(alerts), f"alerts and rows of docs/monitoring.md differ: {rows ^ set(alerts)}")
     for name, rule in alerts.items():
         expect("summary: " in rule and f"row {name}\n" in rule, f"{name} lacks a summary or its row")
         expect(f'alertname="{name}"' in TESTS.read_text(), f"{name} has no test")

@@ -340,5 +340,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: tailwater, reason: rate_limited, severity: warning}
             exp_annotations:
-              summary: "Lines are refused: rate_limited."
+              summary: "Lines are being rejected: rate_limited."
+              description: >-
+                The `reason` label names the limit, and the dashboard shows the tenant. Raise the
+                limit or fix the sender.
               runbook: docs/monitoring.md, row TailwaterLinesRefused

@@ -8,7 +8,9 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
+          summary: "{{ $labels.instance }} is down."
+          description: >-
+            The server does not respond. Read the server log.
           runbook: docs/monitoring.md, row TailwaterDown
       - alert: TailwaterRequestsFailing
         expr: |
@@ -20,13 +22,18 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} answers more than 5% of requests with status 5xx."
+          summary: "{{ $labels.instance }} responds to more than 5% of requests with status 5xx."
+          description: >-
+            Over 5% of responses are 5xx. The response bodies give the cause.
           runbook: docs/monitoring.md, row TailwaterRequestsFailing
       - alert: TailwaterLinesRefused
         expr: sum by (job, reason) (increase(tailwater_discarded_lines_all_tenants_total[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Lines are refused: {{ $labels.reason }}."
+          summary: "Lines are being rejected: {{ $labels.reason }}."
+          description: >-
+            The `reason` label names the limit, and the dashboard shows the tenant. Raise the limit
+            or fix the sender.
           runbook: docs/monitoring.md, row TailwaterLinesRefused
       - alert: TailwaterOpenFilesLow
         expr: |
@@ -35,20 +42,27 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is near its limit of open files."
+          summary: "{{ $labels.instance }} is near its open file limit."
+          description: >-
+            The server is running out of file descriptors for connections. Raise `LimitNOFILE=`.
           runbook: docs/monitoring.md, row TailwaterOpenFilesLow
       - alert: TailwaterAuthFileUnusable
         expr: increase(tailwater_auth_file_failures_total[5m]) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its file of tokens or keys."
+          summary: "{{ $labels.instance }} cannot load its tokens or keys file."
+          description: >-
+            The tokens or keys file cannot be loaded, so revocations in it have no effect. The
+            server log gives the cause.
           runbook: docs/monitoring.md, row TailwaterAuthFileUnusable
       - alert: TailwaterAuditFailing
         expr: increase(tailwater_audit_failures_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not write audit records."
+          summary: "{{ $labels.instance }} cannot write its audit log."
+          description: >-
+            Audit log writes fail. Check `auth.audit_file` and its disk.
           runbook: docs/monitoring.md, row TailwaterAuditFailing
   - name: tailwater-storage
     rules:
@@ -57,7 +71,10 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Less than 10% of the disk of {{ $labels.instance }} is free."
+          summary: "{{ $labels.instance }} has less than 10% free disk space."
+          description: >-
+            Less than 10% of the disk is free. Add space, or set retention, `storage.max_bytes` and
+            `ingester.wal.max_mb`.
           runbook: docs/monitoring.md, row TailwaterDiskLow
       - alert: TailwaterWalFailing
         expr: |
@@ -65,7 +82,9 @@ groups:
           or increase(tailwater_wal_sync_failures_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot write its write-ahead log."
+          summary: "{{ $labels.instance }} cannot write its WAL."
+          description: >-
+            The WAL disk is full or failing, and pushes get 503.
           runbook: docs/monitoring.md, row TailwaterWalFailing
       - alert: TailwaterDataDamaged
         expr: |
@@ -75,54 +94,78 @@ groups:
           or sum without (reason) (increase(tailwater_history_damaged_parts_total[1h])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has found damaged data."
+          summary: "{{ $labels.instance }} has found corrupt data."
+          description: >-
+            Data is corrupt, so results are partial. The server log names the file. `tailwater
+            storage check` finds all corrupt blocks and manifests. See
+            docs/runbook.md#repair-missing-or-corrupt-manifests-and-blocks
           runbook: docs/monitoring.md, row TailwaterDataDamaged
       - alert: TailwaterFlushLate
         expr: tailwater_pager_uncovered_age_seconds > 3600
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lines that are in no block after an hour."
+          summary: "{{ $labels.instance }} has lines that are still unflushed after an hour."
+          description: >-
+            Blocks are not reaching the store, and the WAL is growing. `POST /flush` returns the
+            cause. If you change `ingester.max_block_age`, set the alert threshold to twice its
+            value.
           runbook: docs/monitoring.md, row TailwaterFlushLate
       - alert: TailwaterLinesHeld
         expr: max by (job) (tailwater_pager_held_days) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A manifest or a prefix of the store does not take blocks."
+          summary: "Blocks cannot be committed to a manifest or a store prefix."
+          description: >-
+            Flushes fail for one tenant, so its lines are held. `POST /flush` names the tenant. See
+            docs/runbook.md#flushes-fail-for-one-tenant-held-lines
           runbook: docs/monitoring.md, row TailwaterLinesHeld
       - alert: TailwaterLossNotAccepted
         expr: max by (job) (tailwater_wal_unaccepted_losses) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "A write-ahead log has lost lines, and queries warn of them."
+          summary: "A WAL has lost lines, and queries warn about the loss."
+          description: >-
+            Lines are lost; `tailwater storage check` reports which. Restore the WAL segment, data
+            directory or store, or accept the loss. See docs/runbook.md
           runbook: docs/monitoring.md, row TailwaterLossNotAccepted
       - alert: TailwaterStoreUnsupported
         expr: tailwater_objects_conditional_writes{state="unsupported"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "The store of {{ $labels.instance }} has no conditional writes."
+          summary: "The object storage of {{ $labels.instance }} does not support conditional writes."
+          description: >-
+            The object storage lacks conditional writes, so nothing is flushed. Upgrade or replace
+            it.
           runbook: docs/monitoring.md, row TailwaterStoreUnsupported
       - alert: TailwaterHousekeepingFailing
         expr: increase(tailwater_housekeeping_failures_total[30m]) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The compactor of {{ $labels.instance }} has failed for an hour."
+          summary: "Compaction on {{ $labels.instance }} has been failing for an hour."
+          description: >-
+            Compaction, retention or deletion fails. The server log names the tenant.
           runbook: docs/monitoring.md, row TailwaterHousekeepingFailing
       - alert: TailwaterHousekeepingSlow
         expr: tailwater_housekeeping_last_round_seconds > 600
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "Rounds of the compactor of {{ $labels.instance }} take more than 10 minutes."
+          summary: "Compaction runs on {{ $labels.instance }} take more than 10 minutes."
+          description: >-
+            Compaction takes longer than the default `compactor.compaction_interval`, which delays
+            retention. Check storage latency.
           runbook: docs/monitoring.md, row TailwaterHousekeepingSlow
       - alert: TailwaterNewerFormat
         expr: increase(tailwater_history_unknown_format_parts_total{part="footer"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot read blocks of a newer version."
+          description: >-
+            A newer release is writing blocks, so results are partial. Upgrade this server.
           runbook: docs/monitoring.md, row TailwaterNewerFormat
   - name: tailwater-tails
     rules:
@@ -130,19 +173,25 @@ groups:
         expr: increase(tailwater_querier_tail_lines_trimmed_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Tails of {{ $labels.instance }} lose lines that have left the log."
+          summary: "Tails on {{ $labels.instance }} are losing lines that were trimmed from the WAL."
+          description: >-
+            The WAL is trimmed before slow tails have read it. Raise `ingester.wal.keep_mb`.
           runbook: docs/monitoring.md, row TailwaterTailsLosingLines
       - alert: TailwaterTailsRefused
         expr: increase(tailwater_querier_tail_refused_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no room for further distinct tails."
+          summary: "{{ $labels.instance }} is rejecting new distinct tails."
+          description: >-
+            The server has no capacity for more distinct tails. Add a querier.
           runbook: docs/monitoring.md, row TailwaterTailsRefused
       - alert: TailwaterTailLedgerWrong
         expr: tailwater_querier_tail_invariant_violations_total > 0
         labels: {severity: warning}
         annotations:
-          summary: "The ledger of a tail of {{ $labels.instance }} did not balance."
+          summary: "A tail on {{ $labels.instance }} has miscounted its lines."
+          description: >-
+            A tail miscounted its lines. Report this as a bug.
           runbook: docs/monitoring.md, row TailwaterTailLedgerWrong
   - name: tailwater-cluster
     rules:
@@ -151,14 +200,20 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "The log of {{ $labels.instance }} has too few replicas."
+          summary: "The WAL of {{ $labels.instance }} has too few replicas."
+          description: >-
+            Too few ingesters are running, and pushes may be rejected. Start another ingester.
           runbook: docs/monitoring.md, row TailwaterReplicasMissing
       - alert: TailwaterLogsUnreachable
         expr: max by (job) (tailwater_directory_logs_unreachable) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Some lines are on no reachable member."
+          summary: "Some lines are stored only on unreachable members."
+          description: >-
+            Lines without a replica are unavailable. Start the member that `tailwater cluster`
+            names, or remove it with `tailwater cluster forget`. See
+            docs/cluster.md#replace-or-remove-a-dead-member
           runbook: docs/monitoring.md, row TailwaterLogsUnreachable
       - alert: TailwaterNameConflict
         expr: max by (job) (tailwater_membership_name_conflicts) > 0
@@ -166,20 +221,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Two running members have the same name."
+          description: >-
+            Two members have the same name. Change `memberlist.node_name` on one of them.
           runbook: docs/monitoring.md, row TailwaterNameConflict
       - alert: TailwaterMemberSick
         expr: tailwater_member_trouble > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has the trouble {{ $labels.kind }}."
+          summary: "{{ $labels.instance }} is unhealthy: {{ $labels.kind }}."
+          description: >-
+            A member is unhealthy, so its work is rerouted. `tailwater cluster` shows the remedy.
+            See docs/cluster.md#unhealthy-members
           runbook: docs/monitoring.md, row TailwaterMemberSick
       - alert: TailwaterClusterTrouble
         expr: max by (job, kind) (tailwater_cluster_trouble{kind!="same_name"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster has the trouble {{ $labels.kind }}."
+          summary: "The cluster has a problem: {{ $labels.kind }}."
+          description: >-
+            Ingesters or the store are unavailable, two members disagree, or a node has a different
+            secret or store. `tailwater cluster` shows the remedy.
           runbook: docs/monitoring.md, row TailwaterClusterTrouble
   - name: tailwater-agent
     rules:
@@ -191,4 +254,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The agent {{ $labels.instance }} delivers no lines, because its pushes fail."
+          description: >-
+            All pushes from an agent fail. Its log shows the server's response. Check its token and
+            the server address. This alert requires scraping the agent's `--metrics-listen`.
           runbook: docs/monitoring.md, row TailwaterAgentPushesFailing
