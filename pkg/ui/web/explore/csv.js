@@ -52,5 +52,5 @@ export function tableCsv(plot) {
     const cells = { count: [whole], measure: [whole, highest(points), sum(lines ?? [])], query: [highest(points)] };
     return [name, ...cells[plot.kind], isComplete];
   });
-  return csvOf([[plot.heading, ...headings[plot.kind], 'complete'], ...rows]);
+  return csvOf([[plot.csvHeading ?? plot.heading, ...headings[plot.kind], 'complete'], ...rows]);
 }

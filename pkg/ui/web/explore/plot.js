@@ -32,6 +32,7 @@
  * @property {'count' | 'measure' | 'query'} kind
  * @property {string} title
  * @property {string} heading what the names of the series are
+ * @property {string} [csvHeading] replaces `heading` in CSV files
  * @property {string} caption of the axis
  * @property {Unit} unit
  * @property {Step[]} steps

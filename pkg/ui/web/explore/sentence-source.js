@@ -380,6 +380,7 @@ export class SentenceSource {
       kind: show === 'count' ? 'count' : 'measure',
       title: sentenceTitle(sentence) + mark,
       heading: by ? fieldTitle(by) : measureTitle(sentence),
+      csvHeading: by ? undefined : measureTitle(sentence, measureOf(sentence).csvTitle),
       caption: summed[show] ? `${summed[show]} in ${duration(size)}${mark}` : '',
       unit: this.measure.reads === 'numbers' ? unitOf(of, form) : countUnit,
       steps,

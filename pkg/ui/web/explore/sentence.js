@@ -14,6 +14,7 @@ import { labelTitle } from '../page/resources.js';
 /**
  * @typedef {object} Measure
  * @property {string} title
+ * @property {string} [csvTitle] the released column heading, which spreadsheets may refer to
  * @property {string} [hint]
  * @property {'lines' | 'values' | 'numbers'} reads
  * @property {string} [call] the start of its range aggregation, if it reads numbers
@@ -42,9 +43,9 @@ const percentile = (percent) => ({
 
 /** @type {Map<string, Measure>} */
 export const MEASURES = new Map([
-  ['count', { title: 'line count', reads: 'lines', merge: add }],
+  ['count', { title: 'line count', csvTitle: 'number of lines', reads: 'lines', merge: add }],
   ['rate', { title: 'lines per second', reads: 'lines', merge: add }],
-  ['distinct', { title: 'unique count', hint: 'of a field', reads: 'values' }],
+  ['distinct', { title: 'unique count', csvTitle: 'different values', hint: 'of a field', reads: 'values' }],
   ['median', { ...percentile(50), title: 'median', hint: 'the typical line' }],
   ['p90', percentile(90)],
   ['p95', percentile(95)],
@@ -104,7 +105,8 @@ export const fieldTitle = (name) => (name === SHAPE ? 'message' : labelTitle(nam
  * The part before "by", such as `p95 of duration_ms`.
  * @param {Sentence} sentence
  */
-export const measureTitle = (sentence) => measureOf(sentence).title + (sentence.of && ` of ${fieldTitle(sentence.of)}`);
+export const measureTitle = (sentence, title = measureOf(sentence).title) =>
+  title + (sentence.of && ` of ${fieldTitle(sentence.of)}`);
 
 /** @param {Sentence} sentence */
 export const sentenceTitle = (sentence) => measureTitle(sentence) + (sentence.by && ` by ${fieldTitle(sentence.by)}`);
