@@ -1,4 +1,4 @@
-//! Links into the manual, its table of contents, and the `cargo run` of the README.
+//! Links into the manual, its table of contents, its terms, and the `cargo run` of the README.
 
 use std::path::Path;
 
@@ -79,6 +79,58 @@ fn table_of_contents_lists_every_page() {
     for page in pages() {
         assert!(page == "README.md" || contents.contains(&format!("]({page})")), "docs/README.md lacks {page}");
     }
+}
+
+/// Words of the code, each with the term that users search for. CONTRIBUTING.md has further pairs,
+/// whose old words have other meanings too.
+const INTERNAL_WORDS: &[(&[&str], &str)] = &[
+    (&["folder", "folders", "subfolder", "subfolders"], "directory"),
+    (&["refuse", "refuses", "refused", "refusing", "refusal", "refusals"], "reject"),
+    (&["processor time"], "CPU time"),
+    (&["web page"], "web UI"),
+    (&["sick", "sickness"], "unhealthy"),
+    (&["damaged", "undamaged"], "corrupt"),
+    (&["put back"], "restore"),
+    (&["roster"], "WAL registry"),
+    (&["housekeeping"], "compaction"),
+    (&["limits of tenants"], "tenant limits"),
+];
+
+/// Returns the words of a page outside code and link targets, in lower case and between spaces.
+fn extract_prose(page: &str) -> String {
+    let mut prose = String::from(" ");
+    for outside_code in page.split("```").step_by(2).flat_map(|text| text.split('`').step_by(2)) {
+        let mut parts = outside_code.split("](");
+        let before_links = parts.next();
+        let after_links = parts.filter_map(|part| Some(part.split_once(')')?.1));
+        for text in before_links.into_iter().chain(after_links) {
+            for word in text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty()) {
+                prose.push_str(&word.to_lowercase());
+                prose.push(' ');
+            }
+        }
+    }
+    prose
+}
+
+#[test]
+fn prose_excludes_code_and_link_targets() {
+    let page = "The Web\npage has `a folder`.\n```sh\nrefuse\n```\nSee [this](web-page.md#sick), too.";
+    assert_eq!(extract_prose(page), " the web page has see this too ");
+}
+
+#[test]
+fn manual_avoids_internal_words() {
+    let mut found = Vec::new();
+    for page in pages().iter().map(String::as_str).chain(["../README.md", "../SECURITY.md"]) {
+        let prose = extract_prose(&read(&binary::workspace().join("docs").join(page)));
+        for (words, term) in INTERNAL_WORDS {
+            for word in words.iter().filter(|word| prose.contains(&format!(" {word} "))) {
+                found.push(format!("docs/{page}: write '{term}' for '{word}'"));
+            }
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
 }
 
 /// The workspace has many programs, so `cargo run` of the README needs exactly one default.
