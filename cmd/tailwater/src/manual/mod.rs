@@ -1,5 +1,8 @@
 //! Shell completions and man pages, both generated from the definition of the command line.
 
+#[cfg(test)]
+mod reference;
+
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -13,13 +16,13 @@ Examples:
   source <(tailwater completions zsh)                  in ~/.zshrc, after compinit
   tailwater completions fish | source                  in ~/.config/fish/config.fish
 
-The .deb and .rpm packages install these three.";
+The .deb and .rpm packages install the completions for these three shells.";
 
-/// Print the script that completes commands and options in a shell
+/// Print a shell completion script
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct CompletionsArgs {
-    /// The shell that runs the script
+    /// The shell to generate completions for
     shell: clap_complete::Shell,
 }
 
@@ -27,7 +30,7 @@ pub(crate) struct CompletionsArgs {
 #[derive(Args)]
 #[command(hide = true)]
 pub(crate) struct ManPagesArgs {
-    /// Folder for the pages; it is created if it is missing
+    /// Directory for the man pages; it is created if it is missing
     dir: PathBuf,
 }
 
