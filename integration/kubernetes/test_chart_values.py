@@ -92,7 +92,7 @@ REFUSED: list[tuple[Object, str]] = [
     ({"retension": "30d"}, "retension"),
     ({"querier": {"autoscaling": {"minReplicas": 3}}}, "minReplicas"),
     ({"retention": 30}, "such as 30d"),
-    ({"tenant": "a|b"}, "no name of a tenant"),
+    ({"tenant": "a|b"}, "not a valid tenant name"),
     ({"cluster": {"enabled": True}}, "Set storage.url"),
     ({"storage": {"url": "logs"}}, "names no bucket"),
     ({"storage": {"existingSecret": "bucket"}}, "Name the bucket in storage.url"),
@@ -109,7 +109,7 @@ REFUSED: list[tuple[Object, str]] = [
     ({"config": {"auth": {"jwt": {"issuer": "a"}}}}, "Set auth.enabled"),
     (merged(OIDC, {"auth": {"oidc": {"clientId": ""}}}), "auth.oidc.clientId"),
     ({"auth": OIDC["auth"]}, "Define it in config.auth.roles"),
-    (merged(RULES, {"config": {"ruler": {"storage": {"type": "local"}}}}), "Rules have one place"),
+    (merged(RULES, {"config": {"ruler": {"storage": {"type": "local"}}}}), "Rules can have only one source"),
 ]
 
 

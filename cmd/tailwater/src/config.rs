@@ -17,7 +17,7 @@ Comments in the output name what was translated, what is ignored, and what needs
 decisions are also printed to standard error. References such as ${NAME} and secrets stay as they
 are, so protect the output like the original. The comments of the original are not copied.";
 
-/// Translate a configuration file of Loki
+/// Convert a Loki configuration file
 #[derive(Args, Debug)]
 pub(crate) struct ConfigArgs {
     #[command(subcommand)]
@@ -26,10 +26,10 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Print the configuration that is equivalent to one of Loki
+    /// Print the Tailwater equivalent of a Loki configuration file
     #[command(after_help = IMPORT_HELP)]
     Import {
-        /// Configuration file of Loki 2 or 3 (YAML)
+        /// Loki 2 or 3 configuration file (YAML)
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },

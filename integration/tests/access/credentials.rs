@@ -162,7 +162,7 @@ async fn first_credential_of_a_request_decides() {
     assert_eq!(upgrade(&server.client().bearer("wrong"), &[("token", &right)]).await, 401);
 
     let misplaced = nobody.get_with("/loki/api/v1/query_range", &[("query", ALL), ("token", &right)]).await;
-    assert_refused(&misplaced, 400, "a token does not belong into an address");
+    assert_refused(&misplaced, 400, "a token must not be passed in a URL");
     assert_eq!(upgrade(&nobody, &[("token", &right)]).await, 101);
     assert_eq!(upgrade(&nobody, &[("token", &token("push"))]).await, 403);
 

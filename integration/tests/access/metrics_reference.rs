@@ -23,13 +23,14 @@ evaluation.
 ";
 
 /// Titles, and the beginnings of their metrics after `tailwater_`. The first match counts.
-const SECTIONS: [(&str, &[&str]); 10] = [
+const SECTIONS: [(&str, &[&str]); 11] = [
     ("Pushes", &["ingester_", "discarded_", "truncated_", "duplicate_", "push_", "forwarded_", "redactions", "loki_"]),
     ("Write-ahead log", &["log_", "wal_", "disk_"]),
     ("Flushes, compaction and the store", &["block_", "pager_", "stored_", "housekeeping_", "catalog_", "objects_"]),
     ("Queries", &["querier_query_", "history_", "queries_", "result_cache_", "slices_"]),
     ("Tails", &["tail", "followers", "querier_"]),
     ("Cluster", &["membership_", "limits_", "directory_", "replication_", "copies", "copy_", "rpc_"]),
+    ("Rules and notifications", &["ruler_", "notify_"]),
     ("Tenant usage", &["tenant_"]),
     ("Access control and sessions", &["auth_", "audit_", "sessions_"]),
     ("Agents, at `/metrics/agents`", &["agent_"]),

@@ -57,7 +57,7 @@ async fn keys_of_s3_are_trimmed_and_judged() {
     }
 
     let wrong = user.with(&[("AWS_SECRET_ACCESS_KEY", "wrong")]);
-    assert_not_ready(&wrong.server("s3://logs/p", "").launch().await, "refuses the credentials").await;
+    assert_not_ready(&wrong.server("s3://logs/p", "").launch().await, "rejects the credentials").await;
     assert_has(&wrong.run(LIST, 1).await, &["access denied", "the access key in AWS_ACCESS_KEY_ID"]);
 }
 
@@ -125,7 +125,7 @@ async fn variables_of_azures_command_are_read() {
     }
 
     let wrong = user.with(&[("AZURE_STORAGE_ACCOUNT", ACCOUNT), ("AZURE_STORAGE_KEY", "d3Jvbmc=")]);
-    assert_not_ready(&wrong.server("az://logs/p", "").launch().await, "refuses the credentials").await;
+    assert_not_ready(&wrong.server("az://logs/p", "").launch().await, "rejects the credentials").await;
 }
 
 #[tokio::test]
@@ -173,7 +173,7 @@ async fn only_refusals_from_the_start_prevent_readiness() {
 
     google.bucket.lock().failure = Some(403);
     let server = config.launch().await;
-    assert_not_ready(&server, "gs://logs/p refuses the credentials").await;
+    assert_not_ready(&server, "gs://logs/p rejects the credentials").await;
 
     google.bucket.lock().failure = None;
     server.ready().await;
@@ -206,7 +206,7 @@ async fn read_only_key_keeps_only_writers_from_readiness() {
     let querier = start_querier(&user).await;
     querier.ready().await;
     let server = user.server("gs://logs/p", "").launch().await;
-    assert_not_ready(&server, "gs://logs/p refuses writes").await;
+    assert_not_ready(&server, "gs://logs/p rejects writes").await;
     assert_eq!(querier.client().get("/ready").await.status, 200);
 
     google.bucket.lock().is_read_only = false;
@@ -225,7 +225,7 @@ async fn read_only_key_keeps_only_writers_from_readiness() {
     assert_eq!(server.client().get("/ready").await.status, 200);
 
     let stranger = start_querier(&user.with(&[("GOOGLE_BEARER_TOKEN", "wrong")])).await;
-    assert_not_ready(&stranger, "refuses the credentials").await;
+    assert_not_ready(&stranger, "rejects the credentials").await;
 }
 
 /// A user of an empty store that redirects all requests whose signature lacks `scope`.

@@ -122,7 +122,7 @@ async fn dead_querier_holds_version_2_back_until_forgotten() {
     assert!(server.client().get("/ring").await.text().contains("<td>old<td"));
 
     assert!(command(server, &["forget", "old"]).await.contains("old no longer holds back"));
-    assert!(command(server, &["forget", "old"]).await.contains("no log waits"));
+    assert!(command(server, &["forget", "old"]).await.contains("no WAL is waiting"));
     for (_, server) in cluster.running_nodes() {
         wait_for_version(server, 2).await;
     }

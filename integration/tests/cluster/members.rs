@@ -69,7 +69,7 @@ async fn readiness_can_await_the_replicas_of_others() {
     let client = cluster.server("unreachable").client();
     let reply = client.get(PROBE).await;
     assert_eq!(reply.status, 503);
-    assert_eq!(reply.text(), "Cluster not ready: copies of logs are catching up\n");
+    assert_eq!(reply.text(), "Cluster not ready: WAL replicas are catching up\n");
 
     cluster.add("i1", Role::All).await;
     eventually("all replicas", async || client.get(PROBE).await.status == 200).await;

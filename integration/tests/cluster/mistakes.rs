@@ -88,7 +88,7 @@ async fn snapshot_that_only_a_replica_can_tell_refuses_pushes_until_a_restart() 
     std::fs::remove_dir_all(&wal).unwrap();
     std::fs::rename(snapshot, wal).unwrap();
     cluster.run("i1").await;
-    assert_refuses(cluster.server("i1"), "another copy of this data folder").await;
+    assert_refuses(cluster.server("i1"), "a clone of this data directory").await;
 
     cluster.terminate("i1").await;
     cluster.start_all().await;

@@ -74,7 +74,7 @@ async fn power_failure_of_one_machine_loses_no_line() {
         let copied = wal.join("retired").join(&old);
         assert!(!s3::files(&copied, ".wal").is_empty(), "{} has no log", copied.display());
         assert!(
-            cluster.server("i0").log().contains("the log may lack its last records"),
+            cluster.server("i0").log().contains("the WAL may lack its last records"),
             "{}",
             cluster.server("i0").log()
         );

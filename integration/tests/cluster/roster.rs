@@ -115,7 +115,7 @@ async fn leaving_member_flushes_and_is_not_missed() {
     let all = complete(&["on i0", "on i1"]);
     assert_eq!(query(&cluster, "strict").await, all);
     let (_, log) = cluster.terminate("i1").await;
-    assert!(log.contains("its data folder may be deleted"), "{log}");
+    assert!(log.contains("its data directory may be deleted"), "{log}");
     assert_eq!(query(&cluster, "strict").await, all);
     wait_until_gone(&cluster, "i1").await;
     assert_eq!(query(&cluster, "strict").await, all);
@@ -140,7 +140,7 @@ async fn member_that_cannot_flush_is_named() {
     let mut cluster = start(Settings::new().set("server", "graceful_shutdown_timeout: 3s")).await;
     cluster.store().set_fault("errors 100 PUT").await;
     let (status, log) = cluster.terminate("i1").await;
-    assert!(status.success() && log.contains("keep its data folder"), "{log}");
+    assert!(status.success() && log.contains("keep its data directory"), "{log}");
     cluster.store().set_fault("ok").await;
     wait_until_gone(&cluster, "i1").await;
     assert_named(&cluster, "i1").await;
@@ -151,10 +151,10 @@ async fn member_with_the_only_copy_keeps_its_folder() {
     let mut cluster = Cluster::start(S3_SERVER, crate::with_two_replicas(), 2, 1).await;
     cluster.tenant("i1", "a").push_ok(&Batch::one(STREAM, "on i1")).await;
     cluster.kill("i1").await;
-    let is_read = async || command(&cluster, "i0", &[]).await.1.contains("is read from its replica on i0");
+    let is_read = async || command(&cluster, "i0", &[]).await.1.contains("is read from its copy on i0");
     eventually("the owner to be missed", is_read).await;
     let (_, log) = cluster.terminate("i0").await;
-    assert!(log.contains("leaves with a copy of lines") && !log.contains("may be deleted"), "{log}");
+    assert!(log.contains("leaving with a WAL replica") && !log.contains("may be deleted"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

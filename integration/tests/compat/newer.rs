@@ -133,7 +133,7 @@ async fn newer_block_is_named_in_warnings() {
     assert_eq!(metric(&server.client(), "tailwater_history_damaged_parts_total").await, Some(0.0));
     assert!(metric(&server.client(), "tailwater_history_unknown_format_parts_total").await > Some(0.0));
     let log = server.kill().await;
-    assert!(!log.contains("damaged") && !log.contains("is lost"), "{log}");
+    assert!(!["damaged", "corrupt", "is lost", "logs are lost"].iter().any(|part| log.contains(part)), "{log}");
     assert!(std::fs::read(&path).unwrap() == before);
 }
 

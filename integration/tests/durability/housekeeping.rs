@@ -50,7 +50,7 @@ async fn refused_deletes_delay_nothing_else() {
     let (mut store, server) = run_with_failing_deletes("refuse DELETE aaa/").await;
     wait_for(&server, "failures_total", 3.0).await;
     let log = server.log();
-    let failures: Vec<_> = log.lines().filter(|line| line.contains("housekeeping of a tenant failed")).collect();
+    let failures: Vec<_> = log.lines().filter(|line| line.contains("compaction failed for a tenant")).collect();
     assert!(matches!(failures[..], [line] if line.contains("s3://logs/here/aaa/") && line.contains("403")), "{log}");
     store.set_fault("ok").await;
     wait_for(&server, "deleted_blocks_total", 16.0).await;

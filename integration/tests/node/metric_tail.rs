@@ -109,7 +109,7 @@ async fn metric_tail_reports_late_lines_and_empty_steps() {
         .push_ok(&Batch::new().line(STREAM, old, "level=late").line(STREAM, now_ns() + 60_000_000_000, "later"))
         .await;
     let second = step(&mut tail).await;
-    let text = format!("1 line came too late for steps that had been answered, the oldest of {}.25", at - 3);
+    let text = format!("1 line came too late for steps that had already been sent, the oldest of {}.25", at - 3);
     assert_eq!(second["warnings"], json!([text]));
     assert_eq!(second["data"]["result"][0]["value"], json!([at + 1, "1"]));
     assert_eq!(step(&mut tail).await.get("warnings"), None, "told once");

@@ -10,7 +10,7 @@ use crate::Ingester;
 
 /// Error text for a configuration that requests replicas of a log without a write-ahead log.
 pub const REPLICATION_NEEDS_WAL: &str = "lines that are in memory only cannot be replicated: \
-     ingester.replication_factor above 1 needs ingester.wal.enabled: true";
+     common.replication_factor above 1 needs ingester.wal.enabled: true";
 
 impl ReplicationSource for Ingester {
     fn log_id(&self) -> LogId {

@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn copy_of_a_member_that_has_left_is_named() {
         let log = AwayLog { log: "01C".to_owned(), away: Vec::new(), running: vec!["d".to_owned()] };
-        assert!(log.advice(&[]).unwrap().contains("is read from its replica on d"));
+        assert!(log.advice(&[]).unwrap().contains("is read from its copy on d"));
         let starting = RingMember { name: "d".to_owned(), state: "joining".to_owned(), ..RingMember::default() };
         assert_eq!(log.advice(&[starting]), None);
     }

@@ -184,6 +184,9 @@ pub(super) struct RingMember {
 
 impl AwayLog {
     /// Returns what an operator can do, or `None` if the log's owner is only starting.
+    ///
+    /// The words "is read from its copy" must stay: the manual tells operators to wait until they
+    /// disappear before the next member is stopped.
     pub(super) fn advice(&self, members: &[RingMember]) -> Option<String> {
         let log = &self.log;
         let away = self.away.join(", ");
@@ -195,7 +198,7 @@ impl AwayLog {
             if running.is_empty() || members.iter().any(is_starting) {
                 return None;
             }
-            return Some(format!("WAL {log} is read from its replica on {running} while its owner is down"));
+            return Some(format!("WAL {log} is read from its copy on {running} while its owner is down"));
         };
 
         Some(if self.running.is_empty() {
@@ -204,7 +207,7 @@ impl AwayLog {
                  Restart one with its data directory, or accept the data loss: tailwater cluster forget {first}"
             )
         } else {
-            format!("WAL {log} is read from its replica on {running} while {away} is down")
+            format!("WAL {log} is read from its copy on {running} while {away} is down")
         })
     }
 }

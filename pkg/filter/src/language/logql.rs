@@ -88,7 +88,7 @@ impl Schema {
 
     /// Returns the sentence that tells the user of a filter that cannot be run exactly.
     pub fn note(&self) -> Option<&'static str> {
-        let note = "No | detect on this server: shapes match by their words, and no field of an access log matches";
+        let note = "No | detect on this server: patterns match by their words, and no field of an access log matches";
         (self.detection == Detection::Refused).then_some(note)
     }
 }

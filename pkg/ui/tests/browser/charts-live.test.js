@@ -198,7 +198,7 @@ test('under open, a chart is incomplete until the files are loaded', async (t) =
   command.stderr.on('data', (text) => {
     messages += text;
   });
-  const address = await eventually(() => /Web page: +(\S+)\n/.exec(messages)?.[1] ?? assert.fail(messages));
+  const address = await eventually(() => /Web UI: +(\S+)\n/.exec(messages)?.[1] ?? assert.fail(messages));
 
   const tab = await Tab.create(browser, t);
   await tab.page.goto(address);

@@ -24,7 +24,7 @@ test('counts are marked until loading ends, and then cover the whole range', asy
   command.stderr.on('data', (text) => {
     messages += text;
   });
-  const address = await eventually(() => /Web page: +(\S+)\n/.exec(messages)?.[1] ?? assert.fail(messages));
+  const address = await eventually(() => /Web UI: +(\S+)\n/.exec(messages)?.[1] ?? assert.fail(messages));
 
   const tab = await Tab.create(browser, t);
   await tab.page.goto(address);

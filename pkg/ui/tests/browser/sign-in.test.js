@@ -241,7 +241,7 @@ test('the code of one attempt signs no other browser in', async (t) => {
   stolen.searchParams.set('state', new URL((await leaving).url()).searchParams.get('state') ?? '');
   await thief.page.getByLabel('Account').waitFor();
   await thief.page.goto(stolen.href);
-  await thief.sees('.provider .why', /the provider answers invalid_grant/);
+  await thief.sees('.provider .why', /the provider returned invalid_grant/);
 });
 
 test('behind a proxy with a prefix, a changed rule signs out, and a new tab signs in again', async (t) => {
@@ -312,5 +312,5 @@ test('app roles of Entra ID work beside 200 groups, with a public client for the
 
   const other = await open(t, `${server.url}/ui/`);
   await signIn(other, 'ada');
-  await other.sees('.provider .why', /do not fit the identity provider: the provider answers invalid_client/);
+  await other.sees('.provider .why', /do not fit the identity provider: the provider returned invalid_client/);
 });
