@@ -1,4 +1,3 @@
-# yaml-language-server: $schema=/usr/share/tailwater/tailwater.schema.json
 # Configuration of tailwater.service. Changes apply after `systemctl restart tailwater`.
 # The service has a dynamic user, so this file must be readable by all. Secrets belong in
 # /etc/tailwater/tailwater.env. /usr/share/doc/tailwater/docs describes all settings.
