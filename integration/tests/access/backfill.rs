@@ -22,7 +22,11 @@ async fn backfill_needs_its_right_or_admin() {
     let old = Batch::new().line(r#"{app="a"}"#, now_ns() - 20 * DAY, "old");
 
     let reply = holder(&server, "push").header(HEADER, "true").push(&old).await;
-    assert_refused(&reply, 403, "the role 'push' may not push backfill, which needs the `admin` or `backfill` permission");
+    assert_refused(
+        &reply,
+        403,
+        "the role 'push' may not push backfill, which needs the `admin` or `backfill` permission",
+    );
     let reply = holder(&server, "push").header(HEADER, "auto").push(&old).await;
     assert_eq!(reply.status, 400);
     assert_eq!(reply.header(HEADER), "denied");

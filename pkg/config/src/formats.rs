@@ -114,7 +114,7 @@ impl ValueFormat for FilePath {
     type Value = PathBuf;
 
     fn parse(node: &Yaml) -> Result<PathBuf, String> {
-        if *node == Yaml::Null { Ok(PathBuf::new()) } else { scalar(node, "a directory").map(PathBuf::from) }
+        if *node == Yaml::Null { Ok(PathBuf::new()) } else { scalar(node, "a path").map(PathBuf::from) }
     }
 
     fn to_json(value: &PathBuf) -> Value {

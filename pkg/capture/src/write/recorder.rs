@@ -332,7 +332,7 @@ impl Recorder {
             self.metadata.add_gap(Gap {
                 time: Time::now(),
                 lines,
-                reason: "the directory was removed while it was written".to_owned(),
+                reason: "the folder was removed while it was written".to_owned(),
             });
             self.notice("the directory was removed; it is created again".to_owned());
             self.create_files()?;

@@ -59,7 +59,7 @@ const MIN_READ_TIMEOUT: Duration = Duration::from_secs(1);
 const STORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reason reported for lines missing because of a store outage.
-const STORE_UNRESPONSIVE: &str = "the object store does not answer";
+const STORE_UNRESPONSIVE: &str = "the object store does not respond";
 
 /// Reason reported for lines that need too much memory.
 const TOO_LARGE: &str = "its lines need more memory than querier.query_memory_mb allows; ask for fewer lines";

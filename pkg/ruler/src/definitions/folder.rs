@@ -50,7 +50,7 @@ impl Folder {
         let mut tenants: Vec<TenantId> = self.files.lock().keys().cloned().collect();
 
         let names = run_blocking(|| visible_names(&self.root)).unwrap_or_else(|error| {
-            definitions.problems.push(format!("the rules directory {root} cannot be read: {error}"));
+            definitions.problems.push(format!("the rule directory {root} cannot be read: {error}"));
             Vec::new()
         });
         for name in names {

@@ -383,7 +383,7 @@ class Panel {
     const smaller = changed.filter((row) => !first.includes(row));
     const unlisted = total - messages.length;
     const after = unlisted > 0 ? `Not listed: ${counted(unlisted, 'more pattern')}` : undefined;
-    const sameText = counted(total - changed.length, changed.length ? 'other pattern' : 'message');
+    const sameText = counted(total - changed.length, changed.length ? 'other pattern' : 'pattern');
     return h(
       'section',
       { 'aria-label': 'Patterns' },

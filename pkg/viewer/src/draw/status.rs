@@ -176,7 +176,7 @@ fn live_state(log: &Log) -> Row {
             let members: Option<Vec<_>> = connection.away_logs.values().map(Option::as_deref).collect();
             let subject = match members.as_deref() {
                 Some([member]) => format!("{} is", escape::one_line(member)),
-                Some(members) => format!("{} do", escape::one_line(&members.join(", "))),
+                Some(members) => format!("{} are", escape::one_line(&members.join(", "))),
                 None if connection.away_logs.len() == 1 => "An ingester is".to_owned(),
                 None => "Several ingesters are".to_owned(),
             };
