@@ -67,7 +67,7 @@ class Shop(Case):
         pane.sees("of 1,021")
         pane.press("x").sees(r"^not like .*GET /health[\s\S]*shown 421 of 421")
         pane.press("/", "!refused", "Enter").sees("shown 301 of 301")
-        pane.press("/", "=/(/", "Enter").sees(r"order 598 [\s\S]*Server error: ")
+        pane.press("/", "=/(/", "Enter").sees(r"order 598 [\s\S]*Server response: ")
         pane.press("Escape").sees("shown 421 of 421")
         pane.press("z").sees(r"300  .*order <_> taken")
         pane.press("Escape", "F").sees(r"app +71%  api")

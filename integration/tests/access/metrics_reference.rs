@@ -29,8 +29,11 @@ const SECTIONS: [(&str, &[&str]); 11] = [
     ("Flushes, compaction and the store", &["block_", "pager_", "stored_", "housekeeping_", "catalog_", "objects_"]),
     ("Queries", &["querier_query_", "history_", "queries_", "result_cache_", "slices_"]),
     ("Tails", &["tail", "followers", "querier_"]),
-    ("Cluster", &["membership_", "limits_", "directory_", "replication_", "copies", "copy_", "rpc_"]),
-    ("Rules and notifications", &["ruler_", "notify_"]),
+    (
+        "Cluster",
+        &["cluster_", "member", "subsets_", "limits_", "directory_", "replication_", "copies", "copy_", "rpc_"],
+    ),
+    ("Rules and notifications", &["ruler_"]),
     ("Tenant usage", &["tenant_"]),
     ("Access control and sessions", &["auth_", "audit_", "sessions_"]),
     ("Agents, at `/metrics/agents`", &["agent_"]),

@@ -4,7 +4,7 @@
 //! cannot use the index of the text, so it is taken only where it finds more or costs little.
 //!
 //! Invariant: the web page decides by the same names and samples
-//! (docs/filters.md#search-in-attributes). Both pass pkg/ui/tests/attribute-cases.json.
+//! (docs/filters.md#attribute-search). Both pass pkg/ui/tests/attribute-cases.json.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;

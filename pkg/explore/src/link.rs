@@ -1,4 +1,4 @@
-//! Links to the web page (docs/reference/reading.md#links).
+//! Links to the web page (docs/reference/reading.md#url-parameters).
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

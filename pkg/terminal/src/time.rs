@@ -1,4 +1,4 @@
-//! Times as people type them, in flags, prompts and links (docs/filters.md#times).
+//! Times as people type them, in flags, prompts and links (docs/filters.md#time-range-syntax).
 //!
 //! Invariant: this module and the web page read the cases of pkg/ui/tests/time-cases.json alike.
 

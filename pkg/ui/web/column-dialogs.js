@@ -139,6 +139,6 @@ export async function openLargest(viewer, name) {
       h('ol', 'ranking', ...items),
     );
   } catch (error) {
-    fill(body, h('p', 'why', `Server error: ${failureOf(error).text}`));
+    fill(body, h('p', 'why', `Server response: ${failureOf(error).text}`));
   }
 }

@@ -112,5 +112,5 @@ export async function openPods(screenApi, range) {
     view.narrow(input.value);
     tree = view;
   };
-  const loaded = load().catch((error) => setText(notice, `Server error: ${failureOf(error).text}`));
+  const loaded = load().catch((error) => setText(notice, `Server response: ${failureOf(error).text}`));
 }

@@ -1,4 +1,4 @@
-//! Filter, range and position of a view, as in links (docs/reference/reading.md#links).
+//! Filter, range and position of a view, as in links (docs/reference/reading.md#url-parameters).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The spellings that people bring from other commands and tools (docs/terminal.md#spellings).
+//! The spellings that people bring from other commands and tools
+//! (docs/terminal.md#command-and-flag-aliases).
 //! They are rewritten into those of the called command before it is parsed. The rules look at the
 //! flags that a command has, so a new command gets them too.
 //!

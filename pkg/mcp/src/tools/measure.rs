@@ -84,7 +84,7 @@ fn name_of(labels: &LabelSet, common: &LabelSet) -> String {
     if own.is_empty() { "{}".to_owned() } else { pairs(&own, LABEL_BYTES) }
 }
 
-/// The value of a series (docs/reference/reading.md#links).
+/// The value of a series (docs/reference/reading.md#url-parameters).
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Measure {
     Count,

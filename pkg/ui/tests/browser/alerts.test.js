@@ -278,7 +278,7 @@ test('editing YAML keeps the name, and a change by somebody else', async (t) => 
   /** @type {[yaml: string, refusal: RegExp][]} */
   const mistakes = [
     [`name: other\n${text}`, /^Remove the key “name”/],
-    [text.replace('> 2', '>'), /^Server error: .*Edited/],
+    [text.replace('> 2', '>'), /^Server response: .*Edited/],
   ];
   for (const [yaml, refusal] of mistakes) {
     await area.fill(yaml);

@@ -263,7 +263,7 @@ test('a typed metric query is drawn, and its points lead to the lines of their w
   await tab.sees('.view .counts dd', / of 686$/m);
 
   await tab.enter('/', 'sum(rate({app="api"}[1m]) by');
-  await tab.sees('.why', /Server error.*parse error/);
+  await tab.sees('.why', /Server response.*parse error/);
 
   const slowest = 'max_over_time({app="api"} | json | unwrap duration_ms | __error__="" [10s] offset 2s) by (app)';
   const linked = await open(t, { q: slowest, from: iso(FROM + 60_000) });

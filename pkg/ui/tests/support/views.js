@@ -58,7 +58,7 @@ export const VIEWS = {
   },
   async refused(tab) {
     await tab.enter('/', '{app="checkout"} |= timeout');
-    await tab.sees('.why', /Server error/);
+    await tab.sees('.why', /Server response/);
   },
   async chart(tab, server) {
     await tab.page.goto(`${server.url}/ui/?view=chart&since=15m`);

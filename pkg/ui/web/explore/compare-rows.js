@@ -204,5 +204,5 @@ export function failureText(error, task) {
   if (text.includes("stage '| new "))
     return `The server cannot ${task} with the stage | new. Remove it, or open Lines, which shows each new pattern.`;
   if (kind === 'lost') return 'The server is unreachable.';
-  return kind === 'signed-out' ? 'You are signed out.' : `Server error: ${text}`;
+  return kind === 'signed-out' ? 'You are signed out.' : `Server response: ${text}`;
 }

@@ -45,7 +45,7 @@ export function failedState({ kind, text }, retry) {
       action: { name: 'Choose a tenant', run: openTenant },
     };
   }
-  return { style: 'error', title: 'Server error:', detail: text, action: again };
+  return { style: 'error', title: 'Server response:', detail: text, action: again };
 }
 
 /**

@@ -336,7 +336,7 @@ export class Overview {
     const shownAt = this.#countedAt || this.#keptAt;
     const causes = {
       lost: 'The server is unreachable; retrying.',
-      refused: `Server error: ${failure?.text}.`,
+      refused: `Server response: ${failure?.text}.`,
       'signed-out': 'You are signed out.',
       'no-tenant': 'This server needs a tenant name.',
     };

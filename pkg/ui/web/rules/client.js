@@ -84,5 +84,5 @@ export const unmute = (api, name) => api.change('DELETE', 'api/v1/rules/mute', {
 export function reasonOf(error) {
   const { kind, text } = failureOf(error);
   const isTheServers = error instanceof ApiError && kind !== 'lost';
-  return `${isTheServers ? 'Server error: ' : ''}${text.replace(/\.?$/, '.')}`;
+  return `${isTheServers ? 'Server response: ' : ''}${text.replace(/\.?$/, '.')}`;
 }

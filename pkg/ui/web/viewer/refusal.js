@@ -30,6 +30,6 @@ export async function explainRefusal(viewer, terms) {
   const word = /^(\w+|.?)/.exec(text.slice(at))?.[0] ?? '';
   return [
     text && h('code', '', text.slice(0, at), h('u', '', word), text.slice(at + word.length)),
-    ` Server error: ${error.message}`,
+    ` Server response: ${error.message}`,
   ];
 }

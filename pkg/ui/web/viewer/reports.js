@@ -84,7 +84,7 @@ export async function openCountBy(viewer, name) {
       items.length === TOP_VALUES && others > 0 && h('p', 'hint', `${counted(others, 'line')} with other values`),
     );
   } catch (error) {
-    fill(body, h('p', 'why', `Server error: ${failureOf(error).text}`));
+    fill(body, h('p', 'why', `Server response: ${failureOf(error).text}`));
   }
 }
 

@@ -43,7 +43,7 @@ export function failureState({ kind, text }, since) {
         'Retry now',
       );
     case 'refused':
-      return state('error', 'Server error:', text, 'Retry now');
+      return state('error', 'Server response:', text, 'Retry now');
     case 'limit':
       return state(
         'warn',

@@ -36,9 +36,9 @@ impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         let text = match &error {
             Error::Client(ClientError::Refused { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, text }) => {
-                format!("You are signed out. Loaded lines are kept. Server error: {text}")
+                format!("You are signed out. Loaded lines are kept. Server response: {text}")
             }
-            Error::Client(ClientError::Refused { text, .. }) => format!("Server error: {text}"),
+            Error::Client(ClientError::Refused { text, .. }) => format!("Server response: {text}"),
             Error::Client(ClientError::Connect { address, reason }) => {
                 format!("No connection to {address}, retrying: {reason}")
             }
