@@ -64,7 +64,7 @@ pub(super) struct Services {
 impl Services {
     fn reader(&self, log: &Bytes) -> Result<Arc<dyn log::LogReader>, Status> {
         let log = decode_log_id(log).ok_or_else(|| Status::invalid_argument("no log"))?;
-        self.host.log(log).ok_or_else(|| Status::not_found(format!("it does not have WAL {log}")))
+        self.host.log(log).ok_or_else(|| Status::not_found(format!("it does not have the log {log}")))
     }
 
     fn slice_scanner(&self) -> Result<Arc<dyn log::SliceScanner>, Status> {

@@ -124,7 +124,7 @@ pub enum LogError {
     },
     /// The log no longer holds the batches after the requested position ([`ReadScope::LogOnly`]):
     /// they are in blocks.
-    #[error("WAL {log} begins after {through}: earlier lines are in blocks")]
+    #[error("the log {log} begins after {through}: what is before that is in blocks")]
     Trimmed {
         /// The log.
         log: LogId,

@@ -114,7 +114,7 @@ async fn unknown_log_is_unavailable() {
         .unwrap_err();
     let text = error.to_string();
     assert!(matches!(error, LogError::Unavailable { log, .. } if log == LogId::from_u128(99)));
-    assert!(text.contains("ingester b at 127.0.0.1:9: it does not have WAL"), "{text}");
+    assert!(text.contains("ingester b at 127.0.0.1:9: it does not have the log"), "{text}");
 }
 
 #[tokio::test]
