@@ -22,8 +22,6 @@ mod origins;
 mod overrides;
 mod page;
 mod print;
-#[cfg(test)]
-mod reference;
 mod relocation;
 mod retention;
 mod ruler;

@@ -1,7 +1,7 @@
 //! Shell completions and man pages, both generated from the definition of the command line.
 
 #[cfg(test)]
-mod reference;
+mod reference_tests;
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

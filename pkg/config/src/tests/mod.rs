@@ -1,3 +1,5 @@
+mod reference;
+
 use tailwater_model::{DeletionMode, StreamRetention};
 
 use super::*;

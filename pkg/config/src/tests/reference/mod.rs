@@ -12,9 +12,9 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::Config;
-use super::keys::{CONFIG_KEYS, LIMIT_KEYS};
-use super::ruler::{
+use crate::Config;
+use crate::keys::{CONFIG_KEYS, LIMIT_KEYS};
+use crate::ruler::{
     self,
     keys::{ALERTMANAGER, CLIENT, RECEIVER, RULER, Schema, TENANT},
 };
