@@ -104,7 +104,7 @@ run_stage() {
     fi
 }
 
-# Usage: run_steps STAGES [--list | --status | NAME...]
+# Usage: run_steps STAGES [--help | --list | --status | NAME...]
 # STAGES has a line of steps for each stage. In the line `a b | c`, c runs beside a and b.
 # Named steps run one after another. Those in the array `manual_steps` run only by name.
 run_steps() {
@@ -114,8 +114,13 @@ run_steps() {
     shift
 
     case ${1:-} in
+    --help | -h)
+        # The script's opening comment.
+        sed -n '1d; /^#/!q; s/^# \?//p' ".ci/$(basename "$0")"
+        return
+        ;;
     --list)
-        printf '%s\n' "${all[@]}" "${manual_steps[@]}"
+        printf '%s\n' "${all[@]}" "${manual_steps[@]/%/ (manual)}"
         return
         ;;
     --status)
