@@ -212,7 +212,7 @@ test('values give their units, and odd names and negative numbers stay whole', a
   assert.equal(points.length, 121);
   assert.equal(points[0], `from,to,mail,"'=cmd|a,b*",complete`);
   assert.equal(points[3], `${iso(FROM + 10_000)},${iso(FROM + 15_000)},,-15,true`);
-  assert.deepEqual(await savedRows(tab, 'Download table as CSV'), [
+  assert.deepEqual(await savedRows(tab, 'Table as CSV'), [
     'queue,whole range,max,lines,complete',
     'mail,2.5,2.5,1,true',
     `"'=cmd|a,b*",-15,-15,2,true`,

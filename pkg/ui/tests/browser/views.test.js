@@ -126,7 +126,7 @@ test('keys make, correct and remove a field', async (t) => {
   await tab.sees('.sample', /100\.000/);
   await tab.press('1', '0', 'Tab');
   await tab.page.keyboard.type('app');
-  await tab.sees('.trial', /have a field app already/);
+  await tab.sees('.trial', /already have a field app/);
   await tab.enter('Control+a', 'took');
   await tab.sees('.log .cells', /^100\.000/m);
 

@@ -150,7 +150,7 @@ export class ChartView {
   }
 
   #after() {
-    const table = button('offer', () => this.save('table'), 'Download table as CSV');
+    const table = button('offer', () => this.save('table'), 'Table as CSV');
     return h('div', 'after', table, h('div', 'when-narrow', this.#tools()));
   }
 
