@@ -13,9 +13,7 @@ pub mod subsets;
 #[cfg(test)]
 mod testing;
 
-pub use directory::{
-    AwayLog, BlockLosses, Directory, DirectoryMetrics, LogTransport, Logs, PickedMember, SharedStorage,
-};
+pub use directory::{AwayLog, Directory, DirectoryMetrics, LogTransport, Logs, PickedMember};
 pub use error::Error;
 pub use member::{Member, MemberState, Members, ReplicaCount, Role};
 pub use membership::{Confirmer, Membership, MembershipConfig, MembershipMetrics, Secret, generation};

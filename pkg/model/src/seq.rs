@@ -119,6 +119,21 @@ pub struct SeqRange {
 }
 
 impl SeqRange {
+    /// All batches that a log can have.
+    pub const ALL: Self = Self::new(Seq::BEGINNING, Seq::MAX);
+
+    /// The batches that are in both ranges.
+    #[must_use]
+    pub fn intersection(self, other: Self) -> Self {
+        Self::new(self.after.max(other.after), self.through.min(other.through))
+    }
+
+    /// The shortest range that includes both.
+    #[must_use]
+    pub fn hull(self, other: Self) -> Self {
+        Self::new(self.after.min(other.after), self.through.max(other.through))
+    }
+
     /// The batches after `after`, up to and including `through`.
     #[must_use]
     pub const fn new(after: Seq, through: Seq) -> Self {

@@ -6,6 +6,7 @@
 //!
 //! * [`tail::checkpoint`] defines the set of lines that a feed has emitted. History, catch-ups and
 //!   resumed tails are differences of such sets.
+//! * [`cursor`] reads a log by position, from the log or from blocks, and finds its gaps.
 //! * [`tail::follower`] follows logs that appear, disappear and fail while a feed is open.
 //! * [`metric_tail`] evaluates metric queries step by step; [`query`] answers historic queries.
 //! * [`standing`] keeps the windows of many metric queries current, for rules.
@@ -16,6 +17,7 @@
 mod blocking;
 mod config;
 mod context;
+mod cursor;
 mod error;
 mod log_position;
 mod log_set;
@@ -37,7 +39,9 @@ pub use blocking::{run_blocking, run_stoppable};
 pub use config::Config;
 pub use context::page::{LogsPage, PageCursor, PagePlace};
 pub use error::{Error, ErrorKind};
-pub use log_set::{Doubts, EndedLog, LogCoverage, LogEnding, LogSet, StaticLogSet, StoredBatches, TenantLogs};
+pub use log_set::{
+    BlockGaps, Doubts, EndedLog, LogCoverage, LogEnding, LogSet, StaticLogSet, StoredBatches, TenantLogs,
+};
 pub use marks::{Arrivals, ArrivalsRequest};
 pub use meter::{ReadMeter, TailPlace};
 pub use metric_tail::{MetricSession, MetricTailRequest};

@@ -22,6 +22,8 @@ pub(crate) struct Metrics {
     pub(crate) forced_lines: Counter,
     pub(crate) catch_ups: Counter,
     pub(crate) unread_lines: Counter,
+    pub(crate) store_waits: Gauge,
+    pub(crate) read_ahead_bytes: Gauge,
     pub(crate) histories_incomplete: Counter,
     pub(crate) resumed: Counter,
     pub(crate) refused_tails: Counter,
@@ -103,6 +105,16 @@ impl Metrics {
             "tail_lines_unread",
             "Lines that slow tails lost because an ingester's WAL was unreadable for a minute",
             self.unread_lines.clone(),
+        );
+        r.register(
+            "tail_waiting_for_store",
+            "Open tails with lines that are late because the object store is unavailable",
+            self.store_waits.clone(),
+        );
+        r.register(
+            "tail_read_ahead_bytes",
+            "Memory reserved by tails that catch up from blocks; at 256 MiB, further ones are slower",
+            self.read_ahead_bytes.clone(),
         );
         r.register(
             "tail_histories_incomplete",

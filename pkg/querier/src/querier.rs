@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::blocking::run_blocking;
+use crate::cursor::Tiers;
 use crate::log_position::STATE_TIMEOUT;
 use crate::log_set::LogSetWatch;
 use crate::marks::ArrivalsBudget;
@@ -50,7 +51,7 @@ const INTERNAL_TAIL_DURATION: Duration = Duration::from_secs(30 * 365 * 24 * 360
 /// Executes live tails, standing queries and historic queries.
 pub struct Querier {
     config: Config,
-    log_set: Arc<dyn LogSet>,
+    tiers: Arc<Tiers>,
     limits: Arc<dyn TenantLimits>,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
@@ -107,15 +108,16 @@ impl Querier {
         limits: Arc<dyn TenantLimits>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
+        let metrics = Metrics::default();
         Arc::new(Self {
             secret: TokenSecret::new(config.resume_secret.as_deref()),
             standing: StandingFeeds::new(config.standing_memory_bytes),
             memory: Budget::new(config.memory_budget_bytes),
             config,
-            log_set,
+            tiers: Tiers::new(log_set, metrics.read_ahead_bytes.clone()),
             limits,
             clock,
-            metrics: Metrics::default(),
+            metrics,
             feeds: Arc::default(),
             follows: FollowBudget::default(),
             arrivals_budget: ArrivalsBudget::default(),
@@ -193,7 +195,6 @@ impl Querier {
                     clock: Arc::clone(&self.clock),
                     metrics: self.metrics.clone(),
                     admission,
-                    log_set: Arc::clone(&self.log_set),
                     resume: match request.resume {
                         ResumeMode::From(VerifiedToken(token)) => Some(*token),
                         ResumeMode::Disabled | ResumeMode::WithTokens => None,
@@ -239,7 +240,7 @@ impl Querier {
                 pending_lines: snapshot.pending_lines,
                 last_sent: None,
             });
-            let settled = self.log_set.lost_logs().borrow().as_deref().map(settle);
+            let settled = self.log_set().lost_logs().borrow().as_deref().map(settle);
             let codec = feed.token_codec.as_ref();
             Ok(codec.and_then(|codec| codec.encode_with(feed.opened(), &history, None, settled.as_ref())))
         })
@@ -326,7 +327,7 @@ impl Querier {
 
     /// Returns the blocks, if the querier reads them itself.
     pub(crate) fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        self.log_set.blocks()
+        self.log_set().store().filter(|_store| self.log_set().queries_read_store())
     }
 
     pub(crate) fn flushed_positions(&self) -> &FlushedPositionsByTenant {
@@ -336,8 +337,8 @@ impl Querier {
     /// Returns the logs that a tail of these tenants follows. Waits for the first, up to
     /// [`FIRST_LOG_TIMEOUT`].
     pub(crate) async fn wait_for_logs(&self, tenants: &[TenantId]) -> Result<LogSetWatch, Error> {
-        self.log_set.renew().await;
-        let mut logs = self.log_set.follow_logs_of(tenants);
+        self.log_set().renew().await;
+        let mut logs = self.log_set().follow_logs_of(tenants);
         let any_log = logs.wait_for(|logs| !logs.is_empty());
         let any_log = matches!(tokio::time::timeout(FIRST_LOG_TIMEOUT, any_log).await, Ok(Ok(_)));
         if any_log { Ok(logs) } else { Err(Error::NoIngester) }
@@ -391,7 +392,11 @@ impl Querier {
     }
 
     pub(crate) fn log_set(&self) -> &dyn LogSet {
-        self.log_set.as_ref()
+        self.tiers.log_set.as_ref()
+    }
+
+    pub(crate) fn tiers(&self) -> &Arc<Tiers> {
+        &self.tiers
     }
 
     pub(crate) fn strictest_timeout(&self, tenants: &TenantIds) -> Duration {
@@ -488,7 +493,7 @@ impl Querier {
         let options = FeedOptions {
             follows: self.follows.reserve(counted_follows).inspect_err(|_| _ = self.metrics.refused_tails.inc())?,
             log_set: self.wait_for_logs(&tenants).await?,
-            all_logs: Arc::clone(&self.log_set),
+            tiers: Arc::clone(&self.tiers),
             closing: self.closing.subscribe(),
             query,
             clock: Arc::clone(&self.clock),

@@ -2,32 +2,39 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use futures_util::stream;
+use futures_util::{TryFutureExt as _, stream};
 use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Clock, LabelSet, Labels, LogId, ManualClock, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
-    BlockStore, Direction, FollowEvent, FollowRequest, FollowStream, Gap, LabelsRequest, LogError, LogFuture,
-    LogReader, LogState, MatchedBatch, MatchedLine, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope,
-    SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest, SkippedBackfill, StateRequest, Stats,
-    StreamVolume, VolumeRequest,
+    BlockStore, Direction, FollowEvent, FollowRequest, FollowStream, Gap, GapCause, GapsRequest, LabelsRequest,
+    LogError, LogFuture, LogReader, LogState, MatchedBatch, MatchedLine, Partial, PatternsRequest, ReadChunk,
+    ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest,
+    SkippedBackfill, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 use tailwater_wire::testing::FakeLog;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::query::logs::by_time_and_stream;
-use crate::{LogEnding, LostLog, LostLogs};
+use crate::{LogCoverage, LogEnding, LostLog, LostLogs};
 
 /// A log set that tests change, with optional blocks.
 pub(crate) struct TestLogSet {
-    logs: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
-    blocks: Option<Arc<dyn BlockStore>>,
+    pub(crate) logs: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
+    pub(crate) blocks: Mutex<Option<Arc<dyn BlockStore>>>,
+    pub(crate) queries_read_store: AtomicBool,
+    pub(crate) coverage: Mutex<LogCoverage>,
+    pub(crate) layout: AtomicU64,
+    /// Start of an outage of the store.
+    pub(crate) outage: Arc<Mutex<Option<Instant>>>,
+    /// No removed line was accepted after this time.
+    pub(crate) removed_until: Mutex<Timestamp>,
     /// All their batches are in blocks.
     pub(crate) ended: Mutex<Vec<crate::EndedLog>>,
     /// Logs that the tenants have left. Tails do not follow them.
@@ -46,7 +53,12 @@ impl TestLogSet {
     pub(crate) fn new(blocks: Option<Arc<dyn BlockStore>>) -> Arc<Self> {
         Arc::new(Self {
             logs: watch::Sender::new(Arc::new([])),
-            blocks,
+            blocks: Mutex::new(blocks),
+            queries_read_store: AtomicBool::new(true),
+            coverage: Mutex::new(LogCoverage::Unverified),
+            layout: AtomicU64::new(0),
+            outage: Arc::default(),
+            removed_until: Mutex::new(Timestamp::MIN),
             ended: Mutex::default(),
             former: Mutex::default(),
             in_catalog: Mutex::default(),
@@ -112,25 +124,59 @@ impl crate::LogSet for TestLogSet {
     fn batches_since<'a>(&'a self, _: &'a TenantId, _: Timestamp) -> BoxFuture<'a, crate::StoredBatches> {
         let in_catalog = self.in_catalog.lock();
         let stored = in_catalog.iter().map(|log| (*log, SeqRange::new(Seq::BEGINNING, Seq::new(1000)))).collect();
-        Box::pin(std::future::ready(if in_catalog.is_empty() { Err("no catalog".into()) } else { Ok(stored) }))
+        Box::pin(std::future::ready(if in_catalog.is_empty() { Err("no catalog".into()) } else { Ok(Some(stored)) }))
     }
 
-    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
-        let has_loss = self.lost_batch.lock().is_some_and(|(lost_in, batch)| lost_in == log && range.contains(batch));
-        Box::pin(std::future::ready(Ok(has_loss)))
+    fn gaps_in_blocks<'a>(&'a self, request: GapsRequest<'a>) -> BoxFuture<'a, crate::BlockGaps> {
+        let mut gaps = Vec::new();
+        if self.has_lost_blocks.load(Ordering::Relaxed) {
+            gaps.extend(request.all(GapCause::DataLoss));
+        }
+        if let Some((log, batch)) = *self.lost_batch.lock() {
+            gaps.extend(request.gap(log, SeqRange::inclusive(batch, batch), GapCause::DataLoss));
+        }
+        let removed_until = *self.removed_until.lock();
+        if removed_until > Timestamp::MIN && removed_until >= request.wanted.earliest() {
+            gaps.extend(request.all(GapCause::Unknown));
+        }
+        Box::pin(std::future::ready(Ok(gaps)))
     }
 
-    fn has_open_loss<'a>(
-        &'a self,
-        _: &'a TenantId,
-        log: LogId,
-        range: SeqRange,
-    ) -> BoxFuture<'a, Result<bool, String>> {
-        Box::pin(async move { Ok(self.has_lost_blocks.load(Ordering::Relaxed) || self.has_loss(log, range).await?) })
+    fn store(&self) -> Option<Arc<dyn BlockStore>> {
+        self.blocks.lock().clone()
     }
 
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        self.blocks.clone()
+    fn queries_read_store(&self) -> bool {
+        self.queries_read_store.load(Ordering::Relaxed)
+    }
+
+    fn store_outage(&self) -> std::time::Duration {
+        self.outage.lock().map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    fn coverage(&self) -> LogCoverage {
+        self.coverage.lock().clone()
+    }
+
+    fn renew(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    fn logs_of(&self, _: &TenantId) -> crate::TenantLogs {
+        let layout = self.layout.load(Ordering::Relaxed);
+        crate::TenantLogs { coverage: self.coverage(), readers: Arc::clone(&self.logs.borrow()), layout }
+    }
+
+    fn logs_since(&self, _: &TenantId, _: Timestamp) -> Arc<[Arc<dyn LogReader>]> {
+        Arc::clone(&self.logs.borrow())
+    }
+
+    fn verified_state(&self, reader: &dyn LogReader) -> BoxFuture<'_, Result<Partial<LogState>, LogError>> {
+        Box::pin(reader.state(StateRequest::default()).map_ok(Partial::complete))
+    }
+
+    fn has_member_without_sightings(&self) -> bool {
+        false
     }
 }
 
@@ -185,6 +231,7 @@ pub(crate) struct TestLog {
     /// Warnings of all responses.
     pub(crate) warnings: Mutex<Vec<String>>,
     pub(crate) flushed_through: Mutex<Seq>,
+    pub(crate) watermark: Mutex<Timestamp>,
 }
 
 impl TestLog {
@@ -209,6 +256,7 @@ impl TestLog {
             fails_requests: AtomicBool::new(false),
             warnings: Mutex::default(),
             flushed_through: Mutex::default(),
+            watermark: Mutex::new(Timestamp::MAX),
         }
     }
 
@@ -370,7 +418,7 @@ impl FakeLog for TestLog {
                 aged_through,
                 flushed_through,
                 stored_through: flushed_through,
-                watermark: Timestamp::MAX,
+                watermark: *self.watermark.lock(),
             }
         })
     }

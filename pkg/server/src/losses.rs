@@ -1,17 +1,12 @@
 //! The lines that write-ahead logs or the store have lost. `DELETE /losses` accepts their loss.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use futures_util::future::BoxFuture;
 use serde_json::json;
-use tailwater_cluster::BlockLosses;
-use tailwater_model::{LogId, Seq, SeqRange, TenantId};
-use tailwater_store::block_reader::BlockReader;
-use tailwater_store::catalog::{LineBounds, Loss};
+use tailwater_store::catalog::Loss;
 use tailwater_store::{ErrorKind, removals};
 
 use crate::api_error::ApiError;
@@ -50,57 +45,4 @@ async fn accept_all(app: &App) -> Result<Vec<Loss>, ApiError> {
         tracing::warn!(%loss, "an operator has accepted a loss");
     }
     Ok(accepted)
-}
-
-/// Returns true if the catalog lists a loss, accepted or not, that may be among these batches.
-pub(crate) async fn is_listed(history: Option<&BlockReader>, log: LogId, range: SeqRange) -> Result<bool, String> {
-    let Some(history) = history else { return Ok(false) };
-    let losses = history.catalog().losses(Some(Instant::now())).await.map_err(|error| error.to_string())?;
-
-    let batches = Loss { log, first: range.first(), last: range.through, lines: LineBounds::UNKNOWN, accepted: false };
-    let has_damaged_list = losses.open().any(|loss| loss.first == Seq::BEGINNING);
-    Ok(has_damaged_list || losses.overlaps(&batches))
-}
-
-/// The losses of a cluster's store, for the followers of flushed logs.
-pub(crate) struct ListedLosses(pub(crate) BlockReader);
-
-impl BlockLosses for ListedLosses {
-    fn may_lack<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        log: LogId,
-        range: SeqRange,
-    ) -> BoxFuture<'a, Result<bool, String>> {
-        let history = Some(&self.0);
-        Box::pin(async move {
-            Ok(has_open_loss(history, tenant, log, range).await? || is_listed(history, log, range).await?)
-        })
-    }
-}
-
-/// Returns true if a loss that no operator has accepted may have a tenant's lines of these batches.
-pub(crate) async fn has_open_loss(
-    history: Option<&BlockReader>,
-    tenant: &TenantId,
-    log: LogId,
-    range: SeqRange,
-) -> Result<bool, String> {
-    let Some(history) = history else { return Ok(false) };
-    // A line that was accepted just now may have any timestamp.
-    let times = (i64::MIN, i64::MAX);
-
-    match history.catalog().losses(Some(Instant::now())).await {
-        Ok(losses) => {
-            Ok(losses.open().any(|loss| may_have_batches(loss, log, range) && loss.lines.may_have(tenant, times)))
-        }
-        // No retry would help, and queries warn of these too.
-        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Refused) => Ok(true),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
-fn may_have_batches(loss: &Loss, log: LogId, range: SeqRange) -> bool {
-    let is_of_any_log = loss.is_of_blocks() || loss.first == Seq::BEGINNING;
-    is_of_any_log || (loss.log == log && loss.first <= range.through && loss.last > range.after)
 }

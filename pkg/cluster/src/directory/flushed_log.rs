@@ -1,48 +1,35 @@
 //! Reader of a log that has ended with all its lines in blocks. It answers like a log that has
-//! trimmed every batch, so that queries and tails stay complete after its owner has left.
+//! trimmed every batch, which sends queries and tails to the blocks after its owner has left.
 
 use std::future::ready;
-use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
-use futures_util::stream::unfold;
+use futures_util::stream::{self, StreamExt as _};
 use tailwater_logql::patterns::Pattern;
-use tailwater_model::{Labels, LogId, Seq, SeqRange, TenantId, Timestamp};
+use tailwater_model::{Labels, LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{
     FollowEvent, FollowRequest, FollowStream, Gap, HEARTBEAT, LabelsRequest, LogError, LogFuture, LogReader, LogState,
     Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest,
     SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 
-use super::SharedStorage;
-
-/// Size of the lines that a follow reads from blocks at once, in bytes.
-const FOLLOW_CHUNK_BYTES: usize = 1 << 20;
-
-/// The list of what blocks lack, which a read of them does not show.
-pub trait BlockLosses: Send + Sync {
-    /// Returns true if blocks may lack a tenant's lines of these batches, or why that is unknown.
-    fn may_lack<'a>(&'a self, tenant: &'a TenantId, log: LogId, range: SeqRange)
-    -> BoxFuture<'a, Result<bool, String>>;
-}
-
-#[derive(Clone)]
 pub(super) struct FlushedLog {
     log: LogId,
     /// Last batch of the log.
     head: Seq,
     /// Time since which the end of the log is known.
     since: Instant,
-    blocks: Arc<dyn LogReader>,
-    losses: Arc<dyn BlockLosses>,
 }
 
 impl FlushedLog {
-    pub(super) fn new(log: LogId, head: Seq, storage: &SharedStorage) -> Self {
-        let since = Instant::now();
-        let blocks = storage.blocks.through(Arc::new([(log, head)]), log, since);
-        Self { log, head, since, blocks, losses: Arc::clone(&storage.losses) }
+    pub(super) fn new(log: LogId, head: Seq) -> Self {
+        Self { log, head, since: Instant::now() }
+    }
+
+    /// Returns the batches of a range that the log has had.
+    fn gap_in(&self, range: SeqRange) -> Option<Gap> {
+        let range = SeqRange::new(range.after, range.through.min(self.head));
+        (!range.is_empty()).then_some(Gap { range, lines: 0 })
     }
 
     /// Returns `empty` if no batch is in both `scope` and `range`. Otherwise the caller must read
@@ -90,15 +77,19 @@ impl LogReader for FlushedLog {
     }
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
-        let follow = Follow { log: self.clone(), request, is_idle: false, has_reported: false };
-        Box::pin(unfold(follow, |mut follow| async move {
-            let event = follow.next_event().await;
-            Some((event.unwrap_or_else(|reason| FollowEvent::Unavailable { reason: reason.into() }), follow))
-        }))
+        let gap = self.gap_in(SeqRange::new(request.after, Seq::MAX));
+        let through = self.head.max(request.after);
+        let heartbeats = stream::unfold(Duration::ZERO, move |delay| async move {
+            tokio::time::sleep(delay).await;
+            Some((FollowEvent::Idle { through, watermark: Timestamp::now() }, HEARTBEAT))
+        });
+        Box::pin(stream::iter(gap.map(FollowEvent::Gap)).chain(heartbeats))
     }
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
-        self.blocks.read(request)
+        let gap = self.gap_in(request.range);
+        let through = gap.map_or(request.range.after, |gap| gap.range.through);
+        Box::pin(ready(Ok(ReadChunk { gap, ..ReadChunk::empty(through) })))
     }
 
     fn select(&self, request: SelectRequest) -> LogFuture<SelectedLines> {
@@ -129,41 +120,5 @@ impl LogReader for FlushedLog {
 
     fn patterns(&self, request: PatternsRequest) -> LogFuture<Partial<Vec<Pattern>>> {
         self.respond_for_all(request.series.scope)
-    }
-}
-
-struct Follow {
-    log: FlushedLog,
-    /// All lines up to its `after` have been yielded.
-    request: FollowRequest,
-    is_idle: bool,
-    /// A gap without batches has told the follower that blocks may lack lines.
-    has_reported: bool,
-}
-
-impl Follow {
-    async fn next_event(&mut self) -> Result<FollowEvent, String> {
-        let FlushedLog { log, head, blocks, losses, .. } = &self.log;
-        let FollowRequest { view, query, detect_level, after } = self.request.clone();
-        if after >= *head {
-            if std::mem::replace(&mut self.is_idle, true) {
-                tokio::time::sleep(HEARTBEAT).await;
-            }
-            return Ok(FollowEvent::Idle { through: after, watermark: Timestamp::now() });
-        }
-
-        let range = SeqRange::new(after, *head);
-        let chunk = blocks.read(ReadRequest { view, query, detect_level, range, max_bytes: FOLLOW_CHUNK_BYTES }).await;
-        let ReadChunk { through, batch, .. } = chunk.map_err(|error| error.to_string())?;
-        if !self.has_reported && losses.may_lack(self.request.view.tenant(), *log, range).await? {
-            self.has_reported = true;
-            return Ok(FollowEvent::Gap(Gap { range: SeqRange::new(after, after), lines: 0 }));
-        }
-
-        self.request.after = through;
-        if batch.lines.is_empty() {
-            return Ok(FollowEvent::Idle { through, watermark: Timestamp::MIN });
-        }
-        Ok(FollowEvent::Lines(Arc::new(batch)))
     }
 }

@@ -308,11 +308,7 @@ impl RoutedFollow {
                             return Some(event);
                         }
                     }
-                    // A probe says nothing about the stream of a replica, so its deadline stays. A
-                    // read of blocks may take longer.
-                    if on_blocks {
-                        return None;
-                    }
+                    // A probe says nothing about the stream of a replica, so its deadline stays.
                 }
                 () = sleep_until(self.next_probe), if on_replica && self.probe.is_none() => {
                     self.probe = Some(self.probe_holders());
@@ -434,8 +430,7 @@ impl RoutedFollow {
                 Some(FollowEvent::Idle { through: self.request.after, watermark: self.watermark })
             }
             FollowEvent::Gap(gap) => {
-                // A gap without batches says that the next ones may lack lines.
-                if gap.range.through <= position && gap.range.after < position {
+                if gap.range.through <= position {
                     return None;
                 }
                 self.request.after = gap.range.through;

@@ -34,14 +34,13 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tailwater_model::LogId;
-use tailwater_wire::log::{BlockStore, LogError, LogReader, LogState, Partial};
+use tailwater_wire::log::{LogError, LogReader, LogState, Partial};
 use tailwater_wire::peer::PeerService;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use self::balance::P2cBalancer;
 pub use self::balance::PickedMember;
-pub use self::flushed_log::BlockLosses;
 pub use self::metrics::DirectoryMetrics;
 use self::routes::{LogRoutes, MemberAccess, Routes};
 pub use self::transport::LogTransport;
@@ -56,17 +55,6 @@ const ORPHAN_WATCHERS: usize = 3;
 
 /// Readers of all logs of the cluster.
 pub type Logs = Arc<[Arc<dyn LogReader>]>;
-
-/// The parts of the object store that outlast members.
-#[derive(Clone)]
-pub struct SharedStorage {
-    /// This node's copy of the roster. The directory reads and edits it.
-    pub roster: watch::Sender<Roster>,
-    /// Blocks, from which flushed logs are read.
-    pub blocks: Arc<dyn BlockStore>,
-    /// What those blocks lack.
-    pub losses: Arc<dyn BlockLosses>,
-}
 
 /// A log that may have lines outside blocks, and whose owner does not answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -100,12 +88,11 @@ impl Directory {
         require_complete: bool,
         local: Arc<dyn PeerService>,
         transport: Arc<dyn LogTransport>,
-        storage: Option<SharedStorage>,
+        roster: Option<watch::Sender<Roster>>,
         metrics: DirectoryMetrics,
     ) -> Arc<Self> {
         let access = Arc::new(MemberAccess { me, members, local, transport });
-        let roster = storage.as_ref().map(|storage| storage.roster.clone());
-        let updater = DirectoryUpdater::new(Arc::clone(&access), require_complete, storage, metrics);
+        let updater = DirectoryUpdater::new(Arc::clone(&access), require_complete, roster.clone(), metrics);
         let (logs, routes) = updater.subscribe();
         let updater = Arc::new(Mutex::new(updater));
         let task = tokio::spawn(DirectoryUpdater::run(Arc::clone(&updater)));

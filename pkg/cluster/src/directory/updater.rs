@@ -19,7 +19,7 @@ use super::probe::Probes;
 use super::registry::LogRegistry;
 use super::routed_log::RoutedLog;
 use super::routes::{Endpoint, LogRoutes, MemberAccess, PeerHealth, Route, Routes};
-use super::{DirectoryMetrics, Logs, SharedStorage};
+use super::{DirectoryMetrics, Logs};
 use crate::member::{Member, MemberState, Members};
 use crate::roster::{Roster, RosterEntry};
 
@@ -54,7 +54,8 @@ struct HolderEndpoint {
 pub(super) struct DirectoryUpdater {
     access: Arc<MemberAccess>,
     require_complete: bool,
-    storage: Option<SharedStorage>,
+    /// This node's copy of the roster. `None` if lines are in memory only.
+    shared_roster: Option<watch::Sender<Roster>>,
     metrics: DirectoryMetrics,
     registry: LogRegistry,
     /// The members as they were last applied.
@@ -81,14 +82,14 @@ impl DirectoryUpdater {
     pub(super) fn new(
         access: Arc<MemberAccess>,
         require_complete: bool,
-        storage: Option<SharedStorage>,
+        shared_roster: Option<watch::Sender<Roster>>,
         metrics: DirectoryMetrics,
     ) -> Self {
         let mut updater = Self {
             access,
             require_complete,
-            roster_changes: storage.as_ref().map(|storage| storage.roster.subscribe()),
-            storage,
+            roster_changes: shared_roster.as_ref().map(watch::Sender::subscribe),
+            shared_roster,
             metrics,
             registry: LogRegistry::default(),
             members: Arc::default(),
@@ -112,7 +113,7 @@ impl DirectoryUpdater {
 
     pub(super) async fn run(updater: Arc<Mutex<Self>>) {
         let mut members = updater.lock().access.members.clone();
-        let mut roster = updater.lock().storage.as_ref().map(|storage| storage.roster.subscribe());
+        let mut roster = updater.lock().shared_roster.as_ref().map(watch::Sender::subscribe);
         let mut has_sender = true;
         loop {
             updater.lock().update();
@@ -196,7 +197,7 @@ impl DirectoryUpdater {
     /// Applies the members to the shared roster, and copies that. Returns the logs whose entries
     /// have changed.
     fn update_roster(&mut self, has_new_members: bool) -> Vec<LogId> {
-        let Some((storage, changes)) = self.storage.as_ref().zip(self.roster_changes.as_mut()) else {
+        let Some((shared, changes)) = self.shared_roster.as_ref().zip(self.roster_changes.as_mut()) else {
             return Vec::new();
         };
         if !has_new_members && !changes.has_changed().unwrap_or(false) {
@@ -205,8 +206,8 @@ impl DirectoryUpdater {
 
         // An edit after this line is observed by the next update.
         changes.mark_unchanged();
-        storage.roster.send_if_modified(|roster| roster.observe(&self.members));
-        self.roster.copy_from(&storage.roster.borrow())
+        shared.send_if_modified(|roster| roster.observe(&self.members));
+        self.roster.copy_from(&shared.borrow())
     }
 
     /// Publishes the routes of a log. Returns its entry, or `None` if it has ended.
@@ -285,11 +286,9 @@ impl DirectoryUpdater {
     fn route(&self, entry: &mut LogEntry, planned: &PlannedRoute<'_>, recorded: Option<&RosterEntry>) -> Arc<Route> {
         let (log, key, name) = (entry.log_routes.log, planned.key(), planned.name.to_owned());
         let holder = entry.endpoints.remove(&name).filter(|holder| holder.key == key).unwrap_or_else(|| {
-            let endpoint = match (&planned.target, &self.storage) {
+            let endpoint = match (&planned.target, &self.shared_roster) {
                 (Target::Member(member), _) => self.access.endpoint(log, member, planned.owner),
-                (Target::Blocks(head), Some(storage)) => {
-                    Endpoint::Blocks(Arc::new(FlushedLog::new(log, *head, storage)))
-                }
+                (Target::Blocks(head), Some(_)) => Endpoint::Blocks(Arc::new(FlushedLog::new(log, *head))),
                 (Target::Blocks(_), None) => Endpoint::Absent("this node reads no blocks".to_owned()),
                 (Target::Absent(reason), _) => Endpoint::Absent(reason.clone()),
             };

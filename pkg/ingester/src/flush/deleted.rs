@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use tailwater_model::{DeletionMode, LogId, Seq, TenantId, TenantLimits};
 use tailwater_store::Error;
-use tailwater_store::deletes::{DeleteFilter, Deletes};
+use tailwater_store::catalog::BatchRange;
+use tailwater_store::deletes::{DeleteFilter, Deletes, Deletion};
 
 use super::plan::{DayGroup, FlushPlan};
 use crate::batch::Batch;
@@ -31,6 +32,14 @@ pub(super) struct GroupLines {
     pub(super) group: Arc<DayGroup>,
 }
 
+/// The effect of delete requests on a group.
+pub(super) struct Deleted {
+    pub(super) rest: GroupLines,
+    /// The batches that have lost lines.
+    pub(super) batches: BatchRange,
+    pub(super) by: Vec<Deletion>,
+}
+
 impl FlushDeletes {
     /// Returns the filter of a tenant's irrevocable requests, or `None` if it has none.
     pub(super) async fn filter(&self, tenant: &TenantId) -> Result<Option<DeleteFilter>, Error> {
@@ -48,6 +57,18 @@ impl fmt::Debug for FlushDeletes {
 }
 
 impl GroupLines {
+    /// Applies delete requests. Returns `None` if they delete no line.
+    pub(super) fn without_deleted(&self, mut filter: DeleteFilter) -> Option<Deleted> {
+        let mut batches: Option<BatchRange> = None;
+        let rest = self.filtered(|batch| {
+            let kept = filter.kept(batch)?;
+            let first = batches.map_or(batch.seq, |earlier| earlier.first);
+            batches = Some(BatchRange { log: self.log, first, last: batch.seq });
+            Some(kept)
+        });
+        Some(Deleted { rest, batches: batches?, by: filter.used() })
+    }
+
     /// Returns the group with only the lines that `select` keeps, which is all for `None`. They
     /// keep their positions.
     pub(super) fn filtered(&self, mut select: impl FnMut(&Batch) -> Option<Vec<bool>>) -> Self {

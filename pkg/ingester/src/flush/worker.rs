@@ -11,11 +11,12 @@ use tailwater_store::block::{BlockOptions, BuiltBlock};
 use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::{Advance, BlockMeta, Catalog, Change, Committed, HeldRange, names};
 use tailwater_store::deletes::DeleteFilter;
+use tailwater_store::removals::record_unflushed_deletions;
 use tailwater_store::{Error, ErrorKind, log_record};
 use tokio::sync::Semaphore;
 
 use super::build::BlockBuilder;
-use super::deleted::{FlushDeletes, GroupLines};
+use super::deleted::{Deleted, FlushDeletes, GroupLines};
 use super::metrics::FlushMetrics;
 use super::pace::{Pace, Urgency};
 use super::patience::{Patience, StoreProbe, Trouble};
@@ -273,11 +274,14 @@ impl FlushWorker {
             let reason = format!("it covers WAL {log} beyond its end");
             return Err(Trouble::Group(Error::Corrupt { what: self.catalog.objects().url_of(&manifest()), reason }));
         }
-        if let Some(mut filter) = filter {
+        if let Some(filter) = filter {
             let all = lines.clone();
-            *lines = blocking("removing deleted lines", move || Ok(all.filtered(|batch| filter.kept(batch))))
-                .await
-                .map_err(Trouble::Flush)?;
+            let removal = blocking("removing deleted lines", move || Ok(all.without_deleted(filter)));
+            if let Some(Deleted { rest, batches, by }) = removal.await.map_err(Trouble::Flush)? {
+                let record = record_unflushed_deletions(self.catalog.objects(), tenant, &by, batches, self.clock.now());
+                patience.wait(manifest, Box::pin(record)).await?;
+                *lines = rest;
+            }
         }
         self.after_step(FlushStep::CoverageRead).await.map_err(Trouble::Flush)?;
         for _ in 0..MAX_COMMIT_ATTEMPTS {

@@ -5,6 +5,8 @@
 //!   unavailable.
 //! * Manifests and the flush checkpoint pass a loss only after the catalog lists it. Missing
 //!   batches that manifests cover, and that are not listed, are therefore in blocks.
+//! * The numbers that were skipped after a power failure are listed as an accepted loss. Queries do
+//!   not warn of them, and a reader that passes them by position learns of them after any flush.
 //! * Replicas have no losses here: the owner or another replica may have their missing batches.
 
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub(super) struct FoundLosses {
     list: Mutex<Vec<Loss>>,
     /// Missing batches that turned out to be in blocks. Searches that read the log there lack them.
     stored: Mutex<Vec<Loss>>,
+    /// Numbers that may have had batches before a power failure. They overlap no other entry.
+    skipped: Mutex<Vec<Loss>>,
     has_grown: Notify,
     /// Held while the catalog is changed, so that an older list never replaces a newer one.
     recording: tokio::sync::Mutex<()>,
@@ -96,6 +100,29 @@ impl ArrivalLog {
         (!range.is_empty()).then(|| self.losses.add(loss))
     }
 
+    /// Notes the numbers that were skipped after a power failure. `known` is the loss among them.
+    pub(super) fn note_skipped(&self, missing: MissingRange, known: Option<Loss>) {
+        let first = known.map_or(missing.first, |known| known.last.next().max(missing.first));
+        if self.is_replica() || first > missing.last {
+            return;
+        }
+
+        let lines = LineBounds { max: self.clock.now().nanos(), ..LineBounds::UNKNOWN };
+        let mut skipped = self.losses.skipped.lock();
+        if skipped.len() == MAX_LOSSES {
+            skipped.remove(0);
+        }
+        skipped.push(Loss { log: self.id, first, last: missing.last, lines, accepted: true });
+        self.losses.has_grown.notify_one();
+    }
+
+    /// Returns the first numbers within a range that were skipped after a power failure.
+    pub(crate) fn skipped_in(&self, range: SeqRange) -> Option<SeqRange> {
+        let skipped = self.losses.skipped.lock();
+        let loss = skipped.iter().find(|loss| loss.last > range.after && loss.first <= range.through)?;
+        Some(SeqRange::inclusive(loss.first, loss.last))
+    }
+
     /// Notes a batch that is in the log, but cannot be decoded.
     pub(super) fn note_undecodable(&self, seq: Seq) -> Option<Loss> {
         self.note_missing(MissingRange { first: seq, last: seq, reason: GapReason::Corrupt })
@@ -149,6 +176,7 @@ impl ArrivalLog {
     pub(crate) fn has_unflushed_loss(&self) -> bool {
         let flushed = self.flushed_through();
         self.losses.list.lock().iter().any(|loss| loss.last > flushed)
+            || self.losses.skipped.lock().iter().any(|loss| loss.last > flushed)
     }
 
     /// Makes the catalog list exactly the losses that were found after the flush checkpoint.
@@ -159,11 +187,13 @@ impl ArrivalLog {
         let _alone = self.losses.recording.lock().await;
         let flushed = self.flushed_through();
         self.set_aside_stored(catalog, flushed).await?;
-        let found = self.losses.list.lock().clone();
+        let mut found = self.losses.list.lock().clone();
+        let has_loss = found.iter().any(|loss| loss.last > flushed);
+        found.extend(self.losses.skipped.lock().iter());
 
         match catalog.record_losses(self.id, flushed, &found).await {
-            // There is nothing to record, and all queries warn of an unreadable list.
-            Err(error) if error.kind() == ErrorKind::Corrupt && found.iter().all(|loss| loss.last <= flushed) => {
+            // Readers take an unreadable list for a gap, so skipped numbers need not stop flushes.
+            Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Refused) && !has_loss => {
                 tracing::error!(%error, "the list of lost lines cannot be read");
                 Ok(())
             }

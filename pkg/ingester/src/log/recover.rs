@@ -204,7 +204,10 @@ impl ArrivalLog {
     }
 
     fn add_missing(&self, missing: MissingRange) {
-        self.note_missing(missing);
+        let loss = self.note_missing(missing);
+        if missing.reason == GapReason::Crash {
+            self.note_skipped(missing, loss);
+        }
         if missing.reason == GapReason::Corrupt {
             self.record_loss(missing.first, missing.last);
         }

@@ -8,7 +8,7 @@ mod wait_for_position;
 
 use tailwater_model::{Seq, SeqRange};
 use tailwater_store::scan::{self, Cancel};
-use tailwater_wire::log::{LogError, ReadScope, SampledSeries, SamplesRequest};
+use tailwater_wire::log::{Gap, LogError, ReadScope, SampledSeries, SamplesRequest};
 
 pub(crate) use self::chunk::chunk;
 pub(crate) use self::sliced::SlicedSearch;
@@ -29,7 +29,13 @@ pub(crate) fn samples(
     // With blocks, no trimmed batch is missing. Callers that read blocks themselves receive
     // `LogError::Trimmed` instead of a gap.
     let reads_blocks = history.is_some() || (*scope != ReadScope::All && log.is_durable());
-    let gap = if is_from_beginning || reads_blocks { None } else { log.gap_in(account, range) };
+    let gap = if is_from_beginning {
+        None
+    } else if reads_blocks {
+        log.skipped_in(range).map(|range| Gap { range, lines: 0 })
+    } else {
+        log.gap_in(account, range)
+    };
     let series = SampledSeries { through: range.through, watermark: head.watermark, gap, ..SampledSeries::default() };
     match (scan::samples(source, request, series.clone(), seed, cancel), scope) {
         // The trimmed batches are before the requested range. They would only show which later

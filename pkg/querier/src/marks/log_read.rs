@@ -1,10 +1,10 @@
-//! Reads the next lines after a mark from one log, and from blocks where the log has trimmed them.
+//! Reads the next lines after a mark from one log, with a cursor for each tenant.
 //!
 //! Invariants:
 //! * A read ends at the head that the log had when it began, or earlier with at least one line.
 //!   A long scan without a line ends earlier too, but has moved the position.
-//! * A failed read moves nothing, so the next request repeats it. Only batches that nobody has are
-//!   passed, and they set [`LogPart::has_losses`].
+//! * A failed read moves nothing, so the next request repeats it. Only the gaps of the cursors are
+//!   passed unread, and they set [`LogPart::has_losses`].
 //! * Neither logs nor blocks return backfill for a read by position.
 
 use std::sync::Arc;
@@ -12,17 +12,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{BackfillSpan, Gap, LogReader, MatchedLine, ReadChunk};
+use tailwater_model::{LogId, Seq, Timestamp};
+use tailwater_wire::log::{BackfillSpan, GapCause, MatchedLine, ReadChunk};
 use tokio::time::Instant;
 
 use super::Search;
 use super::survey::{Holder, Survey};
 use super::token::{Mark, Position};
+use crate::cursor::{
+    Begin, CLOCK_MARGIN, Chunk, Cursor, CursorLimits, Knowledge, LogSource, Start, StartTime, Step, Tier,
+};
 use crate::tail::feed::FeedTenant;
-use crate::tail::log_access::{blocks_of, may_lack};
-use crate::tail::sources::{Source, SourceId};
-use crate::tail::unnamed_logs::{CLOCK_MARGIN, FoundStart, StartSearch};
+use crate::tail::sources::SourceId;
 
 /// Time after which a scan without a line returns its progress, which a timeout would lose.
 pub(super) const MAX_SCAN_TIME: Duration = Duration::from_secs(3);
@@ -62,7 +63,7 @@ struct Estimate {
 
 /// Some batches of one tenant.
 struct TenantChunk {
-    chunk: ReadChunk,
+    chunk: Chunk,
     has_losses: bool,
 }
 
@@ -138,43 +139,34 @@ impl LogRead<'_> {
     }
 
     async fn estimate_start_of(&self, tenant: &FeedTenant, holder: &Holder<'_>, head: Seq) -> Result<Estimate, String> {
-        let log_set = self.search.querier.log_set();
-        let search = StartSearch { log_set, query: &self.search.query, tenant };
-        let age = self.search.querier.clock().now().since(self.earliest());
-
-        let Holder::Listed(reader) = holder else {
-            let stored = log_set.batches_since(tenant.view.tenant(), self.earliest()).await?;
-            let after = search.before_first_line(self.log, &stored, self.earliest()).await?;
-            return Ok(Estimate { after, has_losses: self.may_have_skipped(tenant, after.unwrap_or(head)).await? });
-        };
-        if head == Seq::BEGINNING {
+        let is_listed = matches!(holder, Holder::Listed(_));
+        if is_listed && head == Seq::BEGINNING {
             return Ok(Estimate { after: Some(head), has_losses: false });
         }
 
-        let FoundStart { after, is_from_blocks } = search.position(reader.as_ref(), age).await?;
-        Ok(Estimate { after: Some(after), has_losses: is_from_blocks && self.may_have_skipped(tenant, after).await? })
+        // Lines before the mark are left out by their times, so too early a start does no harm.
+        let time = StartTime::new(self.mark.origin, self.search.querier.clock().now().since(self.earliest()));
+        let start = Box::pin(self.source(tenant, holder).find_start_or_earlier(time)).await;
+        let Start { after, may_have_lines, gaps } = start.map_err(|wait| wait.reason.to_string())?;
+        Ok(Estimate { after: (is_listed || may_have_lines).then_some(after), has_losses: !gaps.is_empty() })
     }
 
-    /// Returns true if lines after the mark may be missing before a start that blocks gave.
-    async fn may_have_skipped(&self, tenant: &FeedTenant, start: Seq) -> Result<bool, String> {
-        let log_set = self.search.querier.log_set();
-        let skipped = SeqRange::new(Seq::BEGINNING, start);
-        let has_loss = !skipped.is_empty() && log_set.has_open_loss(tenant.view.tenant(), self.log, skipped).await?;
-        Ok(has_loss || self.may_have_removed(tenant).await?)
+    fn source(&self, tenant: &FeedTenant, holder: &Holder<'_>) -> LogSource {
+        let reader = if let Holder::Listed(reader) = holder { Some(Arc::clone(reader)) } else { None };
+        self.search.querier.tiers().select(&self.search.query, tenant).in_log(self.log, reader)
     }
 
     /// Reads one chunk of each tenant, and keeps the batches that all of them cover.
     async fn read_on(&self, holder: &Holder<'_>, part: &mut LogPart, head: Seq) -> Result<(), String> {
         let start = part.end;
-        let range = SeqRange::new(start.after, head);
 
         let mut reads = Vec::new();
         for tenant in &self.search.tenants {
-            reads.push(self.read_tenant(holder, tenant, range));
+            reads.push(self.read_tenant(holder, tenant, start.after, head));
         }
         let chunks = try_join_all(reads).await?;
 
-        let through = chunks.iter().map(|read| read.chunk.through).fold(head, Seq::min);
+        let through = chunks.iter().map(|read| read.chunk.batch.through).fold(head, Seq::min);
         if through <= start.after {
             return Err("its response makes no progress".to_owned());
         }
@@ -202,34 +194,44 @@ impl LogRead<'_> {
         Ok(())
     }
 
+    /// Reads the next chunk of a tenant. The page has a deadline, so a failure is not retried.
     async fn read_tenant(
         &self,
         holder: &Holder<'_>,
         tenant: &FeedTenant,
-        range: SeqRange,
+        after: Seq,
+        head: Seq,
     ) -> Result<TenantChunk, String> {
-        let Holder::Listed(reader) = holder else { return self.read_blocks(tenant, range).await };
+        let log_timeout = self.search.querier.strictest_timeout(self.search.views.tenants());
+        let limits = CursorLimits { chunk_bytes: self.max_bytes, read_ahead_bytes: 0, log_timeout };
+        let begin = Begin::After(after, self.earliest());
+        let mut cursor = Cursor::open(self.source(tenant, holder), begin, head, Knowledge::Nothing, limits);
 
-        let chunk = self.read_chunk(Arc::clone(reader), tenant, range).await?;
-        let read = match chunk.gap {
-            Some(gap) if self.is_flushed(reader.as_ref(), gap).await? => {
-                return self
-                    .read_blocks(tenant, SeqRange::new(range.after, gap.range.through.min(range.through)))
-                    .await;
+        let mut has_losses = false;
+        loop {
+            match cursor.next().await {
+                Step::Lines(chunk) => return self.without_deleted(tenant, TenantChunk { chunk, has_losses }).await,
+                Step::Gap(gap) if gap.cause == GapCause::Unreachable && !matches!(holder, Holder::Abandoned) => {
+                    return Err("no member serves it".to_owned());
+                }
+                Step::Gap(_) => has_losses = true,
+                Step::Wait(wait) if wait.is_pending => {}
+                Step::Wait(wait) => return Err(wait.reason.to_string()),
+                Step::End => {
+                    let ReadChunk { batch, backfill, .. } = ReadChunk::empty(head);
+                    return Ok(TenantChunk { chunk: Chunk { batch, backfill, tier: Tier::Blocks }, has_losses });
+                }
             }
-            Some(_) => TenantChunk { chunk, has_losses: true },
-            None if self.survey.has_ended(self.log) => self.checked(tenant, range.after, chunk).await?,
-            None => TenantChunk { chunk, has_losses: false },
-        };
-        self.without_deleted(tenant, read).await
+        }
     }
 
     /// Withholds the lines that a delete request may cover, which a log still returns. The query
     /// may have changed their text and labels, so only their times can tell.
     async fn without_deleted(&self, tenant: &FeedTenant, mut read: TenantChunk) -> Result<TenantChunk, String> {
         let lines = &mut read.chunk.batch.lines;
-        let blocks = self.search.querier.log_set().catch_up_blocks();
-        let Some(blocks) = blocks.filter(|_blocks| !lines.is_empty()) else { return Ok(read) };
+        let may_have_deleted = read.chunk.tier == Tier::Log && !lines.is_empty();
+        let blocks = self.search.querier.log_set().store();
+        let Some(blocks) = blocks.filter(|_blocks| may_have_deleted) else { return Ok(read) };
 
         let requests = blocks.delete_requests(tenant.view.tenant()).await?;
         let count = lines.len();
@@ -240,49 +242,5 @@ impl LogRead<'_> {
         });
         read.has_losses |= lines.len() < count;
         Ok(read)
-    }
-
-    /// Returns true if blocks stand in for a gap. Otherwise the log has lost these batches.
-    async fn is_flushed(&self, reader: &dyn LogReader, gap: Gap) -> Result<bool, String> {
-        let has_blocks = self.search.querier.log_set().catch_up_blocks().is_some();
-        Ok(has_blocks && self.survey.state(reader).await?.value.stored_through >= gap.range.through)
-    }
-
-    async fn read_blocks(&self, tenant: &FeedTenant, range: SeqRange) -> Result<TenantChunk, String> {
-        let blocks = blocks_of(self.search.querier.log_set(), self.log, range.through).ok_or("there are no blocks")?;
-
-        let block_reads = &self.search.querier.arrivals_budget().block_reads;
-        let permit = block_reads.acquire().await.map_err(|error| error.to_string())?;
-        let chunk = self.read_chunk(blocks, tenant, range).await?;
-        drop(permit);
-
-        self.checked(tenant, range.after, chunk).await
-    }
-
-    /// Finds out whether a chunk from blocks may lack lines, of which the blocks cannot tell.
-    async fn checked(&self, tenant: &FeedTenant, after: Seq, chunk: ReadChunk) -> Result<TenantChunk, String> {
-        let log_set = self.search.querier.log_set();
-        let is_damaged = may_lack(log_set, tenant.view.tenant(), self.log, SeqRange::new(after, chunk.through)).await?;
-        Ok(TenantChunk { chunk, has_losses: is_damaged || self.may_have_removed(tenant).await? })
-    }
-
-    /// Returns true if the blocks that were just read may hide or lack lines after the mark.
-    async fn may_have_removed(&self, tenant: &FeedTenant) -> Result<bool, String> {
-        let Some(blocks) = self.search.querier.log_set().catch_up_blocks() else { return Ok(false) };
-
-        // In this order, because the end of a delete request is recorded as a removal.
-        let requests = blocks.delete_requests(tenant.view.tenant()).await?;
-        let is_deleting = requests.iter().any(|request| request.concerns(self.earliest()));
-        Ok(is_deleting || blocks.removed_until().await? >= self.earliest())
-    }
-
-    async fn read_chunk(
-        &self,
-        reader: Arc<dyn LogReader>,
-        tenant: &FeedTenant,
-        range: SeqRange,
-    ) -> Result<ReadChunk, String> {
-        let chunk = Source::new(reader, tenant).read(&self.search.query, range, self.max_bytes);
-        chunk.await.map_err(|error| error.to_string())
     }
 }

@@ -32,7 +32,6 @@ use tailwater_logql::novelty::NewQuery;
 use tailwater_model::{TenantId, TenantIds};
 use tailwater_visibility::Views;
 use tailwater_wire::log::{BackfillSpan, MatchedLine};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
 use self::log_read::MAX_SCAN_TIME;
@@ -48,9 +47,6 @@ use crate::{Error, Querier, Share, Shares, run_blocking};
 
 /// Maximum number of tenants of all requests for arrivals together.
 const MAX_WAITS: usize = 1024;
-
-/// Maximum number of concurrent reads of blocks by all requests for arrivals.
-const MAX_BLOCK_READS: usize = 8;
 
 /// Time after which a wait reads again while some log does not answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -97,12 +93,11 @@ pub struct Arrivals {
 /// The bound on concurrent requests for arrivals, which take no slot of a query or a tail.
 pub(crate) struct ArrivalsBudget {
     waits: Shares,
-    block_reads: Semaphore,
 }
 
 impl Default for ArrivalsBudget {
     fn default() -> Self {
-        Self { waits: Shares::new(MAX_WAITS), block_reads: Semaphore::new(MAX_BLOCK_READS) }
+        Self { waits: Shares::new(MAX_WAITS) }
     }
 }
 

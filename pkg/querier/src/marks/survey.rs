@@ -14,8 +14,9 @@ use tailwater_wire::log::{LogReader, LogState, Partial};
 use tokio::time::timeout;
 
 use super::token::{Mark, Place, Position};
+use crate::cursor::CLOCK_MARGIN;
 use crate::query::read_plan::coverage_doubt;
-use crate::tail::unnamed_logs::{CLOCK_MARGIN, LISTED_TIME};
+use crate::tail::unnamed_logs::LISTED_TIME;
 use crate::{Error, Querier};
 
 /// Time before its origin for which a mark names all logs of its tenants.
@@ -98,11 +99,6 @@ impl<'a> Survey<'a> {
             (None, Some(None)) => Holder::Abandoned,
             (None, None) => Holder::Unknown,
         }
-    }
-
-    /// Returns true if the log has ended, so that even its reader may answer from blocks.
-    pub(super) fn has_ended(&self, log: LogId) -> bool {
-        self.ended.contains_key(&log)
     }
 
     /// Returns the name of a log in messages.

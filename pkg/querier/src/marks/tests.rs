@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use proptest::prelude::*;
 use tailwater_model::{Clock as _, Limits, LogId, ManualClock, Seq, TenantIds, Timestamp};
 use tailwater_visibility::Views;
-use tailwater_wire::log::{BlockStore, LogReader, RemovedUntilFuture};
+use tailwater_wire::log::{BlockStore, LogReader};
 use tokio::time::{Instant, sleep};
 
 use super::MAX_WAITS;
@@ -19,16 +18,11 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Blocks with all lines of all logs.
 struct Blocks {
     logs: Vec<Arc<TestLog>>,
-    removed_until: Mutex<Timestamp>,
 }
 
 impl BlockStore for Blocks {
     fn through(&self, _: Arc<[(LogId, Seq)]>, own: LogId, _: std::time::Instant) -> Arc<dyn LogReader> {
         self.logs.iter().find(|log| log.log_id() == own).unwrap().clone()
-    }
-
-    fn removed_until(&self) -> RemovedUntilFuture {
-        Box::pin(std::future::ready(Ok(*self.removed_until.lock())))
     }
 }
 
@@ -50,7 +44,7 @@ impl Fixture {
     fn with_limits(listed: &[usize], limits: Limits) -> Self {
         let clock = Arc::new(ManualClock::new(Timestamp(1_000_000_000_000)));
         let build = || (1..=3).map(|id| TestLog::with_clock(id, &clock)).collect();
-        let blocks = Arc::new(Blocks { logs: build(), removed_until: Mutex::new(Timestamp::MIN) });
+        let blocks = Arc::new(Blocks { logs: build() });
         let log_set = TestLogSet::new(Some(blocks.clone()));
         let querier = Querier::new(Config::default(), log_set.clone(), Arc::new(Arc::new(limits)), clock.clone());
 
@@ -222,7 +216,7 @@ async fn lost_lines_taint_all_later_answers() {
 #[tokio::test(start_paused = true)]
 async fn blocks_prove_nothing_after_a_removal() {
     let fixture = Fixture::new(&[0]);
-    *fixture.blocks.removed_until.lock() = fixture.clock.now();
+    *fixture.log_set.removed_until.lock() = fixture.clock.now();
     fixture.clock.advance(MINUTE);
     let mark = fixture.mark().await;
     fixture.push(0, &["flushed"]);
@@ -230,7 +224,7 @@ async fn blocks_prove_nothing_after_a_removal() {
     let page = fixture.read(&mark).await;
     assert_complete(&page, &["flushed"]);
 
-    *fixture.blocks.removed_until.lock() = fixture.clock.now();
+    *fixture.log_set.removed_until.lock() = fixture.clock.now();
     assert_partial(&fixture.read(&mark).await, &["flushed"], "has removed lines");
     assert_complete(&fixture.read(&page.mark).await, &[]);
 }
@@ -260,7 +254,7 @@ async fn log_that_has_left_no_block_proves_nothing_after_a_removal() {
     *fixture.log_set.in_catalog.lock() = vec![fixture.logs[0].log_id()];
     assert_complete(&fixture.read(&mark).await, &[]);
 
-    *fixture.blocks.removed_until.lock() = fixture.clock.now();
+    *fixture.log_set.removed_until.lock() = fixture.clock.now();
     assert_partial(&fixture.read(&mark).await, &[], "has removed lines");
 }
 

@@ -9,18 +9,24 @@
 //! * If the position at the opening of the feed is unknown, each step requests it first.
 //! * A read that takes longer than a step is continued by the next one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
-use tailwater_wire::log::{LogError, LogFuture, LogReader, SampledSeries, StateRequest, add_warnings};
-use tokio::time::Instant;
+use tailwater_wire::log::{
+    GapCause, GapsRequest, LogError, LogFuture, LogReader, SampledSeries, StateRequest, WantedBatches, add_warnings,
+};
+use tokio::time::{Instant, timeout};
 
 use super::aggregates::PartialSeries;
 use super::frame::StepNotices;
 use super::{LeafTenant, StepPlan};
 use crate::log_position::position_at;
+
+/// Time for which a step waits for the records of gaps. Without them it warns.
+const GAPS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See the module documentation.
 pub(super) struct LogCollector {
@@ -273,6 +279,11 @@ async fn read_samples(
         .map(|leaf_tenant| request(leaf_tenant, SeqRange::new(after, through), settled))
         .collect();
     answers.extend(try_join_all(remaining).await?);
+    if let Some(step) = settled {
+        let range = SeqRange::new(after, through);
+        add_warnings(&mut read_warnings, Box::pin(gap_warnings(&plan, reader.as_ref(), range, step)).await);
+    }
+
     let mut notices = StepNotices::default();
     // All range aggregations have the same trimmed lines.
     let mut trimmed: HashMap<&TenantId, u64> = HashMap::new();
@@ -288,4 +299,30 @@ async fn read_samples(
     let is_hidden = plan.key.views.restriction().is_some_and(|restriction| restriction.hides_lines());
     notices.trimmed = trimmed.values().sum::<u64>().min(if is_hidden { 1 } else { u64::MAX });
     Ok(SamplesOutcome::Samples(Samples { parts, notices, read_warnings, through, watermark }))
+}
+
+/// Returns a warning for each cause of gaps in the flushed part of the batches since a step.
+async fn gap_warnings(plan: &StepPlan, reader: &dyn LogReader, range: SeqRange, settled: u32) -> Vec<String> {
+    let log_set = &plan.tiers.log_set;
+    if range.is_empty() || log_set.store().is_none() {
+        return Vec::new();
+    }
+
+    let find_causes = async {
+        let stored_through = reader.state(StateRequest::default()).await.ok()?.stored_through;
+        let ranges = [(reader.log_id(), range.intersection(SeqRange::new(Seq::BEGINNING, stored_through)))];
+        let wanted = WantedBatches::All { accepted_since: plan.time(settled) };
+
+        let mut causes = BTreeSet::new();
+        for LeafTenant { aggregation, tenant, .. } in plan.leaf_tenants().filter(|_leaf| range.after < stored_through) {
+            let request = GapsRequest { tenant, matchers: aggregation.query.matchers(), ranges: &ranges, wanted };
+            causes.extend(log_set.gaps_in_blocks(request).await.ok()?.into_iter().map(|gap| gap.cause));
+        }
+        Some(causes)
+    };
+    let causes = timeout(GAPS_TIMEOUT, find_causes).await.ok().flatten().unwrap_or_else(|| [GapCause::Unknown].into());
+
+    // Steps leave deleted lines out, as queries do.
+    let causes = causes.into_iter().filter(|cause| *cause != GapCause::Deleted);
+    causes.map(|cause| format!("the step may be partial: lines may be missing, because {}", cause.describe())).collect()
 }

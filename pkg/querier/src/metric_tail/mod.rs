@@ -20,6 +20,7 @@
 //!   removed from that order.
 //! * If the querier reads blocks, the first windows include lines of logs without an owner. Each
 //!   log is read either by position or with these, never both.
+//! * A step warns if its new lines were flushed before it, and their blocks have a gap.
 //! * Lines that arrive after a step that should contain them are counted as late in the next frame.
 //! * Each session receives all steps since its first, in order and once. Slow sessions receive them
 //!   late.
@@ -58,6 +59,7 @@ use tokio::sync::watch;
 use self::feed::{StepFeed, StepFeedKey, StepFeeds};
 pub use self::session::MetricSession;
 use crate::blocking::run_blocking;
+use crate::cursor::Tiers;
 use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
 use crate::querier::MAX_TAIL_TENANTS;
@@ -119,6 +121,7 @@ pub(crate) struct StepPlan {
     compiled: CompiledExpr,
     /// `None`: the querier does not read blocks.
     blocks: Option<Arc<dyn BlockStore>>,
+    tiers: Arc<Tiers>,
     log_set: LogSetWatch,
     doubts: Doubts,
     /// Readers of all logs that contribute, ordered by their first listing.
@@ -251,7 +254,7 @@ impl StepPlan {
                     add_warnings(&mut sampled.warnings, stored.warnings);
                     sampled.scanned += stored.scanned;
                     // Trimmed lines were read from blocks.
-                    sampled.gap = None;
+                    sampled.gap = sampled.gap.filter(|gap| gap.range.through > boundary);
                 }
                 return Ok(sampled);
             }
@@ -314,6 +317,7 @@ impl Querier {
                 expr,
                 compiled,
                 blocks: self.blocks(),
+                tiers: Arc::clone(self.tiers()),
                 log_set: self.wait_for_logs(tenants.as_slice()).await?,
                 doubts: self.log_set().doubts(),
                 readers: RwLock::default(),

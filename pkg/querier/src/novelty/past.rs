@@ -12,10 +12,10 @@ use tailwater_wire::log::Partial;
 
 use crate::Querier;
 use crate::context::Line;
+use crate::cursor::{CLOCK_MARGIN, StartTime};
 use crate::resume::ResumePoint;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::feed::FeedTenant;
-use crate::tail::unnamed_logs::{CLOCK_MARGIN, StartSearch};
 
 /// The lines up to a position in each log.
 #[derive(Clone, Debug)]
@@ -80,7 +80,7 @@ impl Past {
             own.map(|(source, position)| (source.log, Ok(*position))).collect();
 
         let log_set = querier.log_set();
-        let search = StartSearch { log_set, query: &query.candidates, tenant };
+        let selection = querier.tiers().select(&query.candidates, tenant);
         let since = self.origin.saturating_sub(CLOCK_MARGIN);
         let age = querier.clock().now().since(since);
 
@@ -89,18 +89,23 @@ impl Past {
         listed.dedup_by_key(|reader| reader.log_id());
         listed.retain(|reader| !found.contains_key(&reader.log_id()));
         for reader in listed {
-            let start = search.position(reader.as_ref(), age).await;
-            found.insert(reader.log_id(), start.map(|start| start.after));
+            let log = reader.log_id();
+            let source = selection.clone().in_log(log, Some(reader));
+            let start = Box::pin(source.find_start_or_earlier(StartTime::new(self.origin, age))).await;
+            found.insert(log, start.map(|start| start.after).map_err(|wait| wait.reason.to_string()));
         }
 
         let mut ended = log_set.ended_within(age, name, since);
         ended.retain(|ended| ended.may_have_tenant && !found.contains_key(&ended.log));
-        for ended in ended {
-            let start = match log_set.batches_since(name, since).await {
-                Ok(stored) => search.before_first_line(ended.log, &stored, since).await,
-                Err(reason) => Err(reason),
-            };
-            found.extend(start.transpose().map(|start| (ended.log, start)));
+        let ends: Vec<_> = ended.iter().map(|ended| (ended.log, ended.head.unwrap_or(Seq::MAX))).collect();
+        if !ends.is_empty() {
+            match Box::pin(selection.search_blocks(&ends, since)).await {
+                Ok(starts) => {
+                    let with_lines = ends.iter().zip(starts).filter(|(_, start)| start.may_have_lines);
+                    found.extend(with_lines.map(|((log, _), start)| (*log, Ok(start.after))));
+                }
+                Err(reason) => found.extend(ends.iter().map(|(log, _)| (*log, Err(reason.clone())))),
+            }
         }
 
         let mut resolved = Partial::complete(Vec::new());

@@ -6,10 +6,11 @@ use std::time::Duration;
 use tailwater_model::{LogId, Seq, TenantId, Timestamp, varint};
 
 use super::{
-    HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead, ResumePoint,
-    ResumeToken,
+    BacklogPoint, HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead,
+    Place, ResumePoint, ResumeToken,
 };
 use crate::context::live::{ContextProgress, Unfinished};
+use crate::tail::catch_up::Unread;
 use crate::tail::checkpoint::{Checkpoint, Frontier, SortKey};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::losses::{LossId, SettledLosses};
@@ -31,11 +32,41 @@ impl<'a> TokenReader<'a> {
     pub(super) fn token(mut self, tenants: &[TenantId]) -> Option<ResumeToken> {
         let origin = Timestamp(self.signed()?);
         let delay = Duration::from_nanos(self.number()?);
-        let spare = self.sources(tenants)?;
-        let settled_losses = if spare.is_empty() { None } else { Some(losses_in(&spare)?) };
+        let spare: Vec<u8> = self.sources(tenants)?.iter().flat_map(|entry| entry.as_u128().to_be_bytes()).collect();
+        let (settled_losses, backlog) = split_spare_entries(&spare)?;
+
         let resume_point = self.resume_point()?;
         let context = if self.bytes.is_empty() { None } else { Some(self.context()?) };
-        self.bytes.is_empty().then_some(ResumeToken { origin, delay, resume_point, context, settled_losses })
+        if !self.bytes.is_empty() {
+            return None;
+        }
+
+        let token = ResumeToken { origin, delay, resume_point, context, settled_losses, backlog: None };
+        if backlog.is_empty() { Some(token) } else { TokenReader::new(backlog).add_backlog(token, tenants) }
+    }
+
+    /// Reads the true position of a tail, of which `token` has the floor.
+    fn add_backlog(mut self, token: ResumeToken, tenants: &[TenantId]) -> Option<ResumeToken> {
+        let Place { origin, resume_point } = self.place(tenants)?;
+
+        let mut unread = Vec::new();
+        for _ in 0..self.count(MAX_SOURCES)? {
+            let is_flushed = self.number()? == 1;
+            let place = self.place(tenants)?;
+            let mut source = Unread::of_resume_point(place.origin, &place.resume_point).pop()?;
+            source.is_flushed = is_flushed;
+            unread.push(source);
+        }
+
+        let floor = Place { origin: token.origin, resume_point: token.resume_point };
+        Some(ResumeToken { origin, resume_point, backlog: Some(BacklogPoint { floor, unread }), ..token })
+    }
+
+    fn place(&mut self, tenants: &[TenantId]) -> Option<Place> {
+        let origin = Timestamp(self.signed()?);
+        self.source_keys.clear();
+        self.sources(tenants)?;
+        Some(Place { origin, resume_point: self.resume_point()? })
     }
 
     fn context(&mut self) -> Option<ContextProgress> {
@@ -177,9 +208,12 @@ impl<'a> TokenReader<'a> {
     }
 }
 
-fn losses_in(entries: &[LogId]) -> Option<SettledLosses> {
-    let bytes: Vec<u8> = entries.iter().flat_map(|entry| entry.as_u128().to_be_bytes()).collect();
-    let (count, words) = bytes.as_chunks::<4>().0.split_first()?;
-    let ids = words.get(..u32::from_be_bytes(*count) as usize)?;
-    Some(ids.iter().map(|id| LossId(u32::from_be_bytes(*id))).collect())
+/// Returns the settled losses, and the encoded backlog, which is empty if there is none.
+fn split_spare_entries(bytes: &[u8]) -> Option<(Option<SettledLosses>, &[u8])> {
+    let Some((count, rest)) = bytes.split_first_chunk() else { return Some((None, &[])) };
+    let (ids, rest) = rest.split_at_checked((u32::from_be_bytes(*count) as usize).checked_mul(4)?)?;
+    let settled = ids.as_chunks().0.iter().map(|id| LossId(u32::from_be_bytes(*id))).collect();
+
+    let Some((length, rest)) = rest.split_first_chunk() else { return Some((Some(settled), &[])) };
+    Some((Some(settled), rest.get(..u32::from_be_bytes(*length) as usize)?))
 }

@@ -1,12 +1,13 @@
 //! Encoding of the part of a token that follows its header.
 
-use tailwater_model::{LogId, Seq, TenantId, varint};
+use tailwater_model::{LogId, Seq, TenantId, Timestamp, varint};
 
 use super::{
     HistoryProgress, LOG_BYTES, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead,
     ResumePoint,
 };
 use crate::context::live::{ContextProgress, Unfinished};
+use crate::tail::catch_up::Unread;
 use crate::tail::checkpoint::SortKey;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::losses::SettledLosses;
@@ -50,7 +51,7 @@ impl TokenWriter {
         &mut self,
         resume_point: &ResumePoint,
         tenants: &[TenantId],
-        settled: Option<&SettledLosses>,
+        spare_entries: &[u8],
     ) -> Option<()> {
         let checkpoints: Vec<&PortableCheckpoint> = match resume_point {
             ResumePoint::Checkpoints(checkpoints) => checkpoints.iter().collect(),
@@ -60,7 +61,7 @@ impl TokenWriter {
         if checkpoints.len() > MAX_CHECKPOINTS {
             return None;
         }
-        self.sources(&checkpoints, tenants, &settled.map(loss_entries).unwrap_or_default())?;
+        self.sources(&checkpoints, tenants, spare_entries)?;
         match resume_point {
             ResumePoint::Checkpoints(checkpoints) => {
                 self.number(0);
@@ -103,7 +104,7 @@ impl TokenWriter {
     }
 
     /// Writes the logs and sources of all checkpoints.
-    fn sources(&mut self, checkpoints: &[&PortableCheckpoint], tenants: &[TenantId], losses: &[u8]) -> Option<()> {
+    fn sources(&mut self, checkpoints: &[&PortableCheckpoint], tenants: &[TenantId], spare: &[u8]) -> Option<()> {
         for checkpoint in checkpoints {
             // Checkpoints usually have the same sources in the same order.
             if self.source_keys.starts_with(checkpoint.source_keys()) {
@@ -121,9 +122,9 @@ impl TokenWriter {
         let mut logs: Vec<LogId> = self.source_keys.iter().map(|source_key| source_key.log).collect();
         logs.sort_unstable();
         logs.dedup();
-        self.number((logs.len() + losses.len() / LOG_BYTES) as u64);
+        self.number((logs.len() + spare.len() / LOG_BYTES) as u64);
         logs.iter().for_each(|log| self.bytes.extend_from_slice(&log.as_u128().to_be_bytes()));
-        self.bytes.extend_from_slice(losses);
+        self.bytes.extend_from_slice(spare);
         self.number(self.source_keys.len() as u64);
         for source_key in &self.source_keys {
             let log = logs.binary_search(&source_key.log).ok()?;
@@ -196,11 +197,40 @@ impl TokenWriter {
     }
 }
 
-/// Returns settled losses as entries of the list of logs. Earlier releases ignore entries without a
-/// source, whereas they would refuse a token with a further field.
-fn loss_entries(settled: &SettledLosses) -> Vec<u8> {
-    let mut bytes = (settled.len() as u32).to_be_bytes().to_vec();
-    bytes.extend(settled.iter().flat_map(|id| id.0.to_be_bytes()));
+/// Returns settled losses and a backlog as entries of the list of logs. Earlier releases ignore
+/// entries without a source, whereas they would refuse a token with a further field.
+pub(super) fn spare_entries(settled: Option<&SettledLosses>, backlog: &[u8]) -> Vec<u8> {
+    if settled.is_none() && backlog.is_empty() {
+        return Vec::new();
+    }
+
+    let mut bytes = (settled.map_or(0, SettledLosses::len) as u32).to_be_bytes().to_vec();
+    bytes.extend(settled.into_iter().flatten().flat_map(|id| id.0.to_be_bytes()));
+    if !backlog.is_empty() {
+        bytes.extend((backlog.len() as u32).to_be_bytes());
+        bytes.extend_from_slice(backlog);
+    }
     bytes.resize(bytes.len().next_multiple_of(LOG_BYTES), 0);
     bytes
+}
+
+/// Encodes the true position of a tail, and the lines before it that are unread.
+pub(super) fn backlog_section(
+    origin: Timestamp,
+    resume_point: &ResumePoint,
+    unread: &[Unread],
+    tenants: &[TenantId],
+) -> Option<Vec<u8>> {
+    let mut writer = TokenWriter::new(Vec::new());
+    writer.signed(origin.nanos());
+    writer.resume_point(resume_point, tenants, &[])?;
+
+    writer.number(unread.len() as u64);
+    for unread in unread {
+        writer.number(unread.is_flushed.into());
+        writer.signed(unread.origin.nanos());
+        writer.source_keys.clear();
+        writer.resume_point(&unread.to_resume_point(), tenants, &[])?;
+    }
+    Some(writer.into_bytes())
 }

@@ -27,8 +27,9 @@ use tailwater_model::{Seq, TenantId, Timestamp, varint};
 use tailwater_wire::frame::TailEncoding;
 
 use self::decode::TokenReader;
-use self::encode::TokenWriter;
+use self::encode::{TokenWriter, backlog_section, spare_entries};
 use crate::context::live::ContextProgress;
+use crate::tail::catch_up::Unread;
 use crate::tail::checkpoint::{Checkpoint, SortKey};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::feed::FeedKey;
@@ -73,6 +74,23 @@ pub(crate) struct ResumeToken {
     pub(crate) context: Option<ContextProgress>,
     /// `None`: its querier knew no roster, or was of 0.3.0 or earlier.
     pub(crate) settled_losses: Option<SettledLosses>,
+    /// Lines that `resume_point` has passed, and that the client has not received.
+    pub(crate) backlog: Option<BacklogPoint>,
+}
+
+/// A position of a tail.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    pub(crate) origin: Timestamp,
+    pub(crate) resume_point: ResumePoint,
+}
+
+/// Lines that wait for the store.
+#[derive(Clone, Debug)]
+pub(crate) struct BacklogPoint {
+    /// A position before all of them. It is all that earlier releases see of the token.
+    pub(crate) floor: Place,
+    pub(crate) unread: Vec<Unread>,
 }
 
 /// Set of lines that a client has received.
@@ -252,11 +270,29 @@ impl TokenCodec {
         settled: Option<&SettledLosses>,
     ) -> Option<String> {
         let mut writer = TokenWriter::new(self.header(origin));
-        writer.resume_point(resume_point, &self.tenants, settled)?;
+        writer.resume_point(resume_point, &self.tenants, &spare_entries(settled, &[]))?;
         if let Some(context) = context {
             writer.context(context);
         }
         self.secret.sign(writer.into_bytes())
+    }
+
+    /// Encodes the token of a tail with a backlog. If that would be too long, the token has only
+    /// the position before the backlog, and later lines are repeated.
+    pub(crate) fn encode_with_backlog(
+        &self,
+        origin: Timestamp,
+        resume_point: &ResumePoint,
+        backlog: &BacklogPoint,
+        settled: Option<&SettledLosses>,
+    ) -> Option<String> {
+        let floor = &backlog.floor;
+        let whole = backlog_section(origin, resume_point, &backlog.unread, &self.tenants).and_then(|section| {
+            let mut writer = TokenWriter::new(self.header(floor.origin));
+            writer.resume_point(&floor.resume_point, &self.tenants, &spare_entries(settled, &section))?;
+            self.secret.sign(writer.into_bytes())
+        });
+        whole.or_else(|| self.encode_with(floor.origin, &floor.resume_point, None, settled))
     }
 
     /// Encodes the token of a client that has received all lines of a checkpoint.

@@ -55,7 +55,7 @@ impl DeleteWatch {
             return;
         }
         let started_at = context.now().max(awaited);
-        let Some(blocks) = context.querier.log_set().catch_up_blocks() else {
+        let Some(blocks) = context.querier.log_set().store() else {
             self.checked_at = started_at;
             return;
         };

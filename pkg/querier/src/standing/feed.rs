@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tailwater_model::{Limits, Timestamp};
 use tailwater_visibility::{View, Views};
-use tailwater_wire::log::{ActiveDelete, LogError};
+use tailwater_wire::log::{ActiveDelete, GapCause, LogError};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -108,6 +108,8 @@ struct Schedule {
     next: u32,
     /// The last turn that was found due, and the time until which it and earlier ones wait.
     due: Option<(u32, Instant)>,
+    /// The cause of a gap that was found since the last turn.
+    gap: Option<GapCause>,
 }
 
 impl Schedule {
@@ -240,7 +242,7 @@ impl Feed {
     fn join(&mut self, id: u64, request: StandingRequest, since: Timestamp, mailbox: Arc<Mailbox>) {
         let step = i64::try_from(request.step.max(MIN_STEP).as_nanos()).unwrap_or(i64::MAX);
         let first_step = step_after(since, step);
-        let schedule = self.schedules.entry(step).or_insert(Schedule { step, next: first_step, due: None });
+        let schedule = self.schedules.entry(step).or_insert(Schedule { step, next: first_step, due: None, gap: None });
 
         let cadence = Cadence { step, offset: request.offset };
         let start = SetStart { id, cadence, first_step, next_step: schedule.next };
@@ -280,6 +282,12 @@ impl Feed {
         let now = self.context.now();
         if progress.has_missed_lines {
             self.dispatcher.on_missed_lines(now);
+        }
+        // Without a store, windows have what is in memory. Deleted lines are to be left out.
+        if let Some(cause) = progress.gap.filter(|cause| !matches!(cause, GapCause::Trimmed | GapCause::Deleted)) {
+            for schedule in self.schedules.values_mut() {
+                schedule.gap = Some(cause);
+            }
         }
         if progress.has_returned {
             // Loads would take the log for unavailable.
@@ -327,7 +335,7 @@ impl Feed {
 
         let interval = self.read_interval();
         let pace = Pace { now, awaited: self.awaited, interval };
-        let next_read = self.logs.start_reads(&self.context.view, pace, &mut self.tasks);
+        let next_read = self.logs.start_reads(&self.context, pace, &mut self.tasks);
         next_turn.into_iter().chain(next_read).fold(instant + interval, Instant::min)
     }
 
@@ -383,6 +391,9 @@ impl Feed {
                 }
 
                 warnings.extend(self.deletes.warning_at(time));
+                if let Some(cause) = schedule.gap.take() {
+                    warnings.push(format!("the answer is partial: lines may be missing, because {}", cause.describe()));
+                }
                 for set in self.sets.values_mut().filter(|set| set.cadence.step == schedule.step) {
                     set.open_turn(&self.context, schedule.next, &warnings, &mut self.aggregations);
                 }

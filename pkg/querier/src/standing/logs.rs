@@ -14,15 +14,16 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tailwater_logql::LogQuery;
-use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_visibility::View;
-use tailwater_wire::log::{BackfillSpan, LogError, LogReader, LogState, MatchedBatch, ReadRequest, StateRequest};
+use tailwater_model::{LogId, Seq, Timestamp};
+use tailwater_wire::log::{BackfillSpan, GapCause, LogError, LogReader, LogState, MatchedBatch, StateRequest};
 use tokio::task::{AbortHandle, Id};
 use tokio::time::{Instant, timeout};
 
 use super::feed::{Context, Done, Tasks};
 use crate::TenantLogs;
+use crate::cursor::{Awaited, Begin, Chunk, Cursor, CursorLimits, Knowledge, Step, Tier, Wait};
 use crate::query::read_plan::{coverage_doubt, coverage_warning};
+use crate::tail::feed::FeedTenant;
 
 /// Size of the lines after which a read ends, in bytes.
 const CHUNK_BYTES: usize = 2 << 20;
@@ -53,7 +54,15 @@ pub(super) struct NewLines {
     pub(super) through: Seq,
     pub(super) batches: Vec<MatchedBatch>,
     pub(super) backfill: Vec<BackfillSpan>,
-    has_gap: bool,
+    skip: Option<Skip>,
+}
+
+/// The reason why windows are reloaded instead of being brought up to date.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Skip {
+    /// Blocks have the lines, and a load is the quicker way to read them.
+    Stored,
+    Gap(GapCause),
 }
 
 impl LogRead {
@@ -74,11 +83,13 @@ pub(super) struct Progress {
     pub(super) lines: Option<NewLines>,
     /// The position has skipped lines.
     pub(super) has_missed_lines: bool,
+    /// The reason why a load may not find them either.
+    pub(super) gap: Option<GapCause>,
     /// The log has responded for the first time, or again after a failure.
     pub(super) has_returned: bool,
 }
 
-struct Cursor {
+struct LogPosition {
     reader: Arc<dyn LogReader>,
     is_listed: bool,
     /// The log was listed when the feed began.
@@ -99,7 +110,7 @@ struct Cursor {
 /// See the module documentation.
 #[derive(Default)]
 pub(super) struct Logs {
-    cursors: Vec<Cursor>,
+    logs: Vec<LogPosition>,
     queries: Arc<[Arc<LogQuery>]>,
     has_begun: bool,
     /// The last [`TenantLogs::layout`].
@@ -116,20 +127,20 @@ impl Logs {
         self.layout = layout;
         self.coverage_warning = coverage_doubt(coverage, &readers).as_ref().map(coverage_warning);
 
-        for cursor in &mut self.cursors {
-            let listed = readers.iter().find(|reader| reader.log_id() == cursor.reader.log_id());
-            if cursor.is_listed != listed.is_some() {
-                cursor.is_listed = listed.is_some();
-                cursor.cancel_read();
+        for log in &mut self.logs {
+            let listed = readers.iter().find(|reader| reader.log_id() == log.reader.log_id());
+            if log.is_listed != listed.is_some() {
+                log.is_listed = listed.is_some();
+                log.cancel_read();
             }
             if let Some(reader) = listed {
-                cursor.reader = Arc::clone(reader);
+                log.reader = Arc::clone(reader);
             }
         }
 
         for reader in readers.iter() {
-            if self.cursors.iter().all(|cursor| cursor.reader.log_id() != reader.log_id()) {
-                self.cursors.push(Cursor::new(Arc::clone(reader), !self.has_begun));
+            if self.logs.iter().all(|log| log.reader.log_id() != reader.log_id()) {
+                self.logs.push(LogPosition::new(Arc::clone(reader), !self.has_begun));
             }
         }
         self.has_begun = true;
@@ -142,46 +153,47 @@ impl Logs {
             return;
         }
         self.queries = queries.into();
-        for cursor in self.cursors.iter_mut().filter(|cursor| cursor.position.is_some()) {
-            cursor.cancel_read();
+        for log in self.logs.iter_mut().filter(|log| log.position.is_some()) {
+            log.cancel_read();
         }
     }
 
     /// Starts the reads that are due, and returns the time of the next.
-    pub(super) fn start_reads(&mut self, view: &View, pace: Pace, tasks: &mut Tasks) -> Option<Instant> {
+    pub(super) fn start_reads(&mut self, context: &Context, pace: Pace, tasks: &mut Tasks) -> Option<Instant> {
         let mut next: Option<Instant> = None;
-        for cursor in self.cursors.iter_mut().filter(|cursor| cursor.read.is_none()) {
-            if let Some(due) = cursor.next_read(pace).filter(|due| *due > Instant::now()) {
+        for log in self.logs.iter_mut().filter(|log| log.read.is_none()) {
+            if let Some(due) = log.next_read(pace).filter(|due| *due > Instant::now()) {
                 next = Some(next.map_or(due, |next| next.min(due)));
                 continue;
             }
 
-            let read = read(Arc::clone(&cursor.reader), view.clone(), Arc::clone(&self.queries), cursor.position);
-            cursor.started_at = pace.now;
-            cursor.read = Some(tasks.spawn(async move { Done::Read(read.await) }));
+            let position = log.position.map(|after| (after, log.watermark));
+            let read = read(context.clone(), Arc::clone(&log.reader), Arc::clone(&self.queries), position);
+            log.started_at = pace.now;
+            log.read = Some(tasks.spawn(async move { Done::Read(Box::pin(read).await) }));
         }
         next
     }
 
     /// Takes the result of a task, unless its read was cancelled.
     pub(super) fn on_read(&mut self, task: Id, result: Result<LogRead, LogError>) -> Progress {
-        let is_own = |cursor: &Cursor| cursor.read.as_ref().is_some_and(|read| read.id() == task);
-        let Some(index) = self.cursors.iter().position(is_own) else { return Progress::default() };
-        let cursor = &mut self.cursors[index];
-        cursor.read = None;
-        cursor.rests_since = Some(Instant::now());
+        let is_own = |log: &LogPosition| log.read.as_ref().is_some_and(|read| read.id() == task);
+        let Some(index) = self.logs.iter().position(is_own) else { return Progress::default() };
+        let log = &mut self.logs[index];
+        log.read = None;
+        log.rests_since = Some(Instant::now());
 
         let is_in_blocks = result.as_ref().is_ok_and(|read| read.state.stored_through >= read.state.head);
         let mut progress = match result {
-            Ok(read) => cursor.advance(read),
+            Ok(read) => log.advance(read),
             Err(error) => {
-                cursor.error = Some(error);
+                log.error = Some(error);
                 Progress::default()
             }
         };
 
-        if !cursor.is_listed && cursor.rests_since.is_some() {
-            self.cursors.remove(index);
+        if !log.is_listed && log.rests_since.is_some() {
+            self.logs.remove(index);
             progress.has_missed_lines |= !is_in_blocks;
         }
         progress
@@ -189,25 +201,25 @@ impl Logs {
 
     /// Returns true once every log has responded or failed.
     pub(super) fn are_located(&self) -> bool {
-        self.cursors.iter().all(|cursor| cursor.position.is_some() || cursor.error.is_some())
+        self.logs.iter().all(|log| log.position.is_some() || log.error.is_some())
     }
 
     pub(super) fn positions(&self) -> Positions {
-        self.cursors.iter().filter_map(|cursor| Some((cursor.reader.log_id(), cursor.position?))).collect()
+        self.logs.iter().filter_map(|log| Some((log.reader.log_id(), log.position?))).collect()
     }
 
     /// Returns the reasons why lines that were accepted before a time may be unread.
     pub(super) fn warnings_at(&self, time: Timestamp) -> Vec<String> {
-        let warning = |cursor: &Cursor| {
-            let reason = match cursor.read {
+        let warning = |log: &LogPosition| {
+            let reason = match log.read {
                 Some(_) => "it did not respond in time",
                 None => "its clock is behind, or only some of its replicas respond",
             };
-            let silent = || LogError::Unavailable { log: cursor.reader.log_id(), reason: reason.to_owned() };
-            let error = cursor.error.clone().unwrap_or_else(silent);
+            let silent = || LogError::Unavailable { log: log.reader.log_id(), reason: reason.to_owned() };
+            let error = log.error.clone().unwrap_or_else(silent);
             format!("the answer is partial: {error}; its newest lines are missing")
         };
-        let behind = self.cursors.iter().filter(|cursor| cursor.watermark < time);
+        let behind = self.logs.iter().filter(|log| log.watermark < time);
         behind.map(warning).chain(self.coverage_warning.clone()).collect()
     }
 }
@@ -222,7 +234,7 @@ pub(super) struct Pace {
     pub(super) interval: Duration,
 }
 
-impl Cursor {
+impl LogPosition {
     fn new(reader: Arc<dyn LogReader>, is_initial: bool) -> Self {
         Self {
             reader,
@@ -258,7 +270,7 @@ impl Cursor {
         let is_readable = !self.is_initial && state.stored_through == Seq::BEGINNING;
         let has_missed_lines = match (self.position, &lines) {
             (None, _) => !is_readable,
-            (Some(_), lines) => lines.as_ref().is_some_and(|lines| lines.has_gap),
+            (Some(_), lines) => lines.as_ref().is_some_and(|lines| lines.skip.is_some()),
         };
 
         let before = self.position;
@@ -275,42 +287,58 @@ impl Cursor {
         } else if self.position > before {
             self.rests_since = None;
         }
-        Progress { lines: if has_missed_lines { None } else { lines }, has_missed_lines, has_returned }
+        let gap = lines.as_ref().and_then(|lines| if let Skip::Gap(cause) = lines.skip? { Some(cause) } else { None });
+        Progress { lines: if has_missed_lines { None } else { lines }, has_missed_lines, gap, has_returned }
     }
 }
 
-/// Reads the state of a log, and the first lines after a position.
+/// Reads the state of a log, and the first lines after a position and its watermark.
 async fn read(
+    context: Context,
     reader: Arc<dyn LogReader>,
-    view: View,
     queries: Arc<[Arc<LogQuery>]>,
-    after: Option<Seq>,
+    position: Option<(Seq, Timestamp)>,
 ) -> Result<LogRead, LogError> {
     let log = reader.log_id();
     let timed_out = |_elapsed| LogError::Unavailable { log, reason: "it did not respond in time".to_owned() };
     let state = timeout(STATE_TIMEOUT, reader.state(StateRequest::default())).await.map_err(timed_out)??;
-    let Some(after) = after.filter(|after| *after < state.head && !queries.is_empty()) else {
+    let Some((after, watermark)) = position.filter(|(after, _)| *after < state.head && !queries.is_empty()) else {
         return Ok(LogRead { state, lines: None });
     };
 
-    let request = |query: &Arc<LogQuery>| {
-        reader.read(ReadRequest {
-            view: view.clone(),
-            query: Arc::clone(query),
-            detect_level: false,
-            range: SeqRange::new(after, state.head),
-            max_bytes: CHUNK_BYTES,
-        })
-    };
-    let requests: Vec<_> = queries.iter().map(request).collect();
-    let chunks = timeout(READ_TIMEOUT, try_join_all(requests)).await.map_err(timed_out)??;
+    let tenant = FeedTenant { view: context.view.clone(), detect_level: false };
+    let limits = CursorLimits { chunk_bytes: CHUNK_BYTES, read_ahead_bytes: 0, log_timeout: READ_TIMEOUT };
+    let mut reads = Vec::new();
+    for query in queries.iter() {
+        let source = context.querier.tiers().select(query, &tenant).in_log(log, Some(Arc::clone(&reader)));
+        let cursor = Cursor::open(source, Begin::After(after, watermark), state.head, Knowledge::Nothing, limits);
+        reads.push(first_chunk(cursor, log, state.head));
+    }
 
-    let lines = NewLines {
-        log,
-        through: chunks.iter().map(|chunk| chunk.through).min().unwrap_or(after),
-        backfill: chunks.iter().flat_map(|chunk| chunk.backfill.spans()).cloned().collect(),
-        has_gap: chunks.iter().any(|chunk| chunk.gap.is_some()),
-        batches: chunks.into_iter().map(|chunk| chunk.batch).collect(),
-    };
+    let mut lines = NewLines { log, through: state.head, batches: Vec::new(), backfill: Vec::new(), skip: None };
+    for outcome in try_join_all(reads).await? {
+        match outcome {
+            Ok(Chunk { batch, backfill, .. }) => {
+                lines.through = lines.through.min(batch.through);
+                lines.backfill.extend_from_slice(backfill.spans());
+                lines.batches.push(batch);
+            }
+            Err(Skip::Stored) => lines.skip = lines.skip.or(Some(Skip::Stored)),
+            Err(gap) => lines.skip = Some(gap),
+        }
+    }
     Ok(LogRead { state, lines: Some(lines) })
+}
+
+/// Returns the next lines, or the reason to skip all up to the head.
+async fn first_chunk(mut cursor: Cursor, log: LogId, head: Seq) -> Result<Result<Chunk, Skip>, LogError> {
+    Ok(match cursor.next().await {
+        Step::Lines(chunk) if chunk.tier == Tier::Log || chunk.batch.through >= head => Ok(chunk),
+        Step::Gap(gap) => Err(Skip::Gap(gap.cause)),
+        Step::Wait(Wait { awaited: Awaited::Log, reason, .. }) => {
+            return Err(LogError::Unavailable { log, reason: reason.to_string() });
+        }
+        // The load warns for as long as the store is unavailable, and new lines are still read.
+        Step::Lines(_) | Step::Wait(_) | Step::End => Err(Skip::Stored),
+    })
 }

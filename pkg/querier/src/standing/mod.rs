@@ -215,7 +215,7 @@ impl Querier {
     /// # Errors
     /// The reason why the store cannot be read.
     pub async fn delete_requests(&self, tenant: &TenantId) -> Result<Vec<ActiveDelete>, String> {
-        let Some(blocks) = self.log_set().catch_up_blocks() else { return Ok(Vec::new()) };
+        let Some(blocks) = self.log_set().store() else { return Ok(Vec::new()) };
         blocks.delete_requests(tenant).await
     }
 

@@ -26,6 +26,7 @@
 //! * A round emits lines in ascending order of [`SortKey`]. Within a batch `index` ascends, so
 //!   lines of one stream with equal timestamps keep the order of acceptance.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use tailwater_model::{Seq, Timestamp};
@@ -74,6 +75,16 @@ impl SortKey {
     pub(crate) const fn from_parts(parts: (Timestamp, Timestamp, SourceId, Seq, u32)) -> Self {
         let (emit_time, timestamp, source, seq, index) = parts;
         Self { emit_time, timestamp, source, seq, index }
+    }
+
+    /// Returns the bound that admits the same lines of a source once that has the ID 0.
+    fn for_only(self, source: SourceId) -> Self {
+        let only = SourceId::new(0);
+        match self.source.cmp(&source) {
+            Ordering::Less => Self { source: only, seq: Seq::BEGINNING, index: 0, ..self },
+            Ordering::Equal => Self { source: only, ..self },
+            Ordering::Greater => self,
+        }
     }
 
     pub(crate) const fn source(&self) -> SourceId {
@@ -125,6 +136,25 @@ impl Checkpoint {
         }
         let key = SortKey::new(source, line);
         self.completed.contains(source, line.seq, &key) || self.current.contains(source, line.seq, &key)
+    }
+
+    /// Returns the lines of one source, as a checkpoint in which that has the ID 0.
+    pub(crate) fn of_source(&self, source: SourceId) -> Self {
+        self.map(|positions| Positions::from_iter([positions.seq(source)]), |key| key.for_only(source))
+    }
+
+    /// Returns the lines up to a batch in each source.
+    pub(crate) fn up_to(&self, through: Seq) -> Self {
+        self.map(|positions| positions.iter().map(|(_, seq)| seq.min(through)).collect(), |key| key)
+    }
+
+    fn map(&self, map_positions: impl Fn(&Positions) -> Positions, map_key: impl Fn(SortKey) -> SortKey) -> Self {
+        let [completed, current] = [&self.completed, &self.current].map(|frontier| Frontier {
+            consumed: Arc::new(map_positions(&frontier.consumed)),
+            until: map_key(frontier.until),
+        });
+        let start = Arc::new(map_positions(&self.start));
+        Self { start, completed, current, emitted_through: Arc::new(map_positions(&self.emitted_through)) }
     }
 
     /// Returns the last batch that the feed has read from `source`.

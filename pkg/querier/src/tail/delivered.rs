@@ -12,7 +12,6 @@
 use std::sync::Arc;
 
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
-use tailwater_wire::log::MatchedLine;
 
 use crate::tail::checkpoint::{Checkpoint, Frontier, SortKey};
 use crate::tail::log_access::LogAccess;
@@ -60,6 +59,11 @@ impl PortableCheckpoint {
 
     pub(crate) fn source_id(&self, source_key: &SourceKey) -> Option<SourceId> {
         self.source_keys().iter().position(|other| other == source_key).map(SourceId::new)
+    }
+
+    /// Returns the lines of one source, see [`Checkpoint::of_source`]. `None`: it is not named.
+    pub(crate) fn of_source(&self, source_key: &SourceKey) -> Option<Checkpoint> {
+        Some(self.checkpoint.of_source(self.source_id(source_key)?))
     }
 
     /// Adds a source with all lines up to `seq`. Returns its ID.
@@ -149,25 +153,11 @@ impl Delivered {
         self.checkpoints.push(checkpoint);
     }
 
-    /// Returns the source's ID in each checkpoint that names it, with the index of the checkpoint.
-    pub(crate) fn source_ids(&self, source_key: &SourceKey) -> Vec<(usize, SourceId)> {
-        let source_id =
-            |(at, checkpoint): (usize, &PortableCheckpoint)| checkpoint.source_id(source_key).map(|id| (at, id));
-        self.checkpoints.iter().enumerate().filter_map(source_id).collect()
-    }
-
-    /// Returns the last batch up to which all lines of a source have been received. `source_ids`
-    /// are those of [`Delivered::source_ids`]. `None`: no checkpoint names the source.
-    pub(crate) fn delivered_through(&self, source_ids: &[(usize, SourceId)]) -> Option<Seq> {
-        let emitted_through =
-            |(at, id): &(usize, SourceId)| self.checkpoints.get(*at).map(|portable| portable.emitted_through(*id));
-        source_ids.iter().filter_map(emitted_through).max()
-    }
-
-    pub(crate) fn contains(&self, source_ids: &[(usize, SourceId)], line: &MatchedLine) -> bool {
-        let contains =
-            |(at, id): &(usize, SourceId)| self.checkpoints.get(*at).is_some_and(|p| p.checkpoint.contains(*id, line));
-        source_ids.iter().any(contains)
+    /// Returns the last batch up to which all lines of a source have been received. `None`: no
+    /// checkpoint names the source.
+    pub(crate) fn delivered_through(&self, source_key: &SourceKey) -> Option<Seq> {
+        let naming = self.checkpoints.iter().filter_map(|it| Some((it, it.source_id(source_key)?)));
+        naming.map(|(checkpoint, id)| checkpoint.emitted_through(id)).max()
     }
 
     /// Returns the sources of the tail that `feed` does not name.

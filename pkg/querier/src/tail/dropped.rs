@@ -2,19 +2,34 @@
 
 use tailwater_model::{LabelSet, Labels, LogId, Seq, Timestamp};
 use tailwater_wire::frame::Dropped;
+use tailwater_wire::log::GapCause;
 
-use super::catch_up::{LOG_GONE, LostRange};
+use crate::cursor::Gap;
 
-/// Returns the notice about lines that cannot be delivered: their range, number if known, and the
-/// reason.
-pub(crate) fn lost_notice(lost: &LostRange, now: Timestamp) -> Dropped {
+/// Reason of losses in a log that has responded, or in blocks. The label `cause` tells more.
+const LOG_TRIMMED: &str = "log_trimmed";
+
+/// Reason of losses in a log that does not respond.
+const LOG_AWAY: &str = "log_away";
+
+/// Reason of losses in a log that was given up or has vanished.
+const LOG_GONE: &str = "log_gone";
+
+/// Returns the notice about a gap: its range, its cause, and the number of lines if known.
+pub(crate) fn gap_notice(gap: &Gap, now: Timestamp) -> Dropped {
+    let reason = if gap.cause == GapCause::Unreachable { LOG_AWAY } else { LOG_TRIMMED };
     let mut pairs: Vec<(Box<str>, Box<str>)> = vec![
-        ("after".into(), lost.after.to_string().into()),
-        ("log".into(), lost.source_key.log.to_string().into()),
-        ("reason".into(), lost.reason.into()),
+        ("after".into(), gap.range.after.to_string().into()),
+        ("cause".into(), gap.cause.as_str().into()),
+        ("log".into(), gap.log.to_string().into()),
+        ("reason".into(), reason.into()),
     ];
-    pairs.extend(lost.through.map(|through| ("through".into(), through.to_string().into())));
-    pairs.extend((lost.lines > 0).then(|| ("dropped_lines".into(), lost.lines.to_string().into())));
+    if gap.range.through < Seq::MAX {
+        pairs.push(("through".into(), gap.range.through.to_string().into()));
+    }
+    if let Some(lines) = gap.lines {
+        pairs.push(("dropped_lines".into(), lines.to_string().into()));
+    }
     Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
 }
 
@@ -30,7 +45,7 @@ pub(crate) fn gone_notice(log: LogId, after: Seq, now: Timestamp) -> Dropped {
 
 /// Returns the notice about lines trimmed from a log before they were read.
 pub(crate) fn trimmed_notice(lines: u64, now: Timestamp) -> Dropped {
-    dropped_notice(lines, "log_trimmed", now)
+    dropped_notice(lines, LOG_TRIMMED, now)
 }
 
 /// Returns a notice in Loki's format of dropped entries. 0 lines stand for an unknown number.

@@ -24,17 +24,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, AbortHandle, FuturesUnordered, SelectAll, StreamExt, abortable};
-use tailwater_logql::LogQuery;
-use tailwater_model::{Backoff, LogId, Seq, SeqRange};
-use tailwater_wire::log::{FollowEvent, FollowStream, Gap, LogError, LogReader};
+use tailwater_model::{Backoff, LogId, Seq, SeqRange, Timestamp};
+use tailwater_wire::log::{FollowEvent, LogReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::cursor::{CLOCK_MARGIN, Knowledge};
 use crate::log_position::heads;
 use crate::log_set::{Doubts, LogSetWatch};
 use crate::metrics::Metrics;
 use crate::tail::feed::FeedTenant;
-use crate::tail::flushed_logs::{FeedStart, FlushedLogs};
+use crate::tail::feed_lines::{FeedLines, FeedStart};
+use crate::tail::gap_fill::{self, SourceEvent, SourceEvents, fill_gaps, watermark_of};
 use crate::tail::sources::{Positions, Source, SourceId, Sources};
 use crate::tail::unavailable::{UnavailableLogs, notice_reason};
 
@@ -58,7 +59,7 @@ pub(crate) enum FollowerEvent {
     /// The new sources of a log.
     Started(Vec<SourceId>, FeedStart),
     /// An event of a source's follow stream.
-    Event(SourceId, FollowEvent),
+    Event(SourceId, SourceEvent),
     /// The unavailable logs may have changed.
     AvailabilityChanged,
     /// The sources exceed [`MAX_SOURCES`](crate::tail::sources::MAX_SOURCES).
@@ -69,12 +70,12 @@ pub(crate) enum FollowerEvent {
 
 /// Items of follow streams: the source, the number of the stream, and an event. `None`: the stream
 /// has ended.
-type Events = Pin<Box<dyn futures_core::Stream<Item = (SourceId, u64, Option<FollowEvent>)> + Send>>;
+type Events = Pin<Box<dyn futures_core::Stream<Item = (SourceId, u64, Option<SourceEvent>)> + Send>>;
 
 /// Result of a task other than a follow stream.
 enum Wakeup {
     /// Position of a log at the time the feed opened.
-    Position(LogId, Result<FeedStart, LogError>),
+    Position(LogId, Result<FeedStart, Arc<str>>),
     /// [`REMOVAL_TIMEOUT`] has passed since a log was removed.
     Removed(LogId),
 }
@@ -96,6 +97,8 @@ struct SourceFollow {
     /// `None`: the source is not followed now.
     abort: Option<AbortHandle>,
     unavailable: bool,
+    /// No batch after the position of the source was accepted before this time.
+    accepted_since: Timestamp,
     backoff: Backoff,
 }
 
@@ -109,9 +112,7 @@ pub(crate) struct LogFollowers {
     closing: watch::Receiver<bool>,
     closes_at: Option<Instant>,
     opened: Instant,
-    tenants: Vec<FeedTenant>,
-    query: Arc<LogQuery>,
-    flushed: FlushedLogs,
+    lines: Arc<FeedLines>,
     sources: Sources,
     logs: HashMap<LogId, FollowedLog>,
     /// Indexed by source ID.
@@ -130,7 +131,7 @@ impl LogFollowers {
     /// of the first sources. Returns `None` if there would be too many sources.
     pub(crate) async fn open(
         mut log_set: LogSetWatch,
-        flushed: FlushedLogs,
+        lines: FeedLines,
         closing: watch::Receiver<bool>,
         metrics: Metrics,
     ) -> Option<(Self, Positions)> {
@@ -140,13 +141,11 @@ impl LogFollowers {
         let mut followers = Self {
             is_final: log_set.has_changed().is_err(),
             log_set,
-            doubts: Some(flushed.log_set.doubts()),
+            doubts: Some(lines.tiers.log_set.doubts()),
             closing,
             closes_at: None,
             opened,
-            tenants: flushed.tenants.to_vec(),
-            query: Arc::clone(&flushed.query),
-            flushed,
+            lines: Arc::new(lines),
             sources: Sources::default(),
             logs: HashMap::new(),
             follows: Vec::new(),
@@ -160,7 +159,7 @@ impl LogFollowers {
             followers.add_log(reader);
         }
         // Source IDs order lines with equal times: tenant by tenant.
-        for tenant in followers.tenants.clone() {
+        for tenant in followers.lines.tenants.clone() {
             for (reader, head) in readers.iter().zip(&heads) {
                 if let Ok(head) = head {
                     followers.start_source(reader.log_id(), &tenant, *head)?;
@@ -169,7 +168,7 @@ impl LogFollowers {
         }
         for (reader, head) in readers.iter().zip(heads) {
             if let Err(error) = head {
-                followers.retry_position(reader.log_id(), &error);
+                followers.retry_position(reader.log_id(), &notice_reason(&error).into());
             }
         }
         followers.apply_doubt();
@@ -300,18 +299,18 @@ impl LogFollowers {
             Wakeup::Position(log, answer) => {
                 let entry = self.logs.get(&log).filter(|entry| entry.sources.is_none())?;
                 let is_removed = entry.removed_at.is_some();
-                if is_removed && self.flushed.head(log).is_none() {
+                if is_removed && self.lines.flushed_head(log).is_none() {
                     self.logs.remove(&log);
                     self.unavailable.mark_ended(log);
                     return Some(FollowerEvent::AvailabilityChanged);
                 }
                 match answer {
-                    Err(error) => {
-                        self.retry_position(log, &error);
+                    Err(reason) => {
+                        self.retry_position(log, &reason);
                         Some(FollowerEvent::AvailabilityChanged)
                     }
                     Ok(start) => {
-                        let tenants = self.tenants.clone();
+                        let tenants = self.lines.tenants.clone();
                         let started = tenants.iter().map(|tenant| self.start_source(log, tenant, start.after));
                         let started: Option<Vec<_>> = started.collect();
                         self.unavailable.mark_available(log);
@@ -333,18 +332,18 @@ impl LogFollowers {
     }
 
     /// Handles an event of a follow stream, or its end.
-    fn on_follow_event(&mut self, source: SourceId, number: u64, event: Option<FollowEvent>) -> Option<FollowerEvent> {
+    fn on_follow_event(&mut self, source: SourceId, number: u64, event: Option<SourceEvent>) -> Option<FollowerEvent> {
         let follow = self.follows.get_mut(source.index()).filter(|follow| follow.number == number)?;
         let log = follow.log;
         let is_removed = || self.logs.get(&log).is_none_or(|log| log.removed_at.is_some());
         let through = match &event {
-            Some(FollowEvent::Lines(batch)) => batch.through,
-            Some(FollowEvent::Idle { through, .. } | FollowEvent::Gap(Gap { range: SeqRange { through, .. }, .. })) => {
-                *through
-            }
-            Some(FollowEvent::Unavailable { reason }) => {
+            Some(SourceEvent::Log(FollowEvent::Lines(batch))) => batch.through,
+            Some(SourceEvent::Log(FollowEvent::Idle { through, .. })) => *through,
+            Some(SourceEvent::Unread(batches)) => batches.range.through,
+            Some(SourceEvent::Gap(_) | SourceEvent::Log(FollowEvent::Gap(_))) => Seq::BEGINNING,
+            Some(SourceEvent::Log(FollowEvent::Unavailable { reason })) => {
                 follow.unavailable = true;
-                if is_removed() && self.flushed.head(log).is_none() {
+                if is_removed() && self.lines.flushed_head(log).is_none() {
                     // A removed log has no other reader.
                     self.stop_log(log);
                 } else {
@@ -355,7 +354,7 @@ impl LogFollowers {
             None => {
                 follow.abort = None;
                 let is_closing = self.is_final || self.closes_at.is_some();
-                if !is_closing && let Some(head) = self.flushed.head(log) {
+                if !is_closing && let Some(head) = self.lines.flushed_head(log) {
                     self.finish_source(source, head);
                     return Some(FollowerEvent::AvailabilityChanged);
                 }
@@ -370,6 +369,9 @@ impl LogFollowers {
             }
         };
         follow.backoff.reset();
+        if let Some(SourceEvent::Log(event)) = &event {
+            follow.accepted_since = follow.accepted_since.max(watermark_of(event));
+        }
         if std::mem::take(&mut follow.unavailable) {
             self.update_availability(log);
         }
@@ -402,7 +404,7 @@ impl LogFollowers {
     fn request_position(&mut self, log: LogId, delay: Duration) {
         let Some(entry) = self.logs.get(&log) else { return };
         let (reader, opened, mut log_set) = (Arc::clone(&entry.reader), self.opened, self.log_set.clone());
-        let flushed = self.flushed.clone();
+        let lines = Arc::clone(&self.lines);
         self.wakeups.push(Box::pin(async move {
             let list_changed = async {
                 if log_set.changed().await.is_err() {
@@ -413,14 +415,14 @@ impl LogFollowers {
                 () = sleep(delay) => {}
                 () = list_changed => {}
             }
-            Wakeup::Position(log, flushed.start_of(reader.as_ref(), opened.elapsed()).await)
+            Wakeup::Position(log, lines.find_start(&reader, opened.elapsed()).await)
         }));
     }
 
-    fn retry_position(&mut self, log: LogId, error: &LogError) {
+    fn retry_position(&mut self, log: LogId, reason: &Arc<str>) {
         let Some(entry) = self.logs.get_mut(&log) else { return };
         let delay = entry.backoff.next_delay();
-        self.mark_unavailable(log, &notice_reason(error).into());
+        self.mark_unavailable(log, reason);
         self.request_position(log, delay);
     }
 
@@ -436,7 +438,14 @@ impl LogFollowers {
         let source = self.sources.add(Source { reader, view: view.clone(), detect_level: *detect_level })?;
         entry.sources.get_or_insert_default().push(source);
         self.positions.advance(source, after);
-        self.follows.push(SourceFollow { log, number: 0, abort: None, unavailable: false, backoff: FOLLOW_BACKOFF });
+        self.follows.push(SourceFollow {
+            log,
+            number: 0,
+            abort: None,
+            unavailable: false,
+            accepted_since: self.lines.opened_at.saturating_sub(CLOCK_MARGIN),
+            backoff: FOLLOW_BACKOFF,
+        });
         self.follow(source, Duration::ZERO);
         Some(source)
     }
@@ -445,19 +454,23 @@ impl LogFollowers {
     fn follow(&mut self, source: SourceId, delay: Duration) {
         let Some(target) = self.sources.get(source) else { return };
         let after = self.positions.seq(source);
-        let query = Arc::clone(&self.query);
-        let flushed = self.flushed.clone();
+        let lines = Arc::clone(&self.lines);
+        let accepted_since = self.accepted_since(source);
         let events = async move {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            let events = target.follow(&query, after);
-            flushed.fill_gaps(target, events)
+            let events = target.follow(&lines.query, after);
+            fill_gaps(lines.source(&target.tenant(), &target.reader), events, accepted_since)
         };
         self.replace_stream(source, Box::pin(stream::once(events).flatten()));
     }
 
-    fn replace_stream(&mut self, source: SourceId, events: FollowStream) {
+    fn accepted_since(&self, source: SourceId) -> Timestamp {
+        self.follows.get(source.index()).map_or(Timestamp::MIN, |follow| follow.accepted_since)
+    }
+
+    fn replace_stream(&mut self, source: SourceId, events: SourceEvents) {
         let Some(follow) = self.follows.get_mut(source.index()) else { return };
         follow.number += 1;
         let number = follow.number;
@@ -474,9 +487,10 @@ impl LogFollowers {
     fn finish_source(&mut self, source: SourceId, head: Seq) {
         let Some(target) = self.sources.get(source) else { return };
         let after = self.positions.seq(source);
-        if after < head
-            && let Some(events) = self.flushed.follow(&target, SeqRange::new(after, head))
-        {
+        if after < head && self.lines.tiers.log_set.store().is_some() {
+            let log = self.lines.source(&target.tenant(), &target.reader);
+            let events =
+                gap_fill::read(log, SeqRange::new(after, head), Knowledge::Flushed, self.accepted_since(source));
             self.replace_stream(source, events);
         } else {
             self.stop_source(source);
@@ -486,7 +500,7 @@ impl LogFollowers {
 
     /// Stops following a removed log. If it returns, it is followed from its last position.
     fn stop_log(&mut self, log: LogId) {
-        let head = self.flushed.head(log);
+        let head = self.lines.flushed_head(log);
         if head.is_none() {
             self.unavailable.mark_ended(log);
         }

@@ -10,7 +10,7 @@
 //!   lock as the frames, so that new sessions see a consistent state.
 
 use std::collections::{HashMap, VecDeque};
-use std::ops::AddAssign;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,7 +18,10 @@ use bytes::Bytes;
 use tailwater_model::{LabelSet, Timestamp};
 use tailwater_wire::log::{MatchedLine, memory_of_lines};
 
+use crate::cursor::Gap;
 use crate::tail::checkpoint::Checkpoint;
+use crate::tail::delivered::SourceKey;
+use crate::tail::gap_fill::UnreadBatches;
 use crate::tail::losses::LostLogs;
 use crate::tail::session::EndReason;
 use crate::tail::unavailable::UnavailableLogs;
@@ -28,6 +31,9 @@ const FRAME_OVERHEAD: usize = 256;
 
 /// Maximum number of dropped lines that are reported individually, as in Loki.
 pub(crate) const MAX_DROPPED_ENTRIES: usize = 1000;
+
+/// Maximum number of skips that are kept for slow sessions. Earlier ones are reported as one loss.
+const MAX_EVICTED_SKIPS: usize = 256;
 
 /// Lines encoded once for all sessions.
 #[derive(Clone, Debug)]
@@ -41,8 +47,8 @@ pub(crate) struct Frame {
     pub(crate) checkpoint: Checkpoint,
     /// Times and labels of the lines. Empty unless a session drops lines.
     pub(crate) entries: Vec<(Timestamp, LabelSet)>,
-    /// The gaps that the frame reports.
-    pub(crate) gaps: Gaps,
+    /// The batches that the feed has not read in whole. `bytes` reports the lost ones.
+    pub(crate) skips: Vec<Skip>,
     /// Logs unavailable at that time. The notices of a frame are the changes since the previous
     /// frame.
     pub(crate) unavailable: UnavailableLogs,
@@ -55,42 +61,34 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
+    pub(crate) fn has_unread(&self) -> bool {
+        self.skips.iter().any(|skip| skip.lost().is_none())
+    }
+
     fn memory(&self) -> usize {
         self.bytes.len() + self.stored.as_deref().map_or(0, memory_of_lines) + FRAME_OVERHEAD
     }
 }
 
-/// Places at which a feed may have missed lines, because a log no longer had them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Gaps {
-    pub(crate) counted: u64,
-    /// Gaps with an unknown number of lines. A later read may not notice them.
-    pub(crate) uncounted: u64,
-    /// Lines known to be in them, matching or not.
-    pub(crate) lines: u64,
+/// Batches of which a feed may lack lines.
+#[derive(Clone, Debug)]
+pub(crate) enum Skip {
+    Lost(Gap),
+    /// Each session must read them itself.
+    Unread(SourceKey, UnreadBatches),
 }
 
-impl Gaps {
-    pub(crate) fn any(self) -> bool {
-        self.counted > 0 || self.uncounted > 0
-    }
-
-    /// Returns what a total has gained since it was `earlier`.
-    pub(crate) fn since(self, earlier: Self) -> Self {
-        Self {
-            counted: self.counted - earlier.counted,
-            uncounted: self.uncounted - earlier.uncounted,
-            lines: self.lines - earlier.lines,
-        }
+impl Skip {
+    pub(crate) fn lost(&self) -> Option<&Gap> {
+        if let Self::Lost(gap) = self { Some(gap) } else { None }
     }
 }
 
-impl AddAssign for Gaps {
-    fn add_assign(&mut self, more: Self) {
-        self.counted += more.counted;
-        self.uncounted += more.uncounted;
-        self.lines = self.lines.saturating_add(more.lines);
-    }
+/// The skips of frames that a session passes without sending them.
+pub(crate) struct SkippedFrames {
+    pub(crate) skips: Vec<Skip>,
+    /// Earlier ones were forgotten.
+    pub(crate) is_incomplete: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -114,8 +112,12 @@ pub(crate) struct FrameBuffer {
     removed_lines: u64,
     /// Number of lines in all frames, also removed ones.
     lines: u64,
-    removed_gaps: Gaps,
-    gaps: Gaps,
+    /// Newest skips of evicted frames, with the numbers of their frames.
+    evicted_skips: VecDeque<(u64, Skip)>,
+    /// Frames before this one may have had further skips.
+    skips_known_from: u64,
+    /// See [`FeedSnapshot::open_gaps`].
+    open_gaps: Vec<Gap>,
     checkpoint: Checkpoint,
     /// Number of lines that the feed held back at the time of `checkpoint`.
     pending_lines: usize,
@@ -140,8 +142,8 @@ pub(crate) struct FeedSnapshot {
     pub(crate) checkpoint: Checkpoint,
     /// Number of lines in all frames before the next one.
     pub(crate) lines: u64,
-    /// Gaps in all frames before the next one.
-    pub(crate) gaps: Gaps,
+    /// Gaps that earlier frames have reported, and that reach beyond the checkpoint.
+    pub(crate) open_gaps: Vec<Gap>,
     /// Number of lines that the feed holds back.
     pub(crate) pending_lines: usize,
     pub(crate) unavailable: UnavailableLogs,
@@ -151,7 +153,7 @@ pub(crate) struct FeedSnapshot {
 pub(crate) struct RemovedFrames {
     pub(crate) next: u64,
     pub(crate) lines: u64,
-    pub(crate) gaps: Gaps,
+    pub(crate) skipped: SkippedFrames,
     /// The newest lines that the session has not sent.
     pub(crate) unsent: Vec<DroppedLine>,
     pub(crate) unavailable: UnavailableLogs,
@@ -178,8 +180,9 @@ impl FrameBuffer {
             max_bytes,
             removed_lines: 0,
             lines: 0,
-            removed_gaps: Gaps::default(),
-            gaps: Gaps::default(),
+            evicted_skips: VecDeque::new(),
+            skips_known_from: 0,
+            open_gaps: Vec::new(),
             checkpoint,
             pending_lines: 0,
             unavailable: unavailable.clone(),
@@ -202,7 +205,6 @@ impl FrameBuffer {
         for frame in frames {
             self.bytes += frame.memory();
             self.lines += u64::from(frame.lines);
-            self.gaps += frame.gaps;
             self.frames.push_back(frame);
         }
         self.checkpoint = checkpoint;
@@ -210,6 +212,11 @@ impl FrameBuffer {
         self.unavailable = unavailable;
         self.evict();
         self.next()
+    }
+
+    /// Must be called under the same lock as [`FrameBuffer::publish`].
+    pub(crate) fn set_open_gaps(&mut self, gaps: Vec<Gap>) {
+        self.open_gaps = gaps;
     }
 
     /// Ends the feed. Sessions receive the remaining frames first.
@@ -241,7 +248,7 @@ impl FrameBuffer {
             next: self.next(),
             checkpoint,
             lines: self.lines,
-            gaps: self.gaps,
+            open_gaps: self.open_gaps.clone(),
             pending_lines: self.pending_lines,
             unavailable,
         }
@@ -266,10 +273,21 @@ impl FrameBuffer {
         RemovedFrames {
             next: self.first,
             lines: self.removed_lines,
-            gaps: self.removed_gaps,
+            skipped: self.skipped(number..self.first),
             unsent: self.evicted_lines.iter().filter(|line| line.frame >= number).cloned().collect(),
             unavailable: self.unavailable_before_first.clone(),
         }
+    }
+
+    /// Returns the skips of some frames, evicted or not.
+    pub(crate) fn skipped(&self, frames: Range<u64>) -> SkippedFrames {
+        let evicted = self.evicted_skips.iter().map(|(number, skip)| (*number, skip));
+        let numbered = (self.first..).zip(&self.frames);
+        let buffered = numbered.flat_map(|(number, frame)| frame.skips.iter().map(move |skip| (number, skip)));
+
+        let wanted = evicted.chain(buffered).filter(|(number, _)| frames.contains(number));
+        let skips = wanted.map(|(_, skip)| skip.clone()).collect();
+        SkippedFrames { skips, is_incomplete: frames.start < self.skips_known_from }
     }
 
     pub(crate) fn has_dropping_sessions(&self) -> bool {
@@ -298,7 +316,14 @@ impl FrameBuffer {
                 }
             }
             self.removed_lines += u64::from(frame.lines);
-            self.removed_gaps += frame.gaps;
+            for skip in frame.skips {
+                if self.evicted_skips.len() == MAX_EVICTED_SKIPS
+                    && let Some((number, _)) = self.evicted_skips.pop_front()
+                {
+                    self.skips_known_from = number + 1;
+                }
+                self.evicted_skips.push_back((self.first, skip));
+            }
             self.unavailable_before_first = frame.unavailable;
             self.first += 1;
         }
@@ -321,7 +346,7 @@ mod tests {
             checkpoint,
             accepted_at: None,
             entries: Vec::new(),
-            gaps: Gaps::default(),
+            skips: Vec::new(),
             unavailable: UnavailableLogs::default(),
             token: None,
             lost_logs: None,

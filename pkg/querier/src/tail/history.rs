@@ -280,7 +280,7 @@ impl HistoryReader {
             exists: &exists,
         };
 
-        let is_store_down = self.logs.log_set.store_outage() >= STORE_TIMEOUT && !self.resumed;
+        let is_store_down = self.logs.log_set().store_outage() >= STORE_TIMEOUT && !self.resumed;
         let patience = if is_store_down { MIN_READ_TIMEOUT } else { CONTEXT_TIMEOUT };
         let mut lines = match timeout(patience, context.with_context(&page)).await {
             Ok(Ok(found)) => {
@@ -318,7 +318,7 @@ impl HistoryReader {
             if let Ok(result) = timeout_at(end.min(now + STORE_POLL_INTERVAL), response.as_mut()).await {
                 return result;
             }
-            let is_store_down = self.logs.log_set.store_outage() >= STORE_TIMEOUT;
+            let is_store_down = self.logs.log_set().store_outage() >= STORE_TIMEOUT;
             if is_store_down && !self.resumed && since.elapsed() >= MIN_READ_TIMEOUT {
                 return timed_out(STORE_UNRESPONSIVE);
             }
@@ -337,11 +337,11 @@ impl HistoryReader {
     /// Returns `None` if each log of the checkpoint reads its own blocks.
     fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
         let has_ended_log = self.sources().any(|(_, source_key)| self.logs.source(source_key).is_none());
-        if has_ended_log { self.logs.log_set.catch_up_blocks() } else { self.logs.log_set.blocks() }
+        self.logs.log_set().store().filter(|_store| has_ended_log || self.logs.log_set().queries_read_store())
     }
 
     fn is_listed(&self, log: LogId) -> bool {
-        self.logs.log_set.logs().borrow().iter().any(|reader| reader.log_id() == log)
+        self.logs.log_set().logs().borrow().iter().any(|reader| reader.log_id() == log)
     }
 
     /// Returns the sources of the checkpoint that can be read, and a history with the missing ones.

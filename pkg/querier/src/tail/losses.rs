@@ -9,6 +9,8 @@ use std::sync::Arc;
 use ring::digest;
 use tailwater_model::{LogId, Timestamp};
 
+use crate::cursor::Gap;
+
 /// Fingerprint of one loss of a log. It is short, because every token of a cluster has them all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LossId(pub(crate) u32);
@@ -27,7 +29,12 @@ impl LossId {
         Self(u32::from_be_bytes(prefix))
     }
 
-    /// Returns the ID for a log that has vanished, or whose blocks have, without being given up.
+    /// Returns the ID for a gap. Its start is left out, because a resumed tail finds only its rest.
+    pub(crate) fn of_gap(gap: &Gap) -> Self {
+        Self::new(gap.log, gap.range.through.get(), gap.cause as u64 + 1)
+    }
+
+    /// Returns the ID for a log that has vanished without being given up.
     pub(crate) fn of_unknown(log: LogId) -> Self {
         Self::new(log, 0, 0)
     }

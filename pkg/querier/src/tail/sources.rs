@@ -13,11 +13,10 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use smallvec::SmallVec;
 use tailwater_logql::LogQuery;
-use tailwater_model::{Seq, SeqRange, Timestamp};
+use tailwater_model::{Seq, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
-    Direction, FollowRequest, FollowStream, LogFuture, LogReader, ReadChunk, ReadRequest, ReadScope, SelectRequest,
-    SelectedLines,
+    Direction, FollowRequest, FollowStream, LogFuture, LogReader, ReadScope, SelectRequest, SelectedLines,
 };
 
 use crate::tail::feed::FeedTenant;
@@ -57,22 +56,16 @@ impl Source {
         Self { reader, view: tenant.view.clone(), detect_level: tenant.detect_level }
     }
 
+    pub(crate) fn tenant(&self) -> FeedTenant {
+        FeedTenant { view: self.view.clone(), detect_level: self.detect_level }
+    }
+
     pub(crate) fn follow(&self, query: &Arc<LogQuery>, after: Seq) -> FollowStream {
         self.reader.follow(FollowRequest {
             view: self.view.clone(),
             query: Arc::clone(query),
             detect_level: self.detect_level,
             after,
-        })
-    }
-
-    pub(crate) fn read(&self, query: &Arc<LogQuery>, range: SeqRange, max_bytes: usize) -> LogFuture<ReadChunk> {
-        self.reader.read(ReadRequest {
-            view: self.view.clone(),
-            query: Arc::clone(query),
-            detect_level: self.detect_level,
-            range,
-            max_bytes,
         })
     }
 

@@ -39,7 +39,7 @@ impl Absence {
 }
 
 /// The text of an error in a notice. It omits the log's ID, because the notice names the member.
-pub(super) fn notice_reason(error: &LogError) -> String {
+pub(crate) fn notice_reason(error: &LogError) -> String {
     match error {
         LogError::Unavailable { reason, .. } => reason.clone(),
         other => other.to_string(),

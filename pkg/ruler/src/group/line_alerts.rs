@@ -211,6 +211,9 @@ impl Tail {
                 Notice::Away { what, reason, .. } if what == Notice::HISTORY_OF_NEW => {
                     self.away.insert(what, format!("cannot tell which lines are new: {reason}"));
                 }
+                Notice::Away { what, reason, .. } if what == Notice::STORE => {
+                    self.away.insert(what, format!("earlier lines wait for the object store: {reason}"));
+                }
                 Notice::Away { what, reason, member } => {
                     let text = format!("ingester {} is unavailable: {reason}", member.as_ref().unwrap_or(&what));
                     self.away.insert(what, text);

@@ -14,7 +14,7 @@ use tailwater_cluster::health::{Health, Vitals};
 use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
     Confirmer, Directory, DirectoryMetrics, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
-    ReplicatorMetrics, Secret, SharedStorage, generation,
+    ReplicatorMetrics, Secret, generation,
 };
 use tailwater_querier::LogSet;
 use tailwater_wire::log::LogError;
@@ -35,7 +35,6 @@ use super::{AskRuler, ClusterHandles, Dialer, JoinOptions, RequestFlush};
 use crate::Error;
 use crate::access::SendKeys;
 use crate::http::request_id;
-use crate::losses::ListedLosses;
 use crate::sessions::SendRecords;
 
 /// Interval at which the set of local logs is announced, if there are replicas. They are created
@@ -129,18 +128,14 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
         let queriers = Queriers { name: me.name.clone(), members: members.clone(), peers: Arc::downgrade(&peers) };
         history.slicer().set_members(Box::new(queriers));
     }
-    let storage = history.clone().map(|blocks| SharedStorage {
-        roster: watch::Sender::default(),
-        losses: Arc::new(ListedLosses(blocks.clone())),
-        blocks: Arc::new(blocks),
-    });
+    let shared_roster = history.is_some().then(watch::Sender::default);
     let directory = Directory::new(
         members.clone(),
         me.name.clone(),
         certain,
         host,
         log_transport,
-        storage.clone(),
+        shared_roster.clone(),
         directory_metrics.clone(),
     );
 
@@ -177,11 +172,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     });
     let tenant_subsets = subsets.as_ref().map(|sync| Arc::clone(&sync.subsets));
 
-    let ended = storage.as_ref().map(|storage| EndedLogs::start(storage.roster.subscribe()));
-    let roster = storage.zip(objects).map(|(storage, objects)| {
+    let ended = shared_roster.as_ref().map(|roster| EndedLogs::start(roster.subscribe()));
+    let roster = shared_roster.zip(objects).map(|(roster, objects)| {
         let own = options.logs.map(|logs| OwnLog { logs, replicator: replicator.as_ref().map(Arc::downgrade) });
         let membership = Arc::clone(&membership);
-        RosterSync::start(storage.roster, objects, options.cluster_id, Arc::clone(&directory), membership, own)
+        RosterSync::start(roster, objects, options.cluster_id, Arc::clone(&directory), membership, own)
     });
 
     let nodes: Arc<dyn LogSet> = Arc::new(ClusterLogSet {

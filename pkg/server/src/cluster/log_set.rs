@@ -6,15 +6,17 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tailwater_cluster::subsets::{SubsetLogs, Subsets};
 use tailwater_cluster::{Directory, Logs, Members};
-use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
-use tailwater_querier::{Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLogs, StoredBatches, TenantLogs};
+use tailwater_model::{LogId, TenantId, Timestamp};
+use tailwater_querier::{
+    BlockGaps, Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLogs, StoredBatches, TenantLogs,
+};
 use tailwater_store::block_reader::BlockReader;
-use tailwater_wire::log::{BlockStore, LogError, LogReader, LogState, Partial};
+use tailwater_wire::log::{BlockStore, GapsRequest, LogError, LogReader, LogState, Partial};
 use tokio::sync::watch;
 
 use super::ended_logs::EndedLogs;
 use super::roster_sync::RosterSync;
-use crate::storage::stored_batches;
+use crate::storage::{block_gaps, stored_batches};
 
 /// All logs of the cluster, and the blocks that this process reads itself. The options are `None`
 /// if lines are in memory only.
@@ -105,21 +107,16 @@ impl LogSet for ClusterLogSet {
         Box::pin(stored_batches(self.history.as_ref(), tenant, time))
     }
 
-    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
-        Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
+    fn gaps_in_blocks<'a>(&'a self, request: GapsRequest<'a>) -> BoxFuture<'a, BlockGaps> {
+        Box::pin(block_gaps(self.history.as_ref(), request))
     }
 
-    fn has_open_loss<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        log: LogId,
-        range: SeqRange,
-    ) -> BoxFuture<'a, Result<bool, String>> {
-        Box::pin(crate::losses::has_open_loss(self.history.as_ref(), tenant, log, range))
-    }
-
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
+    fn store(&self) -> Option<Arc<dyn BlockStore>> {
         self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
+    }
+
+    fn queries_read_store(&self) -> bool {
+        true
     }
 
     fn store_outage(&self) -> Duration {

@@ -8,13 +8,16 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use tailwater_cluster::Logs;
 use tailwater_ingester::{Ingester, OwnLogs, RetiredLog, RetiredLogs};
 use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
-use tailwater_querier::{EndedLog, LogCoverage, LogEnding, LogSet, StoredBatches};
+use tailwater_querier::{
+    BlockGaps, Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLogs, StoredBatches, TenantLogs,
+};
 use tailwater_store::block_reader::BlockReader;
-use tailwater_wire::log::{BlockStore, LogReader};
+use tailwater_wire::log::{BlockStore, GapsRequest, LogError, LogReader, LogState, Partial, StateRequest};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -91,6 +94,36 @@ impl LogSet for LocalLogSet {
         })
     }
 
+    fn logs_of(&self, _tenant: &TenantId) -> TenantLogs {
+        TenantLogs { coverage: self.coverage(), readers: Arc::clone(&self.readers.borrow()), layout: 0 }
+    }
+
+    fn follow_logs_of(&self, _tenants: &[TenantId]) -> watch::Receiver<Logs> {
+        self.logs()
+    }
+
+    fn logs_since(&self, _tenant: &TenantId, _time: Timestamp) -> Logs {
+        Arc::clone(&self.readers.borrow())
+    }
+
+    /// A log in this process has no other holder that could be ahead.
+    fn verified_state(&self, reader: &dyn LogReader) -> BoxFuture<'_, Result<Partial<LogState>, LogError>> {
+        Box::pin(reader.state(StateRequest::default()).map_ok(Partial::complete))
+    }
+
+    fn doubts(&self) -> Doubts {
+        watch::channel(None).1
+    }
+
+    /// Only a cluster gives logs up.
+    fn lost_logs(&self) -> watch::Receiver<LostLogs> {
+        watch::channel(None).1
+    }
+
+    fn had_tenant(&self, _log: LogId, _tenant: &TenantId, _since: Timestamp) -> bool {
+        true
+    }
+
     fn ended_within(&self, age: Duration, _tenant: &TenantId, _since: Timestamp) -> Vec<EndedLog> {
         let ended = self.logs.iter().flat_map(|logs| logs.ties().ended_logs());
         let recent = ended.filter(|ended| Timestamp::now().since(Timestamp(ended.at)) <= age);
@@ -106,33 +139,28 @@ impl LogSet for LocalLogSet {
         Box::pin(stored_batches(self.history.as_ref(), tenant, time))
     }
 
-    fn has_loss(&self, log: LogId, range: SeqRange) -> BoxFuture<'_, Result<bool, String>> {
-        Box::pin(crate::losses::is_listed(self.history.as_ref(), log, range))
-    }
-
-    fn has_open_loss<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        log: LogId,
-        range: SeqRange,
-    ) -> BoxFuture<'a, Result<bool, String>> {
+    fn gaps_in_blocks<'a>(&'a self, request: GapsRequest<'a>) -> BoxFuture<'a, BlockGaps> {
         Box::pin(async move {
             self.renew().await;
             // Only the comparison with the store lists what a wrong one lacks.
             if self.logs.as_ref().is_some_and(|logs| !logs.is_confirmed()) {
                 return Err("the store has not confirmed that it has the flushed lines".to_owned());
             }
-            crate::losses::has_open_loss(self.history.as_ref(), tenant, log, range).await
+            block_gaps(self.history.as_ref(), request).await
         })
     }
 
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        let may_have_several = self.alone_since.as_ref()?.get().is_none_or(|since| since.elapsed() < STALE_LIST_TIME);
-        self.catch_up_blocks().filter(|_| may_have_several)
+    fn store(&self) -> Option<Arc<dyn BlockStore>> {
+        self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
     }
 
-    fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        self.history.clone().map(|history| Arc::new(history) as Arc<dyn BlockStore>)
+    fn queries_read_store(&self) -> bool {
+        let alone_since = self.alone_since.as_ref();
+        alone_since.is_some_and(|since| since.get().is_none_or(|since| since.elapsed() < STALE_LIST_TIME))
+    }
+
+    fn has_member_without_sightings(&self) -> bool {
+        false
     }
 
     fn store_outage(&self) -> Duration {
@@ -140,13 +168,18 @@ impl LogSet for LocalLogSet {
     }
 }
 
+/// Implements [`LogSet::gaps_in_blocks`].
+pub(crate) async fn block_gaps(history: Option<&BlockReader>, request: GapsRequest<'_>) -> BlockGaps {
+    history.ok_or("there is no store")?.gaps(request).await.map_err(|error| error.to_string())
+}
+
 /// Implements [`LogSet::batches_since`].
 pub(crate) async fn stored_batches(history: Option<&BlockReader>, tenant: &TenantId, time: Timestamp) -> StoredBatches {
     let history = history.ok_or("there is no store")?;
     let found = history.catalog().blocks_since(tenant, i64::MIN, i64::MAX, Some(Instant::now())).await;
     let found = found.map_err(|error| error.to_string())?;
-    if let Some(error) = found.corrupt.first() {
-        return Err(error.to_string());
+    if !found.corrupt.is_empty() {
+        return Ok(None);
     }
 
     let mut stored = HashMap::new();
@@ -156,5 +189,5 @@ pub(crate) async fn stored_batches(history: Option<&BlockReader>, tenant: &Tenan
         let range = stored.entry(batches.log).or_insert(SeqRange::new(after, batches.last));
         *range = SeqRange::new(range.after.min(after), range.through.max(batches.last));
     }
-    Ok(stored)
+    Ok(Some(stored))
 }

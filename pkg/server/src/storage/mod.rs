@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::local_logs::LocalLogSet;
-pub(crate) use self::local_logs::stored_batches;
+pub(crate) use self::local_logs::{block_gaps, stored_batches};
 use self::open::log_config;
 pub(crate) use self::open::wal;
 pub use self::open::{open_backup, open_storage, open_storage_read_only};

@@ -11,7 +11,7 @@ use tailwater_ingester::{Config as IngesterConfig, FlusherConfig, Ingester, Sync
 use tailwater_logql::ast::Expr;
 use tailwater_logql::metric::{Evaluated, Steps};
 use tailwater_model::{Clock, Limits, ManualClock, TenantId, TenantIds, TenantLimits, Timestamp};
-use tailwater_querier::{Config, LogSet, LogsRequest, MetaRequest, MetricRequest, Querier};
+use tailwater_querier::{Config, LogsRequest, MetaRequest, MetricRequest, Querier, StaticLogSet};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::catalog::{Catalog, Refresh};
 use tailwater_store::compactor::{Compactor, Settings};
@@ -19,7 +19,7 @@ use tailwater_store::deletes::{Deletes, NewRequest};
 use tailwater_store::objects::Objects;
 use tailwater_visibility::Views;
 use tailwater_wire::compress::BodyLimits;
-use tailwater_wire::log::{BlockStore, Direction, LogReader};
+use tailwater_wire::log::{Direction, LogReader};
 use tailwater_wire::push::{PushEntry, decode_snappy, encode_request};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -28,22 +28,6 @@ const DAY: i64 = 86_400_000_000_000;
 
 /// Two hours after midnight, so that some lines belong to the day before.
 const NOW: i64 = 20_000 * DAY + DAY / 12;
-
-/// The logs and the blocks that a querier reads.
-struct ClusterLogSet {
-    nodes: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
-    blocks: Arc<BlockReader>,
-}
-
-impl LogSet for ClusterLogSet {
-    fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
-        self.nodes.subscribe()
-    }
-
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        Some(Arc::clone(&self.blocks) as Arc<dyn BlockStore>)
-    }
-}
 
 struct TestCluster {
     clock: Arc<ManualClock>,
@@ -96,12 +80,12 @@ fn cluster() -> TestCluster {
         dirs.push(dir);
     }
     let nodes: Vec<_> = ingesters.iter().map(|ingester| Arc::clone(ingester) as Arc<dyn LogReader>).collect();
-    let cluster = ClusterLogSet { nodes: watch::Sender::new(nodes.into()), blocks: Arc::new(history()) };
+    let cluster = StaticLogSet::watching(watch::channel(nodes.into()).1, Some(Arc::new(history())));
     let of_logs = ingesters.clone();
     let settled = Arc::new(move || of_logs.iter().map(|of| of.flushed_until()).min().unwrap_or(Timestamp::MIN));
     let settings = Settings { block_bytes: 1 << 20, retention: true, ..Settings::default() };
     let compactor = Compactor::new(shared(), deletes(), Arc::clone(&limits), settled, settings, of_clock());
-    let querier = Querier::new(Config::default(), Arc::new(cluster), limits, of_clock());
+    let querier = Querier::new(Config::default(), cluster, limits, of_clock());
     TestCluster { clock: Arc::clone(&clock), ingesters, querier, compactor, deletes: deletes(), _dirs: dirs }
 }
 

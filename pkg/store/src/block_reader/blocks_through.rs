@@ -13,16 +13,17 @@ use futures_util::stream;
 use tailwater_logql::patterns::Pattern;
 use tailwater_model::{Labels, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
-    ActiveDelete, BlockStore, DeleteRequestsFuture, FollowRequest, FollowStream, LabelsRequest, LogError, LogFuture,
-    LogReader, LogState, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, RemovedUntilFuture,
-    SampledSeries, SamplesRequest, SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume,
-    VolumeRequest,
+    ActiveDelete, BlockStore, DeleteRequestsFuture, FollowRequest, FollowStream, Gap, LabelsRequest, LogError,
+    LogFuture, LogReader, LogState, Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, SampledSeries,
+    SamplesRequest, SelectRequest, SelectedLines, SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 
-use super::{BlockReader, BlockScope, Boundaries, boundary_of, sorted_boundaries};
+use super::{BlockReader, BlockScope, Boundaries, ListedBlock, boundary_of, sorted_boundaries};
+use crate::catalog::BlockMeta;
 use crate::deletes::Deletion;
-use crate::removals;
 use crate::scan::{self, Cancel, EntrySource, Search, Slicer, Unit};
+
+const ALL_TIMES: (i64, i64) = (i64::MIN, i64::MAX);
 
 /// Log reader for the blocks of all tenants.
 #[derive(Clone)]
@@ -59,11 +60,6 @@ impl BlockStore for BlockReader {
             let deletions = deletes.filter(&tenant).await.map_err(|error| error.to_string())?;
             Ok(deletions.iter().map(ActiveDelete::from).collect())
         })
-    }
-
-    fn removed_until(&self) -> RemovedUntilFuture {
-        let objects = self.catalog().objects().clone();
-        Box::pin(async move { removals::accepted_until(&objects).await.map_err(|error| error.to_string()) })
     }
 }
 
@@ -108,27 +104,50 @@ impl TenantBlocks {
         let scope = self.blocks.scope(range, false);
         // Scans read deletions before the catalog, so that no deleted line reappears.
         let deletions = reader.deletions(tenant, *own_log)?;
-        let (listed, lost) = reader.list_blocks(tenant, (i64::MIN, i64::MAX), &scope, Some(*fresh_since))?;
-        if let Some(Unit::Lost(error)) = lost.first() {
-            return Err(LogError::Unavailable { log: *own_log, reason: error.to_string() });
-        }
-        let first_batch = |meta: &crate::catalog::BlockMeta| {
-            meta.logs
-                .iter()
-                .filter(|covered| covered.log == *own_log)
-                .map(|covered| covered.first)
-                .min()
-                .unwrap_or(Seq::BEGINNING)
-        };
-        let mut listed: Vec<_> = listed.into_iter().map(|(meta, block)| (first_batch(&meta), block)).collect();
-        listed.sort_by_key(|(first, _)| *first);
-        let blocks = listed.into_iter().map(|(first, block)| {
+        let (mut listed, lost) = reader.list_blocks(tenant, ALL_TIMES, &scope, Some(*fresh_since))?;
+        listed.sort_by_key(|(meta, _)| batches_of(meta, *own_log).after);
+
+        let blocks = listed.iter().map(|(meta, block)| {
             let unit = move |range| reader.block_unit(block.clone(), self.blocks.scope(range, false));
-            (first, Box::new(unit) as scan::UnitBuilder<'_>)
+            (batches_of(meta, *own_log).first(), Box::new(unit) as scan::UnitBuilder<'_>)
         });
         let range_read = scan::RangeRead { log: *own_log, range, blocks: blocks.collect(), deletions };
-        scan::read(range_read, request, cancel)
+        let (mut chunk, damaged) = scan::read(range_read, request, cancel)?;
+
+        let damaged: Vec<&ListedBlock> = damaged.into_iter().filter_map(|index| listed.get(index)).collect();
+        self.check_still_listed(&damaged, &scope)?;
+
+        let mut gaps: Vec<SeqRange> = damaged.iter().map(|(meta, _)| batches_of(meta, *own_log)).collect();
+        if !lost.is_empty() {
+            // A corrupt manifest may have listed any batch.
+            gaps.push(SeqRange::ALL);
+        }
+        chunk.gap = gaps.into_iter().reduce(SeqRange::hull).map(|range| Gap { range, lines: 0 });
+        Ok(chunk)
     }
+
+    /// A block that was merged or removed since it was listed is not lost.
+    ///
+    /// # Errors
+    /// [`LogError::Unavailable`]: one of the blocks has left the catalog, so the read must be
+    /// repeated.
+    fn check_still_listed(&self, blocks: &[&ListedBlock], scope: &BlockScope) -> Result<(), LogError> {
+        if blocks.is_empty() {
+            return Ok(());
+        }
+
+        let (listed, _) = self.blocks.reader.list_blocks(&self.tenant, ALL_TIMES, scope, Some(Instant::now()))?;
+        if blocks.iter().all(|(_, block)| listed.iter().any(|(_, other)| other.path == block.path)) {
+            return Ok(());
+        }
+        Err(LogError::Unavailable { log: scope.own_log, reason: "a block was replaced during the read".to_owned() })
+    }
+}
+
+/// Returns the batches of a log that a block may have.
+fn batches_of(block: &BlockMeta, log: LogId) -> SeqRange {
+    let batches = block.logs.iter().find(|batches| batches.log == log);
+    batches.map_or(SeqRange::ALL, |batches| batches.range())
 }
 
 impl EntrySource for TenantBlocks {

@@ -11,6 +11,7 @@ mod block;
 mod blocks_through;
 mod cache;
 mod derived;
+mod gaps;
 mod group_parts;
 mod groups;
 mod metrics;

@@ -84,7 +84,8 @@ pub struct Loss {
     pub last: Seq,
     /// Times and tenants of the lost lines.
     pub lines: LineBounds,
-    /// True once an operator has accepted the loss.
+    /// True once an operator has accepted the loss. The numbers that were skipped after a power
+    /// failure are accepted from the start, because most never had a batch.
     pub accepted: bool,
 }
 
@@ -181,7 +182,8 @@ impl Losses {
     pub fn with_unflushed(&self, log: LogId, flushed: Seq, found: &[Loss]) -> Self {
         let is_unflushed = |loss: &&Loss| loss.log == log && loss.last > flushed;
         let kept = self.0.iter().filter(|loss| !is_unflushed(loss)).copied();
-        let new = found.iter().filter(is_unflushed).map(|loss| Loss { accepted: self.has_accepted(loss), ..*loss });
+        let with_acceptance = |loss: &Loss| Loss { accepted: loss.accepted || self.has_accepted(loss), ..*loss };
+        let new = found.iter().filter(is_unflushed).map(with_acceptance);
         Self::bounded(kept.chain(new).collect())
     }
 
@@ -287,7 +289,7 @@ impl Catalog {
             let forgotten =
                 Loss { log, first: Seq::BEGINNING, last: Seq::BEGINNING, lines: LineBounds::UNKNOWN, accepted: false };
             let record = |listed: Result<&Losses, Error>| match listed {
-                Err(Error::Corrupt { .. }) if found.iter().any(|loss| loss.last > flushed) => {
+                Err(Error::Corrupt { .. }) if found.iter().any(|loss| loss.last > flushed && !loss.accepted) => {
                     Ok(Losses(vec![forgotten]).with_unflushed(log, flushed, found))
                 }
                 listed => Ok(listed?.with_unflushed(log, flushed, found)),

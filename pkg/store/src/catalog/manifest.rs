@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use tailwater_model::{LogId, Seq, TenantId, Timestamp};
+use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use ulid::Ulid;
 
 use super::names::{self, BlockName};
@@ -46,6 +46,11 @@ pub struct BatchRange {
 }
 
 impl BatchRange {
+    /// The batches without their log.
+    pub(crate) fn range(self) -> SeqRange {
+        SeqRange::inclusive(self.first, self.last)
+    }
+
     /// Widens the range of its log in a list to include it.
     pub(crate) fn add_to(self, logs: &mut Vec<Self>) {
         match logs.iter_mut().find(|known| known.log == self.log) {

@@ -93,7 +93,7 @@ impl CompactionWorker {
         if complete {
             // Flushes may have left lines out, and backups may keep some that no block has.
             let now = self.clock.now();
-            removals::record_reasons(self.catalog.objects(), tenant, &due.reasons, now, now).await?;
+            removals::record_reasons(self.catalog.objects(), tenant, &due.reasons, &[], now, now).await?;
             self.deletes.processed(tenant, &ids).await?;
             tracing::info!(%tenant, requests = ids.join(","), "delete requests are carried out");
         }

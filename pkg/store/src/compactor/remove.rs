@@ -105,7 +105,8 @@ impl CompactionWorker {
     ) -> Result<(), Error> {
         let objects = self.catalog.objects();
         let created = blocks.iter().map(|block| Timestamp(block.created)).fold(Timestamp::MIN, Timestamp::max);
-        self.requests.run(|| removals::record_reasons(objects, tenant, reasons, created, self.clock.now())).await?;
+        let record = || removals::record_reasons(objects, tenant, reasons, blocks, created, self.clock.now());
+        self.requests.run(record).await?;
         self.deletes.news.add(tenant);
         self.requests.run(|| removals::record(objects, created, self.clock.now())).await
     }

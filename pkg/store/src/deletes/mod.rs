@@ -170,6 +170,8 @@ pub struct DeleteFilter {
     evaluators: Vec<Evaluator>,
     /// Indexes of the deletions that may affect the current run.
     matching: Vec<usize>,
+    /// Whether each deletion has deleted a line.
+    is_used: Vec<bool>,
 }
 
 impl DeleteFilter {
@@ -179,7 +181,14 @@ impl DeleteFilter {
     pub fn new(deletions: Arc<[Deletion]>, detect_level: bool) -> Self {
         let evaluators =
             deletions.iter().map(|d| Evaluator::without_view(Arc::clone(&d.query), detect_level)).collect();
-        Self { deletions, evaluators, matching: Vec::new() }
+        Self { is_used: vec![false; deletions.len()], deletions, evaluators, matching: Vec::new() }
+    }
+
+    /// Returns the deletions that have deleted a line so far.
+    #[must_use]
+    pub fn used(&self) -> Vec<Deletion> {
+        let marked = self.deletions.iter().zip(&self.is_used);
+        marked.filter(|(_, is_used)| **is_used).map(|(deletion, _)| deletion.clone()).collect()
     }
 
     /// Starts a run, to which the following calls of [`Self::deletes`] refer.
@@ -191,6 +200,7 @@ impl DeleteFilter {
             }
             if deletion.empties(run.min, run.max) {
                 self.matching.clear();
+                self.is_used[number] = true;
                 return DeletedLines::All;
             }
             self.matching.push(number);
@@ -206,9 +216,11 @@ impl DeleteFilter {
             else {
                 return false;
             };
-            (deletion.start..=deletion.end).contains(&entry.timestamp)
+            let is_deleted = (deletion.start..=deletion.end).contains(&entry.timestamp)
                 && deletion.accepted_before.is_none_or(|time| accepted_at < time)
-                && evaluator.run(run, entries, entry).is_some()
+                && evaluator.run(run, entries, entry).is_some();
+            self.is_used[*number] |= is_deleted;
+            is_deleted
         })
     }
 

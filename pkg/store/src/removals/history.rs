@@ -3,13 +3,18 @@
 //! It has rules and not IDs of blocks, because a backup or a leftover may have the same lines in
 //! blocks from before a merge.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use tailwater_model::{TenantId, Timestamp};
+use tailwater_wire::log::{BlockGap, GapCause, GapsRequest};
 
+use super::RemovalTimes;
+use super::batches::{RemovalKind, RemovedBatches};
 use super::retention::{Periods, Retention};
 use crate::Error;
-use crate::catalog::{Day, names};
-use crate::deletes::DeleteRequest;
+use crate::catalog::{BatchRange, BlockMeta, Day, names};
+use crate::deletes::{DeleteRequest, Deletion};
 use crate::objects::Objects;
 use crate::record::{self, Stored};
 
@@ -53,6 +58,9 @@ pub(super) struct History {
     pub(super) forgotten_until: Option<i64>,
     /// The oldest comes first.
     pub(super) removals: Vec<PastRemoval>,
+    /// Release 0.4.0 drops this field when it writes the object, which is how it is noticed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batches: Option<RemovedBatches>,
 }
 
 impl Removal {
@@ -113,6 +121,21 @@ impl History {
         Ok(record::read(objects, &names::removals_path(tenant)).await?.unwrap_or_default())
     }
 
+    /// Returns the history that an edit continues.
+    fn of(stored: Stored<Self>, now: Timestamp) -> Self {
+        match stored {
+            Stored::Valid(history) => history,
+            Stored::Absent => Self::default(),
+            Stored::Damaged => Self { forgotten_until: Some(now.nanos()), ..Self::default() },
+        }
+    }
+
+    /// Returns the removed batches. Without a list, no removal so far is known by its batches.
+    fn removed_batches(&self) -> RemovedBatches {
+        let last_removal = self.removals.iter().map(|past| past.accepted_until).max();
+        self.batches.clone().unwrap_or_else(|| RemovedBatches::unlisted_until(last_removal.max(self.forgotten_until)))
+    }
+
     pub(super) fn has(&self, removal: &PastRemoval) -> bool {
         self.removals.iter().any(|known| known.includes(removal))
     }
@@ -127,7 +150,8 @@ impl History {
     }
 }
 
-/// Records why lines of a tenant are about to be removed, all of which were accepted until a time.
+/// Records why lines of a tenant are about to be removed from some blocks. All of these lines were
+/// accepted until a time.
 ///
 /// # Errors
 /// The store fails. The lines must then stay.
@@ -135,25 +159,81 @@ pub(crate) async fn record_reasons(
     objects: &Objects,
     tenant: &TenantId,
     removals: &[Removal],
+    blocks: &[Arc<BlockMeta>],
     accepted_until: Timestamp,
     now: Timestamp,
 ) -> Result<(), Error> {
     record::update(objects, &names::removals_path(tenant), |stored| {
-        let mut history = match stored {
-            Stored::Valid(history) => history,
-            Stored::Absent => History::default(),
-            Stored::Damaged => History { forgotten_until: Some(now.nanos()), removals: Vec::new() },
-        };
+        let mut history = History::of(stored, now);
+        let mut batches = history.removed_batches();
 
         let mut is_changed = false;
         for removal in removals {
             if !history.has(&removal.clone().until(accepted_until)) {
-                // With the present time, the other blocks of this round need no write.
+                // With the present time, the other blocks of this round need no further rule.
                 history.add(removal.clone().until(accepted_until.max(now)));
                 is_changed = true;
             }
+
+            let kind = RemovalKind::of(removal);
+            for block in blocks.iter().filter(|block| block.overlaps(removal.start, removal.end)) {
+                batches.add_block(block, &kind);
+            }
         }
+
+        is_changed |= history.batches.as_ref() != Some(&batches);
+        history.batches = Some(batches);
         is_changed.then_some(history)
     })
     .await
+}
+
+/// Records that a flush is about to leave out lines of some batches, because one of these requests
+/// deletes them.
+///
+/// # Errors
+/// The store fails. The flush must then wait.
+pub async fn record_unflushed_deletions(
+    objects: &Objects,
+    tenant: &TenantId,
+    deletions: &[Deletion],
+    removed: BatchRange,
+    now: Timestamp,
+) -> Result<(), Error> {
+    record::update(objects, &names::removals_path(tenant), |stored| {
+        let mut history = History::of(stored, now);
+        let mut batches = history.removed_batches();
+        for deletion in deletions {
+            batches.add(removed, now, &RemovalKind::of_deletion(&deletion.query));
+        }
+
+        let is_changed = history.batches.as_ref() != Some(&batches);
+        history.batches = Some(batches);
+        is_changed.then_some(history)
+    })
+    .await
+}
+
+/// Returns the batches from which lines that a reader wants may have been removed on purpose.
+///
+/// # Errors
+/// The store fails, or the record is corrupt.
+pub(crate) async fn removed_batches(
+    objects: &Objects,
+    request: GapsRequest<'_>,
+    times: &RemovalTimes,
+) -> Result<Vec<BlockGap>, Error> {
+    let history = History::read(objects, request.tenant).await?;
+    let batches = history.removed_batches();
+    let mut gaps = batches.gaps(request);
+
+    // Earlier releases list no batches. The tenant's time is that of the removal, and the store's
+    // that of the removed lines, so the earlier one holds.
+    let of_tenant = batches.unlisted_until.unwrap_or(i64::MIN).min(times.all.until);
+    let before_reasons = Some(times.unrecorded.until).filter(|until| *until > 0).unwrap_or(i64::MIN);
+    let unlisted_until = of_tenant.max(before_reasons);
+    if unlisted_until > i64::MIN && Timestamp(unlisted_until) >= request.wanted.earliest() {
+        gaps.extend(request.all(GapCause::Unknown));
+    }
+    Ok(gaps)
 }

@@ -1,12 +1,14 @@
 //! The records of lines that have left the store on purpose (docs/formats/removals.md). Blocks do
-//! not show that, but reads after a mark, audits and backups must tell a removal from a loss.
+//! not show that, but reads by position, audits and backups must tell a removal from a loss.
 //!
-//! This file keeps `.removals`, which has times for the whole store. [`history`] keeps the reasons.
+//! This file keeps `.removals`, which has times for the whole store. [`history`] keeps the reasons,
+//! and [`batches`] the positions.
 //!
 //! Invariants:
 //! * A removal is recorded before it takes effect, so a reader looks here after reading blocks.
 //! * The recorded times never decrease.
 
+mod batches;
 mod history;
 mod memory;
 mod reasons;
@@ -15,7 +17,8 @@ mod retention;
 use serde::{Deserialize, Serialize};
 use tailwater_model::Timestamp;
 
-pub(crate) use self::history::{Removal, record_reasons};
+pub use self::history::record_unflushed_deletions;
+pub(crate) use self::history::{Removal, record_reasons, removed_batches};
 pub use self::memory::RemovalMemory;
 pub(crate) use self::memory::RemovalNews;
 pub(crate) use self::reasons::Reasons;
@@ -48,13 +51,21 @@ pub(crate) struct Unrecorded {
     pub(crate) noted_at: i64,
 }
 
-/// The times that audits and backups need.
+/// The times that readers, audits and backups need.
 pub(crate) struct RemovalTimes {
     pub(crate) unrecorded: Unrecorded,
     /// All removals so far. It replaces `unrecorded` while an earlier release still runs.
     pub(crate) all: Unrecorded,
     /// The last time at which an operator accepted all known losses, in nanoseconds.
     pub(crate) losses_accepted_at: Option<i64>,
+}
+
+impl RemovalTimes {
+    /// The times of a record that cannot be read.
+    pub(crate) fn unknown() -> Self {
+        let unrecorded = Unrecorded { until: i64::MAX, noted_at: 0 };
+        Self { unrecorded, all: unrecorded, losses_accepted_at: None }
+    }
 }
 
 impl Document {
@@ -74,9 +85,7 @@ async fn read(objects: &Objects) -> Result<Document, Error> {
 }
 
 /// Returns a time after which no removed line was accepted.
-///
-/// # Errors
-/// The store fails, or the record is damaged or has a newer format.
+#[cfg(test)]
 pub(crate) async fn accepted_until(objects: &Objects) -> Result<Timestamp, Error> {
     Ok(Timestamp(read(objects).await?.accepted_until))
 }

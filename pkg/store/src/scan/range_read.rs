@@ -1,14 +1,16 @@
 //! Matching lines of a range of a log, read from blocks in log order.
 //!
 //! Blocks are sorted by stream and time. All pages with batches of the range are therefore scanned,
-//! and only the first matches are kept.
+//! and only the first matches are kept. A caller that goes on should ask for about as many batches
+//! as it can take, or it fetches the later ones again and again.
 //!
 //! Invariants:
 //! * The response ends with the batch that reaches the requested bytes or [`line_limit`], or with
 //!   the range. It depends on the stored entries, not on their distribution over blocks.
 //! * Backfill is left out and reported, as in the log. The report may include later batches.
 //! * Memory: about twice the requested bytes, one batch, and the fetches of [`PageScheduler`].
-//! * Unreadable parts cause an error, because clients would take a gap for lines that do not match.
+//! * Corrupt and missing blocks are named, because clients would take their lines for ones that do
+//!   not match. The readable lines are returned.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use super::predicates::LinePredicate;
 use super::queue::ScanOrder;
 use super::view::ScanView;
 use super::{Cancel, Evaluator, Unit};
+use crate::catalog::BatchRange;
 use crate::deletes::Deletion;
 use crate::entries::{Entries, Run};
 use crate::group::ColumnQuery;
@@ -71,11 +74,16 @@ fn line_limit(bytes: usize) -> usize {
     MIN_LINE_LIMIT.max(bytes / BYTES_PER_LINE)
 }
 
-/// Reads the matching lines of a range. Blocks the thread.
+/// Reads the matching lines of a range. Also returns the indexes of the corrupt or missing blocks
+/// that may have had some of them. Blocks the thread.
 ///
 /// # Errors
-/// [`LogError::Unavailable`]: a block is damaged, or the object store is unavailable.
-pub(crate) fn read(range_read: RangeRead<'_>, request: &ReadRequest, cancel: &Cancel) -> Result<ReadChunk, LogError> {
+/// [`LogError::Unavailable`]: the object store is unavailable.
+pub(crate) fn read(
+    range_read: RangeRead<'_>,
+    request: &ReadRequest,
+    cancel: &Cancel,
+) -> Result<(ReadChunk, Vec<usize>), LogError> {
     let RangeRead { log, range, blocks, deletions } = range_read;
     let byte_limit = request.max_bytes.clamp(1, MAX_CHUNK_BYTES);
     let mut found = MatchedLines {
@@ -88,7 +96,8 @@ pub(crate) fn read(range_read: RangeRead<'_>, request: &ReadRequest, cancel: &Ca
     };
     let mut evaluator = Evaluator::without_view(Arc::clone(&request.query), request.detect_level);
     let mut query = ColumnQuery::new(Planner::of_logs(&request.query, request.detect_level));
-    for (first, unit) in blocks {
+    let mut damaged = Vec::new();
+    for (index, (first, unit)) in blocks.into_iter().enumerate() {
         if first > found.through || cancel.is_set() {
             break;
         }
@@ -105,33 +114,42 @@ pub(crate) fn read(range_read: RangeRead<'_>, request: &ReadRequest, cancel: &Ca
             log,
         };
         let scheduler = PageScheduler::new([unit(SeqRange { through: found.through, ..range })], plan, cancel);
-        let mut add = |entries: &Entries| {
-            found.add_entries(entries, &mut evaluator);
-            ControlFlow::Continue(())
-        };
         scheduler.run(&|_| false, &mut |visit| match visit {
-            Visit::Entries(entries) => add(entries),
-            Visit::Group(group) => group.attempt(|group| group.visit_candidates(Some(&mut query), ALL_TIMES, &mut add)),
+            Visit::Entries(entries) => found.add_entries(entries, &mut evaluator),
+            Visit::Group(group) if found.ends_before(&group.reader.info.logs, log) => ControlFlow::Continue(()),
+            Visit::Group(group) => group.attempt(|group| {
+                let mut add = |entries: &Entries| found.add_entries(entries, &mut evaluator);
+                group.visit_candidates(Some(&mut query), ALL_TIMES, &mut add)
+            }),
             _ => ControlFlow::Continue(()),
         });
+
         let (_, warnings) = scheduler.finish()?;
-        if let Some(reason) = warnings.into_iter().next() {
-            return Err(LogError::Unavailable { log, reason });
+        if !warnings.is_empty() {
+            damaged.push((index, first));
         }
     }
-    Ok(found.into_chunk())
+
+    let chunk = found.into_chunk();
+    damaged.retain(|(_, first)| *first <= chunk.through);
+    Ok((chunk, damaged.into_iter().map(|(index, _)| index).collect()))
 }
 
 impl MatchedLines {
-    fn add_entries(&mut self, entries: &Entries, evaluator: &mut Evaluator) {
-        if !evaluator.may_match(entries) {
-            return;
-        }
-        for run in &entries.runs {
-            if evaluator.selects(run) {
-                self.add_run(entries, run, evaluator);
+    /// Returns true if no batch of a log in these ranges can be part of the response.
+    fn ends_before(&self, batches: &[BatchRange], log: LogId) -> bool {
+        batches.iter().any(|batches| batches.log == log && batches.first > self.through)
+    }
+
+    fn add_entries(&mut self, entries: &Entries, evaluator: &mut Evaluator) -> ControlFlow<()> {
+        if evaluator.may_match(entries) {
+            for run in &entries.runs {
+                if evaluator.selects(run) {
+                    self.add_run(entries, run, evaluator);
+                }
             }
         }
+        ControlFlow::Continue(())
     }
 
     fn add_run(&mut self, entries: &Entries, run: &Run, evaluator: &mut Evaluator) {

@@ -245,6 +245,9 @@ impl Notice {
     /// The subject of notices about the earlier lines by which the stage `new` judges.
     pub const HISTORY_OF_NEW: &str = "history of new";
 
+    /// The subject of notices about lines that are late because the object store is unavailable.
+    pub const STORE: &str = "store";
+
     /// The reason of an [`Self::Away`] for a log that will not return, also followed by its
     /// [`Self::Back`].
     pub const ENDED_LOG: &str = "it has ended or was given up, so its last lines may be missing";

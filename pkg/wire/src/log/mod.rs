@@ -6,8 +6,7 @@
 //!   and includes its end; `as_of` and `through` are inclusive.
 //! * [`LogReader::follow`] after position P yields every matching line of every batch after P
 //!   exactly once, in log order, or a [`FollowEvent::Gap`] that names the trimmed batches. A slow
-//!   consumer is late; it never loses lines. A gap without batches says that lines may be missing
-//!   at an unknown place.
+//!   consumer is late; it never loses lines.
 //! * [`LogReader::read`] of a range yields the same lines as `follow` did between the same
 //!   positions, or the same gap, whenever it runs.
 //! * Backfill is in neither, nor in samples that continue after a position.
@@ -17,6 +16,7 @@
 //!   changes.
 
 mod backfill;
+mod gaps;
 mod scan_stats;
 mod slice;
 
@@ -36,6 +36,7 @@ use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, TenantId, Timestam
 use tailwater_visibility::View;
 
 pub use self::backfill::{BackfillSpan, SkippedBackfill};
+pub use self::gaps::{BlockGap, GapCause, GapsRequest, WantedBatches};
 pub use self::scan_stats::{BlockScanStats, ReusedStats, ScanStats};
 pub use self::slice::{Slice, SliceBlock, SliceKey, SliceMember, SliceMembers, SliceScanner};
 
@@ -234,16 +235,7 @@ pub trait BlockStore: Send + Sync + 'static {
     fn delete_requests(&self, _tenant: &TenantId) -> DeleteRequestsFuture {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
-
-    /// A time after which no line was accepted that has been removed from blocks, or the reason why
-    /// it is unknown. It covers the reads of blocks that have ended before this call.
-    fn removed_until(&self) -> RemovedUntilFuture {
-        Box::pin(std::future::ready(Ok(Timestamp::MIN)))
-    }
 }
-
-/// Response of [`BlockStore::removed_until`] that is on its way.
-pub type RemovedUntilFuture = Pin<Box<dyn Future<Output = Result<Timestamp, String>> + Send>>;
 
 /// Response of [`BlockStore::delete_requests`] that is on its way.
 pub type DeleteRequestsFuture = Pin<Box<dyn Future<Output = Result<Vec<ActiveDelete>, String>> + Send>>;
@@ -380,12 +372,22 @@ pub struct ReadRequest {
 pub struct ReadChunk {
     /// All batches up to this one have been scanned. The next request begins after it.
     pub through: Seq,
-    /// Batches that were trimmed at the beginning of the range.
+    /// Batches that were trimmed at the beginning of the range. From blocks: the batches of
+    /// corrupt or missing ones, anywhere in the range.
     pub gap: Option<Gap>,
     /// The matching lines; `lines` may be empty.
     pub batch: MatchedBatch,
     /// Backfill in the scanned batches. Members of earlier releases report none.
     pub backfill: SkippedBackfill,
+}
+
+impl ReadChunk {
+    /// A chunk without lines that ends at a batch.
+    #[must_use]
+    pub fn empty(through: Seq) -> Self {
+        let batch = MatchedBatch { through, watermark: Timestamp::MIN, text: Bytes::new(), lines: Vec::new() };
+        Self { through, gap: None, batch, backfill: SkippedBackfill::default() }
+    }
 }
 
 /// Request of [`LogReader::select`].

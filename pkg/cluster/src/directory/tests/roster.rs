@@ -1,53 +1,19 @@
 //! Logs outlast their members until they are flushed or given up.
 
-use futures_util::future::BoxFuture;
 use tailwater_model::SeqRange;
-use tailwater_wire::log::{BlockStore, ReadScope, SkippedBackfill};
+use tailwater_wire::log::ReadScope;
 
 use super::*;
 use crate::directory::updater::{FLUSHED_LOG_TIMEOUT, REPLACED_TIMEOUT};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The batch that [`FakeBlocks`] list as lost.
-const LOST_BATCH: Seq = Seq::new(50);
-
-/// Blocks that return one line per batch.
-struct FakeBlocks;
-
-impl BlockStore for FakeBlocks {
-    fn through(&self, _: Arc<[(LogId, Seq)]>, _: LogId, _: std::time::Instant) -> Arc<dyn LogReader> {
-        Arc::new(Self)
-    }
-}
-
-impl BlockLosses for FakeBlocks {
-    fn may_lack<'a>(&'a self, _: &'a TenantId, _: LogId, range: SeqRange) -> BoxFuture<'a, Result<bool, String>> {
-        Box::pin(std::future::ready(Ok(range.contains(LOST_BATCH))))
-    }
-}
-
-impl testing::FakeLog for FakeBlocks {
-    fn log_id(&self) -> LogId {
-        LOG
-    }
-
-    fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
-        let through = request.range.after.next();
-        Box::pin(async move {
-            Ok(ReadChunk { through, gap: None, batch: batch(through), backfill: SkippedBackfill::default() })
-        })
-    }
-}
-
 impl FakeCluster {
     /// Starts another node, which has this roster.
     fn observer(&self, roster: &watch::Sender<Roster>) -> Arc<Directory> {
-        let storage =
-            SharedStorage { roster: roster.clone(), blocks: Arc::new(FakeBlocks), losses: Arc::new(FakeBlocks) };
         let (local, transport) = (Arc::new(LocalNode(None)), Arc::new(FakeTransport(self.holders.clone())));
         let (members, metrics) = (self.published.subscribe(), DirectoryMetrics::default());
-        Directory::new(members, "me".to_owned(), false, local, transport, Some(storage), metrics)
+        Directory::new(members, "me".to_owned(), false, local, transport, Some(roster.clone()), metrics)
     }
 
     /// Stops a member, and lets gossip forget it.
@@ -63,6 +29,16 @@ impl FakeCluster {
 fn set_holders(roster: &watch::Sender<Roster>, names: &[&str]) {
     let holders = names.iter().map(|name| (*name).to_owned()).collect();
     roster.send_if_modified(|roster| roster.edit(LOG, |entry| entry.holders = holders));
+}
+
+async fn first_gap(tail: &mut FollowStream) -> SeqRange {
+    loop {
+        match tail.next().await.unwrap() {
+            FollowEvent::Gap(gap) => return gap.range,
+            FollowEvent::Idle { .. } => {}
+            event => panic!("{event:?}"),
+        }
+    }
 }
 
 async fn warnings(directory: &Directory) -> Vec<String> {
@@ -100,7 +76,7 @@ async fn unflushed_log_is_named_until_it_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn flushed_log_is_read_from_blocks() {
+async fn flushed_log_sends_readers_to_blocks() {
     let (mut cluster, _) = FakeCluster::new(&["owner", "stale"]);
     let directory = cluster.observer(&watch::Sender::default());
     let log = reader(&directory);
@@ -110,7 +86,8 @@ async fn flushed_log_is_read_from_blocks() {
     cluster.change("owner", |member| (member.state, member.flushed) = (MemberState::Leaving, Some(Seq::new(5))));
     sleep(Duration::from_millis(1)).await;
     cluster.remove("owner", MemberState::Leaving).await;
-    assert_eq!(lines(&mut tail, Seq::new(5)).await, (vec![3, 4, 5], 0));
+    let rest = SeqRange::new(Seq::new(2), Seq::new(5));
+    assert_eq!(first_gap(&mut tail).await, rest);
     let after =
         |seq| log.labels(LabelsRequest { scope: ReadScope::LogOnly { after: Seq::new(seq) }, ..labels_request() });
     assert!(matches!(after(2).await, Err(LogError::Trimmed { through, .. }) if through == Seq::new(5)));
@@ -129,19 +106,6 @@ async fn flushed_log_is_read_from_blocks() {
     cluster.change("owner", |_| {});
     sleep(Duration::from_millis(1)).await;
     assert_eq!(answering_member(&reader(&directory)).await.unwrap(), "owner");
-}
-
-#[tokio::test(start_paused = true)]
-async fn follower_of_a_flushed_log_is_told_once_that_blocks_lack_lines() {
-    let (mut cluster, _) = FakeCluster::new(&["owner"]);
-    let directory = cluster.observer(&watch::Sender::default());
-    cluster.change("owner", |member| (member.state, member.flushed) = (MemberState::Leaving, Some(LOST_BATCH)));
-    sleep(Duration::from_millis(1)).await;
-    cluster.remove("owner", MemberState::Leaving).await;
-
-    let mut tail = follow(&reader(&directory), Seq::new(47));
-    assert!(matches!(tail.next().await, Some(FollowEvent::Gap(_))));
-    assert_eq!(lines(&mut tail, LOST_BATCH).await, (vec![48, 49, 50], 0));
 }
 
 #[tokio::test(start_paused = true)]

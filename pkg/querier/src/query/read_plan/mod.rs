@@ -72,7 +72,7 @@ impl Querier {
         // positions.
         let names_ended_log =
             as_of.unwrap_or_default().iter().any(|(log, _)| readers.iter().all(|reader| reader.log_id() != *log));
-        let blocks = if names_ended_log { self.log_set().catch_up_blocks() } else { self.blocks() };
+        let blocks = if names_ended_log { self.log_set().store() } else { self.blocks() };
         let Some(blocks) = blocks else {
             let reads: Vec<_> = wanted.map(|reader| (Arc::clone(reader), ReadScope::All)).collect();
             if reads.is_empty() {

@@ -22,7 +22,7 @@ use tailwater_wire::testing::FakeLog;
 use tokio::sync::watch;
 
 use crate::{
-    Config, Error, ErrorKind, LogSet, LogsRequest, MetaRequest, MetricRequest, Querier, VolumeBy,
+    Config, Error, ErrorKind, LogsRequest, MetaRequest, MetricRequest, Querier, VolumeBy,
     VolumeRequest as QuerierVolumeRequest,
 };
 
@@ -241,17 +241,6 @@ impl FakeLog for SharedLogReader {
 struct QueryFixture {
     logs: Arc<[(LogId, SharedLog)]>,
     log_set: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
-    has_blocks: bool,
-}
-
-impl LogSet for QueryFixture {
-    fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
-        self.log_set.subscribe()
-    }
-
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        self.has_blocks.then(|| Arc::new(SharedBlocks(Arc::clone(&self.logs))) as Arc<dyn BlockStore>)
-    }
 }
 
 struct SharedBlocks(Arc<[(LogId, SharedLog)]>);
@@ -276,11 +265,11 @@ fn world(live: u128, allow_partial: bool) -> (Arc<QueryFixture>, Arc<Querier>) {
     };
     let log_set: Vec<_> = logs.iter().take(live as usize).map(reader).collect();
     let log_set = watch::Sender::new(log_set.into());
-    let world = Arc::new(QueryFixture { logs, log_set, has_blocks: true });
+    let all_logs = crate::StaticLogSet::watching(log_set.subscribe(), Some(Arc::new(SharedBlocks(Arc::clone(&logs)))));
+    let world = Arc::new(QueryFixture { logs, log_set });
     let config = Config { allow_partial, ..Config::default() };
     let limits = Arc::new(Arc::new(Limits::default()));
-    let querier =
-        Querier::new(config, Arc::<QueryFixture>::clone(&world), limits, Arc::new(ManualClock::new(Timestamp(0))));
+    let querier = Querier::new(config, all_logs, limits, Arc::new(ManualClock::new(Timestamp(0))));
     (world, querier)
 }
 

@@ -188,7 +188,7 @@ async fn logs_and_blocks_report_skipped_backfill() {
     };
     let from_log = node.read(request.clone()).await.unwrap();
     world.flush(&node).await;
-    let blocks = world.members.blocks.through(Arc::default(), node.log_id(), std::time::Instant::now());
+    let blocks = world.blocks.through(Arc::default(), node.log_id(), std::time::Instant::now());
 
     for chunk in [from_log, blocks.read(request).await.unwrap()] {
         let [span] = chunk.backfill.spans() else { panic!("{chunk:?}") };

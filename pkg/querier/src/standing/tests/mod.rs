@@ -26,12 +26,12 @@ use tailwater_wire::log::{
     SeriesRequest, StateRequest, Stats, StreamVolume, VolumeRequest,
 };
 use tailwater_wire::push::{self, PushEntry, PushMode};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::metrics::StandingMetrics;
 use super::{StandingEvent, StandingQuery, StandingRequest, StandingSet, Turn, TurnResult};
-use crate::{Config, Error, LogCoverage, LogSet, MetricRequest, Querier};
+use crate::testing::TestLogSet;
+use crate::{Config, Error, LogCoverage, MetricRequest, Querier};
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -165,41 +165,12 @@ pub(crate) struct TestLine {
     pub(crate) user: Option<&'static str>,
 }
 
-struct Members {
-    logs: watch::Sender<Arc<[Arc<dyn LogReader>]>>,
-    coverage: Mutex<LogCoverage>,
-    layout: AtomicU64,
+pub(crate) struct World {
+    pub(crate) querier: Arc<Querier>,
+    members: Arc<TestLogSet>,
     blocks: BlockReader,
     /// The querier reads blocks itself, as in a cluster.
     is_cluster: bool,
-}
-
-impl LogSet for Members {
-    fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
-        self.logs.subscribe()
-    }
-
-    fn coverage(&self) -> LogCoverage {
-        self.coverage.lock().clone()
-    }
-
-    fn logs_of(&self, _: &TenantId) -> crate::TenantLogs {
-        let layout = self.layout.load(Ordering::Relaxed);
-        crate::TenantLogs { coverage: self.coverage(), readers: Arc::clone(&self.logs.borrow()), layout }
-    }
-
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        if self.is_cluster { self.catch_up_blocks() } else { None }
-    }
-
-    fn catch_up_blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        Some(Arc::new(self.blocks.clone()))
-    }
-}
-
-pub(crate) struct World {
-    pub(crate) querier: Arc<Querier>,
-    members: Arc<Members>,
     deletes: Arc<Deletes>,
     clock: Arc<dyn Clock>,
     limits: Arc<ChangingLimits>,
@@ -225,21 +196,27 @@ impl World {
         let objects = Objects::open("memory:", &Options::default()).unwrap();
         let deletes = Arc::new(Deletes::new(objects.clone(), Arc::clone(&clock), seconds(86_400)));
         let catalog = Arc::new(Catalog::new(objects, Refresh::Exclusive));
-        let members = Arc::new(Members {
-            logs: watch::Sender::new(Arc::default()),
-            coverage: Mutex::new(LogCoverage::Complete),
-            layout: AtomicU64::new(0),
-            blocks: BlockReader::new(catalog, Some(Arc::clone(&deletes)), 8 << 20, runtime),
-            is_cluster,
-        });
+        let blocks = BlockReader::new(catalog, Some(Arc::clone(&deletes)), 8 << 20, runtime);
+        let members = TestLogSet::new(Some(Arc::new(blocks.clone())));
+        *members.coverage.lock() = LogCoverage::Complete;
+        members.queries_read_store.store(is_cluster, Ordering::Relaxed);
 
         let querier = Querier::new(
             config,
-            Arc::<Members>::clone(&members),
+            Arc::<TestLogSet>::clone(&members),
             Arc::<ChangingLimits>::clone(&limits),
             Arc::clone(&clock),
         );
-        Self { querier, members, deletes, clock, limits, views: Views::unrestricted(TenantIds::parse("t").unwrap()) }
+        Self {
+            querier,
+            members,
+            blocks,
+            is_cluster,
+            deletes,
+            clock,
+            limits,
+            views: Views::unrestricted(TenantIds::parse("t").unwrap()),
+        }
     }
 
     /// Returns a cluster with one listed node.
@@ -259,8 +236,8 @@ impl World {
         let ingester =
             Ingester::open(config, Arc::<ChangingLimits>::clone(&self.limits), Arc::clone(&self.clock)).unwrap();
         ingester.recover().unwrap();
-        ingester.attach(self.members.blocks.clone());
-        ingester.start_flusher(Arc::clone(self.members.blocks.catalog()), FlusherConfig::default());
+        ingester.attach(self.blocks.clone());
+        ingester.start_flusher(Arc::clone(self.blocks.catalog()), FlusherConfig::default());
         Arc::new(Node {
             ingester,
             is_away: AtomicBool::new(false),

@@ -82,7 +82,7 @@ impl History {
     async fn change(&mut self, rng: &mut Rng) {
         let Self { world, nodes, pushes, deletes } = self;
         let node = Arc::clone(&nodes[rng.usize(..nodes.len())]);
-        let is_cluster = world.members.is_cluster;
+        let is_cluster = world.is_cluster;
 
         match rng.u8(..40) {
             0 | 1 => node.push_as(PushMode::Backfill, &any_lines(rng, world, -200..0)).await,

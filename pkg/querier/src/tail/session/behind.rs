@@ -1,8 +1,8 @@
 //! Sessions that lack frames of their feed. They drop those lines, or read them again.
 //!
 //! Invariants:
-//! * A session reports the gaps of the frames that it skips, unless it reads all their lines from
-//!   blocks. A resumed one has only its own reads to tell.
+//! * A session reports the gaps of the frames that it skips. A resumed one has only its own reads
+//!   to tell, and the gaps that the feed has not passed yet.
 //! * No token passes lost lines before a frame has reported them.
 
 use std::sync::atomic::Ordering;
@@ -11,18 +11,26 @@ use tailwater_wire::frame::Dropped;
 
 use super::{AfterReplay, Session, SessionState};
 use crate::OnSlow;
-use crate::tail::catch_up::{CatchUp, CatchUpChunk, LostRange};
+use crate::cursor::Gap;
+use crate::resume::{Place, ResumePoint};
+use crate::tail::catch_up::{CatchUp, CatchUpChunk, Tally, Unread};
 use crate::tail::delivered::Delivered;
-use crate::tail::dropped::{dropped_notice, lost_notice, trimmed_notice};
+use crate::tail::dropped::{dropped_notice, trimmed_notice};
+use crate::tail::frame_buffer::{Skip, SkippedFrames};
 use crate::tail::replay::ReplayedLines;
 
 impl Session {
     /// Skips evicted frames or reads their lines again.
     pub(super) fn on_evicted(&mut self) {
         if self.on_slow == OnSlow::Drop {
-            return self.drop_evicted();
+            self.drop_evicted();
+        } else {
+            self.read_frames_again();
         }
+    }
 
+    /// Reads the lines of all frames that the session has not sent.
+    pub(super) fn read_frames_again(&mut self) {
         self.metrics.catch_ups.inc();
         if self.resume_state.is_some() {
             self.rejoin_feed();
@@ -37,46 +45,57 @@ impl Session {
         self.count_matched(skipped);
         self.count_dropped(skipped);
 
-        let gaps = removed.gaps.since(self.gaps_before_next);
-        if gaps.any() {
-            self.report_gap(gaps.lines);
-        }
+        self.report_gaps_of(&removed.skipped);
+        self.defer_skipped(&removed.skipped.skips);
         for line in removed.unsent {
             self.dropped.push(Dropped { timestamp: line.timestamp, labels: line.labels });
         }
-        self.on_availability_changed(removed.unavailable);
 
+        self.on_availability_changed(removed.unavailable);
         self.next = removed.next;
         self.lines_before_next = removed.lines;
-        self.gaps_before_next = removed.gaps;
         self.cursor.store(removed.next, Ordering::Relaxed);
         self.state = SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live);
     }
 
     fn start_catch_up(&mut self) {
-        let snapshot = self.feed.buffer.lock().snapshot();
+        let buffer = self.feed.buffer.lock();
+        let snapshot = buffer.snapshot();
+        let skipped = buffer.skipped(self.next..snapshot.next);
         // The session needs all frames from here on.
         self.cursor.store(snapshot.next, Ordering::Relaxed);
+        drop(buffer);
 
-        if snapshot.gaps.since(self.gaps_before_next).uncounted > 0 {
-            self.report_gap(0);
-        }
+        // A read may not notice what the feed has, such as the gaps before the start of a source.
+        self.report_gaps_of(&skipped);
 
         let delivered = Delivered::new(self.origin, self.feed.portable(self.checkpoint.clone()));
-        let catch_up = CatchUp::to_feed(&self.log_access, delivered, snapshot, false, false);
+        let mut catch_up = CatchUp::to_feed(&self.log_access, delivered, snapshot, false);
+        catch_up.tally.has_gaps_of_feed = !skipped.skips.is_empty();
+        catch_up.tally.has_deferred = skipped.is_incomplete || skipped.skips.iter().any(|skip| skip.lost().is_none());
         self.state = SessionState::CatchUp(Box::new(catch_up));
     }
 
-    /// 0 lines stand for an unknown number.
-    fn report_gap(&mut self, lines: u64) {
-        self.account.lines_trimmed(lines);
-        self.dropped.push(trimmed_notice(lines, self.clock.now()));
+    fn report_gaps_of(&mut self, skipped: &SkippedFrames) {
+        for gap in skipped.skips.iter().filter_map(Skip::lost) {
+            self.report_gap(*gap);
+        }
+        if skipped.is_incomplete {
+            self.dropped.push(trimmed_notice(0, self.clock.now()));
+        }
     }
 
-    /// Reports the losses of a catch-up that will not reach its end.
-    pub(super) fn abandon_catch_up(&mut self) {
-        if std::mem::take(&mut self.has_unreported_loss) {
-            self.report_gap(0);
+    /// Takes over the batches that the feed has left unread in frames that the session passes.
+    pub(super) fn defer_skipped(&mut self, skips: &[Skip]) {
+        for skip in skips {
+            let Skip::Unread(source_key, batches) = skip else { continue };
+            let floor = Place { origin: self.origin, resume_point: self.resume_point() };
+            let range = batches.range;
+            let mut unread = Unread::whole(source_key.clone(), self.origin, Some(range.after), range.through);
+            unread.is_flushed = batches.is_flushed;
+
+            self.defer(floor, vec![unread]);
+            self.on_store_failure(&batches.reason);
         }
     }
 
@@ -84,68 +103,73 @@ impl Session {
     pub(super) fn on_catch_up_read(&mut self, read: Option<CatchUpChunk>) {
         self.check_lost_logs();
         let SessionState::CatchUp(catch_up) = std::mem::replace(&mut self.state, SessionState::Live) else { return };
-        match read {
-            Some(CatchUpChunk { lines, lost }) => {
-                let follows_gap = !lost.is_empty();
-                self.report_ranges(lost);
-                self.replay(lines, follows_gap, AfterReplay::CatchUp(catch_up));
+        let Some(CatchUpChunk { lines, gaps, deferred, store_failure }) = read else {
+            self.on_store_progress();
+            if self.resume_state.is_some() {
+                self.on_resume_read(*catch_up);
+            } else {
+                self.finish_catch_up(*catch_up);
             }
-            None if self.resume_state.is_some() => self.on_resume_read(*catch_up),
-            None => self.finish_catch_up(*catch_up),
+            return;
+        };
+
+        if !deferred.is_empty() {
+            let Delivered { origin, checkpoints } = catch_up.delivered.clone();
+            self.defer(Place { origin, resume_point: ResumePoint::Checkpoints(checkpoints) }, deferred);
         }
+        match store_failure {
+            Some(reason) => self.on_store_failure(&reason),
+            None if self.store_wait.is_some() && !catch_up.sources.waits_for_store() => self.on_store_progress(),
+            None => {}
+        }
+
+        let follows_gap = !gaps.is_empty();
+        for gap in gaps {
+            self.on_gap_of_catch_up(gap);
+        }
+        self.replay(lines, follows_gap, AfterReplay::CatchUp(catch_up));
     }
 
-    /// Reports the ranges that a catch-up could not read, if the client may resume behind them.
-    fn report_ranges(&mut self, mut lost: Vec<LostRange>) {
-        let is_resumed = self.resume_state.is_some();
-        lost.retain(|range| !self.is_reported(range));
-        if lost.is_empty() {
-            return;
-        }
-        if !is_resumed && !self.feed.key().resume {
-            self.has_unreported_loss = true;
-            return;
-        }
-
+    /// Reports a gap at once, if the client may resume behind it.
+    fn on_gap_of_catch_up(&mut self, gap: Gap) {
         // A session that was only slow learns the number of matching lines at the end.
-        if !is_resumed || self.feed.key().hides_trimmed() {
-            lost.iter_mut().for_each(|range| range.lines = 0);
-        }
-        let now = self.clock.now();
-        self.dropped.extend(lost.iter().map(|range| lost_notice(range, now)));
-        if is_resumed {
-            self.account.lines_trimmed(lost.iter().map(|range| range.lines).sum());
-            self.metrics.resume_gaps.inc_by(lost.len() as u64);
-            self.resumed = Some(false);
+        let uncounted = Gap { lines: None, ..gap };
+        if self.resume_state.is_some() {
+            self.report_gap(gap);
+        } else if self.feed.key().resume {
+            self.report_gap(uncounted);
+        } else {
+            self.losses.withhold(uncounted);
         }
     }
 
     /// Compares the lines of a catch-up with those of the skipped frames, and continues live.
     fn finish_catch_up(&mut self, catch_up: CatchUp) {
-        let CatchUp { lines_found: found, has_losses, has_unread_logs, .. } = catch_up;
+        let Tally { lines: found, has_gaps, has_unreachable_logs, has_gaps_of_feed, has_deferred } = catch_up.tally;
         let (_, _, Some(snapshot)) = catch_up.into_parts() else { return };
         let expected = snapshot.lines - self.lines_before_next;
-        let gaps = snapshot.gaps.since(self.gaps_before_next);
         self.pass_all(&snapshot);
         self.on_availability_changed(snapshot.unavailable);
 
-        if (found > expected && !gaps.any()) || (found < expected && !has_losses) {
-            self.metrics.ledger_violations.inc();
-            tracing::error!(tail = self.account.id, wanted = expected, found, "a catch-up does not balance");
+        // Lines that the feed has missed may hide lost ones in `found`.
+        if has_deferred || has_gaps_of_feed {
+            self.report_withheld_gaps();
         }
-        if found < expected {
-            self.report_missing(expected - found, has_unread_logs);
+        if !has_deferred {
+            if (found > expected && !has_gaps_of_feed) || (found < expected && !has_gaps) {
+                self.metrics.ledger_violations.inc();
+                tracing::error!(tail = self.account.id, wanted = expected, found, "a catch-up does not balance");
+            }
+            if found < expected {
+                self.report_missing(expected - found, has_unreachable_logs);
+            }
         }
-        if has_losses && gaps.counted > 0 {
-            // Blocks may have had any of these lines, which then hide lost ones in `found`.
-            let has_blocks = self.log_access.log_set.catch_up_blocks().is_some();
-            self.report_gap(if has_blocks { 0 } else { gaps.lines });
-        }
-        self.has_unreported_loss = false;
+
+        self.losses.forget_reports();
         self.state = SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live);
     }
 
-    fn report_missing(&mut self, lines: u64, has_unread_logs: bool) {
+    fn report_missing(&mut self, lines: u64, has_unreachable_logs: bool) {
         if self.feed.is_filtered_by_sessions() {
             // Nobody knows which of them would have been sent.
             self.account.lines_trimmed(lines);
@@ -155,7 +179,7 @@ impl Session {
         }
 
         let now = self.clock.now();
-        if has_unread_logs {
+        if has_unreachable_logs {
             self.metrics.unread_lines.inc_by(lines);
             self.dropped.push(dropped_notice(lines, "log_unavailable", now));
         } else {

@@ -11,9 +11,9 @@ use super::{AfterReplay, Session, SessionState};
 use crate::OnSlow;
 use crate::context::ContextReader;
 use crate::context::live::{ContextProgress, LiveContext, Pasts};
-use crate::tail::dropped::{dropped_notice, trimmed_notice};
+use crate::tail::dropped::{dropped_notice, gap_notice};
 use crate::tail::feed::Feed;
-use crate::tail::frame_buffer::Frame;
+use crate::tail::frame_buffer::{Frame, Skip};
 use crate::tail::history::History;
 use crate::tail::replay::ReplayedLines;
 
@@ -53,10 +53,9 @@ impl Session {
         self.on_availability_changed(frame.unavailable);
 
         let Some(stored) = frame.stored else { return };
-        if frame.gaps.any() {
-            self.dropped.push(trimmed_notice(frame.gaps.lines, self.clock.now()));
-        }
-        self.replay(stored.iter().cloned().collect(), frame.gaps.any(), AfterReplay::Live);
+        let now = self.clock.now();
+        self.dropped.extend(frame.skips.iter().filter_map(Skip::lost).map(|gap| gap_notice(gap, now)));
+        self.replay(stored.iter().cloned().collect(), !frame.skips.is_empty(), AfterReplay::Live);
     }
 
     /// Replays lines of the feed's query.

@@ -42,8 +42,8 @@ impl Session {
     /// Encodes a frame of replayed lines. Returns `None` after the last one, when the session is in
     /// its next state, and for lines that are neither matches nor context.
     ///
-    /// There is no token for a place within a frame of the feed, or within the context of a match.
-    /// A frame that gets too long there is sent in parts, of which only the last has a token.
+    /// There is no token for a place within a frame of the feed or a chunk of a catch-up. A frame
+    /// that gets too long there is sent in parts, of which only the last has a token.
     pub(super) fn next_replay_frame(&mut self) -> Option<Bytes> {
         let SessionState::Replaying(lines, after) = &mut self.state else { return None };
         if lines.is_empty() && self.due.is_empty() && self.dropped.is_empty() && self.notices.is_empty() {
@@ -58,7 +58,6 @@ impl Session {
         }
         let encoder = self.encoder.get_or_insert_with(|| FrameEncoder::new(self.feed.key().encoding.clone()));
         encoder.reserve((lines.len() + self.due.len()).min(MAX_FRAME_LINES), MAX_FRAME_BYTES);
-        let follows_part = !self.due.is_empty();
 
         loop {
             while encoder.len_bytes() < MAX_FRAME_BYTES
@@ -71,7 +70,7 @@ impl Session {
             }
 
             let is_full = encoder.lines() >= MAX_FRAME_LINES || encoder.len_bytes() >= MAX_FRAME_BYTES;
-            if (is_full || follows_part) && !matches!(after, AfterReplay::Live) {
+            if is_full && matches!(after, AfterReplay::History(_)) {
                 break;
             }
 
@@ -89,22 +88,19 @@ impl Session {
             } else {
                 self.unsent_since = line.accepted_at;
             }
-            self.last_replayed = Some(stored.0);
         }
 
-        let last = self.last_replayed.take();
         if encoder.lines() == 0 && self.dropped.is_empty() && self.notices.is_empty() {
             return None;
         }
 
-        let last = last.filter(|_| !lines.is_empty());
         let resume_point = match after {
             _ if self.feed.token_codec.is_none() => None,
-            AfterReplay::History(history) if last.is_some() => {
+            AfterReplay::History(history) if !lines.is_empty() => {
                 Some(ResumePoint::History(HistoryProgress::clone(history)))
             }
             AfterReplay::History(history) => Some(ResumePoint::Checkpoints(vec![history.checkpoint.clone()])),
-            AfterReplay::CatchUp(catch_up) => Some(catch_up.resume_point(last.as_ref())),
+            AfterReplay::CatchUp(catch_up) => Some(catch_up.resume_point()),
             // Lines that the client chose to drop have not been delivered.
             AfterReplay::Live if self.on_slow == OnSlow::Drop => None,
             AfterReplay::Live => Some(self.resume_point()),

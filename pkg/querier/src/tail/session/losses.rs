@@ -1,22 +1,26 @@
-//! Reports of lost logs, alike for sessions that are live, slow or resumed.
+//! Reports of lost logs and of gaps, alike for sessions that are live, slow or resumed.
 //!
 //! Invariants:
 //! * A loss is reported once, if the tail has followed the log or its tenants have lived there. The
 //!   report comes with the next frame, so lines of the log that are in blocks may follow it.
 //! * No token names a loss before the frame that reports it, and all later tokens do.
+//! * A gap is reported once. Tokens name it until its catch-up has ended.
 //! * A log of a token that is neither listed nor ended is lost, once it cannot appear any more.
 
 use tailwater_model::{LogId, Seq};
+use tailwater_wire::log::GapCause;
 use tokio::sync::watch;
 
 use super::{AfterReplay, Session, SessionState};
 use crate::LogEnding;
-use crate::tail::catch_up::{LOG_AWAY, LostRange};
+use crate::cursor::{CLOCK_MARGIN, Gap};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
-use crate::tail::dropped::gone_notice;
+use crate::tail::dropped::{gap_notice, gone_notice};
 use crate::tail::losses::{LossId, LostLog, LostLogs, SettledLosses, settle};
 use crate::tail::replay::ReplayedLines;
-use crate::tail::unnamed_logs::CLOCK_MARGIN;
+
+/// Number of settled losses from which on tokens name no further gaps. Those may be reported twice.
+const MAX_SETTLED_LOSSES: usize = 128;
 
 /// A session's knowledge of lost logs.
 pub(super) struct Losses {
@@ -25,18 +29,35 @@ pub(super) struct Losses {
     pub(super) seen: LostLogs,
     /// `None`: it is unknown which logs were lost before the tail began.
     pub(super) settled: Option<SettledLosses>,
+    /// Gaps of a catch-up whose end will tell whether they had matching lines. One per log and cause.
+    withheld: Vec<Gap>,
 }
 
 impl Losses {
     /// Returns the state of a new tail, which the losses so far do not concern.
     pub(super) fn new(mut changes: watch::Receiver<LostLogs>) -> Self {
         let seen = changes.borrow_and_update().clone();
-        Self { settled: seen.as_deref().map(settle), seen, changes }
+        Self { settled: seen.as_deref().map(settle), seen, changes, withheld: Vec::new() }
     }
 
-    /// Drops the losses that only a token has brought, so that they do not pile up in later ones.
-    pub(super) fn end_resume(&mut self) {
+    /// Drops the losses that a catch-up has left behind, so that they do not pile up in tokens.
+    pub(super) fn forget_reports(&mut self) {
         self.settled = self.seen.as_deref().map(settle);
+        self.withheld.clear();
+    }
+
+    pub(super) fn withhold(&mut self, gap: Gap) {
+        match self.withheld.iter_mut().find(|earlier| earlier.log == gap.log && earlier.cause == gap.cause) {
+            Some(earlier) => earlier.range = earlier.range.hull(gap.range),
+            None => self.withheld.push(gap),
+        }
+    }
+
+    /// Returns false if the client has heard of the gap.
+    fn settle_gap(&mut self, gap: &Gap) -> bool {
+        let id = LossId::of_gap(gap);
+        let settled = self.settled.get_or_insert_default();
+        if settled.len() < MAX_SETTLED_LOSSES { settled.insert(id) } else { !settled.contains(&id) }
     }
 }
 
@@ -71,31 +92,48 @@ impl Session {
     pub(super) fn report_unknown_logs(&mut self) {
         let named = self.resumed_checkpoints().iter().flat_map(PortableCheckpoint::source_keys);
         let unknown: Vec<LogId> = named.filter(|key| self.is_unknown(key)).map(|key| key.log).collect();
-        self.report_once(&unknown);
-    }
-
-    /// Reports logs that the roster does not list as lost, unless the client has heard of them.
-    pub(super) fn report_once(&mut self, logs: &[LogId]) {
-        for &log in logs {
+        for log in unknown {
             if self.losses.settled.get_or_insert_default().insert(LossId::of_unknown(log)) {
                 self.report_gone(log);
             }
         }
     }
 
-    /// Returns true if the report of its whole log stands for a range that could not be read.
-    pub(super) fn is_reported(&self, range: &LostRange) -> bool {
-        let log = range.source_key.log;
+    /// Reports a gap with the next frame, unless the client has heard of it.
+    pub(super) fn report_gap(&mut self, mut gap: Gap) {
+        if self.is_reported_as_a_whole(&gap) || !self.losses.settle_gap(&gap) {
+            return;
+        }
+        if self.feed.key().hides_trimmed() {
+            gap.lines = None;
+        }
+
+        self.account.lines_trimmed(gap.lines.unwrap_or_default());
+        self.dropped.push(gap_notice(&gap, self.clock.now()));
+        if self.resume_state.is_some() {
+            self.metrics.resume_gaps.inc();
+            self.resumed = Some(false);
+        }
+    }
+
+    /// Reports the gaps of a catch-up whose end will not tell whether they had matching lines.
+    pub(super) fn report_withheld_gaps(&mut self) {
+        for gap in std::mem::take(&mut self.losses.withheld) {
+            self.report_gap(gap);
+        }
+    }
+
+    fn is_reported_as_a_whole(&self, gap: &Gap) -> bool {
         let seen = self.losses.seen.as_deref().unwrap_or_default();
-        range.reason == LOG_AWAY && seen.iter().any(|lost| lost.log == log) && self.is_given_up(log)
+        gap.cause == GapCause::Unreachable && seen.iter().any(|lost| lost.log == gap.log) && self.is_given_up(gap.log)
     }
 
     fn is_given_up(&self, log: LogId) -> bool {
-        self.log_access.log_set.ending(log) == Some(LogEnding::GivenUp)
+        self.log_access.log_set().ending(log) == Some(LogEnding::GivenUp)
     }
 
     fn is_unknown(&self, source_key: &SourceKey) -> bool {
-        self.log_access.source(source_key).is_none() && self.log_access.log_set.ending(source_key.log).is_none()
+        self.log_access.source(source_key).is_none() && self.log_access.log_set().ending(source_key.log).is_none()
     }
 
     fn must_report(&self, lost: &LostLog) -> bool {
@@ -112,7 +150,7 @@ impl Session {
         // Tokens of 0.3.0 name no losses. An upgrade must not report all earlier ones to each tail.
         let is_new = settled.is_some() || lost.started_at >= self.origin.saturating_sub(CLOCK_MARGIN);
         let mut tenants = self.feed.key().tenants.iter().map(|tenant| tenant.view.tenant());
-        is_new && tenants.any(|tenant| self.log_access.log_set.had_tenant(lost.log, tenant, self.origin))
+        is_new && tenants.any(|tenant| self.log_access.log_set().had_tenant(lost.log, tenant, self.origin))
     }
 
     fn report_gone(&mut self, log: LogId) {

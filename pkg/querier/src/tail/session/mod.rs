@@ -10,8 +10,9 @@
 //! * History contains the lines of the checkpoint at which the session joined its feed, live frames
 //!   all later lines. There is neither a gap nor an overlap.
 //! * If the next frame has been evicted, the session reads the difference between its checkpoint
-//!   and the feed's from the logs, then continues live. Lines are lost only if a log was trimmed or
-//!   given up, or if the client chose to drop lines. `dropped_entries` reports them.
+//!   and the feed's from the logs, then continues live. Lines are lost only in the gaps that a
+//!   cursor finds, or if the client chose to drop lines. `dropped_entries` reports them.
+//! * Lines in an unavailable store are late, and wait in the [`backlog`].
 //! * The ledger always balances: `matched = delivered + dropped`. The number of lines in a catch-up
 //!   is compared with the feed's; a difference is counted as a defect.
 //! * A resumed session starts with the lines of its token. It reads the difference to its feed's
@@ -29,6 +30,7 @@
 //! * [`Session::next`] is cancel-safe: pending operations are stored in the session.
 
 mod account;
+mod backlog;
 mod behind;
 mod context;
 mod encode;
@@ -49,12 +51,12 @@ use bytes::Bytes;
 use tailwater_model::{Clock, Timestamp};
 use tailwater_visibility::Views;
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, Notice, with_resume};
-use tailwater_wire::log::MatchedLine;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 pub(crate) use self::account::TailAccount;
 pub use self::account::{Ledger, TailInfo};
+use self::backlog::{Backlog, StoreWait};
 use self::losses::Losses;
 use self::novelty::{Judgement, Novelty};
 pub use self::progress::Progress;
@@ -67,13 +69,13 @@ use crate::resume::{HistoryProgress, ResumeToken};
 use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::feed::Feed;
-use crate::tail::frame_buffer::{Cursor, FeedSnapshot, Frame, Gaps, NextFrame};
+use crate::tail::frame_buffer::{Cursor, FeedSnapshot, Frame, NextFrame, Skip};
 use crate::tail::history::History;
 use crate::tail::log_access::LogAccess;
 use crate::tail::replay::{PendingRead, ReplayedLines};
 use crate::tail::unavailable::UnavailableLogs;
-use crate::tail::unnamed_logs::CompletedToken;
-use crate::{LogSet, OnSlow, Querier};
+use crate::tail::unnamed_logs::Completion;
+use crate::{OnSlow, Querier};
 
 /// Maximum number of historic lines of a tail. Larger limits are reduced to it.
 pub(crate) const MAX_HISTORY_LINES: usize = 500_000;
@@ -103,7 +105,7 @@ pub enum SessionEvent {
 
 enum SessionState {
     /// Searching blocks for logs that the resume token does not name.
-    CompletingToken(PendingRead<CompletedToken>),
+    CompletingToken(PendingRead<Completion>),
     /// Reading history.
     History(PendingRead<History>),
     /// Sending lines that were read for this session, before the next state.
@@ -150,7 +152,6 @@ pub struct Session {
     next: u64,
     /// Number of lines in the feed's frames before `next`.
     lines_before_next: u64,
-    gaps_before_next: Gaps,
     /// Lines that the feed emitted before `next`.
     checkpoint: Checkpoint,
     /// Estimate for the acceptance time of the next line while that is not in memory: that of the
@@ -164,14 +165,15 @@ pub struct Session {
     resumed: Option<bool>,
     log_access: LogAccess,
     losses: Box<Losses>,
+    backlog: Option<Box<Backlog>>,
+    /// Set while lines are late because of the store.
+    store_wait: Option<StoreWait>,
     /// Progress of the history while it is read.
     history: Option<Box<HistoryProgress>>,
     /// See [`Session::history_cut_at`].
     history_cut_at: Option<Timestamp>,
     /// Reported with the next frame that this session encodes.
     dropped: Vec<Dropped>,
-    /// The catch-up has passed a range that it could not read. Its end tells if lines matched.
-    has_unreported_loss: bool,
     /// Like `dropped`, for clients that chose notices.
     notices: Vec<Notice>,
     /// Unavailable logs according to the notices sent.
@@ -181,10 +183,8 @@ pub struct Session {
     /// Frame to return after a frame with notices.
     pending_frame: Option<Bytes>,
     encoder: Option<FrameEncoder>,
-    /// Matches and context that are due with `last_replayed`, and not encoded yet.
+    /// Matches and context that are due, and not encoded yet.
     due: ReplayedLines,
-    /// The last replayed line, until a frame ends after it.
-    last_replayed: Option<MatchedLine>,
     deadline: Pin<Box<Sleep>>,
     account: Arc<TailAccount>,
     clock: Arc<dyn Clock>,
@@ -204,7 +204,6 @@ pub(crate) struct SessionOptions {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Metrics,
     pub(crate) admission: Option<Admission>,
-    pub(crate) log_set: Arc<dyn LogSet>,
     pub(crate) resume: Option<ResumeToken>,
 }
 
@@ -214,8 +213,9 @@ impl Session {
         let joined_at = options.clock.now();
         let on_slow = context::on_slow(&feed, options.on_slow);
         let (snapshot, cursor) = feed.buffer.lock().join(number, on_slow == OnSlow::Drop);
-        let log_set = Arc::clone(&options.log_set);
-        let log_access = LogAccess { feed: Arc::clone(&feed), log_set, clock: Arc::clone(&options.clock) };
+        let tiers = Arc::clone(options.querier.tiers());
+        let losses = Box::new(Losses::new(tiers.log_set.lost_logs()));
+        let log_access = LogAccess { feed: Arc::clone(&feed), tiers, clock: Arc::clone(&options.clock) };
         options.metrics.tails.inc();
         let notices = if feed.key().notices {
             snapshot.unavailable.changes_since(&UnavailableLogs::default())
@@ -235,7 +235,6 @@ impl Session {
             cursor,
             next: snapshot.next,
             lines_before_next: snapshot.lines,
-            gaps_before_next: snapshot.gaps,
             checkpoint: snapshot.checkpoint.clone(),
             unsent_since: joined_at,
             origin: feed.opened(),
@@ -243,18 +242,18 @@ impl Session {
             switch: None,
             resumed: None,
             log_access,
-            losses: Box::new(Losses::new(options.log_set.lost_logs())),
+            losses,
+            backlog: None,
+            store_wait: None,
             history: None,
             history_cut_at: None,
             dropped: Vec::new(),
-            has_unreported_loss: false,
             notices,
             unavailable: snapshot.unavailable.clone(),
             missing_token_announced: false,
             pending_frame: None,
             encoder: None,
             due: ReplayedLines::new(),
-            last_replayed: None,
             deadline: Box::pin(tokio::time::sleep_until(Instant::now() + options.max_duration)),
             account: options.account,
             clock: options.clock,
@@ -311,11 +310,16 @@ impl Session {
             if let Some(frame) = self.losses_frame().or_else(|| self.advance_switch()) {
                 return SessionEvent::Frame(frame);
             }
+            let may_defer = matches!(self.state, SessionState::CatchUp(_)) && self.may_defer();
             match &mut self.state {
                 SessionState::Done(_) if !self.dropped.is_empty() => return SessionEvent::Frame(self.encode(None)),
                 SessionState::Done(reason) => return SessionEvent::End(reason.clone()),
                 // Notices precede operations that may take long.
-                SessionState::History(_) | SessionState::CatchUp(_) | SessionState::Joining | SessionState::Lagging
+                SessionState::CompletingToken(_)
+                | SessionState::History(_)
+                | SessionState::CatchUp(_)
+                | SessionState::Joining
+                | SessionState::Lagging
                     if !self.notices.is_empty() =>
                 {
                     return SessionEvent::Frame(self.notices_frame());
@@ -328,10 +332,11 @@ impl Session {
                     };
                     self.on_history_read(read);
                 }
-                SessionState::CompletingToken(search) => {
-                    let completed = search.as_mut().await;
-                    self.continue_at(completed);
-                }
+                SessionState::CompletingToken(search) => tokio::select! {
+                    biased;
+                    completion = search.as_mut() => self.on_token_searched(completion),
+                    () = self.deadline.as_mut() => self.end(EndReason::MaxDuration),
+                },
                 SessionState::Replaying(..) => {
                     if let Some(frame) = self.next_replay_frame() {
                         return SessionEvent::Frame(frame);
@@ -355,6 +360,7 @@ impl Session {
                     };
                     match next {
                         NextFrame::Frame(frame) if self.has_missing_sources(&frame.checkpoint) => self.rejoin_feed(),
+                        NextFrame::Frame(frame) if frame.has_unread() && !self.may_defer() => self.read_frames_again(),
                         NextFrame::Frame(frame) if frame.stored.is_some() => self.replay_stored(frame),
                         NextFrame::Frame(frame) => return SessionEvent::Frame(self.deliver(frame)),
                         NextFrame::Evicted => self.on_evicted(),
@@ -364,24 +370,7 @@ impl Session {
                         {
                             self.rejoin_feed()
                         }
-                        NextFrame::Pending => {
-                            // The sender is dropped with the feed's task. If that ended regularly,
-                            // the buffer has an end.
-                            let until = self.resume_state.as_ref().map(|resume_state| resume_state.deadline);
-                            let ended = tokio::select! {
-                                biased;
-                                () = self.deadline.as_mut() => Some(EndReason::MaxDuration),
-                                () = sleep_until(until) => { self.rejoin_feed(); continue }
-                                changed = self.published.changed() => changed.is_err().then_some(EndReason::IngestersGone),
-                            };
-                            if let Some(reason) = ended {
-                                if self.feed.buffer.lock().has_ended() || reason == EndReason::MaxDuration {
-                                    self.end(reason);
-                                } else {
-                                    self.end(EndReason::Failed("the feed stopped".to_owned()));
-                                }
-                            }
-                        }
+                        NextFrame::Pending => self.wait_for_frame().await,
                     }
                 }
                 SessionState::Joining => self.catch_up_with_feed(),
@@ -400,7 +389,7 @@ impl Session {
                 SessionState::CatchUp(catch_up) => {
                     let read = tokio::select! {
                         biased;
-                        read = catch_up.read(&self.log_access) => read,
+                        read = catch_up.read(&self.log_access, may_defer) => read,
                         () = self.deadline.as_mut() => { self.end(EndReason::MaxDuration); continue }
                     };
                     self.on_catch_up_read(read);
@@ -409,10 +398,31 @@ impl Session {
         }
     }
 
+    /// Waits until the feed has news, and meanwhile reads the backlog.
+    async fn wait_for_frame(&mut self) {
+        let until = self.resume_state.as_ref().map(|resume_state| resume_state.deadline);
+        tokio::select! {
+            biased;
+            () = self.deadline.as_mut() => self.end(EndReason::MaxDuration),
+            () = sleep_until(until) => self.rejoin_feed(),
+            read = backlog::read(&mut self.backlog, &self.log_access) => self.on_backlog_read(read),
+            changed = self.published.changed() => {
+                // The sender is dropped with the feed's task. If that ended regularly, the buffer
+                // has an end.
+                if changed.is_err() {
+                    let has_ended = self.feed.buffer.lock().has_ended();
+                    let stopped = EndReason::Failed("the feed stopped".to_owned());
+                    self.end(if has_ended { EndReason::IngestersGone } else { stopped });
+                }
+            }
+        }
+    }
+
     fn end(&mut self, reason: EndReason) {
         if !matches!(self.state, SessionState::Done(_)) {
             self.check_lost_logs();
-            self.abandon_catch_up();
+            self.report_withheld_gaps();
+            self.abandon_backlog();
             self.state = SessionState::Done(reason);
         }
     }
@@ -424,29 +434,31 @@ impl Session {
         std::mem::swap(&mut self.checkpoint, &mut frame.checkpoint);
         self.unsent_since = frame.accepted_at.unwrap_or(self.unsent_since);
         self.cursor.store(self.next, Ordering::Relaxed);
-        self.gaps_before_next += frame.gaps;
-        self.account.lines_trimmed(frame.gaps.lines);
+        for gap in frame.skips.iter().filter_map(Skip::lost) {
+            self.account.lines_trimmed(gap.lines.unwrap_or_default());
+        }
     }
 
     /// Moves the session behind all frames before a snapshot.
     fn pass_all(&mut self, snapshot: &FeedSnapshot) {
         self.next = snapshot.next;
         self.lines_before_next = snapshot.lines;
-        self.gaps_before_next = snapshot.gaps;
         self.checkpoint = snapshot.checkpoint.clone();
     }
 
     /// Returns a frame of the feed, with this session's own token if it needs one.
     fn deliver(&mut self, mut frame: Frame) -> Bytes {
+        self.defer_skipped(&frame.skips);
         self.pass(&mut frame);
         self.unavailable = frame.unavailable;
         self.count_matched(u64::from(frame.lines));
         self.count_delivered(u64::from(frame.lines), frame.bytes.len());
         let has_other_losses = frame.token.is_some() && frame.lost_logs != self.losses.seen;
-        let has_own_token = self.resume_state.is_some() || has_other_losses;
+        let has_own_token = self.resume_state.is_some() || self.backlog.is_some() || has_other_losses;
         let token = if has_own_token { self.signed_token(&self.resume_point()) } else { frame.token.clone() };
         // The frame may have notices of its own.
-        let notices = self.update_token_notice(token.is_some()).then(|| self.notices_frame());
+        self.update_token_notice(token.is_some());
+        let notices = (!self.notices.is_empty()).then(|| self.notices_frame());
         let bytes = if !has_own_token && self.resumed.is_none() {
             frame.bytes
         } else {

@@ -101,7 +101,7 @@ impl Session {
     /// Returns the past that includes the lines which are being judged.
     fn past_after(&self, after: &AfterReplay) -> Past {
         let point = match after {
-            AfterReplay::CatchUp(catch_up) => catch_up.resume_point(None),
+            AfterReplay::CatchUp(catch_up) => catch_up.resume_point(),
             AfterReplay::Live | AfterReplay::History(_) => self.resume_point(),
         };
         Past::of_tail(&point, self.origin)

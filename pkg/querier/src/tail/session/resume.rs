@@ -18,17 +18,23 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{AfterReplay, Session, SessionState};
-use crate::resume::{ResumePoint, ResumeToken};
+use crate::cursor::STORE_PATIENCE;
+use crate::resume::{BacklogPoint, Place, ResumePoint, ResumeToken};
 use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{Delivered, PortableCheckpoint};
-use crate::tail::dropped::lost_notice;
 use crate::tail::replay::ReplayedLines;
-use crate::tail::unnamed_logs::{CompletedToken, complete_token, unnamed_ended_logs};
+use crate::tail::unnamed_logs::Completion;
 
 /// Time for which a resumed session waits for logs that its feed does not follow. It exceeds the
 /// restart time of an ingester, and the time until its replicas flush its log.
 const RESUME_DEADLINE: Duration = Duration::from_secs(180);
+
+/// Delay before a session that cannot go on without the store searches it again.
+const SEARCH_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Timeout of such a search. A slow store must be able to finish it.
+const SEARCH_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Lines received from other feeds, while logs may be missing from the session's own feed.
 pub(super) struct ResumeState {
@@ -45,45 +51,65 @@ impl ResumeState {
 
 impl Session {
     /// Starts at the position of a token.
-    pub(super) fn resume_from(&mut self, token: ResumeToken) {
+    pub(super) fn resume_from(&mut self, mut token: ResumeToken) {
         self.metrics.resumed.inc();
-        let unnamed = unnamed_ended_logs(&self.log_access, &token);
-        if unnamed.is_empty() {
-            self.continue_at(CompletedToken { token, lost: None, doubtful: Vec::new() });
+        if let Some(BacklogPoint { floor, unread }) = token.backlog.take() {
+            self.defer(floor, unread);
+        }
+
+        let completion = Completion::new(&self.log_access, token);
+        if completion.is_complete() {
+            self.continue_at(completion);
         } else {
-            let search = complete_token(self.log_access.clone(), token, unnamed);
+            let search = completion.search(self.log_access.clone(), STORE_PATIENCE);
             self.state = SessionState::CompletingToken(Box::pin(search));
         }
     }
 
-    pub(super) fn continue_at(&mut self, CompletedToken { token, lost, doubtful }: CompletedToken) {
-        self.resumed = Some(lost.is_none());
-        self.dropped.extend(lost.map(|lost| lost_notice(&lost, self.clock.now())));
+    /// Handles the end of a search for the logs that the token does not name.
+    pub(super) fn on_token_searched(&mut self, mut completion: Completion) {
+        let Some(reason) = completion.store_failure.take() else {
+            self.on_store_progress();
+            return self.continue_at(completion);
+        };
+        self.on_store_failure(&reason);
+
+        if self.may_defer() {
+            let floor = Place { origin: completion.token.origin, resume_point: completion.token.resume_point.clone() };
+            self.defer(floor, completion.defer_rest());
+            self.continue_at(completion);
+        } else {
+            let logs = self.log_access.clone();
+            self.state = SessionState::CompletingToken(Box::pin(async move {
+                tokio::time::sleep(SEARCH_RETRY_DELAY).await;
+                completion.search(logs, SEARCH_RETRY_TIMEOUT).await
+            }));
+        }
+    }
+
+    fn continue_at(&mut self, Completion { token, gaps, .. }: Completion) {
+        self.resumed = Some(true);
         self.state = SessionState::Joining;
 
         let ResumeToken { origin, resume_point, settled_losses, .. } = token;
         self.origin = origin;
         self.start_novelty(&resume_point);
-        let delivered = match resume_point {
-            ResumePoint::Checkpoints(checkpoints) => Delivered { origin, checkpoints },
-            ResumePoint::History(history) => {
-                let delivered = Delivered::new(origin, history.checkpoint.clone());
-                self.start_history(history, true);
-                delivered
-            }
-            ResumePoint::CatchUp { checkpoints, target, unfinished, partial } => {
-                let delivered = Delivered { origin, checkpoints };
-                let catch_up =
-                    CatchUp::resumed(&self.log_access, delivered.clone(), target, unfinished, partial.as_ref());
-                self.state = SessionState::CatchUp(Box::new(catch_up));
-                delivered
-            }
+        let checkpoints = match &resume_point {
+            ResumePoint::Checkpoints(checkpoints) | ResumePoint::CatchUp { checkpoints, .. } => checkpoints.clone(),
+            ResumePoint::History(history) => vec![history.checkpoint.clone()],
         };
-        self.resume_state = Some(ResumeState::new(delivered));
+        if let ResumePoint::History(history) = resume_point {
+            self.start_history(history, true);
+        } else if let Some(catch_up) = CatchUp::resumed(&self.log_access, origin, resume_point) {
+            self.state = SessionState::CatchUp(Box::new(catch_up));
+        }
 
+        self.resume_state = Some(ResumeState::new(Delivered { origin, checkpoints }));
         self.losses.settled = settled_losses;
         self.report_lost_logs();
-        self.report_once(&doubtful);
+        for gap in gaps {
+            self.report_gap(gap);
+        }
         if self.log_access.is_final() {
             self.report_unknown_logs();
         }
@@ -121,8 +147,8 @@ impl Session {
         // The session needs all frames from here on.
         self.cursor.store(snapshot.next, Ordering::Relaxed);
         let is_last_attempt = Instant::now() >= resume_state.deadline;
-        let catch_up =
-            CatchUp::to_feed(&self.log_access, resume_state.delivered.clone(), snapshot, true, is_last_attempt);
+        let mut catch_up = CatchUp::to_feed(&self.log_access, resume_state.delivered.clone(), snapshot, true);
+        catch_up.is_last_attempt = is_last_attempt;
         self.state = SessionState::CatchUp(Box::new(catch_up));
         if is_last_attempt {
             self.report_unknown_logs();
@@ -141,6 +167,9 @@ impl Session {
         let current = self.feed.portable(snapshot.checkpoint.clone());
         self.pass_all(&snapshot);
         self.on_availability_changed(snapshot.unavailable);
+        for gap in snapshot.open_gaps {
+            self.report_gap(gap);
+        }
         if delivered.checkpoints.iter().any(|checkpoint| current.lags(checkpoint)) {
             self.continue_with(delivered, SessionState::Lagging);
             return;
@@ -149,7 +178,7 @@ impl Session {
         let is_caught_up = delivered.checkpoints.is_empty() && delivered.origin == self.feed.opened();
         if is_caught_up || is_last_attempt {
             self.resume_state = None;
-            self.losses.end_resume();
+            self.losses.forget_reports();
             self.origin = self.feed.opened();
         }
         // Pending notices precede the feed's frames.

@@ -53,7 +53,8 @@ impl Session {
         if !is_live && !matches!(self.state, SessionState::Joining | SessionState::Lagging) {
             return None;
         }
-        let mut switch = self.switch.take()?;
+        // The lines of a backlog are before the switch.
+        let mut switch = self.switch.take_if(|_switch| self.backlog.is_none())?;
         let empty = Delivered { origin: self.origin, checkpoints: Vec::new() };
         if is_live {
             self.advance_checkpoint();
@@ -80,7 +81,7 @@ impl Session {
     fn catch_up_to(&self, judged: &Delivered, heads: &[(LogId, Seq)]) -> Option<CatchUp> {
         let (mut keys, mut targets, mut unfinished) = (Vec::new(), Vec::new(), Vec::new());
         for key in judged.checkpoints.iter().flat_map(PortableCheckpoint::source_keys) {
-            let through = judged.delivered_through(&judged.source_ids(key)).filter(|_| !keys.contains(key));
+            let through = judged.delivered_through(key).filter(|_| !keys.contains(key));
             let Some(through) = through else { continue };
             let head = heads.iter().find(|(log, _)| *log == key.log).map_or(through, |(_, head)| through.max(*head));
             unfinished.extend((head > through).then(|| (key.clone(), Some(through))));
@@ -88,7 +89,11 @@ impl Session {
             targets.push(head);
         }
         let target = PortableCheckpoint::new(keys.into(), Checkpoint::initial(Positions::from_iter(targets)));
-        (!unfinished.is_empty()).then(|| CatchUp::resumed(&self.log_access, judged.clone(), target, unfinished, None))
+        if unfinished.is_empty() {
+            return None;
+        }
+        let point = ResumePoint::CatchUp { checkpoints: judged.checkpoints.clone(), target, unfinished, partial: None };
+        CatchUp::resumed(&self.log_access, judged.origin, point)
     }
 
     fn move_to(&mut self, feed: Arc<Feed>) {

@@ -41,18 +41,20 @@ impl Session {
     pub(super) fn signed_token(&self, at: &ResumePoint) -> Option<Arc<str>> {
         let context = self.context.as_ref().map(|context| context.progress());
         let settled = self.losses.settled.as_ref();
-        self.feed.token_codec.as_ref()?.encode_with(self.origin, at, context, settled).map(Arc::from)
+        let codec = self.feed.token_codec.as_ref()?;
+        match &self.backlog {
+            Some(backlog) => codec.encode_with_backlog(self.origin, at, &backlog.point(), settled).map(Arc::from),
+            None => codec.encode_with(self.origin, at, context, settled).map(Arc::from),
+        }
     }
 
-    /// Records whether a frame has its token. Returns true if the client must be notified that
-    /// there are none.
-    pub(super) fn update_token_notice(&mut self, has_token: bool) -> bool {
-        let Some(token_codec) = &self.feed.token_codec else { return false };
+    /// Records whether a frame has its token, and notifies the client of the first without one.
+    pub(super) fn update_token_notice(&mut self, has_token: bool) {
+        let Some(token_codec) = &self.feed.token_codec else { return };
         if std::mem::replace(&mut self.missing_token_announced, !has_token) || has_token {
-            return false;
+            return;
         }
         self.metrics.missing_tokens.inc();
         self.notices.push(Notice::NoToken { reason: token_codec.missing_reason().to_owned() });
-        true
     }
 }

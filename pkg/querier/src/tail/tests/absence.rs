@@ -50,16 +50,20 @@ async fn log_that_has_ended_is_read_from_blocks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unreadable_blocks_of_an_ended_log_are_reported() {
+async fn ended_log_waits_for_the_store() {
     let (fixture, token) = interrupted_tail().await;
     let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
     end_second_log(&fixture, &log_set);
     fixture.blocks.0[1].set_unavailable(Some("the store is away"));
 
     let mut session = resume(&querier, &tail("t", 0), &token).await;
-    let report = next(&mut session, Duration::from_secs(100)).await.unwrap();
-    assert_eq!(report.resumed, Some(false));
-    assert_eq!(report.dropped_entries[0]["labels"]["reason"], "log_gone");
+    push(&fixture, 0, 20..21);
+    let during = next(&mut session, Duration::from_secs(60)).await.unwrap();
+    assert_eq!((during.resumed, during.lines), (Some(true), numbers(20..21)));
+
+    fixture.blocks.0[1].set_unavailable(None);
+    assert_eq!(remaining_lines(&mut resume(&querier, &tail("t", 0), &during.token).await).await, numbers(10..20));
+    assert_eq!(remaining_lines(&mut session).await, numbers(10..20));
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ pub(super) struct Received {
     /// Reasons of the dropped entries that have one.
     pub(super) losses: Vec<String>,
     /// Types of the notices.
-    notices: Vec<String>,
+    pub(super) notices: Vec<String>,
     pub(super) resumed: Vec<bool>,
     pub(super) tokens: Vec<String>,
 }

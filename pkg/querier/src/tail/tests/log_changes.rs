@@ -9,7 +9,6 @@ use proptest::prelude::*;
 use tailwater_model::{Clock, LogId, ManualClock, Seq, Timestamp};
 use tailwater_wire::frame::Notice;
 use tailwater_wire::log::{BlockStore, LogReader};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::tail::tests::session::{SECOND, drain, everything, lines_of, numbers, request};
@@ -292,7 +291,7 @@ async fn history_names_unreadable_logs() {
 struct FlushedBlocks {
     logs: Vec<Arc<TestLog>>,
     /// Start of an outage of the store.
-    outage: Mutex<Option<Instant>>,
+    outage: Arc<Mutex<Option<Instant>>>,
 }
 
 impl BlockStore for FlushedBlocks {
@@ -308,29 +307,10 @@ impl BlockStore for FlushedBlocks {
     }
 }
 
-struct LogSetWithOutages {
-    log_set: Arc<TestLogSet>,
-    blocks: Arc<FlushedBlocks>,
-}
-
-impl LogSet for LogSetWithOutages {
-    fn logs(&self) -> watch::Receiver<Arc<[Arc<dyn LogReader>]>> {
-        self.log_set.logs()
-    }
-
-    fn blocks(&self) -> Option<Arc<dyn BlockStore>> {
-        Some(Arc::clone(&self.blocks) as Arc<_>)
-    }
-
-    fn store_outage(&self) -> Duration {
-        self.blocks.outage.lock().map_or(Duration::ZERO, |since| since.elapsed())
-    }
-}
-
 fn with_blocks(w: &LogChangeFixture) -> (Arc<Querier>, Arc<FlushedBlocks>) {
-    let blocks = Arc::new(FlushedBlocks { logs: w.logs.clone(), outage: Mutex::default() });
-    let log_set = LogSetWithOutages { log_set: Arc::clone(&w.log_set), blocks: Arc::clone(&blocks) };
-    (querier(Arc::new(log_set), Config::default(), &w.clock), blocks)
+    let blocks = Arc::new(FlushedBlocks { logs: w.logs.clone(), outage: Arc::clone(&w.log_set.outage) });
+    *w.log_set.blocks.lock() = Some(Arc::<FlushedBlocks>::clone(&blocks));
+    (querier(Arc::<TestLogSet>::clone(&w.log_set), Config::default(), &w.clock), blocks)
 }
 
 #[tokio::test(start_paused = true)]

@@ -150,26 +150,50 @@ async fn open_tail_is_told_of_a_gap_whose_lines_were_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn flushed_gap_whose_lines_were_not_counted_is_read_from_blocks() {
+async fn feed_finds_its_start_in_the_blocks_of_an_old_log() {
     for has_new_line in [false, true] {
-        let fixture = ResumeFixture::new(1, 1 << 20);
-        let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+        let fixture = ResumeFixture::new(2, 1 << 20);
+        let (querier, log_set) = fixture.querier_and_log_set(&[1], true);
         log_set.in_catalog.lock().push(fixture.logs[0].log_id());
         let long_ago = fixture.clock.now().nanos();
         fixture.clock.advance(Duration::from_secs(60));
         let mut session = querier.tail(TailRequest { limit: 0, ..tail("t", 0) }).await.unwrap();
 
+        // The log has forgotten when it accepted these batches.
         let second = if has_new_line { fixture.clock.now().nanos() } else { long_ago };
         for (accepted_at, line) in [(long_ago, "before the tail"), (second, "line 00000")] {
-            fixture.logs[0].push(accepted_at, &[]);
+            fixture.logs[0].push(i64::MAX, &[(0, "")]);
             fixture.blocks.0[0].push(accepted_at, &[(accepted_at, line)]);
         }
         *fixture.logs[0].flushed_through.lock() = Seq::new(2);
+        *fixture.logs[0].watermark.lock() = fixture.clock.now();
         fixture.logs[0].trim(Seq::new(2));
         push(&fixture, 0, 1..2);
+        log_set.set(&[&fixture.logs[0], &fixture.logs[1]]);
 
         let received = receive(&mut session).await;
         assert!(received.losses.is_empty(), "{received:?}");
         assert_eq!(received.lines, numbers(u32::from(!has_new_line)..2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_token_within_a_gap_repeats_its_report() {
+    for is_resumed in [false, true] {
+        let fixture = ResumeFixture::new(1, 1 << 20);
+        let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+        let mut session = querier.tail(TailRequest { limit: 0, ..tail("t", 0) }).await.unwrap();
+        let token = session.initial_token().unwrap();
+
+        push(&fixture, 0, 0..5);
+        *fixture.logs[0].flushed_through.lock() = Seq::new(4);
+        fixture.logs[0].trim(Seq::new(4));
+        log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+        let received = if is_resumed { receive_after(&querier, &token).await } else { receive(&mut session).await };
+        assert_eq!((received.losses.len(), received.lines), (1, numbers(0..5)));
+
+        for token in &received.tokens {
+            assert_eq!(receive_after(&querier, token).await.losses, [""; 0], "{is_resumed}");
+        }
     }
 }

@@ -5,6 +5,7 @@ mod ended_logs;
 mod log_changes;
 mod lost_blocks;
 mod multi_tenant;
+mod outages;
 mod resume;
 pub(crate) mod session;
 mod slow_losses;

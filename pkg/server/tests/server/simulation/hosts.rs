@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_cluster::rpc::{self, Connect, Io, Peers, RpcMetrics, ServeMetrics};
-use tailwater_cluster::{Directory, DirectoryMetrics, Logs, Member, MemberState, Members, Role};
+use tailwater_cluster::{Directory, DirectoryMetrics, Member, MemberState, Members, Role};
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
 use tailwater_logql::LogQuery;
 use tailwater_model::{Clock, Limits, LogId, TenantId, TenantIds, TenantLimits, Timestamp};
-use tailwater_querier::{Config, EndReason, Ledger, LogSet, OnSlow, Querier, ResumeMode, SessionEvent, TailRequest};
+use tailwater_querier::{
+    Config, EndReason, Ledger, OnSlow, Querier, ResumeMode, SessionEvent, StaticLogSet, TailRequest,
+};
 use tailwater_store::wal::{self, SyncPolicy};
 use tailwater_visibility::Views;
 use tailwater_wire::compress::BodyLimits;
@@ -326,7 +328,8 @@ async fn run_querier(members: watch::Receiver<Arc<Members>>, record: Arc<Mutex<S
     // Lines before the start of the tail are history, which is read only from the logs that are
     // reachable at that time.
     directory.logs().wait_for(|nodes| nodes.len() == INGESTERS.len()).await?;
-    let querier = Querier::new(Config::default(), Arc::new(SimulatedLogSet(directory)), limits(), Arc::clone(&clock));
+    let querier =
+        Querier::new(Config::default(), StaticLogSet::watching(directory.logs(), None), limits(), Arc::clone(&clock));
     let expr = tailwater_logql::parse_log(r#"{app="sim"}"#).unwrap();
     let request = TailRequest {
         views: Views::unrestricted(TenantIds::parse(TENANT).unwrap()),
@@ -367,14 +370,6 @@ async fn run_querier(members: watch::Receiver<Arc<Members>>, record: Arc<Mutex<S
                 return Ok(());
             }
         }
-    }
-}
-
-struct SimulatedLogSet(Arc<Directory>);
-
-impl LogSet for SimulatedLogSet {
-    fn logs(&self) -> watch::Receiver<Logs> {
-        self.0.logs()
     }
 }
 

@@ -1,294 +1,62 @@
-//! Feeds: each follows one combination of tenants, query, encoding and delay on all logs, and
-//! encodes every frame once for all its sessions.
-//!
-//! The task of a feed lives as long as its [`Feed`] and sleeps until a follow stream has an event
-//! or a line is due. A round reads the available events within a bound, merges and encodes the due
-//! lines, publishes the frames under one lock and wakes the sessions.
+//! The task of a feed. It sleeps until a follow stream has an event or a line is due. A round reads
+//! the available events within a bound, merges and encodes the due lines, publishes the frames under
+//! one lock and wakes the sessions.
 //!
 //! A feed that causes many socket writes pauses between rounds ([`Pacer`]).
-//!
-//! The feed of a query with context follows the selector alone and encodes nothing. Its sessions
-//! pick their lines ([`crate::context::live`]). That of the stage `new` does the same with its
-//! candidates.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tailwater_logql::LogQuery;
-use tailwater_logql::context::ContextQuery;
-use tailwater_logql::novelty::NewQuery;
 use tailwater_model::{Clock, LabelSet, Timestamp};
-use tailwater_visibility::{Restriction, View};
-use tailwater_wire::frame::{Extras, FrameEncoder, TailEncoding};
-use tailwater_wire::log::{FollowEvent, Gap, LogReader, MatchedLine};
+use tailwater_wire::frame::{Extras, FrameEncoder};
+use tailwater_wire::log::{FollowEvent, MatchedLine};
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::log_set::LogSetWatch;
+use super::{FeedKey, FeedOptions, MAX_FRAME_BYTES, MAX_FRAME_LINES, source_keys_of};
+use crate::Error;
+use crate::cursor::Gap;
 use crate::metrics::Metrics;
 use crate::resume::TokenCodec;
 use crate::tail::checkpoint::Checkpoint;
-use crate::tail::delivered::{PortableCheckpoint, SourceKey};
-use crate::tail::dropped::trimmed_notice;
-use crate::tail::flushed_logs::FlushedLogs;
-use crate::tail::follow_budget::FollowReservation;
+use crate::tail::delivered::SourceKey;
+use crate::tail::dropped::gap_notice;
+use crate::tail::feed_lines::FeedLines;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
-use crate::tail::frame_buffer::{Frame, FrameBuffer, Gaps};
-use crate::tail::losses::{LostLog, LostLogs, settle};
+use crate::tail::frame_buffer::{Frame, FrameBuffer, Skip};
+use crate::tail::gap_fill::{SourceEvent, UnreadBatches};
+use crate::tail::losses::{LossId, LostLog, LostLogs, settle};
 use crate::tail::merge::{MergeCounts, MergedBatch, Merger, PendingLine};
 use crate::tail::pacer::Pacer;
 use crate::tail::session::EndReason;
 use crate::tail::sources::{MAX_SOURCES, SourceId, Sources};
 use crate::tail::tenant_labels::TenantLabels;
 use crate::tail::unavailable::UnavailableLogs;
-use crate::{Error, LogSet};
-
-/// Maximum number of lines in a frame.
-pub(crate) const MAX_FRAME_LINES: usize = 100;
-
-/// Length at which a frame is finished, in bytes.
-pub(crate) const MAX_FRAME_BYTES: usize = 32 << 10;
-
-/// Maximum number of lines that context adds before the lines of one frame. A session may send them
-/// in several parts, and a client that resumes before the last gets them again.
-const MAX_FRAME_CONTEXT_LINES: usize = 5000;
 
 /// Length of the lines at which a round stops reading from follow streams, in bytes.
 const MAX_ROUND_BYTES: usize = 1 << 20;
 
-/// Identity of a feed. Tails with equal keys share one.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct FeedKey {
-    /// Sorted, unique, at least one.
-    pub(crate) tenants: Vec<FeedTenant>,
-    /// Lines are labelled with their tenant.
-    pub(crate) names_tenants: bool,
-    pub(crate) query: String,
-    pub(crate) encoding: TailEncoding,
-    pub(crate) delay: Duration,
-    /// Frames have notices about unavailable logs.
-    pub(crate) notices: bool,
-    /// Frames have resume tokens.
-    pub(crate) resume: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct FeedTenant {
-    pub(crate) view: View,
-    pub(crate) detect_level: bool,
-}
-
-impl FeedKey {
-    /// What the views of all tenants hide.
-    pub(crate) fn restriction(&self) -> Option<&Arc<Restriction>> {
-        self.tenants.first()?.view.restriction()
-    }
-
-    /// Returns true if numbers of trimmed lines would count lines that the tail may not see.
-    pub(crate) fn hides_trimmed(&self) -> bool {
-        self.restriction().is_some_and(|restriction| restriction.hides_lines())
-    }
-}
-
-/// The query of a feed.
-pub(crate) struct FeedQuery {
-    /// Query that the logs evaluate.
-    pub(crate) followed: Arc<LogQuery>,
-    pub(crate) context: Option<Arc<ContextQuery>>,
-    pub(crate) new: Option<Arc<NewQuery>>,
-}
-
-impl FeedQuery {
-    /// Returns the most lines of a frame that sessions encode. The stage `new` needs whole batches.
-    fn stored_frame_lines(&self) -> Option<usize> {
-        let of_context =
-            self.context.as_ref().map(|context| (MAX_FRAME_CONTEXT_LINES / context.lines).clamp(1, MAX_FRAME_LINES));
-        of_context.or(self.new.as_ref().map(|_query| usize::MAX))
-    }
-}
-
-/// Open feeds.
-pub(crate) type Feeds = Mutex<HashMap<FeedKey, Weak<Feed>>>;
-
-/// A shared feed. Dropping the last reference ends its task.
-pub(crate) struct Feed {
-    key: FeedKey,
-    pub(crate) query: Arc<LogQuery>,
-    /// If set, `query` is its selector.
-    pub(crate) context: Option<Arc<ContextQuery>>,
-    /// If set, `query` yields its candidates.
-    pub(crate) new: Option<Arc<NewQuery>>,
-    pub(crate) sources: Sources,
-    log_set: LogSetWatch,
-    pub(crate) buffer: Arc<Mutex<FrameBuffer>>,
-    /// Maximum memory of the history of a session, in bytes.
-    pub(crate) history_bytes: usize,
-    opened: Timestamp,
-    /// `None`: frames have no resume tokens.
-    pub(crate) token_codec: Option<TokenCodec>,
-    /// Changes when frames are published, a log is lost or the feed ends.
-    pub(crate) published: watch::Receiver<u64>,
-    task: AbortHandle,
-    feeds: Weak<Feeds>,
-    metrics: Metrics,
-    next_session: AtomicU64,
-    _follows: FollowReservation,
-}
-
-/// Dependencies and limits of a feed.
-pub(crate) struct FeedOptions {
-    pub(crate) follows: FollowReservation,
-    pub(crate) log_set: LogSetWatch,
-    /// The set from which `log_set` is chosen.
-    pub(crate) all_logs: Arc<dyn LogSet>,
-    /// True once feeds should end.
-    pub(crate) closing: watch::Receiver<bool>,
-    pub(crate) query: FeedQuery,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) metrics: Metrics,
-    /// `None`: frames have no resume tokens.
-    pub(crate) token_codec: Option<TokenCodec>,
-    pub(crate) buffer_bytes: usize,
-    pub(crate) merge_bytes: usize,
-    pub(crate) history_bytes: usize,
-}
-
-impl Feed {
-    /// Opens a feed that starts after the newest batch of each log.
-    ///
-    /// # Errors
-    /// The tenants and logs exceed [`MAX_SOURCES`].
-    pub(crate) async fn open(key: FeedKey, options: FeedOptions, feeds: Weak<Feeds>) -> Result<Arc<Self>, Error> {
-        let opened_at = options.clock.now();
-        let lost_logs = options.all_logs.lost_logs();
-        let tenants = key.tenants.as_slice().into();
-        let query = Arc::clone(&options.query.followed);
-        let flushed = FlushedLogs { log_set: options.all_logs, query, tenants, opened_at };
-        let opened =
-            LogFollowers::open(options.log_set.clone(), flushed, options.closing, options.metrics.clone()).await;
-        let (followers, start) = opened.ok_or(Error::TooManySources { limit: MAX_SOURCES })?;
-        let sources = followers.sources().clone();
-        let merger = Merger::new(start, key.delay, options.merge_bytes);
-        let buffer = Arc::new(Mutex::new(FrameBuffer::new(
-            merger.checkpoint().clone(),
-            followers.unavailable().clone(),
-            options.buffer_bytes,
-        )));
-        let (published_tx, published) = watch::channel(0);
-        let task = FeedTask {
-            merger,
-            counts: MergeCounts::default(),
-            tenant_labels: key.names_tenants.then(|| TenantLabels::for_feed(sources.clone())),
-            encoder: FrameEncoder::new(key.encoding.clone()),
-            buffer: Arc::clone(&buffer),
-            published: published_tx,
-            clock: options.clock,
-            metrics: options.metrics.clone(),
-            sources: sources.clone(),
-            announced: key.notices.then(|| followers.unavailable().clone()),
-            unavailable: followers.unavailable().clone(),
-            followers,
-            lost_logs,
-            gaps: Gaps::default(),
-            hides_trimmed: key.hides_trimmed(),
-            opened_at,
-            token_codec: options.token_codec.clone(),
-            source_keys: Arc::new([]),
-            stored_frame_lines: options.query.stored_frame_lines(),
-        };
-        let task = tokio::spawn(task.run()).abort_handle();
-        options.metrics.feeds.inc();
-        Ok(Arc::new(Self {
-            key,
-            query: options.query.followed,
-            context: options.query.context,
-            new: options.query.new,
-            sources,
-            log_set: options.log_set,
-            buffer,
-            history_bytes: options.history_bytes,
-            opened: opened_at,
-            token_codec: options.token_codec,
-            published,
-            task,
-            feeds,
-            metrics: options.metrics,
-            next_session: AtomicU64::new(1),
-            _follows: options.follows,
-        }))
-    }
-
-    pub(crate) fn key(&self) -> &FeedKey {
-        &self.key
-    }
-
-    /// Returns true if only its sessions know which of its lines match.
-    pub(crate) fn is_filtered_by_sessions(&self) -> bool {
-        self.context.is_some() || self.new.is_some()
-    }
-
-    pub(crate) fn metrics(&self) -> &Metrics {
-        &self.metrics
-    }
-
-    /// Returns the logs that the feed follows, or will once they respond.
-    pub(crate) fn logs(&self) -> Arc<[Arc<dyn LogReader>]> {
-        Arc::clone(&self.log_set.borrow())
-    }
-
-    /// Time at which the feed was opened. Sources that join later start at the position that their
-    /// log had at this time.
-    pub(crate) fn opened(&self) -> Timestamp {
-        self.opened
-    }
-
-    /// Adds the sources' keys to a checkpoint of this feed.
-    pub(crate) fn portable(&self, checkpoint: Checkpoint) -> PortableCheckpoint {
-        PortableCheckpoint::new(source_keys_of(&self.sources), checkpoint)
-    }
-
-    pub(crate) fn session_number(&self) -> u64 {
-        self.next_session.fetch_add(1, Ordering::Relaxed)
-    }
-}
-
-impl Drop for Feed {
-    fn drop(&mut self) {
-        self.task.abort();
-        self.metrics.feeds.dec();
-        if let Some(feeds) = self.feeds.upgrade() {
-            let mut feeds = feeds.lock();
-            // The key may already belong to a new feed.
-            if feeds.get(&self.key).is_some_and(|feed| feed.strong_count() == 0) {
-                feeds.remove(&self.key);
-            }
-        }
-    }
-}
-
 /// State of a feed's task.
-struct FeedTask {
+pub(super) struct FeedTask {
     followers: LogFollowers,
     lost_logs: watch::Receiver<LostLogs>,
     merger: Merger,
     counts: MergeCounts,
     tenant_labels: Option<TenantLabels>,
     encoder: FrameEncoder,
-    buffer: Arc<Mutex<FrameBuffer>>,
-    published: watch::Sender<u64>,
+    pub(super) buffer: Arc<Mutex<FrameBuffer>>,
+    pub(super) published: watch::Sender<u64>,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
-    sources: Sources,
-    /// Gaps since the last frame.
-    gaps: Gaps,
+    pub(super) sources: Sources,
+    /// Skips since the last frame.
+    skips: Vec<Skip>,
+    /// Gaps whose remaining lines may not all be emitted yet.
+    open_gaps: Vec<(SourceId, Gap)>,
     /// See [`FeedKey::hides_trimmed`].
     hides_trimmed: bool,
-    opened_at: Timestamp,
+    pub(super) opened_at: Timestamp,
     token_codec: Option<TokenCodec>,
     /// Keys of the sources, updated only for resume tokens.
     source_keys: Arc<[SourceKey]>,
@@ -296,16 +64,8 @@ struct FeedTask {
     unavailable: UnavailableLogs,
     /// Unavailable logs according to the notices sent so far. `None`: frames have no notices.
     announced: Option<UnavailableLogs>,
-    /// See [`FeedQuery::stored_frame_lines`].
+    /// See [`super::FeedQuery::stored_frame_lines`].
     stored_frame_lines: Option<usize>,
-}
-
-/// Returns the keys of a feed's sources, ordered by ID.
-fn source_keys_of(sources: &Sources) -> Arc<[SourceKey]> {
-    sources
-        .iter()
-        .map(|(_, source)| SourceKey { log: source.reader.log_id(), tenant: source.view.tenant().clone() })
-        .collect()
 }
 
 /// Result of waiting for events.
@@ -319,7 +79,47 @@ enum Received {
 }
 
 impl FeedTask {
-    async fn run(mut self) {
+    /// Follows the logs from their heads on.
+    pub(super) async fn open(key: &FeedKey, options: &FeedOptions) -> Result<Self, Error> {
+        let opened_at = options.clock.now();
+        let lost_logs = options.tiers.log_set.lost_logs();
+        let query = Arc::clone(&options.query.followed);
+        let lines = FeedLines { tiers: Arc::clone(&options.tiers), query, tenants: key.tenants.clone(), opened_at };
+        let opened =
+            LogFollowers::open(options.log_set.clone(), lines, options.closing.clone(), options.metrics.clone()).await;
+        let (followers, start) = opened.ok_or(Error::TooManySources { limit: MAX_SOURCES })?;
+        let sources = followers.sources().clone();
+        let merger = Merger::new(start, key.delay, options.merge_bytes);
+        let buffer = Arc::new(Mutex::new(FrameBuffer::new(
+            merger.checkpoint().clone(),
+            followers.unavailable().clone(),
+            options.buffer_bytes,
+        )));
+        Ok(Self {
+            merger,
+            counts: MergeCounts::default(),
+            tenant_labels: key.names_tenants.then(|| TenantLabels::for_feed(sources.clone())),
+            encoder: FrameEncoder::new(key.encoding.clone()),
+            buffer,
+            published: watch::Sender::new(0),
+            clock: Arc::clone(&options.clock),
+            metrics: options.metrics.clone(),
+            sources,
+            announced: key.notices.then(|| followers.unavailable().clone()),
+            unavailable: followers.unavailable().clone(),
+            followers,
+            lost_logs,
+            skips: Vec::new(),
+            open_gaps: Vec::new(),
+            hides_trimmed: key.hides_trimmed(),
+            opened_at,
+            token_codec: options.token_codec.clone(),
+            source_keys: Arc::new([]),
+            stored_frame_lines: options.query.stored_frame_lines(),
+        })
+    }
+
+    pub(super) async fn run(mut self) {
         let mut pacer = Pacer::new(Instant::now());
         let reason = loop {
             let is_full = match self.receive().await {
@@ -384,8 +184,10 @@ impl FeedTask {
         match event {
             FollowerEvent::Event(source, event) => return Received::Bytes(self.apply_event(source, event)),
             FollowerEvent::Started(sources, start) => {
-                sources.into_iter().for_each(|source| self.merger.start_source(source, start.after));
-                self.gaps.uncounted += u64::from(start.is_doubtful);
+                for source in sources {
+                    self.merger.start_source(source, start.after);
+                }
+                self.skips.extend(start.gaps.into_iter().map(Skip::Lost));
             }
             FollowerEvent::AvailabilityChanged => {}
             FollowerEvent::TooManySources => return Received::Failed(Error::TooManySources { limit: MAX_SOURCES }),
@@ -394,33 +196,39 @@ impl FeedTask {
         Received::Bytes(0)
     }
 
-    fn apply_event(&mut self, source: SourceId, event: FollowEvent) -> usize {
+    fn apply_event(&mut self, source: SourceId, event: SourceEvent) -> usize {
         match event {
-            FollowEvent::Lines(batch) => {
+            SourceEvent::Log(FollowEvent::Lines(batch)) => {
                 self.merger.push_batch(source, &batch);
-                batch.text.len() + batch.lines.len() * size_of::<PendingLine>()
+                return batch.text.len() + batch.lines.len() * size_of::<PendingLine>();
             }
-            FollowEvent::Idle { through, .. } => {
-                self.merger.advance(source, through);
-                0
-            }
-            FollowEvent::Unavailable { .. } => 0,
-            FollowEvent::Gap(Gap { range, lines }) => {
-                if let Some(source) = self.sources.get(source) {
-                    let (log, tenant) = (source.reader.log_id(), source.view.tenant());
-                    let (after, through) = (range.after.get(), range.through.get());
-                    tracing::warn!(%log, %tenant, after, through, lines, "a tail may have missed lines from a WAL");
-                }
-                self.gaps += Gaps {
-                    counted: u64::from(lines > 0),
-                    uncounted: u64::from(lines == 0),
-                    lines: if self.hides_trimmed { 0 } else { lines },
-                };
-                self.metrics.trimmed_lines.inc_by(lines);
-                self.merger.advance(source, range.through);
-                0
-            }
+            SourceEvent::Log(FollowEvent::Idle { through, .. }) => self.merger.advance(source, through),
+            SourceEvent::Log(FollowEvent::Unavailable { .. } | FollowEvent::Gap(_)) => {}
+            SourceEvent::Gap(gap) => self.on_gap(source, gap),
+            SourceEvent::Unread(batches) => self.on_unread(source, batches),
         }
+        0
+    }
+
+    fn on_gap(&mut self, source: SourceId, mut gap: Gap) {
+        let Gap { log, range, lines, cause } = gap;
+        tracing::warn!(%log, %range, lines, cause = cause.as_str(), "a tail may have missed lines from a WAL");
+        self.metrics.trimmed_lines.inc_by(lines.unwrap_or_default());
+
+        if self.hides_trimmed {
+            gap.lines = None;
+        }
+        self.open_gaps.push((source, gap));
+        self.skips.push(Skip::Lost(gap));
+    }
+
+    /// Publishes the skip in a frame of its own, so that no token lies within it.
+    fn on_unread(&mut self, source: SourceId, batches: UnreadBatches) {
+        let Some(source_key) = source_keys_of(&self.sources).get(source.index()).cloned() else { return };
+        self.emit_due();
+        self.merger.advance(source, batches.range.through);
+        self.skips.push(Skip::Unread(source_key, batches));
+        self.emit_due();
     }
 
     /// Emits all due lines. Returns the number of sessions if there were any.
@@ -437,12 +245,14 @@ impl FeedTask {
             Some(frame_lines) => self.stored_frames(&merged, frame_lines),
         };
         let published = !frames.is_empty();
+        self.open_gaps.retain(|(source, gap)| is_open(gap, *source, &merged.after));
         let counts = self.merger.counts();
         self.metrics.late_lines.inc_by(counts.late - self.counts.late);
         self.metrics.forced_lines.inc_by(counts.forced - self.counts.forced);
         self.counts = counts;
         let (next, sessions) = {
             let mut buffer = self.buffer.lock();
+            buffer.set_open_gaps(self.open_gaps.iter().map(|(_, gap)| *gap).collect());
             let next = buffer.publish(frames, merged.after, self.merger.pending_lines(), self.unavailable.clone());
             (next, buffer.sessions())
         };
@@ -469,7 +279,7 @@ impl FeedTask {
             }
         }
         let has_changes = self.announced.as_ref().is_some_and(|announced| *announced != self.unavailable);
-        if frames.is_empty() && (self.gaps.any() || has_changes) {
+        if frames.is_empty() && (!self.skips.is_empty() || has_changes) {
             frames.push(self.frame(&[], merged.after.clone(), keep_entries, now));
         }
         self.metrics.frames.inc_by(frames.len() as u64);
@@ -478,8 +288,8 @@ impl FeedTask {
     }
 
     fn frame(&mut self, lines: &[PendingLine], checkpoint: Checkpoint, keep_entries: bool, now: Timestamp) -> Frame {
-        let gaps = std::mem::take(&mut self.gaps);
-        let dropped = if gaps.any() { vec![trimmed_notice(gaps.lines, now)] } else { Vec::new() };
+        let skips = std::mem::take(&mut self.skips);
+        let dropped: Vec<_> = skips.iter().filter_map(Skip::lost).map(|gap| gap_notice(gap, now)).collect();
         let notices = match &mut self.announced {
             Some(before) => self.unavailable.changes_since(&std::mem::replace(before, self.unavailable.clone())),
             None => Vec::new(),
@@ -504,7 +314,7 @@ impl FeedTask {
             accepted_at,
             checkpoint,
             entries,
-            gaps,
+            skips,
             unavailable: self.unavailable.clone(),
             token,
             lost_logs,
@@ -526,7 +336,7 @@ impl FeedTask {
         }
 
         let has_changes = self.announced.as_ref().is_some_and(|announced| *announced != self.unavailable);
-        if frames.is_empty() && (self.gaps.any() || has_changes) {
+        if frames.is_empty() && (!self.skips.is_empty() || has_changes) {
             frames.push(self.stored_frame(&[], merged.after.clone()));
         }
         if let Some(announced) = &mut self.announced {
@@ -548,7 +358,7 @@ impl FeedTask {
             accepted_at: lines.iter().map(|(line, _)| line.accepted_at).min(),
             checkpoint,
             entries: Vec::new(),
-            gaps: std::mem::take(&mut self.gaps),
+            skips: std::mem::take(&mut self.skips),
             unavailable: self.unavailable.clone(),
             token: None,
             lost_logs: None,
@@ -562,9 +372,17 @@ impl FeedTask {
         if self.source_keys.len() != self.sources.len() {
             self.source_keys = source_keys_of(&self.sources);
         }
-        let settled = lost_logs.map(settle);
+        let mut settled = lost_logs.map(settle);
+        for (_, gap) in self.open_gaps.iter().filter(|(source, gap)| is_open(gap, *source, checkpoint)) {
+            settled.get_or_insert_default().insert(LossId::of_gap(gap));
+        }
         token_codec.encode_checkpoint(self.opened_at, &self.source_keys, checkpoint, settled.as_ref()).map(Arc::from)
     }
+}
+
+/// Returns true if a tail that resumes at a checkpoint would find a gap of a source again.
+fn is_open(gap: &Gap, source: SourceId, checkpoint: &Checkpoint) -> bool {
+    checkpoint.emitted_through.seq(source) < gap.range.through
 }
 
 /// Returns the labels of a line, with its tenant if the feed has several.

@@ -1,0 +1,205 @@
+//! Reads of blocks by position, together with the gaps that the store knows of.
+//!
+//! Blocks are sorted by stream and time, so a read decodes all row groups that overlap its range.
+//! A cursor therefore reads far ahead, and asks only for as many batches as it can take.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use prometheus_client::metrics::gauge::Gauge;
+use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
+use tailwater_wire::log::{GapCause, GapsRequest, MatchedBatch, MatchedLine, ReadChunk, WantedBatches};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{Gap, LogSource, Selection, StoredRange};
+use crate::tail::unavailable::notice_reason;
+
+/// Length of the text that one tail reads ahead in all its logs, in bytes.
+pub(crate) const MAX_READ_AHEAD_BYTES: usize = 32 << 20;
+
+/// The same for all tails together. A cursor that gets none reads chunk by chunk, which is slower.
+const READ_AHEAD_BUDGET_BYTES: usize = 256 << 20;
+
+/// Bytes that a line counts for at least. Reads of blocks limit their lines by the same number.
+const MIN_LINE_BYTES: usize = 64;
+
+/// Percentage of its size that a window aims at. A read that is cut decodes its end again.
+const WINDOW_PERCENT: u128 = 75;
+
+/// The memory in which cursors keep lines that they have read ahead.
+pub(super) struct ReadAheadBudget {
+    bytes: Arc<Semaphore>,
+    used: Gauge,
+}
+
+/// A part of the budget, returned on drop.
+pub(super) struct ReadAhead {
+    permit: OwnedSemaphorePermit,
+    used: Gauge,
+}
+
+impl ReadAheadBudget {
+    pub(super) fn new(used: Gauge) -> Self {
+        Self { bytes: Arc::new(Semaphore::new(READ_AHEAD_BUDGET_BYTES)), used }
+    }
+
+    pub(super) fn try_take(&self, bytes: usize) -> Option<ReadAhead> {
+        let bytes = u32::try_from(bytes).ok()?;
+        let permit = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).ok()?;
+        self.used.inc_by(bytes.into());
+        Some(ReadAhead { permit, used: self.used.clone() })
+    }
+}
+
+impl ReadAhead {
+    pub(super) fn bytes(&self) -> usize {
+        self.permit.num_permits()
+    }
+}
+
+impl Drop for ReadAhead {
+    fn drop(&mut self) {
+        self.used.dec_by(i64::try_from(self.bytes()).unwrap_or(i64::MAX));
+    }
+}
+
+/// The size of the matching lines in the batches of the last read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Density {
+    batches: u64,
+    bytes: usize,
+}
+
+impl Density {
+    /// Returns `None` for a read without lines, which says nothing about later ones.
+    pub(super) fn of(after: Seq, batch: &MatchedBatch) -> Option<Self> {
+        let bytes = batch.text.len().max(batch.lines.len() * MIN_LINE_BYTES);
+        (bytes > 0).then(|| Self { batches: SeqRange::new(after, batch.through).len(), bytes })
+    }
+
+    /// Returns the last batch of a read that is expected to have at most this many bytes.
+    pub(super) fn window_end(self, after: Seq, bytes: usize) -> Seq {
+        let batches = u128::from(self.batches) * bytes as u128 / self.bytes as u128 * WINDOW_PERCENT / 100;
+        Seq::new(after.get().saturating_add(u64::try_from(batches).unwrap_or(u64::MAX).max(1)))
+    }
+}
+
+/// One read of blocks.
+pub(super) struct BlockRead {
+    pub(super) source: LogSource,
+    /// The batches to read now.
+    pub(super) window: SeqRange,
+    /// The batches that the cursor takes from blocks, which may reach beyond the window.
+    pub(super) stored: StoredRange,
+    pub(super) accepted_since: Timestamp,
+    pub(super) max_bytes: usize,
+}
+
+/// The result of a [`BlockRead`].
+pub(super) struct StoredLines {
+    pub(super) chunk: ReadChunk,
+    /// At most one per cause. Each begins within the chunk, and may reach beyond it.
+    pub(super) gaps: Vec<Gap>,
+}
+
+impl BlockRead {
+    /// # Errors
+    /// The reason why the store cannot be read.
+    pub(super) async fn run(self) -> Result<StoredLines, String> {
+        let Self { source, window, stored, accepted_since, max_bytes } = self;
+        let LogSource { selection, log, .. } = &source;
+        let mut chunk = selection.read_blocks(*log, window, max_bytes).await?;
+
+        // Batches beyond the last line of an unflushed range may not have reached blocks yet.
+        let last_line = chunk.batch.lines.last().map_or(window.after, |line| line.seq);
+        let checked = SeqRange::new(window.after, if stored.is_flushed { stored.through } else { last_line });
+
+        // A log that was given up is reported as a whole.
+        let mut gaps = Vec::new();
+        if !checked.is_empty() && !source.is_given_up() {
+            gaps = selection.gaps(&[(*log, checked)], WantedBatches::All { accepted_since }).await?;
+            gaps.extend(damage_in(*log, &chunk, checked));
+        }
+
+        chunk.gap = None;
+        let mut gaps = join_by_cause(gaps);
+        gaps.retain(|gap| gap.range.after < chunk.through);
+        Ok(StoredLines { chunk, gaps })
+    }
+}
+
+impl Selection {
+    /// Reads the start of a range from blocks. The chunk ends after the start of the range.
+    pub(super) async fn read_blocks(&self, log: LogId, range: SeqRange, max_bytes: usize) -> Result<ReadChunk, String> {
+        let store = self.log_set().store().ok_or("there is no store")?;
+        let _turn = self.tiers.block_reads.acquire().await.map_err(|error| error.to_string())?;
+
+        let blocks = store.through(Arc::new([(log, range.through)]), log, Instant::now());
+        let mut chunk = blocks.read(self.request(range, max_bytes)).await.map_err(|error| notice_reason(&error))?;
+
+        // A read that does not advance has found no further block.
+        chunk.through = if chunk.through > range.after { chunk.through.min(range.through) } else { range.through };
+        chunk.batch.through = chunk.through;
+        Ok(chunk)
+    }
+
+    /// Returns the recorded gaps in the blocks that were just read.
+    pub(super) async fn gaps(&self, ranges: &[(LogId, SeqRange)], wanted: WantedBatches) -> Result<Vec<Gap>, String> {
+        let request =
+            GapsRequest { tenant: self.tenant.view.tenant(), matchers: self.query.matchers(), ranges, wanted };
+        Ok(self.log_set().gaps_in_blocks(request).await?.into_iter().map(Gap::from).collect())
+    }
+}
+
+/// Returns the gap that corrupt or missing blocks have left in a range.
+pub(super) fn damage_in(log: LogId, chunk: &ReadChunk, range: SeqRange) -> Option<Gap> {
+    let range = chunk.gap?.range.intersection(range);
+    (!range.is_empty()).then_some(Gap { log, range, lines: None, cause: GapCause::DataLoss })
+}
+
+/// Joins the gaps of one log that have the same cause, so that a client gets one report for each.
+pub(super) fn join_by_cause(mut gaps: Vec<Gap>) -> Vec<Gap> {
+    gaps.sort_by_key(|gap| gap.cause);
+    gaps.dedup_by(|later, earlier| {
+        let has_same_cause = later.cause == earlier.cause;
+        if has_same_cause {
+            earlier.range = earlier.range.hull(later.range);
+        }
+        has_same_cause
+    });
+    gaps
+}
+
+/// Divides lines into parts that end with the batch that reaches a length.
+pub(super) fn split(batch: MatchedBatch, part_bytes: usize) -> Vec<MatchedBatch> {
+    if batch.text.len().max(batch.lines.len() * MIN_LINE_BYTES) <= part_bytes {
+        return vec![batch];
+    }
+
+    let mut parts = Vec::new();
+    let mut lines = Vec::new();
+    let mut bytes = 0;
+    for of_batch in batch.lines.chunk_by(|a, b| a.seq == b.seq) {
+        if bytes >= part_bytes {
+            parts.push(part_of(&batch, std::mem::take(&mut lines)));
+            bytes = 0;
+        }
+        bytes += of_batch.iter().map(|line| (line.len as usize).max(MIN_LINE_BYTES)).sum::<usize>();
+        lines.extend_from_slice(of_batch);
+    }
+    parts.push(MatchedBatch { through: batch.through, ..part_of(&batch, lines) });
+    parts
+}
+
+/// Returns some lines of a batch, with only their part of its text.
+fn part_of(batch: &MatchedBatch, mut lines: Vec<MatchedLine>) -> MatchedBatch {
+    let start = lines.iter().map(|line| line.offset).min().unwrap_or_default();
+    let end = lines.iter().map(|line| line.offset + line.len).max().unwrap_or_default();
+    for line in &mut lines {
+        line.offset -= start;
+    }
+
+    let through = lines.last().map_or(batch.through, |line| line.seq);
+    let watermark = lines.last().map_or(batch.watermark, |line| line.accepted_at);
+    MatchedBatch { through, watermark, text: batch.text.slice(start as usize..end as usize), lines }
+}

@@ -1,0 +1,185 @@
+//! Cursors over a log and blocks in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use prometheus_client::metrics::gauge::Gauge;
+use tailwater_logql::LogQuery;
+use tailwater_model::{LabelSet, Labels, TenantId};
+use tailwater_visibility::View;
+use tailwater_wire::log::{BlockStore, LogReader, MatchedLine};
+
+use super::blocks::{Density, split};
+use super::*;
+use crate::EndedLog;
+use crate::tail::feed::FeedTenant;
+use crate::testing::{TENANT, TestLog, TestLogSet};
+
+const LIMITS: CursorLimits = CursorLimits { chunk_bytes: 100, read_ahead_bytes: 1000, log_timeout: LOG_TIMEOUT };
+
+struct Blocks(Arc<TestLog>);
+
+impl BlockStore for Blocks {
+    fn through(&self, _: Arc<[(LogId, Seq)]>, _: LogId, _: std::time::Instant) -> Arc<dyn LogReader> {
+        Arc::<TestLog>::clone(&self.0)
+    }
+}
+
+/// A log with four batches, which has trimmed the first two.
+struct Fixture {
+    log: Arc<TestLog>,
+    blocks: Arc<TestLog>,
+    log_set: Arc<TestLogSet>,
+    read_ahead: Gauge,
+}
+
+impl Fixture {
+    /// Flushes have passed `flushed` batches.
+    fn new(flushed: usize) -> Self {
+        let log = TestLog::new(1);
+        let blocks = TestLog::new(1);
+        for (index, line) in ["a", "b", "c", "d"].into_iter().enumerate() {
+            log.push(0, &[(0, line)]);
+            if index < flushed {
+                blocks.push(0, &[(0, line)]);
+            }
+        }
+        *log.flushed_through.lock() = Seq::new(flushed as u64);
+        log.trim(Seq::new(2));
+
+        let log_set = TestLogSet::new(Some(Arc::new(Blocks(Arc::clone(&blocks)))));
+        log_set.set(&[&log]);
+        Self { log, blocks, log_set, read_ahead: Gauge::default() }
+    }
+
+    fn open(&self, through: Seq, known: Knowledge) -> Cursor {
+        let query = Arc::new(LogQuery::parse(r#"{a=~".+"}"#).unwrap());
+        let tenant = FeedTenant { view: View::unrestricted(TenantId::parse(TENANT).unwrap()), detect_level: false };
+        let tiers = Tiers::new(Arc::<TestLogSet>::clone(&self.log_set), self.read_ahead.clone());
+        let source = tiers.select(&query, &tenant).in_log(self.log.log_id(), None);
+        Cursor::open(source, Begin::After(Seq::BEGINNING, Timestamp(0)), through, known, LIMITS)
+    }
+}
+
+/// Returns the lines and gaps up to the next wait or the end, and that.
+async fn steps(cursor: &mut Cursor) -> String {
+    let mut found = Vec::new();
+    let last = loop {
+        match cursor.next().await {
+            Step::Lines(Chunk { batch, .. }) => {
+                found.extend(batch.lines.iter().map(|line| String::from_utf8_lossy(&batch.line(line)).into_owned()));
+            }
+            Step::Gap(Gap { range, cause, .. }) if range.through == Seq::MAX => {
+                found.push(format!("{}({}..)", cause.as_str(), range.first()));
+            }
+            Step::Gap(Gap { range, cause, .. }) => {
+                found.push(format!("{}({}..={})", cause.as_str(), range.first(), range.through));
+            }
+            Step::Wait(Wait { awaited: Awaited::Log, .. }) => break "log?".to_owned(),
+            Step::Wait(Wait { awaited: Awaited::Store(stored), .. }) => break format!("store({})?", stored.through),
+            Step::End => break "end".to_owned(),
+        }
+    };
+    found.push(last);
+    found.join(" ")
+}
+
+#[tokio::test(start_paused = true)]
+async fn trimmed_batches_come_from_blocks() {
+    let fixture = Fixture::new(3);
+    let mut cursor = fixture.open(Seq::MAX, Knowledge::Nothing);
+    assert_eq!(steps(&mut cursor).await, "a b c d end");
+    assert_eq!(steps(&mut cursor).await, "end");
+    assert_eq!(fixture.read_ahead.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unavailable_store_is_a_wait() {
+    let fixture = Fixture::new(2);
+    fixture.blocks.set_unavailable(Some("503"));
+    let mut cursor = fixture.open(Seq::new(4), Knowledge::Nothing);
+    for _ in 0..100 {
+        assert_eq!(steps(&mut cursor).await, "store(2)?");
+    }
+
+    fixture.blocks.set_unavailable(None);
+    assert_eq!(steps(&mut cursor).await, "a b c d end");
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_store_is_a_wait() {
+    let fixture = Fixture::new(2);
+    fixture.blocks.set_unavailable(Some("silent"));
+    let step = fixture.open(Seq::new(4), Knowledge::Nothing).next().await;
+    assert!(matches!(step, Step::Wait(Wait { awaited: Awaited::Store(_), is_pending: true, .. })), "{step:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn recorded_gap_comes_once_before_its_lines() {
+    let fixture = Fixture::new(2);
+    fixture.log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+    assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Nothing)).await, "data_loss(1..=2) a b c d end");
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_that_no_flush_has_passed_are_a_gap() {
+    let fixture = Fixture::new(1);
+    *fixture.log_set.lost_batch.lock() = Some((fixture.log.log_id(), Seq::new(2)));
+    assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Nothing)).await, "data_loss(2..=2) a c d end");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreachable_log_is_a_wait_until_the_reader_gives_up() {
+    let fixture = Fixture::new(2);
+    fixture.log.set_unavailable(Some("it is down"));
+    assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Nothing)).await, "log?");
+    assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Unreachable)).await, "a b unreachable(3..=4) end");
+    assert_eq!(steps(&mut fixture.open(Seq::MAX, Knowledge::Unreachable)).await, "a b unreachable(3..) end");
+}
+
+#[tokio::test(start_paused = true)]
+async fn flushed_log_needs_no_holder() {
+    let fixture = Fixture::new(4);
+    fixture.log_set.clear();
+    fixture.log_set.end(EndedLog { log: fixture.log.log_id(), head: Some(Seq::new(4)), may_have_tenant: true });
+    assert_eq!(steps(&mut fixture.open(Seq::MAX, Knowledge::Nothing)).await, "a b c d end");
+    assert_eq!(steps(&mut fixture.open(Seq::new(5), Knowledge::Nothing)).await, "a b c d unreachable(5..=5) end");
+}
+
+/// Returns the batches 11 to 25, of which the first ten have two lines of 100 bytes each.
+fn read_ahead() -> MatchedBatch {
+    let mut text = Vec::new();
+    let mut lines = Vec::new();
+    for number in 0..20_u8 {
+        lines.push(MatchedLine {
+            timestamp: Timestamp(0),
+            accepted_at: Timestamp(0),
+            seq: Seq::new(11 + u64::from(number / 2)),
+            index: 0,
+            offset: text.len() as u32,
+            len: 100,
+            labels: LabelSet::from(&Labels::from_pairs(Vec::new())),
+            stream_hash: 0,
+        });
+        text.extend([number; 100]);
+    }
+    MatchedBatch { through: Seq::new(25), watermark: Timestamp(0), text: Bytes::from(text), lines }
+}
+
+#[test]
+fn read_ahead_is_split_between_batches() {
+    let parts = split(read_ahead(), 500);
+    let ends: Vec<_> = parts.iter().map(|part| (part.through.get(), part.text.len())).collect();
+    assert_eq!(ends, [(13, 600), (16, 600), (19, 600), (25, 200)]);
+
+    let numbers = parts.iter().flat_map(|part| part.lines.iter().map(|line| part.line(line)[99]));
+    assert_eq!(numbers.collect::<Vec<_>>(), (0..20).collect::<Vec<_>>());
+}
+
+#[test]
+fn window_fits_the_read_ahead() {
+    let density = Density::of(Seq::new(10), &read_ahead()).unwrap();
+    assert_eq!(SeqRange::new(Seq::new(25), density.window_end(Seq::new(25), 8000)).len(), 45);
+    assert_eq!(density.window_end(Seq::new(25), 1), Seq::new(26));
+}

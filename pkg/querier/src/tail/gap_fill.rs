@@ -1,0 +1,124 @@
+//! The batches that a feed cannot follow in their log: trimmed ones, and the rest of a flushed log.
+//!
+//! Invariants:
+//! * A cursor reads them before the later batches of their log.
+//! * If the store is unavailable for [`STORE_PATIENCE`], the feed skips them, and each session
+//!   reads them later. New lines thus never wait long.
+
+use std::sync::Arc;
+
+use futures_util::stream::{self, BoxStream, StreamExt as _, unfold};
+use tailwater_model::{SeqRange, Timestamp};
+use tailwater_wire::log::{FollowEvent, FollowStream, GapCause};
+use tokio::time::Instant;
+
+use crate::cursor::{
+    Awaited, Begin, Cursor, CursorLimits, Gap, Knowledge, LOG_TIMEOUT, LogSource, MAX_READ_AHEAD_BYTES, STORE_PATIENCE,
+    Step, StoredRange, Wait,
+};
+
+const LIMITS: CursorLimits =
+    CursorLimits { chunk_bytes: 1 << 20, read_ahead_bytes: MAX_READ_AHEAD_BYTES / 4, log_timeout: LOG_TIMEOUT };
+
+/// What a feed learns about one of its sources.
+pub(crate) enum SourceEvent {
+    /// It is never a gap.
+    Log(FollowEvent),
+    /// The lines that remain in these batches follow.
+    Gap(Gap),
+    /// The source continues after these batches.
+    Unread(UnreadBatches),
+}
+
+/// Batches that a feed has skipped, because the store is unavailable.
+#[derive(Clone, Debug)]
+pub(crate) struct UnreadBatches {
+    pub(crate) range: SeqRange,
+    /// See [`StoredRange::is_flushed`].
+    pub(crate) is_flushed: bool,
+    pub(crate) reason: Arc<str>,
+}
+
+pub(crate) type SourceEvents = BoxStream<'static, SourceEvent>;
+
+/// Returns the time before which no batch after an event was accepted.
+pub(crate) fn watermark_of(event: &FollowEvent) -> Timestamp {
+    match event {
+        FollowEvent::Lines(batch) => batch.watermark,
+        FollowEvent::Idle { watermark, .. } => *watermark,
+        FollowEvent::Gap(_) | FollowEvent::Unavailable { .. } => Timestamp::MIN,
+    }
+}
+
+/// Replaces each gap of a follow by what a cursor finds there.
+pub(crate) fn fill_gaps(source: LogSource, events: FollowStream, mut accepted_since: Timestamp) -> SourceEvents {
+    Box::pin(events.flat_map(move |event| match event {
+        FollowEvent::Gap(gap) => read(source.clone(), gap.range, Knowledge::Lacks(gap), accepted_since).right_stream(),
+        event => {
+            accepted_since = accepted_since.max(watermark_of(&event));
+            stream::iter([SourceEvent::Log(event)]).left_stream()
+        }
+    }))
+}
+
+/// Reads a range with a cursor. The last event passes its end.
+pub(crate) fn read(source: LogSource, range: SeqRange, known: Knowledge, accepted_since: Timestamp) -> SourceEvents {
+    let cursor = Cursor::open(source.clone(), Begin::After(range.after, accepted_since), range.through, known, LIMITS);
+    let fill = Fill { source, cursor, rest: range, accepted_since, waits_since: None };
+    Box::pin(unfold(fill, |mut fill| async move { Some((fill.next_event().await?, fill)) }))
+}
+
+struct Fill {
+    source: LogSource,
+    cursor: Cursor,
+    rest: SeqRange,
+    accepted_since: Timestamp,
+    /// Time of the first failure of the store since the last progress.
+    waits_since: Option<Instant>,
+}
+
+impl Fill {
+    async fn next_event(&mut self) -> Option<SourceEvent> {
+        while !self.rest.is_empty() {
+            match self.cursor.next().await {
+                Step::Lines(chunk) => {
+                    self.waits_since = None;
+                    self.rest.after = chunk.batch.through;
+                    if chunk.batch.lines.is_empty() {
+                        return Some(self.progress());
+                    }
+                    return Some(SourceEvent::Log(FollowEvent::Lines(Arc::new(chunk.batch))));
+                }
+                // Sessions report a log that was given up as a whole.
+                Step::Gap(gap) if gap.cause == GapCause::Unreachable && self.source.is_given_up() => {}
+                Step::Gap(gap) => return Some(SourceEvent::Gap(gap)),
+                Step::Wait(Wait { awaited: Awaited::Log, reason, .. }) => {
+                    return Some(SourceEvent::Log(FollowEvent::Unavailable { reason }));
+                }
+                Step::Wait(Wait { awaited: Awaited::Store(stored), reason, .. }) => {
+                    if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= STORE_PATIENCE {
+                        return Some(self.skip(stored, reason));
+                    }
+                }
+                Step::End => {
+                    self.rest.after = self.rest.through;
+                    return Some(self.progress());
+                }
+            }
+        }
+        None
+    }
+
+    fn progress(&self) -> SourceEvent {
+        SourceEvent::Log(FollowEvent::Idle { through: self.rest.after, watermark: Timestamp::MIN })
+    }
+
+    fn skip(&mut self, StoredRange { through, is_flushed }: StoredRange, reason: Arc<str>) -> SourceEvent {
+        let range = SeqRange::new(self.rest.after, through);
+        self.rest.after = through;
+
+        let begin = Begin::After(through, self.accepted_since);
+        self.cursor = Cursor::open(self.source.clone(), begin, self.rest.through, Knowledge::Nothing, LIMITS);
+        SourceEvent::Unread(UnreadBatches { range, is_flushed, reason })
+    }
+}

@@ -1,0 +1,155 @@
+//! Tails whose lines are in blocks while the store is unavailable, and the order of catch-ups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tailwater_model::{Clock as _, Seq};
+use tokio::time::sleep;
+
+use super::ended_logs::receive;
+use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
+use crate::{OnSlow, Querier, ResumeMode, Session, TailRequest, VerifiedToken};
+
+fn with_notices() -> TailRequest {
+    TailRequest { notices: true, limit: 0, ..tail("t", 0) }
+}
+
+/// Puts ten lines into the blocks of a store that then fails, and five more into the log.
+fn begin_outage(fixture: &ResumeFixture) {
+    push(fixture, 0, 0..15);
+    *fixture.logs[0].flushed_through.lock() = Seq::new(10);
+    fixture.logs[0].trim(Seq::new(10));
+    fixture.blocks.0[0].set_unavailable(Some("503"));
+}
+
+/// Returns a tail that has met the outage in its feed or in its catch-up.
+async fn tail_in_outage(fixture: &ResumeFixture, querier: &Arc<Querier>, is_resumed: bool) -> Session {
+    let session = querier.tail(with_notices()).await.unwrap();
+    let token = session.initial_token().unwrap();
+    let session = (!is_resumed).then_some(session);
+
+    begin_outage(fixture);
+    match session {
+        Some(session) => session,
+        None => resume(querier, &with_notices(), &token).await,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_lines_come_first_and_the_others_after_the_outage() {
+    for is_resumed in [false, true] {
+        let fixture = ResumeFixture::new(1, 1 << 20);
+        let querier = fixture.querier(&[0], true);
+        let mut session = tail_in_outage(&fixture, &querier, is_resumed).await;
+
+        let during = receive(&mut session).await;
+        assert_eq!((during.lines, during.notices), (numbers(10..15), vec!["away".to_owned()]), "{is_resumed}");
+        assert_eq!(querier.metrics().store_waits.get(), 1);
+
+        fixture.blocks.0[0].set_unavailable(None);
+        let after = receive(&mut session).await;
+        assert_eq!((after.lines, after.notices), (numbers(0..10), vec!["back".to_owned()]), "{is_resumed}");
+        assert!(during.losses.is_empty() && after.losses.is_empty() && !during.resumed.contains(&false));
+        assert_eq!(querier.metrics().store_waits.get(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_token_keeps_the_unread_lines() {
+    for is_resumed in [false, true] {
+        let fixture = ResumeFixture::new(1, 1 << 20);
+        let mut session = tail_in_outage(&fixture, &fixture.querier(&[0], true), is_resumed).await;
+
+        let mut received = Vec::new();
+        let mut tokens = Vec::new();
+        for failure in [Some("503"), None] {
+            fixture.blocks.0[0].set_unavailable(failure);
+            while let Ok(crate::SessionEvent::Frame(frame)) = tokio::time::timeout(MINUTE, session.next()).await {
+                received.extend(super::session::lines_of(&frame).0);
+                let frame: serde_json::Value = serde_json::from_slice(&frame).unwrap();
+                tokens.extend(frame["resume"].as_str().map(|token| (token.to_owned(), received.clone())));
+            }
+        }
+
+        assert!(tokens.len() > 10);
+        for (token, mut lines) in tokens {
+            let querier = fixture.querier(&[0], true);
+            let floor = position_for_earlier_releases(&querier, &token);
+            let repeated = receive(&mut querier.tail(floor).await.unwrap()).await.lines;
+            assert!(numbers(0..15).iter().all(|line| lines.contains(line) || repeated.contains(line)));
+
+            lines.extend(receive(&mut resume(&querier, &with_notices(), &token).await).await.lines);
+            lines.sort();
+            assert_eq!(lines, numbers(0..15), "{is_resumed}");
+        }
+    }
+}
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Returns the request that resumes at the part of a token that does not mention a backlog.
+fn position_for_earlier_releases(querier: &Querier, token: &str) -> TailRequest {
+    let VerifiedToken(mut token) = querier.verify_token(&with_notices(), token).unwrap();
+    if let Some(backlog) = token.backlog.take() {
+        token.origin = backlog.floor.origin;
+        token.resume_point = backlog.floor.resume_point;
+    }
+    TailRequest { resume: ResumeMode::From(VerifiedToken(token)), ..with_notices() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_tail_gets_the_lines_that_its_feed_has_skipped() {
+    for on_slow in [OnSlow::Wait, OnSlow::Drop] {
+        let fixture = ResumeFixture::new(1, 1200);
+        let querier = fixture.querier(&[0], true);
+        let request = TailRequest { on_slow, resume: ResumeMode::Disabled, ..with_notices() };
+        let mut session = querier.tail(request).await.unwrap();
+        begin_outage(&fixture);
+        for line in 15..60 {
+            push(&fixture, 0, line..line + 1);
+            sleep(Duration::from_secs(1)).await;
+        }
+
+        let during = receive(&mut session).await;
+        assert_eq!(during.lines.last(), numbers(59..60).last());
+        fixture.blocks.0[0].set_unavailable(None);
+        let after = receive(&mut session).await;
+        assert_eq!(after.lines, numbers(0..10), "{on_slow:?}");
+        assert!(during.losses.is_empty() && after.losses.is_empty());
+
+        assert_eq!(session.ledger().matched, 60);
+        assert_eq!(querier.metrics().ledger_violations.get(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tail_without_tokens_reports_its_backlog_when_it_ends() {
+    let fixture = ResumeFixture::new(1, 1 << 20);
+    let request = TailRequest { resume: ResumeMode::Disabled, ..with_notices() };
+    let mut session = fixture.querier(&[0], true).tail(request).await.unwrap();
+    begin_outage(&fixture);
+    assert!(receive(&mut session).await.losses.is_empty());
+
+    session.set_max_duration(Duration::ZERO);
+    assert_eq!(receive(&mut session).await.losses, ["log_trimmed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn catch_up_has_pushes_by_acceptance_and_their_lines_by_time() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let querier = fixture.querier(&[0, 1], false);
+    let mut session = querier.tail(tail("t", 0)).await.unwrap();
+    push(&fixture, 0, 0..1);
+    let token = next(&mut session, Duration::from_secs(1)).await.unwrap().token;
+    drop(session);
+
+    // Each push has earlier timestamps than the one before, and its lines in reverse.
+    let expected = numbers(1..13);
+    for (number, (log, lines)) in (0..).zip([0, 1, 1, 0, 1, 0].into_iter().zip(expected.chunks(2))) {
+        fixture.clock.advance(Duration::from_secs(1));
+        let time = 100 - 10 * number;
+        fixture.logs[log].push(fixture.clock.now().nanos(), &[(time + 1, &lines[1]), (time, &lines[0])]);
+    }
+
+    assert_eq!(remaining_lines(&mut resume(&querier, &tail("t", 0), &token).await).await, expected);
+}

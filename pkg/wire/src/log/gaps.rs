@@ -1,0 +1,126 @@
+//! Batches whose lines blocks may lack. A read of the blocks does not show them.
+
+use tailwater_logql::matchers::Matchers;
+use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
+
+/// The reason why lines may be missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GapCause {
+    /// The log has evicted them, and there is no store.
+    Trimmed,
+    /// `storage.max_bytes` has removed them.
+    SizeLimit,
+    /// Retention has removed them.
+    Retention,
+    /// A delete request hides them, or has removed them.
+    Deleted,
+    /// A log or a block is corrupt or gone, or power has failed.
+    DataLoss,
+    /// No holder of the log responds, and blocks end before them.
+    Unreachable,
+    /// The records of the store cannot tell.
+    Unknown,
+}
+
+impl GapCause {
+    /// The name that clients see.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Trimmed => "trimmed",
+            Self::SizeLimit => "size_limit",
+            Self::Retention => "retention",
+            Self::Deleted => "deleted",
+            Self::DataLoss => "data_loss",
+            Self::Unreachable => "unreachable",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    /// The cause as a clause, for people.
+    #[must_use]
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Trimmed => "they were evicted from memory",
+            Self::SizeLimit => "storage.max_bytes has removed lines",
+            Self::Retention => "retention has removed lines",
+            Self::Deleted => "a delete request covers lines",
+            Self::DataLoss => "a WAL or a block is corrupt or missing, or power has failed",
+            Self::Unreachable => "their ingester is unreachable",
+            Self::Unknown => "the object store cannot tell whether it has them all",
+        }
+    }
+}
+
+/// Batches of which blocks may lack matching lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BlockGap {
+    /// Their log.
+    pub log: LogId,
+    /// The batches, all of which were requested.
+    pub range: SeqRange,
+    /// The reason.
+    pub cause: GapCause,
+}
+
+/// A question about the gaps in blocks that were just read.
+#[derive(Clone, Copy)]
+pub struct GapsRequest<'a> {
+    /// Tenant whose lines were read.
+    pub tenant: &'a TenantId,
+    /// Removals from streams that they do not match are no gaps.
+    pub matchers: &'a Matchers,
+    /// The batches that were read.
+    pub ranges: &'a [(LogId, SeqRange)],
+    /// The batches of the ranges that the reader wants.
+    pub wanted: WantedBatches,
+}
+
+impl GapsRequest<'_> {
+    /// Returns the gap that some batches of a log leave in the requested ones.
+    #[must_use]
+    pub fn gap(&self, log: LogId, batches: SeqRange, cause: GapCause) -> Option<BlockGap> {
+        let (_, requested) = self.ranges.iter().find(|(requested, _)| *requested == log)?;
+        let range = batches.intersection(*requested);
+        (!range.is_empty()).then_some(BlockGap { log, range, cause })
+    }
+
+    /// Returns all requested batches as gaps.
+    #[must_use]
+    pub fn all(&self, cause: GapCause) -> Vec<BlockGap> {
+        let ranges = self.ranges.iter().filter(|(_, range)| !range.is_empty());
+        ranges.map(|&(log, range)| BlockGap { log, range, cause }).collect()
+    }
+}
+
+/// The batches of a range that a reader wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WantedBatches {
+    /// All. The time only rules out records that name no batches.
+    All {
+        /// No batch of the range was accepted before this time.
+        accepted_since: Timestamp,
+    },
+    /// Those that were accepted since a time.
+    Since(Timestamp),
+}
+
+impl WantedBatches {
+    /// No wanted batch was accepted before this time.
+    #[must_use]
+    pub const fn earliest(self) -> Timestamp {
+        match self {
+            Self::All { accepted_since: time } | Self::Since(time) => time,
+        }
+    }
+
+    /// Returns true unless it is known that no batch which was accepted until a time is wanted.
+    /// Clocks differ, so a time never overrules the position of a batch.
+    #[must_use]
+    pub fn may_include(self, accepted_until: Timestamp) -> bool {
+        match self {
+            Self::All { .. } => true,
+            Self::Since(time) => accepted_until >= time,
+        }
+    }
+}
