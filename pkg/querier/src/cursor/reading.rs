@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::blocks::{BlockRead, Density, ReadAhead, StoredLines, split};
+use super::source::NO_READER;
 use super::start::Located;
 use super::{
     Awaited, Begin, Chunk, CursorLimits, Gap, Knowledge, LogSource, Start, StartTime, Step, StoredRange, Tier, Wait,
@@ -135,7 +136,8 @@ impl Reading {
     }
 
     fn can_do_without_log(&self) -> bool {
-        self.unknowns.start.is_none() && !matches!(self.log, LogStatus::Unreachable) && self.source.has_left()
+        let has_ended = self.source.has_left() || self.source.is_given_up();
+        has_ended && self.unknowns.start.is_none() && !matches!(self.log, LogStatus::Unreachable)
     }
 
     fn reader(&self) -> Option<Arc<dyn LogReader>> {
@@ -166,8 +168,9 @@ impl Reading {
         match (self.reader(), self.log) {
             (Some(reader), LogStatus::Lacks(gap)) => self.explain_gap(reader.as_ref(), gap).await,
             (Some(reader), _) => self.read_log(reader.as_ref()).await,
-            (None, _) => {
-                self.log = LogStatus::Unreachable;
+            // This member may not have heard of the log yet.
+            (None, LogStatus::Readable | LogStatus::Lacks(_)) => Err(Wait::for_log(NO_READER)),
+            (None, LogStatus::Unreachable) => {
                 if self.source.log_set().store().is_some() {
                     self.start_block_read(StoredRange { through: self.rest.through, is_flushed: false });
                 } else {

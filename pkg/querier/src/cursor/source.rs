@@ -15,6 +15,9 @@ use crate::{LogCoverage, LogEnding, LogSet};
 /// Maximum number of concurrent reads of blocks by all cursors. Further ones wait.
 const MAX_BLOCK_READS: usize = 8;
 
+/// The reason of a wait for a log without a reader.
+pub(super) const NO_READER: &str = "no member serves it";
+
 /// The logs and blocks of a querier, with the bounds that its cursors share.
 pub(crate) struct Tiers {
     pub(crate) log_set: Arc<dyn LogSet>,

@@ -13,6 +13,7 @@ use tailwater_wire::log::{StateRequest, WantedBatches};
 use tokio::time::{Instant, timeout};
 
 use super::blocks::{damage_in, join_by_cause};
+use super::source::NO_READER;
 use super::{Awaited, Gap, LOG_TIMEOUT, LogSource, Selection, StoredRange, Wait};
 use crate::LogEnding;
 use crate::log_position::position_at;
@@ -118,7 +119,7 @@ impl LogSource {
     pub(super) async fn locate(&self, time: StartTime) -> Result<Located, Wait> {
         let ending = self.log_set().ending(self.log);
         let Some(reader) = self.reader() else {
-            let ending = ending.ok_or_else(|| Wait::for_log("no member serves it"))?;
+            let ending = ending.ok_or_else(|| Wait::for_log(NO_READER))?;
             return Ok(Located::InBlocks(stored_range(ending), time.earliest()));
         };
 

@@ -12,9 +12,9 @@ use tailwater_wire::log::{BlockStore, LogReader, MatchedLine};
 
 use super::blocks::{Density, split};
 use super::*;
-use crate::EndedLog;
 use crate::tail::feed::FeedTenant;
 use crate::testing::{TENANT, TestLog, TestLogSet};
+use crate::{EndedLog, LogCoverage};
 
 const LIMITS: CursorLimits = CursorLimits { chunk_bytes: 100, read_ahead_bytes: 1000, log_timeout: LOG_TIMEOUT };
 
@@ -142,6 +142,7 @@ async fn unreachable_log_is_a_wait_until_the_reader_gives_up() {
 async fn flushed_log_needs_no_holder() {
     let fixture = Fixture::new(4);
     fixture.log_set.clear();
+    *fixture.log_set.coverage.lock() = LogCoverage::Complete;
     fixture.log_set.end(EndedLog { log: fixture.log.log_id(), head: Some(Seq::new(4)), may_have_tenant: true });
     assert_eq!(steps(&mut fixture.open(Seq::MAX, Knowledge::Nothing)).await, "a b c d end");
     assert_eq!(steps(&mut fixture.open(Seq::new(5), Knowledge::Nothing)).await, "a b c d unreachable(5..=5) end");

@@ -203,7 +203,8 @@ async fn ended_logs_are_read_from_blocks() {
 async fn lost_lines_taint_all_later_answers() {
     let fixture = Fixture::new(&[0]);
     let mark = fixture.mark().await;
-    fixture.push(0, &["in no block"]);
+    fixture.logs[0].push(0, &[(0, "in no block")]);
+    fixture.blocks.logs[0].push(0, &[]);
     fixture.push(0, &["kept"]);
     fixture.logs[0].trim(Seq::new(1));
 

@@ -136,10 +136,10 @@ impl MergedSources {
     }
 
     fn take_lines(&mut self, logs: &LogAccess) -> ReplayedLines {
-        // Sessions that pick their lines send fewer. The stage `new` judges only whole pushes.
-        let max_lines = logs.feed.stored_frame_lines.unwrap_or(MAX_FRAME_LINES);
-        let max_bytes = if logs.feed.is_filtered_by_sessions() { MAX_CHUNK_BYTES } else { MAX_FRAME_BYTES };
+        // The stage `new` judges whole pushes, and sends few of their lines.
         let needs_whole_pushes = logs.feed.new.is_some();
+        let max_bytes = if needs_whole_pushes { MAX_CHUNK_BYTES } else { MAX_FRAME_BYTES };
+        let max_lines = logs.feed.stored_frame_lines.unwrap_or(MAX_FRAME_LINES);
 
         let mut lines = ReplayedLines::new();
         let mut bytes = 0;

@@ -176,17 +176,13 @@ async fn trimmed_lines_are_read_from_blocks_or_reported_once() {
         (&labels["after"], &labels["through"], &labels["reason"]),
         (&"10".into(), &"50".into(), &"log_trimmed".into())
     );
+    let first_lines = first.lines.len() as u32;
     let mut lines = first.lines;
     let mut again = resume(&w.querier(&[0], false), &request, &first.token).await;
     lines.extend(remaining_lines(&mut session).await);
     assert_eq!(lines, numbers(50..100));
-    assert_eq!(remaining_lines(&mut again).await, numbers(50 + lines_in_first(&lines)..100), "not reported again");
+    assert_eq!(remaining_lines(&mut again).await, numbers(50 + first_lines..100), "not reported again");
     assert_eq!(session.ledger().trimmed, 40);
-}
-
-/// Returns the number of lines in the first frame: none or one, as test logs return single batches.
-fn lines_in_first(lines: &[String]) -> u32 {
-    u32::from(lines.len() == 50)
 }
 
 #[tokio::test(start_paused = true)]
