@@ -1,6 +1,7 @@
 """Runs one of the benchmarks of BENCHMARKS.md. Each has --help.
 
   capture     recording, searching and exporting a capture
+  catch-up    a resumed tail that reads from the WAL, and from blocks
   causes      the explanations of planted incidents in the logs of real programs
   cost        one server under steady loads, at growing sizes and in overload
   fleet       idle agents, and the link of an agent
@@ -22,6 +23,7 @@ from .common.servers import RequestError
 # The docstring of each module is its help, and its `main(parser, arguments)` returns the exit code.
 MODULES = {
     "capture": ".capture",
+    "catch-up": ".catch_up",
     "causes": ".causes.cli",
     "cost": ".cost",
     "fleet": ".fleet",

@@ -32,6 +32,9 @@ class WebSocket:
         text = json.dumps(message).ljust(126).encode()
         self.writer.write(b"\x81\xfe" + len(text).to_bytes(2, "big") + bytes(4) + text)
 
+    def pong(self) -> None:
+        self.writer.write(b"\x8a\x80" + bytes(4))
+
     async def receive(self) -> Any:
         while True:
             kind, length = await self.reader.readexactly(2)

@@ -27,6 +27,8 @@ pub struct DroppedLines {
     pub count: u64,
     /// The server's reason if it could not read the lines. `None` if the tail was too slow.
     pub reason: Option<String>,
+    /// The cause behind that reason, such as `retention`. Servers up to 0.4.0 name none.
+    pub cause: Option<String>,
 }
 
 /// Result of a query.
@@ -68,7 +70,8 @@ impl From<DroppedEntry> for DroppedLines {
         let reason = pairs.get("reason").filter(|reason| reason.starts_with("log_")).cloned();
         let stated = pairs.get("dropped_lines").and_then(|lines| lines.parse().ok());
         let count = stated.unwrap_or(if reason.is_some() { 0 } else { 1 });
-        Self { labels: label_set(&pairs, []).to_string(), count, reason }
+        let cause = reason.as_ref().and(pairs.get("cause")).cloned();
+        Self { labels: label_set(&pairs, []).to_string(), count, reason, cause }
     }
 }
 
@@ -227,7 +230,7 @@ mod tests {
         )
         .unwrap();
         let [single, sum] = <[_; 2]>::try_from(frame.dropped).unwrap().map(DroppedLines::from);
-        assert_eq!(single, DroppedLines { labels: r#"{app="b"}"#.to_owned(), count: 1, reason: None });
+        assert_eq!(single, DroppedLines { labels: r#"{app="b"}"#.to_owned(), count: 1, reason: None, cause: None });
         assert_eq!((sum.count, sum.reason.as_deref()), (7, Some("log_trimmed")));
 
         let mut frame =

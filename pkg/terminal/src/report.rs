@@ -77,8 +77,9 @@ pub fn event_text(event: &TailEvent, palette: Palette) -> String {
 fn dropped_text(dropped: &[DroppedLines]) -> String {
     let count = dropped.iter().map(|d| d.count).sum();
     let lines = format_count(count, "line");
-    if let Some(reason) = dropped.iter().find_map(|d| d.reason.as_deref()) {
-        let reason = escape::message(reason);
+    if let Some(DroppedLines { reason: Some(reason), cause, .. }) = dropped.iter().find(|d| d.reason.is_some()) {
+        let reason = cause.as_ref().map_or_else(|| reason.clone(), |cause| format!("{reason}: {cause}"));
+        let reason = escape::message(&reason);
         if count == 0 {
             return format!("lines may be missing here: the server could not read them ({reason})");
         }
@@ -165,7 +166,8 @@ mod tests {
     #[test]
     fn loss_of_unknown_size_gets_no_number() {
         let plain = Palette::new(false);
-        let dropped = DroppedLines { labels: String::new(), count: 0, reason: Some("log_gone".to_owned()) };
+        let dropped =
+            DroppedLines { labels: String::new(), count: 0, reason: Some("log_gone".to_owned()), cause: None };
         assert!(event_text(&TailEvent::Dropped(vec![dropped]), plain).starts_with("lines may be missing here"));
 
         let mut ledger = Ledger::default();

@@ -111,11 +111,13 @@ impl TenantBlocks {
             let unit = move |range| reader.block_unit(block.clone(), self.blocks.scope(range, false));
             (batches_of(meta, *own_log).first(), Box::new(unit) as scan::UnitBuilder<'_>)
         });
-        let range_read = scan::RangeRead { log: *own_log, range, blocks: blocks.collect(), deletions };
+        let range_read =
+            scan::RangeRead { log: *own_log, range, blocks: blocks.collect(), deletions: Arc::clone(&deletions) };
         let (mut chunk, damaged) = scan::read(range_read, request, cancel)?;
 
         let damaged: Vec<&ListedBlock> = damaged.into_iter().filter_map(|index| listed.get(index)).collect();
         self.check_still_listed(&damaged, &scope)?;
+        self.check_not_cancelled(&deletions)?;
 
         let mut gaps: Vec<SeqRange> = damaged.iter().map(|(meta, _)| batches_of(meta, *own_log)).collect();
         if !lost.is_empty() {
@@ -124,6 +126,23 @@ impl TenantBlocks {
         }
         chunk.gap = gaps.into_iter().reduce(SeqRange::hull).map(|range| Gap { range, lines: 0 });
         Ok(chunk)
+    }
+
+    /// A request that was cancelled since has hidden lines, and no record says so.
+    ///
+    /// # Errors
+    /// [`LogError::Unavailable`]: the read must be repeated.
+    fn check_not_cancelled(&self, applied: &[Deletion]) -> Result<(), LogError> {
+        if applied.is_empty() {
+            return Ok(());
+        }
+
+        let log = self.blocks.own_log;
+        let active = self.blocks.reader.deletions(&self.tenant, log)?;
+        if applied.iter().all(|deletion| active.iter().any(|other| other.id == deletion.id)) {
+            return Ok(());
+        }
+        Err(LogError::Unavailable { log, reason: "a delete request has ended during the read".to_owned() })
     }
 
     /// A block that was merged or removed since it was listed is not lost.

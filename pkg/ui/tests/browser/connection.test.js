@@ -120,6 +120,12 @@ test('missing lines and silent nodes are shown, also after clearing', async (t) 
   await tab.press('C');
   await tab.sees('.seam', /Cleared/);
   await tab.sees('.seam', /1,310 lines are missing: trimmed before they could be read/);
+
+  proxy.inject({ streams: [], notices: [{ type: 'back', what: 'log' }] });
+  const expired = { timestamp: nanos(Date.now()), labels: { cause: 'retention', reason: 'log_trimmed' } };
+  proxy.inject({ streams: [], dropped_entries: [expired], notices: [{ type: 'away', what: 'store' }] });
+  await tab.sees('.seam', /Lines may be missing: removed by retention/);
+  await tab.sees('.banner', /The object store is unreachable/);
 });
 
 test('the limits of a tenant are named or worked around', async (t) => {

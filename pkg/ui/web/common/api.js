@@ -304,3 +304,10 @@ export const countable = (query, mayHaveErrors = /\|\s*\w/.test(query)) =>
 export function countQuery(query, by, range) {
   return `sum${by.length ? ` by (${by})` : ''} (count_over_time(${countable(query)}[${range}] offset 1ns))`;
 }
+
+/**
+ * The name of what an `away` notice is about, or '' if the server names no member.
+ * @param {string | undefined} what
+ * @param {string | undefined} member
+ */
+export const awayName = (what, member) => (what === 'store' ? 'The object store' : (member ?? ''));

@@ -1,5 +1,6 @@
 // The screen of one session: its lines, its filter, and its end.
 
+import { awayName } from '../common/api.js';
 import { parseFilter } from '../common/filter.js';
 import { fieldTerm } from '../common/terms.js';
 import { MINUTE, now, SECOND } from '../common/time.js';
@@ -338,7 +339,7 @@ export class SessionView {
         break;
       case 'log_away':
       case 'log_back':
-        if (event === 'log_away') this.logsAway.set(fields.log ?? '', fields.member ?? '');
+        if (event === 'log_away') this.logsAway.set(fields.log ?? '', awayName(fields.log, fields.member));
         else this.logsAway.delete(fields.log ?? '');
         break;
       case 'session_ended':

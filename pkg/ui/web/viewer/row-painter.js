@@ -13,11 +13,21 @@ import { SOURCE_TITLE } from './columns.js';
 
 /** @typedef {{ style?: string, text: string, action?: [label: string, run: () => unknown] }} Seam */
 
-/** @type {Record<string, string>} */
+/**
+ * By the label `cause` of a dropped entry, or else by its `reason`.
+ * @type {Record<string, string>}
+ */
 const LOSS_REASONS = {
   log_trimmed: 'trimmed before they could be read',
   log_away: 'their ingester was unreachable',
   log_gone: 'their WAL no longer exists',
+  trimmed: 'trimmed before they could be read',
+  unreachable: 'their ingester was unreachable',
+  retention: 'removed by retention',
+  size_limit: 'removed by the storage size limit',
+  deleted: 'covered by a delete request',
+  data_loss: 'corrupt data or a power failure',
+  unknown: 'the server cannot tell why',
 };
 
 class RowView extends LineView {
@@ -212,7 +222,8 @@ export class RowPainter {
           action: ['Undo', () => viewer.setCleared(false)],
         };
       case 'missing': {
-        const subject = row.lines === 1 ? '1 line is' : row.lines ? `${counted(row.lines, 'line')} are` : 'Lines are';
+        const subject =
+          row.lines === 1 ? '1 line is' : row.lines ? `${counted(row.lines, 'line')} are` : 'Lines may be';
         return { style: 'missing', text: `${subject} missing: ${LOSS_REASONS[row.reason] ?? 'dropped by the server'}` };
       }
       case 'gap': {

@@ -4,7 +4,7 @@
 // closes the tail and only counts. It continues with the resume token, or with a new tail. A new
 // tail does not join the loaded lines exactly, so those are loaded again.
 
-import { failureOf } from '../common/api.js';
+import { awayName, failureOf } from '../common/api.js';
 import { sizeOf } from '../common/line.js';
 import { earlier, later, MINUTE, nextTs, now, SECOND, toMs, toTs } from '../common/time.js';
 import { Rates } from './rates.js';
@@ -188,11 +188,11 @@ export class Feed {
     const lines = this.log.api.decode(frame.streams ?? []);
     if (lines.length || frame.resume) this.#pastToken = !frame.resume;
     for (const { type, what, member } of frame.notices ?? []) {
-      if (type === 'away') this.#away.set(what, member ?? '');
+      if (type === 'away') this.#away.set(what, awayName(what, member));
       if (type === 'back') this.#away.delete(what);
     }
     for (const { labels } of frame.dropped_entries ?? []) {
-      this.log.addMissing(this.#newest, Number(labels.dropped_lines ?? 0), labels.reason ?? '');
+      this.log.addMissing(this.#newest, Number(labels.dropped_lines ?? 0), labels.cause ?? labels.reason ?? '');
     }
     if (!lines.length) return;
     const time = now();

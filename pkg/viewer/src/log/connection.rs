@@ -119,7 +119,8 @@ impl Connection {
             }
             TailEvent::Behind(lag) => self.behind = *lag,
             TailEvent::Notice(Notice::Away { what, member, .. }) if self.away_logs.len() < MAX_AWAY_LOGS => {
-                self.away_logs.insert(what.clone(), member.clone());
+                let store = (what == Notice::STORE).then(|| "The object store".to_owned());
+                self.away_logs.insert(what.clone(), member.clone().or(store));
             }
             TailEvent::Notice(Notice::Back { what, .. }) => drop(self.away_logs.remove(what.as_str())),
             _ => {}

@@ -5,6 +5,7 @@ mod backups;
 mod convert;
 mod deletes;
 mod derived;
+mod gaps;
 mod isolation;
 mod many;
 mod owners;

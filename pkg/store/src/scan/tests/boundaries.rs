@@ -136,7 +136,7 @@ proptest! {
 }
 
 #[test]
-fn damaged_page_fails_range_read() {
+fn damaged_block_is_a_gap_of_a_range_read() {
     let batch = |log_seq| Batch {
         log: OWN,
         log_seq,
@@ -158,7 +158,10 @@ fn damaged_page_fails_range_read() {
     RUNTIME.block_on(catalog.objects().put(&block.path(&tenant()), vec!["x".into()])).unwrap();
     let reader = BlockReader::new(catalog, None, 1 << 20, RUNTIME.handle().clone());
     let node = reader.through(Arc::default(), LogId::from_u128(OWN), Instant::now());
-    assert!(RUNTIME.block_on(node.read(request.clone())).is_err(), "not a hole that looks like nothing");
+    let chunk = RUNTIME.block_on(node.read(request.clone())).unwrap();
+    assert_eq!(chunk.gap.map(|gap| gap.range), Some(SeqRange::inclusive(Seq::new(2), Seq::new(2))));
+    assert_eq!(chunk.batch.lines.len(), 1);
     let range = SeqRange::new(Seq::BEGINNING, Seq::new(1));
-    assert_eq!(RUNTIME.block_on(node.read(ReadRequest { range, ..request })).unwrap().batch.lines.len(), 1);
+    let chunk = RUNTIME.block_on(node.read(ReadRequest { range, ..request })).unwrap();
+    assert_eq!((chunk.batch.lines.len(), chunk.gap), (1, None));
 }
