@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tailwater_integration::server::WIDE_LIMITS;
-use tailwater_integration::tail::{TailEvent, TailLine};
+use tailwater_integration::tail::{Tail, TailEvent, TailLine};
 use tailwater_integration::{Batch, Client, Server, ServerConfig, eventually, now_ns};
 
 const STREAM: &str = r#"{name="loki-canary"}"#;
@@ -11,6 +11,11 @@ const QUERY: [(&str, &str); 1] = [("query", STREAM)];
 
 fn grafana(server: &Server) -> Client {
     server.client().header("User-Agent", "Grafana/12.0")
+}
+
+async fn logcli(server: &Server, start: i64) -> Tail {
+    let client = server.client().header("User-Agent", "loki-logcli/3.5.0");
+    client.tail(&[("query", STREAM), ("limit", "30"), ("start", &start.to_string())]).await
 }
 
 async fn push(server: &Server, numbers: std::ops::Range<u32>) -> Vec<String> {
@@ -77,6 +82,26 @@ async fn logcli_gets_no_close_frame_at_shutdown() {
     let mut tail = server.client().header("User-Agent", "loki-logcli/3.5.0").tail(&QUERY).await;
     server.terminate().await;
     assert!(matches!(tail.until_end().await.1, TailEvent::Gone));
+}
+
+#[tokio::test]
+async fn logcli_continues_after_a_crash_and_a_restart() {
+    let config = ServerConfig::new("");
+    let mut start = now_ns() - 1;
+    let server = config.start().await;
+    let _without_lines = logcli(&server, start).await;
+    server.kill().await;
+
+    for numbers in [0..300, 300..350] {
+        let server = config.start().await;
+        let missed = push(&server, numbers).await;
+        let mut tail = logcli(&server, start).await;
+        let lines = tail.lines(missed.len()).await;
+        start = lines.last().unwrap().timestamp;
+        assert_eq!(texts(lines), missed);
+
+        tokio::join!(server.terminate(), async move { tail.until_end().await });
+    }
 }
 
 #[tokio::test]

@@ -61,6 +61,8 @@ pub(crate) struct Metrics {
     tails_closed: Family<ReasonLabels, Counter>,
     invalid_values: Family<ReasonLabels, Counter>,
     pub(crate) tail_bookmarks: Gauge,
+    pub(crate) tail_lingering_sockets: Gauge,
+    pub(crate) tail_unknown_positions: Counter,
     forwarded: Family<ResultLabels, Counter>,
 }
 
@@ -184,6 +186,8 @@ impl Metrics {
             tails_closed: Family::default(),
             invalid_values: Family::default(),
             tail_bookmarks: Gauge::default(),
+            tail_lingering_sockets: Gauge::default(),
+            tail_unknown_positions: Counter::default(),
             forwarded: Family::default(),
         };
 
@@ -236,7 +240,21 @@ impl Metrics {
             "Values of pushes that were changed or left out, by reason",
             metrics.invalid_values.clone(),
         );
-        registry.register("tail_bookmarks", "Remembered positions of Grafana's tails", metrics.tail_bookmarks.clone());
+        registry.register(
+            "tail_bookmarks",
+            "Remembered positions of tails of Grafana and logcli",
+            metrics.tail_bookmarks.clone(),
+        );
+        registry.register(
+            "tail_lingering_sockets",
+            "Sockets of ended tails that wait for a paused Grafana or logcli to read them",
+            metrics.tail_lingering_sockets.clone(),
+        );
+        registry.register(
+            "tail_unknown_positions",
+            "Tails of logcli that may have reconnected from an unknown position; this was reported to the client",
+            metrics.tail_unknown_positions.clone(),
+        );
 
         // A series that starts at 0 has a rate from its first event on.
         for flaw in Flaw::ALL {

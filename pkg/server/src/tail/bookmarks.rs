@@ -1,8 +1,10 @@
-//! Resume tokens that the server keeps for Grafana Explore, which reconnects with an unchanged URL.
+//! Resume tokens that the server keeps for clients which reconnect without one. The bookmark of
+//! Grafana Explore is one token. That of logcli is a list of stops: a token for each `start` with
+//! which it may return.
 //!
 //! Invariants:
-//! * A bookmark is never ahead of what was sent. After a crash it may be [`SAVE_INTERVAL`] behind.
-//! * A bookmark is claimed once, and only after its tail has ended.
+//! * After a crash, a bookmark may be [`SAVE_INTERVAL`] behind.
+//! * A bookmark is found only after its tail has ended.
 //! * The file is a cache: no stored line depends on it (`pkg/querier/src/resume/FORMAT.md`).
 
 use std::collections::BTreeMap;
@@ -21,11 +23,17 @@ use tokio::sync::Notify;
 const FILE_NAME: &str = "tail-bookmarks.json";
 const VERSION: u32 = 1;
 
-/// Time after the end of a tail in which an equal request continues it. Explore retries after 5 s.
+/// Time after the end of a tail in which Explore continues it. Explore retries after 5 s.
 const RESUME_WINDOW: Duration = Duration::from_secs(30);
 
-/// Time for which the interruption itself is remembered. A suspended browser retries that late.
-const RETENTION: Duration = Duration::from_secs(3600);
+/// Time for which an ended tail is remembered. A suspended browser or a paused logcli retries late.
+pub(super) const RETENTION: Duration = Duration::from_secs(3600);
+
+/// Time after a crash in which its bookmarks serve a `start` that they lack. logcli tries for 25 s.
+const CRASH_WINDOW: Duration = Duration::from_secs(60);
+
+/// Most stops of a bookmark. The oldest are removed first.
+const MAX_STOPS: usize = 8;
 
 /// Shortest and longest time between two saves while tails are open.
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
@@ -57,10 +65,35 @@ struct BookmarkTable {
 struct SavedBookmark {
     /// Hash of the request.
     viewer: String,
-    /// `None` if it is unknown what the client has received.
+    /// `None` if it is unknown what the client has received, and for logcli.
     token: Option<String>,
     /// Last time at which the tail was known to be open, in nanoseconds.
     seen_at: i64,
+    /// Oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    stops: Vec<Stop>,
+    /// The tail has not ended, or its process has crashed.
+    #[serde(default, rename = "open", skip_serializing_if = "std::ops::Not::not")]
+    is_open: bool,
+}
+
+/// The position of a client that returns with this `start`.
+#[derive(Clone, Serialize, Deserialize)]
+struct Stop {
+    start: i64,
+    /// `None` if it is unknown what the client has received.
+    token: Option<String>,
+}
+
+impl SavedBookmark {
+    fn stop_at(&self, viewer: &str, start: Timestamp) -> Option<&Stop> {
+        self.stops.iter().find(|stop| stop.start == start.nanos() && self.viewer == viewer)
+    }
+
+    fn take_stop(&mut self, start: Timestamp) -> Option<Stop> {
+        let index = self.stops.iter().position(|stop| stop.start == start.nanos())?;
+        Some(self.stops.remove(index))
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -79,7 +112,14 @@ pub(super) enum PreviousTail {
     At(String),
 }
 
-/// The bookmark of an open tail. Dropping it removes the bookmark.
+/// The last stop that a crashed process has saved of a tail.
+pub(super) struct CrashedTail {
+    pub(super) token: String,
+    /// The token has no line that was accepted after this time.
+    pub(super) saved_at: Timestamp,
+}
+
+/// The bookmark of an open tail. Dropping it leaves the bookmark for the viewer's next tail.
 pub(super) struct Bookmark {
     bookmarks: Arc<Bookmarks>,
     id: u64,
@@ -97,7 +137,7 @@ impl Bookmarks {
         if is_newer {
             tracing::warn!(
                 version,
-                "a newer version wrote {FILE_NAME} in data_dir; it stays, and Grafana's tails start anew after a restart"
+                "a newer version wrote {FILE_NAME} in data_dir; it stays, and tails of Grafana and logcli start anew after a restart"
             );
         }
 
@@ -108,7 +148,7 @@ impl Bookmarks {
         Arc::new(Self { file: file.map(Mutex::new), table, changed: Notify::new(), clock, count })
     }
 
-    /// Removes and returns the bookmark of an ended tail.
+    /// Removes and returns the bookmark of an ended tail of Explore.
     pub(super) fn claim(&self, viewer: &str) -> PreviousTail {
         self.change(|table| {
             let can_resume = |saved: &SavedBookmark| saved.token.is_some() && self.age(saved) <= RESUME_WINDOW;
@@ -123,10 +163,37 @@ impl Bookmarks {
         })
     }
 
+    /// Returns the position of an ended tail at a stop. Of several, the first to end is behind.
+    pub(super) fn find_at(&self, viewer: &str, start: Timestamp) -> PreviousTail {
+        self.change(|table| match table.ended.iter().find_map(|saved| saved.stop_at(viewer, start)) {
+            Some(stop) => stop.token.clone().map_or(PreviousTail::Interrupted, PreviousTail::At),
+            None => PreviousTail::Unknown,
+        })
+    }
+
+    /// Removes the bookmark that [`Self::find_at`] finds.
+    pub(super) fn remove_at(&self, viewer: &str, start: Timestamp) {
+        self.change(|table| {
+            if let Some(index) = table.ended.iter().position(|saved| saved.stop_at(viewer, start).is_some()) {
+                table.ended.remove(index);
+            }
+        });
+    }
+
+    /// Returns the last stop of a tail that a recent crash has ended. Its bookmark stays, because
+    /// it may belong to another client of the viewer.
+    pub(super) fn find_crashed(&self, viewer: &str) -> Option<CrashedTail> {
+        let table = self.table.lock();
+        let saved = table.ended.iter().rfind(|saved| saved.is_open && saved.viewer == viewer)?;
+        let token = saved.stops.last()?.token.clone()?;
+        (self.age(saved) <= CRASH_WINDOW).then_some(CrashedTail { token, saved_at: Timestamp(saved.seen_at) })
+    }
+
     pub(super) fn open(self: &Arc<Self>, viewer: String, token: Option<String>) -> Bookmark {
         self.change(|table| {
             table.next_id += 1;
-            table.open.insert(table.next_id, SavedBookmark { viewer, token, seen_at: 0 });
+            let saved = SavedBookmark { viewer, token, seen_at: 0, stops: Vec::new(), is_open: true };
+            table.open.insert(table.next_id, saved);
             Bookmark { bookmarks: Arc::clone(self), id: table.next_id }
         })
     }
@@ -165,7 +232,7 @@ impl Bookmarks {
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || bookmarks.write_file()).await
             && let Some(suppressed) = FAILED_SAVES.allow()
         {
-            tracing::warn!(%error, suppressed, "cannot write {FILE_NAME} in data_dir: Grafana's tails start anew after a restart");
+            tracing::warn!(%error, suppressed, "cannot write {FILE_NAME} in data_dir: tails of Grafana and logcli start anew after a restart");
         }
     }
 
@@ -193,19 +260,43 @@ impl Bookmarks {
 
 impl Bookmark {
     pub(super) fn set(&self, token: Option<String>) {
-        self.bookmarks.change(|table| {
-            if let Some(saved) = table.open.get_mut(&self.id) {
-                saved.token = token;
+        self.change(|saved| saved.token = token);
+    }
+
+    /// Adds or replaces a stop.
+    pub(super) fn set_stop(&self, start: Timestamp, token: Option<&str>) {
+        let stop = Stop { start: start.nanos(), token: token.map(str::to_owned) };
+        self.change(|saved| {
+            saved.take_stop(start);
+            if saved.stops.len() >= MAX_STOPS {
+                saved.stops.remove(0);
+            }
+            saved.stops.push(stop);
+        });
+    }
+
+    /// Makes a stop the newest, if it still exists. It keeps its token.
+    pub(super) fn revisit_stop(&self, start: Timestamp) {
+        self.change(|saved| {
+            if let Some(stop) = saved.take_stop(start) {
+                saved.stops.push(stop);
             }
         });
     }
 
-    /// Leaves the bookmark for the next tail of the viewer.
-    pub(super) fn keep(self) {
-        let seen_at = self.bookmarks.clock.now().nanos();
+    pub(super) fn remove_stop(&self, start: Timestamp) {
+        self.change(|saved| saved.stops.retain(|stop| stop.start != start.nanos()));
+    }
+
+    /// Removes the bookmark of a client that will not return.
+    pub(super) fn discard(self) {
+        self.bookmarks.change(|table| table.open.remove(&self.id));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut SavedBookmark)) {
         self.bookmarks.change(|table| {
-            if let Some(saved) = table.open.remove(&self.id) {
-                table.ended.push(SavedBookmark { seen_at, ..saved });
+            if let Some(saved) = table.open.get_mut(&self.id) {
+                change(saved);
             }
         });
     }
@@ -213,7 +304,12 @@ impl Bookmark {
 
 impl Drop for Bookmark {
     fn drop(&mut self) {
-        self.bookmarks.change(|table| table.open.remove(&self.id));
+        let seen_at = self.bookmarks.clock.now().nanos();
+        self.bookmarks.change(|table| {
+            if let Some(saved) = table.open.remove(&self.id) {
+                table.ended.push(SavedBookmark { seen_at, is_open: false, ..saved });
+            }
+        });
     }
 }
 
@@ -231,7 +327,7 @@ mod tests {
         let start = || Bookmarks::load(&config, Arc::clone(&clock) as _, Gauge::default());
         let first = start();
         let _open = ["a", "b", "c"].map(|viewer| first.open(viewer.into(), Some("token".into())));
-        drop(first.open("closed".into(), Some("token".into())));
+        first.open("closed".into(), Some("token".into())).discard();
         assert_eq!(first.claim("a"), PreviousTail::Unknown, "its tail is open");
         first.write_file().unwrap();
 
@@ -243,5 +339,25 @@ mod tests {
         assert_eq!(second.claim("b"), PreviousTail::Interrupted);
         clock.advance(RETENTION);
         assert_eq!(second.claim("c"), PreviousTail::Unknown);
+    }
+
+    #[test]
+    fn file_keeps_the_version_and_fields_of_earlier_releases() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config { data_dir: folder.path().into(), ..Config::default() };
+        let file = folder.path().join(FILE_NAME);
+        std::fs::write(&file, r#"{"version":1,"bookmarks":[{"viewer":"a","token":"old","seen_at":1}]}"#).unwrap();
+
+        let bookmarks = Bookmarks::load(&config, Arc::new(ManualClock::new(Timestamp(2))), Gauge::default());
+        let logcli = bookmarks.open("b".into(), None);
+        logcli.set_stop(Timestamp(7), Some("new"));
+        bookmarks.write_file().unwrap();
+
+        let expected = concat!(
+            r#"{"version":1,"bookmarks":[{"viewer":"a","token":"old","seen_at":1},"#,
+            r#"{"viewer":"b","token":null,"seen_at":2,"stops":[{"start":7,"token":"new"}],"open":true}]}"#,
+        );
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), expected);
+        assert_eq!(bookmarks.claim("a"), PreviousTail::At("old".into()));
     }
 }

@@ -8,8 +8,9 @@ use super::socket::{ClientOptions, Heartbeat};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TailClient {
-    /// Explore through Grafana's proxy; see [`super::explore`].
+    /// Explore through Grafana's proxy; see [`super::adapter`].
     Grafana,
+    /// See [`super::adapter`].
     Logcli,
     /// See [`super::delay`].
     Canary,
@@ -38,6 +39,7 @@ impl TailClient {
         ClientOptions {
             heartbeat: if self == Self::Grafana { Heartbeat::AfterLines } else { Heartbeat::Never },
             drop_to_resume: matches!(self, Self::Grafana | Self::Logcli),
+            exits_on_reset: self == Self::Logcli,
             ..ClientOptions::default()
         }
     }

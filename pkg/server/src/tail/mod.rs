@@ -4,6 +4,7 @@
 //!
 //! The session is open before that response, so all lines that are pushed after it are live.
 
+mod adapter;
 mod bookmarks;
 mod changes;
 mod client;
@@ -11,7 +12,6 @@ pub(crate) mod codec;
 mod delay;
 mod drain_notice;
 mod end;
-mod explore;
 mod handshake;
 mod ledger;
 mod list;
@@ -31,6 +31,7 @@ use tailwater_querier::{Ledger, MetricSession, Session, SessionEvent};
 use tailwater_wire::frame::TailEncoding;
 use tracing::Instrument as _;
 
+use self::adapter::{AdaptedTail, Services, explore};
 pub(crate) use self::bookmarks::Bookmarks;
 use self::changes::WithQueryChanges;
 pub(crate) use self::changes::{Changes, TOO_FAST};
@@ -38,7 +39,6 @@ use self::client::TailClient;
 use self::delay::Delayed;
 use self::drain_notice::WithDrainNotice;
 pub(crate) use self::end::{GOING_AWAY, POLICY_VIOLATION, TailEnd};
-use self::explore::ExploreTail;
 pub(crate) use self::handshake::accept;
 use self::ledger::WithLedger;
 pub(crate) use self::list::list;
@@ -46,7 +46,7 @@ use self::request::{SessionRequest, TailRequest};
 pub(crate) use self::request::{flag, parameters};
 pub(crate) use self::resume::{ResumeParam, from_request as resume_param};
 pub(crate) use self::socket::{ClientOptions, Conversation};
-use self::socket::{FrameSource, Socket};
+use self::socket::{Closing, FrameSource, Socket};
 pub(crate) use self::upgrade::converse;
 use crate::access::{Audit, Authenticated, Caller};
 use crate::api_error::ApiError;
@@ -56,7 +56,7 @@ use crate::app::App;
 enum TailSession {
     Logs(Box<Session>),
     WithLedger(Box<WithLedger>),
-    Explore(Box<ExploreTail>),
+    Adapted(Box<AdaptedTail>),
     Canary(Box<Delayed<Session>>),
     Metric(Box<MetricSession>),
     WithQueryChanges(Box<WithQueryChanges>),
@@ -211,9 +211,13 @@ async fn run(app: &App, mut socket: Socket, early_bytes: &[u8], tail: AcceptedTa
         Box::pin(socket.send_last(explore::notice_frame(&encoding, app.clock.now(), &text))).await;
     }
 
-    Box::pin(socket.close(&end, options)).await;
+    let closing = Box::pin(socket.close(&end, options)).await;
     app.metrics.tail_closed(end.label());
     app.metrics.tail_sockets.dec();
+
+    if closing == Closing::Unanswered && options.drop_to_resume && end.is_resumable() && !app.is_stopping() {
+        Box::pin(socket.linger(bookmarks::RETENTION, app.tails.shutdown())).await;
+    }
 }
 
 /// Opens the session. The inner error is the end of a tail that was refused before.
@@ -226,8 +230,8 @@ async fn open(app: &App, request: SessionRequest) -> Result<Result<TailSession, 
         SessionRequest::WithLedger(request) => {
             querier.tail(request).await.map(|s| TailSession::WithLedger(WithLedger::new(s).into()))
         }
-        SessionRequest::Explore(request, viewer) => {
-            ExploreTail::open(app, request, viewer).await.map(|s| TailSession::Explore(s.into()))
+        SessionRequest::Adapted(request, viewer) => {
+            AdaptedTail::open(&Services::of(app), request, viewer).await.map(|s| TailSession::Adapted(s.into()))
         }
         SessionRequest::Canary(request) => {
             querier.tail(request).await.map(|s| TailSession::Canary(Delayed::new(s).into()))
@@ -256,7 +260,7 @@ impl TailSession {
             Self::Canary(delayed) => (delayed.frames.id(), delayed.frames.ledger()),
             Self::Metric(session) => (session.id(), session.ledger()),
             Self::WithQueryChanges(tail) => tail.tail.finish(end),
-            Self::Explore(tail) => {
+            Self::Adapted(tail) => {
                 let summary = (tail.session.id(), tail.session.ledger());
                 tail.finish(end);
                 summary
@@ -276,7 +280,7 @@ impl FrameSource for TailSession {
         match self {
             Self::Logs(session) => session.next().await,
             Self::WithLedger(tail) => tail.next().await,
-            Self::Explore(tail) => tail.next().await,
+            Self::Adapted(tail) => tail.next().await,
             Self::Canary(delayed) => delayed.next().await,
             Self::Metric(session) => session.next().await,
             Self::WithQueryChanges(tail) => tail.next_boxed().await,

@@ -10,9 +10,10 @@ use tailwater_logql::syntax;
 use tailwater_querier::{MetricTailRequest, OnSlow, ResumeMode, run_blocking};
 use tailwater_wire::frame::TailEncoding;
 
+use super::adapter::Viewer;
 use super::client::TailClient;
 use super::socket::{ClientOptions, Heartbeat};
-use super::{explore, metric, resume};
+use super::{metric, resume};
 use crate::access::Caller;
 use crate::api_error::ApiError;
 use crate::app::App;
@@ -34,8 +35,8 @@ pub(super) enum SessionRequest {
     Logs(tailwater_querier::TailRequest),
     /// A tail with `ledger=true`.
     WithLedger(tailwater_querier::TailRequest),
-    /// A tail of Grafana Explore, with its [`explore::viewer_key`].
-    Explore(tailwater_querier::TailRequest, String),
+    /// A tail of Grafana Explore or logcli.
+    Adapted(tailwater_querier::TailRequest, Viewer),
     Canary(tailwater_querier::TailRequest),
     Metric(MetricTailRequest),
     /// A tail that is refused after the handshake, for this reason.
@@ -46,7 +47,7 @@ impl SessionRequest {
     /// The tenants and the text of the query. `None` if the tail is refused.
     pub(super) fn subject(&self) -> Option<(String, String)> {
         match self {
-            Self::Logs(request) | Self::WithLedger(request) | Self::Explore(request, _) | Self::Canary(request) => {
+            Self::Logs(request) | Self::WithLedger(request) | Self::Adapted(request, _) | Self::Canary(request) => {
                 Some((request.views.tenants().to_string(), request.expr.to_string()))
             }
             Self::Metric(request) => Some((request.views.tenants().to_string(), request.expr.to_string())),
@@ -138,7 +139,11 @@ pub(super) fn parse(app: &App, caller: &Caller, request: &Request) -> Result<Tai
     let session = match client {
         _ if ledger => SessionRequest::WithLedger(request),
         TailClient::Grafana if !uses_extensions => {
-            SessionRequest::Explore(request, explore::viewer_key(&query_string, headers, caller.owner().as_deref()))
+            SessionRequest::Adapted(request, Viewer::explore(&query_string, headers, caller.owner().as_deref()))
+        }
+        // Releases of logcli that ask for legacy frames do not reconnect.
+        TailClient::Logcli if !uses_extensions && request.encoding != TailEncoding::Legacy => {
+            SessionRequest::Adapted(request, Viewer::logcli(&form, headers, caller.owner().as_deref()))
         }
         TailClient::Canary if !uses_extensions => SessionRequest::Canary(request),
         _ => SessionRequest::Logs(request),

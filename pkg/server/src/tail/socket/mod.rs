@@ -13,6 +13,8 @@
 //!   clients that reconnect only after an abnormal end, the end of the stream without a close
 //!   frame. Both are followed by a half-close, so that everything written arrives.
 
+mod close;
+
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::pin;
@@ -26,6 +28,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 
+pub(super) use self::close::Closing;
 use super::codec::{self, ClientEvent, FrameReader};
 use super::end::TailEnd;
 use crate::http::stream::RawStream;
@@ -47,9 +50,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Unsent bytes that the kernel may buffer. The value is low, so that the session notices early
 /// that a client is slow.
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
-
-/// The same while a stalled client is closed: the rest of a frame and the close frame must fit.
-const MAX_UNSENT_BYTES_ON_CLOSE: u32 = 16 << 20;
 
 /// Time without an acknowledgement after which the kernel closes the connection.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -110,6 +110,10 @@ pub(crate) struct ClientOptions {
     pub(crate) drop_to_resume: bool,
     /// End them with code 1001 instead of 1011.
     pub(crate) invites_retry: bool,
+    /// The client does not reconnect after a reset. It gets pongs in place of pings, because its
+    /// answer to a process that has ended would cause one. It is also spared [`ACK_TIMEOUT`], which
+    /// expires while a client is paused with a full buffer.
+    pub(crate) exits_on_reset: bool,
     /// Pass the messages of the client on, instead of discarding them.
     pub(crate) takes_messages: bool,
     /// Send no pings, and count no frames: the client is an agent.
@@ -203,6 +207,9 @@ impl Socket {
         let mut last_frame = Instant::now();
         let mut needs_heartbeat = options.heartbeat == Heartbeat::AfterLines;
 
+        if options.exits_on_reset {
+            self.disable_ack_timeout();
+        }
         self.reader.kept = options.takes_messages.then(Vec::new);
         if let Err(end) = self.handle_input(early_bytes, frames) {
             return end;
@@ -248,6 +255,7 @@ impl Socket {
                     if self.out.is_empty() {
                         match frames.ping_payload() {
                             Some(number) => codec::numbered_ping(number, &mut self.out.head),
+                            None if options.exits_on_reset => codec::pong(&[], &mut self.out.head),
                             None => codec::ping(&mut self.out.head),
                         }
                         if options.heartbeat == Heartbeat::Periodic && last_frame.elapsed() >= HEARTBEAT_DELAY {
@@ -272,6 +280,11 @@ impl Socket {
                 return end;
             }
         }
+    }
+
+    /// Leaves it to the kernel's limit of retransmissions to notice that the client is gone.
+    fn disable_ack_timeout(&self) {
+        let _supported = SockRef::from(self.stream.tcp()).set_tcp_user_timeout(None);
     }
 
     /// Reads the available bytes. Returns the end of the tail if the client has ended it.
@@ -355,56 +368,6 @@ impl Socket {
             self.flush().await
         };
         let _sent = tokio::time::timeout(HEARTBEAT_DELAY + CLOSE_TIMEOUT, send).await;
-    }
-
-    /// Sends the close frame for `end`, if it has one, and closes the connection within
-    /// [`CLOSE_TIMEOUT`].
-    pub(super) async fn close(mut self, end: &TailEnd, options: ClientOptions) {
-        match end {
-            TailEnd::Disconnected => return,
-            TailEnd::Stalled => {
-                let socket = SockRef::from(self.stream.tcp());
-                let _supported = socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES_ON_CLOSE);
-            }
-            _ => {}
-        }
-
-        let _in_time = tokio::time::timeout(CLOSE_TIMEOUT, self.send_close(end.close_frame(options))).await;
-
-        // Unread input would turn the close into a reset, which discards what was written.
-        let mut ignored = [0; READ_BYTES];
-        for _ in 0..64 {
-            if !matches!(self.stream.try_read(&mut ignored), Ok(1..)) {
-                break;
-            }
-        }
-    }
-
-    /// Completes a partly written frame, sends the close frame, and waits until the client closes
-    /// its side.
-    async fn send_close(&mut self, mut close_frame: Vec<u8>) -> io::Result<()> {
-        if self.out.written == 0 {
-            // No frame is partly written, so pending ones can be discarded.
-            self.out = WriteBuffer::default();
-        }
-        self.out.pong.clear();
-        self.out.pong.append(&mut close_frame);
-        if self.out.is_empty() {
-            self.out.head.append(&mut self.out.pong);
-        }
-
-        self.flush().await?;
-        self.stream.shutdown().await?;
-        loop {
-            self.stream.readable().await?;
-            let mut ignored = [0; READ_BYTES];
-            match self.stream.try_read(&mut ignored) {
-                Ok(0) => return Ok(()),
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
-        }
     }
 }
 

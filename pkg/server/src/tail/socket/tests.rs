@@ -187,3 +187,38 @@ async fn stalled_client_that_resumes_gets_no_close_frame() {
     let (first, payload) = last_frame_after_a_stall(options).await.unwrap();
     assert_eq!((first, payload.len()), (0x81, 32 << 10));
 }
+
+#[tokio::test(start_paused = true)]
+async fn client_that_exits_on_reset_gets_pongs() {
+    let options = ClientOptions { exits_on_reset: true, ..ClientOptions::default() };
+    let (mut client, _task, _shutdown) = open(Vec::new(), None, options).await;
+    assert_eq!(frame(&mut client).await, Some((0x8a, Vec::new())));
+}
+
+#[tokio::test]
+async fn paused_client_may_write_and_read_to_the_end() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let metrics = Metrics::register(&mut Registry::default());
+    let mut socket = Socket::new(listener.accept().await.unwrap().0, metrics.clone());
+    let options = ClientOptions { drop_to_resume: true, ..ClientOptions::default() };
+
+    // The frame exceeds the client's buffer, so its end waits at the server.
+    socket.stream.writable().await.unwrap();
+    socket.out.push_text(Bytes::from(vec![b'x'; 1 << 20]));
+    socket.write().unwrap();
+    tokio::time::pause();
+    assert_eq!(socket.close(&TailEnd::Stalled, options).await, Closing::Unanswered);
+    tokio::time::resume();
+
+    let (_shutdown, receiver) = watch::channel(false);
+    let lingering = tokio::spawn(socket.linger(Duration::from_secs(60), receiver));
+    client.write_all(&masked(0x8a, b"")).await.unwrap();
+    assert_eq!(frame(&mut client).await.unwrap().1.len(), 1 << 20);
+    assert_eq!(frame(&mut client).await, None);
+    assert_eq!(metrics.tail_lingering_sockets.get(), 1);
+
+    client.write_all(&masked(0x88, b"")).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), lingering).await.unwrap().unwrap();
+    assert_eq!(metrics.tail_lingering_sockets.get(), 0);
+}
