@@ -14,9 +14,6 @@ use super::lag::{Lag, LagChange};
 use super::{Outbox, Services};
 use crate::tail::bookmarks::{Bookmark, PreviousTail};
 
-/// The subject of notices about the object store.
-const STORE: &str = "store";
-
 /// A frame with a line from the server. Explore shows no labels, so the line names its origin.
 pub(in crate::tail) fn notice_frame(encoding: &TailEncoding, now: Timestamp, text: &str) -> Bytes {
     let labels =
@@ -133,10 +130,10 @@ fn describe_dropped(dropped: &DroppedEntry) -> String {
 fn describe_notice(notice: &Notice) -> Option<String> {
     let subject = notice.subject();
     match notice {
-        Notice::Away { what, reason, .. } if what == STORE => {
+        Notice::Away { what, reason, .. } if what == Notice::STORE => {
             Some(format!("Lines in the object store are delayed: {reason}"))
         }
-        Notice::Back { what, .. } if what == STORE => Some("The object store is available again.".to_owned()),
+        Notice::Back { what, .. } if what == Notice::STORE => Some("The object store is available again.".to_owned()),
         Notice::Away { reason, .. } => Some(format!("Lines of {subject} are delayed or missing: {reason}")),
         Notice::Back { .. } => Some(format!("New lines of {subject} arrive again.")),
         Notice::Draining { .. } | Notice::NoToken { .. } => None,

@@ -334,8 +334,9 @@ async fn line_beyond_the_lookback_causes_no_report() {
 async fn new_logcli_keeps_its_limit_without_a_report() {
     let mut member = Member::new();
     member.new_logcli().connect(&member).await.finish(&TailEnd::Stalled);
-    let _open_at_the_crash = member.new_logcli().connect(&member).await;
+    let open_at_the_crash = member.new_logcli().connect(&member).await;
     member.restart();
+    drop(open_at_the_crash);
     member.push(0..100).await;
 
     let mut logcli = member.new_logcli();
