@@ -4,7 +4,7 @@
 //! | `start` | the tail | report |
 //! |---|---|---|
 //! | is a stop of a bookmark | resumes there | no |
-//! | has a line, and a crash has left a bookmark | resumes there | unless the line is newer than it |
+//! | has a line, after a crash | resumes at its bookmark | unless the line is newer than that |
 //! | has a line | has a history of up to [`RETURN_LIMIT`] lines | yes |
 //! | cannot be looked up | has its usual history | yes |
 //! | has no line | is new | no |
