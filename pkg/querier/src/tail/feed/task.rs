@@ -1,6 +1,6 @@
 //! The task of a feed. It sleeps until a follow stream has an event or a line is due. A round reads
-//! the available events within a bound, merges and encodes the due lines, publishes the frames under
-//! one lock and wakes the sessions.
+//! the available events within a bound, merges and encodes the due lines, publishes the frames
+//! under one lock and wakes the sessions.
 //!
 //! A feed that causes many socket writes pauses between rounds ([`Pacer`]).
 

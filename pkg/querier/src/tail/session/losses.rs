@@ -29,7 +29,7 @@ pub(super) struct Losses {
     pub(super) seen: LostLogs,
     /// `None`: it is unknown which logs were lost before the tail began.
     pub(super) settled: Option<SettledLosses>,
-    /// Gaps of a catch-up whose end will tell whether they had matching lines. One per log and cause.
+    /// Gaps of which the end of a catch-up tells if they had matching lines. One per log and cause.
     withheld: Vec<Gap>,
 }
 
