@@ -28,6 +28,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration
 /// Time after which a read of the store counts as a wait. The read goes on.
 const SLOW_STORE: Duration = Duration::from_secs(10);
 
+/// The reason of a wait for a log whose holder has started without the store.
+const UNCONFIRMED: &str = "an ingester has not yet compared its WAL with the object store";
+
 /// The result of a task that reads the store.
 enum Found {
     Start(Start),
@@ -260,7 +263,13 @@ impl Reading {
             self.yield_gap_of_log(gap, GapCause::Trimmed);
             self.yield_chunk(ReadChunk::empty(through), Tier::Log);
         } else {
-            let flushed = self.ask_log(reader.state(StateRequest::default())).await?.stored_through;
+            let state = self.ask_log(reader.state(StateRequest::default())).await?;
+            let flushed = state.stored_through;
+            // Only the comparison of the log with the store tells whether that has lost a flush.
+            if flushed < state.flushed_through {
+                return Err(Wait::for_store(StoredRange { through, is_flushed: false }, UNCONFIRMED));
+            }
+
             if flushed < through {
                 // A replica or an interrupted flush may still have stored some of these lines.
                 let range = SeqRange::new(flushed.max(gap.range.after), through);

@@ -173,7 +173,7 @@ impl SourceRead {
             match step {
                 Step::Lines(lines) => self.on_lines(&lines.batch),
                 Step::Gap(gap) => self.on_gap(logs, policy, gap, chunk),
-                Step::Wait(wait) => self.on_wait(policy, waiting, wait, chunk),
+                Step::Wait(wait) => self.on_wait(policy, waiting, &wait, chunk),
                 Step::End => self.state = State::Done,
             }
         }
@@ -212,7 +212,7 @@ impl SourceRead {
         }
     }
 
-    fn on_wait(&mut self, policy: Policy, before: Option<Waiting>, wait: Wait, chunk: &mut CatchUpChunk) {
+    fn on_wait(&mut self, policy: Policy, before: Option<Waiting>, wait: &Wait, chunk: &mut CatchUpChunk) {
         let waiting = match (wait.awaited, before) {
             (Awaited::Log, Some(Waiting::ForLog { since, failures })) => {
                 Waiting::ForLog { since, failures: failures + 1 }

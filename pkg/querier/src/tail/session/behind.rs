@@ -5,6 +5,7 @@
 //!   to tell, and the gaps that the feed has not passed yet.
 //! * No token passes lost lines before a frame has reported them.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use tailwater_wire::frame::Dropped;
@@ -14,7 +15,7 @@ use crate::OnSlow;
 use crate::cursor::Gap;
 use crate::resume::{Place, ResumePoint};
 use crate::tail::catch_up::{CatchUp, CatchUpChunk, Tally, Unread};
-use crate::tail::delivered::Delivered;
+use crate::tail::delivered::{Delivered, PortableCheckpoint};
 use crate::tail::dropped::{dropped_notice, trimmed_notice};
 use crate::tail::frame_buffer::{Skip, SkippedFrames};
 use crate::tail::replay::ReplayedLines;
@@ -61,15 +62,19 @@ impl Session {
     fn start_catch_up(&mut self) {
         let buffer = self.feed.buffer.lock();
         let snapshot = buffer.snapshot();
-        let skipped = buffer.skipped(self.next..snapshot.next);
+        let mut skipped = buffer.skipped(self.next..snapshot.next);
         // The session needs all frames from here on.
         self.cursor.store(snapshot.next, Ordering::Relaxed);
         drop(buffer);
 
         // A read may not notice what the feed has, such as the gaps before the start of a source.
+        let position = self.feed.portable(self.checkpoint.clone());
+        if self.feed.key().resume {
+            extend_gaps_back(&mut skipped.skips, &position);
+        }
         self.report_gaps_of(&skipped);
 
-        let delivered = Delivered::new(self.origin, self.feed.portable(self.checkpoint.clone()));
+        let delivered = Delivered::new(self.origin, position);
         let mut catch_up = CatchUp::to_feed(&self.log_access, delivered, snapshot, false);
         catch_up.tally.has_gaps_of_feed = !skipped.skips.is_empty();
         catch_up.tally.has_deferred = skipped.is_incomplete || skipped.skips.iter().any(|skip| skip.lost().is_none());
@@ -185,5 +190,17 @@ impl Session {
         } else {
             self.dropped.push(trimmed_notice(lines, now));
         }
+    }
+}
+
+/// Makes the gaps of a feed begin at the position of a client. They may have taken lines that the
+/// feed had read before, and a gap with the same end is not reported again.
+fn extend_gaps_back(skips: &mut [Skip], position: &PortableCheckpoint) {
+    let mut ends = BTreeMap::new();
+    for skip in skips {
+        let Skip::Lost(gap) = skip else { continue };
+        let earlier_end = ends.insert((gap.log, gap.cause), gap.range.through);
+        let start = earlier_end.or_else(|| position.position_in(gap.log)).unwrap_or_default();
+        gap.range.after = gap.range.after.min(start);
     }
 }
