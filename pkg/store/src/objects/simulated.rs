@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
@@ -35,6 +36,7 @@ pub struct SimulatedBucket {
     reads: AtomicU64,
     throttled: AtomicU64,
     is_refusing: AtomicBool,
+    is_unavailable: AtomicBool,
 }
 
 impl SimulatedBucket {
@@ -69,6 +71,20 @@ impl SimulatedBucket {
         self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 
+    /// Begins or ends an outage in which reads, writes and listings fail with
+    /// [`Error::Unavailable`]. They fail at once, as they would after their last retry.
+    pub fn set_unavailable(&self, is_unavailable: bool) {
+        self.is_unavailable.store(is_unavailable, Ordering::Relaxed);
+    }
+
+    fn ensure_available(&self) -> Result<()> {
+        if self.is_unavailable.load(Ordering::Relaxed) {
+            let source = io::Error::from(io::ErrorKind::HostUnreachable).into();
+            return Err(object_store::Error::Generic { store: "simulated", source });
+        }
+        Ok(())
+    }
+
     fn create(store: InMemory, write_interval: Duration, slow_paths: Option<&'static [&'static str]>) -> Arc<Self> {
         Arc::new(Self {
             store,
@@ -78,6 +94,7 @@ impl SimulatedBucket {
             reads: AtomicU64::new(0),
             throttled: AtomicU64::new(0),
             is_refusing: AtomicBool::new(false),
+            is_unavailable: AtomicBool::new(false),
         })
     }
 
@@ -119,6 +136,7 @@ impl SimulatedBucket {
     }
 
     async fn remotely<T>(&self, location: &Path, request: impl Future<Output = Result<T>>) -> Result<T> {
+        self.ensure_available()?;
         if self.is_refusing.load(Ordering::Relaxed) {
             let source = format!("{STATUS_PREFIX}403 Forbidden").into();
             return Err(object_store::Error::PermissionDenied { path: location.to_string(), source });
@@ -164,10 +182,14 @@ impl ObjectStore for SimulatedBucket {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.store.list(prefix)
+        match self.ensure_available() {
+            Ok(()) => self.store.list(prefix),
+            Err(error) => Box::pin(stream::iter([Err(error)])),
+        }
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.ensure_available()?;
         self.store.list_with_delimiter(prefix).await
     }
 

@@ -21,6 +21,7 @@ mod accidents;
 mod checker;
 mod clients;
 mod cluster;
+mod gaps;
 mod gossip;
 mod machine;
 mod network;
