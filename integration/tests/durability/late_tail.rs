@@ -1,11 +1,11 @@
-//! Tails that are slower than memory can hold continue from the segments of the write-ahead log and
-//! miss nothing.
+//! Tails that are slower than memory can hold continue from the segments of the write-ahead log, or
+//! from blocks, and miss nothing.
 
 use tailwater_integration::read::metric;
-use tailwater_integration::tail::{self, TailEvent};
+use tailwater_integration::tail;
 use tailwater_integration::{Batch, Checker, Client, ServerConfig, Tail, now_ns};
 
-use crate::{config, flush, note, wal};
+use crate::{config, flush, wal};
 
 const STREAM: &str = r#"{app="much"}"#;
 const PUSHES: usize = 60;
@@ -76,37 +76,28 @@ async fn late_tail_continues_from_flushed_segments() {
     check_late_tail(&config(&["log_memory_mb: 4", "target_block_mb: 4", &wal("interval", 4, 256)]), true).await;
 }
 
-/// If segments are trimmed before a tail has read them, it gets a report of the gap.
+/// If segments are trimmed before a tail has read them, it gets their lines from blocks, and no
+/// report.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trimmed_log_is_reported_as_a_gap() {
+async fn late_tail_continues_from_blocks() {
     let yaml = config(&["log_memory_mb: 4", "target_block_mb: 2", &wal("interval", 1, 0)]);
     let server_config = ServerConfig::new(&yaml);
     let mut server = server_config.start().await;
     let client = server.client();
     let mut late = open_narrow_tail(&client, STREAM).await;
     client.wait_for_tails(1).await;
+
     let mut checker = Checker::new();
-    let mut frames = late.read_slowly_during(push_24_mb(&client, &mut checker, true)).await.into_iter();
-
-    let mut lines = Vec::new();
-    let mut dropped = 0;
-    // The number of single reports is bounded, so one is enough.
-    while lines.len() < PUSHES * LINES && dropped == 0 {
-        let event = match frames.next() {
-            Some(frame) => TailEvent::Frame(frame),
-            None => late.event().await,
-        };
-        let TailEvent::Frame(frame) = event else {
-            assert!(matches!(event, TailEvent::Ping(_)), "{event:?}");
-            continue;
-        };
-        lines.extend(tail::lines(&frame));
-        dropped += frame["dropped_entries"].as_array().map_or(0, Vec::len);
+    let frames = late.read_slowly_during(push_24_mb(&client, &mut checker, true)).await;
+    for frame in &frames {
+        assert!(frame["dropped_entries"].is_null(), "lines were dropped: {}", frame["dropped_entries"]);
     }
+    let mut lines: Vec<_> = frames.iter().flat_map(tail::lines).collect();
+    assert!(lines.len() < PUSHES * LINES / 2, "{} lines were taken, so nobody is late", lines.len());
 
-    let verdict = checker.judge("fake", &lines, |_, _| true);
-    assert!(verdict.phantom.is_empty() && verdict.duplicated.is_empty() && verdict.disordered.is_empty(), "{verdict}");
-    assert!(dropped > 0 || verdict.lost.is_empty(), "a gap that nobody told: {verdict}");
-    note(&format!("{} lines delivered, {dropped} told as dropped", lines.len()));
+    lines.extend(late.lines(PUSHES * LINES - lines.len()).await);
+    checker.assert_exact("fake", &lines, |_, _| true);
+    let fetched = metric(&client, "tailwater_history_fetched_bytes_total").await.unwrap();
+    assert!(fetched > 0.0, "no block was read, so the log had all lines");
     server.assert_healthy();
 }

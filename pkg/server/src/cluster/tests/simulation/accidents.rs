@@ -1,8 +1,11 @@
 //! Accidents of operators. A seed chooses one, a replication factor or a single server, and the
 //! crashes, flushes and outages of the store around it.
 //!
-//! Each acknowledged line must be returned once, or the answer must warn. If some copy of every
+//! Each acknowledged line must be returned once, or a report must cover it. If some copy of every
 //! line has survived, the last queries must have them all, and no warning.
+//!
+//! The first round of seeds, which is the short run, has only tails and queries. Later rounds add
+//! marks, a metric tail and an alert, and every second one has short logs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,6 +56,14 @@ enum End {
     Shutdown,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Logs {
+    /// They keep all lines of a run.
+    Long,
+    /// They keep no flushed line, so the store has the only copy.
+    Short,
+}
+
 /// Runs one seed, and prints its result. Returns false if a promise was broken.
 pub(super) fn run(seed: u64) -> bool {
     fastrand::seed(seed);
@@ -61,21 +72,34 @@ pub(super) fn run(seed: u64) -> bool {
     let needs_cluster = matches!(accident, Accident::Clone | Accident::OtherStore | Accident::ReusedName);
     let factor = Some(random.usize(usize::from(needs_cluster)..=3)).filter(|factor| *factor > 0);
 
-    let mut trial = Trial::start(factor, random);
+    let round = seed as usize / ACCIDENTS.len();
+    let logs = if round.is_multiple_of(2) { Logs::Long } else { Logs::Short };
+
+    let mut trial = Trial::start(factor, logs, random);
+    if round > 0 {
+        trial.add_marks_and_metric_tail();
+        // The rule would be lost with its store.
+        if accident != Accident::EmptyStore {
+            trial.add_alert();
+        }
+    }
     trial.run_load(1);
     if trial.random.bool() {
         trial.end(trial.victim, End::Kill);
         trial.start_hosts(&[trial.victim]);
     }
-    let health = trial.suffer(accident);
+    let health = trial.suffer(accident, logs);
     trial.finish(health);
-    trial.conclude(&format!("TAILWATER_TEST_SEED={seed}: {accident:?}"))
+    trial.conclude(&format!("TAILWATER_TEST_SEED={seed}: {accident:?}, {logs:?} logs"))
 }
 
 impl Trial {
-    fn start(factor: Option<usize>, mut random: fastrand::Rng) -> Self {
+    fn start(factor: Option<usize>, logs: Logs, mut random: fastrand::Rng) -> Self {
         let mut cluster = SimulatedCluster::new(factor);
         cluster.world.gossip.lock().is_mixed = true;
+        if logs == Logs::Short {
+            cluster.shorten_logs();
+        }
         cluster.add_host(Role::All);
         let mut victim = 0;
         if factor.is_some() {
@@ -89,13 +113,13 @@ impl Trial {
     }
 
     /// Returns [`Health::Good`] if the accident can have lost no line.
-    fn suffer(&mut self, accident: Accident) -> Health {
+    fn suffer(&mut self, accident: Accident, logs: Logs) -> Health {
         match accident {
             Accident::StartInOutage => self.start_in_outage(),
             Accident::OldFolder => return self.put_back_folder(),
             Accident::LostFolder => return self.replace_folder(self.new_folder()),
-            Accident::EmptyStore => self.replace_store(empty_bucket()),
-            Accident::OlderStore => self.replace_store(self.cluster.world.bucket.snapshot()),
+            Accident::EmptyStore => return self.replace_store(empty_bucket(), logs),
+            Accident::OlderStore => return self.replace_store(self.cluster.world.bucket.snapshot(), logs),
             Accident::LostManifest => return self.replace_manifest(&empty_bucket()),
             Accident::OlderManifest => {
                 self.flush_all();
@@ -136,7 +160,7 @@ impl Trial {
         if has_copy { Health::Good } else { Health::Faulty }
     }
 
-    fn replace_store(&mut self, bucket: Arc<SimulatedBucket>) {
+    fn replace_store(&mut self, bucket: Arc<SimulatedBucket>, logs: Logs) -> Health {
         self.run_load(1);
         self.flush_all();
         self.run_load(1);
@@ -145,10 +169,14 @@ impl Trial {
         self.start_hosts(&hosts);
         self.run_load(3);
 
-        // The logs have all lines, but a member cannot know that of the others.
+        // Long logs have all lines, but a member cannot know that of the others.
         if self.factor.is_some() {
+            if logs == Logs::Short {
+                self.checker.lock().allow_removal_of_present_lines();
+            }
             self.send(self.reader, 0, |client| client.operate("DELETE", "/losses"));
         }
+        if logs == Logs::Long { Health::Good } else { Health::Faulty }
     }
 
     fn replace_manifest(&mut self, source: &Arc<SimulatedBucket>) -> Health {

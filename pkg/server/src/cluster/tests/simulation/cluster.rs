@@ -30,10 +30,15 @@ querier: {resume_secret: simulated}
 cluster: {global_limits: true, subset_rate_mb: 0.007}
 ";
 
+/// A change of the settings. It may set values that a file must not have.
+pub(super) type Adjustment = Box<dyn Fn(&mut Config)>;
+
 pub(super) struct SimulatedCluster {
     pub(super) now: Duration,
     pub(super) hosts: Vec<Host>,
     pub(super) world: World,
+    /// They apply to all later starts.
+    pub(super) adjustments: Vec<Adjustment>,
     /// The replication factor. `None` runs servers outside a cluster.
     factor: Option<usize>,
     /// Operations on the store by processes that have ended.
@@ -65,10 +70,27 @@ impl SimulatedCluster {
             now: Duration::ZERO,
             hosts: Vec::new(),
             factor,
-            world: World { begin, network: Default::default(), gossip: Default::default(), bucket },
+            world: World {
+                begin,
+                network: Default::default(),
+                gossip: Default::default(),
+                bucket,
+                positions: Arc::default(),
+            },
+            adjustments: Vec::new(),
             past_operations: BTreeMap::new(),
             folder: tempfile::tempdir().unwrap(),
         }
+    }
+
+    /// Makes logs keep only their last batch after a flush, as if each push filled a segment and the
+    /// memory. Pushes of that size would take too long.
+    pub(super) fn shorten_logs(&mut self) {
+        self.adjustments.push(Box::new(|config| {
+            config.ingester.log_memory_mb = 0;
+            config.ingester.wal.segment_mb = 0;
+            config.ingester.wal.keep_mb = 0;
+        }));
     }
 
     /// Starts a new member, and returns its host. Its zone is that number modulo [`ZONES`].
@@ -102,7 +124,10 @@ impl SimulatedCluster {
             );
         }
         let bucket = bucket.as_ref().unwrap_or(&self.world.bucket);
-        let config = Config::parse(&text, "simulation").unwrap().config;
+        let mut config = Config::parse(&text, "simulation").unwrap().config;
+        for adjust in &self.adjustments {
+            adjust(&mut config);
+        }
         *process = Some(Process::start(&self.world, bucket, host, config, self.now));
     }
 

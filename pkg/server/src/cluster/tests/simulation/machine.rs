@@ -8,14 +8,22 @@ use std::sync::atomic::AtomicI64;
 use parking_lot::{Condvar, Mutex};
 use tailwater_store::wal::{Disk, DiskFile, LocalDisk, LockGuard};
 
+use super::positions::{Positions, SEGMENT_HEADER_BYTES};
+
 #[derive(Default)]
 pub(super) struct Machine {
+    /// Learns of all records that the disk gets.
+    positions: Arc<Positions>,
     pub(super) clock_error_nanos: AtomicI64,
     is_stalled: Mutex<bool>,
     changed: Condvar,
 }
 
 impl Machine {
+    pub(super) fn new(positions: &Arc<Positions>) -> Self {
+        Self { positions: Arc::clone(positions), ..Self::default() }
+    }
+
     /// Only syncs stall, because a write would stop the one thread of the simulation.
     pub(super) fn set_stalled(&self, is_stalled: bool) {
         *self.is_stalled.lock() = is_stalled;
@@ -75,6 +83,11 @@ impl Disk for MachineDisk {
 
 impl DiskFile for MachineFile {
     fn append(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut header = [0; SEGMENT_HEADER_BYTES];
+        let header_bytes = self.file.read_at(&mut header, 0)?;
+        let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
+        self.machine.positions.on_append(&header[..header_bytes], &bytes);
+
         self.file.append(parts)
     }
 

@@ -1,10 +1,10 @@
 //! Hundreds of whole servers in one thread, with a simulated clock, network, store and gossip.
 //!
 //! Members are killed, restarted, lost, separated, removed and added under load. No acknowledged
-//! line may be missing from a tail or a query without a warning, and none may come twice. The load
-//! per member is the same at every size, so the traffic per member shows how the cluster scales.
-//! Small clusters and single servers also suffer the [`accidents`] of operators, and the
-//! [`sickness`] of a member.
+//! line may be missing without a report that covers it, and none may come twice; see [`checker`].
+//! The load per member is the same at every size, so the traffic per member shows how the cluster
+//! scales. Small clusters and single servers also suffer the [`accidents`] of operators, the
+//! [`sickness`] of a member, and the [`absences`] of readers.
 //!
 //! | variable | effect |
 //! |---|---|
@@ -17,6 +17,7 @@
 //! details: blocking work runs on real threads, `select!` and hash maps have seeds of their own,
 //! blocks get random IDs, and the caches of manifests and read boundaries age in real time.
 
+mod absences;
 mod accidents;
 mod checker;
 mod clients;
@@ -25,6 +26,7 @@ mod gaps;
 mod gossip;
 mod machine;
 mod network;
+mod positions;
 mod process;
 mod scenario;
 mod sickness;
@@ -67,6 +69,11 @@ fn show_log() -> tracing::subscriber::DefaultGuard {
 #[test]
 fn accidents_lose_no_line_silently() {
     run_seeds(accidents::ACCIDENTS.len(), accidents::run);
+}
+
+#[test]
+fn absent_readers_lose_no_line_silently() {
+    run_seeds(absences::ABSENCES.len(), absences::run);
 }
 
 #[test]

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use super::gossip::Gossip;
 use super::machine::{Machine, MachineDisk};
 use super::network::{Network, address};
+use super::positions::Positions;
 use crate::Server;
 use crate::app::App;
 use crate::cluster::{JoinFn, JoinOptions, join};
@@ -38,6 +39,7 @@ pub(super) struct World {
     pub(super) network: Arc<Network>,
     pub(super) gossip: Arc<Mutex<Gossip>>,
     pub(super) bucket: Arc<SimulatedBucket>,
+    pub(super) positions: Arc<Positions>,
 }
 
 pub(super) struct Process {
@@ -91,7 +93,7 @@ impl Process {
         let context = runtime.enter();
         let origin = Instant::now();
 
-        let machine = Arc::<Machine>::default();
+        let machine = Arc::new(Machine::new(&world.positions));
         let clock = ProcessClock {
             machine: Arc::clone(&machine),
             runtime: runtime.handle().clone(),

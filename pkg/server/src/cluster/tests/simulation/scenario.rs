@@ -204,11 +204,12 @@ impl Scenario {
 
         let probe = size.members() - 1;
         cluster.world.network.traffic.lock().probe = probe;
+        let checker = Checker::new(size.tenants, size.tails()).with_positions(&cluster.world.positions);
         Self {
             size,
             cluster,
             random,
-            checker: Arc::new(Mutex::new(Checker::new(size.tenants, size.tails()))),
+            checker: Arc::new(Mutex::new(checker)),
             health: Health::Good,
             senders: Vec::new(),
             tails: Vec::new(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use super::checker::{Checker, Health};
+use super::checker::{Attention, Checker, Health, WATCHED_TENANT};
 use super::clients::{Client, PushSize};
 use super::cluster::SimulatedCluster;
 
@@ -23,10 +23,26 @@ pub(super) struct Trial {
     pub(super) checker: Arc<Mutex<Checker>>,
     /// The host that the fault hits.
     pub(super) victim: usize,
-    /// The host of all tails and queries.
+    /// The host of all queries and followers.
     pub(super) reader: usize,
-    tails: Vec<Option<JoinHandle<()>>>,
+    tenants: usize,
+    followers: Vec<Follower>,
     requests: Vec<JoinHandle<()>>,
+}
+
+/// A client that reads for the whole run, and returns whenever its request has ended.
+struct Follower {
+    kind: FollowerKind,
+    tenant: usize,
+    task: Option<JoinHandle<()>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FollowerKind {
+    Tail,
+    Mark,
+    MetricTail,
+    Alert,
 }
 
 impl Trial {
@@ -39,27 +55,43 @@ impl Trial {
         tenants: usize,
     ) -> Self {
         let hosts: Vec<_> = (0..cluster.hosts.len()).collect();
+        let checker = Checker::new(tenants, tenants).with_positions(&cluster.world.positions);
         let mut trial = Self {
             cluster,
             factor,
             random,
-            checker: Arc::new(Mutex::new(Checker::new(tenants, tenants))),
+            checker: Arc::new(Mutex::new(checker)),
             victim,
             reader: hosts.len() - 1,
-            tails: (0..tenants).map(|_| None).collect(),
+            tenants,
+            followers: (0..tenants).map(|tenant| Follower { kind: FollowerKind::Tail, tenant, task: None }).collect(),
             requests: Vec::new(),
         };
         trial.start_hosts(&hosts);
         trial
     }
 
+    pub(super) fn add_marks_and_metric_tail(&mut self) {
+        for tenant in 0..self.tenants {
+            self.followers.push(Follower { kind: FollowerKind::Mark, tenant, task: None });
+        }
+        self.followers.push(Follower { kind: FollowerKind::MetricTail, tenant: WATCHED_TENANT, task: None });
+        self.wait_until("the marks", |trial| (0..trial.tenants).all(|it| trial.checker.lock().mark(it).is_some()));
+    }
+
+    /// Starts an alert on lines. Must be called before the first push.
+    pub(super) fn add_alert(&mut self) {
+        self.send(self.reader, WATCHED_TENANT, Client::create_rule);
+        self.followers.push(Follower { kind: FollowerKind::Alert, tenant: WATCHED_TENANT, task: None });
+        self.wait_until("the first turn of the rule", |trial| trial.checker.lock().has_alert());
+    }
+
     /// Prints the result. Returns false if a promise was broken.
     pub(super) fn conclude(&self, title: &str) -> bool {
         let Checker { counts, violations, .. } = &*self.checker.lock();
-        println!("{title}, factor {:?}, {counts:?}", self.factor);
-        for violation in violations.iter().take(3) {
-            println!("  {violation}");
-        }
+        // One write keeps the lines of a seed together, whatever other threads print.
+        let first_violations: Vec<_> = violations.iter().take(6).map(|violation| format!("\n  {violation}")).collect();
+        println!("{title}, factor {:?}, {counts:?}{}", self.factor, first_violations.concat());
         violations.is_empty() && counts.acknowledged_lines > counts.pushed_lines / 3
     }
 
@@ -68,8 +100,8 @@ impl Trial {
         // Replicas flush the logs whose owners are gone.
         self.pause(15);
         self.flush_all();
-        for tenant in 0..self.tails.len() {
-            self.send(self.reader, tenant, |client| client.query(health));
+        for tenant in 0..self.tenants {
+            self.send(self.reader, tenant, |client| client.query_at_end(health));
         }
         self.wait_until("the last queries", Self::is_idle);
 
@@ -80,7 +112,7 @@ impl Trial {
             let name = self.cluster.hosts[self.victim].name.clone();
             reader.spawn(async move { drop(roster.forget(&name).await) });
         }
-        self.wait_until("the lines of the tails", |trial| !trial.checker.lock().awaits_lines());
+        self.wait_until("the last lines", |trial| !trial.checker.lock().awaits_lines());
         self.checker.lock().finish();
         if health == Health::Good && self.checker.lock().counts.incomplete_tails > 0 {
             self.report("a tail lacks lines that were not lost");
@@ -108,7 +140,7 @@ impl Trial {
         let until = self.cluster.now + Duration::from_secs(seconds);
         while self.cluster.now < until {
             let host = self.random.usize(..self.cluster.hosts.len());
-            let tenant = self.random.usize(..self.tails.len());
+            let tenant = self.random.usize(..self.tenants);
             match self.random.usize(..40) {
                 0 => self.send(host, tenant, |client| client.operate("POST", "/flush")),
                 1..5 => self.send(self.reader, tenant, |client| client.query(Health::Faulty)),
@@ -134,14 +166,29 @@ impl Trial {
         }
     }
 
-    /// Resumes the tails that have ended, and lets time pass.
+    /// Resumes the followers whose requests have ended, and lets time pass.
     pub(super) fn step(&mut self) {
-        for tenant in 0..self.tails.len() {
-            if self.cluster.is_ready(self.reader) && self.tails[tenant].as_ref().is_none_or(JoinHandle::is_finished) {
-                self.tails[tenant] = self.spawn(self.reader, tenant, Client::tail);
+        let is_away = self.checker.lock().attention == Attention::Away;
+        for index in 0..self.followers.len() {
+            let Follower { kind, tenant, task } = &self.followers[index];
+            if is_away && *kind == FollowerKind::Tail {
+                if let Some(task) = task {
+                    task.abort();
+                }
+            } else if task.as_ref().is_none_or(JoinHandle::is_finished) && self.cluster.is_ready(self.reader) {
+                self.followers[index].task = self.follow(*kind, *tenant);
             }
         }
         self.cluster.step();
+    }
+
+    fn follow(&self, kind: FollowerKind, tenant: usize) -> Option<JoinHandle<()>> {
+        match kind {
+            FollowerKind::Tail => self.spawn(self.reader, tenant, Client::tail),
+            FollowerKind::Mark => self.spawn(self.reader, tenant, Client::read_after_mark),
+            FollowerKind::MetricTail => self.spawn(self.reader, tenant, Client::tail_metric),
+            FollowerKind::Alert => self.spawn(self.reader, tenant, Client::watch_rule),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
