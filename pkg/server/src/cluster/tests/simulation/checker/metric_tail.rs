@@ -15,6 +15,9 @@ const LINES_PER_SERIES: u64 = 4;
 /// Parts of the warnings about lines that are only late. Those excuse nothing in later steps.
 const WARNINGS_OF_DELAY: [&str; 3] = ["is unavailable", "the step may be partial", "too late for steps"];
 
+/// Part of the warning about a gap in blocks, which begins like one about a delay.
+const WARNING_OF_GAP: &str = "lines may be missing, because";
+
 #[derive(Default)]
 pub(super) struct MetricLines {
     /// Lines below this number are read by time, so removed ones are missing as in a query.
@@ -95,5 +98,6 @@ fn is_selected(number: u64) -> bool {
 }
 
 fn is_warning_of_loss(warning: &Value) -> bool {
-    !WARNINGS_OF_DELAY.iter().any(|text| warning.as_str().unwrap().contains(text))
+    let warning = warning.as_str().unwrap();
+    warning.contains(WARNING_OF_GAP) || !WARNINGS_OF_DELAY.iter().any(|text| warning.contains(text))
 }
