@@ -179,7 +179,7 @@ impl Server {
             maintenance.start(&cluster, Arc::clone(&nodes), orphans, config.compactor.compaction_interval);
             (Some(cluster), nodes)
         } else {
-            (None, storage.log_set())
+            (None, storage.log_set(&clock))
         };
 
         let resume_secret = resume_secret::load(&config, secret.as_deref(), storage.objects()).await;

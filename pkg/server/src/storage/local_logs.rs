@@ -12,7 +12,7 @@ use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use tailwater_cluster::Logs;
 use tailwater_ingester::{Ingester, OwnLogs, RetiredLog, RetiredLogs};
-use tailwater_model::{LogId, SeqRange, TenantId, Timestamp};
+use tailwater_model::{Clock, LogId, SeqRange, TenantId, Timestamp};
 use tailwater_querier::{
     BlockGaps, Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLogs, StoredBatches, TenantLogs,
 };
@@ -36,10 +36,11 @@ pub(super) struct LocalLogSet {
     history: Option<BlockReader>,
     /// The time at which the last retired log left the list. `None` if there never was one.
     alone_since: Option<Arc<OnceLock<Instant>>>,
+    clock: Arc<dyn Clock>,
 }
 
 impl LocalLogSet {
-    pub(super) fn new(storage: &Storage) -> Self {
+    pub(super) fn new(storage: &Storage, clock: Arc<dyn Clock>) -> Self {
         let (sender, readers) = watch::channel(readers_of(storage.ingester.as_ref(), &[]));
         let mut alone_since = None;
         if let Some(logs) = &storage.logs
@@ -49,7 +50,7 @@ impl LocalLogSet {
             let since = Arc::clone(alone_since.insert(Arc::default()));
             tokio::spawn(follow_retired(Arc::clone(logs.current()), logs.retired(), sender, since));
         }
-        Self { readers, logs: storage.logs.clone(), history: storage.history.clone(), alone_since }
+        Self { readers, logs: storage.logs.clone(), history: storage.history.clone(), alone_since, clock }
     }
 }
 
@@ -126,7 +127,7 @@ impl LogSet for LocalLogSet {
 
     fn ended_within(&self, age: Duration, _tenant: &TenantId, _since: Timestamp) -> Vec<EndedLog> {
         let ended = self.logs.iter().flat_map(|logs| logs.ties().ended_logs());
-        let recent = ended.filter(|ended| Timestamp::now().since(Timestamp(ended.at)) <= age);
+        let recent = ended.filter(|ended| self.clock.now().since(Timestamp(ended.at)) <= age);
         recent.map(|ended| EndedLog { log: ended.log, head: Some(ended.head), may_have_tenant: true }).collect()
     }
 

@@ -260,8 +260,8 @@ impl Storage {
     }
 
     /// The logs that the querier of a process outside a cluster reads.
-    pub(crate) fn log_set(&self) -> Arc<dyn LogSet> {
-        Arc::new(LocalLogSet::new(self))
+    pub(crate) fn log_set(&self, clock: &Arc<dyn Clock>) -> Arc<dyn LogSet> {
+        Arc::new(LocalLogSet::new(self, Arc::clone(clock)))
     }
 
     /// The identity of the store. `None` if lines are in memory only.
