@@ -195,6 +195,7 @@ impl Trial {
         });
 
         // Queries warn from the first round of the compactor on.
+        self.checker.lock().on_damaged_manifest(0);
         self.start_hosts(&hosts);
         self.pause(15);
         Health::Faulty

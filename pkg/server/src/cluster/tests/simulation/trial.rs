@@ -15,6 +15,8 @@ const PUSH: PushSize = PushSize { streams: 3, padding_bytes: 10 };
 /// Longest wait for a start, a stop or the last lines.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
+const SHOWN_VIOLATIONS: usize = 8;
+
 pub(super) struct Trial {
     pub(super) cluster: SimulatedCluster,
     /// `None` for a single server.
@@ -89,8 +91,13 @@ impl Trial {
     /// Prints the result. Returns false if a promise was broken.
     pub(super) fn conclude(&self, title: &str) -> bool {
         let Checker { counts, violations, .. } = &*self.checker.lock();
+        let mut first_violations = Vec::new();
+        for line in violations.iter().map(|violation| format!("\n  {violation}")) {
+            if first_violations.len() < SHOWN_VIOLATIONS && !first_violations.contains(&line) {
+                first_violations.push(line);
+            }
+        }
         // One write keeps the lines of a seed together, whatever other threads print.
-        let first_violations: Vec<_> = violations.iter().take(6).map(|violation| format!("\n  {violation}")).collect();
         println!("{title}, factor {:?}, {counts:?}{}", self.factor, first_violations.concat());
         violations.is_empty() && counts.acknowledged_lines > counts.pushed_lines / 3
     }

@@ -45,8 +45,9 @@ impl MetricLines {
 
     /// Returns the lines that the last step lacks without an earlier excuse.
     fn missing_at(&self, time: Timestamp, lines: &TenantLines) -> Vec<u64> {
+        let first = self.history_end.min(lines.removable_below.max(lines.unaudited_below));
         let mut missing = Vec::new();
-        for (&number, &acknowledged_at) in lines.acknowledged_at.range(self.history_end.min(lines.removable_below)..) {
+        for (&number, &acknowledged_at) in lines.acknowledged_at.range(first..) {
             let is_in_window = lines.timestamps[number as usize].is_some_and(|timestamp| timestamp <= time);
             let is_owed = is_selected(number) && is_in_window && acknowledged_at < time;
             if is_owed && !self.counted.contains(&number) && !self.reported.contains(&number) {

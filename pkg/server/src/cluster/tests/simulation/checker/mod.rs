@@ -94,6 +94,8 @@ struct TenantLines {
     acknowledged_at: BTreeMap<u64, Timestamp>,
     /// Lines below this number may be removed on purpose, of which queries do not warn.
     removable_below: u64,
+    /// Lines below this number may be missing from manifests that no audit has checked yet.
+    unaudited_below: u64,
     /// The acknowledged lines that the last query has found.
     stored: BTreeSet<u64>,
 }
@@ -172,6 +174,12 @@ impl Checker {
         for tenant in &mut self.tenants {
             tenant.removable_below = tenant.pushed();
         }
+    }
+
+    /// Lets the history of a metric tail lack the lines so far. It is read at the start of a server,
+    /// when a query would not warn of a damaged manifest either.
+    pub(super) fn on_damaged_manifest(&mut self, tenant: usize) {
+        self.tenants[tenant].unaudited_below = self.pushed(tenant);
     }
 
     /// Returns the lines that a query which begins now must find.
