@@ -172,6 +172,8 @@ impl Trial {
         // Long logs have all lines, but a member cannot know that of the others.
         if self.factor.is_some() {
             if logs == Logs::Short {
+                // A query that is under way would expect the lost lines or a warning.
+                self.wait_until("the queries", Self::is_idle);
                 self.checker.lock().allow_removal_of_present_lines();
             }
             self.send(self.reader, 0, |client| client.operate("DELETE", "/losses"));
