@@ -180,7 +180,7 @@ impl Trial {
         self.wait_until("the pushes", Self::is_idle);
     }
 
-    /// Returns true if each tail lacks a line that no disk has any more. Memory has less than disks.
+    /// Returns true if each tail lacks a line that no disk has any more. Memory has even less.
     fn has_trimmed_unread_lines(&self) -> bool {
         let segments: Vec<_> = self.cluster.hosts.iter().flat_map(|host| segments_in(&host.data_folder)).collect();
         (0..TENANTS).all(|tenant| {

@@ -83,8 +83,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// Makes logs keep only their last batch after a flush, as if each push filled a segment and the
-    /// memory. Pushes of that size would take too long.
+    /// Makes logs keep only their last batch after a flush, as if each push filled a segment and
+    /// the memory. Pushes of that size would take too long.
     pub(super) fn shorten_logs(&mut self) {
         self.adjustments.push(Box::new(|config| {
             config.ingester.log_memory_mb = 0;

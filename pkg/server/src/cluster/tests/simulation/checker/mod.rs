@@ -176,7 +176,7 @@ impl Checker {
         }
     }
 
-    /// Lets the history of a metric tail lack the lines so far. It is read at the start of a server,
+    /// Lets the history of a metric tail lack the lines so far. It is read at a start,
     /// when a query would not warn of a damaged manifest either.
     pub(super) fn on_damaged_manifest(&mut self, tenant: usize) {
         self.tenants[tenant].unaudited_below = self.pushed(tenant);
