@@ -418,6 +418,7 @@ impl FakeLog for TestLog {
                 aged_through,
                 flushed_through,
                 stored_through: flushed_through,
+                is_unconfirmed: false,
                 watermark: *self.watermark.lock(),
             }
         })

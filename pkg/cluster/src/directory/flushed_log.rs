@@ -72,6 +72,7 @@ impl LogReader for FlushedLog {
             aged_through: if is_younger { Seq::BEGINNING } else { head },
             flushed_through: head,
             stored_through: head,
+            is_unconfirmed: false,
             watermark,
         })))
     }

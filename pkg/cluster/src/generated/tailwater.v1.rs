@@ -20,6 +20,8 @@ pub struct LogState {
     pub whole: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "6")]
     pub in_store: ::core::option::Option<u64>,
+    #[prost(bool, tag = "7")]
+    pub unconfirmed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestrictedView {

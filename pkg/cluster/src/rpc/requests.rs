@@ -83,17 +83,20 @@ pub(super) fn encode_log_state(state: LogState) -> proto::LogState {
         watermark: state.watermark.0,
         whole: Some(state.complete_through.get()),
         in_store: (state.stored_through != state.flushed_through).then_some(state.stored_through.get()),
+        unconfirmed: state.is_unconfirmed,
     }
 }
 
 pub(super) fn decode_log_state(state: proto::LogState) -> LogState {
-    let proto::LogState { head, before, in_blocks, watermark, whole, in_store } = state;
+    let proto::LogState { head, before, in_blocks, watermark, whole, in_store, unconfirmed } = state;
     LogState {
         head: Seq::new(head),
         complete_through: Seq::new(whole.unwrap_or(head).min(head)),
         aged_through: Seq::new(before),
         flushed_through: Seq::new(in_blocks),
         stored_through: Seq::new(in_store.unwrap_or(in_blocks)),
+        // Release 0.4.0 shows it only by hiding its flushes.
+        is_unconfirmed: unconfirmed || in_store.is_some_and(|in_store| in_store < in_blocks),
         watermark: Timestamp(watermark),
     }
 }

@@ -35,6 +35,7 @@ impl testing::FakeLog for NamedLog {
             aged_through: Seq::new(request.age.unwrap_or_default().as_secs()),
             flushed_through: none,
             stored_through: none,
+            is_unconfirmed: false,
             watermark: Timestamp::MIN,
         })))
     }

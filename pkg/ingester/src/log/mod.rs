@@ -352,6 +352,7 @@ impl ArrivalLog {
             flushed_through,
             // Otherwise members would end the log where this copy ends.
             stored_through: if self.is_replica() && self.is_doubted() { Seq::BEGINNING } else { checkpoint },
+            is_unconfirmed: self.is_doubted(),
             watermark,
         }
     }

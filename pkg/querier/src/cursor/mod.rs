@@ -31,7 +31,7 @@ use tailwater_wire::log::{self, BlockGap, GapCause, MatchedBatch, SkippedBackfil
 
 pub(crate) use self::blocks::MAX_READ_AHEAD_BYTES;
 use self::reading::Reading;
-pub(crate) use self::source::{LogSource, Selection, Tiers};
+pub(crate) use self::source::{LogSource, Selection, Tiers, UNCONFIRMED};
 pub(crate) use self::start::{CLOCK_MARGIN, Start, StartTime};
 
 /// Time for which new lines wait behind earlier ones that are in an unavailable store.

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::blocks::{BlockRead, Density, ReadAhead, StoredLines, split};
-use super::source::NO_READER;
+use super::source::{NO_READER, UNCONFIRMED};
 use super::start::Located;
 use super::{
     Awaited, Begin, Chunk, CursorLimits, Gap, Knowledge, LogSource, Start, StartTime, Step, StoredRange, Tier, Wait,
@@ -27,9 +27,6 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration
 
 /// Time after which a read of the store counts as a wait. The read goes on.
 const SLOW_STORE: Duration = Duration::from_secs(10);
-
-/// The reason of a wait for a log whose holder has started without the store.
-const UNCONFIRMED: &str = "an ingester has not yet compared its WAL with the object store";
 
 /// The result of a task that reads the store.
 enum Found {
@@ -264,12 +261,11 @@ impl Reading {
             self.yield_chunk(ReadChunk::empty(through), Tier::Log);
         } else {
             let state = self.ask_log(reader.state(StateRequest::default())).await?;
-            let flushed = state.stored_through;
-            // Only the comparison of the log with the store tells whether that has lost a flush.
-            if flushed < state.flushed_through {
+            if state.is_unconfirmed {
                 return Err(Wait::for_store(StoredRange { through, is_flushed: false }, UNCONFIRMED));
             }
 
+            let flushed = state.stored_through;
             if flushed < through {
                 // A replica or an interrupted flush may still have stored some of these lines.
                 let range = SeqRange::new(flushed.max(gap.range.after), through);

@@ -1,12 +1,14 @@
 //! What a cursor reads: the lines that a query selects of one tenant, in one log.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_logql::LogQuery;
 use tailwater_model::{LogId, Seq, SeqRange};
-use tailwater_wire::log::{LogReader, ReadRequest};
+use tailwater_wire::log::{GapCause, GapsRequest, LogReader, ReadRequest};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::blocks::ReadAheadBudget;
 use crate::tail::feed::FeedTenant;
@@ -17,6 +19,12 @@ const MAX_BLOCK_READS: usize = 8;
 
 /// The reason of a wait for a log without a reader.
 pub(super) const NO_READER: &str = "no member serves it";
+
+/// The reason why a log cannot tell where it ends, nor whether its flushed batches still exist.
+pub(crate) const UNCONFIRMED: &str = "its ingester has not yet compared the WAL with the object store";
+
+/// Time for which [`Tiers::gap_causes`] waits for the store.
+const GAPS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The logs and blocks of a querier, with the bounds that its cursors share.
 pub(crate) struct Tiers {
@@ -34,6 +42,15 @@ impl Tiers {
     /// Returns the lines of a tenant that pass a query.
     pub(crate) fn select(self: &Arc<Self>, query: &Arc<LogQuery>, tenant: &FeedTenant) -> Selection {
         Selection { tiers: Arc::clone(self), query: Arc::clone(query), tenant: tenant.clone() }
+    }
+
+    /// Returns the causes of the gaps in flushed batches, for readers that count them in blocks.
+    pub(crate) async fn gap_causes(&self, request: GapsRequest<'_>) -> Vec<GapCause> {
+        match timeout(GAPS_TIMEOUT, self.log_set.gaps_in_blocks(request)).await {
+            // Counts leave deleted lines out, as queries do.
+            Ok(Ok(gaps)) => gaps.iter().map(|gap| gap.cause).filter(|cause| *cause != GapCause::Deleted).collect(),
+            Ok(Err(_)) | Err(_) => vec![GapCause::Unknown],
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use super::Search;
 use super::survey::{Holder, Survey};
 use super::token::{Mark, Position};
 use crate::cursor::{
-    Begin, CLOCK_MARGIN, Chunk, Cursor, CursorLimits, Knowledge, LogSource, Start, StartTime, Step, Tier,
+    Begin, CLOCK_MARGIN, Chunk, Cursor, CursorLimits, Knowledge, LogSource, Start, StartTime, Step, Tier, UNCONFIRMED,
 };
 use crate::tail::feed::FeedTenant;
 use crate::tail::sources::SourceId;
@@ -89,7 +89,14 @@ impl LogRead<'_> {
         let mut warnings = Vec::new();
         let holder = self.survey.holder(self.log);
         let head = match holder {
-            Holder::Listed(reader) => self.survey.state(reader.as_ref()).await?.into_value(&mut warnings).head,
+            Holder::Listed(reader) => {
+                let state = self.survey.state(reader.as_ref()).await?.into_value(&mut warnings);
+                if state.is_unconfirmed {
+                    let name = self.survey.name(self.log);
+                    warnings.push(format!("the answer is partial: {name} may lack lines: {UNCONFIRMED}"));
+                }
+                state.head
+            }
             Holder::Flushed(head) => head,
             Holder::Abandoned => Seq::MAX,
             Holder::Unknown => return Err("this member does not know it".to_owned()),

@@ -11,22 +11,19 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
     GapCause, GapsRequest, LogError, LogFuture, LogReader, SampledSeries, StateRequest, WantedBatches, add_warnings,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::aggregates::PartialSeries;
 use super::frame::StepNotices;
 use super::{LeafTenant, StepPlan};
+use crate::cursor::UNCONFIRMED;
 use crate::log_position::position_at;
-
-/// Time for which a step waits for the records of gaps. Without them it warns.
-const GAPS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See the module documentation.
 pub(super) struct LogCollector {
@@ -76,8 +73,8 @@ pub(super) struct StepContribution {
     pub(super) read_warnings: Vec<String>,
     /// Reason why the log does not contribute.
     pub(super) error: Option<LogError>,
-    /// The log cannot contribute until all aggregates have been reset.
-    pub(super) already_read: bool,
+    /// The aggregates must be reset, because the log's lines can only be counted anew.
+    pub(super) needs_reset: bool,
 }
 
 impl LogCollector {
@@ -152,12 +149,25 @@ impl LogCollector {
         memory_limits: &[usize],
         deadline: Instant,
     ) -> StepContribution {
+        let mut contribution = self.read_step(plan, step, memory_limits, deadline).await;
+        // Blocks may have lines of the log that it did not give before it left.
+        contribution.needs_reset |= self.membership == Membership::Removed && contribution.error.is_some();
+        contribution
+    }
+
+    async fn read_step(
+        &mut self,
+        plan: &Arc<StepPlan>,
+        step: u32,
+        memory_limits: &[usize],
+        deadline: Instant,
+    ) -> StepContribution {
         let mut contribution = StepContribution {
             parts: Vec::new(),
             notices: StepNotices::default(),
             read_warnings: Vec::new(),
             error: None,
-            already_read: false,
+            needs_reset: false,
         };
         let unavailable = |reason: &str| LogError::Unavailable { log: self.reader.log_id(), reason: reason.to_owned() };
         let (timed_out, clock_behind) = (unavailable("it did not respond in time"), unavailable("its clock is behind"));
@@ -187,7 +197,7 @@ impl LogCollector {
             let Samples { parts, notices, read_warnings, through, watermark } = match read {
                 Ok(SamplesOutcome::Samples(samples)) => samples,
                 Ok(SamplesOutcome::AlreadyRead) => {
-                    (contribution.error, contribution.already_read) = (Some(relisted), true);
+                    (contribution.error, contribution.needs_reset) = (Some(relisted), true);
                     return contribution;
                 }
                 Err(error) => {
@@ -281,7 +291,7 @@ async fn read_samples(
     answers.extend(try_join_all(remaining).await?);
     if let Some(step) = settled {
         let range = SeqRange::new(after, through);
-        add_warnings(&mut read_warnings, Box::pin(gap_warnings(&plan, reader.as_ref(), range, step)).await);
+        add_warnings(&mut read_warnings, Box::pin(gap_warnings(&plan, reader.as_ref(), range, step)).await?);
     }
 
     let mut notices = StepNotices::default();
@@ -302,27 +312,36 @@ async fn read_samples(
 }
 
 /// Returns a warning for each cause of gaps in the flushed part of the batches since a step.
-async fn gap_warnings(plan: &StepPlan, reader: &dyn LogReader, range: SeqRange, settled: u32) -> Vec<String> {
-    let log_set = &plan.tiers.log_set;
-    if range.is_empty() || log_set.store().is_none() {
-        return Vec::new();
+///
+/// # Errors
+/// The log cannot tell yet, so the batches must be read again.
+async fn gap_warnings(
+    plan: &StepPlan,
+    reader: &dyn LogReader,
+    range: SeqRange,
+    settled: u32,
+) -> Result<Vec<String>, LogError> {
+    if range.is_empty() || plan.tiers.log_set.store().is_none() {
+        return Ok(Vec::new());
     }
 
-    let find_causes = async {
-        let stored_through = reader.state(StateRequest::default()).await.ok()?.stored_through;
-        let ranges = [(reader.log_id(), range.intersection(SeqRange::new(Seq::BEGINNING, stored_through)))];
-        let wanted = WantedBatches::All { accepted_since: plan.time(settled) };
+    let state = reader.state(StateRequest::default()).await?;
+    if state.is_unconfirmed && range.after < state.flushed_through {
+        return Err(LogError::Unavailable { log: reader.log_id(), reason: UNCONFIRMED.to_owned() });
+    }
+    if state.stored_through <= range.after {
+        return Ok(Vec::new());
+    }
 
-        let mut causes = BTreeSet::new();
-        for LeafTenant { aggregation, tenant, .. } in plan.leaf_tenants().filter(|_leaf| range.after < stored_through) {
-            let request = GapsRequest { tenant, matchers: aggregation.query.matchers(), ranges: &ranges, wanted };
-            causes.extend(log_set.gaps_in_blocks(request).await.ok()?.into_iter().map(|gap| gap.cause));
-        }
-        Some(causes)
-    };
-    let causes = timeout(GAPS_TIMEOUT, find_causes).await.ok().flatten().unwrap_or_else(|| [GapCause::Unknown].into());
+    let ranges = [(reader.log_id(), SeqRange::new(range.after, range.through.min(state.stored_through)))];
+    let wanted = WantedBatches::All { accepted_since: plan.time(settled) };
+    let mut searches = Vec::new();
+    for LeafTenant { aggregation, tenant, .. } in plan.leaf_tenants() {
+        let request = GapsRequest { tenant, matchers: aggregation.query.matchers(), ranges: &ranges, wanted };
+        searches.push(plan.tiers.gap_causes(request));
+    }
 
-    // Steps leave deleted lines out, as queries do.
-    let causes = causes.into_iter().filter(|cause| *cause != GapCause::Deleted);
-    causes.map(|cause| format!("the step may be partial: lines may be missing, because {}", cause.describe())).collect()
+    let causes: BTreeSet<_> = join_all(searches).await.into_iter().flatten().collect();
+    let reasons = causes.into_iter().map(GapCause::describe);
+    Ok(reasons.map(|reason| format!("the step may be partial: lines may be missing, because {reason}")).collect())
 }

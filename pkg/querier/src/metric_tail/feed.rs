@@ -215,11 +215,11 @@ impl StepFeedTask {
         read_warnings.extend(plan.doubts.borrow().as_ref().map(|doubt| format!("the step may be partial: {doubt}")));
         let mut too_large = added.err();
         let (log_count, mut must_reset) = (contributions.len(), false);
-        for StepContribution { parts, notices: log_notices, read_warnings: log_warnings, error, already_read } in
+        for StepContribution { parts, notices: log_notices, read_warnings: log_warnings, error, needs_reset } in
             contributions
         {
             notices += log_notices;
-            must_reset |= already_read;
+            must_reset |= needs_reset;
             add_warnings(&mut read_warnings, log_warnings);
             match (aggregates.add(plan, parts), error) {
                 (Err(error), _) | (Ok(()), Some(error @ LogError::TooLarge { .. })) => too_large = Some(error),

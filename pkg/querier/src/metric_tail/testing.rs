@@ -186,6 +186,7 @@ impl FakeLog for SampleLog {
             aged_through,
             flushed_through,
             stored_through: flushed_through,
+            is_unconfirmed: false,
             watermark: Timestamp::MAX,
         })
     }

@@ -108,8 +108,9 @@ struct Schedule {
     next: u32,
     /// The last turn that was found due, and the time until which it and earlier ones wait.
     due: Option<(u32, Instant)>,
-    /// The cause of a gap that was found since the last turn.
-    gap: Option<GapCause>,
+    /// The cause of a gap, and the first turn after it was found. All turns up to that one warn,
+    /// because an overdue one is soon replaced.
+    gap: Option<(GapCause, u32)>,
 }
 
 impl Schedule {
@@ -283,10 +284,10 @@ impl Feed {
         if progress.has_missed_lines {
             self.dispatcher.on_missed_lines(now);
         }
-        // Without a store, windows have what is in memory. Deleted lines are to be left out.
-        if let Some(cause) = progress.gap.filter(|cause| !matches!(cause, GapCause::Trimmed | GapCause::Deleted)) {
+        // Without a store, windows have what is in memory.
+        if let Some(cause) = progress.gap.filter(|cause| *cause != GapCause::Trimmed) {
             for schedule in self.schedules.values_mut() {
-                schedule.gap = Some(cause);
+                schedule.gap = Some((cause, step_after(now, schedule.step)));
             }
         }
         if progress.has_returned {
@@ -391,7 +392,7 @@ impl Feed {
                 }
 
                 warnings.extend(self.deletes.warning_at(time));
-                if let Some(cause) = schedule.gap.take() {
+                if let Some((cause, _)) = schedule.gap.filter(|(_, last)| schedule.next <= *last) {
                     warnings.push(format!("the answer is partial: lines may be missing, because {}", cause.describe()));
                 }
                 for set in self.sets.values_mut().filter(|set| set.cadence.step == schedule.step) {

@@ -5,7 +5,8 @@
 //!   which all windows are reloaded.
 //! * A log has at most one read in flight. A slow log delays no other.
 //! * A log that is listed later and has no blocks is read from its beginning. Any other is read
-//!   from its head, because loads may have read its blocks as those of a log without an owner.
+//!   after its blocks, because loads may have read them as those of a log without an owner.
+//! * Batches in blocks are skipped only together with the causes of their gaps.
 //! * A log that leaves the list is read to its end. Its lines count as missed if that fails, or
 //!   if they are not in blocks.
 
@@ -14,14 +15,16 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tailwater_logql::LogQuery;
-use tailwater_model::{LogId, Seq, Timestamp};
-use tailwater_wire::log::{BackfillSpan, GapCause, LogError, LogReader, LogState, MatchedBatch, StateRequest};
+use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
+use tailwater_wire::log::{
+    BackfillSpan, GapCause, GapsRequest, LogError, LogReader, LogState, MatchedBatch, StateRequest, WantedBatches,
+};
 use tokio::task::{AbortHandle, Id};
 use tokio::time::{Instant, timeout};
 
 use super::feed::{Context, Done, Tasks};
 use crate::TenantLogs;
-use crate::cursor::{Awaited, Begin, Chunk, Cursor, CursorLimits, Knowledge, Step, Tier, Wait};
+use crate::cursor::{Awaited, Begin, CLOCK_MARGIN, Chunk, Cursor, CursorLimits, Knowledge, Step, Tier, Wait};
 use crate::query::read_plan::{coverage_doubt, coverage_warning};
 use crate::tail::feed::FeedTenant;
 
@@ -39,6 +42,16 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The positions of logs at one moment.
 pub(super) type Positions = Arc<[(LogId, Seq)]>;
+
+/// The place at which a read of a log begins.
+#[derive(Clone, Copy)]
+enum ReadBegin {
+    Head,
+    /// The log has come after the feed's start. Its lines since this time are new.
+    NewLog(Timestamp),
+    /// After a batch. No later one was accepted before the time.
+    After(Seq, Timestamp),
+}
 
 /// The response of a log.
 pub(super) struct LogRead {
@@ -60,8 +73,8 @@ pub(super) struct NewLines {
 /// The reason why windows are reloaded instead of being brought up to date.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Skip {
-    /// Blocks have the lines, and a load is the quicker way to read them.
-    Stored,
+    /// Blocks have the lines up to this batch, and a load is the quicker way to read them.
+    Stored(Seq),
     Gap(GapCause),
 }
 
@@ -92,8 +105,9 @@ pub(super) struct Progress {
 struct LogPosition {
     reader: Arc<dyn LogReader>,
     is_listed: bool,
-    /// The log was listed when the feed began.
-    is_initial: bool,
+    /// Earliest time of the lines that are new to the feed. `None`: the log was listed when the
+    /// feed began, so it starts at its head.
+    new_since: Option<Timestamp>,
     /// `None` until the log has responded.
     position: Option<Seq>,
     /// All batches accepted before this time are up to the position.
@@ -112,7 +126,7 @@ struct LogPosition {
 pub(super) struct Logs {
     logs: Vec<LogPosition>,
     queries: Arc<[Arc<LogQuery>]>,
-    has_begun: bool,
+    began_at: Option<Timestamp>,
     /// The last [`TenantLogs::layout`].
     layout: u64,
     /// Warning about logs that may be unknown.
@@ -123,7 +137,7 @@ impl Logs {
     /// Follows the changes of the log set. Returns true if a log may have come and gone unseen.
     pub(super) fn update(&mut self, context: &Context) -> bool {
         let TenantLogs { coverage, readers, layout } = context.querier.log_set().logs_of(context.view.tenant());
-        let has_missed_layout = self.has_begun && layout > self.layout.saturating_add(1);
+        let has_missed_layout = self.began_at.is_some() && layout > self.layout.saturating_add(1);
         self.layout = layout;
         self.coverage_warning = coverage_doubt(coverage, &readers).as_ref().map(coverage_warning);
 
@@ -138,12 +152,16 @@ impl Logs {
             }
         }
 
+        // A member that is cut off hears late of a new log, but then the others are behind too.
+        let read_until = self.logs.iter().map(|log| log.watermark).fold(context.now(), Timestamp::min);
+        let new_since = self.began_at.map(|began_at| read_until.max(began_at).saturating_sub(CLOCK_MARGIN));
+        self.began_at.get_or_insert(context.now());
+
         for reader in readers.iter() {
             if self.logs.iter().all(|log| log.reader.log_id() != reader.log_id()) {
-                self.logs.push(LogPosition::new(Arc::clone(reader), !self.has_begun));
+                self.logs.push(LogPosition::new(Arc::clone(reader), new_since));
             }
         }
-        self.has_begun = true;
         has_missed_layout
     }
 
@@ -167,8 +185,7 @@ impl Logs {
                 continue;
             }
 
-            let position = log.position.map(|after| (after, log.watermark));
-            let read = read(context.clone(), Arc::clone(&log.reader), Arc::clone(&self.queries), position);
+            let read = read(context.clone(), Arc::clone(&log.reader), Arc::clone(&self.queries), log.next_begin());
             log.started_at = pace.now;
             log.read = Some(tasks.spawn(async move { Done::Read(Box::pin(read).await) }));
         }
@@ -235,11 +252,11 @@ pub(super) struct Pace {
 }
 
 impl LogPosition {
-    fn new(reader: Arc<dyn LogReader>, is_initial: bool) -> Self {
+    fn new(reader: Arc<dyn LogReader>, new_since: Option<Timestamp>) -> Self {
         Self {
             reader,
             is_listed: true,
-            is_initial,
+            new_since,
             position: None,
             watermark: Timestamp::MIN,
             error: None,
@@ -265,20 +282,26 @@ impl LogPosition {
         (self.started_at >= pace.awaited).then(|| rests_since + RETRY_INTERVAL)
     }
 
+    fn next_begin(&self) -> ReadBegin {
+        match (self.position, self.new_since) {
+            (Some(after), since) => ReadBegin::After(after, self.watermark.max(since.unwrap_or(Timestamp::MIN))),
+            (None, Some(since)) => ReadBegin::NewLog(since),
+            (None, None) => ReadBegin::Head,
+        }
+    }
+
     fn advance(&mut self, LogRead { state, lines }: LogRead) -> Progress {
         let has_returned = self.error.take().is_some() || self.position.is_none();
-        let is_readable = !self.is_initial && state.stored_through == Seq::BEGINNING;
-        let has_missed_lines = match (self.position, &lines) {
-            (None, _) => !is_readable,
-            (Some(_), lines) => lines.as_ref().is_some_and(|lines| lines.skip.is_some()),
-        };
+        let is_initial = self.position.is_none() && self.new_since.is_none();
+        let skip = lines.as_ref().and_then(|lines| lines.skip);
+        let has_missed_lines = is_initial || skip.is_some();
 
         let before = self.position;
-        let position = match (before, &lines) {
-            _ if has_missed_lines => state.head,
-            (None, _) => Seq::BEGINNING,
-            (Some(_), Some(lines)) => lines.through,
-            (Some(_), None) => state.head,
+        let position = match (skip, &lines) {
+            (Some(Skip::Stored(through)), _) => through,
+            (None, Some(lines)) => lines.through,
+            (None, None) if before.is_none() && !is_initial => Seq::BEGINNING,
+            (Some(Skip::Gap(_)), _) | (None, None) => state.head,
         };
         self.position = before.max(Some(position));
 
@@ -287,23 +310,31 @@ impl LogPosition {
         } else if self.position > before {
             self.rests_since = None;
         }
-        let gap = lines.as_ref().and_then(|lines| if let Skip::Gap(cause) = lines.skip? { Some(cause) } else { None });
+        let gap = if let Some(Skip::Gap(cause)) = skip { Some(cause) } else { None };
         Progress { lines: if has_missed_lines { None } else { lines }, has_missed_lines, gap, has_returned }
     }
 }
 
-/// Reads the state of a log, and the first lines after a position and its watermark.
+/// Reads the state of a log, and its next lines.
 async fn read(
     context: Context,
     reader: Arc<dyn LogReader>,
     queries: Arc<[Arc<LogQuery>]>,
-    position: Option<(Seq, Timestamp)>,
+    begin: ReadBegin,
 ) -> Result<LogRead, LogError> {
     let log = reader.log_id();
     let timed_out = |_elapsed| LogError::Unavailable { log, reason: "it did not respond in time".to_owned() };
     let state = timeout(STATE_TIMEOUT, reader.state(StateRequest::default())).await.map_err(timed_out)??;
-    let Some((after, watermark)) = position.filter(|(after, _)| *after < state.head && !queries.is_empty()) else {
-        return Ok(LogRead { state, lines: None });
+    let mut lines = NewLines { log, through: state.head, batches: Vec::new(), backfill: Vec::new(), skip: None };
+
+    let (after, accepted_since) = match begin {
+        ReadBegin::After(after, since) if after < state.head && !queries.is_empty() => (after, since),
+        ReadBegin::NewLog(since) if state.stored_through > Seq::BEGINNING => {
+            let stored = SeqRange::new(Seq::BEGINNING, state.stored_through);
+            lines.skip = Some(skip_stored(&context, &queries, (log, stored), WantedBatches::Since(since)).await);
+            return Ok(LogRead { state, lines: Some(lines) });
+        }
+        _ => return Ok(LogRead { state, lines: None }),
     };
 
     let tenant = FeedTenant { view: context.view.clone(), detect_level: false };
@@ -311,11 +342,10 @@ async fn read(
     let mut reads = Vec::new();
     for query in queries.iter() {
         let source = context.querier.tiers().select(query, &tenant).in_log(log, Some(Arc::clone(&reader)));
-        let cursor = Cursor::open(source, Begin::After(after, watermark), state.head, Knowledge::Nothing, limits);
-        reads.push(first_chunk(cursor, log, state.head));
+        let cursor = Cursor::open(source, Begin::After(after, accepted_since), state.head, Knowledge::Nothing, limits);
+        reads.push(first_chunk(cursor, log, &state));
     }
 
-    let mut lines = NewLines { log, through: state.head, batches: Vec::new(), backfill: Vec::new(), skip: None };
     for outcome in try_join_all(reads).await? {
         match outcome {
             Ok(Chunk { batch, backfill, .. }) => {
@@ -323,22 +353,47 @@ async fn read(
                 lines.backfill.extend_from_slice(backfill.spans());
                 lines.batches.push(batch);
             }
-            Err(Skip::Stored) => lines.skip = lines.skip.or(Some(Skip::Stored)),
+            Err(stored @ Skip::Stored(_)) => lines.skip = lines.skip.or(Some(stored)),
             Err(gap) => lines.skip = Some(gap),
         }
+    }
+
+    if let Some(Skip::Stored(through)) = lines.skip {
+        let stored = (log, SeqRange::new(after, through));
+        lines.skip = Some(skip_stored(&context, &queries, stored, WantedBatches::All { accepted_since }).await);
     }
     Ok(LogRead { state, lines: Some(lines) })
 }
 
-/// Returns the next lines, or the reason to skip all up to the head.
-async fn first_chunk(mut cursor: Cursor, log: LogId, head: Seq) -> Result<Result<Chunk, Skip>, LogError> {
-    Ok(match cursor.next().await {
-        Step::Lines(chunk) if chunk.tier == Tier::Log || chunk.batch.through >= head => Ok(chunk),
-        Step::Gap(gap) => Err(Skip::Gap(gap.cause)),
-        Step::Wait(Wait { awaited: Awaited::Log, reason, .. }) => {
-            return Err(LogError::Unavailable { log, reason: reason.to_string() });
-        }
+/// Returns the next lines, or the reason to skip some.
+async fn first_chunk(mut cursor: Cursor, log: LogId, state: &LogState) -> Result<Result<Chunk, Skip>, LogError> {
+    let through = match cursor.next().await {
+        Step::Lines(chunk) if chunk.tier == Tier::Log || chunk.batch.through >= state.head => return Ok(Ok(chunk)),
+        Step::Lines(chunk) => chunk.batch.through,
+        // Deleted lines are to be left out, but must not hide the gaps after them.
+        Step::Gap(gap) if gap.cause == GapCause::Deleted => gap.range.through,
+        Step::Gap(gap) => return Ok(Err(Skip::Gap(gap.cause))),
         // The load warns for as long as the store is unavailable, and new lines are still read.
-        Step::Lines(_) | Step::Wait(_) | Step::End => Err(Skip::Stored),
-    })
+        Step::Wait(Wait { awaited: Awaited::Store(stored), .. }) if stored.is_flushed => stored.through,
+        Step::Wait(wait) => return Err(LogError::Unavailable { log, reason: wait.reason.to_string() }),
+        Step::End => state.head,
+    };
+    Ok(Err(Skip::Stored(through.max(state.stored_through).min(state.head))))
+}
+
+/// Passes flushed batches without reading them.
+async fn skip_stored(
+    context: &Context,
+    queries: &[Arc<LogQuery>],
+    (log, range): (LogId, SeqRange),
+    wanted: WantedBatches,
+) -> Skip {
+    let tenant = context.view.tenant();
+    for query in queries {
+        let request = GapsRequest { tenant, matchers: query.matchers(), ranges: &[(log, range)], wanted };
+        if let Some(cause) = context.querier.tiers().gap_causes(request).await.first() {
+            return Skip::Gap(*cause);
+        }
+    }
+    Skip::Stored(range.through)
 }

@@ -15,7 +15,8 @@
 //! * No log delays others. Logs that do not respond are in [`LogFollowers::unavailable`] until
 //!   their next event.
 //! * A flushed log is read up to its head, from blocks if need be. Neither the end of its streams
-//!   nor its removal is an outage, in whichever order they come.
+//!   nor its removal is an outage, in whichever order they come. Of a log that was given up, blocks
+//!   give what they have.
 //! * Events end once the log set is final and all streams have ended, or when the querier closes.
 
 use std::collections::HashMap;
@@ -509,8 +510,21 @@ impl LogFollowers {
         for source in sources {
             match head {
                 Some(head) => self.finish_source(source, head),
-                None => self.stop_source(source),
+                None => self.salvage_source(source),
             }
+        }
+    }
+
+    /// Stops a source. If its log was given up, blocks give the lines that were flushed before.
+    fn salvage_source(&mut self, source: SourceId) {
+        self.stop_source(source);
+
+        let Some(target) = self.sources.get(source) else { return };
+        let log = self.lines.source(&target.tenant(), &target.reader);
+        if log.is_given_up() && self.lines.tiers.log_set.store().is_some() {
+            let rest = SeqRange::new(self.positions.seq(source), Seq::MAX);
+            let events = gap_fill::read(log, rest, Knowledge::Unreachable, self.accepted_since(source));
+            self.replace_stream(source, events);
         }
     }
 

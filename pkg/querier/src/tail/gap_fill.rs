@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, unfold};
-use tailwater_model::{SeqRange, Timestamp};
+use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{FollowEvent, FollowStream, GapCause};
 use tokio::time::Instant;
 
@@ -61,7 +61,7 @@ pub(crate) fn fill_gaps(source: LogSource, events: FollowStream, mut accepted_si
     }))
 }
 
-/// Reads a range with a cursor. The last event passes its end.
+/// Reads a range with a cursor. The last event passes its end, unless that is [`Seq::MAX`].
 pub(crate) fn read(source: LogSource, range: SeqRange, known: Knowledge, accepted_since: Timestamp) -> SourceEvents {
     let cursor = Cursor::open(source.clone(), Begin::After(range.after, accepted_since), range.through, known, LIMITS);
     let fill = Fill { source, cursor, rest: range, accepted_since, waits_since: None };
@@ -95,6 +95,9 @@ impl Fill {
                 Step::Wait(Wait { awaited: Awaited::Log, reason, .. }) => {
                     return Some(SourceEvent::Log(FollowEvent::Unavailable { reason }));
                 }
+                // No newer lines wait behind an open end, and the owner may still return after it.
+                Step::Wait(_) if self.rest.through == Seq::MAX => {}
+                Step::End if self.rest.through == Seq::MAX => return None,
                 Step::Wait(Wait { awaited: Awaited::Store(stored), reason, .. }) => {
                     if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= STORE_PATIENCE {
                         return Some(self.skip(stored, reason));

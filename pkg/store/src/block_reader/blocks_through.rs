@@ -202,6 +202,7 @@ impl LogReader for BlocksThrough {
             aged_through: head,
             flushed_through: head,
             stored_through: head,
+            is_unconfirmed: false,
             watermark: Timestamp::MIN,
         };
         Box::pin(std::future::ready(Ok(state)))

@@ -202,6 +202,9 @@ pub struct LogState {
     /// Like `flushed_through`, but blocks that wait for a manifest count too. The store has every
     /// batch up to this one.
     pub stored_through: Seq,
+    /// The holder has not compared the log with the store since its start. `head` may be too low,
+    /// and the store may lack flushed batches.
+    pub is_unconfirmed: bool,
     /// The log's clock: later batches are accepted at or after this time.
     pub watermark: Timestamp,
 }

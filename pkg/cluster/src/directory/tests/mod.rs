@@ -107,6 +107,7 @@ impl testing::FakeLog for HolderReader {
             aged_through: Seq::new(head),
             flushed_through,
             stored_through: flushed_through,
+            is_unconfirmed: false,
             watermark: Timestamp(1),
         })
     }

@@ -229,7 +229,9 @@ proptest! {
             head: Seq::new(head),
             complete_through: Seq::new(whole),
             aged_through: Seq::new(numbers[1]),
-            flushed_through: Seq::new(numbers[2]), stored_through: Seq::new(numbers[2]),
+            flushed_through: Seq::new(numbers[2]),
+            stored_through: Seq::new(numbers[2]),
+            is_unconfirmed: flag,
             watermark: start,
         };
         prop_assert_eq!(requests::decode_log_state(requests::encode_log_state(state)), state);

@@ -357,6 +357,7 @@ fn log_state() -> LogState {
         aged_through: Seq::new(320),
         flushed_through: Seq::new(319),
         stored_through: Seq::new(319),
+        is_unconfirmed: false,
         watermark: Timestamp(1_700_000_004_000_000_000),
     }
 }

@@ -114,6 +114,7 @@ impl testing::FakeLog for TestLog {
             aged_through,
             flushed_through,
             stored_through: flushed_through,
+            is_unconfirmed: false,
             watermark: Timestamp(-3),
         })
     }

@@ -105,6 +105,7 @@ impl FakeLog for Log {
             aged_through: head,
             flushed_through: Seq::BEGINNING,
             stored_through: Seq::BEGINNING,
+            is_unconfirmed: false,
             watermark: Timestamp::MAX,
         })
     }

@@ -143,6 +143,7 @@ impl FakeLog for SharedLogReader {
                 aged_through: head,
                 flushed_through,
                 stored_through: flushed_through,
+                is_unconfirmed: false,
                 watermark: Timestamp::MAX,
             })
         })

@@ -73,16 +73,24 @@ impl Session {
     /// Reports the logs that were given up and are not settled.
     pub(super) fn report_lost_logs(&mut self) {
         let Some(lost_logs) = self.losses.changes.borrow_and_update().clone() else { return };
+        let mut has_new_loss = false;
         for lost in lost_logs.iter() {
             if self.must_report(lost) {
                 self.report_gone(lost.log);
+                has_new_loss = true;
             }
         }
         self.losses.settled.get_or_insert_default().extend(settle(&lost_logs));
         self.losses.seen = Some(lost_logs);
 
-        // The frames of the feed are shared, so the report needs one of its own.
-        if matches!(self.state, SessionState::Live) && !self.dropped.is_empty() {
+        if !matches!(self.state, SessionState::Live) {
+            return;
+        }
+        if has_new_loss && self.resume_state.is_some() {
+            // Blocks have all that is left of a log for which the session has waited.
+            self.rejoin_feed();
+        } else if !self.dropped.is_empty() {
+            // The frames of the feed are shared, so the report needs one of its own.
             self.state = SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live);
         }
     }

@@ -73,7 +73,10 @@ pub(super) fn run(seed: u64) -> bool {
     let factor = Some(random.usize(usize::from(needs_cluster)..=3)).filter(|factor| *factor > 0);
 
     let round = seed as usize / ACCIDENTS.len();
-    let logs = if round.is_multiple_of(2) { Logs::Long } else { Logs::Short };
+    // Readers of blocks cannot tell that a manifest is lost until the audit has found it
+    // (docs/reference/running.md, "Undetected failures").
+    let awaits_audit = matches!(accident, Accident::LostManifest | Accident::OlderManifest);
+    let logs = if round.is_multiple_of(2) || awaits_audit { Logs::Long } else { Logs::Short };
 
     let mut trial = Trial::start(factor, logs, random);
     if round > 0 {
