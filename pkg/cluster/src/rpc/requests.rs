@@ -95,8 +95,7 @@ pub(super) fn decode_log_state(state: proto::LogState) -> LogState {
         aged_through: Seq::new(before),
         flushed_through: Seq::new(in_blocks),
         stored_through: Seq::new(in_store.unwrap_or(in_blocks)),
-        // Release 0.4.0 shows it only by hiding its flushes.
-        is_unconfirmed: unconfirmed || in_store.is_some_and(|in_store| in_store < in_blocks),
+        is_unconfirmed: unconfirmed,
         watermark: Timestamp(watermark),
     }
 }

@@ -352,7 +352,8 @@ impl ArrivalLog {
             flushed_through,
             // Otherwise members would end the log where this copy ends.
             stored_through: if self.is_replica() && self.is_doubted() { Seq::BEGINNING } else { checkpoint },
-            is_unconfirmed: self.is_doubted(),
+            // No wait would end the doubt about a fork.
+            is_unconfirmed: self.is_doubted() && !self.is_forked(),
             watermark,
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   end ──▶ start ──▶ log ◀──▶ blocks, for what the log has trimmed or a flushed log had
-//!                      └──▶ blocks as far as they go, and a gap, if no holder can be reached
+//!                      └──▶ a gap, and blocks as far as they go, if no holder can be reached
 //! ```
 
 use std::future::Future;
@@ -155,7 +155,8 @@ impl Reading {
             return self.find_end().await;
         }
         if self.rest.is_empty() {
-            self.end();
+            self.yield_unreachable_rest();
+            self.steps.push(Step::End);
             return Ok(());
         }
 
@@ -223,7 +224,8 @@ impl Reading {
 
         match head {
             Some(head) => self.rest.through = head,
-            None => self.log = LogStatus::Unreachable,
+            None if matches!(self.log, LogStatus::Unreachable) => {}
+            None => return Err(Wait::for_log(NO_READER)),
         }
         self.unknowns.end = false;
         Ok(())
@@ -302,7 +304,10 @@ impl Reading {
                 self.read_ahead = self.source.selection.tiers.read_ahead.try_take(read_ahead_bytes);
             }
             max_bytes = self.read_ahead.as_ref().map_or(chunk_bytes, ReadAhead::bytes);
-            window.through = window.through.min(density.window_end(window.after, max_bytes));
+            // Gaps of an unflushed range are known only up to a line, so its reads end with one.
+            if stored.is_flushed {
+                window.through = window.through.min(density.window_end(window.after, max_bytes));
+            }
         }
 
         let source = self.source.clone();
@@ -335,6 +340,10 @@ impl Reading {
 
     fn on_stored_lines(&mut self, StoredLines { mut chunk, gaps }: StoredLines, stored: StoredRange) {
         self.density = Density::of(self.rest.after, &chunk.batch);
+        // An interrupted flush has stored only some days, so any of these batches may lack lines.
+        if !stored.is_flushed {
+            self.yield_unreachable_rest();
+        }
         for gap in gaps {
             // A resumed tail knows a gap by its end, so the report must include all that is before.
             self.yield_gap(Gap { range: SeqRange::new(self.passed, gap.range.through), ..gap });
@@ -351,10 +360,9 @@ impl Reading {
         self.rest.after = scanned;
     }
 
-    fn end(&mut self) {
+    fn yield_unreachable_rest(&mut self) {
         let range = SeqRange::new(self.passed, self.rest.through);
         self.yield_gap(Gap { log: self.source.log, range, lines: None, cause: GapCause::Unreachable });
-        self.steps.push(Step::End);
     }
 
     fn yield_gap_of_log(&mut self, gap: log::Gap, cause: GapCause) {

@@ -89,6 +89,11 @@ impl LogSource {
     /// # Errors
     /// The log or the store does not respond.
     pub(crate) async fn find_start(&self, time: StartTime) -> Result<Start, Wait> {
+        self.find_start_within(time, SEARCH_TIMEOUT).await
+    }
+
+    /// Like [`LogSource::find_start`], with a timeout for the search in blocks.
+    pub(crate) async fn find_start_within(&self, time: StartTime, limit: Duration) -> Result<Start, Wait> {
         let (stored, since) = match self.locate(time).await? {
             Located::At(start) => return Ok(start),
             Located::InBlocks(stored, since) => (stored, since),
@@ -98,7 +103,7 @@ impl LogSource {
         if self.log_set().store_outage() >= MAX_STORE_SILENCE {
             return Err(Wait::for_store(stored, silent));
         }
-        let search = timeout(SEARCH_TIMEOUT, self.search_blocks(stored.through, since)).await;
+        let search = timeout(limit, self.search_blocks(stored.through, since)).await;
         search.unwrap_or_else(|_elapsed| Err(silent.to_owned())).map_err(|reason| Wait::for_store(stored, reason))
     }
 

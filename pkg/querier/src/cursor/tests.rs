@@ -134,8 +134,15 @@ async fn unreachable_log_is_a_wait_until_the_reader_gives_up() {
     let fixture = Fixture::new(2);
     fixture.log.set_unavailable(Some("it is down"));
     assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Nothing)).await, "log?");
-    assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Unreachable)).await, "a b unreachable(3..=4) end");
-    assert_eq!(steps(&mut fixture.open(Seq::MAX, Knowledge::Unreachable)).await, "a b unreachable(3..) end");
+    assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Unreachable)).await, "unreachable(1..=4) a b end");
+    assert_eq!(steps(&mut fixture.open(Seq::MAX, Knowledge::Unreachable)).await, "unreachable(1..) a b end");
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocks_do_not_stand_in_for_a_log_that_may_still_appear() {
+    let fixture = Fixture::new(2);
+    fixture.log_set.clear();
+    assert_eq!(steps(&mut fixture.open(Seq::MAX, Knowledge::Nothing)).await, "log?");
 }
 
 #[tokio::test(start_paused = true)]

@@ -388,8 +388,9 @@ async fn skip_stored(
     (log, range): (LogId, SeqRange),
     wanted: WantedBatches,
 ) -> Skip {
-    let tenant = context.view.tenant();
-    for query in queries {
+    // A selector rules out only delete requests, which do not count here. Any query will do.
+    if let Some(query) = queries.first() {
+        let tenant = context.view.tenant();
         let request = GapsRequest { tenant, matchers: query.matchers(), ranges: &[(log, range)], wanted };
         if let Some(cause) = context.querier.tiers().gap_causes(request).await.first() {
             return Skip::Gap(*cause);

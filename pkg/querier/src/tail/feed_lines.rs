@@ -9,8 +9,9 @@ use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::LogReader;
 
 use crate::LogEnding;
-use crate::cursor::{Gap, LogSource, StartTime, Tiers};
+use crate::cursor::{Awaited, Gap, LogSource, STORE_PATIENCE, StartTime, StoredRange, Tiers, Wait};
 use crate::tail::feed::FeedTenant;
+use crate::tail::gap_fill::UnreadBatches;
 
 /// See the module documentation.
 pub(crate) struct FeedLines {
@@ -39,22 +40,33 @@ impl FeedLines {
         reader: &Arc<dyn LogReader>,
         elapsed: Duration,
     ) -> Result<FeedStart, Arc<str>> {
+        let log = reader.log_id();
         let time = StartTime::new(self.opened_at, elapsed);
         let sources: Vec<_> = self.tenants.iter().map(|tenant| self.source(tenant, reader)).collect();
-        let starts = try_join_all(sources.iter().map(|source| Box::pin(source.find_start(time)))).await;
-        let starts = starts.map_err(|wait| wait.reason)?;
+        let searches = sources.iter().map(|source| Box::pin(source.find_start_within(time, STORE_PATIENCE)));
+        let starts = match try_join_all(searches).await {
+            Ok(starts) => starts,
+            Err(Wait { awaited: Awaited::Store(StoredRange { through, is_flushed: true }), reason, .. }) => {
+                let unread = UnreadBatches { after: None, through, is_flushed: true, reason };
+                return Ok(FeedStart { log, after: through, gaps: Vec::new(), unread: Some(unread) });
+            }
+            Err(wait) => return Err(wait.reason),
+        };
 
         let after = starts.iter().map(|start| start.after).min().unwrap_or_default();
         // The feed itself meets the gaps after its start.
         let gaps = starts.into_iter().flat_map(|start| start.gaps);
         let before = gaps.map(|gap| Gap { range: gap.range.intersection(SeqRange::new(Seq::BEGINNING, after)), ..gap });
-        Ok(FeedStart { after, gaps: before.filter(|gap| !gap.range.is_empty()).collect() })
+        Ok(FeedStart { log, after, gaps: before.filter(|gap| !gap.range.is_empty()).collect(), unread: None })
     }
 }
 
 /// The position of a log when a feed opened.
 pub(crate) struct FeedStart {
+    pub(crate) log: LogId,
     pub(crate) after: Seq,
     /// Earlier batches that may have had lines of the feed.
     pub(crate) gaps: Vec<Gap>,
+    /// Earlier batches that could not be searched for such lines, because the store is unavailable.
+    pub(crate) unread: Option<UnreadBatches>,
 }

@@ -340,7 +340,7 @@ impl LogFollowers {
         let through = match &event {
             Some(SourceEvent::Log(FollowEvent::Lines(batch))) => batch.through,
             Some(SourceEvent::Log(FollowEvent::Idle { through, .. })) => *through,
-            Some(SourceEvent::Unread(batches)) => batches.range.through,
+            Some(SourceEvent::Unread(batches)) => batches.through,
             Some(SourceEvent::Gap(_) | SourceEvent::Log(FollowEvent::Gap(_))) => Seq::BEGINNING,
             Some(SourceEvent::Log(FollowEvent::Unavailable { reason })) => {
                 follow.unavailable = true;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use tailwater_model::{LabelSet, Timestamp};
+use tailwater_model::{LabelSet, LogId, Timestamp};
 use tailwater_wire::log::{MatchedLine, memory_of_lines};
 
 use crate::cursor::Gap;
@@ -118,6 +118,8 @@ pub(crate) struct FrameBuffer {
     skips_known_from: u64,
     /// See [`FeedSnapshot::open_gaps`].
     open_gaps: Vec<Gap>,
+    /// See [`FeedSnapshot::late_starts`].
+    late_starts: Vec<LogId>,
     checkpoint: Checkpoint,
     /// Number of lines that the feed held back at the time of `checkpoint`.
     pending_lines: usize,
@@ -144,6 +146,8 @@ pub(crate) struct FeedSnapshot {
     pub(crate) lines: u64,
     /// Gaps that earlier frames have reported, and that reach beyond the checkpoint.
     pub(crate) open_gaps: Vec<Gap>,
+    /// Logs that the feed has started after lost or unread lines. At most one per source.
+    pub(crate) late_starts: Vec<LogId>,
     /// Number of lines that the feed holds back.
     pub(crate) pending_lines: usize,
     pub(crate) unavailable: UnavailableLogs,
@@ -183,6 +187,7 @@ impl FrameBuffer {
             evicted_skips: VecDeque::new(),
             skips_known_from: 0,
             open_gaps: Vec::new(),
+            late_starts: Vec::new(),
             checkpoint,
             pending_lines: 0,
             unavailable: unavailable.clone(),
@@ -219,6 +224,11 @@ impl FrameBuffer {
         self.open_gaps = gaps;
     }
 
+    /// Must be called before the sources of the log are published.
+    pub(crate) fn add_late_start(&mut self, log: LogId) {
+        self.late_starts.push(log);
+    }
+
     /// Ends the feed. Sessions receive the remaining frames first.
     pub(crate) fn end(&mut self, reason: EndReason) {
         self.end.get_or_insert(reason);
@@ -249,6 +259,7 @@ impl FrameBuffer {
             checkpoint,
             lines: self.lines,
             open_gaps: self.open_gaps.clone(),
+            late_starts: self.late_starts.clone(),
             pending_lines: self.pending_lines,
             unavailable,
         }

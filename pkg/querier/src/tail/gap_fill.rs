@@ -33,7 +33,9 @@ pub(crate) enum SourceEvent {
 /// Batches that a feed has skipped, because the store is unavailable.
 #[derive(Clone, Debug)]
 pub(crate) struct UnreadBatches {
-    pub(crate) range: SeqRange,
+    /// `None`: they begin at the position that the log had when the feed opened.
+    pub(crate) after: Option<Seq>,
+    pub(crate) through: Seq,
     /// See [`StoredRange::is_flushed`].
     pub(crate) is_flushed: bool,
     pub(crate) reason: Arc<str>,
@@ -117,11 +119,10 @@ impl Fill {
     }
 
     fn skip(&mut self, StoredRange { through, is_flushed }: StoredRange, reason: Arc<str>) -> SourceEvent {
-        let range = SeqRange::new(self.rest.after, through);
-        self.rest.after = through;
+        let after = std::mem::replace(&mut self.rest.after, through);
 
         let begin = Begin::After(through, self.accepted_since);
         self.cursor = Cursor::open(self.source.clone(), begin, self.rest.through, Knowledge::Nothing, LIMITS);
-        SourceEvent::Unread(UnreadBatches { range, is_flushed, reason })
+        SourceEvent::Unread(UnreadBatches { after: Some(after), through, is_flushed, reason })
     }
 }

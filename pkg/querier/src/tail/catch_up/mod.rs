@@ -63,7 +63,8 @@ impl CatchUp {
         for (id, source_key) in target.sources() {
             let Some(mut unread) = Unread::new(&delivered, &target, source_key) else { continue };
             let start = target.inner().start.seq(id);
-            if unread.after.is_none() && start < Seq::MAX && delivered.origin == logs.feed.opened() {
+            let is_whole = start < Seq::MAX && !snapshot.late_starts.contains(&source_key.log);
+            if unread.after.is_none() && is_whole && delivered.origin == logs.feed.opened() {
                 // The client has received all other lines of this feed, so it starts where the
                 // source does.
                 unread.after = Some(start);

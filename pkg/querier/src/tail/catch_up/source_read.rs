@@ -4,9 +4,9 @@
 //! * [`SourceRead::unread`] is exact after each line that is taken.
 //! * Lines are taken push by push, and those of a push by time. The partly sent range of a token
 //!   counts as one push, because earlier releases have sorted several together.
-//! * An unreachable log is retried for [`LOG_PATIENCE`]. Then blocks give what they have, and the
-//!   rest is a gap. A source that the feed does not follow keeps its position instead, until the
-//!   last attempt.
+//! * An unreachable log is retried for [`LOG_PATIENCE`]. Then the rest is a gap, of which blocks
+//!   give what they have. A source that the feed does not follow keeps its position instead, until
+//!   the last attempt.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -174,7 +174,8 @@ impl SourceRead {
                 Step::Lines(lines) => self.on_lines(&lines.batch),
                 Step::Gap(gap) => self.on_gap(logs, policy, gap, chunk),
                 Step::Wait(wait) => self.on_wait(policy, waiting, &wait, chunk),
-                Step::End => self.state = State::Done,
+                Step::End if self.has_open_end() => self.state = State::Done,
+                Step::End => self.read_through = Some(self.unread.through()),
             }
         }
         self.settle();
@@ -200,14 +201,10 @@ impl SourceRead {
         self.unread.through() == Seq::MAX
     }
 
-    fn on_gap(&mut self, logs: &LogAccess, policy: Policy, gap: Gap, chunk: &mut CatchUpChunk) {
-        if gap.cause != GapCause::Unreachable {
-            chunk.gaps.push(gap);
-        } else if !self.has_open_end() {
-            self.read_through = Some(self.unread.through());
-            chunk.gaps.push(gap);
-        } else if policy.is_last_attempt && logs.is_open(&self.unread.source_key) {
-            // The session reports a log that has ended or is unknown.
+    fn on_gap(&self, logs: &LogAccess, policy: Policy, gap: Gap, chunk: &mut CatchUpChunk) {
+        let is_open_ended = gap.cause == GapCause::Unreachable && self.has_open_end();
+        // The session reports a log that has ended or is unknown.
+        if !is_open_ended || (policy.is_last_attempt && logs.is_open(&self.unread.source_key)) {
             chunk.gaps.push(gap);
         }
     }

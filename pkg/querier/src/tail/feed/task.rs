@@ -23,6 +23,7 @@ use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::SourceKey;
 use crate::tail::dropped::gap_notice;
 use crate::tail::feed_lines::FeedLines;
+use crate::tail::feed_lines::FeedStart;
 use crate::tail::follower::{FollowerEvent, LogFollowers};
 use crate::tail::frame_buffer::{Frame, FrameBuffer, Skip};
 use crate::tail::gap_fill::{SourceEvent, UnreadBatches};
@@ -183,17 +184,30 @@ impl FeedTask {
     fn apply(&mut self, event: FollowerEvent) -> Received {
         match event {
             FollowerEvent::Event(source, event) => return Received::Bytes(self.apply_event(source, event)),
-            FollowerEvent::Started(sources, start) => {
-                for source in sources {
-                    self.merger.start_source(source, start.after);
-                }
-                self.skips.extend(start.gaps.into_iter().map(Skip::Lost));
-            }
+            FollowerEvent::Started(sources, start) => self.on_started(&sources, start),
             FollowerEvent::AvailabilityChanged => {}
             FollowerEvent::TooManySources => return Received::Failed(Error::TooManySources { limit: MAX_SOURCES }),
             FollowerEvent::Ended => return Received::Ended,
         }
         Received::Bytes(0)
+    }
+
+    fn on_started(&mut self, sources: &[SourceId], FeedStart { log, after, gaps, unread }: FeedStart) {
+        if !gaps.is_empty() || unread.is_some() {
+            self.emit_due();
+            self.buffer.lock().add_late_start(log);
+        }
+        for source in sources {
+            self.merger.start_source(*source, after);
+        }
+        self.skips.extend(gaps.into_iter().map(Skip::Lost));
+
+        let Some(batches) = unread else { return };
+        let source_keys = source_keys_of(&self.sources);
+        for source_key in sources.iter().filter_map(|source| source_keys.get(source.index())) {
+            self.skips.push(Skip::Unread(source_key.clone(), batches.clone()));
+        }
+        self.emit_due();
     }
 
     fn apply_event(&mut self, source: SourceId, event: SourceEvent) -> usize {
@@ -226,7 +240,7 @@ impl FeedTask {
     fn on_unread(&mut self, source: SourceId, batches: UnreadBatches) {
         let Some(source_key) = source_keys_of(&self.sources).get(source.index()).cloned() else { return };
         self.emit_due();
-        self.merger.advance(source, batches.range.through);
+        self.merger.advance(source, batches.through);
         self.skips.push(Skip::Unread(source_key, batches));
         self.emit_due();
     }

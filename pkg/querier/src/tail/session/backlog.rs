@@ -31,7 +31,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    fn unread(&self) -> impl Iterator<Item = &Unread> {
+    pub(super) fn unread(&self) -> impl Iterator<Item = &Unread> {
         self.sources.positions().filter(|(_, is_finished)| !is_finished).map(|(unread, _)| unread)
     }
 

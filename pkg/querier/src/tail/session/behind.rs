@@ -95,8 +95,7 @@ impl Session {
         for skip in skips {
             let Skip::Unread(source_key, batches) = skip else { continue };
             let floor = Place { origin: self.origin, resume_point: self.resume_point() };
-            let range = batches.range;
-            let mut unread = Unread::whole(source_key.clone(), self.origin, Some(range.after), range.through);
+            let mut unread = Unread::whole(source_key.clone(), self.origin, batches.after, batches.through);
             unread.is_flushed = batches.is_flushed;
 
             self.defer(floor, vec![unread]);

@@ -16,6 +16,7 @@ use crate::LogEnding;
 use crate::cursor::{CLOCK_MARGIN, Gap};
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::dropped::{gap_notice, gone_notice};
+use crate::tail::frame_buffer::Skip;
 use crate::tail::losses::{LossId, LostLog, LostLogs, SettledLosses, settle};
 use crate::tail::replay::ReplayedLines;
 
@@ -31,13 +32,15 @@ pub(super) struct Losses {
     pub(super) settled: Option<SettledLosses>,
     /// Gaps of which the end of a catch-up tells if they had matching lines. One per log and cause.
     withheld: Vec<Gap>,
+    /// Gaps that frames of the feed have reported, and that the session has not passed yet.
+    open: Vec<Gap>,
 }
 
 impl Losses {
     /// Returns the state of a new tail, which the losses so far do not concern.
     pub(super) fn new(mut changes: watch::Receiver<LostLogs>) -> Self {
         let seen = changes.borrow_and_update().clone();
-        Self { settled: seen.as_deref().map(settle), seen, changes, withheld: Vec::new() }
+        Self { settled: seen.as_deref().map(settle), seen, changes, withheld: Vec::new(), open: Vec::new() }
     }
 
     /// Drops the losses that a catch-up has left behind, so that they do not pile up in tokens.
@@ -124,6 +127,23 @@ impl Session {
         }
     }
 
+    /// Keeps the gaps of a passed frame in the session's own tokens, as the feed does in its.
+    pub(super) fn track_open_gaps(&mut self, skips: &[Skip]) {
+        for gap in skips.iter().filter_map(Skip::lost) {
+            if self.losses.settle_gap(gap) && self.losses.open.len() < MAX_SETTLED_LOSSES {
+                self.losses.open.push(*gap);
+            }
+        }
+        if self.losses.open.is_empty() {
+            return;
+        }
+
+        let position = self.feed.portable(self.checkpoint.clone());
+        for gap in self.losses.open.extract_if(.., |gap| position.position_in(gap.log) >= Some(gap.range.through)) {
+            self.losses.settled.get_or_insert_default().remove(&LossId::of_gap(&gap));
+        }
+    }
+
     /// Reports the gaps of a catch-up whose end will not tell whether they had matching lines.
     pub(super) fn report_withheld_gaps(&mut self) {
         for gap in std::mem::take(&mut self.losses.withheld) {
@@ -162,7 +182,9 @@ impl Session {
     }
 
     fn report_gone(&mut self, log: LogId) {
-        let after = self.position_in(log).unwrap_or_default();
+        let deferred = self.backlog.iter().flat_map(|backlog| backlog.unread());
+        let starts = deferred.filter(|unread| unread.source_key.log == log).map(|unread| unread.range().after);
+        let after = starts.fold(self.position_in(log).unwrap_or_default(), Seq::min);
         self.dropped.push(gone_notice(log, after, self.clock.now()));
         if self.resume_state.is_some() {
             self.metrics.resume_gaps.inc();

@@ -437,6 +437,7 @@ impl Session {
         for gap in frame.skips.iter().filter_map(Skip::lost) {
             self.account.lines_trimmed(gap.lines.unwrap_or_default());
         }
+        self.track_open_gaps(&frame.skips);
     }
 
     /// Moves the session behind all frames before a snapshot.

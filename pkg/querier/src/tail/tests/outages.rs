@@ -1,6 +1,7 @@
 //! Tails whose lines are in blocks while the store is unavailable, and the order of catch-ups.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tailwater_model::{Clock as _, Seq};
@@ -83,6 +84,49 @@ async fn every_token_keeps_the_unread_lines() {
             assert_eq!(lines, numbers(0..15), "{is_resumed}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_appears_in_an_outage_gives_its_new_lines_first() {
+    for is_resumed in [false, true] {
+        let fixture = ResumeFixture::new(2, 1 << 20);
+        let (querier, log_set) = fixture.querier_and_log_set(&[1], true);
+        let mut session = querier.tail(with_notices()).await.unwrap();
+        let token = session.initial_token().unwrap();
+
+        begin_outage(&fixture);
+        log_set.set(&[&fixture.logs[1], &fixture.logs[0]]);
+        if is_resumed {
+            // The first session keeps the feed, which starts the log meanwhile.
+            sleep(MINUTE).await;
+            session = resume(&querier, &with_notices(), &token).await;
+        }
+
+        let during = receive(&mut session).await;
+        assert_eq!(during.lines, numbers(10..15), "{is_resumed}");
+        fixture.blocks.0[0].set_unavailable(None);
+        let after = receive(&mut session).await;
+        assert_eq!(after.lines, numbers(0..10), "{is_resumed}");
+        assert!(during.losses.is_empty() && after.losses.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_before_the_start_of_a_log_reaches_a_tail_that_resumes_on_its_feed() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let (querier, log_set) = fixture.querier_and_log_set(&[1], true);
+    let mut staying = querier.tail(with_notices()).await.unwrap();
+    let token = staying.initial_token().unwrap();
+
+    fixture.logs[0].push(fixture.clock.now().nanos(), &[(0, "is in no block")]);
+    *fixture.logs[0].flushed_through.lock() = Seq::new(1);
+    fixture.logs[0].trim(Seq::new(1));
+    log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+    log_set.set(&[&fixture.logs[1], &fixture.logs[0]]);
+    assert_eq!(receive(&mut staying).await.losses, ["log_trimmed"]);
+
+    let mut resumed = resume(&querier, &with_notices(), &token).await;
+    assert_eq!(receive(&mut resumed).await.losses, ["log_trimmed"]);
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
