@@ -104,6 +104,9 @@ impl Fill {
                     if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= STORE_PATIENCE {
                         return Some(self.skip(stored, reason));
                     }
+                    // Until then the new lines of the log are late too.
+                    let reason = format!("its lines wait for the object store: {reason}").into();
+                    return Some(SourceEvent::Log(FollowEvent::Unavailable { reason }));
                 }
                 Step::End => {
                     self.rest.after = self.rest.through;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tailwater_model::{Clock as _, Seq};
+use tailwater_wire::log::LogReader as _;
 use tokio::time::sleep;
 
 use super::ended_logs::receive;
@@ -44,7 +45,9 @@ async fn new_lines_come_first_and_the_others_after_the_outage() {
         let mut session = tail_in_outage(&fixture, &querier, is_resumed).await;
 
         let during = receive(&mut session).await;
-        assert_eq!((during.lines, during.notices), (numbers(10..15), vec!["away".to_owned()]), "{is_resumed}");
+        assert_eq!(during.lines, numbers(10..15), "{is_resumed}");
+        // A feed first holds the log back, and says so.
+        assert_eq!(during.notices, if is_resumed { &["away"][..] } else { &["away", "back", "away"] });
         assert_eq!(querier.metrics().store_waits.get(), 1);
 
         fixture.blocks.0[0].set_unavailable(None);
@@ -95,6 +98,10 @@ async fn log_that_appears_in_an_outage_gives_its_new_lines_first() {
         let token = session.initial_token().unwrap();
 
         begin_outage(&fixture);
+        log_set.in_catalog.lock().push(fixture.logs[0].log_id());
+        *fixture.logs[0].watermark.lock() = fixture.clock.now();
+        // The fixture's clock has advanced with each push.
+        sleep(Duration::from_secs(1)).await;
         log_set.set(&[&fixture.logs[1], &fixture.logs[0]]);
         if is_resumed {
             // The first session keeps the feed, which starts the log meanwhile.
@@ -119,6 +126,7 @@ async fn gap_before_the_start_of_a_log_reaches_a_tail_that_resumes_on_its_feed()
     let token = staying.initial_token().unwrap();
 
     fixture.logs[0].push(fixture.clock.now().nanos(), &[(0, "is in no block")]);
+    log_set.in_catalog.lock().push(fixture.logs[1].log_id());
     *fixture.logs[0].flushed_through.lock() = Seq::new(1);
     fixture.logs[0].trim(Seq::new(1));
     log_set.has_lost_blocks.store(true, Ordering::Relaxed);

@@ -197,11 +197,13 @@ async fn missing_log_is_read_from_blocks_or_awaited_until_timeout() {
     }
     push(&w, 1, 10..20);
     push(&w, 0, 20..30);
-    // With its blocks, all lines are delivered.
+    // Its blocks are read after the timeout. An interrupted flush may have left holes in them.
     let mut session = resume(&w.querier(&[0], true), &request, &token).await;
-    let mut lines = remaining_lines(&mut session).await;
-    lines.sort();
-    assert_eq!(lines, numbers(10..30));
+    assert_eq!(remaining_lines(&mut session).await, numbers(20..30));
+    let mut report = next(&mut session, Duration::from_secs(600)).await.unwrap();
+    assert_eq!(report.dropped_entries[0]["labels"]["after"], "10");
+    report.lines.extend(remaining_lines(&mut session).await);
+    assert_eq!(report.lines, numbers(10..20));
     // Without them, the lines of the other log are delivered, with tokens that keep the missing
     // log's position. After the timeout the loss is reported once.
     let mut session = resume(&w.querier(&[0], false), &request, &token).await;
