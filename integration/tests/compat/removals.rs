@@ -3,7 +3,7 @@
 //! No test sets a retention or a size limit, so only the release's records explain the removals.
 
 use tailwater_integration::client::{self, QueryLine};
-use tailwater_integration::fixtures::{ALL, DELETE_TENANT, START, batch_lines, settings, stop};
+use tailwater_integration::fixtures::{ALL, DELETE_TENANT, Machine, START, batch_lines, settings, stop};
 use tailwater_integration::read::warnings;
 
 use crate::{FIRST_WITH_TIES, assert_blocks, flush, machine};
@@ -58,8 +58,26 @@ async fn emptied_store_gets_no_removed_line_back() {
 }
 
 #[tokio::test]
-async fn mark_from_before_a_removal_warns() {
+async fn mark_does_not_warn_of_another_tenants_removal() {
+    assert_eq!(warnings_of_marks(&machine(FIRST_WITH_TIES, "removals")).await, ["", ""]);
+}
+
+#[tokio::test]
+async fn mark_from_before_a_removal_without_a_tenant_warns() {
+    // Release 0.3.0 notes only the time, and drops the other fields.
     let machine = machine(FIRST_WITH_TIES, "removals");
+    let path = machine.project.path("data/store/.removals");
+    let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    record.as_object_mut().unwrap().remove("unrecorded").unwrap();
+    std::fs::write(path, record.to_string()).unwrap();
+
+    let [old, new] = warnings_of_marks(&machine).await;
+    assert!(old.contains("has removed lines"), "{old}");
+    assert_eq!(new, "");
+}
+
+/// Returns the warnings after the release's mark and a new one. Their tenant has all its lines.
+async fn warnings_of_marks(machine: &Machine) -> [String; 2] {
     let server = machine.start(&settings()).await;
     // Until it is flushed, the retired WAL answers in place of the blocks.
     flush(&server).await;
@@ -67,11 +85,9 @@ async fn mark_from_before_a_removal_warns() {
     let mark = machine.note("mark");
     let answer = server.tenant("blue").get_with("/api/v1/arrivals", &[("query", ALL), ("after", &mark)]).await.json();
     assert_eq!(client::lines(&answer).len(), 1, "{answer}");
-    assert!(warnings(&answer).concat().contains("has removed lines"), "{answer}");
 
-    // A server that warned of every mark would pass the check above.
     let mark = client::text(&server.tenant("blue").get("/api/v1/mark").await.json()["data"]["mark"]);
     let response = server.tenant("blue").get_with("/api/v1/arrivals", &[("query", ALL), ("after", &mark)]).await;
     assert_eq!(response.status, 200);
-    assert_eq!(warnings(&response.json()).concat(), "");
+    [warnings(&answer).concat(), warnings(&response.json()).concat()]
 }
