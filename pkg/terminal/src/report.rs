@@ -8,6 +8,7 @@ use tailwater_client::tail::event::TailEvent;
 use tailwater_client::tail::ledger::Ledger;
 use tailwater_model::format::{format_bytes, format_count, format_duration, format_number};
 use tailwater_wire::frame::Notice;
+use tailwater_wire::log::GapCause;
 
 use crate::style::Palette;
 use crate::{Screen, escape, print_status};
@@ -78,14 +79,14 @@ fn dropped_text(dropped: &[DroppedLines]) -> String {
     let count = dropped.iter().map(|d| d.count).sum();
     let lines = format_count(count, "line");
     if let Some(DroppedLines { reason: Some(reason), cause, .. }) = dropped.iter().find(|d| d.reason.is_some()) {
+        let known_cause = cause.as_deref().and_then(GapCause::from_name);
+        let why = known_cause.map_or("the server could not read them", GapCause::describe);
         let reason = cause.as_ref().map_or_else(|| reason.clone(), |cause| format!("{reason}: {cause}"));
         let reason = escape::message(&reason);
         if count == 0 {
-            return format!("lines may be missing here: the server could not read them ({reason})");
+            return format!("lines may be missing here: {why} ({reason})");
         }
-        return format!(
-            "{lines} or more are missing here, whether or not they match: the server could not read them ({reason})"
-        );
+        return format!("{lines} or more are missing here, whether or not they match: {why} ({reason})");
     }
 
     let first = dropped.first().map(|d| escape::message(&d.labels)).unwrap_or_default();
@@ -173,6 +174,16 @@ mod tests {
         let mut ledger = Ledger::default();
         ledger.has_uncounted = true;
         assert!(ledger_summary(&ledger, plain).contains("an unknown number dropped"));
+    }
+
+    #[test]
+    fn cause_of_a_gap_is_put_into_words() {
+        let reason = Some("log_trimmed".to_owned());
+        let dropped = DroppedLines { labels: String::new(), count: 0, reason, cause: Some("retention".to_owned()) };
+        assert_eq!(
+            dropped_text(&[dropped]),
+            "lines may be missing here: retention has removed lines (log_trimmed: retention)"
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-// Generated from proto/ be440e5d1d6d8a3b by proto/generate.
+// Generated from proto/ 91cb6ce840304c74 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportLogsServiceRequest {
     #[prost(message, repeated, tag = "1")]

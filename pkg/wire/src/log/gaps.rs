@@ -37,6 +37,14 @@ impl GapCause {
         }
     }
 
+    /// Inverse of [`GapCause::as_str`]. A later release may have further names.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        use GapCause::{DataLoss, Deleted, Retention, SizeLimit, Trimmed, Unknown, Unreachable};
+        let all = [Trimmed, SizeLimit, Retention, Deleted, DataLoss, Unreachable, Unknown];
+        all.into_iter().find(|cause| cause.as_str() == name)
+    }
+
     /// The cause as a clause, for people.
     #[must_use]
     pub const fn describe(self) -> &'static str {
