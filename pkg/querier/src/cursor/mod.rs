@@ -141,7 +141,7 @@ pub(crate) struct CursorLimits {
     pub(crate) log_timeout: Duration,
 }
 
-/// What a reader knows of a log before it opens a cursor.
+/// The known state of a log when a cursor opens.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Knowledge {
     #[default]

@@ -49,7 +49,7 @@ enum LogStatus {
     Unreachable,
 }
 
-/// What the cursor must find out before it reads.
+/// The bounds that the cursor must look up before it reads.
 #[derive(Clone, Copy)]
 struct Unknowns {
     end: bool,

@@ -1,4 +1,4 @@
-//! What a cursor reads: the lines that a query selects of one tenant, in one log.
+//! The source of a cursor: the lines that a query selects of one tenant, in one log.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -69,7 +69,7 @@ impl Start {
     }
 }
 
-/// What a log knows about a time.
+/// The result of looking up a time in a log.
 pub(super) enum Located {
     At(Start),
     /// Blocks must be searched for the first line that was accepted since a time.

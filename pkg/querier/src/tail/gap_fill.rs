@@ -20,7 +20,7 @@ use crate::cursor::{
 const LIMITS: CursorLimits =
     CursorLimits { chunk_bytes: 1 << 20, read_ahead_bytes: MAX_READ_AHEAD_BYTES / 4, log_timeout: LOG_TIMEOUT };
 
-/// What a feed learns about one of its sources.
+/// An event of one source of a feed.
 pub(crate) enum SourceEvent {
     /// It is never a gap.
     Log(FollowEvent),

@@ -170,7 +170,7 @@ pub struct DeleteFilter {
     evaluators: Vec<Evaluator>,
     /// Indexes of the deletions that may affect the current run.
     matching: Vec<usize>,
-    /// Whether each deletion has deleted a line.
+    /// True for each deletion that has deleted a line.
     is_used: Vec<bool>,
 }
 

@@ -27,7 +27,7 @@ const MIN_SOURCE_BYTES: usize = 16 << 10;
 /// Maximum number of sources that are read at once, besides those that have failed.
 const MAX_CONCURRENT_READS: usize = 32;
 
-/// What to do about sources that cannot be read.
+/// The handling of sources that cannot be read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
     /// Unreachable sources that the feed does not follow are reported as lost.

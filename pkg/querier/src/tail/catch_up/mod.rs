@@ -33,7 +33,7 @@ pub(crate) struct CatchUp {
     pub(crate) tally: Tally,
 }
 
-/// What a catch-up has found so far, for the comparison with the frames that it replaces.
+/// The totals of a catch-up so far, for the comparison with the frames that it replaces.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) lines: u64,

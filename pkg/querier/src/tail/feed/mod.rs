@@ -70,7 +70,7 @@ pub(crate) struct FeedTenant {
 }
 
 impl FeedKey {
-    /// What the views of all tenants hide.
+    /// Returns the restriction that the views of all tenants share.
     pub(crate) fn restriction(&self) -> Option<&Arc<Restriction>> {
         self.tenants.first()?.view.restriction()
     }

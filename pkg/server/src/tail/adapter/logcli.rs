@@ -50,7 +50,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most times of earlier frames that are remembered. A time that recurs later counts as new.
 const MAX_EARLIER_STARTS: usize = 1024;
 
-/// What the server knows about the past of a request.
+/// The kind of a request: a new tail, or a reconnect and its position.
 enum Arrival {
     New,
     /// The client has all lines of this token.

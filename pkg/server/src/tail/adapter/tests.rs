@@ -121,7 +121,7 @@ impl Member {
     }
 }
 
-/// What a client has shown.
+/// The output of a client.
 struct Reader {
     query: &'static str,
     start: Timestamp,
