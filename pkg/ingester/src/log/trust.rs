@@ -95,3 +95,20 @@ impl ArrivalLog {
         self.trust.has_news.notified().await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tailwater_model::{ManualClock, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn readers_wait_for_a_confirmation_only_while_one_can_come() {
+        let log = ArrivalLog::in_memory(1 << 20, Arc::new(ManualClock::new(Timestamp(0))));
+        log.set_doubted(true);
+        assert!(log.log_state(None).is_unconfirmed);
+
+        log.set_forked();
+        assert!(log.is_doubted() && !log.log_state(None).is_unconfirmed);
+    }
+}

@@ -13,6 +13,7 @@
 //! * Memory is bounded by [`CursorLimits`], and time is linear in the batches.
 
 mod blocks;
+mod given_up;
 mod reading;
 mod source;
 mod start;
@@ -30,6 +31,7 @@ use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{self, BlockGap, GapCause, MatchedBatch, SkippedBackfill};
 
 pub(crate) use self::blocks::MAX_READ_AHEAD_BYTES;
+pub(crate) use self::given_up::GivenUpLogs;
 use self::reading::Reading;
 pub(crate) use self::source::{LogSource, Selection, Tiers, UNCONFIRMED};
 pub(crate) use self::start::{CLOCK_MARGIN, Start, StartTime};

@@ -342,6 +342,9 @@ async fn gap_warnings(
     }
 
     let causes: BTreeSet<_> = join_all(searches).await.into_iter().flatten().collect();
-    let reasons = causes.into_iter().map(GapCause::describe);
-    Ok(reasons.map(|reason| format!("the step may be partial: lines may be missing, because {reason}")).collect())
+    Ok(causes.into_iter().map(gap_warning).collect())
+}
+
+pub(super) fn gap_warning(cause: GapCause) -> String {
+    format!("the step may be partial: lines may be missing, because {}", cause.describe())
 }

@@ -14,18 +14,19 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tailwater_model::{Clock, Seq, Timestamp};
 use tailwater_visibility::Views;
-use tailwater_wire::log::{LogError, LogReader, add_warnings};
+use tailwater_wire::log::{GapCause, LogError, LogReader, add_warnings};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::StepPlan;
 use super::aggregates::WindowAggregates;
-use super::collector::{LogCollector, StepContribution};
+use super::collector::{LogCollector, StepContribution, gap_warning};
 use super::frame::{StepNotices, encode_step};
 use super::ownerless_logs::{BlockContribution, OwnerlessLogs};
 use super::step_buffer::{LogPositions, StepBuffer, StepFrame};
 use crate::blocking::run_blocking;
+use crate::cursor::GivenUpLogs;
 use crate::log_position::heads;
 use crate::log_set::LogSetWatch;
 use crate::tail::sources::MAX_SOURCES;
@@ -87,6 +88,8 @@ impl StepFeed {
         // Expressions without range aggregations read no logs.
         let reads = plan.leaf_tenants().next().is_some();
         let readers = if reads { log_set.borrow_and_update().to_vec() } else { Vec::new() };
+        let tenants = if reads { plan.key.views.tenants().as_slice() } else { &[] };
+        let given_up = GivenUpLogs::new(plan.tiers.log_set.as_ref(), tenants, plan.clock.now());
         let heads = heads(&readers).await;
         let collector = |(reader, head): (&Arc<dyn LogReader>, Result<Seq, LogError>)| {
             LogCollector::new(Arc::clone(reader), opened, head.ok(), first)
@@ -102,6 +105,7 @@ impl StepFeed {
             log_set: reads.then_some(log_set),
             collectors,
             ownerless_logs: OwnerlessLogs::default(),
+            given_up,
             buffer: Arc::clone(&buffer),
             published: published_tx,
         };
@@ -138,6 +142,7 @@ struct StepFeedTask {
     /// Ordered like the readers of the plan.
     collectors: Vec<LogCollector>,
     ownerless_logs: OwnerlessLogs,
+    given_up: GivenUpLogs,
     aggregates: WindowAggregates,
     buffer: Arc<Mutex<StepBuffer>>,
     published: watch::Sender<u32>,
@@ -191,7 +196,7 @@ impl StepFeedTask {
     async fn evaluate_step(&mut self, step: u32) -> StepFrame {
         self.update_collectors(step);
         let reads = self.log_set.is_some();
-        let Self { plan, collectors, ownerless_logs, aggregates, .. } = self;
+        let Self { plan, collectors, ownerless_logs, given_up, aggregates, .. } = self;
         let deadline = Instant::now() + plan.log_timeout();
         let memory_limits = aggregates.memory_limits(plan);
         let parts: Vec<&mut LogCollector> = collectors.iter_mut().filter(|collector| collector.is_active()).collect();
@@ -213,6 +218,9 @@ impl StepFeedTask {
             aggregates.add(plan, parts)
         });
         read_warnings.extend(plan.doubts.borrow().as_ref().map(|doubt| format!("the step may be partial: {doubt}")));
+        if given_up.update(plan.tiers.log_set.as_ref()) {
+            add_warnings(&mut read_warnings, vec![gap_warning(GapCause::DataLoss)]);
+        }
         let mut too_large = added.err();
         let (log_count, mut must_reset) = (contributions.len(), false);
         for StepContribution { parts, notices: log_notices, read_warnings: log_warnings, error, needs_reset } in

@@ -20,7 +20,8 @@
 //!   removed from that order.
 //! * If the querier reads blocks, the first windows include lines of logs without an owner. Each
 //!   log is read either by position or with these, never both.
-//! * A step warns if its new lines were flushed before it, and their blocks have a gap.
+//! * A step warns if its new lines were flushed before it and their blocks have a gap, or if a log
+//!   was given up since the step before.
 //! * Lines that arrive after a step that should contain them are counted as late in the next frame.
 //! * Each session receives all steps since its first, in order and once. Slow sessions receive them
 //!   late.

@@ -7,13 +7,16 @@ use std::time::Duration;
 use proptest::prelude::*;
 use serde_json::Value;
 use tailwater_logql::metric::{Evaluated, Steps};
-use tailwater_model::{Clock, Limits, Seq, TenantIds, TenantLimits, Timestamp};
+use tailwater_model::{Clock, Limits, LogId, Seq, TenantIds, TenantLimits, Timestamp};
 use tailwater_visibility::Views;
-use tailwater_wire::log::LogReader;
+use tailwater_wire::log::{GapCause, LogReader};
 
+use super::collector::gap_warning;
 use super::testing::{BEGIN, SampleBlocks, SampleLine, SampleLog, TokioClock, metric, tenant};
 use crate::testing::TestLogSet;
-use crate::{Config, EndReason, Error, MetricRequest, MetricSession, MetricTailRequest, Querier, SessionEvent};
+use crate::{
+    Config, EndReason, EndedLog, Error, MetricRequest, MetricSession, MetricTailRequest, Querier, SessionEvent,
+};
 
 const SECOND: i64 = 1_000_000_000;
 const MS: i64 = 1_000_000;
@@ -476,6 +479,20 @@ async fn lines_of_later_log_are_counted_once() {
     let last = frame(&mut session).await;
     assert_eq!((levels(&last).len(), warnings(&last).len()), (7, 0), "{last}");
     assert_eq!(*w.logs[0].samples_returned.lock(), samples_returned);
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_is_given_up_is_reported_once() {
+    let (w, log_set) = world_with_blocks();
+    let lost = |log: usize, may_have_tenant| EndedLog { log: w.logs[log].log_id(), head: None, may_have_tenant };
+    log_set.end(lost(2, true));
+    let mut session = w.tail(COUNT).await;
+    log_set.end(EndedLog { log: LogId::from_u128(9), ..lost(2, false) });
+    assert_eq!(warnings(&frame(&mut session).await), [""; 0]);
+
+    log_set.end(lost(1, true));
+    assert_eq!(warnings(&frame(&mut session).await), [gap_warning(GapCause::DataLoss)]);
+    assert_eq!(warnings(&frame(&mut session).await), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

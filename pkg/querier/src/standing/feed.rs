@@ -27,6 +27,7 @@ use super::selectors::union_queries;
 use super::set::{Set, SetStart, WindowResults};
 use super::{StandingFeeds, StandingRequest, TurnResult};
 use crate::blocking::run_blocking;
+use crate::cursor::GivenUpLogs;
 use crate::{Error, Querier};
 
 /// Shortest step.
@@ -132,6 +133,7 @@ pub(super) struct Feed {
     schedules: BTreeMap<i64, Schedule>,
     aggregations: Aggregations,
     logs: Logs,
+    given_up: GivenUpLogs,
     deletes: DeleteWatch,
     dispatcher: Dispatcher,
     tasks: Tasks,
@@ -146,12 +148,14 @@ impl Feed {
     pub(super) fn new(querier: Arc<Querier>, views: Views) -> Self {
         let view = views.of(views.tenants().as_slice().first().expect("a list of tenants is not empty"));
         let context = Context { querier, views, view };
+        let given_up = GivenUpLogs::new(context.querier.log_set(), context.views.tenants().as_slice(), context.now());
         Self {
             id: context.standing().next_id(),
             sets: BTreeMap::new(),
             schedules: BTreeMap::new(),
             aggregations: Aggregations::default(),
             logs: Logs::default(),
+            given_up,
             deletes: DeleteWatch::new(context.views.restriction().is_some()),
             dispatcher: Dispatcher::new(context.now()),
             tasks: Tasks::new(),
@@ -324,6 +328,7 @@ impl Feed {
 
         let now = self.context.now();
         self.note_due_turns(now);
+        self.check_given_up_logs();
         self.deletes.check(&self.context, self.awaited, &mut self.tasks);
         let next_turn = self.open_turns(now);
         self.continue_turns();
@@ -375,6 +380,18 @@ impl Feed {
             if schedule.due.is_none_or(|(last, _)| last < schedule.next) {
                 schedule.due = Some((latest, Instant::now() + LOG_TIMEOUT));
             }
+        }
+    }
+
+    fn check_given_up_logs(&mut self) {
+        let mut schedules = self.schedules.values();
+        let is_turn_due = schedules.any(|schedule| schedule.due.is_some_and(|(last, _)| last >= schedule.next));
+        if is_turn_due && self.given_up.update(self.context.querier.log_set()) {
+            self.on_progress(&Progress {
+                has_missed_lines: true,
+                gap: Some(GapCause::DataLoss),
+                ..Progress::default()
+            });
         }
     }
 

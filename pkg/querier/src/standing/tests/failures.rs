@@ -40,6 +40,19 @@ async fn turns_warn_while_a_log_is_away() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn turn_warns_of_a_log_that_was_given_up_unseen() {
+    let (world, node) = World::with_node();
+    let mut set = world.stand(&[HOURLY]);
+    node.push(&[world.line(0, "kept")]).await;
+    next_turn(&mut set).await;
+
+    world.members.end(crate::EndedLog { log: tailwater_model::LogId::from_u128(9), head: None, may_have_tenant: true });
+    let warnings = next_result(&mut set).await.warnings;
+    assert!(warnings.iter().any(|text| text.contains("lines may be missing")), "{warnings:?}");
+    assert_eq!(count_once_complete(&mut set).await, 1.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn log_of_a_missed_layout_is_loaded() {
     let (world, _node) = World::with_node();
     let mut set = world.stand(&[HOURLY]);

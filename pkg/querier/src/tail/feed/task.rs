@@ -194,7 +194,7 @@ impl FeedTask {
 
     fn on_started(&mut self, sources: &[SourceId], FeedStart { log, after, gaps, unread }: FeedStart) {
         if !gaps.is_empty() || unread.is_some() {
-            self.emit_due();
+            self.publish_due();
             self.buffer.lock().add_late_start(log);
         }
         for source in sources {
@@ -239,21 +239,27 @@ impl FeedTask {
     /// Publishes the skip in a frame of its own, so that no token lies within it.
     fn on_unread(&mut self, source: SourceId, batches: UnreadBatches) {
         let Some(source_key) = source_keys_of(&self.sources).get(source.index()).cloned() else { return };
-        self.emit_due();
+        self.publish_due();
         self.merger.advance(source, batches.through);
         self.skips.push(Skip::Unread(source_key, batches));
         self.emit_due();
     }
 
-    /// Emits all due lines. Returns the number of sessions if there were any.
+    /// Emits all due lines and the changes of logs. Returns the number of sessions if there were any.
     fn emit_due(&mut self) -> usize {
+        self.unavailable = self.followers.unavailable().clone();
+        self.publish_due()
+    }
+
+    /// Emits the due lines before a skip. The return of its log is announced only with the skip, or
+    /// a client would believe for one frame that it has all lines.
+    fn publish_due(&mut self) -> usize {
         let now = self.clock.now();
         let source_count = self.merger.checkpoint().start.len();
         let merged = self.merger.drain_due(now);
         // Resumed sessions may be waiting for a source.
         let has_new_sources = merged.after.start.len() > source_count;
         let keep_entries = self.buffer.lock().has_dropping_sessions();
-        self.unavailable = self.followers.unavailable().clone();
         let frames = match self.stored_frame_lines {
             None => self.encode(&merged, keep_entries, now),
             Some(frame_lines) => self.stored_frames(&merged, frame_lines),

@@ -8,7 +8,7 @@ use tailwater_model::{Clock as _, Seq};
 use tailwater_wire::log::{LogReader as _, OWNER_IS_LEAVING};
 
 use super::ended_logs::{first_token, flushed, receive, receive_after};
-use super::resume::{ResumeFixture, numbers, push, tail};
+use super::resume::{ResumeFixture, next, numbers, push, resume, tail};
 use crate::testing::{TestLog, TestLogSet};
 use crate::{Querier, TailRequest};
 
@@ -68,6 +68,32 @@ async fn trimmed_range_is_reported_and_its_stored_lines_follow() {
     log_set.has_lost_blocks.store(true, Ordering::Relaxed);
 
     assert_eq!(assert_is_told_once(&querier, &token).await, numbers(1..4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_tokens_of_a_session_name_the_gap_that_its_feed_reads() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let token = first_token(&fixture, &fixture.querier(&[0, 1], true)).await;
+    // The session has tokens of its own while it waits for the second log.
+    let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+    let mut session = resume(&querier, &tail("t", 0), &token).await;
+    while next(&mut session, Duration::from_secs(1)).await.is_some() {}
+
+    push(&fixture, 0, 1..251);
+    *fixture.logs[0].flushed_through.lock() = Seq::new(250);
+    fixture.logs[0].trim(Seq::new(250));
+    log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+    let mut frames = Vec::new();
+    while let Some(frame) = next(&mut session, Duration::from_secs(1)).await {
+        frames.push(frame);
+    }
+    assert!(frames.len() > 2 && frames[0].dropped_entries.len() == 1, "{frames:?}");
+
+    for frame in frames {
+        let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
+        log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+        assert_eq!(receive_after(&querier, &frame.token).await.losses, [""; 0]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::ended_logs::receive;
 use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
-use crate::{OnSlow, Querier, ResumeMode, Session, TailRequest, VerifiedToken};
+use crate::{EndedLog, OnSlow, Querier, ResumeMode, Session, TailRequest, VerifiedToken};
 
 fn with_notices() -> TailRequest {
     TailRequest { notices: true, limit: 0, ..tail("t", 0) }
@@ -46,8 +46,8 @@ async fn new_lines_come_first_and_the_others_after_the_outage() {
 
         let during = receive(&mut session).await;
         assert_eq!(during.lines, numbers(10..15), "{is_resumed}");
-        // A feed first holds the log back, and says so.
-        assert_eq!(during.notices, if is_resumed { &["away"][..] } else { &["away", "back", "away"] });
+        // A feed first holds the log back. The store is away before the log is back.
+        assert_eq!(during.notices, if is_resumed { &["away"][..] } else { &["away", "away", "back"] });
         assert_eq!(querier.metrics().store_waits.get(), 1);
 
         fixture.blocks.0[0].set_unavailable(None);
@@ -184,6 +184,19 @@ async fn tail_without_tokens_reports_its_backlog_when_it_ends() {
 
     session.set_max_duration(Duration::ZERO);
     assert_eq!(receive(&mut session).await.losses, ["log_trimmed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_of_a_lost_log_covers_the_backlog() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
+    let mut session = querier.tail(with_notices()).await.unwrap();
+    begin_outage(&fixture);
+    assert_eq!(receive(&mut session).await.lines, numbers(10..15));
+
+    log_set.end(EndedLog { log: fixture.logs[0].log_id(), head: None, may_have_tenant: true });
+    let report = &next(&mut session, MINUTE).await.unwrap().dropped_entries[0]["labels"];
+    assert_eq!((&report["reason"], &report["after"]), (&"log_gone".into(), &"0".into()));
 }
 
 #[tokio::test(start_paused = true)]
