@@ -200,6 +200,8 @@ struct Batches {
     paused: HashSet<TenantId>,
     /// Reads that need the log's blocks fail.
     without_blocks: bool,
+    /// Number of reads after which the log becomes unavailable.
+    reads_left: Option<usize>,
 }
 
 impl Batches {
@@ -304,6 +306,10 @@ impl TestLog {
     pub(crate) fn set_unavailable(&self, reason: Option<&str>) {
         self.batches.lock().unavailable = reason.map(Arc::from);
         self.changed.send_modify(|_| {});
+    }
+
+    pub(crate) fn fail_after_reads(&self, reads: usize) {
+        self.batches.lock().reads_left = Some(reads);
     }
 
     /// Makes the log's blocks unreadable, or readable again.
@@ -476,7 +482,11 @@ impl FakeLog for TestLog {
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
         self.respond(|| {
             let matching = self.matching_tenant(request.view.tenant(), &request.query);
-            let batches = self.batches.lock();
+            let mut batches = self.batches.lock();
+            batches.reads_left = batches.reads_left.and_then(|reads| reads.checked_sub(1));
+            if batches.reads_left == Some(0) {
+                batches.unavailable = Some("503".into());
+            }
             let SeqRange { after, through } = request.range;
             let through = through.min(batches.head()).max(after);
             let range = SeqRange::new(after, after.max(batches.trimmed).next().min(through));

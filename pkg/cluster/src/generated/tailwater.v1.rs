@@ -1,4 +1,4 @@
-// Generated from proto/ 91cb6ce840304c74 by proto/generate.
+// Generated from proto/ f6ee49003f9da9e0 by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -20,8 +20,8 @@ pub struct LogState {
     pub whole: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "6")]
     pub in_store: ::core::option::Option<u64>,
-    #[prost(bool, tag = "7")]
-    pub unconfirmed: bool,
+    #[prost(bool, optional, tag = "7")]
+    pub unconfirmed: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestrictedView {

@@ -76,6 +76,7 @@ pub(super) fn decode_state(request: &proto::StateRequest) -> StateRequest {
 }
 
 pub(super) fn encode_log_state(state: LogState) -> proto::LogState {
+    let hides_flushes = state.stored_through < state.flushed_through;
     proto::LogState {
         head: state.head.get(),
         before: state.aged_through.get(),
@@ -83,7 +84,7 @@ pub(super) fn encode_log_state(state: LogState) -> proto::LogState {
         watermark: state.watermark.0,
         whole: Some(state.complete_through.get()),
         in_store: (state.stored_through != state.flushed_through).then_some(state.stored_through.get()),
-        unconfirmed: state.is_unconfirmed,
+        unconfirmed: (state.is_unconfirmed != hides_flushes).then_some(state.is_unconfirmed),
     }
 }
 
@@ -95,7 +96,7 @@ pub(super) fn decode_log_state(state: proto::LogState) -> LogState {
         aged_through: Seq::new(before),
         flushed_through: Seq::new(in_blocks),
         stored_through: Seq::new(in_store.unwrap_or(in_blocks)),
-        is_unconfirmed: unconfirmed,
+        is_unconfirmed: unconfirmed.unwrap_or(in_store.is_some_and(|in_store| in_store < in_blocks)),
         watermark: Timestamp(watermark),
     }
 }

@@ -485,8 +485,11 @@ async fn lines_of_later_log_are_counted_once() {
 async fn log_that_is_given_up_is_reported_once() {
     let (w, log_set) = world_with_blocks();
     let lost = |log: usize, may_have_tenant| EndedLog { log: w.logs[log].log_id(), head: None, may_have_tenant };
-    log_set.end(lost(2, true));
+    log_set.lost_logs.send_replace(None);
     let mut session = w.tail(COUNT).await;
+    // The first roster has a loss that is older than the tail.
+    log_set.end(lost(2, true));
+    assert_eq!(warnings(&frame(&mut session).await), [""; 0]);
     log_set.end(EndedLog { log: LogId::from_u128(9), ..lost(2, false) });
     assert_eq!(warnings(&frame(&mut session).await), [""; 0]);
 

@@ -6,11 +6,12 @@
 //!   reads them later. New lines thus never wait long.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, unfold};
 use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{FollowEvent, FollowStream, GapCause};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::cursor::{
     Awaited, Begin, Cursor, CursorLimits, Gap, Knowledge, LOG_TIMEOUT, LogSource, MAX_READ_AHEAD_BYTES, STORE_PATIENCE,
@@ -19,6 +20,12 @@ use crate::cursor::{
 
 const LIMITS: CursorLimits =
     CursorLimits { chunk_bytes: 1 << 20, read_ahead_bytes: MAX_READ_AHEAD_BYTES / 4, log_timeout: LOG_TIMEOUT };
+
+/// Duration of a read after which clients hear that the new lines of its log are late.
+const SLOW_READ: Duration = Duration::from_secs(2);
+
+/// It omits the error, which may name objects that a restricted role must not know of.
+const WAITS_FOR_STORE: &str = "its lines wait for the object store";
 
 /// An event of one source of a feed.
 pub(crate) enum SourceEvent {
@@ -70,6 +77,10 @@ pub(crate) fn read(source: LogSource, range: SeqRange, known: Knowledge, accepte
     Box::pin(unfold(fill, |mut fill| async move { Some((fill.next_event().await?, fill)) }))
 }
 
+fn waiting_for_store() -> SourceEvent {
+    SourceEvent::Log(FollowEvent::Unavailable { reason: WAITS_FOR_STORE.into() })
+}
+
 struct Fill {
     source: LogSource,
     cursor: Cursor,
@@ -82,7 +93,13 @@ struct Fill {
 impl Fill {
     async fn next_event(&mut self) -> Option<SourceEvent> {
         while !self.rest.is_empty() {
-            match self.cursor.next().await {
+            let step = match timeout(SLOW_READ, self.cursor.next()).await {
+                Ok(step) => step,
+                // No newer lines wait behind an open end.
+                Err(_elapsed) if self.rest.through == Seq::MAX => continue,
+                Err(_elapsed) => return Some(waiting_for_store()),
+            };
+            match step {
                 Step::Lines(chunk) => {
                     self.waits_since = None;
                     self.rest.after = chunk.batch.through;
@@ -104,9 +121,7 @@ impl Fill {
                     if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= STORE_PATIENCE {
                         return Some(self.skip(stored, reason));
                     }
-                    // Until then the new lines of the log are late too.
-                    let reason = format!("its lines wait for the object store: {reason}").into();
-                    return Some(SourceEvent::Log(FollowEvent::Unavailable { reason }));
+                    return Some(waiting_for_store());
                 }
                 Step::End => {
                     self.rest.after = self.rest.through;

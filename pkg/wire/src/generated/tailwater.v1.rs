@@ -1,4 +1,4 @@
-// Generated from proto/ 91cb6ce840304c74 by proto/generate.
+// Generated from proto/ f6ee49003f9da9e0 by proto/generate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushRequest {
     #[prost(message, repeated, tag = "1")]

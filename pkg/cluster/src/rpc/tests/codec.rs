@@ -230,11 +230,14 @@ proptest! {
             complete_through: Seq::new(whole),
             aged_through: Seq::new(numbers[1]),
             flushed_through: Seq::new(numbers[2]),
-            stored_through: Seq::new(numbers[2]),
+            stored_through: Seq::new(numbers[2].min(numbers[1])),
             is_unconfirmed: flag,
             watermark: start,
         };
         prop_assert_eq!(requests::decode_log_state(requests::encode_log_state(state)), state);
+        let mut of_earlier_release = requests::encode_log_state(state);
+        of_earlier_release.unconfirmed = None;
+        prop_assert_eq!(requests::decode_log_state(of_earlier_release).is_unconfirmed, numbers[1] < numbers[2]);
 
         /// Asserts that a decoded request has the same encoding as the original.
         macro_rules! survives {

@@ -134,7 +134,8 @@ impl Session {
                 self.losses.open.push(*gap);
             }
         }
-        if self.losses.open.is_empty() {
+        // The backlog may have the rest of a gap, and would find it again.
+        if self.losses.open.is_empty() || self.backlog.is_some() {
             return;
         }
 

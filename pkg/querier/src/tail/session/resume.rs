@@ -56,6 +56,9 @@ impl Session {
         if let Some(BacklogPoint { floor, unread }) = token.backlog.take() {
             self.defer(floor, unread);
         }
+        if self.backlog.is_some() {
+            self.on_store_failure(&"the tail has yet to read lines from before an outage".into());
+        }
 
         let completion = Completion::new(&self.log_access, token);
         if completion.is_complete() {

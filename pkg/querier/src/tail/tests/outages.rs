@@ -187,6 +187,41 @@ async fn tail_without_tokens_reports_its_backlog_when_it_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn silent_store_is_announced_long_before_a_read_fails() {
+    let fixture = ResumeFixture::new(1, 1 << 20);
+    let mut session = fixture.querier(&[0], true).tail(with_notices()).await.unwrap();
+    begin_outage(&fixture);
+    fixture.blocks.0[0].set_unavailable(Some("silent"));
+    assert_eq!(first_notice(&mut session).await["reason"], "its lines wait for the object store");
+
+    let token = receive(&mut session).await.tokens.pop().unwrap();
+    let mut resumed = resume(&fixture.querier(&[0], true), &with_notices(), &token).await;
+    assert_eq!(first_notice(&mut resumed).await["what"], "store");
+}
+
+async fn first_notice(session: &mut Session) -> serde_json::Value {
+    let event = tokio::time::timeout(Duration::from_secs(3), session.next()).await;
+    let Ok(crate::SessionEvent::Frame(frame)) = event else { panic!("no frame: {event:?}") };
+    serde_json::from_slice::<serde_json::Value>(&frame).unwrap()["notices"][0].take()
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_that_the_backlog_continues_is_reported_once() {
+    let fixture = ResumeFixture::new(1, 1 << 20);
+    let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+    let mut session = querier.tail(with_notices()).await.unwrap();
+    begin_outage(&fixture);
+    log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+    fixture.blocks.0[0].set_unavailable(None);
+    fixture.blocks.0[0].fail_after_reads(3);
+    assert_eq!(receive(&mut session).await.losses, ["log_trimmed"]);
+
+    fixture.blocks.0[0].set_unavailable(None);
+    let after = receive(&mut session).await;
+    assert_eq!((after.lines, after.losses), (numbers(3..10), Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn report_of_a_lost_log_covers_the_backlog() {
     let fixture = ResumeFixture::new(2, 1 << 20);
     let (querier, log_set) = fixture.querier_and_log_set(&[0, 1], true);
