@@ -81,6 +81,9 @@ pub trait LogSet: Send + Sync + 'static {
     /// Returns whether [`LogSet::logs`] is complete. Must be called before that.
     fn coverage(&self) -> LogCoverage;
 
+    /// Returns false on a single server. A log that it neither lists nor has seen end is gone.
+    fn may_gain_logs(&self) -> bool;
+
     /// Waits briefly if the logs of tenants are about to be known better.
     fn renew(&self) -> BoxFuture<'_, ()>;
 
@@ -165,6 +168,10 @@ impl LogSet for StaticLogSet {
 
     fn coverage(&self) -> LogCoverage {
         LogCoverage::Unverified
+    }
+
+    fn may_gain_logs(&self) -> bool {
+        self.logs.has_changed().is_ok()
     }
 
     fn renew(&self) -> BoxFuture<'_, ()> {

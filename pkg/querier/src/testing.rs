@@ -158,6 +158,10 @@ impl crate::LogSet for TestLogSet {
         self.coverage.lock().clone()
     }
 
+    fn may_gain_logs(&self) -> bool {
+        true
+    }
+
     fn renew(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }

@@ -97,7 +97,8 @@ impl<'a> Survey<'a> {
             (Some(reader), _) => Holder::Listed(reader),
             (None, Some(Some(head))) => Holder::Flushed(*head),
             (None, Some(None)) => Holder::Abandoned,
-            (None, None) => Holder::Unknown,
+            (None, None) if self.querier.log_set().may_gain_logs() => Holder::Unknown,
+            (None, None) => Holder::Abandoned,
         }
     }
 

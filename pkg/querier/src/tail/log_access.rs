@@ -31,11 +31,6 @@ impl LogAccess {
         self.source(source_key).is_some() && self.log_set().ending(source_key.log).is_none()
     }
 
-    /// Returns true if no further log can appear, as on a single server.
-    pub(crate) fn is_final(&self) -> bool {
-        self.log_set().logs().has_changed().is_err()
-    }
-
     /// Returns the logs that may have lines of the tail which were accepted since a time.
     pub(crate) fn logs_since(&self, time: Timestamp) -> BTreeMap<LogId, Arc<dyn LogReader>> {
         let mut logs = BTreeMap::new();

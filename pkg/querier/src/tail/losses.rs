@@ -57,6 +57,19 @@ impl LostLog {
         let started_at = Timestamp(i64::try_from(generation).unwrap_or(i64::MAX));
         Self { log, id: LossId::new(log, generation, revision), started_at }
     }
+
+    /// Returns the loss of a log without a roster. A tail that has reported it stays silent when
+    /// the next process does not know the log at all.
+    #[must_use]
+    pub fn unknown(log: LogId) -> Self {
+        Self { log, id: LossId::of_unknown(log), started_at: Timestamp::MIN }
+    }
+
+    /// ID of the log.
+    #[must_use]
+    pub fn log(&self) -> LogId {
+        self.log
+    }
 }
 
 /// The lost logs of the roster, which bounds their number. `None` while no roster is known.

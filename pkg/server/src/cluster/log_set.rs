@@ -94,6 +94,10 @@ impl LogSet for ClusterLogSet {
         self.ended.as_ref()?.ending(log)
     }
 
+    fn may_gain_logs(&self) -> bool {
+        true
+    }
+
     fn lost_logs(&self) -> watch::Receiver<LostLogs> {
         self.roster.as_ref().map_or_else(|| watch::channel(None).1, |roster| roster.lost_logs())
     }

@@ -1,8 +1,10 @@
 //! The logs that a process outside a cluster reads: its current one, and the retired ones until
 //! they are flushed.
 //!
-//! Invariant: while several logs are listed, and for some time after that, the querier reads the
-//! blocks itself, as in a cluster. Each log would otherwise return all of them.
+//! Invariants:
+//! * While several logs are listed, and for some time after that, the querier reads the blocks
+//!   itself, as in a cluster. Each log would otherwise return all of them.
+//! * A retired log whose end is lost counts as given up before it leaves the list.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +16,7 @@ use tailwater_cluster::Logs;
 use tailwater_ingester::{Ingester, OwnLogs, RetiredLog, RetiredLogs};
 use tailwater_model::{Clock, LogId, SeqRange, TenantId, Timestamp};
 use tailwater_querier::{
-    BlockGaps, Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLogs, StoredBatches, TenantLogs,
+    BlockGaps, Doubts, EndedLog, LogCoverage, LogEnding, LogSet, LostLog, LostLogs, StoredBatches, TenantLogs,
 };
 use tailwater_store::block_reader::BlockReader;
 use tailwater_wire::log::{BlockStore, GapsRequest, LogError, LogReader, LogState, Partial, StateRequest};
@@ -31,6 +33,7 @@ const RETURN_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct LocalLogSet {
     readers: watch::Receiver<Logs>,
+    lost_logs: watch::Receiver<LostLogs>,
     /// `None` if lines are in memory only, like `history`.
     logs: Option<Arc<OwnLogs>>,
     history: Option<BlockReader>,
@@ -42,15 +45,22 @@ pub(super) struct LocalLogSet {
 impl LocalLogSet {
     pub(super) fn new(storage: &Storage, clock: Arc<dyn Clock>) -> Self {
         let (sender, readers) = watch::channel(readers_of(storage.ingester.as_ref(), &[]));
+        let (losses, mut lost_logs) = watch::channel(None);
         let mut alone_since = None;
         if let Some(logs) = &storage.logs
             && logs.unflushed_retired().is_some()
         {
             sender.send_replace(readers_of(Some(logs.current()), &logs.retired().borrow()));
+            losses.send_replace(Some(Arc::default()));
+            lost_logs.mark_unchanged();
             let since = Arc::clone(alone_since.insert(Arc::default()));
-            tokio::spawn(follow_retired(Arc::clone(logs.current()), logs.retired(), sender, since));
+            tokio::spawn(follow_retired(Arc::clone(logs), logs.retired(), (sender, losses), since));
         }
-        Self { readers, logs: storage.logs.clone(), history: storage.history.clone(), alone_since, clock }
+        Self { readers, lost_logs, logs: storage.logs.clone(), history: storage.history.clone(), alone_since, clock }
+    }
+
+    fn given_up_logs(&self) -> Vec<LogId> {
+        self.lost_logs.borrow().as_deref().unwrap_or_default().iter().map(LostLog::log).collect()
     }
 }
 
@@ -60,14 +70,24 @@ fn readers_of(current: Option<&Arc<Ingester>>, retired: &[Arc<RetiredLog>]) -> L
 }
 
 async fn follow_retired(
-    current: Arc<Ingester>,
+    logs: Arc<OwnLogs>,
     mut retired: watch::Receiver<RetiredLogs>,
-    readers: watch::Sender<Logs>,
+    (readers, losses): (watch::Sender<Logs>, watch::Sender<LostLogs>),
     alone_since: Arc<OnceLock<Instant>>,
 ) {
+    let mut lost = Vec::new();
     while readers.borrow().len() > 1 && retired.changed().await.is_ok() {
-        readers.send_replace(readers_of(Some(&current), &retired.borrow_and_update()));
+        let listed = readers_of(Some(logs.current()), &retired.borrow_and_update());
+        let ended = logs.ties().ended_logs();
+        for log in readers.borrow().iter().map(|reader| reader.log_id()) {
+            if listed.iter().all(|reader| reader.log_id() != log) && ended.iter().all(|ended| ended.log != log) {
+                lost.push(LostLog::unknown(log));
+                losses.send_replace(Some(lost.as_slice().into()));
+            }
+        }
+        readers.send_replace(listed);
     }
+    drop(logs);
     alone_since.get_or_init(Instant::now);
     // Tails of a final list would not read the rest of a flushed log from blocks.
     readers.closed().await;
@@ -116,9 +136,12 @@ impl LogSet for LocalLogSet {
         watch::channel(None).1
     }
 
-    /// Only a cluster gives logs up.
+    fn may_gain_logs(&self) -> bool {
+        false
+    }
+
     fn lost_logs(&self) -> watch::Receiver<LostLogs> {
-        watch::channel(None).1
+        self.lost_logs.clone()
     }
 
     fn had_tenant(&self, _log: LogId, _tenant: &TenantId, _since: Timestamp) -> bool {
@@ -128,12 +151,15 @@ impl LogSet for LocalLogSet {
     fn ended_within(&self, age: Duration, _tenant: &TenantId, _since: Timestamp) -> Vec<EndedLog> {
         let ended = self.logs.iter().flat_map(|logs| logs.ties().ended_logs());
         let recent = ended.filter(|ended| self.clock.now().since(Timestamp(ended.at)) <= age);
-        recent.map(|ended| EndedLog { log: ended.log, head: Some(ended.head), may_have_tenant: true }).collect()
+        let flushed = recent.map(|ended| (ended.log, Some(ended.head)));
+        let given_up = self.given_up_logs().into_iter().map(|log| (log, None));
+        flushed.chain(given_up).map(|(log, head)| EndedLog { log, head, may_have_tenant: true }).collect()
     }
 
     fn ending(&self, log: LogId) -> Option<LogEnding> {
         let ended = self.logs.as_ref()?.ties().ended_logs();
-        ended.iter().find(|ended| ended.log == log).map(|ended| LogEnding::Flushed(ended.head))
+        let flushed = ended.iter().find(|ended| ended.log == log).map(|ended| LogEnding::Flushed(ended.head));
+        flushed.or_else(|| self.given_up_logs().contains(&log).then_some(LogEnding::GivenUp))
     }
 
     fn batches_since<'a>(&'a self, tenant: &'a TenantId, time: Timestamp) -> BoxFuture<'a, StoredBatches> {

@@ -113,7 +113,7 @@ impl Session {
         for gap in gaps {
             self.report_gap(gap);
         }
-        if self.log_access.is_final() {
+        if !self.log_access.log_set().may_gain_logs() {
             self.report_unknown_logs();
         }
     }

@@ -30,13 +30,14 @@ pub(in super::super) enum Paging {
 impl MarkLines {
     pub(super) fn complaint(&self, tenant: usize, lines: &TenantLines) -> Option<String> {
         let owed = if self.warnings.is_some() { &lines.stored } else { &lines.acknowledged };
-        let missing = self.missing(owed)?;
+        let missing = self.missing(owed, lines)?;
         let warnings = self.warnings.clone().unwrap_or_default();
         Some(format!("the reader after the mark of tenant {tenant} lacks {missing} for good; warnings: {warnings}"))
     }
 
-    fn missing(&self, owed: &BTreeSet<u64>) -> Option<String> {
-        let mut missing = owed.range(self.first..).copied().filter(|number| !self.received.contains(number)).peekable();
+    fn missing(&self, owed: &BTreeSet<u64>, lines: &TenantLines) -> Option<String> {
+        let first = self.first.max(lines.unaudited_below);
+        let mut missing = owed.range(first..).copied().filter(|number| !self.received.contains(number)).peekable();
         missing.peek()?;
         Some(list(missing))
     }
@@ -78,7 +79,7 @@ impl Checker {
 
         if paging == Paging::AtEnd && lines.warnings.is_none() {
             self.counts.complete_pages += 1;
-            if let Some(missing) = lines.missing(arrived) {
+            if let Some(missing) = lines.missing(arrived, &self.tenants[tenant]) {
                 self.violations.push(format!("a page of tenant {tenant} lacks {missing} without a warning"));
             }
         }

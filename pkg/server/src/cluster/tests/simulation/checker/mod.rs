@@ -11,7 +11,8 @@
 //! | [`metric_tail`] | in a step with a warning, and later if that was the warning of a loss |
 //! | [`alert`] | if its rule has said that lines were lost |
 //!
-//! Nothing excuses a line that the last query still finds.
+//! No report excuses a line that the last query still finds, unless the store had lost it and a
+//! replica has restored it.
 
 mod alert;
 mod mark;
@@ -96,7 +97,9 @@ struct TenantLines {
     removable_below: u64,
     /// Lines below this number may be missing from manifests that no audit has checked yet.
     unaudited_below: u64,
-    /// The acknowledged lines that the last query has found.
+    /// Lines below this number may have been gone for a while, although the last query has them.
+    restorable_below: u64,
+    /// The other acknowledged lines that the last query has found.
     stored: BTreeSet<u64>,
 }
 
@@ -169,14 +172,16 @@ impl Checker {
         }
     }
 
-    /// Lets queries lack the lines so far, as after an operator has accepted their loss.
+    /// Lets queries lack the lines so far, as after an operator has accepted their loss. A replica
+    /// that has not heard of their flush may store them again after a reader has reported them.
     pub(super) fn allow_removal_of_present_lines(&mut self) {
         for tenant in &mut self.tenants {
             tenant.removable_below = tenant.pushed();
+            tenant.restorable_below = tenant.pushed();
         }
     }
 
-    /// Lets the history of a metric tail lack the lines so far. It is read at a start,
+    /// Lets marks and the history of a metric tail lack the lines so far. They are read at a start,
     /// when a query would not warn of a damaged manifest either.
     pub(super) fn on_damaged_manifest(&mut self, tenant: usize) {
         self.tenants[tenant].unaudited_below = self.pushed(tenant);
@@ -219,7 +224,7 @@ impl Checker {
     /// Notes the lines that have survived all faults. Every reader must get them.
     pub(super) fn on_last_answer(&mut self, tenant: usize, found: &BTreeSet<u64>) {
         let lines = &mut self.tenants[tenant];
-        lines.stored = found & &lines.acknowledged;
+        lines.stored = (found & &lines.acknowledged).split_off(&lines.restorable_below);
     }
 
     /// Returns true if a reader lacks lines for which it has no excuse.

@@ -40,6 +40,8 @@ pub(super) struct Answer {
     pub(super) time: Timestamp,
     /// By the name of the line.
     pub(super) counts: BTreeMap<String, u64>,
+    /// Those of the lines whose alerts have begun after `time`. The warning is older than they are.
+    pub(super) later: Vec<String>,
     pub(super) warning: Option<Warning>,
 }
 
@@ -114,7 +116,7 @@ async fn read_arrivals(server: Endpoint, mark: Arc<Mutex<String>>, answers: Arc<
         let mut counts = answers.lock().last().map(|answer| answer.counts.clone()).unwrap_or_default();
         let warning = read_pages(&server, &mark, &mut counts).await;
 
-        answers.lock().push(Answer { time, counts, warning });
+        answers.lock().push(Answer { time, counts, later: Vec::new(), warning });
         sleep(STEP).await;
     }
 }
@@ -161,6 +163,7 @@ async fn read_steps(server: Endpoint, answers: Arc<Mutex<Vec<Answer>>>) {
         answers.lock().push(Answer {
             time: Timestamp(step["time"].as_i64().unwrap() * 1_000_000_000),
             counts: series.map(|it| (text(&it["metric"]["service_name"]), count(&it["value"][1]))).collect(),
+            later: Vec::new(),
             warning: warning_of(&step),
         });
     }
@@ -188,11 +191,18 @@ fn answer_of_rule(rule: &Value) -> Option<Answer> {
         _ if rule["incomplete"] == true => Some(Warning::Partial(text(&rule["lastError"]))),
         _ => Some(Warning::Failing(text(&rule["lastError"]))),
     };
-    let time: jiff::Timestamp = rule["lastEvaluation"].as_str()?.parse().ok()?;
+    let time = time_of(&rule["lastEvaluation"])?;
 
     let alerts = items(&rule["alerts"]).iter();
+    let later = alerts.clone().filter(|alert| time_of(&alert["activeAt"]) > Some(time));
+    let later = later.map(|alert| text(&alert["labels"]["service_name"])).collect();
     let counts = alerts.map(|alert| (text(&alert["labels"]["service_name"]), count(&alert["value"]))).collect();
-    Some(Answer { time: Timestamp(time.as_nanosecond().try_into().ok()?), counts, warning })
+    Some(Answer { time, counts, later, warning })
+}
+
+fn time_of(value: &Value) -> Option<Timestamp> {
+    let time: jiff::Timestamp = value.as_str()?.parse().ok()?;
+    Some(Timestamp(time.as_nanosecond().try_into().ok()?))
 }
 
 async fn get(server: &Endpoint, target: String) -> Result<Value, String> {

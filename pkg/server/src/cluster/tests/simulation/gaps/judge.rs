@@ -62,7 +62,7 @@ fn describe_answers(stage: &Stage, answers: &[Answer]) -> String {
     let begin = stage.cluster.world.begin;
     let mut text = format!("; it is calm from {} s on", stage.calm_since.since(begin).as_secs());
     for equal in answers.chunk_by(|a, b| a.counts == b.counts && a.warning == b.warning) {
-        let Answer { time, counts, warning } = &equal[0];
+        let Answer { time, counts, warning, .. } = &equal[0];
         text += &format!("\n    {} s: {counts:?} {warning:?}", time.since(begin).as_secs());
     }
     text
@@ -281,7 +281,8 @@ impl AnswerJudge<'_> {
             }
             _ => {
                 let calm = self.answers.iter().filter(|answer| answer.time >= self.stage.calm_since);
-                calm.filter(|answer| answer.counts.contains_key(self.stage.last_missed))
+                let last = self.stage.last_missed;
+                calm.filter(|answer| answer.counts.contains_key(last) && answer.later.iter().all(|name| name != last))
                     .find_map(|answer| answer.warning.as_ref())
             }
         }
