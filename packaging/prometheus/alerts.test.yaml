@@ -229,6 +229,16 @@ tests:
         exp_samples: [{labels: '{alertname="TailwaterTailsLosingLines"}', value: 1}]
   - interval: 1m
     input_series:
+      - series: 'tailwater_querier_tail_lag_seconds{job="tailwater",instance="a"}'
+        values: 10x9 11x200
+    promql_expr_test:
+      - eval_time: 11m
+        expr: *firing
+      - eval_time: 12m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="TailwaterTailsBehind"}', value: 1}]
+  - interval: 1m
+    input_series:
       - series: 'tailwater_querier_tail_refused_total{job="tailwater",instance="a"}'
         values: 0x9 1x200
     promql_expr_test:

@@ -177,13 +177,24 @@ groups:
           description: >-
             The WAL is trimmed before slow tails have read it. Raise `ingester.wal.keep_mb`.
           runbook: docs/monitoring.md, row TailwaterTailsLosingLines
+      - alert: TailwaterTailsBehind
+        expr: tailwater_querier_tail_lag_seconds > 10
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tails or alerts on {{ $labels.instance }} are more than 10 seconds behind."
+          description: >-
+            Ingesters lack the CPU time for their queries. `GET /api/v1/tails` lists each tail with
+            its `behind_ms`. Narrow those queries, or add CPU cores or ingesters.
+          runbook: docs/monitoring.md, row TailwaterTailsBehind
       - alert: TailwaterTailsRefused
         expr: increase(tailwater_querier_tail_refused_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is rejecting new distinct tails."
+          summary: "{{ $labels.instance }} is rejecting new tails."
           description: >-
-            The server has no capacity for more distinct tails. Add a querier.
+            The server has no capacity for more distinct tails, or tails have no memory left. Add a
+            querier, or raise `querier.memory_budget_mb`.
           runbook: docs/monitoring.md, row TailwaterTailsRefused
       - alert: TailwaterTailLedgerWrong
         expr: tailwater_querier_tail_invariant_violations_total > 0

@@ -215,7 +215,7 @@ pub struct QuerierConfig {
     /// Memory of a metric query in MiB. Applies first to the partial aggregates of each range
     /// aggregation, then to all series.
     pub query_memory_mb: u32,
-    /// Memory of all queries in MiB. 0: half of what the process may use.
+    /// Memory of all queries and tails in MiB. 0: half of what the process may use.
     pub memory_budget_mb: u32,
     /// Cache for the results of slices, in MiB. 0 disables it.
     pub result_cache_mb: u32,

@@ -16,7 +16,9 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Matcher, Stage};
 use tailwater_model::{Limits, Seq, SystemClock, TenantId, TenantLimits, Timestamp};
 use tailwater_visibility::View;
-use tailwater_wire::log::{Direction, FollowRequest, FollowStream, LogReader as _, ReadScope, SelectRequest};
+use tailwater_wire::log::{
+    Direction, FollowPace, FollowPurpose, FollowRequest, FollowStream, LogReader as _, ReadScope, SelectRequest,
+};
 use tailwater_wire::push::{EntrySpan, PairSpan, Push, StreamSpan, encode_snappy, extract};
 
 const LINES: usize = 1000;
@@ -117,7 +119,14 @@ fn query(app: &str, contains: Option<&str>) -> Arc<LogQuery> {
 
 fn follow(ingester: &Ingester, query: &Arc<LogQuery>) -> FollowStream {
     let query = Arc::clone(query);
-    ingester.follow(FollowRequest { view: View::unrestricted(tenant()), query, detect_level: false, after: Seq::MAX })
+    ingester.follow(FollowRequest {
+        view: View::unrestricted(tenant()),
+        query,
+        detect_level: false,
+        after: Seq::MAX,
+        purpose: FollowPurpose::Tail,
+        pace: FollowPace::Steady,
+    })
 }
 
 /// Validation, stream lookup and append of a decoded push, including the eviction of old batches.

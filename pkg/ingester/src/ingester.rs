@@ -28,7 +28,6 @@ use tokio::sync::watch;
 use crate::backfill;
 use crate::error::{PushError, PushErrorKind};
 use crate::flush::{FlushMetrics, Flusher};
-use crate::group::{Follower, TailGroup};
 use crate::log::{Account, ArrivalLog, FORKED, LogRole};
 use crate::metrics::{LogCollector, Metrics};
 use crate::push_ack::PushAck;
@@ -37,6 +36,7 @@ use crate::quorum::{Quorum, Replication};
 use crate::read::{self, TenantSource};
 use crate::recent_pushes::Fingerprinter;
 use crate::recover::{self, Readiness, RecoveryProgress};
+use crate::tails::{Follower, TailGroup, TailHost, Turns};
 
 use crate::replication_source::REPLICATION_NEEDS_WAL;
 use crate::tenant::Tenants;
@@ -106,7 +106,7 @@ pub struct Ingester {
     pub(crate) push_volume: PushVolume,
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) refuses_expired: AtomicBool,
-    closed: Arc<AtomicBool>,
+    tail_host: Arc<TailHost>,
     reads: Arc<scan::Permits>,
     /// Time of the last removal of idle streams and tenants, in nanoseconds.
     swept_at: AtomicI64,
@@ -204,6 +204,9 @@ impl Ingester {
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let turns = Turns::new(cores, metrics.tail_waiting_steps.clone());
+        let tail_host =
+            Arc::new(TailHost { log: Arc::clone(&log), turns, metrics: metrics.clone(), closed: Arc::default() });
         Arc::new(Self {
             readiness: Arc::new(Readiness::new(!log.is_durable(), log.bytes_on_disk())),
             push_volume: PushVolume::default(),
@@ -219,7 +222,7 @@ impl Ingester {
             redaction,
             metrics,
             refuses_expired: AtomicBool::new(false),
-            closed: Arc::new(AtomicBool::new(false)),
+            tail_host,
             reads: scan::Permits::new(cores * READS_PER_CORE),
             swept_at: AtomicI64::new(clock.now().nanos()),
             clock,
@@ -333,7 +336,7 @@ impl Ingester {
         original_body: Option<&[u8]>,
     ) -> PushAck {
         let unavailable = |text| PushAck::ready(Err(PushError::new(PushErrorKind::Unavailable, text)));
-        if self.closed.load(Ordering::Acquire) {
+        if self.tail_host.closed.load(Ordering::Acquire) {
             return unavailable("Ingester is shutting down");
         }
         if !self.readiness.is_ready() {
@@ -379,7 +382,7 @@ impl Ingester {
 
     /// Refuses all further pushes. Followers end once they have returned all lines.
     pub fn close(&self) {
-        self.closed.store(true, Ordering::Release);
+        self.tail_host.closed.store(true, Ordering::Release);
         self.tenants.for_each(|tenant| tenant.tails.wake_all());
     }
 
@@ -477,20 +480,20 @@ impl LogReader for Ingester {
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
         self.sweep_if_due();
-        let (log, tenants) = (Arc::clone(&self.log), Arc::clone(&self.tenants));
-        let (metrics, closed) = (self.metrics.clone(), Arc::clone(&self.closed));
+        let host = Arc::clone(&self.tail_host);
+        let tenants = Arc::clone(&self.tenants);
         let after = request.after;
         let start = move || {
             let tenant = tenants.get_or_create(request.view.tenant());
-            let group = TailGroup::join(&log, &tenant, &metrics, &request);
-            stream::unfold(Follower::new(log, group, request, closed), |mut follower| async move {
+            let group = TailGroup::join(&host, &tenant, &request);
+            stream::unfold(Follower::new(group, request), |mut follower| async move {
                 let event = follower.next().await?;
                 Some((event, follower))
             })
         };
         if self.log.is_replica() {
             // The replica may be behind the requested position. The follower then waits for it.
-            let (log, closed) = (Arc::clone(&self.log), Arc::clone(&self.closed));
+            let (log, closed) = (Arc::clone(&self.log), Arc::clone(&self.tail_host.closed));
             let start = async move { stream::iter([start()]).flatten() };
             return Box::pin(
                 read::wait_for_position(log, closed, self.readiness.subscribe(), after)

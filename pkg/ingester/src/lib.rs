@@ -12,7 +12,6 @@ mod bucket;
 mod deletes;
 mod error;
 mod flush;
-mod group;
 mod ingester;
 mod log;
 mod log_folder;

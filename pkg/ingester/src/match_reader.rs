@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * A [`MatchReader`] scans every batch of its tenant after its position exactly once, in log
-//!   order, or returns a gap.
+//!   order, or returns a gap. It skips only what its caller has ruled out.
 //! * It never waits for the disk. If the next batches are only there, it returns
 //!   [`ReadStep::OnDisk`], and the caller reads them.
 //! * Its results end at the end of a batch. Each step does bounded work; a large batch takes
@@ -15,15 +15,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tailwater_model::{Seq, SeqRange, Timestamp};
+use tailwater_store::entries::Run;
 use tailwater_store::scan::Evaluator;
 use tailwater_wire::log::{Gap, MatchedBatch, MatchedLine, SkippedBackfill};
 
 use crate::batch::Batch;
-use crate::log::{Account, ArrivalLog, Fetched};
+use crate::log::{Account, ArrivalLog, Fetched, Head};
 
 /// Bytes scanned per step, about 0.1 to 1 ms of work. Small in tests, so that batches take several
 /// steps.
-const MAX_STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 128 << 10 };
+pub(crate) const MAX_STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 128 << 10 };
 
 /// Cost of scanning a line in addition to its bytes.
 const LINE_COST: usize = 64;
@@ -108,6 +109,15 @@ impl ReaderPosition {
     pub(crate) fn after(position: Seq) -> Self {
         Self { position, seen: None, watermark: Timestamp::MIN }
     }
+
+    pub(crate) fn at(head: Head) -> Self {
+        Self { position: head.seq, seen: Some(head.tenant_lines), watermark: head.watermark }
+    }
+
+    /// The position after a batch, or the head if that is earlier.
+    pub(crate) fn at_most(position: Seq, head: Head) -> Self {
+        if position < head.seq { Self::after(position) } else { Self::at(head) }
+    }
 }
 
 impl MatchReader {
@@ -158,26 +168,52 @@ impl MatchReader {
         self.lines = Vec::new();
     }
 
+    /// Passes batches without a match, and keeps undelivered lines. Does nothing within a range.
+    pub(crate) fn skip_to(&mut self, to: ReaderPosition) {
+        if self.scan.is_none() && self.queue.is_empty() && to.position >= self.at.position {
+            self.at = ReaderPosition { watermark: to.watermark.max(self.at.watermark), ..to };
+            self.fetched = to.position;
+            self.update_delivered();
+        }
+    }
+
     /// Scans more of the log, at most up to `through`. Returns the matched lines once they have
     /// `flush` bytes or the range ends; with `eager` also at the end of the step.
     pub(crate) fn step(&mut self, through: Seq, flush: usize, eager: bool) -> ReadStep {
         let mut budget = MAX_STEP_BYTES;
+        let step = self.scan(through, None, flush, eager, &mut budget);
+        step.unwrap_or_else(|| self.flush().map_or(ReadStep::Done, ReadStep::Lines))
+    }
+
+    /// Like [`MatchReader::step`], but keeps the lines and returns `None` at the end of the range.
+    /// `numbers` are the only lines that can match, in a range of one batch.
+    pub(crate) fn scan(
+        &mut self,
+        through: Seq,
+        numbers: Option<&[u32]>,
+        flush: usize,
+        eager: bool,
+        budget: &mut usize,
+    ) -> Option<ReadStep> {
         loop {
             if self.scan.is_none() && self.queue.is_empty() && self.fetched >= through {
-                return self.flush().map_or(ReadStep::Done, ReadStep::Lines);
+                return None;
+            }
+            if *budget == 0 {
+                return Some(if eager && self.scan.is_none() { self.flush_step() } else { ReadStep::More });
             }
             if self.scan.is_none() && self.queue.is_empty() {
                 match self.log.fetch(&self.account, self.at.position, through, self.at.seen) {
                     Fetched::Trimmed { .. } | Fetched::OnDisk if !self.lines.is_empty() => {
-                        return self.flush().map_or(ReadStep::More, ReadStep::Lines);
+                        return Some(self.flush_step());
                     }
-                    Fetched::OnDisk => return ReadStep::OnDisk,
+                    Fetched::OnDisk => return Some(ReadStep::OnDisk),
                     fetched => {
                         if let Some(gap) = self.push_fetched(fetched) {
-                            return ReadStep::Gap(gap);
+                            return Some(ReadStep::Gap(gap));
                         }
                         if self.queue.is_empty() {
-                            budget = budget.saturating_sub(BATCH_COST);
+                            *budget = budget.saturating_sub(BATCH_COST);
                         }
                     }
                 }
@@ -185,30 +221,35 @@ impl MatchReader {
             if self.scan.is_none()
                 && let Some(batch) = self.queue.pop_front()
             {
-                if eager && !self.lines.is_empty() && batch.body().len() > MAX_STEP_BYTES {
+                if eager && numbers.is_none() && !self.lines.is_empty() && batch.body().len() > MAX_STEP_BYTES {
                     // Matched lines do not wait for a batch that takes several steps.
                     self.queue.push_front(batch);
-                    return self.flush().map_or(ReadStep::More, ReadStep::Lines);
+                    return Some(self.flush_step());
                 }
                 self.scan = Some(BatchScan { batch, run: 0, entry: 0, before: (self.lines.len(), self.text.len()) });
             }
             if let Some(mut scan) = self.scan.take() {
-                match self.scan_batch(&mut scan, &mut budget) {
+                let progress = match numbers {
+                    Some(numbers) => self.scan_lines(&mut scan, numbers, budget),
+                    None => self.scan_batch(&mut scan, budget),
+                };
+                match progress {
                     ScanProgress::Partial => {
                         self.scan = Some(scan);
-                        return ReadStep::More;
+                        return Some(ReadStep::More);
                     }
                     ScanProgress::Complete => self.finish_batch(&scan.batch),
-                    ScanProgress::TooLarge => return self.too_large(scan),
+                    ScanProgress::TooLarge => return Some(self.too_large(scan)),
                 }
                 if self.text.len() >= flush || self.lines.len() >= FLUSH_LINES.max(flush / LINE_COST) {
-                    return self.flush().map_or(ReadStep::More, ReadStep::Lines);
+                    return Some(self.flush_step());
                 }
             }
-            if budget == 0 {
-                return if eager { self.flush().map_or(ReadStep::More, ReadStep::Lines) } else { ReadStep::More };
-            }
         }
+    }
+
+    fn flush_step(&mut self) -> ReadStep {
+        self.flush().map_or(ReadStep::More, ReadStep::Lines)
     }
 
     /// Log, account and position from which to read after [`ReadStep::OnDisk`].
@@ -298,39 +339,71 @@ impl MatchReader {
                 scan.run += 1;
                 continue;
             }
-            let stream_hash = self.evaluator.stream_hash(run);
-            for (i, entry) in batch.entries(run).iter().enumerate().skip(scan.entry) {
+            for index in scan.entry..run.len as usize {
                 if *budget == 0 {
-                    scan.entry = i;
+                    scan.entry = index;
                     return ScanProgress::Partial;
                 }
-                *budget = budget.saturating_sub(entry.line_len as usize + LINE_COST);
-                let Some(hit) = self.evaluator.run(run, &batch, entry) else { continue };
-                let offset = self.text.len();
-                if offset - scan.before.1 + hit.line.len() > MAX_MATCHED_BYTES {
+                let is_first_match = self.lines.is_empty();
+                if !self.scan_line(scan, run, index, budget) {
                     return ScanProgress::TooLarge;
                 }
-                if self.lines.is_empty() {
+                if is_first_match && !self.lines.is_empty() {
                     // Most tails take all lines of a batch. Unused memory is not touched.
                     self.text.reserve_exact(usize::try_from(batch.line_bytes).unwrap_or(0).min(MAX_STEP_BYTES));
                     self.lines.reserve_exact(usize::try_from(batch.lines()).unwrap_or(0).min(FLUSH_LINES));
                 }
-                self.text.extend_from_slice(hit.line);
-                self.lines.push(MatchedLine {
-                    timestamp: Timestamp(entry.timestamp),
-                    accepted_at: batch.accepted_at,
-                    seq: batch.seq,
-                    index: run.first + u32::try_from(i).unwrap_or(u32::MAX),
-                    offset: u32::try_from(offset).unwrap_or(u32::MAX),
-                    len: u32::try_from(hit.line.len()).unwrap_or(u32::MAX),
-                    labels: hit.labels,
-                    stream_hash,
-                });
             }
             scan.run += 1;
             scan.entry = 0;
         }
         ScanProgress::Complete
+    }
+
+    /// Scans the lines with these numbers. [`BatchScan::entry`] counts those that are done.
+    fn scan_lines(&mut self, scan: &mut BatchScan, numbers: &[u32], budget: &mut usize) -> ScanProgress {
+        let batch = Arc::clone(&scan.batch);
+        *budget = budget.saturating_sub(BATCH_COST);
+        while let Some(number) = numbers.get(scan.entry) {
+            let runs_before = batch.runs.partition_point(|run| run.first + run.len <= *number);
+            if let Some(run) = batch.runs.get(runs_before)
+                && self.evaluator.selects(run)
+                && !self.scan_line(scan, run, (number - run.first) as usize, budget)
+            {
+                return ScanProgress::TooLarge;
+            }
+            scan.entry += 1;
+            if *budget == 0 && scan.entry < numbers.len() {
+                return ScanProgress::Partial;
+            }
+        }
+        ScanProgress::Complete
+    }
+
+    /// Runs the pipeline on a line of a selected run. Returns false above [`MAX_MATCHED_BYTES`].
+    #[inline]
+    fn scan_line(&mut self, scan: &BatchScan, run: &Run, index: usize, budget: &mut usize) -> bool {
+        let batch = &scan.batch;
+        let Some(entry) = batch.entries(run).get(index) else { return true };
+        *budget = budget.saturating_sub(entry.line_len as usize + LINE_COST);
+        let Some(hit) = self.evaluator.run(run, batch, entry) else { return true };
+        let offset = self.text.len();
+        if offset - scan.before.1 + hit.line.len() > MAX_MATCHED_BYTES {
+            return false;
+        }
+
+        self.text.extend_from_slice(hit.line);
+        self.lines.push(MatchedLine {
+            timestamp: Timestamp(entry.timestamp),
+            accepted_at: batch.accepted_at,
+            seq: batch.seq,
+            index: run.first + u32::try_from(index).unwrap_or(u32::MAX),
+            offset: u32::try_from(offset).unwrap_or(u32::MAX),
+            len: u32::try_from(hit.line.len()).unwrap_or(u32::MAX),
+            labels: hit.labels,
+            stream_hash: self.evaluator.stream_hash(run),
+        });
+        true
     }
 
     /// Returns all undelivered lines. Must be called between batches.

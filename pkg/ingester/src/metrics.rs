@@ -67,6 +67,8 @@ pub(crate) struct Metrics {
     patterns: Arc<Mutex<BTreeSet<String>>>,
     pub(crate) tail_groups: Gauge,
     pub(crate) followers: Gauge,
+    pub(crate) tail_waiting_steps: Gauge,
+    pub(crate) tail_candidate_overflows: Counter,
 }
 
 /// Counters of one tenant, resolved once.
@@ -167,6 +169,16 @@ impl Metrics {
             self.tail_groups.clone(),
         );
         registry.register("tailwater_followers", "Tail readers that follow this ingester", self.followers.clone());
+        registry.register(
+            "tailwater_tail_waiting_evaluations",
+            "Tails and alerts on lines that wait for CPU time at this ingester",
+            self.tail_waiting_steps.clone(),
+        );
+        registry.register(
+            "tailwater_tail_candidate_overflows",
+            "Pushes that a tail reads in full, because it is too far behind for the index of queries",
+            self.tail_candidate_overflows.clone(),
+        );
         registry.register(
             "loki_distributor_lines_received",
             "Valid lines received, before rate limits",

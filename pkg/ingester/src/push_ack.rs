@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::{Join, join};
 use parking_lot::Mutex;
-use tailwater_model::Seq;
+use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_store::Error;
 
 use crate::error::{PushError, PushErrorKind};
@@ -24,7 +24,6 @@ use crate::push::Accepted;
 use crate::quorum::QuorumWait;
 use crate::recent_pushes::PushId;
 use crate::stream::Stream;
-use crate::tails::MatchingGroups;
 use crate::tenant::Tenant;
 
 /// Future that resolves to the result of a push once that result is final.
@@ -174,9 +173,6 @@ pub(crate) fn storage_error(error: &Error) -> PushError {
 /// undo if the append fails.
 pub(crate) struct PushRollback {
     tenant: Arc<Tenant>,
-    groups: Option<MatchingGroups>,
-    /// Wake all groups instead of `groups`; see [`Tails::mark`](crate::tails::Tails::mark).
-    wake_all: bool,
     is_backfill: bool,
     lines: u64,
     bytes: u64,
@@ -199,12 +195,11 @@ pub(crate) struct StreamChange {
 impl PushRollback {
     pub(crate) fn new(
         tenant: Arc<Tenant>,
-        groups: Option<MatchingGroups>,
         (lines, bytes): (u64, u64),
         charged: u64,
         changes: Vec<StreamChange>,
     ) -> Self {
-        Self { tenant, groups, wake_all: false, is_backfill: false, lines, bytes, charged, changes }
+        Self { tenant, is_backfill: false, lines, bytes, charged, changes }
     }
 
     /// Sets the kind of the batch. Backfill wakes all tails, but only to move their positions.
@@ -228,15 +223,15 @@ impl PushRollback {
 }
 
 impl AppendObserver for PushRollback {
-    fn on_placed(&mut self, seq: Seq) {
+    fn on_placed(&mut self, seq: Seq, accepted_at: Timestamp) {
         if self.is_backfill {
             self.tenant.tails.last_backfill.store(seq, Ordering::Release);
         }
-        self.wake_all = self.is_backfill || self.tenant.tails.mark(self.groups.as_ref(), seq);
+        self.tenant.tails.on_placed(SeqRange::inclusive(seq, seq), accepted_at);
     }
 
     fn on_published(&mut self) {
-        self.tenant.tails.wake(self.groups.as_ref(), self.wake_all);
+        self.tenant.tails.on_published();
         self.tenant.metrics.lines.inc_by(self.lines);
         self.tenant.metrics.bytes.inc_by(self.bytes);
         if self.is_backfill {

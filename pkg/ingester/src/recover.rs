@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tailwater_model::{Seq, Timestamp};
+use tailwater_model::{Seq, SeqRange, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::wal::{GapReason, Progress, StoredRecord};
 use tokio::sync::watch;
@@ -169,13 +169,14 @@ pub(crate) fn skip_records(ingester: &Ingester, last: Seq, reason: GapReason) ->
     // The missing batches may have had lines for any tail.
     let mut tenants = Vec::new();
     ingester.tenants.for_each(|tenant| tenants.push(Arc::clone(tenant)));
+    let skipped = SeqRange::new(ingester.log.head(), last);
     ingester.log.skip_replicated(last, reason, || {
         for tenant in &tenants {
-            tenant.tails.mark(None, last);
+            tenant.tails.on_placed(skipped, Timestamp::MIN);
         }
     })?;
     for tenant in &tenants {
-        tenant.tails.wake_all();
+        tenant.tails.on_published();
     }
     Ok(())
 }
@@ -237,15 +238,8 @@ impl RecordRestorer {
     /// was started.
     fn observer(&self, batch: Option<&Batch>) -> Option<PushRollback> {
         let tenant = self.tenant.as_ref()?;
-        let mut groups = tenant.tails.groups().filter(|_| batch.is_some());
         let is_backfill = batch.is_some_and(|batch| batch.has_backfill());
-        if !is_backfill && let Some((groups, batch)) = groups.as_mut().zip(batch) {
-            for stream in &self.streams {
-                groups.add(&mut stream.state.lock().tails, &stream.labels);
-            }
-            groups.narrow(batch.body());
-        }
         let (lines, bytes) = batch.map_or((0, 0), |batch| (batch.lines(), batch.line_bytes));
-        Some(PushRollback::new(Arc::clone(tenant), groups, (lines, bytes), 0, Vec::new()).of_backfill(is_backfill))
+        Some(PushRollback::new(Arc::clone(tenant), (lines, bytes), 0, Vec::new()).of_backfill(is_backfill))
     }
 }

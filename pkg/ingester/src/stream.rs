@@ -9,7 +9,6 @@ use tailwater_model::{Labels, Timestamp};
 
 use crate::bucket::TokenBucket;
 use crate::recent_pushes::RecentPushes;
-use crate::tails::TailMatches;
 
 /// An active stream.
 #[derive(Debug)]
@@ -30,7 +29,6 @@ pub(crate) struct StreamState {
     /// Highest accepted timestamp. The out-of-order window ends there.
     pub(crate) highest: Option<i64>,
     pub(crate) bucket: TokenBucket,
-    pub(crate) tails: TailMatches,
 }
 
 impl Stream {

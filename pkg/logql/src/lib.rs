@@ -9,6 +9,7 @@ pub mod columnar;
 pub mod context;
 mod error;
 pub mod fields;
+pub mod index;
 pub mod matchers;
 pub mod metric;
 pub mod novelty;

@@ -114,6 +114,11 @@ impl Budget {
         self.metrics.register(registry, users);
     }
 
+    pub(crate) fn largest_pool(&self) -> &Arc<Pool> {
+        let [.., largest] = &self.tiers;
+        &largest.pool
+    }
+
     /// Makes attempts with growing allowances, until one has no error that `lacks_memory`.
     ///
     /// # Errors

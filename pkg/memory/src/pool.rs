@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -28,6 +29,8 @@ pub(crate) struct Party {
 pub(crate) struct Pool {
     capacity: usize,
     state: Mutex<State>,
+    /// Bytes that tails use. Requests wait for them only while another request runs.
+    lent: AtomicUsize,
     metrics: Metrics,
 }
 
@@ -68,12 +71,24 @@ pub struct Reservation {
 
 impl Pool {
     pub(crate) fn new(capacity: usize, metrics: Metrics) -> Arc<Self> {
-        Arc::new(Self { capacity, state: Mutex::default(), metrics })
+        Arc::new(Self { capacity, state: Mutex::default(), lent: AtomicUsize::new(0), metrics })
+    }
+
+    pub(crate) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
+    pub(crate) fn change_loan(&self, before: usize, after: usize) {
+        self.lent.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    fn taken(&self, reserved: usize) -> usize {
+        reserved.saturating_add(self.lent.load(Ordering::Relaxed))
     }
 
     /// Returns true if half of the pool would stay free beside these bytes.
     pub(crate) fn can_spare(&self, bytes: usize) -> bool {
-        self.state.lock().reserved.saturating_add(bytes) <= self.capacity / 2
+        self.taken(self.state.lock().reserved).saturating_add(bytes) <= self.capacity / 2
     }
 
     pub(crate) async fn reserve(self: &Arc<Self>, party: Party, bytes: usize) -> Reservation {
@@ -119,7 +134,7 @@ impl Pool {
             let Some(next) = waiting.min_by_key(|requests| (requests.running > 0, requests.last_turn)) else { return };
 
             let capacity = if next.running > 1 { self.common_capacity() } else { self.capacity };
-            let free = capacity.saturating_sub(state.reserved);
+            let free = capacity.saturating_sub(self.taken(state.reserved));
             let Some(first) = next.waiting.first_entry().filter(|first| is_idle || first.get().bytes <= free) else {
                 return;
             };

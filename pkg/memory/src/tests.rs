@@ -138,3 +138,74 @@ async fn slow_small_queries_leave_room_for_others() {
             .unwrap();
     }
 }
+
+const MIB: usize = 1 << 20;
+
+#[test]
+fn buffers_of_one_tenant_leave_room_for_another() {
+    let memory = TailMemory::within(&Budget::new(400 * MIB));
+    let mut buffers: Vec<_> = (0..50).map(|_| memory.share("greedy", Purpose::Request).buffer()).collect();
+    let mut kept = Vec::new();
+    for _round in 0..100 {
+        kept = buffers.iter_mut().map(|buffer| buffer.fit(64 * MIB)).collect();
+    }
+    assert!((70 * MIB..=76 * MIB).contains(&kept.iter().sum()), "{kept:?}");
+    assert!(kept.iter().all(|bytes| *bytes >= MIB / 8), "{kept:?}");
+    assert_eq!(memory.share("other", Purpose::Request).buffer().fit(8 * MIB), 8 * MIB);
+    assert!(!memory.share("greedy", Purpose::Request).is_exhausted());
+}
+
+#[test]
+fn smallest_buffers_of_one_tenant_exhaust_only_that_tenant() {
+    let memory = TailMemory::within(&Budget::new(40 * MIB));
+    let [greedy, other] = ["greedy", "other"].map(|tenant| memory.share(tenant, Purpose::Request));
+    let mut buffers: Vec<_> = (0..500).map(|_| greedy.buffer()).collect();
+    for buffer in &mut buffers {
+        buffer.fit(MIB);
+    }
+
+    let mut buffer = other.buffer();
+    assert_eq!(buffer.fit(MIB), MIB);
+    assert!(greedy.is_exhausted() && !other.is_exhausted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_for_a_slow_client_keep_no_other_tenant_from_a_large_read() {
+    let memory = TailMemory::within(&Budget::new(40 * MIB));
+    let [slow, other] = ["slow", "other"].map(|tenant| memory.share(tenant, Purpose::Request));
+    let mut unsent = slow.reserve(100 * MIB).await;
+    let next_of_slow = tokio::spawn(slow.reserve(100 * MIB));
+    unsent.set(30 * MIB);
+
+    assert_eq!(other.reserve(100 * MIB).await.bytes(), 100 * MIB);
+    sleep(Duration::from_secs(60)).await;
+    assert!(!next_of_slow.is_finished() && !other.is_exhausted());
+    drop(unsent);
+    next_of_slow.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_read_at_a_time_may_exceed_the_memory_of_tails() {
+    let share = TailMemory::within(&Budget::new(40 * MIB)).share("a", Purpose::Request);
+    let first = share.reserve(100 * MIB).await;
+    let withdrawn = share.reserve(100 * MIB);
+    let second = tokio::spawn(share.reserve(100 * MIB));
+    assert_eq!(share.reserve(MIB).await.bytes(), MIB);
+
+    sleep(Duration::from_secs(60)).await;
+    assert!(!second.is_finished() && share.is_exhausted());
+    drop((first, withdrawn));
+    assert_eq!(second.await.unwrap().bytes(), 100 * MIB);
+    assert!(!share.is_exhausted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_queries_run_one_at_a_time_beside_full_tails() {
+    let world = World::new(4096);
+    let _held = TailMemory::within(&world.budget).share("a", Purpose::Request).reserve(2048 * MIB).await;
+    let queries: Vec<_> = (0..3).map(|_| world.start(claim("a", Purpose::Request), 200)).collect();
+    for query in queries {
+        assert!(query.await.unwrap().is_ok());
+    }
+    assert!(world.usage.lock().peak < 400 * MIB);
+}

@@ -57,6 +57,12 @@ pub enum Error {
         /// Maximum for such a tail.
         limit: usize,
     },
+    /// The tails of the tenant have used up their memory, and waiting has not helped.
+    #[error(
+        "the tails of this tenant have used up their share of querier.memory_budget_mb on this server, because some \
+         clients read too slowly; retry, close tails, raise that setting, or add a querier"
+    )]
+    NoTailMemory,
     /// The time range is too long.
     #[error("the query time range exceeds the limit (query length: {length}, limit: {limit})")]
     QueryTooLong {
@@ -186,9 +192,10 @@ impl Error {
         match self {
             Self::Evaluation(error) if error.kind() == EvaluationErrorKind::Internal => ErrorKind::Internal,
             Self::Log(LogError::TooLarge { .. }) => ErrorKind::BadRequest,
-            Self::TooManyFollows { .. } | Self::TooManySources { .. } | Self::TooManyWaits { .. } => {
-                ErrorKind::Overloaded
-            }
+            Self::TooManyFollows { .. }
+            | Self::TooManySources { .. }
+            | Self::TooManyWaits { .. }
+            | Self::NoTailMemory => ErrorKind::Overloaded,
             Self::NoIngester | Self::UnknownLogs(_) | Self::Store(_) | Self::Log(_) | Self::NoMark(_) => {
                 ErrorKind::Unavailable
             }

@@ -64,4 +64,4 @@ pub use standing::{
 };
 pub use tail::losses::{LostLog, LostLogs};
 pub use tail::request::{OnSlow, ResumeMode, TailRequest, VerifiedToken};
-pub use tail::session::{EndReason, Ledger, Progress, QuerySwitch, Session, SessionEvent, TailInfo};
+pub use tail::session::{EndReason, Ledger, Progress, QuerySwitch, Session, SessionEvent, TailInfo, TailLag};

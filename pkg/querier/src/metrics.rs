@@ -91,7 +91,7 @@ impl Metrics {
         );
         r.register(
             "tail_refused",
-            "Tails rejected because the feeds follow too many tenants",
+            "Tails rejected because the feeds follow too many tenants, or because tails have no memory left",
             self.refused_tails.clone(),
         );
         r.register("tail_resumed", "Tails continued with a resume token", self.resumed.clone());
@@ -113,7 +113,7 @@ impl Metrics {
         );
         r.register(
             "tail_read_ahead_bytes",
-            "Memory reserved by tails that catch up from blocks; at 256 MiB, further ones are slower",
+            "Memory reserved by tails that catch up from blocks; without spare memory, they are slower",
             self.read_ahead_bytes.clone(),
         );
         r.register(

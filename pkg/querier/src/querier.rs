@@ -13,10 +13,10 @@ use tailwater_logql::LogQuery;
 use tailwater_logql::ast::{LogExpr, MatchOp, Matcher};
 use tailwater_logql::context::ContextQuery;
 use tailwater_logql::novelty::NewQuery;
-use tailwater_memory::Budget;
+use tailwater_memory::{Budget, Purpose, TailMemory, TailShare};
 use tailwater_model::{Clock, Limits, TenantId, TenantIds, TenantLimits, Timestamp};
 use tailwater_visibility::Views;
-use tailwater_wire::log::{BlockStore, LogReader, ScanStats, StateRequest};
+use tailwater_wire::log::{BlockStore, FollowPurpose, LogReader, ScanStats, StateRequest};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -35,6 +35,7 @@ use crate::resume::{HistoryProgress, ResumePoint, TokenError, TokenSecret};
 use crate::standing::StandingFeeds;
 use crate::tail::feed::{Feed, FeedKey, FeedOptions, FeedQuery, FeedTenant, Feeds};
 use crate::tail::follow_budget::FollowBudget;
+use crate::tail::lag::LargestLag;
 use crate::tail::losses::settle;
 use crate::tail::session::{QuerySwitch, Session, SessionOptions, TailAccount, TailInfo};
 use crate::{Config, Error, LogSet, ResumeMode, TailRequest, VerifiedToken};
@@ -109,12 +110,13 @@ impl Querier {
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let metrics = Metrics::default();
+        let memory = Budget::new(config.memory_budget_bytes);
         Arc::new(Self {
             secret: TokenSecret::new(config.resume_secret.as_deref()),
             standing: StandingFeeds::new(config.standing_memory_bytes),
-            memory: Budget::new(config.memory_budget_bytes),
             config,
-            tiers: Tiers::new(log_set, metrics.read_ahead_bytes.clone()),
+            tiers: Tiers::new(log_set, TailMemory::within(&memory), metrics.read_ahead_bytes.clone()),
+            memory,
             limits,
             clock,
             metrics,
@@ -144,6 +146,8 @@ impl Querier {
         self.metrics.register(registry);
         self.standing.register_metrics(registry);
         self.memory.register_metrics(registry.sub_registry_with_prefix("tailwater_querier_memory"), "queries");
+        self.tiers.memory.register_metrics(registry.sub_registry_with_prefix("tailwater_querier_tail_memory"));
+        registry.register_collector(Box::new(LargestLag(Arc::clone(&self.feeds))));
     }
 
     /// Ends all tails and standing queries. Tails of log queries end when their follow streams have
@@ -178,6 +182,10 @@ impl Querier {
             let admission = match request.resume {
                 _ if request.is_internal => None,
                 ResumeMode::From(_) => Some(self.admit_resumed(&account).await?),
+                _ if self.memory_of(&request).is_exhausted() => {
+                    self.metrics.refused_tails.inc();
+                    return Err(Error::NoTailMemory);
+                }
                 ResumeMode::Disabled | ResumeMode::WithTokens => Some(self.admit(&account).await?),
             };
             let max_duration = if request.is_internal { INTERNAL_TAIL_DURATION } else { self.config.tail_max_duration };
@@ -295,8 +303,15 @@ impl Querier {
             delay,
             notices: request.notices,
             resume: !matches!(request.resume, ResumeMode::Disabled),
+            purpose: if request.is_internal { FollowPurpose::Alert } else { FollowPurpose::Tail },
         };
         Ok((key, query))
+    }
+
+    /// Returns the memory of a tail, which is that of its first tenant.
+    fn memory_of(&self, request: &TailRequest) -> TailShare {
+        let tenant = request.views.tenants().as_slice().first().map_or("", TenantId::as_str);
+        self.tiers.memory.share(tenant, if request.is_internal { Purpose::Rule } else { Purpose::Request })
     }
 
     pub(crate) fn feed_tenant(&self, views: &Views, tenant: &TenantId) -> FeedTenant {
@@ -306,23 +321,13 @@ impl Querier {
     /// Returns all open tails, ordered by ID.
     #[must_use]
     pub fn tails(&self) -> Vec<TailInfo> {
-        let open = self.tails.open.lock();
-        let mut all: Vec<TailInfo> = open
-            .values()
-            .flat_map(HashMap::values)
-            .map(|account| TailInfo {
-                id: account.id,
-                tenants: account.tenants.clone(),
-                owner: account.owner.clone(),
-                query: account.query(),
-                opened_at: account.opened_at,
-                ledger: account.ledger(),
-            })
-            .collect();
-        all.sort_by_key(|tail| tail.id);
+        let mut accounts: Vec<_> = self.tails.open.lock().values().flat_map(HashMap::values).cloned().collect();
+        accounts.sort_by_key(|account| account.id);
         // Tails of several tenants are listed for each tenant.
-        all.dedup_by_key(|tail| tail.id);
-        all
+        accounts.dedup_by_key(|account| account.id);
+
+        let now = self.clock.now();
+        accounts.iter().map(|account| account.describe(now)).collect()
     }
 
     /// Returns the blocks, if the querier reads them itself.
@@ -502,6 +507,7 @@ impl Querier {
             buffer_bytes: self.config.feed_ring_bytes,
             merge_bytes: self.config.feed_merge_bytes,
             history_bytes: self.config.max_lines_bytes(),
+            memory: self.memory_of(request),
         };
         let opened = Feed::open(key.clone(), options, Arc::downgrade(&self.feeds)).await?;
         let mut feeds = self.feeds.lock();

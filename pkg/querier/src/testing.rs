@@ -3,10 +3,11 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use futures_util::{TryFutureExt as _, stream};
+use futures_util::{Stream, StreamExt as _, TryFutureExt as _, stream};
 use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
 use tailwater_logql::patterns::Pattern;
@@ -104,7 +105,7 @@ impl crate::LogSet for TestLogSet {
         self.doubts.subscribe()
     }
 
-    fn ended_within(&self, _: std::time::Duration, _: &TenantId, _: Timestamp) -> Vec<crate::EndedLog> {
+    fn ended_within(&self, _: Duration, _: &TenantId, _: Timestamp) -> Vec<crate::EndedLog> {
         self.ended.lock().clone()
     }
 
@@ -150,7 +151,7 @@ impl crate::LogSet for TestLogSet {
         self.queries_read_store.load(Ordering::Relaxed)
     }
 
-    fn store_outage(&self) -> std::time::Duration {
+    fn store_outage(&self) -> Duration {
         self.outage.lock().map(|since| since.elapsed()).unwrap_or_default()
     }
 
@@ -206,6 +207,8 @@ struct Batches {
     without_blocks: bool,
     /// Number of reads after which the log becomes unavailable.
     reads_left: Option<usize>,
+    /// The lag that one follow stream reports next.
+    lag: Option<Duration>,
 }
 
 impl Batches {
@@ -312,6 +315,11 @@ impl TestLog {
         self.changed.send_modify(|_| {});
     }
 
+    pub(crate) fn report_lag(&self, lag: Duration) {
+        self.batches.lock().lag = Some(lag);
+        self.changed.send_modify(|_| {});
+    }
+
     pub(crate) fn fail_after_reads(&self, reads: usize) {
         self.batches.lock().reads_left = Some(reads);
     }
@@ -408,6 +416,19 @@ fn matching_lines(
     (gap, MatchedBatch { through: through.max(first), watermark, text: text.freeze(), lines })
 }
 
+/// Adds an event for each [`TestLog::report_lag`].
+fn with_lags(
+    events: impl Stream<Item = FollowEvent>,
+    batches: Arc<Mutex<Batches>>,
+    changed: watch::Receiver<bool>,
+) -> impl Stream<Item = FollowEvent> {
+    let changes = stream::unfold(changed, |mut changed| async { changed.changed().await.ok().map(|()| ((), changed)) });
+    let lags = changes.filter_map(move |()| std::future::ready(batches.lock().lag.take()));
+    let idle = lags.map(|lag| Some(FollowEvent::Idle { through: Seq::BEGINNING, watermark: Timestamp(0), lag }));
+    let all = stream::select(events.map(Some).chain(stream::iter([None])), idle);
+    all.scan((), |(), event| std::future::ready(event))
+}
+
 fn ready<T: Send + 'static>(response: T) -> LogFuture<T> {
     Box::pin(std::future::ready(Ok(response)))
 }
@@ -447,7 +468,7 @@ impl FakeLog for TestLog {
             Ok(matching_lines(&batches, &labels, matching.as_ref(), SeqRange::new(after, head)))
         };
         let state = (request.after, false, self.changed.subscribe(), next);
-        Box::pin(stream::unfold(state, |(after, is_unavailable, mut changed, next)| async move {
+        let events = stream::unfold(state, |(after, is_unavailable, mut changed, next)| async move {
             loop {
                 // Changes after this line wake the stream again.
                 let is_closed = *changed.borrow_and_update();
@@ -463,13 +484,13 @@ impl FakeLog for TestLog {
                     return Some((FollowEvent::Gap(gap), (gap.range.through, false, changed, next)));
                 }
                 if is_unavailable && batch.through <= after {
-                    let idle = FollowEvent::Idle { through: after, watermark: Timestamp(0) };
+                    let idle = FollowEvent::Idle { through: after, watermark: Timestamp(0), lag: Duration::ZERO };
                     return Some((idle, (after, false, changed, next)));
                 }
                 if batch.through > after {
                     let through = batch.through;
                     let event = if batch.lines.is_empty() {
-                        FollowEvent::Idle { through, watermark: Timestamp(0) }
+                        FollowEvent::Idle { through, watermark: Timestamp(0), lag: Duration::ZERO }
                     } else {
                         FollowEvent::Lines(Arc::new(batch))
                     };
@@ -479,7 +500,8 @@ impl FakeLog for TestLog {
                     return None;
                 }
             }
-        }))
+        });
+        Box::pin(with_lags(events, Arc::clone(&self.batches), self.changed.subscribe()))
     }
 
     /// Returns one batch at a time, so that tests cover many chunk boundaries.

@@ -169,6 +169,7 @@ pub(crate) struct OpenTails {
     /// Every [`TailGuard`] has a clone. `closed` ends when the last clone is dropped.
     open: Mutex<Option<mpsc::Sender<()>>>,
     closed: tokio::sync::Mutex<mpsc::Receiver<()>>,
+    pub(crate) started_at: tokio::time::Instant,
 }
 
 /// Counts a tail as open until it is dropped.
@@ -181,7 +182,8 @@ impl OpenTails {
         let (open, closed) = mpsc::channel(1);
         let (shutdown, _) = watch::channel(false);
         let (draining, _) = watch::channel(None);
-        Self { shutdown, draining, open: Mutex::new(Some(open)), closed: tokio::sync::Mutex::new(closed) }
+        let started_at = tokio::time::Instant::now();
+        Self { shutdown, draining, open: Mutex::new(Some(open)), closed: tokio::sync::Mutex::new(closed), started_at }
     }
 
     pub(crate) fn open(&self) -> TailGuard {

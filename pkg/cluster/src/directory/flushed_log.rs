@@ -82,7 +82,7 @@ impl LogReader for FlushedLog {
         let through = self.head.max(request.after);
         let heartbeats = stream::unfold(Duration::ZERO, move |delay| async move {
             tokio::time::sleep(delay).await;
-            Some((FollowEvent::Idle { through, watermark: Timestamp::now() }, HEARTBEAT))
+            Some((FollowEvent::Idle { through, watermark: Timestamp::now(), lag: Duration::ZERO }, HEARTBEAT))
         });
         Box::pin(stream::iter(gap.map(FollowEvent::Gap)).chain(heartbeats))
     }

@@ -416,18 +416,22 @@ impl RoutedFollow {
                 }
                 let lines: Vec<_> = batch.lines.iter().filter(|line| line.seq > position).cloned().collect();
                 if lines.is_empty() {
-                    return Some(FollowEvent::Idle { through: batch.through, watermark: self.watermark });
+                    return Some(FollowEvent::Idle {
+                        through: batch.through,
+                        watermark: self.watermark,
+                        lag: Duration::ZERO,
+                    });
                 }
                 Some(FollowEvent::Lines(Arc::new(MatchedBatch { lines, ..MatchedBatch::clone(&batch) })))
             }
-            FollowEvent::Idle { through, watermark } => {
+            FollowEvent::Idle { through, watermark, lag } => {
                 // The watermark of a holder that is behind the position does not apply to later
                 // lines.
                 if through >= position {
                     self.request.after = through;
                     self.watermark = self.watermark.max(watermark);
                 }
-                Some(FollowEvent::Idle { through: self.request.after, watermark: self.watermark })
+                Some(FollowEvent::Idle { through: self.request.after, watermark: self.watermark, lag })
             }
             FollowEvent::Gap(gap) => {
                 if gap.range.through <= position {

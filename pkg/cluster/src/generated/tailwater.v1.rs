@@ -1,4 +1,4 @@
-// Generated from proto/ f6ee49003f9da9e0 by proto/generate.
+// Generated from proto/ bc75532b22118af6 by proto/generate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -44,6 +44,8 @@ pub struct FollowRequest {
     pub after: u64,
     #[prost(message, optional, tag = "6")]
     pub view: ::core::option::Option<RestrictedView>,
+    #[prost(bool, tag = "7")]
+    pub is_alert: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowEvent {
@@ -82,6 +84,8 @@ pub struct Idle {
     pub through: u64,
     #[prost(sfixed64, tag = "2")]
     pub watermark: i64,
+    #[prost(uint64, tag = "3")]
+    pub lag_millis: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Gap {

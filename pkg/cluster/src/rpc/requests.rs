@@ -7,8 +7,8 @@ use tailwater_logql::metric::{Grid, Steps};
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
-    Direction, FollowRequest, LabelsRequest, LogState, PatternsRequest, ReadRequest, ReadScope, SamplesRequest,
-    SelectRequest, SeriesRequest, StateRequest, VolumeRequest,
+    Direction, FollowPace, FollowPurpose, FollowRequest, LabelsRequest, LogState, PatternsRequest, ReadRequest,
+    ReadScope, SamplesRequest, SelectRequest, SeriesRequest, StateRequest, VolumeRequest,
 };
 use tailwater_wire::peer::{Draw, ForwardedPush, Routing};
 use tailwater_wire::push::PushMode;
@@ -109,6 +109,7 @@ pub(super) fn encode_follow(log: LogId, request: &FollowRequest) -> proto::Follo
         query: request.query.to_bytes().into(),
         detect_level: request.detect_level,
         after: request.after.get(),
+        is_alert: request.purpose == FollowPurpose::Alert,
     }
 }
 
@@ -121,6 +122,8 @@ pub(super) async fn decode_follow(
         query: queries.log(request.query).await?,
         detect_level: request.detect_level,
         after: Seq::new(request.after),
+        purpose: if request.is_alert { FollowPurpose::Alert } else { FollowPurpose::Tail },
+        pace: FollowPace::Steady,
     })
 }
 

@@ -4,6 +4,7 @@
 //! becomes an error.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tailwater_logql::metric::Column;
@@ -80,8 +81,9 @@ pub(super) fn encode_event(event: &FollowEvent, writer: &mut LineWriter) -> prot
     use proto::follow_event::What;
     let what = match event {
         FollowEvent::Lines(batch) => What::Lines(encode_lines(batch, writer)),
-        FollowEvent::Idle { through, watermark } => {
-            What::Idle(proto::Idle { through: through.get(), watermark: watermark.0 })
+        FollowEvent::Idle { through, watermark, lag } => {
+            let lag_millis = u64::try_from(lag.as_millis()).unwrap_or(u64::MAX);
+            What::Idle(proto::Idle { through: through.get(), watermark: watermark.0, lag_millis })
         }
         FollowEvent::Gap(gap) => What::Gap(encode_gap(*gap)),
         FollowEvent::Unavailable { reason } => What::Away(reason.as_ref().to_owned()),
@@ -100,9 +102,11 @@ pub(super) fn decode_event(event: proto::FollowEvent, reader: &mut LineReader) -
             }
             FollowEvent::Lines(Arc::new(batch))
         }
-        Some(What::Idle(idle)) => {
-            FollowEvent::Idle { through: Seq::new(idle.through), watermark: Timestamp(idle.watermark) }
-        }
+        Some(What::Idle(idle)) => FollowEvent::Idle {
+            through: Seq::new(idle.through),
+            watermark: Timestamp(idle.watermark),
+            lag: Duration::from_millis(idle.lag_millis),
+        },
         Some(What::Gap(gap)) => FollowEvent::Gap(decode_gap(gap)),
         Some(What::Away(reason)) => FollowEvent::Unavailable { reason: reason.into() },
         Some(What::Part(_)) | None => return Err(DecodeError("an unknown event")),

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use tailwater_model::Seq;
+use tailwater_model::{Seq, Timestamp};
 use tailwater_store::Error;
 use tailwater_store::catalog::LineBounds;
 use tailwater_store::wal::{Record, SyncPolicy};
@@ -36,7 +36,7 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Receives the progress of a batch that is being appended.
 pub(crate) trait AppendObserver: Send {
     /// The batch has its position, and no reader can see it yet. Called under the log's write lock.
-    fn on_placed(&mut self, seq: Seq);
+    fn on_placed(&mut self, seq: Seq, accepted_at: Timestamp);
 
     /// Readers can see the batch.
     fn on_published(&mut self);
@@ -48,8 +48,8 @@ pub(crate) trait AppendObserver: Send {
 
 /// An optional observer: `None` ignores all calls.
 impl<O: AppendObserver> AppendObserver for Option<O> {
-    fn on_placed(&mut self, seq: Seq) {
-        self.iter_mut().for_each(|observer| observer.on_placed(seq));
+    fn on_placed(&mut self, seq: Seq, accepted_at: Timestamp) {
+        self.iter_mut().for_each(|observer| observer.on_placed(seq, accepted_at));
     }
 
     fn on_published(&mut self) {
@@ -138,7 +138,7 @@ impl ArrivalLog {
             let seq = recent.head + 1;
             let tenant_lines = batch.account.total.load(Ordering::Relaxed) + lines;
             batch.set_position(seq, self.accept_clock.lock().timestamp(self.clock.now()), tenant_lines);
-            observer.on_placed(seq);
+            observer.on_placed(seq, batch.accepted_at);
             recent.add(batch, &mut evicted);
             self.head.store(seq, Ordering::Release);
             drop(recent);
@@ -243,7 +243,7 @@ impl ArrivalLog {
             payload,
         });
         let mut recent = self.recent.write();
-        observer.on_placed(seq);
+        observer.on_placed(seq, batch.accepted_at);
         if let Some(disk) = &self.disk {
             disk.backlog.lock().add(seq, recent.line_bytes, batch.accepted_at);
             disk.record_buffer.add(seq, record);

@@ -262,7 +262,7 @@ impl ArrivalLog {
     }
 
     /// Upper bound of the watermarks that may be issued now.
-    fn latest_watermark(&self) -> Timestamp {
+    pub(crate) fn latest_watermark(&self) -> Timestamp {
         let now = self.clock.now();
         if self.is_replica() { now.saturating_sub(REPLICA_WATERMARK_LAG) } else { now }
     }
@@ -300,6 +300,12 @@ impl ArrivalLog {
     /// Last sequence number before the batches in memory.
     pub(crate) fn before_memory(&self) -> Seq {
         self.recent.read().first - 1
+    }
+
+    /// Last sequence number before the batches in memory or on disk.
+    pub(crate) fn before_retained(&self) -> Seq {
+        let before_memory = self.before_memory();
+        self.disk.as_ref().map_or(before_memory, |disk| disk.first().previous().min(before_memory))
     }
 
     /// Last sequence number before the batches on disk.

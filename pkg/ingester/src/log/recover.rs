@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tailwater_model::{Clock, Seq};
+use tailwater_model::{Clock, Seq, Timestamp};
 use tailwater_store::catalog::LineBounds;
 use tailwater_store::wal::{
     self, FoundLog, GapReason, MissingRange, OpenSummary, OpenedWal, Origin, Progress, StoredRecord, Wal, WalItem,
@@ -36,7 +36,7 @@ const MIN_REPLAY_BYTES: u64 = 16 << 20;
 struct NoopObserver;
 
 impl AppendObserver for NoopObserver {
-    fn on_placed(&mut self, _seq: Seq) {}
+    fn on_placed(&mut self, _seq: Seq, _accepted_at: Timestamp) {}
 
     fn on_published(&mut self) {}
 
@@ -234,7 +234,9 @@ impl ArrivalLog {
                 account.total.store(stored.tenant_lines, Ordering::Relaxed);
                 self.note_undecodable(stored.seq);
                 self.record_loss(stored.seq, stored.seq);
-                self.skip_through(stored.seq, GapReason::Corrupt, || observer.on_placed(stored.seq));
+                self.skip_through(stored.seq, GapReason::Corrupt, || {
+                    observer.on_placed(stored.seq, stored.accepted_at)
+                });
             }
         }
         account.written.store(stored.tenant_lines, Ordering::Relaxed);

@@ -30,7 +30,6 @@ use crate::log::{self, AppendObserver as _, Appended};
 use crate::push_ack::{PushAck, PushRollback, StreamChange, storage_error};
 use crate::recent_pushes::{Fingerprint, PushId};
 use crate::redact::{PushRedactor, redact};
-use crate::tails::MatchingGroups;
 use crate::tenant::{StreamLookup, Tenant};
 use crate::validate::{
     EntryRules, Reason, Refusals, Verdict, entry_bytes, increment_timestamp, retain_entries, stream_labels,
@@ -110,7 +109,6 @@ struct ValidatedPush {
     charged: u64,
     duplicates: u64,
     changes: Vec<StreamChange>,
-    groups: Option<MatchingGroups>,
     refusals: Refusals,
 }
 
@@ -187,19 +185,8 @@ fn accept(
     let guard = guard.map_err(|error| storage_error(&error)).inspect_err(|_| tenant.refund(validator.charged))?;
     let checked = validator.check_streams(candidates);
     let is_unchanged = !checked.rewrite && !checked.altered && checked.entries.len() == push.entries.len();
-    let ValidatedPush {
-        runs,
-        stream_indexes,
-        entries,
-        rewrite,
-        bytes,
-        charged,
-        duplicates,
-        changes,
-        mut groups,
-        refusals,
-        ..
-    } = checked;
+    let ValidatedPush { runs, stream_indexes, entries, rewrite, bytes, charged, duplicates, changes, refusals, .. } =
+        checked;
     if runs.is_empty() {
         // The batches with the original entries may not be durable or replicated yet.
         let (durable, last) = if duplicates > 0 { ingester.log.pending_durability() } else { (None, Seq::BEGINNING) };
@@ -221,9 +208,8 @@ fn accept(
     let batch =
         Batch::new(Arc::clone(&tenant.account), runs, retain_entries(push, entries, rewrite), rules.is_backfill);
     let deleted_lines = ingester.count_deleted(id, &batch.entries);
-    groups.iter_mut().for_each(|groups| groups.narrow(batch.body()));
     let mut rollback =
-        PushRollback::new(Arc::clone(&tenant), groups, (lines, bytes), charged, changes).of_backfill(rules.is_backfill);
+        PushRollback::new(Arc::clone(&tenant), (lines, bytes), charged, changes).of_backfill(rules.is_backfill);
     let body = match body {
         _ if !durable => Cow::Borrowed(&[][..]),
         Some(body) if is_unchanged => body,
@@ -295,13 +281,12 @@ impl<'a> PushValidator<'a> {
 
     fn check_streams(mut self, candidates: Vec<CandidateStream<'a>>) -> ValidatedPush {
         self.mark_duplicates(&candidates);
-        let mut groups = if self.rules.is_backfill { None } else { self.tenant.tails.groups() };
         let mut runs = Vec::with_capacity(candidates.len());
         let mut stream_indexes = Vec::with_capacity(candidates.len());
         let mut kept = 0;
         for candidate in candidates {
             let stream_index = candidate.stream_index;
-            if let Some(run) = self.check_stream(candidate, &mut kept, groups.as_mut()) {
+            if let Some(run) = self.check_stream(candidate, &mut kept) {
                 runs.push(run);
                 stream_indexes.push(stream_index);
             }
@@ -318,7 +303,6 @@ impl<'a> PushValidator<'a> {
             charged: self.charged,
             duplicates: self.duplicates,
             changes: self.changes.unwrap_or_default(),
-            groups,
             refusals: self.refusals,
         }
     }

@@ -10,7 +10,6 @@ use super::{CandidateStream, PushValidator};
 use crate::past_streams::Period;
 use crate::push_ack::StreamChange;
 use crate::stream::{Stream, StreamState};
-use crate::tails::MatchingGroups;
 use crate::tenant::StreamLookup;
 use crate::validate::{Reason, byte_size, entry_bytes, ignored_text, oldest_in_order, too_far_behind_text};
 
@@ -20,12 +19,7 @@ const MAX_LISTED: usize = 10;
 impl<'a> PushValidator<'a> {
     /// Validates the entries of a stream against its state. Moves the passed entries down to index
     /// `kept` and increases it.
-    pub(super) fn check_stream(
-        &mut self,
-        candidate: CandidateStream<'a>,
-        kept: &mut usize,
-        groups: Option<&mut MatchingGroups>,
-    ) -> Option<Run> {
+    pub(super) fn check_stream(&mut self, candidate: CandidateStream<'a>, kept: &mut usize) -> Option<Run> {
         let CandidateStream { label_text, stream_index, found, first, len } = candidate;
         let stream = match found {
             StreamLookup::Active(stream) if stream.is_live() || self.rules.is_backfill => stream,
@@ -72,9 +66,6 @@ impl<'a> PushValidator<'a> {
         state.highest = after;
         let fingerprints = self.fingerprints[begin..*kept].iter().map(|fingerprint| fingerprint.unwrap_or_default());
         state.recent.record(self.id, fingerprints, self.ingester.tenants.active_streams());
-        if let Some(groups) = groups {
-            groups.add(&mut state.tails, &stream.labels);
-        }
         drop(state);
         let shared = Arc::clone(&stream.shared);
         if let Some(changes) = &mut self.changes {

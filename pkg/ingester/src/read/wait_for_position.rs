@@ -38,6 +38,9 @@ pub(crate) fn wait_for_position(
             }
         }
         let watermark = log.with_head(account.as_ref()?, || ()).0.watermark;
-        Some((FollowEvent::Idle { through: after, watermark }, (log, closed, ready, account, true)))
+        Some((
+            FollowEvent::Idle { through: after, watermark, lag: Duration::ZERO },
+            (log, closed, ready, account, true),
+        ))
     })
 }

@@ -27,7 +27,7 @@ impl Bench {
 /// position and watermark.
 async fn heartbeat(follow: &mut FollowStream) -> (u64, Timestamp) {
     match follow.next().await {
-        Some(FollowEvent::Idle { through, watermark }) => (through.get(), watermark),
+        Some(FollowEvent::Idle { through, watermark, .. }) => (through.get(), watermark),
         other => panic!("{other:?}"),
     }
 }
@@ -67,6 +67,7 @@ async fn filters_of_one_selector_each_get_their_lines() {
         for line in ["red", "green and blue", "RED", "none"] {
             bench.line(B, line);
             bench.line(A, line);
+            settle().await;
             for (word, follow) in &mut follows {
                 let events = std::iter::from_fn(|| ready(follow)).filter(|e| matches!(e, FollowEvent::Lines(_)));
                 let expected = Vec::from_iter(word.is_none_or(|word| line.contains(word)).then_some(line));
@@ -134,6 +135,7 @@ async fn followers_with_equal_queries_share_evaluation() {
     }
     // Live lines are evaluated once.
     bench.line(A, "shared");
+    settle().await;
     let (Some(FollowEvent::Lines(one)), Some(FollowEvent::Lines(two))) = (ready(&mut first), ready(&mut second)) else {
         panic!()
     };
@@ -176,11 +178,14 @@ async fn trimmed_lines_are_reported_as_gap() {
     let bench = Bench::with_memory(no_limits(), 20_000);
     let mut follow = bench.follow(&app("a"), Seq::BEGINNING);
     let mut others = bench.follow(&app("b"), Seq::BEGINNING);
+    heartbeat(&mut others).await;
     let ingester = &bench.ingester;
     for i in 0..100 {
         bench.push(&[(A, &[(NOW + i, "1", &[]), (NOW + i, "2", &[])])]).unwrap();
         let other = push_of(&[(B, &[(NOW + i, "of somebody else", &[])])]);
         bench.push_to(&tenant("else"), other).unwrap();
+        // The router sees each push, and no follower reads one.
+        tokio::task::yield_now().await;
     }
     let first = 200 - ingester.log.size().batches + 1;
     let lost = (1..first).filter(|seq| seq % 2 == 1).count() as u64 * 2;
@@ -188,7 +193,7 @@ async fn trimmed_lines_are_reported_as_gap() {
     let Some(FollowEvent::Gap(gap)) = ready(&mut follow) else { panic!() };
     assert_eq!(gap, want);
     // No stream of this follower was pushed to, so it lost no lines.
-    assert!(matches!(ready(&mut others), Some(FollowEvent::Idle { through, .. }) if through == Seq::new(200)));
+    assert_eq!(heartbeat(&mut others).await.0, 200);
     let event = next(&mut follow).await.unwrap();
     assert_eq!(lines(&event).len() as u64 + lost, 200);
 }
@@ -255,7 +260,7 @@ async fn idle_follower_is_small() {
     let bench = Bench::new(no_limits());
     let mut follow = bench.follow(&app("a"), Seq::BEGINNING);
     heartbeat(&mut follow).await;
-    let bytes = size_of_val(&*follow) + size_of::<crate::group::TailGroup>();
+    let bytes = size_of_val(&*follow) + size_of::<crate::tails::TailGroup>();
     assert!(bytes <= 2048, "{bytes}");
 }
 

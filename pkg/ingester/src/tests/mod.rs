@@ -3,6 +3,7 @@
 mod durable;
 mod faulty_disk;
 mod followers;
+mod many_tails;
 mod model;
 mod payloads;
 mod queries;
@@ -22,7 +23,8 @@ use tailwater_logql::ast::{LineFilter, LineOp, LineOperand, LogExpr, MatchOp, Ma
 use tailwater_model::{Clock as _, Limits, ManualClock, Seq, TenantId, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
-    Direction, FollowEvent, FollowRequest, FollowStream, LogReader as _, ReadScope, SelectRequest,
+    Direction, FollowEvent, FollowPace, FollowPurpose, FollowRequest, FollowStream, LogReader as _, ReadScope,
+    SelectRequest,
 };
 use tailwater_wire::push::{EntrySpan, PairSpan, Push, StreamSpan, extract};
 
@@ -162,7 +164,14 @@ impl Bench {
 
     fn follow(&self, query: &Arc<LogQuery>, after: Seq) -> FollowStream {
         let query = Arc::clone(query);
-        self.ingester.follow(FollowRequest { view: View::unrestricted(tenant("t")), query, detect_level: false, after })
+        self.ingester.follow(FollowRequest {
+            view: View::unrestricted(tenant("t")),
+            query,
+            detect_level: false,
+            after,
+            purpose: FollowPurpose::Tail,
+            pace: FollowPace::Steady,
+        })
     }
 
     /// Timestamp, labels with metadata, and text of all lines of the tenant `t`, sorted by time.
@@ -189,6 +198,11 @@ impl Bench {
 fn ready(follow: &mut FollowStream) -> Option<FollowEvent> {
     // Followers yield between the steps of a long scan.
     (0..1000).find_map(|_| follow.next().now_or_never().flatten())
+}
+
+/// Lets the routers finish. The clock must be paused.
+async fn settle() {
+    tokio::time::sleep(std::time::Duration::from_millis(1)).await;
 }
 
 /// Waits for the next event that is not a heartbeat.

@@ -170,7 +170,7 @@ impl Model {
                 self.watermarks.push((batch.through.get(), batch.watermark));
                 *position = batch.through;
             }
-            FollowEvent::Idle { through, watermark } => {
+            FollowEvent::Idle { through, watermark, .. } => {
                 assert_eq!(self.matching(*tenant, *query, *position, *through), []);
                 self.watermarks.push(((*through).get(), *watermark));
                 assert!(*position <= *through);
@@ -263,6 +263,8 @@ async fn run(mut storage: LogStorage, ops: Vec<Op>) {
                     query: Arc::clone(&queries[query]),
                     detect_level: false,
                     after: Seq::new(after),
+                    purpose: FollowPurpose::Tail,
+                    pace: FollowPace::Steady,
                 };
                 let follow = bench.ingester.follow(request);
                 following.push(ModelFollower {
@@ -339,6 +341,8 @@ async fn run(mut storage: LogStorage, ops: Vec<Op>) {
                         query,
                         detect_level: false,
                         after: f.position,
+                        purpose: FollowPurpose::Tail,
+                        pace: FollowPace::Steady,
                     };
                     f.follow = Some(bench.ingester.follow(request));
                 }

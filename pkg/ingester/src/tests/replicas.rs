@@ -151,7 +151,14 @@ pub(super) async fn state(node: &dyn LogReader) -> LogState {
 }
 
 fn follow(node: &dyn LogReader, after: Seq) -> FollowStream {
-    node.follow(FollowRequest { view: View::unrestricted(tenant("t")), query: match_all(), detect_level: false, after })
+    node.follow(FollowRequest {
+        view: View::unrestricted(tenant("t")),
+        query: match_all(),
+        detect_level: false,
+        after,
+        purpose: FollowPurpose::Tail,
+        pace: FollowPace::Steady,
+    })
 }
 
 pub(super) fn push(bench: &Bench, of: &str, i: i64) -> u64 {

@@ -12,7 +12,7 @@ use super::format::{self, LineFormat};
 use super::label_filter::LabelTest;
 use super::labels::Projection;
 use super::line_filter::{self, LineTest};
-use super::names::{NameId, Names};
+use super::names::{NameId, Names, WELL_KNOWN};
 use super::pattern::PatternParser;
 use super::regexp::Regexp;
 use super::trial::Trial;
@@ -133,6 +133,12 @@ impl Pipeline {
         let more = more(&mut names)?;
         pipeline.names = names.into_added();
         Ok((pipeline, more))
+    }
+
+    /// Returns the text of a name that the stages use.
+    pub(crate) fn name(&self, id: NameId) -> &str {
+        let index = id as usize;
+        WELL_KNOWN.get(index).copied().unwrap_or_else(|| &self.names[index - WELL_KNOWN.len()])
     }
 
     /// Returns true if the original line passes the tests in `head`.

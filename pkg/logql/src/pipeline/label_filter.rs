@@ -55,9 +55,7 @@ impl LabelTest {
                 Self::Integer { name: intern(name), op: *op, value: *value }
             }
             ast::LabelFilter::Duration { name, op, nanos } => {
-                let parse =
-                    if name == super::DURATION_LABEL { parse_seconds } else { |text: &str| duration::parse_go(text) };
-                Self::Duration { name: intern(name), op: *op, nanos: *nanos, parse }
+                Self::Duration { name: intern(name), op: *op, nanos: *nanos, parse: duration_parser(name) }
             }
             ast::LabelFilter::Bytes { name, op, bytes } => {
                 Self::Bytes { name: intern(name), op: *op, bytes: printed(*bytes) }
@@ -147,6 +145,11 @@ fn chain<'a>(
             None => out.push(next),
         }
     }
+}
+
+/// Returns the function that reads a label as a duration, in nanoseconds.
+pub(crate) fn duration_parser(name: &str) -> fn(&str) -> Result<i64, String> {
+    if name == super::DURATION_LABEL { parse_seconds } else { |text: &str| duration::parse_go(text) }
 }
 
 /// Reads a duration whose unit is seconds unless it names another.

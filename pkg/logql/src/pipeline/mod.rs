@@ -30,7 +30,7 @@ pub(crate) mod pattern;
 pub(crate) mod pattern_filter;
 mod regexp;
 #[cfg(test)]
-mod shortcut_tests;
+pub(crate) mod shortcut_tests;
 mod trial;
 mod unpack;
 
@@ -181,11 +181,22 @@ impl PipelineRunner {
         line: &[u8],
         metadata: &[(&str, &str)],
     ) -> Option<bool> {
+        self.run_these(pipeline.stages.iter(), timestamp, line, metadata)
+    }
+
+    /// Same as [`PipelineRunner::run_stages`], with some stages of its pipeline.
+    pub(crate) fn run_these<'a>(
+        &mut self,
+        stages: impl Iterator<Item = &'a CompiledStage>,
+        timestamp: Timestamp,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+    ) -> Option<bool> {
         self.labels.begin(metadata, self.detect_level.then_some(line));
         shrink(&mut self.line);
         shrink(&mut self.next);
         let mut rewritten = false;
-        for stage in &pipeline.stages {
+        for stage in stages {
             let current = if rewritten { &self.line } else { line };
             let (labels, scratch, next) = (&mut self.labels, &mut self.scratch, &mut self.next);
             let flow = match stage {

@@ -7,7 +7,7 @@ use tailwater_model::{Labels, Timestamp};
 use super::PipelineRunner;
 use crate::LogQuery;
 
-const PARSERS: [&str; 14] = [
+pub(crate) const PARSERS: [&str; 14] = [
     "| json",
     "| json",
     "| logfmt",
@@ -24,7 +24,8 @@ const PARSERS: [&str; 14] = [
     r#"| line_format "a=x{{`y`}}" | logfmt"#,
 ];
 
-const FILTERS: [&str; 29] = [
+pub(crate) const FILTERS: [&str; 30] = [
+    r#"| a="\\u0078y""#,
     r#"| a="xy""#,
     r#"| a="x/y""#,
     r#"| a="xy/zz""#,
@@ -58,7 +59,9 @@ const FILTERS: [&str; 29] = [
 
 const KEYS: [&str; 11] = ["a", "a", "a", "b", "b", "n", "n_a", "n.a", " a", r"\u0061", "level"];
 
-const VALUES: [&[u8]; 26] = [
+const VALUES: [&[u8]; 28] = [
+    br#""\\u0078\u0079""#,
+    br#""X\u0059""#,
     b"\"xy\"",
     b"xy",
     br#""\u0078y""#,
@@ -87,16 +90,17 @@ const VALUES: [&[u8]; 26] = [
     b"\"10.0.0.2\"",
 ];
 
-const STREAMS: [&[(&str, &str)]; 4] = [&[("app", "1")], &[("app", "2")], &[("a", "xy")], &[("b", "15"), ("n_a", "s")]];
+pub(crate) const STREAMS: [&[(&str, &str)]; 4] =
+    [&[("app", "1")], &[("app", "2")], &[("a", "xy")], &[("b", "15"), ("n_a", "s")]];
 
-const METADATA: [&[(&str, &str)]; 7] =
+pub(crate) const METADATA: [&[(&str, &str)]; 7] =
     [&[], &[], &[], &[("t", "1")], &[("a", "xy")], &[("a", "m"), ("b", "15")], &[("__error__", "sent")]];
 
-fn labels(pairs: &[(&str, &str)]) -> Labels {
+pub(crate) fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect())
 }
 
-fn any_line() -> impl Strategy<Value = Vec<u8>> {
+pub(crate) fn any_line() -> impl Strategy<Value = Vec<u8>> {
     let fields = prop::collection::vec((select(&KEYS[..]), select(&VALUES[..])), 0..5);
     (fields, any::<bool>(), prop::option::weighted(0.1, 0..30_usize)).prop_map(|(fields, is_json, cut)| {
         let field = |(key, value): &(&str, &[u8])| {

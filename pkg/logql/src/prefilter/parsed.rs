@@ -114,14 +114,41 @@ impl ParsedLiterals {
     }
 
     fn has_escaped_byte(&self, text: &[u8]) -> bool {
-        ESCAPE_FINDER.find_iter(text).any(|at| {
-            let digit = |offset: usize| char::from(*text.get(at + ESCAPE.len() + offset)?).to_digit(16);
-            match (digit(0), digit(1)) {
-                (Some(high @ 0..8), Some(low)) => (self.bytes >> (16 * high + low)) & 1 == 1,
-                _ => false,
-            }
-        })
+        let mut escaped = ESCAPE_FINDER.find_iter(text).filter_map(|at| escaped_byte(&text[at..]));
+        escaped.any(|byte| (self.bytes >> byte) & 1 == 1)
     }
+}
+
+/// Returns the ASCII character with whose long escape a text begins.
+fn escaped_byte(text: &[u8]) -> Option<u8> {
+    let digits = text.strip_prefix(ESCAPE)?;
+    let high = char::from(*digits.first()?).to_digit(8)?;
+    let low = char::from(*digits.get(1)?).to_digit(16)?;
+    u8::try_from(16 * high + low).ok()
+}
+
+/// Copies a line with the long escapes of ASCII characters decoded, unless it has none. The line or
+/// this copy contains each literal that the value of a parsed label contains.
+pub(crate) fn decode_plain_escapes(line: &[u8], decoded: &mut Vec<u8>) -> bool {
+    if ESCAPE_FINDER.find(line).is_none() {
+        return false;
+    }
+
+    decoded.clear();
+    let mut rest = line;
+    while let Some(at) = memchr::memchr(b'\\', rest) {
+        decoded.extend_from_slice(&rest[..at]);
+        rest = &rest[at..];
+        let (byte, length) = match escaped_byte(rest) {
+            Some(byte) => (byte, ESCAPE.len() + 2),
+            // The second backslash of a pair begins no escape.
+            None => (b'\\', if rest.starts_with(br"\\") { 2 } else { 1 }),
+        };
+        decoded.push(byte);
+        rest = &rest[length..];
+    }
+    decoded.extend_from_slice(rest);
+    true
 }
 
 /// A label whose value contains a literal of plain bytes.

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use prometheus_client::metrics::gauge::Gauge;
+use tailwater_memory::{Holding, Purpose};
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{GapCause, GapsRequest, MatchedBatch, MatchedLine, ReadChunk, WantedBatches};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{Gap, LogSource, Selection, StoredRange};
+use super::{CursorLimits, Gap, LogSource, Selection, StoredRange};
 use crate::tail::unavailable::notice_reason;
 
 /// Length of the text that one tail reads ahead in all its logs, in bytes.
 pub(crate) const MAX_READ_AHEAD_BYTES: usize = 32 << 20;
 
-/// The same for all tails together. A cursor that gets none reads chunk by chunk, which is slower.
-const READ_AHEAD_BUDGET_BYTES: usize = 256 << 20;
+/// Memory of a read per byte of its text.
+const PEAK_FACTOR: usize = 2;
 
 /// Bytes that a line counts for at least. Reads of blocks limit their lines by the same number.
 const MIN_LINE_BYTES: usize = 64;
@@ -26,40 +26,32 @@ const MIN_LINE_BYTES: usize = 64;
 /// Percentage of its size that a window aims at. A read that is cut decodes its end again.
 const WINDOW_PERCENT: u128 = 75;
 
-/// The memory in which cursors keep lines that they have read ahead.
-pub(super) struct ReadAheadBudget {
-    bytes: Arc<Semaphore>,
-    used: Gauge,
-}
-
-/// A part of the budget, returned on drop.
+/// The memory in which a cursor keeps lines that it has read ahead, returned on drop.
 pub(super) struct ReadAhead {
-    permit: OwnedSemaphorePermit,
+    memory: Holding,
     used: Gauge,
-}
-
-impl ReadAheadBudget {
-    pub(super) fn new(used: Gauge) -> Self {
-        Self { bytes: Arc::new(Semaphore::new(READ_AHEAD_BUDGET_BYTES)), used }
-    }
-
-    pub(super) fn try_take(&self, bytes: usize) -> Option<ReadAhead> {
-        let bytes = u32::try_from(bytes).ok()?;
-        let permit = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).ok()?;
-        self.used.inc_by(bytes.into());
-        Some(ReadAhead { permit, used: self.used.clone() })
-    }
 }
 
 impl ReadAhead {
+    /// Takes what can be spared for so much text. Returns `None` unless that exceeds a chunk; the
+    /// cursor then reads chunk by chunk, which is slower.
+    pub(super) fn take(selection: &Selection, limits: CursorLimits) -> Option<Self> {
+        let share = selection.tiers.memory.share(selection.tenant.view.tenant().as_str(), Purpose::Request);
+        let memory = share.take_spare(limits.read_ahead_bytes * PEAK_FACTOR);
+        let used = selection.tiers.read_ahead_bytes.clone();
+        used.inc_by(i64::try_from(memory.bytes()).unwrap_or(i64::MAX));
+        Some(Self { memory, used }).filter(|read_ahead| read_ahead.bytes() > limits.chunk_bytes)
+    }
+
+    /// Returns the length of the text that fits.
     pub(super) fn bytes(&self) -> usize {
-        self.permit.num_permits()
+        self.memory.bytes() / PEAK_FACTOR
     }
 }
 
 impl Drop for ReadAhead {
     fn drop(&mut self) {
-        self.used.dec_by(i64::try_from(self.bytes()).unwrap_or(i64::MAX));
+        self.used.dec_by(i64::try_from(self.memory.bytes()).unwrap_or(i64::MAX));
     }
 }
 

@@ -301,7 +301,7 @@ impl Reading {
         // The first read is short. It ends most catch-ups, and tells how dense the lines are.
         if let Some(density) = self.density {
             if read_ahead_bytes > chunk_bytes {
-                self.read_ahead = self.source.selection.tiers.read_ahead.try_take(read_ahead_bytes);
+                self.read_ahead = ReadAhead::take(&self.source.selection, self.limits);
             }
             max_bytes = self.read_ahead.as_ref().map_or(chunk_bytes, ReadAhead::bytes);
             // Gaps of an unflushed range are known only up to a line, so its reads end with one.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_logql::LogQuery;
+use tailwater_memory::TailMemory;
 use tailwater_model::{LogId, Seq, SeqRange};
 use tailwater_wire::log::{GapCause, GapsRequest, LogReader, ReadRequest};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::blocks::ReadAheadBudget;
 use crate::tail::feed::FeedTenant;
 use crate::{LogCoverage, LogEnding, LogSet};
 
@@ -30,13 +30,13 @@ const GAPS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Tiers {
     pub(crate) log_set: Arc<dyn LogSet>,
     pub(super) block_reads: Semaphore,
-    pub(super) read_ahead: ReadAheadBudget,
+    pub(crate) memory: TailMemory,
+    pub(super) read_ahead_bytes: Gauge,
 }
 
 impl Tiers {
-    pub(crate) fn new(log_set: Arc<dyn LogSet>, read_ahead_bytes: Gauge) -> Arc<Self> {
-        let read_ahead = ReadAheadBudget::new(read_ahead_bytes);
-        Arc::new(Self { log_set, block_reads: Semaphore::new(MAX_BLOCK_READS), read_ahead })
+    pub(crate) fn new(log_set: Arc<dyn LogSet>, memory: TailMemory, read_ahead_bytes: Gauge) -> Arc<Self> {
+        Arc::new(Self { log_set, block_reads: Semaphore::new(MAX_BLOCK_READS), memory, read_ahead_bytes })
     }
 
     /// Returns the lines of a tenant that pass a query.

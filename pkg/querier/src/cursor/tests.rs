@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_logql::LogQuery;
+use tailwater_memory::{Budget, TailMemory};
 use tailwater_model::{LabelSet, Labels, TenantId};
 use tailwater_visibility::View;
 use tailwater_wire::log::{BlockStore, LogReader, MatchedLine};
@@ -56,7 +57,11 @@ impl Fixture {
     fn open(&self, through: Seq, known: Knowledge) -> Cursor {
         let query = Arc::new(LogQuery::parse(r#"{a=~".+"}"#).unwrap());
         let tenant = FeedTenant { view: View::unrestricted(TenantId::parse(TENANT).unwrap()), detect_level: false };
-        let tiers = Tiers::new(Arc::<TestLogSet>::clone(&self.log_set), self.read_ahead.clone());
+        let tiers = Tiers::new(
+            Arc::<TestLogSet>::clone(&self.log_set),
+            TailMemory::within(&Budget::new(1 << 30)),
+            self.read_ahead.clone(),
+        );
         let source = tiers.select(&query, &tenant).in_log(self.log.log_id(), None);
         Cursor::open(source, Begin::After(Seq::BEGINNING, Timestamp(0)), through, known, LIMITS)
     }

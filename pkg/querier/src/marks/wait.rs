@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use futures_util::stream::{self, SelectAll, StreamExt as _};
 use tailwater_model::{LogId, Seq};
-use tailwater_wire::log::FollowEvent;
+use tailwater_wire::log::{FollowEvent, FollowPace, FollowPurpose};
 
 use super::Search;
 use super::token::{Mark, Place, Position};
@@ -30,7 +30,8 @@ impl Wait {
             let Some(position) = mark.position(log) else { continue };
 
             let index = wait.passed.len();
-            let events = source.follow(&search.query, position.after).map(Some).chain(stream::iter([None]));
+            let followed = source.follow(&search.query, position.after, FollowPurpose::Tail, FollowPace::Steady);
+            let events = followed.map(Some).chain(stream::iter([None]));
             wait.events.push(events.map(move |event| (index, event)).boxed());
             wait.passed.push((log, position.after));
         }

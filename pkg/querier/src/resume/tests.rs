@@ -18,6 +18,7 @@ fn feed_key(tenants: &[&str], query: &str) -> FeedKey {
         delay: Duration::from_secs(2),
         notices: false,
         resume: true,
+        purpose: tailwater_wire::log::FollowPurpose::Tail,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tailwater_logql::LogQuery;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::LogReader;
+use tailwater_wire::log::{FollowPurpose, LogReader};
 
 use crate::LogEnding;
 use crate::cursor::{Awaited, Gap, LogSource, STORE_PATIENCE, StartTime, StoredRange, Tiers, Wait};
@@ -19,6 +19,7 @@ pub(crate) struct FeedLines {
     pub(crate) query: Arc<LogQuery>,
     pub(crate) tenants: Vec<FeedTenant>,
     pub(crate) opened_at: Timestamp,
+    pub(crate) purpose: FollowPurpose,
 }
 
 impl FeedLines {

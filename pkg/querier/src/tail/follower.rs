@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, AbortHandle, FuturesUnordered, SelectAll, StreamExt, abortable};
 use tailwater_model::{Backoff, LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{FollowEvent, LogReader};
+use tailwater_wire::log::{FollowEvent, FollowPace, LogReader};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -37,6 +37,8 @@ use crate::metrics::Metrics;
 use crate::tail::feed::FeedTenant;
 use crate::tail::feed_lines::{FeedLines, FeedStart};
 use crate::tail::gap_fill::{self, SourceEvent, SourceEvents, fill_gaps, watermark_of};
+use crate::tail::gauge_share::GaugeShare;
+use crate::tail::lag::EvaluationLag;
 use crate::tail::sources::{Positions, Source, SourceId, Sources};
 use crate::tail::unavailable::{UnavailableLogs, notice_reason};
 
@@ -100,6 +102,8 @@ struct SourceFollow {
     unavailable: bool,
     /// No batch after the position of the source was accepted before this time.
     accepted_since: Timestamp,
+    /// Acceptance of the oldest batch that waits for evaluation.
+    behind_since: Option<Instant>,
     backoff: Backoff,
 }
 
@@ -121,6 +125,7 @@ pub(crate) struct LogFollowers {
     /// Last batch received from each source.
     positions: Positions,
     unavailable: UnavailableLogs,
+    pub(crate) lag: EvaluationLag,
     wakeups: FuturesUnordered<Pin<Box<dyn Future<Output = Wakeup> + Send>>>,
     events: SelectAll<Events>,
     gauges: GaugeShare,
@@ -152,9 +157,10 @@ impl LogFollowers {
             follows: Vec::new(),
             positions: Positions::default(),
             unavailable: UnavailableLogs::default(),
+            lag: EvaluationLag::default(),
             wakeups: FuturesUnordered::new(),
             events: SelectAll::new(),
-            gauges: GaugeShare { metrics, sources: 0, unavailable: 0 },
+            gauges: GaugeShare::new(metrics),
         };
         for reader in readers.iter() {
             followers.add_log(reader);
@@ -334,6 +340,12 @@ impl LogFollowers {
 
     /// Handles an event of a follow stream, or its end.
     fn on_follow_event(&mut self, source: SourceId, number: u64, event: Option<SourceEvent>) -> Option<FollowerEvent> {
+        let is_current = self.follows.get(source.index()).is_some_and(|follow| follow.number == number);
+        if is_current && matches!(event, None | Some(SourceEvent::Log(FollowEvent::Unavailable { .. }))) {
+            // An outage has a notice of its own, and is no overload.
+            self.set_lag(source, Duration::ZERO);
+        }
+
         let follow = self.follows.get_mut(source.index()).filter(|follow| follow.number == number)?;
         let log = follow.log;
         let is_removed = || self.logs.get(&log).is_none_or(|log| log.removed_at.is_some());
@@ -376,8 +388,22 @@ impl LogFollowers {
         if std::mem::take(&mut follow.unavailable) {
             self.update_availability(log);
         }
+        // A read of blocks has no watermark, and knows nothing of the lag.
+        if let Some(SourceEvent::Log(FollowEvent::Idle { watermark, lag, .. })) = &event
+            && *watermark > Timestamp::MIN
+        {
+            self.set_lag(source, *lag);
+        }
         self.positions.advance(source, through);
         event.map(|event| FollowerEvent::Event(source, event))
+    }
+
+    fn set_lag(&mut self, source: SourceId, lag: Duration) {
+        let Some(follow) = self.follows.get_mut(source.index()) else { return };
+        let since = if lag.is_zero() { None } else { Instant::now().checked_sub(lag) };
+        if std::mem::replace(&mut follow.behind_since, since) != since {
+            self.lag.set(self.follows.iter().filter_map(|follow| follow.behind_since).min());
+        }
     }
 
     fn mark_unavailable(&mut self, log: LogId, reason: &Arc<str>) {
@@ -445,6 +471,7 @@ impl LogFollowers {
             abort: None,
             unavailable: false,
             accepted_since: self.lines.opened_at.saturating_sub(CLOCK_MARGIN),
+            behind_since: None,
             backoff: FOLLOW_BACKOFF,
         });
         self.follow(source, Duration::ZERO);
@@ -461,7 +488,7 @@ impl LogFollowers {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            let events = target.follow(&lines.query, after);
+            let events = target.follow(&lines.query, after, lines.purpose, FollowPace::Relaxed);
             fill_gaps(lines.source(&target.tenant(), &target.reader), events, accepted_since)
         };
         self.replace_stream(source, Box::pin(stream::once(events).flatten()));
@@ -529,6 +556,7 @@ impl LogFollowers {
     }
 
     fn stop_source(&mut self, source: SourceId) {
+        self.set_lag(source, Duration::ZERO);
         let Some(follow) = self.follows.get_mut(source.index()) else { return };
         follow.number += 1;
         follow.unavailable = false;
@@ -547,28 +575,5 @@ impl LogFollowers {
 async fn wait_until_closing(closing: &mut watch::Receiver<bool>) {
     if closing.wait_for(|closing| *closing).await.is_err() {
         std::future::pending::<()>().await;
-    }
-}
-
-/// Contribution of one feed to the gauges, subtracted on drop.
-struct GaugeShare {
-    metrics: Metrics,
-    sources: i64,
-    unavailable: i64,
-}
-
-impl GaugeShare {
-    fn set(&mut self, sources: usize, unavailable: usize) {
-        let (sources, unavailable) =
-            (i64::try_from(sources).unwrap_or(i64::MAX), i64::try_from(unavailable).unwrap_or(i64::MAX));
-        self.metrics.sources.inc_by(sources - self.sources);
-        self.metrics.unavailable.inc_by(unavailable - self.unavailable);
-        (self.sources, self.unavailable) = (sources, unavailable);
-    }
-}
-
-impl Drop for GaugeShare {
-    fn drop(&mut self) {
-        self.set(0, 0);
     }
 }

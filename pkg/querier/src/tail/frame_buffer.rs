@@ -5,7 +5,7 @@
 //!   been evicted, the session reads the lines from the logs again or, if its client chose that,
 //!   counts them as dropped.
 //! * A frame is kept until all sessions have received it, but never more than `max_bytes` of
-//!   frames.
+//!   frames, and fewer while the memory of all tails is short.
 //! * `checkpoint` and `lines` describe the state after the newest frame. They change under the same
 //!   lock as the frames, so that new sessions see a consistent state.
 
@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use tailwater_memory::Holding;
 use tailwater_model::{LabelSet, LogId, Timestamp};
 use tailwater_wire::log::{MatchedLine, memory_of_lines};
 
@@ -108,12 +109,15 @@ pub(crate) struct FrameBuffer {
     first: u64,
     bytes: usize,
     max_bytes: usize,
+    memory: Holding,
     /// Number of lines in removed frames.
     removed_lines: u64,
     /// Number of lines in all frames, also removed ones.
     lines: u64,
     /// Newest skips of evicted frames, with the numbers of their frames.
     evicted_skips: VecDeque<(u64, Skip)>,
+    /// No evicted line that a session still needs was accepted before this time.
+    pub(crate) evicted_since: Timestamp,
     /// Frames before this one may have had further skips.
     skips_known_from: u64,
     /// See [`FeedSnapshot::open_gaps`].
@@ -176,15 +180,17 @@ pub(crate) enum NextFrame {
 }
 
 impl FrameBuffer {
-    pub(crate) fn new(checkpoint: Checkpoint, unavailable: UnavailableLogs, max_bytes: usize) -> Self {
+    pub(crate) fn new(checkpoint: Checkpoint, unavailable: UnavailableLogs, max_bytes: usize, memory: Holding) -> Self {
         Self {
             frames: VecDeque::new(),
             first: 0,
             bytes: 0,
             max_bytes,
+            memory,
             removed_lines: 0,
             lines: 0,
             evicted_skips: VecDeque::new(),
+            evicted_since: Timestamp::MIN,
             skips_known_from: 0,
             open_gaps: Vec::new(),
             late_starts: Vec::new(),
@@ -207,6 +213,9 @@ impl FrameBuffer {
         pending_lines: usize,
         unavailable: UnavailableLogs,
     ) -> u64 {
+        let is_awaited = self.has_dropping_sessions()
+            && self.cursors.values().any(|cursor| cursor.load(Ordering::Relaxed) == self.next());
+        let bytes_before = self.bytes;
         for frame in frames {
             self.bytes += frame.memory();
             self.lines += u64::from(frame.lines);
@@ -215,7 +224,8 @@ impl FrameBuffer {
         self.checkpoint = checkpoint;
         self.pending_lines = pending_lines;
         self.unavailable = unavailable;
-        self.evict();
+        // A session that keeps up must not have to drop lines only because memory is short.
+        self.evict(if is_awaited { self.bytes - bytes_before } else { 0 });
         self.next()
     }
 
@@ -249,7 +259,7 @@ impl FrameBuffer {
         if self.cursors.remove(&session).is_some() {
             self.dropping_sessions -= usize::from(drops_lines);
         }
-        self.evict();
+        self.evict(0);
     }
 
     pub(crate) fn snapshot(&self) -> FeedSnapshot {
@@ -274,9 +284,10 @@ impl FrameBuffer {
         }
     }
 
-    /// Returns a frame and all later ones, or `None` if it has been evicted.
-    pub(crate) fn frames_from(&self, number: u64) -> Option<impl Iterator<Item = &Frame>> {
-        Some(self.frames.iter().skip(number.checked_sub(self.first)? as usize))
+    /// Returns the earliest acceptance time from a frame on, or at least `evicted` if it is gone.
+    pub(crate) fn oldest_from(&self, number: u64, evicted: Timestamp) -> Option<Timestamp> {
+        let Some(index) = number.checked_sub(self.first) else { return Some(evicted.max(self.evicted_since)) };
+        self.frames.iter().skip(index as usize).find_map(|frame| frame.accepted_at)
     }
 
     /// Describes the removed frames for a session that drops lines and needs frame `number` next.
@@ -313,11 +324,17 @@ impl FrameBuffer {
         self.first + self.frames.len() as u64
     }
 
-    fn evict(&mut self) {
+    fn evict(&mut self, awaited_bytes: usize) {
         let min_cursor = self.cursors.values().map(|c| c.load(Ordering::Relaxed)).min().unwrap_or(u64::MAX);
-        while self.first < min_cursor || self.bytes > self.max_bytes {
+        let sent = self.frames.iter().take(min_cursor.saturating_sub(self.first) as usize);
+        let unsent_bytes = self.bytes - sent.map(Frame::memory).sum::<usize>();
+        let max_bytes = self.memory.fit_at_least(unsent_bytes.min(self.max_bytes), awaited_bytes);
+        while self.first < min_cursor || self.bytes > max_bytes {
             let Some(frame) = self.frames.pop_front() else { break };
             self.bytes -= frame.memory();
+            if self.first == min_cursor {
+                self.evicted_since = frame.accepted_at.unwrap_or(self.evicted_since);
+            }
             if self.first >= min_cursor && self.dropping_sessions > 0 {
                 for (timestamp, labels) in frame.entries {
                     if self.evicted_lines.len() == MAX_DROPPED_ENTRIES {
@@ -346,6 +363,8 @@ impl FrameBuffer {
 
 #[cfg(test)]
 mod tests {
+    use tailwater_memory::{Budget, Purpose, TailMemory};
+
     use super::*;
     use crate::tail::sources::Positions;
 
@@ -365,6 +384,11 @@ mod tests {
         }
     }
 
+    fn buffer_of(max_bytes: usize) -> FrameBuffer {
+        let memory = TailMemory::within(&Budget::new(1 << 30)).share("t", Purpose::Request).buffer();
+        FrameBuffer::new(Checkpoint::initial(Positions::default()), UnavailableLogs::default(), max_bytes, memory)
+    }
+
     fn publish(buffer: &mut FrameBuffer, n: usize) {
         buffer.publish(
             (0..n).map(|_| frame(10)),
@@ -376,11 +400,7 @@ mod tests {
 
     #[test]
     fn frames_are_kept_for_sessions_within_bound() {
-        let mut buffer = FrameBuffer::new(
-            Checkpoint::initial(Positions::default()),
-            UnavailableLogs::default(),
-            4 * (1000 + FRAME_OVERHEAD),
-        );
+        let mut buffer = buffer_of(4 * (1000 + FRAME_OVERHEAD));
         let (_, fast) = buffer.join(1, false);
         let (_, slow) = buffer.join(2, false);
         publish(&mut buffer, 3);
@@ -400,8 +420,7 @@ mod tests {
 
     #[test]
     fn last_frame_precedes_the_end() {
-        let mut buffer =
-            FrameBuffer::new(Checkpoint::initial(Positions::default()), UnavailableLogs::default(), 1 << 20);
+        let mut buffer = buffer_of(1 << 20);
         let _cursor = buffer.join(1, false);
         publish(&mut buffer, 1);
         buffer.end(EndReason::IngestersGone);
@@ -411,8 +430,7 @@ mod tests {
 
     #[test]
     fn frames_are_removed_without_sessions() {
-        let mut buffer =
-            FrameBuffer::new(Checkpoint::initial(Positions::default()), UnavailableLogs::default(), 1 << 20);
+        let mut buffer = buffer_of(1 << 20);
         publish(&mut buffer, 5);
         assert_eq!((buffer.snapshot().next, buffer.bytes), (5, 0));
     }

@@ -133,7 +133,7 @@ impl Fill {
     }
 
     fn progress(&self) -> SourceEvent {
-        SourceEvent::Log(FollowEvent::Idle { through: self.rest.after, watermark: Timestamp::MIN })
+        SourceEvent::Log(FollowEvent::Idle { through: self.rest.after, watermark: Timestamp::MIN, lag: Duration::ZERO })
     }
 
     fn skip(&mut self, StoredRange { through, is_flushed }: StoredRange, reason: Arc<str>) -> SourceEvent {

@@ -9,7 +9,8 @@
 //!   [`READ_TIMEOUT`]. During an outage of the object store the limit is [`STORE_TIMEOUT`], after
 //!   which the session receives the lines that are in the logs. Resumed histories wait the full
 //!   time, because their clients expect all lines.
-//! * Lines that exceed the memory of a history are omitted and reported like unreadable ones.
+//! * A history waits for its memory, and begins again with more if that is too little. Lines beyond
+//!   the most that a history may take are omitted and reported like unreadable ones.
 //! * Histories of the same checkpoint have the same lines in the same order, except for lines
 //!   deleted or expired since. A resumed session skips the lines sent before. Of lines in several
 //!   logs with equal stream and time, only the number is certain.
@@ -22,6 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
+use tailwater_memory::Holding;
 use tailwater_model::{LogId, Seq, TenantId, Timestamp};
 use tailwater_wire::frame::Notice;
 use tailwater_wire::log::{
@@ -70,6 +72,13 @@ const MAX_CONCURRENT_READS: usize = 16;
 /// Maximum number of attempts to find boundaries that no log has trimmed.
 const MAX_ATTEMPTS: usize = 3;
 
+/// Memory of a first attempt per line and pair of reads, and beyond that, in bytes.
+const FIRST_BYTES_PER_LINE: usize = 1 << 10;
+const FIRST_SPARE_BYTES: usize = 256 << 10;
+
+/// Factor by which the memory grows with each further attempt.
+const MEMORY_GROWTH: usize = 4;
+
 /// Lines, oldest first, and the logs or blocks with missing lines.
 #[derive(Default)]
 pub(crate) struct History {
@@ -82,6 +91,10 @@ pub(crate) struct History {
     pub(crate) streams: BTreeSet<StreamKey>,
     /// Lines around the matches may be missing.
     pub(crate) lacks_context: bool,
+    /// Lines are missing for lack of memory.
+    is_too_large: bool,
+    /// The memory that was reserved for reading it.
+    pub(crate) memory: Option<Holding>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -132,6 +145,11 @@ impl History {
         notices
     }
 
+    fn add_too_large(&mut self, part: MissingPart) {
+        self.is_too_large = true;
+        self.add_missing(part, TOO_LARGE.to_owned());
+    }
+
     fn add_missing(&mut self, part: MissingPart, reason: String) {
         if !self.missing.iter().any(|(existing, _)| *existing == part) {
             self.missing.push((part, reason));
@@ -155,15 +173,9 @@ pub(crate) fn read_history(
         }
         // Matches that were sent may have context that was not.
         let last_sent = if context.is_some() { progress.last_sent.take() } else { progress.last_sent };
-        let reader = HistoryReader { logs, origin, progress, unavailable, resumed, started_at: Instant::now() };
-        let mut history = match reader.blocks() {
-            None => {
-                let (reads, mut history) = reader.plan_log_reads();
-                reader.read(reads, &mut history, true).await;
-                history
-            }
-            Some(blocks) => reader.read_blocks_and_logs(blocks.as_ref()).await,
-        };
+        let mut reader =
+            HistoryReader { logs, origin, progress, unavailable, resumed, started_at: Instant::now(), max_bytes: 0 };
+        let mut history = reader.read_within_memory().await;
         if history.lines.len() >= reader.progress.limit {
             history.cut_at = history.lines.back().map(|(line, _)| line.timestamp);
         }
@@ -222,6 +234,8 @@ struct HistoryReader {
     unavailable: UnavailableLogs,
     resumed: bool,
     started_at: Instant,
+    /// Memory of the lines in this attempt, in bytes.
+    max_bytes: usize,
 }
 
 /// A read of a log or of blocks.
@@ -254,11 +268,40 @@ impl HistoryRead {
         let log_only = reader
             .select_with_timeout(&self, ReadScope::LogOnly { after: state.flushed_through }, Instant::now(), max_bytes)
             .await;
-        if log_only.is_ok() { (self, (log_only, Some(reason))) } else { (self, (result, None)) }
+        match log_only {
+            Ok(_) | Err(LogError::TooLarge { .. }) => (self, (log_only, Some(reason))),
+            Err(_) => (self, (result, None)),
+        }
     }
 }
 
 impl HistoryReader {
+    async fn read_within_memory(&mut self) -> History {
+        let feed = Arc::clone(&self.logs.feed);
+        let lines = self.progress.limit.saturating_add(self.progress.pending_lines);
+        let pairs = (self.sources().count() + 1).min(MAX_CONCURRENT_READS).div_ceil(2);
+        let mut wanted = lines.saturating_mul(FIRST_BYTES_PER_LINE * pairs).saturating_add(FIRST_SPARE_BYTES);
+        loop {
+            self.max_bytes = wanted.min(feed.history_bytes);
+            // The reads have their lines beside the merged ones.
+            let memory = feed.memory.reserve(self.max_bytes.saturating_mul(2)).await;
+            self.started_at = Instant::now();
+
+            let history = match self.blocks() {
+                None => {
+                    let (reads, mut history) = self.plan_log_reads();
+                    self.read(reads, &mut history, true).await;
+                    history
+                }
+                Some(blocks) => self.read_blocks_and_logs(blocks.as_ref()).await,
+            };
+            if !history.is_too_large || self.max_bytes == feed.history_bytes {
+                return History { memory: Some(memory), ..history };
+            }
+            wanted = wanted.saturating_mul(MEMORY_GROWTH);
+        }
+    }
+
     /// Adds the context in the checkpoint to matches that are newest first. The rest of it is live.
     async fn add_context(&self, context: &ContextReader, history: &mut History) {
         let Some(oldest) = history.lines.back().map(|(line, _)| line.timestamp) else { return };
@@ -479,7 +522,7 @@ impl HistoryReader {
         let mut tenant_labels = self.logs.tenant_labels(checkpoint.source_keys().iter());
         let has_several_reads = reads.len() > 1;
         // Concurrent reads share twice the memory of a history.
-        let history_bytes = self.logs.feed.history_bytes;
+        let history_bytes = self.max_bytes;
         let read_bytes = history_bytes / reads.len().clamp(2, MAX_CONCURRENT_READS) * 2;
         let answers = reads.into_iter().map(|read| read.run(self, read_bytes));
         // Results are processed in order, so that lines with equal times are ordered by source.
@@ -493,7 +536,7 @@ impl HistoryReader {
                 Ok(selected) => selected,
                 Err(LogError::Trimmed { .. }) if !is_last => return false,
                 Err(LogError::TooLarge { .. }) => {
-                    history.add_missing(part, TOO_LARGE.to_owned());
+                    history.add_too_large(part);
                     continue;
                 }
                 // The error names a log, but its ingester is not at fault.
@@ -525,7 +568,7 @@ impl HistoryReader {
                 lines.truncate(if last_sent.is_none() { *limit } else { MAX_HISTORY_LINES });
                 while memory_of_lines(&lines) > history_bytes {
                     lines.truncate(lines.len() / 2);
-                    history.add_missing(part, TOO_LARGE.to_owned());
+                    history.add_too_large(part);
                 }
             }
         }

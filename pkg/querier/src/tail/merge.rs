@@ -220,6 +220,15 @@ impl Merger {
         Checkpoint { start: Arc::clone(&self.start), completed: frontier.clone(), current: frontier, emitted_through }
     }
 
+    /// Changes the bound of the pending lines, for the next [`Merger::drain_due`].
+    pub(crate) fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+    }
+
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
     pub(crate) fn pending_lines(&self) -> usize {
         self.pending.len()
     }

@@ -16,7 +16,8 @@ use tailwater_logql::LogQuery;
 use tailwater_model::{Seq, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
-    Direction, FollowRequest, FollowStream, LogFuture, LogReader, ReadScope, SelectRequest, SelectedLines,
+    Direction, FollowPace, FollowPurpose, FollowRequest, FollowStream, LogFuture, LogReader, ReadScope, SelectRequest,
+    SelectedLines,
 };
 
 use crate::tail::feed::FeedTenant;
@@ -60,12 +61,20 @@ impl Source {
         FeedTenant { view: self.view.clone(), detect_level: self.detect_level }
     }
 
-    pub(crate) fn follow(&self, query: &Arc<LogQuery>, after: Seq) -> FollowStream {
+    pub(crate) fn follow(
+        &self,
+        query: &Arc<LogQuery>,
+        after: Seq,
+        purpose: FollowPurpose,
+        pace: FollowPace,
+    ) -> FollowStream {
         self.reader.follow(FollowRequest {
             view: self.view.clone(),
             query: Arc::clone(query),
             detect_level: self.detect_level,
             after,
+            purpose,
+            pace,
         })
     }
 

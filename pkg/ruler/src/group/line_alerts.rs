@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tailwater_logql::ast::LogExpr;
 use tailwater_model::{SERVICE_LABEL, Timestamp};
-use tailwater_querier::{OnSlow, Querier, ResumeMode, Session, SessionEvent, TailRequest};
+use tailwater_querier::{OnSlow, Querier, ResumeMode, Session, SessionEvent, TailLag, TailRequest};
 use tailwater_rules::alerts::on_lines::{ActiveStreams, Hits, NEW_SERVICE_LABEL, max_streams, series_of_kind};
 use tailwater_rules::{CompiledRule, MAX_LINES, Pairs, Quotes};
 use tailwater_wire::frame::{CATEGORIZE_LABELS, Notice, TailEncoding, TailEntry, TailFrame, TailStream, decode_tail};
@@ -30,6 +30,9 @@ const QUIET_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Time until a tail that has failed is opened again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Lag of its tail from which a rule is on hold.
+const MAX_LAG: Duration = Duration::from_secs(5);
 
 /// The streams with lines, and the position after those lines.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -69,6 +72,8 @@ pub(super) struct LineEvent {
     pub(super) lines: LineState,
     /// The reason why lines may be late now.
     pub(super) delay: Option<String>,
+    /// It changes without events. `None` while the rule has no tail.
+    pub(super) lag: Option<TailLag>,
     /// True if lines were lost for good.
     pub(super) has_lost: bool,
     /// The reason why lines that have passed the stage `new` may be known.
@@ -79,6 +84,11 @@ impl LineEvent {
     pub(super) fn has_lines(&self) -> bool {
         !self.lines.streams.is_empty()
     }
+}
+
+/// Returns the reason for a hold, if the tail of a rule is far behind.
+pub(super) fn describe_lag(lag: Duration) -> Option<String> {
+    (lag >= MAX_LAG).then(|| format!("the rule is {} s behind the newest lines", lag.as_secs()))
 }
 
 /// The tail of one rule.
@@ -165,6 +175,7 @@ impl Tail {
             if let Some(token) = session.take_progress().and_then(|progress| progress.token) {
                 self.move_to(token.to_string());
             }
+            self.event.lag = Some(session.lag());
             let reasons: BTreeSet<&str> = self.away.values().map(String::as_str).collect();
             self.event.delay = (!reasons.is_empty()).then(|| Vec::from_iter(reasons).join("; "));
             if events.send((rule, std::mem::take(&mut self.event))).await.is_err() {

@@ -9,6 +9,7 @@
 //!   does not repeat what another has sent meanwhile. The `witness` reads it again when the
 //!   message leaves.
 //! * The group goes on while the store is away.
+//! * The lines of one rule cost the same in a group of any size.
 
 mod context;
 mod evidence;
@@ -26,6 +27,7 @@ mod templates;
 mod witness;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +54,11 @@ const SAVE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Time until a failed save is repeated.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// A save writes all rules, so each rule beyond [`SMALL_GROUP_RULES`] adds this to the least time
+/// between two saves, up to [`SAVE_RETRY_DELAY`].
+const SAVE_PAUSE_PER_RULE: Duration = Duration::from_millis(50);
+const SMALL_GROUP_RULES: usize = 20;
 
 /// Time between looks at the notifications that wait for a receiver.
 const DELIVERY_POLL: Duration = Duration::from_millis(250);
@@ -147,6 +154,10 @@ struct GroupTask<'a> {
     deletes: KnownDeletes,
     last_turn: Option<Timestamp>,
     next_save: Instant,
+    /// The earliest time for the save of a change.
+    save_pause_end: Instant,
+    /// `None` while no notification waits for a receiver.
+    next_delivery_poll: Option<Instant>,
 }
 
 impl<'a> GroupTask<'a> {
@@ -178,6 +189,8 @@ impl<'a> GroupTask<'a> {
             deletes: KnownDeletes::default(),
             last_turn: None,
             next_save: Instant::now(),
+            save_pause_end: Instant::now(),
+            next_delivery_poll: None,
         }
     }
 
@@ -192,33 +205,48 @@ impl<'a> GroupTask<'a> {
     async fn run(&mut self, inputs: &mut Inputs, orders: &mut watch::Receiver<Order>) {
         self.recheck().await;
         // The last sendings of the earlier owner may be near the end of their validity.
-        self.send(self.context.now()).await;
+        self.send(self.context.now(), self.all_rules()).await;
         self.publish_status();
 
         while self.context.is_current() && !self.is_rewound {
-            let is_delivering = self.rules.iter().any(|rule| rule.state.undelivered_since.is_some());
+            let delivery_poll = self.next_delivery_poll;
             let input = tokio::select! {
                 _ = orders.changed() => return,
                 () = tokio::time::sleep_until(self.next_save) => {
                     self.save().await;
                     continue;
                 }
-                () = tokio::time::sleep(DELIVERY_POLL), if is_delivering => {
-                    self.note_changes();
+                () = tokio::time::sleep_until(delivery_poll.unwrap_or(self.next_save)), if delivery_poll.is_some() => {
+                    self.next_delivery_poll = None;
+                    self.note_changes(self.all_rules());
                     continue;
                 }
                 input = inputs.next() => input,
             };
 
             let needs_new_inputs = matches!(input, Input::Silence) && inputs.have_ended();
-            inputs.share_lines(&mut self.rules);
+            let affected = if let Input::Lines { rule, .. } = input {
+                rule..rule + 1
+            } else {
+                inputs.share_lines(&mut self.rules);
+                self.all_rules()
+            };
+
             let time = self.apply(input).await;
-            self.send(time).await;
-            self.publish_status();
+            let affected = self.send(time, affected).await;
+            if affected == self.all_rules() {
+                self.publish_status();
+            } else {
+                self.publish_rule_status(affected.start);
+            }
             if needs_new_inputs {
                 return;
             }
         }
+    }
+
+    fn all_rules(&self) -> Range<usize> {
+        0..self.rules.len()
     }
 
     /// Returns the time of the evaluation.
@@ -268,16 +296,19 @@ impl<'a> GroupTask<'a> {
         }
     }
 
-    async fn send(&mut self, time: Timestamp) {
-        if self.context.is_clustered() && self.rules.iter().any(|rule| rule.state.has_unsent()) {
-            self.adopt_changes(lease::READ_TIMEOUT).await;
-        }
-
+    /// Sends the due alerts of some rules. Returns the rules that this has affected, which are all
+    /// if the saved state or the receivers have changed.
+    async fn send(&mut self, time: Timestamp, rules: Range<usize>) -> Range<usize> {
+        let has_unsent = self.rules[rules.clone()].iter().any(|rule| rule.state.has_unsent());
+        let has_adopted = self.context.is_clustered() && has_unsent && self.adopt_changes(lease::READ_TIMEOUT).await;
         let new_receivers = self.follow_receivers();
-        for rule in &mut self.rules {
+        let rules = if has_adopted || !new_receivers.is_empty() { self.all_rules() } else { rules };
+
+        for rule in &mut self.rules[rules.clone()] {
             rule.send_due(&self.context, time, &new_receivers);
         }
-        self.note_changes();
+        self.note_changes(rules.clone());
+        rules
     }
 
     /// Returns the names of the receivers that were added or changed since the last sending.
@@ -293,24 +324,28 @@ impl<'a> GroupTask<'a> {
     }
 
     /// Plans a save if an alert has changed, or its notification has been delivered.
-    fn note_changes(&mut self) {
+    fn note_changes(&mut self, rules: Range<usize>) {
         let Context { ruler, id, .. } = &self.context;
-        for rule in &mut self.rules {
+        for rule in &mut self.rules[rules] {
             let lagging = ruler.environment.notifier.lagging(&id.tenant, &self.context.name_of(&rule.state.name));
             rule.has_changed |= rule.state.set_lagging(lagging);
 
             if std::mem::take(&mut rule.has_changed) && self.lease.is_healthy() {
-                self.next_save = Instant::now();
+                self.next_save = self.next_save.min(self.save_pause_end);
+            }
+            if rule.state.undelivered_since.is_some() {
+                self.next_delivery_poll.get_or_insert_with(|| Instant::now() + DELIVERY_POLL);
             }
         }
     }
 
     /// Takes over what another process has saved since this one has last read or written the state.
-    async fn adopt_changes(&mut self, timeout: Duration) {
+    /// Returns false if there was nothing.
+    async fn adopt_changes(&mut self, timeout: Duration) -> bool {
         let is_first = !self.lease.is_read();
-        let Some(mut saved) = self.lease.read_changes(timeout).await else { return };
+        let Some(mut saved) = self.lease.read_changes(timeout).await else { return false };
         if !self.context.sees_alerts_of(saved.role.as_deref()) {
-            return;
+            return false;
         }
 
         for rule in &mut self.rules {
@@ -320,8 +355,12 @@ impl<'a> GroupTask<'a> {
                 None => {}
             }
         }
+        if self.rules.iter().any(|rule| rule.state.undelivered_since.is_some()) {
+            self.next_delivery_poll.get_or_insert_with(|| Instant::now() + DELIVERY_POLL);
+        }
         self.is_rewound |= is_first;
         self.recheck().await;
+        true
     }
 
     async fn save(&mut self) {
@@ -335,6 +374,9 @@ impl<'a> GroupTask<'a> {
             Err(_counted_and_logged) => SAVE_RETRY_DELAY,
         };
         self.next_save = Instant::now() + delay;
+
+        let extra_rules = u32::try_from(self.rules.len().saturating_sub(SMALL_GROUP_RULES)).unwrap_or(u32::MAX);
+        self.save_pause_end = Instant::now() + SAVE_PAUSE_PER_RULE.saturating_mul(extra_rules).min(SAVE_RETRY_DELAY);
     }
 
     /// Each group has its own place in the interval, so that the writes of all are spread.
@@ -356,5 +398,16 @@ impl<'a> GroupTask<'a> {
         }
 
         self.context.ruler.statuses.lock().insert(self.context.id.clone(), Arc::new(status));
+    }
+
+    fn publish_rule_status(&self, index: usize) {
+        let mut status = self.blank_status.rules[index].clone();
+        self.rules[index].describe(&self.context, &mut status);
+
+        let mut statuses = self.context.ruler.statuses.lock();
+        let group = statuses.get_mut(&self.context.id).map(Arc::make_mut);
+        if let Some(published) = group.and_then(|group| group.rules.get_mut(index)) {
+            *published = status;
+        }
     }
 }

@@ -10,14 +10,14 @@ use std::time::Duration;
 use tailwater_logql::ast::{Expr, LogExpr, MetricExpr};
 use tailwater_logql::metric::Evaluated;
 use tailwater_model::Timestamp;
-use tailwater_querier::{Lateness, TurnResult};
+use tailwater_querier::{Lateness, TailLag, TurnResult};
 use tailwater_rules::alerts::{Alert, Basis, Instance, Policy, ResultError, State, on_lines};
 use tailwater_rules::{CompiledRule, Pairs, Quotes, Rule, RuleKind};
 
 use super::context::Context;
 use super::evidence::{Evidence, Fetch, HURRIED_SEARCH_TIMEOUT, SEARCH_TIMEOUT, shorten};
 use super::history::{self, Failure, MissedTurns, Vector, vector_at};
-use super::line_alerts::LineEvent;
+use super::line_alerts::{LineEvent, describe_lag};
 use super::output::{self, Details};
 use super::state::RuleState;
 use super::templates;
@@ -64,6 +64,7 @@ pub(super) struct RuleRun {
     pub(super) evidence: Evidence,
     /// The reason why the lines of a log query may be late.
     line_delay: Option<String>,
+    line_lag: Option<TailLag>,
     /// The last time at which the tail of a log query has reported lost lines.
     lost_at: Option<Timestamp>,
     /// True if no process has evaluated the rule since before this one started.
@@ -88,6 +89,7 @@ impl RuleRun {
             generator_url: output::generator_url(context, &query),
             evidence: Evidence::default(),
             line_delay: Some("the tail of the query has not begun".to_owned()),
+            line_lag: None,
             lost_at: None,
             follows_outage: false,
             grace_until: None,
@@ -333,6 +335,7 @@ impl RuleRun {
         let has_lines = event.has_lines();
         self.state.lines.append(event.lines, on_lines::max_streams(&context.group));
         self.line_delay = event.delay;
+        self.line_lag = event.lag;
 
         if event.has_lost {
             let rule = &self.state.name;
@@ -348,7 +351,8 @@ impl RuleRun {
 
     /// Ends the alerts of the streams that have had no line for a while.
     async fn expire_lines(&mut self, context: &Context, time: Timestamp) -> Result<(), Failure> {
-        if self.line_delay.is_none()
+        let delay = self.line_delay.clone().or_else(|| describe_lag(self.line_lag.as_ref()?.at(context.now())));
+        if delay.is_none()
             && !self.awaits_agents(context, &Vector::new())
             && let Ok(compiled) = &self.compiled
         {
@@ -356,7 +360,7 @@ impl RuleRun {
         }
 
         let vector = self.state.lines.vector();
-        if let Some(reason) = self.line_delay.clone() {
+        if let Some(reason) = delay {
             self.update_alerts(context, time, &vector, None, Basis::Partial).await?;
             return Err(Failure::Incomplete(reason));
         }

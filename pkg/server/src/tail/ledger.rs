@@ -1,7 +1,7 @@
 //! Ledger frames, for tails with `ledger=true`: one at the start, then at most one per second.
 //!
-//! * `behind_ms` covers the lines that wait for this client. It excludes those in socket buffers,
-//!   those that `delay_for` holds back, and those that the querier has not received.
+//! * `behind_ms` covers the lines that wait for this client, or for evaluation at an ingester. It
+//!   excludes those in socket buffers, and those that `delay_for` holds back.
 //! * With `resume`, a frame has a token except while history or a catch-up is sent. If only the
 //!   token changes, a frame is sent every 10 seconds.
 //! * In a resumed tail, `resumed` comes after the first ledger frame.

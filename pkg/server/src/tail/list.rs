@@ -1,4 +1,4 @@
-//! `/api/v1/tails`: the open tails and their line counts.
+//! `/api/v1/tails`: the open tails, their line counts and their lag.
 
 use std::sync::Arc;
 
@@ -41,6 +41,7 @@ pub(crate) async fn list(State(app): State<Arc<App>>, caller: Caller, headers: H
                 "tenant": tail.tenants.to_string(),
                 "query": tail.query,
                 "opened_at": tail.opened_at.nanos().to_string(),
+                "behind_ms": u64::try_from(tail.behind.as_millis()).unwrap_or(u64::MAX),
                 "ledger": {
                     "matched": tail.ledger.matched,
                     "delivered": tail.ledger.delivered,

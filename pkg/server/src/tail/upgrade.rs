@@ -23,13 +23,14 @@ pub(super) fn upgrade(
 ) -> impl Future<Output = Option<(Socket, Vec<u8>, impl Send + use<>)>> + use<> {
     let upgrade = hyper::upgrade::on(&mut request);
     let metrics = app.metrics.clone();
+    let grid_origin = app.tails.started_at;
     let guards = (app.tails.open(), request.extensions_mut().remove::<Arc<ConnectionGuard>>());
     async move {
         // All connections of this server have this type.
         let Parts { io, read_buf, .. } = upgrade.await.ok()?.downcast::<TokioIo<Connection>>().ok()?;
         // Usually empty. A copy frees hyper's read buffer of 8 KiB, which an idle tail must not
         // keep.
-        Some((Socket::new(io.into_inner().into_raw(), metrics), read_buf.to_vec(), guards))
+        Some((Socket::new(io.into_inner().into_raw(), metrics, grid_origin), read_buf.to_vec(), guards))
     }
 }
 

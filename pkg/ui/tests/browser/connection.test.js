@@ -107,6 +107,19 @@ test('a slow link is shown as behind, and a jump to now keeps the count', async 
   await tab.sees('.status', /^Live.* of 60,000/);
 });
 
+test('lines that wait for an overloaded ingester are shown as behind, despite heartbeats', async (t) => {
+  const { proxy, tab } = await setUp(t);
+  await tab.follow(proxy, '');
+  await eventually(() => assert.equal(proxy.sockets.size, 1));
+  // The server's own ledger frames have no lag, so one injection could be overwritten.
+  const timer = setInterval(() => {
+    proxy.inject({ streams: [], behind_ms: 80_000, now: nanos(Date.now()) });
+    proxy.inject({ streams: [] });
+  }, 200);
+  t.after(() => clearInterval(timer));
+  await tab.sees('.state', / behind/);
+});
+
 test('missing lines and silent nodes are shown, also after clearing', async (t) => {
   const { proxy, tab } = await setUp(t);
   await tab.follow(proxy, '');

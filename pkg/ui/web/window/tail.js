@@ -44,6 +44,8 @@ export class Tail {
   /** Time at which the connection ended, or the first attempt began. */
   downSince = 0;
   #lag = { ms: 0, at: 0 };
+  /** The last `behind_ms`. A ledger frame comes whenever it changes. */
+  #serverLag = 0;
   /** The least difference between this clock and that of a frame: skew, and no queueing. */
   #baseline = Infinity;
   /** @type {WebSocket | null} */
@@ -213,10 +215,11 @@ export class Tail {
     if (frame.now) {
       const transit = time - toMs(frame.now);
       this.#baseline = Math.min(this.#baseline, transit);
-      this.#lag = { ms: (frame.behind_ms ?? 0) + transit - this.#baseline, at: time };
+      this.#serverLag = frame.behind_ms ?? 0;
+      this.#lag = { ms: this.#serverLag + transit - this.#baseline, at: time };
     } else if (!frame.streams?.length) {
-      // A heartbeat: the server has nothing to send.
-      this.#lag = { ms: 0, at: time };
+      // A heartbeat: no frame waits, but lines may still wait for their query.
+      this.#lag = { ms: this.#serverLag, at: time };
     } else {
       // On a slow link the next ledger frame is overdue, because it waits behind the lines.
       const overdue = time - this.#lag.at - 2 * SECOND;

@@ -52,6 +52,9 @@ pub type FollowStream = Pin<Box<dyn Stream<Item = FollowEvent> + Send>>;
 /// member share a heartbeat that comes half as often.
 pub const HEARTBEAT: Duration = Duration::from_millis(250);
 
+/// [`HEARTBEAT`] for [`FollowPace::Relaxed`].
+pub const RELAXED_HEARTBEAT: Duration = Duration::from_secs(1);
+
 /// End of the reason of [`LogError::Unavailable`] if a member does not know restricted views. It
 /// still answers other requests.
 pub const TOO_OLD_FOR_VIEWS: &str = "is too old for restricted roles";
@@ -251,6 +254,29 @@ pub struct FollowRequest {
     pub detect_level: bool,
     /// The stream begins with the batch after this one.
     pub after: Seq,
+    /// Decides only about the turns in an overload.
+    pub purpose: FollowPurpose,
+    /// Applies to a log in this process.
+    pub pace: FollowPace,
+}
+
+/// The frequency with which a follow reports progress without a match. Lines never wait for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowPace {
+    /// Every [`HEARTBEAT`], as another member needs it to tell silence from failure.
+    Steady,
+    /// Every [`RELAXED_HEARTBEAT`], because thousands of idle follows add up.
+    Relaxed,
+}
+
+/// The reason for a follow. Those of a tenant take turns with each other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum FollowPurpose {
+    /// A client reads the lines.
+    #[default]
+    Tail,
+    /// A rule alerts on them.
+    Alert,
 }
 
 /// Item of a [`FollowStream`].
@@ -264,6 +290,9 @@ pub enum FollowEvent {
         through: Seq,
         /// The log's clock then: later batches are accepted at or after this time.
         watermark: Timestamp,
+        /// Age of the oldest batch that waits for evaluation, which needs no common clock. A stream
+        /// that is behind also sends this event between its lines.
+        lag: Duration,
     },
     /// Batches were trimmed before they were read.
     Gap(Gap),

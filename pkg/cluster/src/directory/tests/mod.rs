@@ -14,8 +14,8 @@ use tailwater_logql::LogQuery;
 use tailwater_model::{LabelSet, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
-    FollowEvent, FollowRequest, FollowStream, HEARTBEAT, LabelsRequest, LogError, LogFuture, LogState, MatchedBatch,
-    MatchedLine, Partial, ReadChunk, ReadRequest, SkippedBackfill, StateRequest,
+    FollowEvent, FollowPace, FollowPurpose, FollowRequest, FollowStream, HEARTBEAT, LabelsRequest, LogError, LogFuture,
+    LogState, MatchedBatch, MatchedLine, Partial, ReadChunk, ReadRequest, SkippedBackfill, StateRequest,
 };
 use tailwater_wire::peer::{ForwardedPush, PushResponse, ReplicaSink, ReplicationStart};
 use tailwater_wire::testing;
@@ -141,9 +141,10 @@ impl testing::FakeLog for HolderReader {
                         let reason = format!("{name} went down").into();
                         (FollowEvent::Unavailable { reason }, (head, up, after, true))
                     }
-                    Some(through) if through == after => {
-                        (FollowEvent::Idle { through, watermark: Timestamp::MIN }, (head, up, after, false))
-                    }
+                    Some(through) if through == after => (
+                        FollowEvent::Idle { through, watermark: Timestamp::MIN, lag: Duration::ZERO },
+                        (head, up, after, false),
+                    ),
                     Some(through) => (FollowEvent::Lines(Arc::new(batch(through))), (head, up, through, false)),
                 })
             }
@@ -266,6 +267,8 @@ fn follow(reader: &Arc<dyn LogReader>, after: Seq) -> FollowStream {
         query,
         detect_level: false,
         after,
+        purpose: FollowPurpose::Tail,
+        pace: FollowPace::Steady,
     })
 }
 

@@ -10,6 +10,7 @@
 //!   sent before it. So a position never passes a line that is in flight.
 //! * A follow is covered only if it has had an event since the previous heartbeat. One that is
 //!   stuck or lost falls silent at the caller.
+//! * A heartbeat stands for no lag, so a follow is not covered until it has sent that it has none.
 //! * A follow that is not covered sends all its events. That holds for all follows while no stream
 //!   of heartbeats is open.
 
@@ -64,7 +65,7 @@ impl Progress {
     fn after(event: &FollowEvent) -> Option<Self> {
         match event {
             FollowEvent::Lines(batch) => Some(Self { through: batch.through, watermark: batch.watermark }),
-            FollowEvent::Idle { through, watermark } => Some(Self { through: *through, watermark: *watermark }),
+            FollowEvent::Idle { through, watermark, .. } => Some(Self { through: *through, watermark: *watermark }),
             FollowEvent::Gap(gap) => Some(Self { through: gap.range.through, watermark: Timestamp::MIN }),
             FollowEvent::Unavailable { .. } => None,
         }

@@ -172,7 +172,8 @@ impl FollowHeartbeats {
                 && let Some(progress) = state.logs.get(&self.log)
             {
                 self.progress = self.progress.max(*progress);
-                return FollowEvent::Idle { through: self.progress.through, watermark: self.progress.watermark };
+                let Progress { through, watermark } = self.progress;
+                return FollowEvent::Idle { through, watermark, lag: Duration::ZERO };
             }
         }
     }

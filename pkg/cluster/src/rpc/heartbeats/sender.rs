@@ -46,6 +46,8 @@ struct FollowState {
     /// Progress since the previous heartbeat.
     progress: Option<Progress>,
     idle_events_in_a_row: u64,
+    /// Its last `Idle` event has had a lag.
+    is_behind: bool,
     sent_events: u64,
     /// The value of `sent_events` that the caller was told. `None`: the follow is not covered.
     coverage: Option<u64>,
@@ -65,6 +67,7 @@ impl Callers {
             after: request.after,
             progress: None,
             idle_events_in_a_row: 0,
+            is_behind: false,
             sent_events: 0,
             coverage: None,
         };
@@ -133,7 +136,7 @@ impl CallerState {
             if let Some(progress) = follow.progress.take() {
                 let is_idle = follow.coverage.is_some() || follow.idle_events_in_a_row >= IDLE_EVENTS_BEFORE_COVERAGE;
                 let keeps_up = previous_leads.get(&follow.log).is_none_or(|lead| progress.through >= *lead);
-                if is_idle && keeps_up {
+                if is_idle && keeps_up && !follow.is_behind {
                     coverage = Some(follow.sent_events);
                     let slowest = slowest.entry(follow.log).or_insert(progress);
                     *slowest = slowest.min(progress);
@@ -208,7 +211,11 @@ impl TrackedFollow {
         let Some(follow) = state.follows.get_mut(&self.number) else { return Some(event) };
         follow.progress = progress;
         follow.idle_events_in_a_row = if is_idle { follow.idle_events_in_a_row + 1 } else { 0 };
-        if can_wait && follow.coverage.is_some() {
+        let was_behind = follow.is_behind;
+        if let FollowEvent::Idle { lag, .. } = &event {
+            follow.is_behind = !lag.is_zero();
+        }
+        if can_wait && follow.coverage.is_some() && !was_behind && !follow.is_behind {
             self.omitted = Some(event);
             return None;
         }

@@ -126,6 +126,8 @@ async fn calls_to_another_cluster_are_refused() {
         test_server
             .remote()
             .follow(FollowRequest {
+                purpose: FollowPurpose::Tail,
+                pace: FollowPace::Steady,
                 view: View::unrestricted(tenant()),
                 query: query(r#"{a="1"}"#),
                 detect_level: false,

@@ -69,6 +69,7 @@ fn any_event() -> impl Strategy<Value = FollowEvent> {
         any::<(u64, i64)>().prop_map(|(through, watermark)| FollowEvent::Idle {
             through: Seq::new(through),
             watermark: Timestamp(watermark),
+            lag: Duration::ZERO
         }),
         any_gap().prop_map(FollowEvent::Gap),
         text().prop_map(|reason| FollowEvent::Unavailable { reason: reason.into() }),
@@ -248,7 +249,7 @@ proptest! {
             };
         }
         let range = SeqRange::new(Seq::new(numbers[0]), Seq::new(numbers[1]));
-        let follow = FollowRequest { view: View::unrestricted(tenant.clone()), query: Arc::clone(&query), detect_level, after: Seq::new(numbers[0]) };
+        let follow = FollowRequest { view: View::unrestricted(tenant.clone()), query: Arc::clone(&query), detect_level, after: Seq::new(numbers[0]), purpose: FollowPurpose::Tail, pace: FollowPace::Steady };
         survives!(encode_follow, decode_follow, follow);
         survives!(encode_read, decode_read, ReadRequest {
             view: View::unrestricted(tenant.clone()), query: Arc::clone(&query), detect_level, range, max_bytes: sizes[2],

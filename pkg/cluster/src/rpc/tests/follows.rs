@@ -3,7 +3,14 @@ use tailwater_visibility::View;
 use super::*;
 
 fn request(after: Seq) -> FollowRequest {
-    FollowRequest { view: View::unrestricted(tenant()), query: query(r#"{a="1"}"#), detect_level: false, after }
+    FollowRequest {
+        view: View::unrestricted(tenant()),
+        query: query(r#"{a="1"}"#),
+        detect_level: false,
+        after,
+        purpose: FollowPurpose::Tail,
+        pace: FollowPace::Steady,
+    }
 }
 
 async fn next(follow: &mut FollowStream) -> FollowEvent {
@@ -15,7 +22,7 @@ async fn events_arrive_unchanged() {
     let mut test_server = test_server();
     let mut follow = test_server.remote().follow(request(Seq::new(7)));
     assert!(
-        matches!(next(&mut follow).await, FollowEvent::Idle { through, watermark: Timestamp(1) } if through == Seq::new(7))
+        matches!(next(&mut follow).await, FollowEvent::Idle { through, watermark: Timestamp(1), .. } if through == Seq::new(7))
     );
     assert_eq!(test_server.metrics.follows.get(), 1);
     let large = "x".repeat(3 << 20);
@@ -25,7 +32,7 @@ async fn events_arrive_unchanged() {
         FollowEvent::Lines(Arc::new(batch(Seq::new(11), &[&large, "small", &large]))),
         FollowEvent::Unavailable { reason: "the disk".into() },
         FollowEvent::Lines(Arc::new(batch(Seq::new(12), &["three"]))),
-        FollowEvent::Idle { through: Seq::new(13), watermark: Timestamp(i64::MIN) },
+        FollowEvent::Idle { through: Seq::new(13), watermark: Timestamp(i64::MIN), lag: Duration::ZERO },
     ];
     let mut sets = Vec::new();
     let mut arrived = Vec::new();

@@ -260,7 +260,7 @@ fn scanned() -> ScanStats {
 fn events() -> Vec<FollowEvent> {
     let large = MatchedBatch { text: vec![b'y'; 3 << 20].into(), ..matched() };
     vec![
-        FollowEvent::Idle { through: Seq::new(299), watermark: Timestamp(-1) },
+        FollowEvent::Idle { through: Seq::new(299), watermark: Timestamp(-1), lag: Duration::ZERO },
         FollowEvent::Lines(Arc::new(matched())),
         FollowEvent::Gap(gap()),
         FollowEvent::Lines(Arc::new(matched())),
@@ -495,6 +495,8 @@ async fn calls_match_the_release() {
         query: Arc::clone(&query),
         detect_level: true,
         after: Seq::new(298),
+        purpose: FollowPurpose::Tail,
+        pace: FollowPace::Steady,
     };
     let events_received: Vec<_> = with_timeout(reader.follow(follow).take(events().len()).collect()).await;
     assert_eq!(debug_text(&events_received), debug_text(&events()));

@@ -27,6 +27,8 @@ enum Behaviour {
     Line(usize),
     /// Stays at its position, as during a read from disk.
     Behind,
+    /// Keeps up with the position, and says that it is so late.
+    Late(Duration),
     Stuck,
     Ended,
 }
@@ -68,13 +70,14 @@ impl BusyFollow {
                 self.position = self.log.head();
                 return Some((FollowEvent::Lines(Arc::new(batch(self.position, &[&"x".repeat(bytes)]))), self));
             }
-            Behaviour::Idle | Behaviour::Line(_) => self.position = self.log.head(),
+            Behaviour::Idle | Behaviour::Line(_) | Behaviour::Late(_) => self.position = self.log.head(),
             Behaviour::Behind => {}
             Behaviour::Stuck => std::future::pending().await,
             Behaviour::Ended => return None,
         }
         let watermark = Timestamp(self.position.get() as i64);
-        Some((FollowEvent::Idle { through: self.position, watermark }, self))
+        let lag = if let Behaviour::Late(lag) = behaviour { lag } else { Duration::ZERO };
+        Some((FollowEvent::Idle { through: self.position, watermark, lag }, self))
     }
 }
 
@@ -168,7 +171,14 @@ impl Pair {
 
 fn request(tenant: &str) -> FollowRequest {
     let view = View::unrestricted(TenantId::parse(tenant).unwrap());
-    FollowRequest { view, query: query(r#"{a="1"}"#), detect_level: false, after: Seq::BEGINNING }
+    FollowRequest {
+        view,
+        query: query(r#"{a="1"}"#),
+        detect_level: false,
+        after: Seq::BEGINNING,
+        purpose: FollowPurpose::Tail,
+        pace: FollowPace::Steady,
+    }
 }
 
 /// Returns the positions of the events during some time, all of which must be `Idle`.
@@ -176,7 +186,7 @@ async fn positions(follow: &mut FollowStream, duration: Duration) -> Vec<Seq> {
     let end = Instant::now() + duration;
     let mut positions = Vec::new();
     while let Ok(event) = timeout_at(end, follow.next()).await {
-        let Some(FollowEvent::Idle { through, watermark }) = event else { panic!("{event:?}") };
+        let Some(FollowEvent::Idle { through, watermark, .. }) = event else { panic!("{event:?}") };
         assert!(watermark.0 <= through.get() as i64, "the watermark is ahead of the position");
         positions.push(through);
     }
@@ -271,6 +281,21 @@ async fn slow_follow_does_not_hold_back_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_heartbeat_hides_a_lag_or_its_end() {
+    let pair = Pair::new();
+    let [mut follow, _other] = pair.settled_follows().await;
+
+    for late in [Duration::from_secs(7), Duration::ZERO] {
+        pair.log.behaviour.send_replace(Behaviour::Late(late));
+        let first = timeout(Duration::from_millis(5), follow.next()).await.unwrap();
+        let later: Vec<_> = follow.by_ref().take(20).collect().await;
+        for event in first.into_iter().chain(later) {
+            assert!(matches!(event, FollowEvent::Idle { lag, .. } if lag == late), "{event:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn position_passes_backfill_at_once() {
     let pair = Pair::new();
     let [mut follow, _other] = pair.settled_follows().await;
@@ -325,7 +350,7 @@ async fn coverage_ends_with_either_stream() {
     metadata.insert(crate::rpc::heartbeats::FOLLOW_HEADER, "a.5".parse().unwrap());
     let id = FollowId::read(&metadata).unwrap();
     let reader: Arc<dyn LogReader> = Arc::new(BusyNode(Pair::new().log));
-    let idle = || FollowEvent::Idle { through: Seq::new(3), watermark: Timestamp(3) };
+    let idle = || FollowEvent::Idle { through: Seq::new(3), watermark: Timestamp(3), lag: Duration::ZERO };
     let coverage = |events| [proto::Coverage { follow: 5, events }];
 
     let callers = Arc::new(Callers::default());

@@ -122,7 +122,7 @@ impl testing::FakeLog for TestLog {
     fn follow(&self, request: FollowRequest) -> FollowStream {
         self.started.fetch_add(1, Relaxed);
         let guard = DropCounter(Arc::clone(&self.dropped));
-        let first = FollowEvent::Idle { through: request.after, watermark: Timestamp(1) };
+        let first = FollowEvent::Idle { through: request.after, watermark: Timestamp(1), lag: Duration::ZERO };
         let events = futures_util::stream::unfold((self.events.subscribe(), guard), |(mut events, guard)| async move {
             events.recv().await.ok().map(|event| (event, (events, guard)))
         });

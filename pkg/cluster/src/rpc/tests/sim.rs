@@ -20,6 +20,8 @@ fn follow(peer: &Arc<Peer>) -> FollowStream {
         query,
         detect_level: false,
         after: Seq::BEGINNING,
+        purpose: FollowPurpose::Tail,
+        pace: FollowPace::Steady,
     })
 }
 

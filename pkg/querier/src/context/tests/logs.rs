@@ -117,7 +117,7 @@ impl FakeLog for Log {
             let batch = run(&grown, request.view.tenant(), &request.query, range);
             request.after = batch.through;
 
-            let idle = FollowEvent::Idle { through: batch.through, watermark: batch.watermark };
+            let idle = FollowEvent::Idle { through: batch.through, watermark: batch.watermark, lag: Duration::ZERO };
             let event = if batch.lines.is_empty() { idle } else { FollowEvent::Lines(Arc::new(batch)) };
             Some((event, (request, batches)))
         }))

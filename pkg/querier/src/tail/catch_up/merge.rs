@@ -5,10 +5,17 @@
 //!   respond delay the others only briefly.
 //! * A push that is partly sent is finished first, because a token has room for only one.
 //! * A chunk is about one frame, so that the position of each source is exact after each frame.
+//! * A catch-up without lines waits for memory before it reads. One that has lines never waits, so
+//!   catch-ups cannot deadlock. Neither does a read keep memory while its log or store is silent.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tailwater_memory::Holding;
+use tokio::time::{Instant, timeout_at};
 
 use super::source_read::SourceRead;
 use super::unread::Unread;
@@ -26,6 +33,12 @@ const MIN_SOURCE_BYTES: usize = 16 << 10;
 
 /// Maximum number of sources that are read at once, besides those that have failed.
 const MAX_CONCURRENT_READS: usize = 32;
+
+/// Memory of the lines of all sources, in bytes.
+const CHUNK_MEMORY: usize = 2 * MAX_CHUNK_BYTES;
+
+/// Time without a response after which a read returns its memory.
+const SILENCE: Duration = Duration::from_secs(1);
 
 /// The handling of sources that cannot be read.
 #[derive(Clone, Copy, Debug)]
@@ -54,15 +67,32 @@ impl CatchUpChunk {
     }
 }
 
+/// The state of the memory of a catch-up.
+enum Memory {
+    /// It covers the lines that the sources have, and no read.
+    Settled(Holding),
+    Awaited(BoxFuture<'static, Holding>),
+    /// It covers a read until a time.
+    Reading(Holding, Instant),
+    /// It covers the lines, while a read goes on.
+    Silent(Holding),
+}
+
 /// See the module documentation.
 pub(crate) struct MergedSources {
     sources: Vec<SourceRead>,
+    memory: Memory,
     tenant_labels: Option<TenantLabels>,
 }
 
 impl MergedSources {
     pub(crate) fn new(logs: &LogAccess, sources: Vec<Unread>) -> Self {
-        Self { sources: sources.into_iter().map(SourceRead::new).collect(), tenant_labels: logs.labels_by_tenant() }
+        let memory = Memory::Settled(logs.feed.memory.read());
+        Self {
+            sources: sources.into_iter().map(SourceRead::new).collect(),
+            memory,
+            tenant_labels: logs.labels_by_tenant(),
+        }
     }
 
     pub(crate) fn extend(&mut self, sources: Vec<Unread>) {
@@ -90,11 +120,39 @@ impl MergedSources {
                 return None;
             }
 
-            self.read_any_source(logs, policy, &mut chunk).await;
+            self.read_within_memory(logs, policy, &mut chunk).await;
             if chunk.has_content() {
                 return Some(chunk);
             }
         }
+    }
+
+    async fn read_within_memory(&mut self, logs: &LogAccess, policy: Policy, chunk: &mut CatchUpChunk) {
+        match &mut self.memory {
+            Memory::Settled(_) if self.sources.iter().all(SourceRead::is_ready_to_wait) => {
+                self.memory = Memory::Awaited(Box::pin(logs.feed.memory.reserve(CHUNK_MEMORY)));
+            }
+            Memory::Awaited(reservation) => self.memory = Memory::Reading(reservation.await, Instant::now() + SILENCE),
+            Memory::Reading(_, until) => {
+                let has_response = timeout_at(*until, self.read_any_source(logs, policy, chunk)).await.is_ok();
+                self.settle_memory(logs, if has_response { Memory::Settled } else { Memory::Silent });
+            }
+            Memory::Settled(_) | Memory::Silent(_) => {
+                self.read_any_source(logs, policy, chunk).await;
+                self.settle_memory(logs, Memory::Settled);
+            }
+        }
+    }
+
+    /// Holds only the memory of the lines that the sources have.
+    fn settle_memory(&mut self, logs: &LogAccess, state: fn(Holding) -> Memory) {
+        let mut holding = match std::mem::replace(&mut self.memory, Memory::Silent(logs.feed.memory.read())) {
+            Memory::Settled(holding) | Memory::Reading(holding, _) | Memory::Silent(holding) => holding,
+            Memory::Awaited(_) => logs.feed.memory.read(),
+        };
+        // Cursors hold the memory of what they read ahead.
+        holding.set(self.sources.iter().map(SourceRead::memory).sum::<usize>().min(CHUNK_MEMORY));
+        self.memory = state(holding);
     }
 
     /// Waits until one of the sources without a next line has had a response.

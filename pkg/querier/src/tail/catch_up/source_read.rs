@@ -92,6 +92,16 @@ impl SourceRead {
         matches!(self.state, State::Done) && self.next_accepted_at().is_none()
     }
 
+    /// Returns true if it has no line, and no failure whose patience a wait for memory would use up.
+    pub(super) fn is_ready_to_wait(&self) -> bool {
+        self.push.is_empty() && self.later.is_empty() && !self.is_waiting()
+    }
+
+    /// Returns the memory of its lines, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        self.push.iter().chain(&self.later).map(|(_, text)| size_of::<Line>() + text.len()).sum()
+    }
+
     pub(super) fn is_waiting(&self) -> bool {
         self.waiting.is_some()
     }

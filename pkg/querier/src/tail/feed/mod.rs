@@ -18,10 +18,11 @@ use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
 use tailwater_logql::context::ContextQuery;
 use tailwater_logql::novelty::NewQuery;
+use tailwater_memory::TailShare;
 use tailwater_model::{Clock, Timestamp};
 use tailwater_visibility::{Restriction, View};
 use tailwater_wire::frame::TailEncoding;
-use tailwater_wire::log::LogReader;
+use tailwater_wire::log::{FollowPurpose, LogReader};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
@@ -35,6 +36,7 @@ use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::follow_budget::FollowReservation;
 use crate::tail::frame_buffer::FrameBuffer;
+use crate::tail::lag::EvaluationLag;
 use crate::tail::sources::Sources;
 
 /// Maximum number of lines in a frame.
@@ -61,6 +63,8 @@ pub(crate) struct FeedKey {
     pub(crate) notices: bool,
     /// Frames have resume tokens.
     pub(crate) resume: bool,
+    /// An alert shares no feed with clients, whose load would delay it.
+    pub(crate) purpose: FollowPurpose,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -116,6 +120,8 @@ pub(crate) struct Feed {
     pub(crate) buffer: Arc<Mutex<FrameBuffer>>,
     /// Maximum memory of the history of a session, in bytes.
     pub(crate) history_bytes: usize,
+    pub(crate) memory: TailShare,
+    pub(crate) lag: EvaluationLag,
     opened: Timestamp,
     /// `None`: frames have no resume tokens.
     pub(crate) token_codec: Option<TokenCodec>,
@@ -144,6 +150,7 @@ pub(crate) struct FeedOptions {
     pub(crate) buffer_bytes: usize,
     pub(crate) merge_bytes: usize,
     pub(crate) history_bytes: usize,
+    pub(crate) memory: TailShare,
 }
 
 impl Feed {
@@ -157,6 +164,7 @@ impl Feed {
         let buffer = Arc::clone(&task.buffer);
         let published = task.published.subscribe();
         let opened_at = task.opened_at;
+        let lag = task.followers.lag.clone();
 
         let task = tokio::spawn(task.run()).abort_handle();
         options.metrics.feeds.inc();
@@ -170,6 +178,8 @@ impl Feed {
             log_set: options.log_set,
             buffer,
             history_bytes: options.history_bytes,
+            memory: options.memory,
+            lag,
             opened: opened_at,
             token_codec: options.token_codec,
             published,

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tailwater_memory::Holding;
 use tailwater_model::{Clock, LabelSet, Timestamp};
 use tailwater_wire::frame::{Extras, FrameEncoder};
 use tailwater_wire::log::{FollowEvent, MatchedLine};
@@ -40,9 +41,12 @@ const MAX_ROUND_BYTES: usize = 1 << 20;
 
 /// State of a feed's task.
 pub(super) struct FeedTask {
-    followers: LogFollowers,
+    pub(super) followers: LogFollowers,
     lost_logs: watch::Receiver<LostLogs>,
     merger: Merger,
+    /// The memory of the lines that the merger holds back, and the most that it may ask for.
+    delayed: Holding,
+    merge_bytes: usize,
     counts: MergeCounts,
     tenant_labels: Option<TenantLabels>,
     encoder: FrameEncoder,
@@ -85,7 +89,13 @@ impl FeedTask {
         let opened_at = options.clock.now();
         let lost_logs = options.tiers.log_set.lost_logs();
         let query = Arc::clone(&options.query.followed);
-        let lines = FeedLines { tiers: Arc::clone(&options.tiers), query, tenants: key.tenants.clone(), opened_at };
+        let lines = FeedLines {
+            tiers: Arc::clone(&options.tiers),
+            query,
+            tenants: key.tenants.clone(),
+            opened_at,
+            purpose: key.purpose,
+        };
         let opened =
             LogFollowers::open(options.log_set.clone(), lines, options.closing.clone(), options.metrics.clone()).await;
         let (followers, start) = opened.ok_or(Error::TooManySources { limit: MAX_SOURCES })?;
@@ -95,9 +105,12 @@ impl FeedTask {
             merger.checkpoint().clone(),
             followers.unavailable().clone(),
             options.buffer_bytes,
+            options.memory.buffer(),
         )));
         Ok(Self {
             merger,
+            delayed: options.memory.buffer(),
+            merge_bytes: options.merge_bytes,
             counts: MergeCounts::default(),
             tenant_labels: key.names_tenants.then(|| TenantLabels::for_feed(sources.clone())),
             encoder: FrameEncoder::new(key.encoding.clone()),
@@ -256,7 +269,9 @@ impl FeedTask {
     fn publish_due(&mut self) -> usize {
         let now = self.clock.now();
         let source_count = self.merger.checkpoint().start.len();
+        self.merger.set_max_bytes(self.delayed.fit(self.merger.pending_bytes().min(self.merge_bytes)));
         let merged = self.merger.drain_due(now);
+        self.delayed.fit(self.merger.pending_bytes());
         // Resumed sessions may be waiting for a source.
         let has_new_sources = merged.after.start.len() > source_count;
         let keep_entries = self.buffer.lock().has_dropping_sessions();

@@ -1,11 +1,16 @@
-//! Counts of the lines of a tail.
+//! Counts of the lines of a tail, and its lag, for readers outside its session.
 //!
 //! Invariant: `matched = delivered + dropped` after every event of the session.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_model::{TenantIds, Timestamp};
+
+use crate::tail::feed::Feed;
+use crate::tail::frame_buffer::Cursor;
 
 /// Counts of lines of a tail, or of steps for metric queries. `matched = delivered + dropped` after
 /// every event.
@@ -36,6 +41,20 @@ pub struct TailInfo {
     pub opened_at: Timestamp,
     /// Counts of lines so far.
     pub ledger: Ledger,
+    /// See [`Progress::behind`](crate::Progress::behind). Zero for metric queries.
+    pub behind: Duration,
+}
+
+/// See [`Session::lag`](crate::Session::lag).
+#[derive(Clone, Debug)]
+pub struct TailLag(pub(super) Arc<TailAccount>);
+
+impl TailLag {
+    /// Returns the lag at the present time.
+    #[must_use]
+    pub fn at(&self, now: Timestamp) -> Duration {
+        self.0.behind(now)
+    }
 }
 
 /// Shared state of a session.
@@ -50,6 +69,11 @@ pub(crate) struct TailAccount {
     delivered: AtomicU64,
     dropped: AtomicU64,
     trimmed: AtomicU64,
+    /// The feed, and the next frame that the session needs of it.
+    place: Mutex<(Weak<Feed>, Cursor)>,
+    /// Estimate for the acceptance time of the next line, while that is not among those frames.
+    unsent_since: AtomicI64,
+    is_catching_up: AtomicBool,
 }
 
 impl TailAccount {
@@ -65,7 +89,44 @@ impl TailAccount {
             delivered: zero(),
             dropped: zero(),
             trimmed: zero(),
+            place: Mutex::default(),
+            unsent_since: AtomicI64::new(opened_at.nanos()),
+            is_catching_up: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn describe(&self, now: Timestamp) -> TailInfo {
+        TailInfo {
+            id: self.id,
+            tenants: self.tenants.clone(),
+            owner: self.owner.clone(),
+            query: self.query(),
+            opened_at: self.opened_at,
+            ledger: self.ledger(),
+            behind: self.behind(now),
+        }
+    }
+
+    pub(super) fn set_feed(&self, feed: &Arc<Feed>, cursor: &Cursor) {
+        *self.place.lock() = (Arc::downgrade(feed), Arc::clone(cursor));
+    }
+
+    pub(super) fn set_backlog(&self, unsent_since: Timestamp, is_catching_up: bool) {
+        self.unsent_since.store(unsent_since.nanos(), Ordering::Relaxed);
+        self.is_catching_up.store(is_catching_up, Ordering::Relaxed);
+    }
+
+    fn behind(&self, now: Timestamp) -> Duration {
+        let (feed, cursor) = self.place.lock().clone();
+        let Some(feed) = feed.upgrade() else { return Duration::ZERO };
+
+        let unsent_since = Timestamp(self.unsent_since.load(Ordering::Relaxed));
+        let oldest = if self.is_catching_up.load(Ordering::Relaxed) {
+            Some(unsent_since)
+        } else {
+            feed.buffer.lock().oldest_from(cursor.load(Ordering::Relaxed), unsent_since)
+        };
+        oldest.map(|oldest| now.since(oldest)).unwrap_or_default().max(feed.lag.get())
     }
 
     pub(crate) fn query(&self) -> String {

@@ -23,6 +23,7 @@ use crate::tail::replay::ReplayedLines;
 impl Session {
     /// Skips evicted frames or reads their lines again.
     pub(super) fn on_evicted(&mut self) {
+        self.unsent_since = self.unsent_since.max(self.feed.buffer.lock().evicted_since);
         if self.on_slow == OnSlow::Drop {
             self.drop_evicted();
         } else {

@@ -47,6 +47,7 @@ impl Session {
     pub(super) fn next_replay_frame(&mut self) -> Option<Bytes> {
         let SessionState::Replaying(lines, after) = &mut self.state else { return None };
         if lines.is_empty() && self.due.is_empty() && self.dropped.is_empty() && self.notices.is_empty() {
+            self.history_memory = None;
             if let SessionState::Replaying(_, after) = std::mem::replace(&mut self.state, SessionState::Live) {
                 match after {
                     AfterReplay::CatchUp(catch_up) => self.state = SessionState::CatchUp(catch_up),

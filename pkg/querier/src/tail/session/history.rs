@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tailwater_wire::log::memory_of_lines;
+
 use super::{AfterReplay, Session, SessionState};
 use crate::resume::HistoryProgress;
 use crate::tail::history::{History, read_history};
@@ -29,7 +31,11 @@ impl Session {
         self.history = Some(Box::new(progress));
     }
 
-    pub(super) fn on_history_read(&mut self, history: History) {
+    pub(super) fn on_history_read(&mut self, mut history: History) {
+        let mut memory = history.memory.take().unwrap_or_else(|| self.feed.memory.read());
+        memory.set(memory_of_lines(history.lines.make_contiguous()));
+        self.history_memory = Some(memory);
+
         if self.feed.key().notices {
             self.notices = history.notices(&self.unavailable);
         } else if self.feed.new.is_some() && !history.is_complete() {

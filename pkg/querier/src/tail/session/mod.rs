@@ -48,6 +48,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tailwater_memory::Holding;
 use tailwater_model::{Clock, Timestamp};
 use tailwater_visibility::Views;
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, Notice, with_resume};
@@ -55,7 +56,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 pub(crate) use self::account::TailAccount;
-pub use self::account::{Ledger, TailInfo};
+pub use self::account::{Ledger, TailInfo, TailLag};
 use self::backlog::{Backlog, StoreWait};
 use self::losses::Losses;
 use self::novelty::{Judgement, Novelty};
@@ -170,6 +171,8 @@ pub struct Session {
     store_wait: Option<StoreWait>,
     /// Progress of the history while it is read.
     history: Option<Box<HistoryProgress>>,
+    /// Held until the history is sent.
+    history_memory: Option<Holding>,
     /// See [`Session::history_cut_at`].
     history_cut_at: Option<Timestamp>,
     /// Reported with the next frame that this session encodes.
@@ -246,6 +249,7 @@ impl Session {
             backlog: None,
             store_wait: None,
             history: None,
+            history_memory: None,
             history_cut_at: None,
             dropped: Vec::new(),
             notices,
@@ -261,6 +265,7 @@ impl Session {
             _admission: options.admission,
             feed,
         };
+        session.account.set_feed(&session.feed, &session.cursor);
         let progress = options.resume.as_ref().and_then(|token| token.context.clone());
         session.start_context(progress.unwrap_or_else(|| ContextProgress::new(joined_at, session.feed.key().delay)));
 
@@ -310,6 +315,7 @@ impl Session {
             if let Some(frame) = self.losses_frame().or_else(|| self.advance_switch()) {
                 return SessionEvent::Frame(frame);
             }
+            self.account.set_backlog(self.unsent_since, self.is_catching_up());
             let may_defer = matches!(self.state, SessionState::CatchUp(_)) && self.may_defer();
             match &mut self.state {
                 SessionState::Done(_) if !self.dropped.is_empty() => return SessionEvent::Frame(self.encode(None)),

@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use tailwater_model::Timestamp;
 
-use super::{AfterReplay, Ledger, Session, SessionState};
+use super::{AfterReplay, Ledger, Session, SessionState, TailLag};
 
 /// See [`Session::take_progress`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// Counts of lines so far.
     pub ledger: Ledger,
-    /// Time since the acceptance of the oldest live line that waits to be sent. Zero if none does.
+    /// Time since the acceptance of the oldest live line that waits to be evaluated or sent. Zero if
+    /// none does.
     pub behind: Duration,
     /// Time of the measurement.
     pub now: Timestamp,
@@ -49,7 +50,27 @@ impl Session {
             }
             _ => (None, None),
         };
-        Some(Progress { ledger: self.ledger(), behind: now.since(self.unsent_since), now, resumed, token })
+        let behind = now.since(self.unsent_since).max(self.feed.lag.get());
+        Some(Progress { ledger: self.ledger(), behind, now, resumed, token })
+    }
+
+    /// Returns a gauge of [`Progress::behind`] that can be read without the session.
+    #[must_use]
+    pub fn lag(&self) -> TailLag {
+        TailLag(Arc::clone(&self.account))
+    }
+
+    /// Returns true while the lines that are sent next are not in the frames of the feed.
+    pub(super) fn is_catching_up(&self) -> bool {
+        matches!(
+            self.state,
+            SessionState::Replaying(_, AfterReplay::CatchUp(_))
+                | SessionState::CompletingToken(_)
+                | SessionState::CatchUp(_)
+                | SessionState::Joining
+                | SessionState::ReadingPasts(..)
+                | SessionState::Judging(..)
+        )
     }
 
     /// Returns the acceptance time of the oldest line among those that are sent next.
@@ -58,18 +79,9 @@ impl Session {
             SessionState::Replaying(lines, AfterReplay::CatchUp(_)) => {
                 lines.iter().map(|(line, _)| line.accepted_at).min().or(Some(self.unsent_since))
             }
-            SessionState::CompletingToken(_)
-            | SessionState::CatchUp(_)
-            | SessionState::Joining
-            | SessionState::ReadingPasts(..)
-            | SessionState::Judging(..) => Some(self.unsent_since),
             SessionState::Lagging | SessionState::Done(_) => None,
-            SessionState::History(_) | SessionState::Replaying(..) | SessionState::Live => {
-                match self.feed.buffer.lock().frames_from(self.next) {
-                    Some(mut frames) => frames.find_map(|frame| frame.accepted_at),
-                    None => Some(self.unsent_since),
-                }
-            }
+            _ if self.is_catching_up() => Some(self.unsent_since),
+            _ => self.feed.buffer.lock().oldest_from(self.next, self.unsent_since),
         }
     }
 

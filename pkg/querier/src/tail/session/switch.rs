@@ -104,6 +104,7 @@ impl Session {
         self.pass_all(&snapshot);
         (self.cursor, self.published, self.state) = (cursor, feed.published.clone(), SessionState::Joining);
         self.account.set_query(&feed.key().query);
+        self.account.set_feed(&feed, &self.cursor);
         (self.log_access.feed, self.feed) = (Arc::clone(&feed), feed);
     }
 }

@@ -410,7 +410,8 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         runtime.block_on(async {
-            let w = world(2, Config { feed_ring_bytes: buffer_bytes, ..Config::default() });
+            // The sessions are read one after another, so none may wait for the memory of another.
+            let w = world(2, Config { feed_ring_bytes: buffer_bytes, memory_budget_bytes: 1 << 36, ..Config::default() });
             let mut listed = [true, true, false];
             let (mut sessions, mut pushed): (Vec<(Session, usize, Vec<String>)>, usize) = (Vec::new(), 0);
             let set = |listed: [bool; 3]| {

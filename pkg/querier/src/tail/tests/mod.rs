@@ -6,6 +6,7 @@ mod log_changes;
 mod lost_blocks;
 mod multi_tenant;
 mod outages;
+mod overload;
 mod resume;
 pub(crate) mod session;
 mod slow_losses;

@@ -37,6 +37,10 @@ use crate::metrics::Metrics;
 /// Time between pings, and before the first.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The pings of all sockets fall on multiples of this time, because waking a thread costs more than
+/// a ping.
+const PING_GRID: Duration = Duration::from_millis(25);
+
 /// Delay of a heartbeat after a data frame. Explore shows a frame only when another one arrives at
 /// least 500 ms later; the rest is a margin for timers and networks.
 const HEARTBEAT_DELAY: Duration = Duration::from_millis(600);
@@ -137,6 +141,8 @@ pub(super) struct Socket {
     reader: FrameReader,
     out: WriteBuffer,
     metrics: Metrics,
+    /// The start of the [`PING_GRID`].
+    grid_origin: Instant,
 }
 
 /// The frames being written.
@@ -182,13 +188,13 @@ impl WriteBuffer {
 }
 
 impl Socket {
-    pub(super) fn new(stream: impl Into<RawStream>, metrics: Metrics) -> Self {
+    pub(super) fn new(stream: impl Into<RawStream>, metrics: Metrics, grid_origin: Instant) -> Self {
         let stream = stream.into();
         let options = SockRef::from(stream.tcp());
         // Platforms without these options are supported as well.
         let _supported = options.set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
         let _supported = options.set_tcp_user_timeout(Some(ACK_TIMEOUT));
-        Self { stream, reader: FrameReader::default(), out: WriteBuffer::default(), metrics }
+        Self { stream, reader: FrameReader::default(), out: WriteBuffer::default(), metrics, grid_origin }
     }
 
     /// Runs the tail until it ends; then call [`Socket::close`]. `early_bytes` are those that the
@@ -201,8 +207,9 @@ impl Socket {
         options: ClientOptions,
         mut shutdown: watch::Receiver<bool>,
     ) -> TailEnd {
-        let mut ping = tokio::time::interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
-        ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let past_grid = Duration::from_nanos_u128(self.grid_origin.elapsed().as_nanos() % PING_GRID.as_nanos());
+        let mut ping = tokio::time::interval_at(Instant::now() + PING_INTERVAL - past_grid, PING_INTERVAL);
+        ping.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut last_progress = Instant::now();
         let mut last_frame = Instant::now();
         let mut needs_heartbeat = options.heartbeat == Heartbeat::AfterLines;

@@ -36,7 +36,7 @@ async fn open(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (tcp, _) = listener.accept().await.unwrap();
-    let mut socket = Socket::new(tcp, Metrics::register(&mut Registry::default()));
+    let mut socket = Socket::new(tcp, Metrics::register(&mut Registry::default()), Instant::now());
     let (shutdown, receiver) = watch::channel(false);
     let mut frames = FrameList { frames: frames.into(), end };
     let task = tokio::spawn(async move {
@@ -200,7 +200,7 @@ async fn paused_client_may_write_and_read_to_the_end() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let metrics = Metrics::register(&mut Registry::default());
-    let mut socket = Socket::new(listener.accept().await.unwrap().0, metrics.clone());
+    let mut socket = Socket::new(listener.accept().await.unwrap().0, metrics.clone(), Instant::now());
     let options = ClientOptions { drop_to_resume: true, ..ClientOptions::default() };
 
     // The frame exceeds the client's buffer, so its end waits at the server.
