@@ -8,6 +8,7 @@
   history     questions over stored lines, beside VictoriaLogs and Loki
   interfaces  the bounds of the web UI and the terminal viewer, beside a baseline
   kinds       the templates of Loghub that `| new` finds
+  many-tails  up to 10,000 different tails and alerts, beside VictoriaLogs and Loki
   rules       1,000 rules on a server under load
   spread      one query on several queriers, and the result cache
   tails       the latency of a tail, beside VictoriaLogs and Loki
@@ -30,6 +31,7 @@ MODULES = {
     "history": ".history.cli",
     "interfaces": ".interfaces",
     "kinds": ".kinds",
+    "many-tails": ".many_tails.cli",
     "rules": ".rules",
     "spread": ".spread",
     "tails": ".tails",
