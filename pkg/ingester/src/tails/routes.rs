@@ -168,7 +168,9 @@ impl Routes {
             for query in of_line.drain(..) {
                 let lines = search.found.entry(query).or_insert_with(|| Some(LineNumbers::new()));
                 lines.take_if(|lines| lines.len() >= MAX_LINES_PER_BATCH);
-                lines.iter_mut().for_each(|lines| lines.push(number));
+                if let Some(lines) = lines {
+                    lines.push(number);
+                }
             }
             search.entry += 1;
             if *budget == 0 {

@@ -16,6 +16,7 @@
 //!   changes.
 
 mod backfill;
+mod follow;
 mod gaps;
 mod scan_stats;
 mod slice;
@@ -27,7 +28,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_core::Stream;
 use tailwater_logql::LogQuery;
 use tailwater_logql::matchers::Matchers;
 use tailwater_logql::metric::{Column, Grid, SampleQuery};
@@ -37,6 +37,9 @@ use tailwater_model::{LabelSet, Labels, LogId, Seq, SeqRange, TenantId, Timestam
 use tailwater_visibility::View;
 
 pub use self::backfill::{BackfillSpan, SkippedBackfill};
+pub use self::follow::{
+    FollowEvent, FollowPace, FollowPurpose, FollowRequest, FollowStream, HEARTBEAT, RELAXED_HEARTBEAT,
+};
 pub use self::gaps::{BlockGap, GapCause, GapsRequest, WantedBatches};
 pub use self::scan_stats::{BlockScanStats, ReusedStats, ScanStats};
 pub use self::slice::{Slice, SliceBlock, SliceKey, SliceMember, SliceMembers, SliceScanner};
@@ -44,16 +47,6 @@ pub use self::state::{LogState, StateRequest};
 
 /// Response of a [`LogReader`] that is on its way.
 pub type LogFuture<T> = Pin<Box<dyn Future<Output = Result<T, LogError>> + Send>>;
-
-/// Lines of a followed log, as they are accepted.
-pub type FollowStream = Pin<Box<dyn Stream<Item = FollowEvent> + Send>>;
-
-/// Maximum silence of a [`FollowStream`] of a log in this process. The follows of a log on another
-/// member share a heartbeat that comes half as often.
-pub const HEARTBEAT: Duration = Duration::from_millis(250);
-
-/// [`HEARTBEAT`] for [`FollowPace::Relaxed`].
-pub const RELAXED_HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// End of the reason of [`LogError::Unavailable`] if a member does not know restricted views. It
 /// still answers other requests.
@@ -241,67 +234,6 @@ impl ActiveDelete {
     pub fn concerns(&self, accepted_at: Timestamp) -> bool {
         self.accepted_before.is_none_or(|time| accepted_at < time)
     }
-}
-
-/// Request of [`LogReader::follow`].
-#[derive(Clone)]
-pub struct FollowRequest {
-    /// Tenant whose lines are followed, and what is visible of them.
-    pub view: View,
-    /// Filter and pipeline. Equal canonical queries of a tenant share one evaluation.
-    pub query: Arc<LogQuery>,
-    /// Adds `detected_level` to entries without a level.
-    pub detect_level: bool,
-    /// The stream begins with the batch after this one.
-    pub after: Seq,
-    /// Decides only about the turns in an overload.
-    pub purpose: FollowPurpose,
-    /// Applies to a log in this process.
-    pub pace: FollowPace,
-}
-
-/// The frequency with which a follow reports progress without a match. Lines never wait for it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FollowPace {
-    /// Every [`HEARTBEAT`], as another member needs it to tell silence from failure.
-    Steady,
-    /// Every [`RELAXED_HEARTBEAT`], because thousands of idle follows add up.
-    Relaxed,
-}
-
-/// The reason for a follow. Those of a tenant take turns with each other.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum FollowPurpose {
-    /// A client reads the lines.
-    #[default]
-    Tail,
-    /// A rule alerts on them.
-    Alert,
-}
-
-/// Item of a [`FollowStream`].
-#[derive(Clone, Debug)]
-pub enum FollowEvent {
-    /// Matching lines.
-    Lines(Arc<MatchedBatch>),
-    /// Progress without a match; repeated while idle, as [`HEARTBEAT`] describes.
-    Idle {
-        /// All batches up to this one have been scanned.
-        through: Seq,
-        /// The log's clock then: later batches are accepted at or after this time.
-        watermark: Timestamp,
-        /// Age of the oldest batch that waits for evaluation, which needs no common clock. A stream
-        /// that is behind also sends this event between its lines.
-        lag: Duration,
-    },
-    /// Batches were trimmed before they were read.
-    Gap(Gap),
-    /// The log cannot be read for the time being. The stream retries and continues where it was;
-    /// any other event means that it has.
-    Unavailable {
-        /// The cause, for people.
-        reason: Arc<str>,
-    },
 }
 
 /// Trimmed batches that a reader wanted.
