@@ -319,6 +319,13 @@ impl Holding {
         self.fit_at_least(bytes, 0)
     }
 
+    /// Returns true if some bytes in place of the held ones keep the party within the capacity.
+    #[must_use]
+    pub fn is_within_capacity(&self, bytes: usize) -> bool {
+        bytes <= MIN_BUFFER_BYTES
+            || self.commons.state.lock().used_by(&self.party) - self.bytes + bytes <= self.commons.capacity
+    }
+
     /// Same as [`Holding::fit`] for a buffer that must keep some of its bytes for a moment.
     pub fn fit_at_least(&mut self, bytes: usize, needed: usize) -> usize {
         let least = needed.max(MIN_BUFFER_BYTES);

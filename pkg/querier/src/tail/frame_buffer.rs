@@ -213,8 +213,7 @@ impl FrameBuffer {
         pending_lines: usize,
         unavailable: UnavailableLogs,
     ) -> u64 {
-        let is_awaited = self.has_dropping_sessions()
-            && self.cursors.values().any(|cursor| cursor.load(Ordering::Relaxed) == self.next());
+        let is_awaited = self.cursors.values().any(|cursor| cursor.load(Ordering::Relaxed) == self.next());
         let bytes_before = self.bytes;
         for frame in frames {
             self.bytes += frame.memory();
@@ -224,8 +223,12 @@ impl FrameBuffer {
         self.checkpoint = checkpoint;
         self.pending_lines = pending_lines;
         self.unavailable = unavailable;
-        // A session that keeps up must not have to drop lines only because memory is short.
-        self.evict(if is_awaited { self.bytes - bytes_before } else { 0 });
+
+        // A session that keeps up should not queue behind the catch-ups of slow ones, and must not
+        // drop lines, only because memory is short.
+        let new_bytes = self.bytes - bytes_before;
+        let is_spared = is_awaited && (self.has_dropping_sessions() || self.memory.is_within_capacity(new_bytes));
+        self.evict(if is_spared { new_bytes } else { 0 });
         self.next()
     }
 

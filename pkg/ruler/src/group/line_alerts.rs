@@ -88,7 +88,7 @@ impl LineEvent {
 
 /// Returns the reason for a hold, if the tail of a rule is far behind.
 pub(super) fn describe_lag(lag: Duration) -> Option<String> {
-    (lag >= MAX_LAG).then(|| format!("the rule is {} s behind the newest lines", lag.as_secs()))
+    (lag >= MAX_LAG).then(|| format!("the rule is {} s behind the newest lines, and will see them late", lag.as_secs()))
 }
 
 /// The tail of one rule.

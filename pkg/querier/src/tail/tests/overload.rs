@@ -10,7 +10,7 @@ use tailwater_visibility::Views;
 use tokio::time::{sleep, timeout};
 
 use super::session::{TailFixture, drain, request, world_with};
-use crate::{Config, Error, Session, TailRequest};
+use crate::{Config, Error, ResumeMode, Session, TailRequest};
 
 const BUDGET: usize = 16 << 20;
 
@@ -105,6 +105,24 @@ async fn quiet_time_before_an_eviction_is_no_lag() {
     sleep(Duration::from_secs(2)).await;
     world.clock.advance(Duration::from_secs(2));
     assert_eq!(session.lag().at(world.clock.now()).as_secs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_that_keeps_up_needs_no_catch_up_beside_slow_ones() {
+    let world = world(1);
+    let mut fast = open(&world, 0, Duration::ZERO).await.unwrap();
+    let mut slow = Vec::new();
+    for notices in [false, true] {
+        let request = TailRequest { limit: 0, notices, resume: ResumeMode::WithTokens, ..request(Duration::ZERO) };
+        slow.push(world.querier.tail(request).await.unwrap());
+    }
+
+    for _round in 0..10 {
+        world.clock.advance(Duration::from_secs(1));
+        let lines = push_long_lines(&world, 60);
+        assert!(drain(&mut fast).await.0 == lines);
+    }
+    assert_eq!(world.querier.metrics().catch_ups.get(), 0);
 }
 
 #[tokio::test(start_paused = true)]
