@@ -37,11 +37,17 @@ pub(crate) use self::turns::Turns;
 /// See the module documentation.
 #[derive(Default)]
 pub(crate) struct Tails {
-    groups: Mutex<HashMap<GroupKey, (Weak<TailGroup>, Arc<Signal>)>>,
+    groups: Mutex<HashMap<GroupKey, GroupSlot>>,
     /// By purpose. A push takes this lock under that of the log, so it is never held for long.
     routers: Mutex<[RouterSlot; 2]>,
     /// The tenant's last batch of backfill.
     pub(crate) last_backfill: AtomicSeq,
+}
+
+/// Waking a group must not make the waker its last owner.
+struct GroupSlot {
+    group: Weak<TailGroup>,
+    signal: Arc<Signal>,
 }
 
 /// A push must not become the last owner of a router, whose drop frees the whole index.
@@ -77,8 +83,8 @@ impl Tails {
     }
 
     pub(crate) fn wake_all(&self) {
-        for (_, signal) in self.groups.lock().values() {
-            signal.notify.notify_waiters();
+        for slot in self.groups.lock().values() {
+            slot.signal.notify.notify_waiters();
         }
     }
 
@@ -103,18 +109,18 @@ impl Tails {
     /// Returns the group with a key. If none exists, `make` creates it.
     fn join(&self, key: GroupKey, make: impl FnOnce(GroupKey) -> TailGroup) -> Arc<TailGroup> {
         let mut groups = self.groups.lock();
-        if let Some(group) = groups.get(&key).and_then(|(group, _)| group.upgrade()) {
+        if let Some(group) = groups.get(&key).and_then(|slot| slot.group.upgrade()) {
             return group;
         }
         let group = Arc::new(make(key.clone()));
-        groups.insert(key, (Arc::downgrade(&group), Arc::clone(&group.signal)));
+        groups.insert(key, GroupSlot { group: Arc::downgrade(&group), signal: Arc::clone(&group.signal) });
         group
     }
 
     fn leave(&self, key: &GroupKey) {
         let mut groups = self.groups.lock();
         // A new group may already use the key.
-        if groups.get(key).is_some_and(|(group, _)| group.strong_count() == 0) {
+        if groups.get(key).is_some_and(|slot| slot.group.strong_count() == 0) {
             groups.remove(key);
         }
     }

@@ -117,6 +117,8 @@ fn ready_once(events: &mut FollowStream) -> Option<FollowEvent> {
     events.next().now_or_never().flatten()
 }
 
+type Metadata = &'static [(&'static str, &'static str)];
+
 #[derive(Clone, Debug)]
 enum Action {
     Open(String, usize),
@@ -124,7 +126,7 @@ enum Action {
     Read(usize),
     /// Lets the routers run.
     Yield,
-    Push(Vec<(usize, &'static str, &'static [(&'static str, &'static str)])>),
+    Push(Vec<(usize, &'static str, Metadata)>),
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
