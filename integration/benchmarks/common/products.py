@@ -111,7 +111,7 @@ def configure(product: Product, folder: Path, port: int, sections: str) -> list[
         case Product.LOKI:
             own = LOKI_CONFIG % {"http_port": port, "grpc_port": pick_port(), "data": folder / "data"}
             config = folder / "config.yaml"
-            config.write_text(LIMITS + own + sections)
+            config.write_text(own + LIMITS + sections)
             return [f"-config.file={config}"]
         case Product.VICTORIALOGS:
             return [

@@ -39,7 +39,7 @@ class Kind(Enum):
 class Pusher:
     """Sends pushes of JSON lines of 160 bytes. One line of each is a hit, with its number and time."""
 
-    def __init__(self, port: int, kind: Kind, queries: int, path: str = PUSH_PATH, tenant: str = "fake") -> None:
+    def __init__(self, port: int, kind: Kind, queries: int, path: str = PUSH_PATH, tenant: str = "") -> None:
         self.port = port
         self.kind = kind
         self.queries = queries
@@ -83,7 +83,9 @@ class Pusher:
 
     def push_steadily(self, lines_per_second: int, seconds: float) -> int:
         """Returns the number of lines. They are fewer than planned if the server is too slow."""
-        headers = {"Content-Type": "application/json", "X-Scope-OrgID": self.tenant}
+        headers = {"Content-Type": "application/json"}
+        if self.tenant:
+            headers["X-Scope-OrgID"] = self.tenant
         began = time.monotonic()
         lines = 0
         with closing(http.client.HTTPConnection(LOOPBACK, self.port, timeout=60)) as connection:

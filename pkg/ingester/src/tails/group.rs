@@ -20,7 +20,7 @@ use tailwater_wire::log::{FollowEvent, FollowRequest, MatchedBatch, MatchedLine}
 
 use super::candidates::{Plan, Signal};
 use super::router::Router;
-use super::routes::Subscription;
+use super::routes::Registration;
 use super::{GroupKey, Turns};
 use crate::log::ArrivalLog;
 use crate::match_reader::{MatchReader, ReaderPosition};
@@ -82,7 +82,7 @@ impl TailGroup {
         tenant.tails.join(key, |key| {
             let router = tenant.tails.router(*purpose, || Router::new(host, &tenant.account, *purpose));
             let signal = Arc::<Signal>::default();
-            let id = router.subscribe(Subscription {
+            let id = router.register(Registration {
                 query: Arc::clone(query),
                 detect_level: *detect_level,
                 restriction: key.restriction.clone(),
@@ -137,7 +137,7 @@ impl TailGroup {
 
 impl Drop for TailGroup {
     fn drop(&mut self) {
-        self.router.unsubscribe(self.id);
+        self.router.unregister(self.id);
         self.tenant.tails.leave(&self.key);
         self.host.metrics.tail_groups.dec();
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * Every candidate up to [`Router::routed`] has reached the signal of its group.
-//! * A group subscribes before it reads the head of the log, and a router takes new subscriptions
+//! * A group registers before it reads the head of the log, and a router takes new registrations
 //!   after it has fetched batches. So each batch is before that head, or is searched for the group.
 //! * A router that falls behind reads the disk. Batches that it cannot read are candidates of all
 //!   groups, which then find the gap themselves.
@@ -20,7 +20,7 @@ use tokio::task::AbortHandle;
 use super::TailHost;
 use super::candidates::Candidates;
 use super::reading::DISK_RETRY_BACKOFF;
-use super::routes::{Routes, Subscription};
+use super::routes::{Registration, Routes};
 use super::turns::{Party, Work};
 use crate::batch::Batch;
 use crate::log::{Account, ArrivalLog, Fetched};
@@ -91,7 +91,7 @@ pub(super) struct Router {
 #[derive(Default)]
 struct Changes {
     /// `None`: the group has left. There is at most one item per group that exists or is routed.
-    waiting: BTreeMap<QueryId, Option<Subscription>>,
+    waiting: BTreeMap<QueryId, Option<Registration>>,
     last_id: QueryId,
 }
 
@@ -131,16 +131,16 @@ impl Router {
         self.task.get_or_init(|| tokio::spawn(run(Arc::downgrade(self), Arc::clone(&self.arrivals))).abort_handle());
     }
 
-    pub(super) fn subscribe(&self, subscription: Subscription) -> QueryId {
+    pub(super) fn register(&self, registration: Registration) -> QueryId {
         let mut changes = self.changes.lock();
         changes.last_id += 1;
         let id = changes.last_id;
-        changes.waiting.insert(id, Some(subscription));
+        changes.waiting.insert(id, Some(registration));
         self.arrivals.notify.notify_one();
         id
     }
 
-    pub(super) fn unsubscribe(&self, id: QueryId) {
+    pub(super) fn unregister(&self, id: QueryId) {
         let mut changes = self.changes.lock();
         if changes.waiting.remove(&id).is_none() {
             changes.waiting.insert(id, None);
@@ -196,7 +196,7 @@ impl Router {
         while *budget > 0 {
             let change = self.changes.lock().waiting.pop_first();
             match change {
-                Some((id, Some(subscription))) => routes.insert(id, subscription),
+                Some((id, Some(registration))) => routes.insert(id, registration),
                 Some((id, None)) => routes.remove(id),
                 None => return,
             }

@@ -35,7 +35,7 @@ const MIN_QUEUE_BYTES: usize = if cfg!(test) { 300 } else { 2 << 10 };
 const ITEM_COST: usize = 32;
 
 /// The wishes of a group.
-pub(super) struct Subscription {
+pub(super) struct Registration {
     pub(super) query: Arc<LogQuery>,
     pub(super) detect_level: bool,
     pub(super) restriction: Option<Arc<Restriction>>,
@@ -85,8 +85,8 @@ impl Routes {
         }
     }
 
-    pub(super) fn insert(&mut self, id: QueryId, subscription: Subscription) {
-        let Subscription { query, detect_level, restriction, signal } = subscription;
+    pub(super) fn insert(&mut self, id: QueryId, registration: Registration) {
+        let Registration { query, detect_level, restriction, signal } = registration;
         let (selector_id, selector) = self.selectors.join(&query, restriction.as_ref());
         let is_opaque = restriction.is_some_and(|restriction| restriction.is_opaque());
         if !is_opaque && self.index.insert(id, selector_id, &query, detect_level) {

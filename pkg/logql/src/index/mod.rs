@@ -111,8 +111,8 @@ pub struct QueryIndex {
 }
 
 impl QueryIndex {
-    /// Adds a query that reads the streams of a selector. Returns false if the index cannot rule out
-    /// any entry for it, and therefore does not take it.
+    /// Adds a query that reads the streams of a selector. Returns false if the index cannot rule
+    /// out any entry for it, and therefore does not take it.
     pub fn insert(&mut self, id: QueryId, selector: SelectorId, query: &Arc<LogQuery>, detect_level: bool) -> bool {
         let conditions = Conditions::of(query.prefilter());
         let filters = LastFilters::of(query);

@@ -27,7 +27,7 @@ impl GivenUpLogs {
         logs
     }
 
-    /// Returns true if a log that may have had lines of the reader was given up since the last call.
+    /// Returns true if a log that may have had wanted lines was given up since the last call.
     pub(crate) fn update(&mut self, log_set: &dyn LogSet) -> bool {
         let lost_logs = log_set.lost_logs().borrow().clone();
         let had_roster = std::mem::replace(&mut self.has_roster, lost_logs.is_some());

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::feed::Feeds;
 
-/// The acceptance of the oldest batch that waits. Ingesters send its age, so no clocks are compared.
+/// The acceptance of the oldest waiting batch. Ingesters send its age, so no clocks are compared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EvaluationLag(Arc<Mutex<Option<Instant>>>);
 

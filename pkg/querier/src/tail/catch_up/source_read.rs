@@ -92,7 +92,7 @@ impl SourceRead {
         matches!(self.state, State::Done) && self.next_accepted_at().is_none()
     }
 
-    /// Returns true if it has no line, and no failure whose patience a wait for memory would use up.
+    /// Returns true if it has no line, and no failure whose patience would run out in a wait.
     pub(super) fn is_ready_to_wait(&self) -> bool {
         self.push.is_empty() && self.later.is_empty() && !self.is_waiting()
     }

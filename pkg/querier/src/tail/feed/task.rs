@@ -258,7 +258,7 @@ impl FeedTask {
         self.emit_due();
     }
 
-    /// Emits all due lines and the changes of logs. Returns the number of sessions if there were any.
+    /// Emits due lines and changes of logs. Returns the number of sessions if there were any.
     fn emit_due(&mut self) -> usize {
         self.unavailable = self.followers.unavailable().clone();
         self.publish_due()

@@ -16,8 +16,8 @@ use super::{AfterReplay, Ledger, Session, SessionState, TailLag};
 pub struct Progress {
     /// Counts of lines so far.
     pub ledger: Ledger,
-    /// Time since the acceptance of the oldest live line that waits to be evaluated or sent. Zero if
-    /// none does.
+    /// Time since the acceptance of the oldest live line that waits to be evaluated or sent. Zero
+    /// if none does.
     pub behind: Duration,
     /// Time of the measurement.
     pub now: Timestamp,

@@ -181,7 +181,9 @@ async fn slow_and_delayed_tails_share_their_buffers_and_lose_nothing() {
     let lines = push_long_lines(&world, 200);
     sleep(Duration::from_secs(1)).await;
     let held = metric(&world, "tail_memory_bytes");
-    assert!(held > 0.0 && held <= (BUDGET / 3) as f64, "{held}");
+    // The capacity of buffers, and the least that each ring and each merger may keep.
+    let limit = BUDGET / 4 + sessions.len() * 2 * (128 << 10);
+    assert!(held > 0.0 && held <= limit as f64, "{held}");
 
     world.clock.advance(Duration::from_secs(10));
     sleep(Duration::from_secs(10)).await;
