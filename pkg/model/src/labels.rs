@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-use xxhash_rust::xxh64::Xxh64;
+use xxhash_rust::xxh64::xxh64;
 
 /// The label that names the service of a stream.
 pub const SERVICE_LABEL: &str = "service_name";
@@ -19,6 +19,9 @@ const DIGIT_BITS: u32 = 6;
 
 /// Set in every character of a number but the last.
 const MORE_DIGITS: u8 = 1 << DIGIT_BITS;
+
+/// Size of the names and values that few label sets exceed, in bytes.
+const USUAL_TEXT_BYTES: usize = 512;
 
 /// Labels that identify a stream or a series of a metric query. Cheap to clone.
 ///
@@ -30,18 +33,28 @@ pub struct Labels(Arc<str>);
 impl Labels {
     /// Sorts the pairs and drops those with an empty value. The last of repeated names wins.
     #[must_use]
-    pub fn from_pairs(mut pairs: Vec<(Box<str>, Box<str>)>) -> Self {
-        pairs.retain(|(_, v)| !v.is_empty());
-        Self::from_pairs_keeping_empty(pairs)
+    pub fn from_pairs(pairs: Vec<(Box<str>, Box<str>)>) -> Self {
+        Self::from_texts(pairs)
+    }
+
+    /// Same as [`Labels::from_pairs`] for texts of any type.
+    #[must_use]
+    pub fn from_texts<T: AsRef<str>>(mut pairs: Vec<(T, T)>) -> Self {
+        pairs.retain(|(_, value)| !value.as_ref().is_empty());
+        Self::from_unsorted(pairs)
     }
 
     /// Like [`Labels::from_pairs`], but keeps empty values, which series of metric queries may
     /// have.
     #[must_use]
-    pub fn from_pairs_keeping_empty(mut pairs: Vec<(Box<str>, Box<str>)>) -> Self {
-        pairs.sort_by(|a, b| a.0.cmp(&b.0));
+    pub fn from_pairs_keeping_empty(pairs: Vec<(Box<str>, Box<str>)>) -> Self {
+        Self::from_unsorted(pairs)
+    }
+
+    fn from_unsorted<T: AsRef<str>>(mut pairs: Vec<(T, T)>) -> Self {
+        pairs.sort_by(|a, b| a.0.as_ref().cmp(b.0.as_ref()));
         pairs.reverse();
-        pairs.dedup_by(|removed, kept| removed.0 == kept.0);
+        pairs.dedup_by(|removed, kept| removed.0.as_ref() == kept.0.as_ref());
         Self::from_sorted(pairs.iter().rev().map(|(name, value)| (name.as_ref(), value.as_ref())))
     }
 
@@ -85,6 +98,11 @@ impl Labels {
     /// Names and values, sorted by name.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> + Clone + '_ {
+        self.pairs()
+    }
+
+    #[inline]
+    fn pairs(&self) -> Pairs<'_> {
         let mut rest = self.0.as_ref();
         let left = take_number(&mut rest);
         Pairs { rest, left }
@@ -125,14 +143,15 @@ impl Labels {
     /// Returns [`Labels::loki_hash`] of pairs that are sorted by name.
     #[must_use]
     pub fn loki_hash_of<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
-        let mut hash = Xxh64::new(0);
+        // One pass over a copy is several times as quick as an update for each piece.
+        let mut bytes = Vec::with_capacity(USUAL_TEXT_BYTES);
         for (name, value) in pairs {
-            hash.update(name.as_bytes());
-            hash.update(&[0xff]);
-            hash.update(value.as_bytes());
-            hash.update(&[0xff]);
+            bytes.extend_from_slice(name.as_bytes());
+            bytes.push(0xff);
+            bytes.extend_from_slice(value.as_bytes());
+            bytes.push(0xff);
         }
-        hash.digest()
+        xxh64(&bytes, 0)
     }
 }
 
@@ -188,6 +207,13 @@ fn take_number(text: &mut &str) -> usize {
 /// Removes a name or a value, with its length, from the start of a text.
 #[inline]
 fn take_text<'a>(text: &mut &'a str) -> &'a str {
+    if let Some(&len @ ..MORE_DIGITS) = text.as_bytes().first()
+        && let Some((taken, rest)) = text.split_at_checked(1 + usize::from(len))
+    {
+        *text = rest;
+        return taken.get(1..).unwrap_or_default();
+    }
+
     let len = take_number(text);
     let (taken, rest) = text.split_at_checked(len).unwrap_or_default();
     *text = rest;
@@ -197,7 +223,19 @@ fn take_text<'a>(text: &mut &'a str) -> &'a str {
 /// The order of the pairs.
 impl Ord for Labels {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.iter().cmp(other.iter())
+        let mut own = self.pairs();
+        let mut others = other.pairs();
+
+        // Streams that are sorted share most of their text, and the pairs within that are equal.
+        let words = own.rest.as_bytes().as_chunks::<8>().0.iter().zip(others.rest.as_bytes().as_chunks::<8>().0);
+        let differing = own.rest.len() - words.take_while(|(a, b)| a == b).count() * 8;
+        let mut ahead = own.clone();
+        while ahead.next().is_some() && ahead.rest.len() >= differing {
+            let skipped = own.rest.len() - ahead.rest.len();
+            others = Pairs { rest: others.rest.get(skipped..).unwrap_or_default(), left: others.left - 1 };
+            own = ahead.clone();
+        }
+        own.cmp(others)
     }
 }
 
@@ -406,6 +444,24 @@ mod tests {
         let sorted: [&[(&str, &str)]; 6] =
             [&[], &[("a", "x")], &[("a", "x"), ("b", "y")], &[("a", "xx")], &[("a", "y")], &[("aa", "a")]];
         assert!(sorted.map(labels).is_sorted_by(|a, b| a < b));
+    }
+
+    #[test]
+    fn labels_with_a_long_common_beginning_are_ordered_like_their_pairs() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let values = ["a", "ab", "abcdefgh", "abcdefghä", &"a".repeat(70)];
+        let mut all = Vec::new();
+        for _ in 0..150 {
+            let names = ["app", "b", "namespace", "pod"].into_iter().take(random.usize(..5));
+            let pairs: Vec<_> = names.map(|name| (name, values[random.usize(..5).min(random.usize(..5))])).collect();
+            all.push(labels(&pairs));
+        }
+
+        for a in &all {
+            for b in &all {
+                assert_eq!(a.cmp(b), a.iter().cmp(b.iter()), "{a} {b}");
+            }
+        }
     }
 
     #[test]

@@ -19,12 +19,26 @@ use crate::Error;
 /// Names and values of labels.
 pub type LabelPairs = Vec<(Box<str>, Box<str>)>;
 
+/// Names and values that are parts of their label text, unless they have escapes.
+pub type BorrowedPairs<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
+
+/// Number of labels that few streams exceed.
+const USUAL_LABELS: usize = 16;
+
 /// Parses label text. Returns names and values in the order of the text, including repeated names
 /// and empty values.
 ///
 /// # Errors
 /// [`Error::Labels`] for invalid text.
 pub fn parse(text: &[u8]) -> Result<LabelPairs, Error> {
+    Ok(parse_borrowed(text)?.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+}
+
+/// Same as [`parse`], without an allocation for each name and value.
+///
+/// # Errors
+/// [`Error::Labels`] for invalid text.
+pub fn parse_borrowed(text: &[u8]) -> Result<BorrowedPairs<'_>, Error> {
     let mut lexer = Lexer { text, pos: 0 };
     parse_metric(&mut lexer).map_err(|error| Error::Labels(with_position(text, &error).into()))
 }
@@ -165,8 +179,8 @@ impl Token<'_> {
     }
 }
 
-fn parse_metric(lexer: &mut Lexer<'_>) -> Result<LabelPairs, SyntaxError> {
-    let mut pairs = Vec::new();
+fn parse_metric<'a>(lexer: &mut Lexer<'a>) -> Result<BorrowedPairs<'a>, SyntaxError> {
+    let mut pairs = Vec::with_capacity(USUAL_LABELS);
     let mut token = lexer.next_outside()?;
     if matches!(token.kind, TokenKind::Identifier | TokenKind::MetricIdentifier) {
         pairs.push(("__name__".into(), to_utf8(token.offset, token.text.into())?));
@@ -182,7 +196,7 @@ fn parse_metric(lexer: &mut Lexer<'_>) -> Result<LabelPairs, SyntaxError> {
     Ok(pairs)
 }
 
-fn parse_labels(lexer: &mut Lexer<'_>, pairs: &mut Vec<(Box<str>, Box<str>)>) -> Result<(), SyntaxError> {
+fn parse_labels<'a>(lexer: &mut Lexer<'a>, pairs: &mut BorrowedPairs<'a>) -> Result<(), SyntaxError> {
     const SET: &str = "label set";
     loop {
         let token = lexer.next_inside()?;
@@ -217,11 +231,12 @@ fn parse_labels(lexer: &mut Lexer<'_>, pairs: &mut Vec<(Box<str>, Box<str>)>) ->
     }
 }
 
-fn to_utf8(offset: usize, bytes: Cow<'_, [u8]>) -> Result<Box<str>, SyntaxError> {
-    match String::from_utf8(bytes.into_owned()) {
-        Ok(text) => Ok(text.into()),
-        Err(_) => Err(SyntaxError { offset, reason: "invalid UTF-8 rune".to_owned() }),
-    }
+fn to_utf8(offset: usize, bytes: Cow<'_, [u8]>) -> Result<Cow<'_, str>, SyntaxError> {
+    let text = match bytes {
+        Cow::Borrowed(bytes) => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
+        Cow::Owned(bytes) => String::from_utf8(bytes).ok().map(Cow::Owned),
+    };
+    text.ok_or_else(|| SyntaxError { offset, reason: "invalid UTF-8 rune".to_owned() })
 }
 
 struct Lexer<'a> {
@@ -235,9 +250,8 @@ impl<'a> Lexer<'a> {
     }
 
     fn skip_while(&mut self, matches: impl Fn(u8) -> bool) {
-        while self.text.get(self.pos).is_some_and(|b| matches(*b)) {
-            self.pos += 1;
-        }
+        let rest = self.text.get(self.pos..).unwrap_or_default();
+        self.pos += rest.iter().take_while(|b| matches(**b)).count();
     }
 
     /// Skips white space and `#` comments.
@@ -330,6 +344,7 @@ impl<'a> Lexer<'a> {
         let raw = quote == b'`';
         let error = |reason: String| Err(SyntaxError { offset: start, reason });
         loop {
+            self.skip_while(|b| b.is_ascii() && b != quote && b != b'\\' && b != b'\n');
             match self.text.get(self.pos) {
                 None if raw => return error("unterminated raw string".to_owned()),
                 None | Some(b'\n') if !raw => return error("unterminated quoted string".to_owned()),

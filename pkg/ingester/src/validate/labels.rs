@@ -1,6 +1,7 @@
 //! Parsing and validation of stream labels.
 
 use tailwater_model::{Labels, Limits, selector_text};
+use tailwater_wire::labels::{BorrowedPairs, parse_borrowed};
 
 use super::Reason;
 
@@ -21,7 +22,7 @@ const RESERVED: [&str; 2] = ["__backfill__", "__backfill_shard__"];
 /// # Errors
 /// The reason of the refusal and its error text.
 pub(crate) fn stream_labels(text: &[u8], limits: &Limits) -> Result<Labels, (Reason, String)> {
-    let mut pairs = tailwater_wire::labels::parse(text).map_err(|error| {
+    let mut pairs = parse_borrowed(text).map_err(|error| {
         let hint = tailwater_wire::labels::name_hint(text).map(|hint| format!(". {hint}"));
         (Reason::InvalidLabels, format!("{error}{}", hint.unwrap_or_default()))
     })?;
@@ -34,7 +35,7 @@ pub(crate) fn stream_labels(text: &[u8], limits: &Limits) -> Result<Labels, (Rea
     discover_service_name(&mut pairs, limits);
     pairs.sort_by(|a, b| a.0.cmp(&b.0));
     check(&pairs, limits)?;
-    Ok(Labels::from_pairs(pairs))
+    Ok(Labels::from_texts(pairs))
 }
 
 /// Returns the labels under which a stream is stored, before redaction. `None` if it is refused.
@@ -45,10 +46,10 @@ pub fn stored_labels(text: &[u8], limits: &Limits) -> Option<Labels> {
 
 /// Like [`stored_labels`], but also for a stream that breaks a limit.
 pub(crate) fn unchecked_labels(text: &[u8], limits: &Limits) -> Option<Labels> {
-    let mut pairs = tailwater_wire::labels::parse(text).ok()?;
+    let mut pairs = parse_borrowed(text).ok()?;
     pairs.retain(|(_, value)| !value.is_empty());
     discover_service_name(&mut pairs, limits);
-    Some(Labels::from_pairs(pairs))
+    Some(Labels::from_texts(pairs))
 }
 
 /// Reconstructs the labels that [`stream_labels`] returned earlier, independent of the current
@@ -57,15 +58,15 @@ pub(crate) fn unchecked_labels(text: &[u8], limits: &Limits) -> Option<Labels> {
 /// # Errors
 /// The text cannot be parsed, so it was never accepted.
 pub(crate) fn accepted_labels(text: &[u8], service_name: Option<&str>) -> Result<Labels, tailwater_wire::Error> {
-    let mut pairs = tailwater_wire::labels::parse(text)?;
+    let mut pairs = parse_borrowed(text)?;
     if let Some(service_name) = service_name {
         pairs.retain(|(name, _)| name.as_ref() != SERVICE_NAME);
         pairs.push((SERVICE_NAME.into(), service_name.into()));
     }
-    Ok(Labels::from_pairs(pairs))
+    Ok(Labels::from_texts(pairs))
 }
 
-fn discover_service_name(pairs: &mut Vec<(Box<str>, Box<str>)>, limits: &Limits) {
+fn discover_service_name(pairs: &mut BorrowedPairs<'_>, limits: &Limits) {
     let has = |label: &str| pairs.iter().any(|(name, _)| name.as_ref() == label);
     if limits.discover_service_name.is_empty() || has(SERVICE_NAME) || AGGREGATED.iter().any(|name| has(name)) {
         return;
@@ -75,7 +76,7 @@ fn discover_service_name(pairs: &mut Vec<(Box<str>, Box<str>)>, limits: &Limits)
     pairs.push((SERVICE_NAME.into(), name));
 }
 
-fn check(pairs: &[(Box<str>, Box<str>)], limits: &Limits) -> Result<(), (Reason, String)> {
+fn check(pairs: &BorrowedPairs<'_>, limits: &Limits) -> Result<(), (Reason, String)> {
     let stream = || selector_text(pairs.iter().map(|(name, value)| (name.as_ref(), value.as_ref())));
     if pairs.is_empty() {
         return Err((Reason::MissingLabels, "error at least one label pair is required per stream".into()));

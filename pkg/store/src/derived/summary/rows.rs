@@ -5,7 +5,6 @@
 
 use std::hash::BuildHasher as _;
 
-use hashbrown::hash_map::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use tailwater_model::Labels;
 
@@ -23,10 +22,10 @@ pub(crate) struct NumberedRow {
 pub(crate) struct Rows {
     pub(super) streams: Vec<Labels>,
     pub(super) rows: Vec<NumberedRow>,
-    /// With the hash of each stream, so that a growing table need not read all labels again.
+    /// Both have each number with its hash, so that a growing table need not read all texts again.
     stream_numbers: HashTable<(u64, u32)>,
+    row_numbers: HashTable<(u64, u32)>,
     hasher: DefaultHashBuilder,
-    row_numbers: HashMap<(u32, Class), u32>,
 }
 
 impl Rows {
@@ -48,13 +47,17 @@ impl Rows {
 
     /// Returns the cells of a row. A new row has none, and must get one.
     pub(crate) fn add_row(&mut self, stream: u32, class: Class) -> &mut Cells {
-        let number = match self.row_numbers.entry((stream, class)) {
-            Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => {
-                self.rows.push(NumberedRow { stream, class: new.key().1.clone(), cells: Cells::default() });
-                *new.insert(self.rows.len() as u32 - 1)
-            }
-        };
+        let hash = self.hasher.hash_one((stream, &class));
+        let found = self.row_numbers.find(hash, |(_, number)| {
+            let row = &self.rows[*number as usize];
+            row.stream == stream && row.class == class
+        });
+        let number = found.map(|(_, number)| *number).unwrap_or_else(|| {
+            let number = self.rows.len() as u32;
+            self.rows.push(NumberedRow { stream, class, cells: Cells::default() });
+            self.row_numbers.insert_unique(hash, (hash, number), |(hash, _)| *hash);
+            number
+        });
         &mut self.rows[number as usize].cells
     }
 
@@ -64,7 +67,7 @@ impl Rows {
 
     pub(super) fn reserve(&mut self, streams: usize) {
         self.stream_numbers.reserve(streams.saturating_sub(self.streams.len()), |(hash, _)| *hash);
-        self.row_numbers.reserve(streams.saturating_sub(self.rows.len()));
+        self.row_numbers.reserve(streams.saturating_sub(self.rows.len()), |(hash, _)| *hash);
     }
 
     pub(super) fn into_parts(self) -> (Vec<Labels>, Vec<NumberedRow>) {
