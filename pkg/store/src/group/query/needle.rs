@@ -4,7 +4,10 @@
 //! alphabet: bit *i* of a state is set if the text so far may end with the first *i* + 1
 //! bytes of the literal.
 
+use std::sync::OnceLock;
+
 use memchr::memmem::Finder;
+use regex::bytes::Regex;
 use tailwater_logql::shape::ByteSet;
 
 use crate::block::grams::Probe;
@@ -16,6 +19,9 @@ const MAX_LEN: usize = 64;
 /// Fewest bytes of a part of a literal that is taken for an identifier.
 const MIN_IDENTIFIER_LEN: usize = 6;
 
+/// Fewest bytes of a text that repay the compilation of a [`Regex`].
+const MIN_LONG_TEXT: usize = if cfg!(test) { 64 } else { 16 << 10 };
+
 const HEX_DIGITS: ByteSet = ByteSet::of(b"0123456789abcdefABCDEF");
 
 /// A literal, or the start of a long one.
@@ -24,6 +30,8 @@ pub(super) struct Needle {
     finder: Finder<'static>,
     /// Texts of one length. The needle takes the byte of any of them at each position.
     spellings: Vec<Vec<u8>>,
+    /// The search for several spellings in long texts, with vector instructions.
+    regex: OnceLock<Option<Regex>>,
     /// False if a line with the needle may still lack the literal, which is longer or has several
     /// spellings.
     pub(super) is_whole: bool,
@@ -74,6 +82,7 @@ impl Needle {
         Self {
             finder: Finder::new(text).into_owned(),
             spellings,
+            regex: OnceLock::new(),
             is_whole: text.len() == literal.len() && others.is_empty(),
             positions,
             bytes: ByteSet::of(text),
@@ -93,12 +102,28 @@ impl Needle {
         if self.spellings.len() == 1 {
             return self.finder.find(text);
         }
+        if text.len() >= MIN_LONG_TEXT
+            && let Some(regex) = self.regex.get_or_init(|| self.compile())
+        {
+            return regex.find(text).map(|found| found.start());
+        }
+
         let mut partial = 0;
         let end = text.iter().position(|byte| {
             partial = (partial << 1 | 1) & self.positions[usize::from(*byte)];
             partial & self.complete != 0
         })?;
         Some(end + 1 - self.text().len())
+    }
+
+    fn compile(&self) -> Option<Regex> {
+        let mut pattern = "(?-u)".to_owned();
+        for at in 0..self.text().len() {
+            let bytes = (0..=u8::MAX).filter(|byte| self.positions[usize::from(*byte)] & 1 << at != 0);
+            let class: String = bytes.map(|byte| format!(r"\x{byte:02x}")).collect();
+            pattern += &format!("[{class}]");
+        }
+        Regex::new(&pattern).ok()
     }
 
     #[inline]
@@ -195,5 +220,24 @@ impl Needle {
             }
         }
         self.read(state, form.suffix, true).is_found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn spellings_are_found_alike_in_short_and_long_texts(text in "[aAжЖ\\\\]{0,12}", word in "[aж\\\\]{1,3}") {
+            let upper = word.replace('ж', "Ж").into_bytes().into();
+            let needle = Needle::of_spellings(word.as_bytes(), &[upper], true);
+            let expected = text.to_lowercase().find(&word);
+
+            prop_assert_eq!(needle.find(text.as_bytes()), expected);
+            prop_assert_eq!(needle.find(format!("{text:MIN_LONG_TEXT$}").as_bytes()), expected);
+        }
     }
 }

@@ -153,6 +153,7 @@ impl Read {
     /// Returns true if indexes and columns probably decide the lines, so that few are rebuilt.
     pub(super) fn is_light(&self) -> bool {
         let runs_on_columns = |stage: &Stage| match stage {
+            Stage::Line(filter) if filter.op == LineOp::Re => !self.prefilter().literals.is_empty(),
             Stage::Line(filter) => matches!(filter.op, LineOp::Contains | LineOp::NotContains),
             Stage::LabelFormat(items) => items.iter().all(|item| matches!(item.value, LabelFormatValue::Rename(_))),
             Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) | Stage::DetectFields => true,
