@@ -33,7 +33,7 @@ pub(crate) use self::sequential::SequentialReader;
 pub use self::sequential::visit_object;
 #[cfg(test)]
 pub(crate) use self::stripes::Stripe;
-pub(crate) use self::stripes::{LoadedStripe, StripedWriter, decode_header, decode_streams, verify_part};
+pub(crate) use self::stripes::{LoadedStripe, StripeExtent, StripedWriter, decode_header, decode_streams, verify_part};
 pub use self::stripes::{StripeInfo, StripedFooter, service_of};
 pub use self::trailer::{BlockFooter, FOOTER_READ_BYTES, FetchedFooter, FooterLookup};
 pub use self::version::BlockVersion;

@@ -15,7 +15,7 @@ use super::pages::OpenPages;
 use super::parts::ScanCounters;
 use super::screenings::Screen;
 use super::{BlockReader, BlockRef, BlockScope};
-use crate::block::PageInfo;
+use crate::block::{PageInfo, StripeExtent};
 use crate::catalog::{BatchRange, BlockMeta};
 use crate::deletes::Deletion;
 use crate::derived::Zone;
@@ -153,10 +153,11 @@ impl Block {
         !matches!(self.narrowing, Narrowing::NotAsked)
     }
 
-    /// Returns false if the index of keys excludes all entries with these times and batches.
-    pub(super) fn may_match(&self, times: (i64, i64), batches: &[BatchRange]) -> bool {
+    /// Returns false if the index of keys excludes all entries with these times and batches, which
+    /// are in a stripe or else in a page.
+    pub(super) fn may_match(&self, times: (i64, i64), batches: &[BatchRange], stripe: Option<StripeExtent>) -> bool {
         let Narrowing::Zones(zones) = &self.narrowing else { return true };
-        zones.iter().any(|zone| zone.overlaps(times) && zone.shares_batch(batches))
+        zones.iter().any(|zone| zone.may_have(times, batches, stripe))
     }
 
     /// Returns a lower bound of the timestamps.

@@ -14,7 +14,7 @@ use super::cache::{BlockPart, CachedPart};
 use super::group_parts::GroupParts;
 use super::parts::{FetchHints, ScanCounters};
 use crate::Error;
-use crate::block::{StripedFooter, decode_header, decode_streams};
+use crate::block::{StripeExtent, StripedFooter, decode_header, decode_streams};
 use crate::deletes::Deletion;
 use crate::group::{
     ColumnQuery, GroupHeader, GroupInfo, GroupReader, Part, RowNumber, RunBounds, Screening, StreamCache, StreamTable,
@@ -113,10 +113,10 @@ impl OpenGroups {
     ) -> Result<(), Error> {
         let footer = Arc::clone(&self.footer);
         let (first, last) = predicate.time_range();
-        let coverage = |group: &GroupInfo| {
+        let coverage = |group: &GroupInfo, stripe: StripeExtent| {
             if group.overlaps(first, last)
                 && predicate.selects_group(group)
-                && self.block.may_match((group.min, group.max), &group.logs)
+                && self.block.may_match((group.min, group.max), &group.logs, Some(stripe))
             {
                 self.block.covers(&group.logs)
             } else {
@@ -124,7 +124,9 @@ impl OpenGroups {
             }
         };
         let is_needed = |number: &u32| {
-            footer.groups_of(&footer.stripes[*number as usize]).any(|(_, group)| coverage(group).is_some())
+            let info = &footer.stripes[*number as usize];
+            let extent = footer.extent_of(info);
+            footer.groups_of(info).any(|(_, group)| coverage(group, extent).is_some())
         };
         let numbers: Vec<u32> = (0..footer.stripes.len() as u32).filter(is_needed).collect();
 
@@ -147,9 +149,10 @@ impl OpenGroups {
         for (number, table) in numbers.into_iter().zip(tables) {
             let Some(CachedPart::Streams(table)) = table else { continue };
             let info = &footer.stripes[number as usize];
+            let extent = footer.extent_of(info);
             let streams = StreamCache::default();
             let is_selected = predicate.select_streams(&table, &streams);
-            let stripe = Arc::new(OpenStripe { table, is_selected, streams, times: footer.times_of(info) });
+            let stripe = Arc::new(OpenStripe { table, is_selected, streams, times: extent.times });
             let selection = |group, is_whole| GroupSelection {
                 stripe: Arc::clone(&stripe),
                 group,
@@ -161,7 +164,7 @@ impl OpenGroups {
 
             if predicate.takes_totals(stripe.times)
                 && !predicate.deletions().iter().any(|deletion| stripe.is_named_by(deletion))
-                && footer.groups_of(info).all(|(_, group)| coverage(group) == Some(true))
+                && footer.groups_of(info).all(|(_, group)| coverage(group, extent) == Some(true))
             {
                 selected.push(selection(None, true));
                 continue;
@@ -169,7 +172,7 @@ impl OpenGroups {
             for (number, group) in
                 footer.groups_of(info).filter(|(_, group)| stripe.selection_of(group).contains(&true))
             {
-                selected.extend(coverage(group).map(|is_whole| selection(Some(number), is_whole)));
+                selected.extend(coverage(group, extent).map(|is_whole| selection(Some(number), is_whole)));
             }
         }
         self.selected = selected;

@@ -92,7 +92,7 @@ impl Block {
         let batches = BatchRange { log: covered.log, first: page.min_seq, last: page.max_seq };
         let overlaps = page.max_seq > range.after
             && page.min_seq <= range.through
-            && self.may_match((page.min, page.max), &[batches]);
+            && self.may_match((page.min, page.max), &[batches], None);
         overlaps.then_some(page.min_seq > range.after && page.max_seq <= range.through)
     }
 

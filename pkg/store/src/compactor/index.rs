@@ -16,6 +16,7 @@ use super::convert::rest_after;
 use super::replace::is_damage;
 use super::{CompactionWorker, SMALL_REWRITE_BYTES};
 use crate::Error;
+use crate::block::StripeExtent;
 use crate::catalog::BlockMeta;
 use crate::derived::keys::{IndexBuilder, RunStore, merge_runs};
 use crate::derived::{Head, TenantDay};
@@ -50,11 +51,14 @@ pub(super) struct Succession<'a> {
     /// Size of the entries of the inputs.
     entry_bytes: u64,
     outputs: Vec<BlockMeta>,
+    /// See [`Head::pass_zones`].
+    kept_stripes: HashSet<StripeExtent>,
 }
 
 impl Succession<'_> {
-    pub(super) fn set_outputs(&mut self, outputs: &[BlockMeta]) {
+    pub(super) fn set_outputs(&mut self, outputs: &[BlockMeta], kept_stripes: HashSet<StripeExtent>) {
         self.outputs = outputs.to_vec();
+        self.kept_stripes = kept_stripes;
         self.indexer.merging.lock().extend(outputs.iter().map(|block| block.id));
     }
 
@@ -78,7 +82,7 @@ impl Drop for Succession<'_> {
 impl Indexer {
     pub(super) fn begin_succession<'a>(&'a self, inputs: &'a [Arc<BlockMeta>], entry_bytes: u64) -> Succession<'a> {
         self.merging.lock().extend(inputs.iter().map(|block| block.id));
-        Succession { indexer: self, inputs, entry_bytes, outputs: Vec::new() }
+        Succession { indexer: self, inputs, entry_bytes, outputs: Vec::new(), kept_stripes: HashSet::new() }
     }
 
     pub(super) fn merging_blocks(&self) -> HashSet<Ulid> {
@@ -195,14 +199,15 @@ impl CompactionWorker {
                 self.inherit_summary(&day, succession.inputs, &succession.outputs).await?;
             }
             let Some(output) = succession.heir_of_zones() else { return Ok(()) };
-            self.inherit_index(&day, succession.inputs, output).await
+            self.inherit_index(&day, &succession, output).await
         };
         if let Err(error) = inheritance.await {
             self.derivation_failed(&day, error);
         }
     }
 
-    async fn inherit_index(&self, day: &TenantDay, inputs: &[Arc<BlockMeta>], output: Ulid) -> Result<(), Error> {
+    async fn inherit_index(&self, day: &TenantDay, succession: &Succession<'_>, output: Ulid) -> Result<(), Error> {
+        let inputs = succession.inputs;
         let objects = self.catalog.objects();
         let head = Head::read(objects, day).await?;
 
@@ -217,7 +222,7 @@ impl CompactionWorker {
         }
 
         let inputs: Vec<Ulid> = inputs.iter().map(|block| block.id).collect();
-        Head::update(objects, day, |head| head.pass_zones(&inputs, output)).await?;
+        Head::update(objects, day, |head| head.pass_zones(&inputs, output, &succession.kept_stripes)).await?;
         Ok(())
     }
 

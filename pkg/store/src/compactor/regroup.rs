@@ -12,7 +12,7 @@
 //!   bit per entry.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,7 +21,9 @@ use tokio::runtime::Handle;
 
 use super::rewrite::{Dropped, RewriteFilter, RewriteOptions};
 use crate::Error;
-use crate::block::{BlockOptions, BuiltBlock, Entry, LoadedStripe, Positions, SequentialReader, StripedWriter};
+use crate::block::{
+    BlockOptions, BuiltBlock, Entry, LoadedStripe, Positions, SequentialReader, StripeExtent, StripedWriter,
+};
 use crate::deletes::DeletedLines;
 use crate::entries::{Entries, Run};
 use crate::group::LogEntries;
@@ -53,6 +55,9 @@ pub(super) struct Regroup {
     next: Option<BinaryHeap<Reverse<NextUnit>>>,
     /// `None` if the inputs have no batch in common, which is the rule.
     written: Option<Positions>,
+    /// The stripes that have stayed whole so far, and those that have not.
+    whole: HashSet<StripeExtent>,
+    divided: HashSet<StripeExtent>,
     pub(super) dropped: Dropped,
     /// Index of the input that is damaged.
     pub(super) unreadable: Option<usize>,
@@ -79,6 +84,8 @@ impl Regroup {
             runtime: Handle::current(),
             next: None,
             written,
+            whole: HashSet::new(),
+            divided: HashSet::new(),
             dropped: Dropped::default(),
             unreadable: None,
         }
@@ -108,6 +115,11 @@ impl Regroup {
         if written.lines == 0 { Ok(None) } else { writer.finish().map(Some) }
     }
 
+    /// Returns, at the end, the extents with which all stripes of the inputs have stayed whole.
+    pub(super) fn kept_stripes(&self) -> HashSet<StripeExtent> {
+        &self.whole - &self.divided
+    }
+
     /// Writes a unit, or the whole stripe that starts with it. Returns the next unit of the input.
     fn write_unit(
         &mut self,
@@ -118,19 +130,22 @@ impl Regroup {
     ) -> Result<u32, Error> {
         if self.written.is_none()
             && let Some(loaded) = self.runtime.block_on(self.inputs[input].stripe_from(unit))?
-            && is_worth_copying(loaded, &self.options.block)
-            && keeps_all(loaded, &mut self.filter)
             && let Some(group) = loaded.groups.first()
         {
-            if loaded.stripe.has_outdated_levels(group)? {
-                writer.renew(loaded)?;
-            } else {
-                writer.copy(loaded)?;
-            }
+            let extent = StripeExtent::of(loaded.groups);
+            if is_worth_copying(loaded, &self.options.block) && keeps_all(loaded, &mut self.filter) {
+                if loaded.stripe.has_outdated_levels(group)? {
+                    writer.renew(loaded)?;
+                } else {
+                    writer.copy(loaded)?;
+                }
 
-            written.lines += loaded.groups.iter().map(|group| u64::from(group.rows)).sum::<u64>();
-            written.bytes += loaded.stripe.streams.entry_bytes();
-            return Ok(loaded.info.groups.end);
+                self.whole.insert(extent);
+                written.lines += extent.lines;
+                written.bytes += loaded.stripe.streams.entry_bytes();
+                return Ok(loaded.info.groups.end);
+            }
+            self.divided.insert(extent);
         }
 
         for LogEntries { log, entries } in self.runtime.block_on(self.inputs[input].unit(unit))? {
@@ -191,16 +206,14 @@ impl Regroup {
 
 /// Returns true if a stripe would gain little from being joined with others.
 fn is_worth_copying(loaded: LoadedStripe<'_>, options: &BlockOptions) -> bool {
-    let rows: u64 = loaded.groups.iter().map(|group| u64::from(group.rows)).sum();
+    let rows = StripeExtent::of(loaded.groups).lines;
     loaded.stripe.streams.entry_bytes() >= options.stripe_bytes as u64 / COPIED_STRIPE_DIVISOR
         && rows >= u64::from(loaded.info.streams) * MIN_COPIED_ROWS_PER_STREAM
 }
 
 /// Returns true if the filter surely retains all entries of a stripe.
 fn keeps_all(loaded: LoadedStripe<'_>, filter: &mut RewriteFilter) -> bool {
-    let min = loaded.groups.iter().map(|group| group.min).min().unwrap_or(i64::MIN);
-    let max = loaded.groups.iter().map(|group| group.max).max().unwrap_or(i64::MAX);
-    loaded.stripe.streams.runs((min, max)).all(|run| {
+    loaded.stripe.streams.runs(StripeExtent::of(loaded.groups).times).all(|run| {
         let deleted = filter.eraser.as_mut().map_or(DeletedLines::None, |eraser| eraser.start_run(&run));
         deleted == DeletedLines::None && (filter.keeps)(&run.stream.labels)
     })

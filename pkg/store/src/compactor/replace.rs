@@ -67,17 +67,22 @@ impl CompactionWorker {
         let rewrite = Rewrite::new(inputs, filter, options, Arc::clone(&self.stop));
         let only_if_dropped = !reasons.is_empty();
         let mut written = Vec::new();
-        let dropped = match self.write(tenant, day, blocks, rewrite, only_if_dropped, &mut written).await {
-            Ok(dropped) => dropped,
+        let finished = match self.write(tenant, day, blocks, rewrite, only_if_dropped, &mut written).await {
+            Ok(finished) => finished,
             Err(error) => {
                 self.delete_written(tenant, day, &written).await;
                 return Err(error);
             }
         };
-        let Some(dropped) = dropped else {
+        let Some(finished) = finished else {
             self.delete_written(tenant, day, &written).await;
             return Ok(None);
         };
+        let dropped = finished.dropped();
+        let kept_stripes = finished.kept_stripes();
+        // It holds the memory of its inputs.
+        drop(finished);
+
         if only_if_dropped && dropped.lines == 0 {
             self.delete_written(tenant, day, &written).await;
             return Ok(Some(dropped));
@@ -88,7 +93,7 @@ impl CompactionWorker {
             self.delete_written(tenant, day, &written).await;
             return Err(error);
         }
-        succession.set_outputs(&written);
+        succession.set_outputs(&written, kept_stripes);
         let change = Change { add: written, ..Change::removing(blocks, self.clock.now().nanos()) };
         // After an error the change may have been committed, so the objects are kept. Otherwise
         // they are orphans.
@@ -143,7 +148,7 @@ impl CompactionWorker {
     }
 
     /// Writes and uploads the rewritten blocks. With `only_if_dropped`, nothing is uploaded if no
-    /// line is dropped.
+    /// line is dropped. Returns the finished rewrite, or `None` if a block is damaged.
     async fn write(
         &self,
         tenant: &TenantId,
@@ -152,7 +157,7 @@ impl CompactionWorker {
         mut rewrite: Rewrite,
         only_if_dropped: bool,
         written: &mut Vec<BlockMeta>,
-    ) -> Result<Option<Dropped>, Error> {
+    ) -> Result<Option<Rewrite>, Error> {
         let level = blocks.iter().map(|block| block.level).max().unwrap_or(0);
         let level = if blocks.len() > 1 { level.saturating_add(1) } else { level };
         // One block is kept in memory until it is known whether an upload is needed.
@@ -179,7 +184,7 @@ impl CompactionWorker {
             };
             let is_last = next.is_none();
             if is_last && only_if_dropped && written.is_empty() && rewrite.dropped().lines == 0 {
-                return Ok(Some(rewrite.dropped()));
+                return Ok(Some(rewrite));
             }
             if let Some(BuiltBlock { parts, summary }) = std::mem::replace(&mut pending, next) {
                 let block = BlockMeta::new(day, &summary, level, latest_creation(blocks).max(self.clock.now()));
@@ -187,7 +192,7 @@ impl CompactionWorker {
                 written.push(block);
             }
             if is_last {
-                return Ok(Some(rewrite.dropped()));
+                return Ok(Some(rewrite));
             }
         }
     }

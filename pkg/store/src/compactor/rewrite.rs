@@ -3,6 +3,7 @@
 //! [`super::merge`] writes version 1 and [`super::regroup`] version 2. Entries that are in version
 //! 2 stay there, whatever the options say.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -11,7 +12,7 @@ use tailwater_model::Labels;
 use super::merge::PageMerge;
 use super::regroup::Regroup;
 use crate::Error;
-use crate::block::{BlockOptions, BlockVersion, BuiltBlock, SequentialReader};
+use crate::block::{BlockOptions, BlockVersion, BuiltBlock, SequentialReader, StripeExtent};
 use crate::deletes::DeleteFilter;
 
 /// Options of a rewrite.
@@ -74,6 +75,14 @@ impl Rewrite {
         match self {
             Self::Pages(merge) => merge.dropped,
             Self::Groups(regroup) => regroup.dropped,
+        }
+    }
+
+    /// Returns, at the end, the extents with which all stripes of the inputs have stayed whole.
+    pub(super) fn kept_stripes(&self) -> HashSet<StripeExtent> {
+        match self {
+            Self::Pages(_) => HashSet::new(),
+            Self::Groups(regroup) => regroup.kept_stripes(),
         }
     }
 

@@ -5,7 +5,7 @@
 //! * The zones of the runs ascend and do not overlap.
 //! * A zone belongs to one block, and is *dead* for ever once that has left the head.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 
 use tailwater_logql::Disguises;
@@ -15,6 +15,7 @@ use ulid::Ulid;
 use super::keys::{KeyRun, MAX_PAGES};
 use super::summary::Outline;
 use crate::Error;
+use crate::block::StripeExtent;
 use crate::block::codec::{DecodeError, Decoder, write_signed};
 use crate::block::frame::{PartWriter, read_part};
 use crate::catalog::BatchRange;
@@ -37,14 +38,15 @@ const MAX_ZONES: usize = 1 << 17;
 /// Maximum number of attempts to change a head while others change it too.
 const MAX_ATTEMPTS: usize = 16;
 
-/// Flags of a zone. 0.4.0 knows the first two, and drops the others when it writes a head. The last
-/// three therefore count only with [`COVERS_LABELS`].
+/// Flags of a zone. 0.4.0 knows the first two, and drops the others when it writes a head. The
+/// three after [`COVERS_LABELS`] therefore count only with that.
 const IS_SATURATED: u8 = 1;
 const HAS_ESCAPES: u8 = 2;
 const COVERS_LABELS: u8 = 4;
 const HAS_NESTED_ESCAPES: u8 = 8;
 const HAS_WIDE_ESCAPES: u8 = 16;
 const HAS_COLOURS: u8 = 32;
+const IS_STRIPE: u8 = 64;
 
 const INVALID: DecodeError = DecodeError("its runs are impossible");
 
@@ -72,6 +74,9 @@ pub(crate) struct Zone {
     pub(super) disguises: Disguises,
     /// True if the names of its labels have keys, and `disguises` includes those of its streams.
     pub(super) covers_labels: bool,
+    /// True if its entries are exactly those of a stripe of its block. The stripes of a flush share
+    /// their times and batches, so only this tells them apart.
+    pub(super) is_stripe: bool,
 }
 
 impl Zone {
@@ -79,8 +84,16 @@ impl Zone {
         self.min <= last && self.max >= first
     }
 
-    pub(crate) fn shares_batch(&self, logs: &[BatchRange]) -> bool {
-        self.logs.iter().any(|own| logs.iter().any(|other| own.overlaps(*other)))
+    /// Returns false if it has none of the entries with these times and batches, which are in a
+    /// stripe or else in a page.
+    pub(crate) fn may_have(&self, times: (i64, i64), logs: &[BatchRange], stripe: Option<StripeExtent>) -> bool {
+        let is_elsewhere = self.is_stripe && stripe.is_some_and(|stripe| stripe != self.extent());
+        let shares_batch = self.logs.iter().any(|own| logs.iter().any(|other| own.overlaps(*other)));
+        !is_elsewhere && self.overlaps(times) && shares_batch
+    }
+
+    fn extent(&self) -> StripeExtent {
+        StripeExtent { times: (self.min, self.max), lines: self.lines }
     }
 }
 
@@ -155,12 +168,18 @@ impl Head {
         self.runs.iter().any(|own| own.id == run.id)
     }
 
-    /// Gives a block the zones of those whose entries it has, if they are all indexed.
-    pub(crate) fn pass_zones(&mut self, inputs: &[Ulid], output: Ulid) {
-        if inputs.iter().all(|id| self.blocks.contains_key(id)) {
-            let zones = inputs.iter().filter_map(|id| self.blocks.remove(id)).flatten().collect();
-            self.blocks.insert(output, zones);
+    /// Gives a block the zones of those whose entries it has, if they are all indexed. All their
+    /// stripes with one of the `kept` extents are stripes of that block too.
+    pub(crate) fn pass_zones(&mut self, inputs: &[Ulid], output: Ulid, kept: &HashSet<StripeExtent>) {
+        if !inputs.iter().all(|id| self.blocks.contains_key(id)) {
+            return;
         }
+
+        let mut zones: Vec<Zone> = inputs.iter().filter_map(|id| self.blocks.remove(id)).flatten().collect();
+        for zone in &mut zones {
+            zone.is_stripe &= kept.contains(&zone.extent());
+        }
+        self.blocks.insert(output, zones);
     }
 
     /// Replaces adjacent runs by the result of their merge, if they are all still there.
@@ -270,6 +289,7 @@ fn write_zone(zone: &Zone, out: &mut Vec<u8>) {
         (zone.disguises.nested_escapes, HAS_NESTED_ESCAPES),
         (zone.disguises.wide_escapes, HAS_WIDE_ESCAPES),
         (zone.disguises.colours, HAS_COLOURS),
+        (zone.is_stripe, IS_STRIPE),
     ];
     out.push(flags.into_iter().map(|(is_set, flag)| u8::from(is_set) * flag).sum());
     varint::write(out, zone.number.into());
@@ -305,7 +325,9 @@ fn read_zone(input: &mut Decoder<'_>) -> Result<Zone, DecodeError> {
         wide_escapes: flags & HAS_WIDE_ESCAPES != 0 || !covers_labels,
         colours: flags & HAS_COLOURS != 0 || !covers_labels,
     };
-    Ok(Zone { number, min, max, lines, logs, is_saturated: flags & IS_SATURATED != 0, disguises, covers_labels })
+    let is_saturated = flags & IS_SATURATED != 0;
+    let is_stripe = flags & IS_STRIPE != 0;
+    Ok(Zone { number, min, max, lines, logs, is_saturated, disguises, covers_labels, is_stripe })
 }
 
 #[cfg(test)]
@@ -314,6 +336,7 @@ impl Head {
     pub(crate) fn forget_new_flags(&mut self) {
         for zone in self.blocks.values_mut().flatten() {
             zone.covers_labels = false;
+            zone.is_stripe = false;
             zone.disguises = Disguises { escapes: zone.disguises.escapes, ..Disguises::default() };
         }
     }

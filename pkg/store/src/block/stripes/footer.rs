@@ -46,6 +46,26 @@ pub struct StripeInfo {
     pub streams: u32,
 }
 
+/// The times and the number of the entries of a stripe. A copy in another block has the same, and
+/// so may other stripes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct StripeExtent {
+    /// Earliest and latest timestamp.
+    pub(crate) times: (i64, i64),
+    pub(crate) lines: u64,
+}
+
+impl StripeExtent {
+    pub(crate) fn of<'a>(groups: impl IntoIterator<Item = &'a GroupInfo>) -> Self {
+        let mut extent = Self { times: (i64::MAX, i64::MIN), lines: 0 };
+        for group in groups {
+            extent.times = (extent.times.0.min(group.min), extent.times.1.max(group.max));
+            extent.lines += u64::from(group.rows);
+        }
+        extent
+    }
+}
+
 impl StripedFooter {
     /// Returns the groups of a stripe with their numbers.
     pub fn groups_of(&self, stripe: &StripeInfo) -> impl Iterator<Item = (u32, &GroupInfo)> + Clone {
@@ -56,9 +76,11 @@ impl StripedFooter {
     /// Returns the earliest and the latest timestamp of a stripe.
     #[must_use]
     pub fn times_of(&self, stripe: &StripeInfo) -> (i64, i64) {
-        let min = self.groups_of(stripe).map(|(_, group)| group.min).min();
-        let max = self.groups_of(stripe).map(|(_, group)| group.max).max();
-        (min.unwrap_or(i64::MAX), max.unwrap_or(i64::MIN))
+        self.extent_of(stripe).times
+    }
+
+    pub(crate) fn extent_of(&self, stripe: &StripeInfo) -> StripeExtent {
+        StripeExtent::of(self.groups_of(stripe).map(|(_, group)| group))
     }
 
     /// Returns the byte range of the headers of a stripe's groups.

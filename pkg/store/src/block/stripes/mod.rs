@@ -16,6 +16,7 @@ mod writer;
 
 use tailwater_model::Labels;
 
+pub(crate) use self::footer::StripeExtent;
 pub use self::footer::{StripeInfo, StripedFooter};
 pub(crate) use self::stripe::{LoadedStripe, Stripe, decode_header, decode_streams, verify_part};
 pub(crate) use self::writer::StripedWriter;

@@ -65,6 +65,7 @@ impl IndexBuilder {
         for ZoneUnits { units, stored_bytes } in cut_into_zones(&reader.footer) {
             let mut builder = ZoneBuilder::new(self.head.next_zone() + self.zones, stored_bytes);
             if let Some(loaded) = self.store.runtime.block_on(reader.stripe_from(units.start))? {
+                builder.zone.is_stripe = true;
                 for group in loaded.groups {
                     self.store.yield_now()?;
                     loaded.stripe.read(group, |group| builder.add_group(group))?;
@@ -167,6 +168,7 @@ impl ZoneBuilder {
                 is_saturated: false,
                 disguises: Disguises::default(),
                 covers_labels: true,
+                is_stripe: false,
             },
             keys: Vec::new(),
             max_keys: (stored_bytes / 100 * MAX_KEYS_PER_100_BYTES).clamp(MIN_ZONE_KEYS, MAX_ZONE_KEYS) as usize,

@@ -298,6 +298,76 @@ async fn merged_block_inherits_its_zones() {
     assert_eq!(trial.opened_blocks("absent").await, 0);
 }
 
+/// Adds a block in which all stripes share their hour and their batch, as in a large
+/// flush. `lines` gives the number of lines of each service.
+async fn add_flush(trial: &mut Trial, services: i64, lines: impl Fn(i64) -> i64) {
+    let seq = Seq::new(trial.ids.len() as u64 + 1);
+    let mut all = Vec::new();
+    for service in 0..services {
+        for number in 0..lines(service) {
+            let id = format!("ks{:016x}", trial.random.u64(..));
+            let text = format!("request {id} was served");
+            let timestamp = trial.yesterday + number % 2 * HOUR + all.len() as i64;
+            let index = all.len() as u32;
+            all.push(Line { app: format!("app-{service:02}"), log: 1, timestamp, seq, index, text, metadata: vec![] });
+            trial.ids.push(id);
+        }
+    }
+    trial.store.add_block("t", build_with(&all, block_options(BlockVersion::V2))).await;
+}
+
+impl Trial {
+    async fn compact(&mut self) {
+        self.store.settings.compaction = true;
+        self.store = self.store.again();
+        self.store.round().await;
+        assert_eq!(self.head().await.blocks.len(), 1);
+    }
+
+    /// Returns the number of row groups that the search for an ID reads. It must find the line.
+    async fn groups_read_for(&self, id: &str) -> u64 {
+        let found = self.cold_reader().select(request(&search_for(id))).await;
+        assert_eq!(found.lines.len(), 1, "{id}");
+        found.scanned.blocks.pages
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_reads_one_stripe_of_a_large_flush() {
+    let mut trial = Trial::new(memory(), 1, false);
+    for _ in 0..8 {
+        add_flush(&mut trial, 12, |service| 30 + service).await;
+    }
+    trial.store.round().await;
+    let id = trial.ids[100].clone();
+    let before_merge = trial.groups_read_for(&id).await;
+
+    trial.compact().await;
+    let after_merge = trial.groups_read_for(&id).await;
+
+    Head::update(&trial.store.objects, &trial.day(), Head::forget_new_flags).await.unwrap();
+    let by_times_and_batches = trial.groups_read_for(&id).await;
+    assert!(
+        before_merge.max(after_merge) * 3 < by_times_and_batches,
+        "{before_merge} {after_merge} {by_times_and_batches}"
+    );
+}
+
+/// A merge divides the stripes of many small streams, and copies the others.
+#[tokio::test(flavor = "multi_thread")]
+async fn lines_of_divided_stripes_are_found() {
+    let mut trial = Trial::new(memory(), 1, false);
+    for flush in 0..8 {
+        add_flush(&mut trial, 20, |service| if (service + flush) % 10 == 0 { 60 } else { 4 }).await;
+    }
+    trial.store.round().await;
+    trial.compact().await;
+
+    for id in trial.ids.iter().step_by(7) {
+        trial.groups_read_for(id).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn pass_and_merge_index_each_line_once() {
     let mut trial = Trial::new(memory(), 1, true);
