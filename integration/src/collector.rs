@@ -151,7 +151,9 @@ impl Project {
     /// # Panics
     /// If the exit code is not `code`. A command that needs more memory aborts.
     pub async fn run_capped(&self, args: &[&str], code: i32) -> Process {
-        let script = format!(r#"ulimit -d {MEMORY_CAP_KIB} && exec "$@""#);
+        // macOS does not apply this limit to mapped memory, and may reject it.
+        let cap = if cfg!(target_os = "linux") { format!("ulimit -d {MEMORY_CAP_KIB} && ") } else { String::new() };
+        let script = format!(r#"{cap}exec "$@""#);
         let binary = std::path::absolute(binary::path()).expect("the binary has a path");
 
         // The stack of each thread counts, so their number must not depend on the machine.

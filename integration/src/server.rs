@@ -337,8 +337,13 @@ impl Server {
     /// If the process has ended.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
-        let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.pid())).expect("the server runs");
-        statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).expect("statm has a second number") * 4096
+        let kibibytes = if cfg!(target_os = "linux") {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the server runs");
+            status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default().replace("kB", "")
+        } else {
+            output_of("ps", &["-o", "rss=", "-p", &self.pid().to_string()])
+        };
+        kibibytes.trim().parse::<u64>().expect("the server runs") << 10
     }
 
     /// Checks that the process runs and has not panicked.
@@ -401,6 +406,15 @@ pub async fn signal(pid: u32, name: &str) {
     // Small systems have `kill` only in the shell.
     let status = Command::new("sh").args(["-c", &format!("kill -s {name} {pid}")]).status().await;
     assert!(status.expect("sh can be run").success(), "no process {pid}");
+}
+
+/// With this variable, the binary acts as if the system told none of its optional facts.
+pub const UNKNOWN_SYSTEM: &str = "TAILWATER_TEST_UNKNOWN_SYSTEM";
+
+/// Runs a program of the system, and returns its trimmed output.
+pub(crate) fn output_of(program: &str, args: &[&str]) -> String {
+    let output = std::process::Command::new(program).args(args).output().expect("the system has the program");
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
 /// A command of the binary, without environment variables that configure it.

@@ -26,9 +26,24 @@ pub fn skip(test: &str, reason: &str) {
     file.and_then(|mut file| file.write_all(line.as_bytes())).expect("the folder of the tests is writable");
 }
 
+/// Skips the current test and returns true on other systems than Linux. `what` is its need.
+#[must_use]
+pub fn lacks_linux(what: &str) -> bool {
+    let is_other = !cfg!(target_os = "linux");
+    if is_other {
+        skip(std::thread::current().name().unwrap_or("a test"), &format!("it needs {what} of Linux"));
+    }
+    is_other
+}
+
 /// Skips the current test and returns true if a program is not installed.
 #[must_use]
 pub fn lacks(program: &str) -> bool {
+    // That of macOS has other options.
+    if program == "script" && lacks_linux("the program script") {
+        return true;
+    }
+
     let is_missing = std::process::Command::new(program).arg("--help").output().is_err();
     if is_missing {
         // The test harness names each thread after its test.

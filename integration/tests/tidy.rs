@@ -28,8 +28,9 @@ use tailwater_integration::binary;
 const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("model", ""),
     ("golang", ""),
-    ("memory", ""),
+    ("memory", "os"),
     ("net", ""),
+    ("os", ""),
     ("private", ""),
     ("text", ""),
     ("ui", ""),
@@ -43,10 +44,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("views", "filter logql model visibility yaml"),
     ("access", "logql model visibility yaml"),
     ("wire", "golang logql meaning model text visibility"),
-    ("cluster", "logql memory model visibility wire"),
-    ("store", "bucket logql meaning model private visibility wire"),
-    ("capture", "bucket filter golang logql meaning model private text visibility wire"),
-    ("ingester", "golang logql model private store visibility wire"),
+    ("cluster", "logql memory model os visibility wire"),
+    ("store", "bucket logql meaning model os private visibility wire"),
+    ("capture", "bucket filter golang logql meaning model os private text visibility wire"),
+    ("ingester", "golang logql model os private store visibility wire"),
     ("querier", "golang logql meaning memory model visibility wire"),
     ("relabel", "golang yaml"),
     ("rules", "golang logql meaning model text yaml"),
@@ -56,25 +57,25 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     (
         "server",
         "access capture client cluster config explore golang ingester logql mcp meaning memory model net notify oidc \
-         private querier ruler rules sessions store text ui views visibility wire",
+         os private querier ruler rules sessions store text ui views visibility wire",
     ),
     ("client", "logql model net private sessions wire"),
     ("oidc", "client model private"),
     ("explore", "client filter logql meaning model text"),
-    ("terminal", "client explore filter meaning model text wire"),
+    ("terminal", "client explore filter meaning model os text wire"),
     ("mcp", "client explore filter meaning model terminal"),
-    ("bench", "client model terminal wire"),
+    ("bench", "client model os terminal wire"),
     ("import", "client logql meaning model private wire"),
-    ("source", "meaning model net private text yaml"),
+    ("source", "meaning model net os private text yaml"),
     ("recorder", "capture client model net"),
     ("kube", "capture client model private recorder source"),
-    ("agent", "client logql meaning model net private sessions source visibility wire"),
-    ("broker", "client golang model source"),
-    ("promtail", "agent client golang logql model net private relabel source text wire yaml"),
+    ("agent", "client logql meaning model net os private sessions source visibility wire"),
+    ("broker", "client golang model os source"),
+    ("promtail", "agent client golang logql model net os private relabel source text wire yaml"),
     ("viewer", "capture client explore filter meaning model terminal views wire"),
     (
         "tailwater",
-        "access agent bench broker capture client config explore filter import kube mcp meaning model net private \
+        "access agent bench broker capture client config explore filter import kube mcp meaning model net os private \
          promtail recorder rules server sessions source store terminal viewer views visibility wire yaml",
     ),
     ("integration", ""),
@@ -102,7 +103,7 @@ const CONFINED_DEPENDENCIES: &[(&str, &str)] = &[
 
 /// Crates that run without an asynchronous runtime.
 const WITHOUT_TOKIO: &str =
-    "access filter golang logql model private relabel rules sessions text views visibility wire yaml";
+    "access filter golang logql model os private relabel rules sessions text views visibility wire yaml";
 
 fn short_name(name: &str) -> &str {
     name.strip_prefix("tailwater-").unwrap_or(name)
@@ -210,6 +211,24 @@ fn dependencies_have_permissive_licences() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// `.ci/run scripts` also compares the texts, and covers all targets and features.
+#[test]
+fn linked_crates_have_notices() {
+    let arguments = ["tree", "--locked", "--package=tailwater", "--prefix=none", "--edges=normal,no-proc-macro"];
+    let output = binary::cargo().args(arguments).arg("--color=never").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let notices = std::fs::read_to_string(binary::workspace().join("packaging/NOTICE")).unwrap();
+
+    let mut missing = BTreeSet::new();
+    for line in String::from_utf8(output.stdout).unwrap().lines().filter(|line| !line.starts_with("tailwater")) {
+        let name_and_version = line.trim_end_matches(" (*)").replacen(" v", " ", 1);
+        if !notices.contains(&format!("\n{name_and_version} (")) {
+            missing.insert(name_and_version);
+        }
+    }
+    assert!(missing.is_empty(), "run packaging/notices/generate; it lacks {missing:#?}");
 }
 
 /// All files of the repository, except build output, data and generated code.

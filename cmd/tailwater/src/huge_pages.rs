@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use tailwater_os::process::{allow_huge_pages, are_huge_pages_allowed};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -14,22 +15,10 @@ const HEAVY_STEP_TIME: Duration = Duration::from_millis(500);
 /// Time for which huge pages stay allowed after heavy ingest.
 const KEPT_TIME: Duration = Duration::from_secs(5);
 
-/// Allows or forbids huge pages for this process and those that it starts.
-pub(crate) fn allow(is_allowed: bool) {
-    #[cfg(target_os = "linux")]
-    let _not_supported = rustix::thread::disable_transparent_huge_pages(!is_allowed);
-    #[cfg(not(target_os = "linux"))]
-    let _ = is_allowed;
-}
-
 /// Forbids huge pages. Returns true if they were allowed.
 pub(crate) fn suspend() -> bool {
-    #[cfg(target_os = "linux")]
-    let was_allowed = rustix::thread::transparent_huge_pages_are_disabled() == Ok(false);
-    #[cfg(not(target_os = "linux"))]
-    let was_allowed = false;
-
-    allow(false);
+    let was_allowed = are_huge_pages_allowed();
+    allow_huge_pages(false);
     was_allowed
 }
 

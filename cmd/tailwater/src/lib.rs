@@ -141,7 +141,7 @@ pub fn run() -> ExitCode {
         return block_on(Threads::ONE_WORKER, forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
-        huge_pages::allow(false);
+        tailwater_os::process::allow_huge_pages(false);
         return block_on(Threads::default(), invocation.run());
     }
 

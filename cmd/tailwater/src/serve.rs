@@ -170,7 +170,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     let may_use_huge_pages = huge_pages::suspend();
     let server = Server::start(config).await?;
     if may_use_huge_pages && let Some(steps) = server.push_steps() {
-        tokio::spawn(huge_pages::follow_ingest(steps, huge_pages::allow));
+        tokio::spawn(huge_pages::follow_ingest(steps, tailwater_os::process::allow_huge_pages));
     }
 
     let certificates = server.certificates();

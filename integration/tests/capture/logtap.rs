@@ -1,10 +1,14 @@
 //! The program under the name `logtap`: settings, exit codes and errors for scripts.
 
+use std::fs::File;
+use std::time::{Duration, SystemTime};
+
 use serde_json::{Value, json};
 use tailwater_integration::binary;
 use tailwater_integration::collector::{Process, Project};
+use tailwater_integration::server::UNKNOWN_SYSTEM;
 
-use crate::{capture_of, entry, push_raw, result, run, texts, words};
+use crate::{capture_of, data_files, entry, push_raw, read, result, run, texts, words};
 
 fn logtap(project: &Project, line: &str) -> Process {
     let link = project.home().join("logtap");
@@ -71,4 +75,29 @@ async fn inspect_writes_the_bucket_width_of_each_program() {
 
     assert_eq!(serde_json::from_str::<Value>(&inspect.stdout()).unwrap()["bucket_width"], "1-min buckets");
     assert_eq!(result(&project, "inspect c").await["bucket_width"], "1m0s");
+}
+
+/// Makes a capture look like that of a logtap that is quiet, or was killed.
+async fn unfinished_capture(project: &Project) {
+    capture_of(project, "--compress=false", [entry(0, "a", "first")]).await;
+    let mut metadata: Value = serde_json::from_str(&read(project, "capture/metadata.json")).unwrap();
+    metadata.as_object_mut().unwrap().remove("writer").unwrap();
+    metadata["stopped"] = "0001-01-01T00:00:00Z".into();
+    project.write("capture/metadata.json", metadata.to_string());
+
+    let data = project.path("capture").join(&data_files(project, "capture")[0]);
+    File::open(data).unwrap().set_modified(SystemTime::now() - Duration::from_secs(60)).unwrap();
+}
+
+#[tokio::test]
+async fn capture_whose_writer_may_run_is_not_continued() {
+    let project = Project::new().env(UNKNOWN_SYSTEM, "1");
+    unfinished_capture(&project).await;
+
+    let refused = run(&project, "recv --listen 127.0.0.1:0", 1).await;
+    assert!(refused.stderr().contains("does not tell if it still runs"), "{}", refused.stderr());
+
+    let reading = run(&project, "grep first capture", 0).await;
+    assert_eq!(reading.lines().len(), 1);
+    assert!(reading.stderr().contains("does not tell if its writer runs"), "{}", reading.stderr());
 }

@@ -74,6 +74,10 @@ fn report(when: &str, server: &Server, since: Instant) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backlog_exceeds_the_limit_of_open_files() {
+    if tailwater_integration::skips::lacks_linux("/proc") {
+        return;
+    }
+
     let (limit, small, large) = seeds::short_or_long((128, 300, 21), (1024, 30_000, 1500));
     let mut store = S3Server::start(S3_SERVER).await;
     let yaml = config(&["target_block_mb: 8", "log_memory_mb: 8", &wal("interval", 1, 0)]);
@@ -143,6 +147,10 @@ async fn backlog_exceeds_the_limit_of_open_files() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replica_with_many_segments_serves_a_dead_owner() {
+    if tailwater_integration::skips::lacks_linux("/proc") {
+        return;
+    }
+
     let count = seeds::short_or_long(100, 10_000);
     let settings = Settings::new().set("common", "replication_factor: 2").set("ingester", "log_memory_mb: 1");
     let mut cluster = Cluster::start(S3_SERVER, settings, 2, 0).await;

@@ -73,6 +73,10 @@ async fn tails_and_idle_connections_leave_files_for_pushes() {
 
 #[tokio::test]
 async fn listener_waits_while_no_file_can_be_opened() {
+    if tailwater_integration::skips::lacks_linux("prlimit") {
+        return;
+    }
+
     let server = with_ulimit(ServerConfig::new(""), "ulimit -n 500").start().await;
     set_soft_limit(&server, 3);
     let (client, begin) = (server.client(), std::time::Instant::now());

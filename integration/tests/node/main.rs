@@ -44,6 +44,7 @@ mod tail;
 mod tail_clients;
 mod tenancy;
 mod tenant_tails;
+mod unknown_system;
 mod views;
 
 /// Converts the lines of a query for the checker.

@@ -25,7 +25,7 @@ async fn mute_tail(client: &Client, query: &str) -> TcpStream {
     socket
 }
 
-async fn push_much(client: &Client, checker: &mut Checker, label: &str, pushes: usize) {
+pub(crate) async fn push_much(client: &Client, checker: &mut Checker, label: &str, pushes: usize) {
     for push in 0..pushes {
         let mut batch = Batch::new();
         for i in 0..500 {

@@ -119,6 +119,10 @@ async fn compressed_files_are_skipped_with_one_notice() {
 
 #[tokio::test]
 async fn deleted_file_is_finished_and_closed() {
+    if tailwater_integration::skips::lacks_linux("/proc") {
+        return;
+    }
+
     let (setup, agent) = following(&["app.log"]).await;
     change(&setup, "exec >>app.log; rm app.log; lines 5 8; printf 'line 9'").await;
     eventually("the file to be closed", async || {

@@ -21,3 +21,4 @@ mod support;
 mod surplus;
 mod syslog;
 mod times;
+mod unknown_system;

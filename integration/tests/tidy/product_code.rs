@@ -86,3 +86,23 @@ fn unwrap_is_only_in_tests() {
     }
     assert!(found.is_empty(), "{found:#?}");
 }
+
+#[test]
+fn only_one_crate_knows_the_operating_system() {
+    let directory_of_os = binary::workspace().join("pkg/os");
+    let directory_of_tests = binary::workspace().join("integration");
+
+    let mut found = Vec::new();
+    for (path, text) in product_files() {
+        if path.starts_with(&directory_of_os) || path.starts_with(&directory_of_tests) {
+            continue;
+        }
+        for (number, line) in product_lines(&text) {
+            let code = line.split("// ").next().unwrap_or(line);
+            if ["\"/proc", "\"proc/", "\"/sys/", "uname()"].iter().any(|sign| code.contains(sign)) {
+                found.push(format!("{}:{number}: {}", path.display(), line.trim()));
+            }
+        }
+    }
+    assert!(found.is_empty(), "ask the crate tailwater-os instead: {found:#?}");
+}

@@ -34,7 +34,7 @@ impl Identity<'_> {
             (None, Some(state)) => state.agent_id(random_uuid())?,
             (None, None) => return Ok(None),
         };
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let host = tailwater_os::host::name();
 
         let mut groups: Vec<LabelMap> = self.labels.iter().map(|own| self.group_labels(own, &host)).collect();
         groups.dedup();

@@ -28,7 +28,7 @@ const FIGURES: [Figure; 18] = [
     ("cpu_us_per_push", "CPU per push, µs", |r| r.server.as_ref()?.cpu_us_per_push),
     ("cpu_us_per_pushed_line", "CPU per pushed line, µs", |r| r.server.as_ref()?.cpu_us_per_pushed_line),
     ("cpu_us_per_delivered_line", "CPU per delivered line, µs", |r| r.server.as_ref()?.cpu_us_per_delivered_line),
-    ("peak_mib", "peak since its start, MiB", |r| Some(r.server.as_ref()?.peak_bytes as f64 / f64::from(1 << 20))),
+    ("peak_mib", "peak since its start, MiB", |r| Some(r.server.as_ref()?.peak_bytes? as f64 / f64::from(1 << 20))),
     ("idle_tail_bytes", "memory per idle tail, B", |r| Some(r.idle_tails.as_ref()?.resident_bytes_each? as f64)),
 ];
 

@@ -35,7 +35,7 @@ pub struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) server: Option<ServerUsageReport>,
     /// CPU time of the benchmark process, over the same period.
-    pub(crate) own_cpu_seconds: f64,
+    pub(crate) own_cpu_seconds: Option<f64>,
 }
 
 /// Options of the run.
@@ -148,8 +148,8 @@ pub(crate) struct ServerUsageReport {
     pub(crate) cpu_us_per_delivered_line: Option<f64>,
     /// Memory at the end of the run.
     pub(crate) resident_bytes: u64,
-    /// Maximum since the start of the server.
-    pub(crate) peak_bytes: u64,
+    /// Maximum since the start of the server, where the system tells it.
+    pub(crate) peak_bytes: Option<u64>,
 }
 
 impl From<&Histogram<u64>> for LatencyReport {
@@ -224,7 +224,9 @@ impl Report {
         if let Some(server) = &self.server {
             row("server", &server.text());
         }
-        row("bench", &format!("{:.2} s CPU of its own", self.own_cpu_seconds));
+        if let Some(seconds) = self.own_cpu_seconds {
+            row("bench", &format!("{seconds:.2} s CPU of its own"));
+        }
         out
     }
 
@@ -281,8 +283,10 @@ impl ServerUsageReport {
         }
 
         let resident = format_bytes(self.resident_bytes);
-        let peak = format_bytes(self.peak_bytes);
-        parts.push(format!("{resident} memory, peak {peak} since its start"));
+        parts.push(match self.peak_bytes {
+            Some(peak) => format!("{resident} memory, peak {} since its start", format_bytes(peak)),
+            None => format!("{resident} memory"),
+        });
         parts.join(" · ")
     }
 }

@@ -9,6 +9,7 @@ use hyper::StatusCode;
 use tailwater_client::{ClientError, ConnectError, Endpoint, EndpointOptions, HttpClient, RefusalCause, hint};
 use tailwater_model::Timestamp;
 use tailwater_model::format::{format_count, format_duration};
+use tailwater_os::process::{Usage, own_usage};
 use tailwater_terminal::{Screen, escape, print_status};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -17,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::Error;
 use super::delivery::{SentLines, new_latency_histogram};
 use super::load::{self, LoadResult};
-use super::process::{self, ProcessUsage};
+use super::process;
 use super::report::{IdleTailsReport, LatencyReport, PushReport, QueryReport, Report, ServerUsageReport, TailsReport};
 use super::scenario::Scenario;
 use super::tails::{BenchTail, BenchTailOptions, ReadPace, RunPhase, TailOutcome, open_idle, open_stuck};
@@ -36,7 +37,7 @@ pub struct Target {
     endpoint: Arc<Endpoint>,
     /// Nodes that take the pushes.
     nodes: Vec<Arc<Endpoint>>,
-    pids: Vec<String>,
+    pids: Vec<u32>,
 }
 
 impl Target {
@@ -56,13 +57,12 @@ impl Target {
             nodes.push(Arc::clone(&endpoint));
         }
 
-        let pids = pids.iter().map(ToString::to_string).collect();
-        let target = Self { url: server.url().to_owned(), endpoint, nodes, pids };
+        let target = Self { url: server.url().to_owned(), endpoint, nodes, pids: pids.to_vec() };
         target.usage()?;
         Ok(target)
     }
 
-    fn usage(&self) -> Result<Option<ProcessUsage>, Error> {
+    fn usage(&self) -> Result<Option<Usage>, Error> {
         process::read_total_usage(&self.pids).map_err(Error::Usage)
     }
 }
@@ -80,7 +80,6 @@ pub fn measure<'a>(
         let Target { endpoint, nodes, .. } = target;
         let screen = Screen::detect(false);
         let server_usage = || target.usage();
-        let own_usage = || process::read_usage("self").map_err(Error::Failed);
 
         let print_progress = |text: &str| {
             if screen.err_is_terminal {
@@ -118,7 +117,7 @@ pub fn measure<'a>(
         let load = scenario.load(&tag);
         let started_at = Timestamp::now();
         let server_before = server_usage()?;
-        let own_before = own_usage()?;
+        let own_before = own_usage();
 
         print_progress(&format!("pushing to {} for {}", target.url, format_duration(scenario.duration)));
         let load_result = if scenario.duration.is_zero() {
@@ -137,7 +136,7 @@ pub fn measure<'a>(
         }
 
         let server_after = server_usage()?;
-        let own_after = own_usage()?;
+        let own_after = own_usage();
         phase.send_replace(RunPhase::Over);
 
         let query = match &scenario.query {
@@ -154,7 +153,9 @@ pub fn measure<'a>(
             idle_tails,
             query,
             server: None,
-            own_cpu_seconds: own_after.cpu.saturating_sub(own_before.cpu).as_secs_f64(),
+            own_cpu_seconds: own_after
+                .zip(own_before)
+                .map(|(after, before)| after.cpu.saturating_sub(before.cpu).as_secs_f64()),
             tag,
         };
         Ok(Report { server: server_report(server_before, server_after, &report), ..report })
@@ -198,7 +199,7 @@ async fn measure_idle_tails(
     scenario: &Scenario,
     tag: &str,
     phases: &watch::Receiver<RunPhase>,
-    read_usage: &impl Fn() -> Result<Option<ProcessUsage>, Error>,
+    read_usage: &impl Fn() -> Result<Option<Usage>, Error>,
 ) -> Result<IdleTailsReport, Error> {
     let query = format!("{{app=\"tailwater-bench\", bench=\"{tag}-idle\"}}");
     let queries = std::iter::repeat_n(query, scenario.idle_tails as usize);
@@ -339,11 +340,7 @@ async fn tails_report(tails: Vec<BenchTail>, sent: &[SentLines]) -> Option<Tails
     Some(sum)
 }
 
-fn server_report(
-    before: Option<ProcessUsage>,
-    after: Option<ProcessUsage>,
-    report: &Report,
-) -> Option<ServerUsageReport> {
+fn server_report(before: Option<Usage>, after: Option<Usage>, report: &Report) -> Option<ServerUsageReport> {
     let before = before?;
     let after = after?;
 

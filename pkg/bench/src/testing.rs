@@ -53,8 +53,8 @@ pub(super) fn report() -> Report {
             cpu_us_per_pushed_line: Some(50.0),
             cpu_us_per_delivered_line: Some(50.0),
             resident_bytes: 10 << 20,
-            peak_bytes: 20 << 20,
+            peak_bytes: Some(20 << 20),
         }),
-        own_cpu_seconds: 0.25,
+        own_cpu_seconds: Some(0.25),
     }
 }

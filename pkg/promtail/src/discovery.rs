@@ -35,7 +35,7 @@ pub(crate) struct Discovery {
 /// The name of this machine, or of the node of this pod.
 pub(crate) fn host_name() -> String {
     let given = std::env::var("HOSTNAME").ok().filter(|name| !name.is_empty());
-    given.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned())
+    given.unwrap_or_else(tailwater_os::host::name)
 }
 
 /// The labels of each target of a group.

@@ -11,9 +11,6 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use tailwater_config::Config;
 
-/// Clock ticks per second in `/proc`. The value is part of Linux's interface.
-const TICKS_PER_SECOND: f64 = 100.0;
-
 #[derive(Debug)]
 pub(crate) struct ProcessCollector {
     /// Start of the server in seconds since 1970.
@@ -35,13 +32,14 @@ impl Collector for ProcessCollector {
         let mut info = encoder.encode_descriptor("tailwater_build_info", help, None, MetricType::Gauge)?;
         ConstGauge::new(1_i64).encode(info.encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?)?;
 
-        if let Some(seconds) = read_proc("stat").and_then(|stat| cpu_seconds(&stat)) {
+        let usage = tailwater_os::process::own_usage();
+        if let Some(usage) = usage {
             let help = "User and system CPU time of the process";
             let metric = encoder.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
-            ConstCounter::new(seconds).encode(metric)?;
+            ConstCounter::new(usage.cpu.as_secs_f64()).encode(metric)?;
         }
 
-        let resident = read_proc("status").and_then(|status| resident_bytes(&status));
+        let resident = usage.map(|usage| usage.resident);
         let disk = self.folder.as_ref().and_then(|folder| rustix::fs::statvfs(folder).ok());
         let free = disk.as_ref().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
         let size = disk.as_ref().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));
@@ -61,32 +59,5 @@ impl Collector for ProcessCollector {
             gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
         }
         Ok(())
-    }
-}
-
-fn read_proc(name: &str) -> Option<String> {
-    std::fs::read(format!("/proc/self/{name}")).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-}
-
-fn cpu_seconds(stat: &str) -> Option<f64> {
-    // The name of the program may contain blanks and parentheses.
-    let mut ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).map(|field| field.parse::<f64>().ok());
-    Some((ticks.next()?? + ticks.next()??) / TICKS_PER_SECOND)
-}
-
-fn resident_bytes(status: &str) -> Option<u64> {
-    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    value.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn proc_files_give_time_and_memory() {
-        assert_eq!(cpu_seconds("7 (a) b) S 1 7 7 0 -1 4194304 90 0 0 0 125 25 0 0 20"), Some(1.5));
-        assert_eq!(resident_bytes("Name:\tx\nVmRSS:\t  2048 kB\n"), Some(2 << 20));
-        assert_eq!((cpu_seconds("7 (a) S"), resident_bytes("")), (None, None));
     }
 }

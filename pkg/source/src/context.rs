@@ -17,7 +17,7 @@ const REFUSAL_DELAY: Duration = Duration::from_secs(30);
 /// Servers refuse a stream with a longer value.
 const MAX_LABEL_VALUE_BYTES: usize = 2048;
 
-static HOST: LazyLock<String> = LazyLock::new(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
+static HOST: LazyLock<String> = LazyLock::new(tailwater_os::host::name);
 
 /// A failed request or attempt to read.
 #[derive(Clone, Debug, PartialEq, Eq)]

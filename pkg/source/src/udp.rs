@@ -3,28 +3,27 @@
 //! Invariant: a datagram that has reached the socket is read or counted as dropped. Where the
 //! system does not tell its drops, a notice and the ledger say so.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use socket2::SockRef;
+use tailwater_os::net::{dropped_datagrams, enlarge_receive_buffer};
 use tokio::net::UdpSocket;
 
 use crate::{NoticeKind, Sink};
 
 pub(crate) const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
-/// Linux can skip a row of its table while other sockets are closed.
-const COUNT_ATTEMPTS: usize = 3;
 
 /// A bound socket that reports its losses to a sink.
 pub struct UdpReceiver {
     socket: UdpSocket,
     /// The same socket, for reads that cannot wait until the runtime has noticed a datagram.
     direct: std::net::UdpSocket,
-    /// The file with the system's counters.
-    table: &'static str,
+    /// Tests replace the system's counter.
+    read_drops: fn(&UdpSocket) -> Option<u32>,
     source: String,
     sink: Arc<Sink>,
 }
@@ -39,11 +38,10 @@ impl UdpReceiver {
     /// The address is invalid, in use or not permitted.
     pub async fn bind(address: &str, source: &str, sink: &Arc<Sink>) -> io::Result<Self> {
         let socket = UdpSocket::bind(address).await?;
-        let _limited = SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
+        enlarge_receive_buffer(&socket, RECEIVE_BUFFER_BYTES);
 
         let direct = SockRef::from(&socket).try_clone()?.into();
-        let table = if socket.local_addr()?.is_ipv4() { "/proc/net/udp" } else { "/proc/net/udp6" };
-        Ok(Self { socket, direct, table, source: source.to_owned(), sink: Arc::clone(sink) })
+        Ok(Self { socket, direct, read_drops: dropped_datagrams, source: source.to_owned(), sink: Arc::clone(sink) })
     }
 
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -91,15 +89,12 @@ impl UdpReceiver {
     }
 
     fn report(&self, drops: &mut Drops) {
-        let total = (0..COUNT_ATTEMPTS).find_map(|_| self.read_system_drops());
+        let total = (self.read_drops)(&self.socket);
         if total.is_none() && !drops.is_unknown {
             self.sink.count(&self.source, |counts| counts.uncounted_sockets += 1);
-            let text = format!(
-                "cannot count the UDP messages that the kernel drops, because {} does not show them; lines may be \
-                 lost unnoticed",
-                self.table
-            );
-            self.sink.notify(NoticeKind::Warning, &self.source, text);
+            let text = "cannot count the UDP messages that the kernel drops, because this system does not show them; \
+                        lines may be lost unnoticed";
+            self.sink.notify(NoticeKind::Warning, &self.source, text.to_owned());
         } else if total.is_some() && drops.is_unknown {
             self.sink
                 .count(&self.source, |counts| counts.uncounted_sockets = counts.uncounted_sockets.saturating_sub(1));
@@ -111,17 +106,6 @@ impl UdpReceiver {
             self.sink.report_dropped(&self.source, total.wrapping_sub(drops.reported).into(), reason);
             drops.reported = total;
         }
-    }
-
-    /// The number of datagrams that Linux has dropped for the socket. It wraps around.
-    fn read_system_drops(&self) -> Option<u32> {
-        const INODE_COLUMN: usize = 9;
-        const DROPS_COLUMN: usize = 12;
-
-        let inode = rustix::fs::fstat(&self.socket).ok()?.st_ino.to_string();
-        let table = fs::read_to_string(self.table).ok()?;
-        let row = table.lines().find(|row| row.split_whitespace().nth(INODE_COLUMN) == Some(&inode))?;
-        row.split_whitespace().nth(DROPS_COLUMN)?.parse().ok()
     }
 }
 
@@ -160,7 +144,7 @@ mod tests {
 
     #[tokio::test]
     async fn unknown_drops_are_reported_once() {
-        let receiver = UdpReceiver { table: "/dev/null", ..bind().await };
+        let receiver = UdpReceiver { read_drops: |_| None, ..bind().await };
         receiver.count_drops_during(tokio::task::yield_now()).await;
 
         assert_eq!(receiver.sink.ledger().sum(|counts| counts.uncounted_sockets), 1);

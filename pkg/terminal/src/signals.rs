@@ -74,13 +74,7 @@ pub fn clean_up_on_signal(clean_up: fn()) -> Result<(), Error> {
 /// Returns true if the parent has turned the signal off, as `nohup` does. A handler would undo
 /// that. Only Linux tells; elsewhere a process without a terminal is taken to run under `nohup`.
 fn is_ignored(signal: i32) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-
-    match mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()) {
-        Some(mask) => (mask >> (signal - 1)) & 1 == 1,
-        None => signal == SIGHUP && !has_terminal(),
-    }
+    tailwater_os::process::ignores_signal(signal).unwrap_or_else(|| signal == SIGHUP && !has_terminal())
 }
 
 fn has_terminal() -> bool {

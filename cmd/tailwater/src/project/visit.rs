@@ -5,7 +5,6 @@
 //! server runs, a child process runs one for the length of a visit.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +22,6 @@ use crate::flags::ServerArgs;
 
 /// The arguments with which this program runs [`lend_store`].
 const LEND_ARGUMENTS: [&str; 2] = ["mcp", "--lend-store"];
-/// The program of this process, also after an upgrade has replaced its file.
-const OWN_PROGRAM: &str = "/proc/self/exe";
 /// Time for a server that is starting or ending.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -105,10 +102,7 @@ async fn ready_server(project: &Project) -> Result<Option<Visit>, Error> {
 
 async fn borrow(project: &Project, turn: OwnedMutexGuard<()>) -> Result<Visit, Error> {
     let failed = |error| Error::Failed(format!("cannot open the lines of the project: {error}"));
-    let program =
-        if Path::new(OWN_PROGRAM).exists() { Ok(PathBuf::from(OWN_PROGRAM)) } else { std::env::current_exe() };
-
-    let mut command = Command::new(program.map_err(failed)?);
+    let mut command = Command::new(tailwater_os::process::own_program().map_err(failed)?);
     command.arg0("tailwater").args(LEND_ARGUMENTS).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().map_err(failed)?;
 

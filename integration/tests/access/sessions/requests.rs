@@ -150,6 +150,10 @@ async fn a_viewer_sees_by_the_own_role_until_the_owner_is_revoked() {
 
 #[tokio::test]
 async fn a_session_needs_its_audit_record_if_that_is_required() {
+    if tailwater_integration::skips::lacks_linux("/dev/full") {
+        return;
+    }
+
     let setup = setup().set("auth", "audit_required: true").set("auth", "audit_file: /dev/full");
     let server = setup.start().await;
     let reader = holder(&server, "read");

@@ -23,8 +23,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_SEARCHED_EVENTS: usize = 100;
 
 /// Brokers begin the ID of a member with it.
-pub(super) static CLIENT_ID: LazyLock<String> =
-    LazyLock::new(|| format!("tailwater-{}", rustix::system::uname().nodename().to_string_lossy()));
+pub(super) static CLIENT_ID: LazyLock<String> = LazyLock::new(|| format!("tailwater-{}", tailwater_os::host::name()));
 
 /// Properties that the user may change.
 const DEFAULTS: [(&str, &str); 7] = [

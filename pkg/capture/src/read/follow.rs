@@ -92,7 +92,8 @@ impl<'a> Follower<'a> {
         let folder = &self.capture.folder;
         // logtap rewrites the metadata in place.
         let metadata = Metadata::read(folder).unwrap_or_else(|_| self.capture.metadata.clone());
-        let is_live = self.capture.is_live && writer::is_running(folder, &metadata);
+        // A writer that was seen is followed through a pause, unless it is known to have ended.
+        let is_live = self.capture.is_live && writer::is_running(folder, &metadata) != Some(false);
 
         // A listing may miss a file while it is renamed, so the last one is not the only one.
         let files = data_files(&list_files(folder)?);

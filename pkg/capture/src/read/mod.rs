@@ -153,11 +153,12 @@ impl Capture {
         let metadata = read_metadata(folder, &mut findings)?;
         let index = index.and_then(|index| index.read(listing.len(), label_memory, &mut findings));
 
+        let has_writer = writer::is_running(folder, &metadata);
         let mut capture = Self {
             shown,
             folder: folder.to_owned(),
             files: data_files(&listing),
-            is_live: writer::is_running(folder, &metadata),
+            is_live: has_writer == Some(true),
             metadata,
             findings: Mutex::new(findings),
             summaries: OnceLock::new(),
@@ -174,7 +175,9 @@ impl Capture {
             Err(error) => capture.note(format!("{INDEX}: {error}; `inspect --write-index` writes it")),
         }
 
-        if capture.metadata.stopped.is_none() && capture.metadata.started.is_some() && !capture.is_live {
+        if has_writer.is_none() {
+            capture.note("the capture is unfinished, and this system does not tell if its writer runs".to_owned());
+        } else if capture.metadata.stopped.is_none() && capture.metadata.started.is_some() && !capture.is_live {
             capture.note("the capture is unfinished: its writer did not stop in order".to_owned());
         }
         Ok(capture)

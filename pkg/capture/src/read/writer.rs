@@ -12,12 +12,15 @@ use crate::format::names::METADATA;
 /// A writer of another user or machine counts as running for this long after it wrote.
 const SILENCE: Duration = Duration::from_secs(5);
 
-pub(crate) fn is_running(folder: &Path, metadata: &Metadata) -> bool {
+/// Returns true if a writer runs, and `None` if only its open file could tell, which this system
+/// does not show.
+pub(crate) fn is_running(folder: &Path, metadata: &Metadata) -> Option<bool> {
     match File::open(folder).map(|folder| folder.try_lock_shared()) {
-        Ok(Err(TryLockError::WouldBlock)) => true,
-        Ok(Ok(())) if metadata.writer.is_some() => false,
-        _ if metadata.stopped.is_some() || metadata.started.is_none() => false,
-        _ => (has_changed_within(folder, SILENCE) && !is_copy(folder, metadata)) || is_open_for_writing(folder),
+        Ok(Err(TryLockError::WouldBlock)) => Some(true),
+        Ok(Ok(())) if metadata.writer.is_some() => Some(false),
+        _ if metadata.stopped.is_some() || metadata.started.is_none() => Some(false),
+        _ if has_changed_within(folder, SILENCE) && !is_copy(folder, metadata) => Some(true),
+        _ => is_open_for_writing(folder),
     }
 }
 
@@ -37,19 +40,11 @@ pub(crate) fn has_changed_within(folder: &Path, time: Duration) -> bool {
     })
 }
 
-/// Returns true if a process of this machine has a plain data file of the folder open for writing.
-pub(crate) fn is_open_for_writing(folder: &Path) -> bool {
-    let Ok(folder) = folder.canonicalize() else { return false };
-    let Ok(processes) = Path::new("/proc").read_dir() else { return false };
-
-    let is_data = |target: std::path::PathBuf| {
-        target.parent() == Some(&folder) && target.extension().is_some_and(|extension| extension == "jsonl")
-    };
-    let tables = processes.flatten().filter_map(|process| process.path().join("fd").read_dir().ok());
-
-    // The permissions of the link are the mode in which the file is open.
-    tables.flatten().flatten().any(|descriptor| {
-        descriptor.path().read_link().is_ok_and(is_data)
-            && descriptor.metadata().is_ok_and(|link| !link.permissions().readonly())
+/// Returns true if a process of this machine has a plain data file of the folder open for writing,
+/// and `None` if the system does not tell.
+pub(crate) fn is_open_for_writing(folder: &Path) -> Option<bool> {
+    let Ok(folder) = folder.canonicalize() else { return Some(false) };
+    tailwater_os::process::any_writes_to(|file| {
+        file.parent() == Some(&folder) && file.extension().is_some_and(|extension| extension == "jsonl")
     })
 }

@@ -23,7 +23,7 @@ use crate::format::metadata::{Deleted, Gap, Metadata, Redaction};
 use crate::format::names::{self, AUDIT, INDEX, Serial};
 use crate::format::time::Time;
 use crate::format::{TEMPORARY_PREFIX, read_text, replace_file, temporary_file};
-use crate::read::{Capture, is_part, list_files};
+use crate::read::{Capture, is_part, list_files, writer};
 
 /// Readers hold the lock for a moment, to see whether a writer does.
 const LOCK_ATTEMPTS: usize = 20;
@@ -178,11 +178,8 @@ impl Recorder {
         let failed = Error::at(folder);
 
         let is_unfinished_logtap = earlier.metadata.writer.is_none() && earlier.metadata.stopped.is_none();
-        if is_unfinished_logtap && crate::read::writer::is_open_for_writing(folder) {
-            return Err(Error::failed(format!(
-                "{}: another process is writing this capture; choose another directory",
-                folder.display()
-            )));
+        if is_unfinished_logtap {
+            refuse_running_logtap(folder)?;
         }
 
         for entry in folder.read_dir().map_err(&failed)?.flatten() {
@@ -572,4 +569,14 @@ impl Recorder {
         self.count_files();
         result.map_err(Error::at(&self.folder))
     }
+}
+
+/// Two writers would destroy each other's lines, so doubt is a reason to refuse too.
+fn refuse_running_logtap(folder: &Path) -> Result<(), Error> {
+    let reason = match writer::is_open_for_writing(folder) {
+        Some(false) => return Ok(()),
+        Some(true) => "another process is writing this capture",
+        None => "logtap has not finished this capture, and this system does not tell if it still runs",
+    };
+    Err(Error::failed(format!("{}: {reason}; choose another directory", folder.display())))
 }

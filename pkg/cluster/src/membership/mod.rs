@@ -32,7 +32,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chitchat::transport::{Socket, Transport, UdpTransport};
+use chitchat::transport::{Socket, Transport};
 use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ProtocolVersion, spawn_chitchat,
 };
@@ -156,7 +156,7 @@ impl Membership {
                 let transport = udp::AuthenticatedUdp { secret, cluster, metrics: metrics_of_socket };
                 Self::start_with_transport(config, Arc::new(transport), metrics).await
             }
-            None => Self::start_with_transport(config, Arc::new(UdpTransport), metrics).await,
+            None => Self::start_with_transport(config, Arc::new(udp::PlainUdp), metrics).await,
         }
     }
 

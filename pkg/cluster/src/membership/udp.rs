@@ -1,4 +1,4 @@
-//! Gossip socket of a cluster with a shared secret.
+//! Gossip sockets, above all that of a cluster with a shared secret.
 //!
 //! The gossip library does not expose the encoding of its messages; only its own UDP socket encodes
 //! and decodes them. That socket, the codec, is bound to the loopback interface and exchanges
@@ -26,6 +26,29 @@ const LOOPBACK_TIMEOUT: Duration = Duration::from_millis(100);
 /// Shortest time between two answers to forged datagrams.
 const REFUSAL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The library's own socket.
+pub(super) struct PlainUdp;
+
+#[async_trait]
+impl Transport for PlainUdp {
+    async fn open(&self, listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
+        let socket = Codec::open(listen).await?;
+        allow_large_messages(&[socket.local_addr()?]);
+        Ok(Box::new(socket))
+    }
+}
+
+/// The library makes messages as large as a datagram can be.
+fn allow_large_messages(sockets: &[SocketAddr]) {
+    if let Err(error) = sockets.iter().copied().try_for_each(tailwater_os::net::allow_large_datagrams) {
+        tracing::warn!(
+            %error,
+            "large gossip messages may fail, so that members miss each other; \
+             run `sysctl -w net.inet.udp.maxdgram=65535`, and restart"
+        );
+    }
+}
+
 pub(super) struct AuthenticatedUdp {
     pub(super) secret: Secret,
     pub(super) cluster: String,
@@ -41,6 +64,7 @@ impl Transport for AuthenticatedUdp {
             Err(_) => pair((Ipv6Addr::LOCALHOST, 0).into()).await?,
         };
         let tap_addr = tap.local_addr()?;
+        allow_large_messages(&[socket.local_addr()?, codec.local_addr()?, tap_addr]);
         Ok(Box::new(AuthenticatedSocket {
             auth: MessageAuth::new(&self.secret, &self.cluster),
             socket,

@@ -1,8 +1,5 @@
-//! Time for which the threads of this process were ready to run, but had no processor. Only Linux
-//! tells it; elsewhere it is zero.
+//! Time for which the threads of this process were ready to run, but had no processor.
 
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 /// Measures that time from one reading to the next.
@@ -19,33 +16,12 @@ impl RunQueue {
     }
 
     /// Returns the time per processor since the last call. It is too short if threads have ended
-    /// meanwhile. Blocks.
+    /// meanwhile, and zero if the system does not tell it. Blocks.
     pub(super) fn take_wait(&mut self) -> Duration {
-        let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
-        let total: Duration = threads.filter_map(|thread| wait_of_thread(&thread.path())).sum();
+        let total = tailwater_os::process::run_queue_wait().unwrap_or_default();
 
         let added = total.saturating_sub(self.total);
         self.total = total;
         added / self.processors
-    }
-}
-
-fn wait_of_thread(folder: &Path) -> Option<Duration> {
-    let counters = fs::read_to_string(folder.join("schedstat")).ok()?;
-    let nanos = counters.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(Duration::from_nanos(nanos))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn wait_is_the_second_counter() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(wait_of_thread(folder.path()), None);
-
-        fs::write(folder.path().join("schedstat"), "7000 2500 3\n").unwrap();
-        assert_eq!(wait_of_thread(folder.path()), Some(Duration::from_nanos(2500)));
     }
 }

@@ -2,7 +2,6 @@
 //! configured or determined automatically.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::path::Path;
 use std::time::Duration;
 
 use tailwater_config::{Config, ConfigError, Secret};
@@ -189,9 +188,8 @@ pub(crate) fn node_name(config: &Config, own_log: Option<LogId>, http_port: u16)
 }
 
 pub(crate) fn machine_name() -> String {
-    let of_kernel = std::fs::read_to_string(Path::new("/proc/sys/kernel/hostname")).ok();
-    let name = of_kernel.or_else(|| std::env::var("HOSTNAME").ok()).map(|name| name.trim().to_owned());
-    name.filter(|name| !name.is_empty()).unwrap_or_else(|| "tailwater".to_owned())
+    let name = tailwater_os::host::name();
+    if name.trim().is_empty() { "tailwater".to_owned() } else { name.trim().to_owned() }
 }
 
 #[cfg(test)]

@@ -17,7 +17,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use prometheus_client::metrics::gauge::Gauge;
 use rustls::ServerConfig;
-use socket2::SockRef;
 use tailwater_cluster::rpc::ConnectionExecutor;
 use tailwater_config::ServerTlsConfig;
 use tailwater_model::LogLimiter;
@@ -142,7 +141,7 @@ impl Listener {
 
             // Responses and frames are written as a whole, so Nagle's algorithm only adds delay.
             let _supported = tcp.set_nodelay(true);
-            let _supported = SockRef::from(&tcp).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+            tailwater_os::net::limit_unsent_bytes(&tcp, MAX_UNSENT_BYTES);
             let guard = Arc::new(ConnectionGuard::new(permit, app.metrics.connections.clone()));
             let server = ConnectionServer {
                 routes: if single.is_some() { &without_tails } else { &routes }.clone(),

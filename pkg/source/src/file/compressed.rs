@@ -1,13 +1,14 @@
 //! Reads the compressed files of a job, each once. Their position is a number of lines.
 
 use std::collections::HashMap;
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tailwater_model::Timestamp;
+use tailwater_os::file::Metadata;
 use tokio::runtime::Handle;
 
 use super::folders::Found;
@@ -154,7 +155,7 @@ fn read_file(
     sent: &mut u64,
 ) -> io::Result<()> {
     let file = File::open(path)?;
-    if super::identity::inode(&file.metadata()?) != inode {
+    if super::identity::inode(&Metadata::of(&file)?) != inode {
         return Err(io::ErrorKind::NotFound.into());
     }
 

@@ -7,11 +7,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, Metadata};
+use std::fs;
 use std::os::unix::fs::DirEntryExt as _;
 use std::path::{Path, PathBuf};
 
 use tailwater_model::Timestamp;
+use tailwater_os::file::Metadata;
 
 use super::identity::{CLOCK_SLACK, inode, modified};
 use super::names::{before_compression, file_name, is_date, stamp, stem};
@@ -36,7 +37,7 @@ pub(super) struct Found {
 
 impl Found {
     pub(super) fn at(path: &Path) -> Option<Self> {
-        Some(Self { path: path.to_owned(), metadata: fs::metadata(path).ok().filter(Metadata::is_file)? })
+        Some(Self { path: path.to_owned(), metadata: Metadata::at(path).ok().filter(|metadata| metadata.is_file())? })
     }
 
     /// Returns true if it was last written before `other`, as far as the clock can tell.

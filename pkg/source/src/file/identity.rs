@@ -1,12 +1,13 @@
 //! Recognises files. Neither name nor inode is enough: rotation changes names, and a new file often
 //! gets the inode of one that was just deleted.
 
-use std::fs::{File, Metadata};
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tailwater_model::Timestamp;
+use tailwater_os::file::Metadata;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::zeros::without_zeros;
@@ -26,19 +27,19 @@ pub(super) struct Version {
     modified: Timestamp,
 }
 
-fn nanos(time: io::Result<SystemTime>) -> i64 {
-    time.ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |time| time.as_nanos() as i64)
+fn nanos(time: Option<SystemTime>) -> i64 {
+    time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |time| time.as_nanos() as i64)
 }
 
 pub(crate) fn inode(metadata: &Metadata) -> Inode {
     Inode { device: metadata.dev(), number: metadata.ino(), created: nanos(metadata.created()) }
 }
 
-pub(crate) fn modified(metadata: &Metadata) -> Timestamp {
-    Timestamp(nanos(metadata.modified()))
+pub(crate) fn modified(metadata: &fs::Metadata) -> Timestamp {
+    Timestamp(nanos(metadata.modified().ok()))
 }
 
-pub(super) fn version(metadata: &Metadata) -> Version {
+pub(super) fn version(metadata: &fs::Metadata) -> Version {
     Version { size: metadata.len(), modified: modified(metadata) }
 }
 

@@ -1,8 +1,9 @@
 //! The selection of files, for commands that read them once and keep no positions.
 
-use std::fs::Metadata;
 use std::io;
 use std::path::PathBuf;
+
+use tailwater_os::file::Metadata;
 
 use super::Pattern;
 use super::identity::{self, HEAD_BYTES};

@@ -78,7 +78,7 @@ impl History {
         folders: &mut Folders,
     ) -> usize {
         let open = last.reader.as_ref().and_then(|reader| reader.file.metadata().ok());
-        let Some(written) = place.map(|file| &file.metadata).or(open.as_ref()).map(modified) else { return 0 };
+        let Some(written) = place.map(|file| &*file.metadata).or(open.as_ref()).map(modified) else { return 0 };
 
         let files = match &self.example {
             Some((example, scheme)) => {

@@ -6,7 +6,6 @@
 //! * A file is read only while its older rotations have nothing to read.
 //! * Files are found and opened also while the server is away, so rotation cannot take them away.
 
-mod changes;
 pub(crate) mod compressed;
 pub(crate) mod container;
 mod folders;

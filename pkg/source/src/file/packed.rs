@@ -8,13 +8,14 @@
 //! * Logs may begin alike, so the less text is known, the more the names and times must say.
 
 use std::collections::{BTreeSet, HashSet};
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
+use tailwater_os::file::Metadata;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::Pattern;
@@ -113,7 +114,7 @@ impl Packed {
     /// Opens the file, unless another has taken its name.
     pub(super) fn open(&self) -> io::Result<File> {
         let file = File::open(&self.path)?;
-        if inode(&file.metadata()?) != inode(&self.metadata) {
+        if inode(&Metadata::of(&file)?) != inode(&self.metadata) {
             return Err(io::Error::other("was replaced while it was read; run the command again"));
         }
         Ok(file)

@@ -1,12 +1,13 @@
 //! The files that a path, a folder or a pattern selects, and the names that rotation gives them.
 
 use std::collections::BTreeSet;
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use globset::{GlobBuilder, GlobMatcher};
+use tailwater_os::file::Metadata;
 
 use super::container::PodFile;
 use super::service::service_by;
@@ -156,7 +157,7 @@ impl Pattern {
     }
 
     fn visit(&self, path: PathBuf, is_selected: bool, depth: usize, listing: &mut Listing) {
-        let result = match fs::metadata(&path) {
+        let result = match Metadata::at(&path) {
             _ if self.is_excluded(&path) => Ok(()),
             Ok(metadata) if metadata.is_file() && is_selected => {
                 listing.files.push((path, metadata));

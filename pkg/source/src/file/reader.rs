@@ -14,9 +14,9 @@ use std::sync::Arc;
 
 use encoding_rs::WINDOWS_1252;
 use tailwater_model::Timestamp;
+use tailwater_os::file::{Changes, Watch};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::changes::{Changes, Watch};
 use super::container::{PodFile, Record};
 use super::identity::{self, HEAD_BYTES, MARK_BYTES};
 use super::service::service_by;
@@ -47,7 +47,7 @@ impl Shared {
     pub(super) fn new() -> Self {
         Self {
             buffer: vec![0; MARK_BYTES + Chunk::TARGET_BYTES],
-            changes: Changes::new(),
+            changes: Changes::default(),
             next_time: 0,
             handovers: Handovers::default(),
         }

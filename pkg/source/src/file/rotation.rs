@@ -4,15 +4,15 @@
 //! may begin with the same bytes, so the less a name says, the more the times and bytes must say.
 
 use std::collections::HashSet;
-use std::fs::{self, File, Metadata};
+use std::fs::File;
 use std::io::{self, BufReader, Read as _};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use flate2::bufread::GzDecoder;
 use tailwater_model::format::format_bytes;
+use tailwater_os::file::{Metadata, path_of};
 use tokio::time::Instant;
 
 use super::folders::{Folders, Found, with_link_target};
@@ -108,10 +108,8 @@ impl Tracked {
             return None;
         }
 
-        // Linux knows the name of an open file.
         let known = self.position.inode;
-        let descriptor = self.reader.as_ref().map(|reader| reader.file.as_raw_fd());
-        let open = descriptor.and_then(|descriptor| fs::read_link(format!("/proc/self/fd/{descriptor}")).ok());
+        let open = self.reader.as_ref().and_then(|reader| path_of(&reader.file));
         let mut hinted = std::iter::once(&self.location).chain(&open).filter_map(|path| Found::at(path));
         if let Some(file) = hinted.find(|file| file.inode() == known) {
             return Some(file);
@@ -189,7 +187,7 @@ impl Tracked {
         }
 
         let file = File::open(&self.location)?;
-        if inode(&file.metadata()?) != self.position.inode {
+        if inode(&Metadata::of(&file)?) != self.position.inode {
             return Err(io::ErrorKind::NotFound.into());
         }
         examine(&file)
@@ -221,7 +219,7 @@ impl Tracked {
         let is_recent = is_origin || modified(metadata) >= position.known_since();
         let has_head = (position.head.0 > 0 && position.has_head(&head))
             || self.reader.as_ref().is_some_and(|known| known.head.starts_with(&head));
-        if (is_origin && position.ended) || inode(&copy.metadata()?) != inode(metadata) {
+        if (is_origin && position.ended) || inode(&Metadata::of(&copy)?) != inode(metadata) {
             return Ok(false);
         }
 

@@ -3,7 +3,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_count;
+use tailwater_os::file::Metadata;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -222,7 +223,7 @@ impl Files {
 
         // Reading our own output would never end.
         let outputs = [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
-        for output in outputs.into_iter().flatten().flat_map(|output| File::from(output).metadata()) {
+        for output in outputs.into_iter().flatten().flat_map(|output| Metadata::of(&File::from(output))) {
             listed.remove(&inode(&output));
         }
         listed
@@ -370,7 +371,7 @@ impl Files {
         let source = &self.sources[*source];
         let (pattern, context) = source;
         let file = File::open(path)?;
-        if inode(&file.metadata()?) != inode(metadata) {
+        if inode(&Metadata::of(&file)?) != inode(metadata) {
             return Ok(None);
         }
         let name = pattern.name_of(path);

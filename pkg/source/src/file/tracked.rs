@@ -1,6 +1,6 @@
 //! A known file through its life: growing, rotated, closed, truncated or deleted.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
+use tailwater_os::file::{Changes, Metadata};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::changes::Changes;
 use super::identity::{self, Version};
 use super::pattern::{Pattern, without_rotation};
 use super::reader::{FileReader, Read, Shared, has_records};
@@ -94,7 +94,7 @@ fn poll_interval(quiet: Duration) -> Duration {
 
 /// The offset at which reading begins.
 pub(super) fn start_offset(context: &Context, name: &str, path: &Path, file: &File, start: Start) -> io::Result<u64> {
-    let metadata = file.metadata()?;
+    let metadata = Metadata::of(file)?;
     let has_times = has_records(context, path) || context.options.own_times.is_some();
     let tail = match start.since {
         Some(since) if identity::modified(&metadata) < since => Some(0),
@@ -171,7 +171,7 @@ impl Tracked {
     /// Opens the file, unless it has moved or has been replaced.
     pub(super) fn open(&mut self) -> io::Result<()> {
         let file = File::open(&self.location)?;
-        if identity::inode(&file.metadata()?) != self.position.inode {
+        if identity::inode(&Metadata::of(&file)?) != self.position.inode {
             return Err(io::ErrorKind::NotFound.into());
         }
 
@@ -221,7 +221,7 @@ impl Tracked {
         let Some(reader) = &mut self.reader else { return Ok(()) };
         reader.watch.get_or_insert_with(|| shared.changes.watch(&reader.file));
 
-        let metadata = reader.file.metadata()?;
+        let metadata = Metadata::of(&reader.file)?;
         let version = identity::version(&metadata);
         if self.version != Some(version) || reader.zeros.may_be_filled(&reader.file, reader.offset, version) {
             self.read_change(shared, &metadata, now)?;

@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
+use tailwater_os::file::Metadata;
+
 use super::job_key;
 use crate::checkpoint::{Inode, Position};
 use crate::file::identity::inode;
@@ -31,7 +33,7 @@ pub struct ForeignPositions {
 }
 
 pub(super) fn inode_at(path: &str) -> Option<Inode> {
-    Path::new(path).metadata().ok().map(|metadata| inode(&metadata))
+    Metadata::at(Path::new(path)).ok().map(|metadata| inode(&metadata))
 }
 
 /// The container's ID at the end of a key.

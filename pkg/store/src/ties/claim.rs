@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use tailwater_model::{LogId, Seq};
+use tailwater_os::file::Metadata;
 use tokio::time::timeout;
 
 use super::{FILE_NAME, Folder, Tie, Ties, Verdict};
@@ -210,7 +211,7 @@ impl Folder {
 fn describe_anchor(dir: &Path) -> Option<String> {
     let path = dir.join(ANCHOR_NAME);
     let anchor = tailwater_private::files::options(&path).append(true).create(true).open(&path);
-    let metadata = anchor.ok()?.metadata().ok()?;
-    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let metadata = Metadata::of(&anchor.ok()?).ok()?;
+    let created = metadata.created().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Some(format!("{} {}", metadata.ino(), created.unwrap_or_default().as_nanos()))
 }

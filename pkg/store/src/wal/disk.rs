@@ -109,9 +109,7 @@ impl Disk for LocalDisk {
     }
 
     fn boot_id(&self) -> Option<String> {
-        let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        let id = text.trim();
-        (!id.is_empty()).then(|| id.to_owned())
+        tailwater_os::host::boot_id()
     }
 }
 

@@ -7,7 +7,6 @@
 use std::io;
 use std::time::Duration;
 
-use socket2::SockRef;
 use tokio::sync::watch;
 
 use super::{CLOSE_TIMEOUT, ClientOptions, READ_BYTES, Socket, WriteBuffer};
@@ -37,7 +36,7 @@ impl Socket {
             return Closing::Done;
         }
         if *end == TailEnd::Stalled || options.drop_to_resume {
-            let _supported = SockRef::from(self.stream.tcp()).set_tcp_notsent_lowat(MAX_UNSENT_BYTES_ON_CLOSE);
+            tailwater_os::net::limit_unsent_bytes(self.stream.tcp(), MAX_UNSENT_BYTES_ON_CLOSE);
         }
 
         self.queue_close(end.close_frame(options));

@@ -21,7 +21,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use socket2::SockRef;
+use tailwater_os::net::{limit_unsent_bytes, set_ack_timeout};
 use tailwater_querier::SessionEvent;
 use tailwater_wire::frame::HEARTBEAT_JSON;
 use tokio::sync::watch;
@@ -190,10 +190,8 @@ impl WriteBuffer {
 impl Socket {
     pub(super) fn new(stream: impl Into<RawStream>, metrics: Metrics, grid_origin: Instant) -> Self {
         let stream = stream.into();
-        let options = SockRef::from(stream.tcp());
-        // Platforms without these options are supported as well.
-        let _supported = options.set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
-        let _supported = options.set_tcp_user_timeout(Some(ACK_TIMEOUT));
+        limit_unsent_bytes(stream.tcp(), MAX_UNSENT_BYTES);
+        set_ack_timeout(stream.tcp(), Some(ACK_TIMEOUT));
         Self { stream, reader: FrameReader::default(), out: WriteBuffer::default(), metrics, grid_origin }
     }
 
@@ -291,7 +289,7 @@ impl Socket {
 
     /// Leaves it to the kernel's limit of retransmissions to notice that the client is gone.
     fn disable_ack_timeout(&self) {
-        let _supported = SockRef::from(self.stream.tcp()).set_tcp_user_timeout(None);
+        set_ack_timeout(self.stream.tcp(), None);
     }
 
     /// Reads the available bytes. Returns the end of the tail if the client has ended it.

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use tailwater_model::Timestamp;
+use tailwater_os::file::Metadata;
 use tokio::time::Instant;
 
 use crate::NoticeKind;
@@ -99,7 +100,12 @@ impl LogFile {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 file => file?,
             };
-            files.push(Self { inode: inode(&file.metadata()?), file, place: place.clone(), opened: Instant::now() });
+            files.push(Self {
+                inode: inode(&Metadata::of(&file)?),
+                file,
+                place: place.clone(),
+                opened: Instant::now(),
+            });
         }
         if places(folder, run)? != listed {
             return Ok(None);

@@ -15,13 +15,13 @@ mod run;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::format::{format_bytes, format_count};
+use tailwater_os::file::Metadata;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -113,7 +113,7 @@ impl PodLogs {
     fn new(source: (Pattern, Arc<Context>), described: Arc<NodePods>) -> Self {
         let (_, context) = &source;
         let context = Arc::clone(context);
-        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        let mounts = tailwater_os::process::mounts().unwrap_or_default();
         let mut logs = Self {
             own_uid: own_uid(&mounts).map(str::to_owned),
             source,

@@ -8,7 +8,6 @@
 //! * A file is read with the labels that it had at its first line.
 
 use std::collections::VecDeque;
-use std::fs::Metadata;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -17,6 +16,7 @@ use std::time::Duration;
 
 use tailwater_model::Timestamp;
 use tailwater_model::format::format_bytes;
+use tailwater_os::file::Metadata;
 use tokio::time::Instant;
 
 use super::log_file::{LogFile, Place, places};
@@ -182,7 +182,7 @@ impl Run {
             return Ok(());
         }
 
-        let listed = std::mem::replace(&mut self.listed, newest.map(version));
+        let listed = std::mem::replace(&mut self.listed, newest.map(|metadata| version(metadata)));
         if self.is_idle() && newest.is_some() && listed != self.listed {
             self.newest = None;
         }

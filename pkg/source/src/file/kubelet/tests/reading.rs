@@ -125,7 +125,7 @@ async fn reused_inode_of_an_empty_file_skips_no_rotation() {
 
         // The position is from a file system without birth times, and older than all lines.
         let path = node.path(LOG);
-        let inode = crate::file::identity::inode(&path.metadata().unwrap());
+        let inode = crate::file::identity::inode(&Metadata::at(&path).unwrap());
         let empty = FilePosition::at_start(crate::checkpoint::Inode { created: 0, ..inode }, &[]);
         let position = FilePosition { path: path.to_str().unwrap().to_owned(), ..empty };
         node.checkpoints.insert("pods#1", Position::File(position));

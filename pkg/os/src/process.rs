@@ -1,0 +1,95 @@
+//! This process and others.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::{optional, system};
+
+/// The resources that a process has used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// User and system time of all threads, including ended ones. Its resolution may be 10 ms.
+    pub cpu: Duration,
+    /// Resident memory in bytes.
+    pub resident: u64,
+    /// Maximum of the resident memory so far. Only Linux tells it.
+    pub peak: Option<u64>,
+}
+
+/// Returns the usage of a process. It is also unknown if there is no such process.
+#[must_use]
+pub fn usage(pid: u32) -> Option<Usage> {
+    optional(|| system::usage(pid))
+}
+
+/// Returns the usage of this process.
+#[must_use]
+pub fn own_usage() -> Option<Usage> {
+    optional(system::own_usage)
+}
+
+/// Returns the time for which the present threads of this process were ready to run, but had no
+/// CPU. Only Linux tells it.
+#[must_use]
+pub fn run_queue_wait() -> Option<Duration> {
+    optional(system::run_queue_wait)
+}
+
+/// Returns true if this process ignores a signal, as under `nohup`. Only Linux tells it.
+#[must_use]
+pub fn ignores_signal(signal: i32) -> Option<bool> {
+    optional(|| system::ignores_signal(signal))
+}
+
+/// Returns the mounts of this process in the format of Linux's `mountinfo`.
+#[must_use]
+pub fn mounts() -> Option<String> {
+    optional(system::mounts)
+}
+
+/// Returns a path that runs the program of this process. On Linux, it does so even after an upgrade
+/// has replaced the file.
+///
+/// # Errors
+/// The system does not tell the program.
+pub fn own_program() -> io::Result<PathBuf> {
+    optional(system::own_program).map_or_else(std::env::current_exe, Ok)
+}
+
+/// Returns true if a process has a file open for writing whose real path matches. It sees only the
+/// processes that this one may inspect, and only on Linux.
+pub fn any_writes_to(matches: impl Fn(&Path) -> bool) -> Option<bool> {
+    optional(|| system::any_writes_to(&matches))
+}
+
+/// Returns true if this process may get transparent huge pages, which only Linux has.
+#[must_use]
+pub fn are_huge_pages_allowed() -> bool {
+    optional(system::are_huge_pages_allowed).unwrap_or(false)
+}
+
+/// Allows or forbids transparent huge pages for this process and those that it starts.
+pub fn allow_huge_pages(is_allowed: bool) {
+    system::allow_huge_pages(is_allowed);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_needs_a_running_process() {
+        assert!(own_usage().unwrap().resident > 1 << 20);
+        assert!(usage(std::process::id()).unwrap().resident > 1 << 20);
+        assert_eq!(usage(i32::MAX.cast_unsigned()), None);
+    }
+
+    #[test]
+    fn own_program_is_this_test() {
+        assert_eq!(
+            own_program().unwrap().canonicalize().unwrap(),
+            std::env::current_exe().unwrap().canonicalize().unwrap()
+        );
+    }
+}
