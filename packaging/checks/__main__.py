@@ -10,10 +10,16 @@ import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from . import containers, monitoring, systemd
+from . import containers, contents, installers, monitoring, systemd
 from .common import TARGET, Failure, Setup, expect, run
 
-PARTS = {"systemd": systemd.check, "containers": containers.check, "monitoring": monitoring.check}
+PARTS = {
+    "systemd": systemd.check,
+    "containers": containers.check,
+    "monitoring": monitoring.check,
+    "installers": installers.check,
+    "contents": contents.check,
+}
 UNSHARE = ["unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]
 MAX_SECONDS = 900
 
@@ -65,10 +71,12 @@ def main() -> None:
         parser.error(f"the parts are {', '.join(PARTS)}")
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
+        # Only a build with --target has the installers.
+        usual = [name for name in PARTS if name != "installers" or (args.packages / "install.sh").exists()]
         if args.inside:
             run_part(args.parts[0], Setup(args.packages, args.inside, cgroup=args.inside.parent.name))
         else:
-            run_all(list(dict.fromkeys(args.parts or PARTS)), args.packages.resolve())
+            run_all(list(dict.fromkeys(args.parts or usual)), args.packages.resolve())
     except Failure as failure:
         sys.exit(f"FAILED: {failure}")
 

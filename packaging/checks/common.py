@@ -34,9 +34,11 @@ class Setup:
     cgroup: str
 
     def package(self, pattern: str) -> Path:
-        """Finds a package of the last build."""
+        """Finds a package of the last build. Of several targets, it takes the one for glibc."""
         names = [line.split()[1] for line in (self.packages / "SHA256SUMS").read_text().splitlines()]
         found = [self.packages / name for name in names if Path(name).match(pattern)]
+        if len(found) > 1:
+            found = [path for path in found if "musl" not in path.name]
         expect(len(found) == 1, f"SHA256SUMS must list one {pattern}")
         return found[0]
 
