@@ -36,6 +36,20 @@ async fn rotations_are_found_under_any_scheme() {
     }
 }
 
+/// Where times of creation are unknown, a reused inode looks the same.
+#[tokio::test]
+async fn rotation_with_the_known_inode_and_other_lines_is_read() {
+    let script = "lines 5 14 >>app.log; cp app.log app.log.2; lines 15 34 >app.log; mv app.log app.log.1
+        lines 35 44 >app.log";
+    tokio::join!(survives_while_off("app.log", script, 44), survives_while_off("app.log*", script, 44));
+
+    let (setup, mut agent) = following(&["app.log"]).await;
+    assert_eq!(agent.stop("TERM").await, 0);
+    change(&setup, script).await;
+    setup.send_once(&["app.log"]).await;
+    assert_numbered(&texts(&setup.stored().await), 0..45);
+}
+
 #[tokio::test]
 async fn other_logs_are_no_rotations() {
     let others =

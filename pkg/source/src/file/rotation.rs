@@ -85,6 +85,18 @@ impl Tracked {
         false
     }
 
+    /// Marks a closed file as replaced if its inode is now that of other content under another
+    /// name. It was truncated and renamed, or a new file without a time of creation has its inode.
+    pub(super) fn check_moved_content(&mut self, folders: &mut Folders) {
+        if self.reader.is_none()
+            && let Some(found) = self.locate(folders)
+            && self.version != Some(version(&found.metadata))
+        {
+            self.location = found.path;
+            self.check_content();
+        }
+    }
+
     /// Moves on to a new file with this one's name, if that has replaced it and has all its bytes.
     pub(super) fn continue_in_replacement(&mut self, taken: &mut HashSet<Inode>, shared: &mut Shared) {
         let Some(new) = Found::at(self.origin()).filter(|new| !taken.contains(&new.inode())) else { return };

@@ -109,6 +109,11 @@ impl Files {
             return true;
         }
 
+        // A known file must not keep an inode from being read as a new one.
+        for index in &missing {
+            self.tracked[*index].check_moved_content(&mut folders);
+        }
+
         let present = self.tracked.iter().filter(|file| file.status != Status::Replaced);
         let mut taken: HashSet<_> = present.map(|file| file.position.inode).collect();
         for file in self.tracked.iter_mut().filter(|file| file.is_deleted()) {
