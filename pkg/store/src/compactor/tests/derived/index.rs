@@ -299,15 +299,16 @@ async fn merged_block_inherits_its_zones() {
 }
 
 /// Adds a block in which all stripes share their hour and their batch, as in a large
-/// flush. `lines` gives the number of lines of each service.
-async fn add_flush(trial: &mut Trial, services: i64, lines: impl Fn(i64) -> i64) {
+/// flush. `lines` gives the number of lines of each service. With a `gap` of 0 nanoseconds between
+/// them, all full stripes have the same extent.
+async fn add_flush(trial: &mut Trial, services: i64, gap: i64, lines: impl Fn(i64) -> i64) {
     let seq = Seq::new(trial.ids.len() as u64 + 1);
     let mut all = Vec::new();
     for service in 0..services {
         for number in 0..lines(service) {
             let id = format!("ks{:016x}", trial.random.u64(..));
             let text = format!("request {id} was served");
-            let timestamp = trial.yesterday + number % 2 * HOUR + all.len() as i64;
+            let timestamp = trial.yesterday + number % 2 * HOUR + seq.get() as i64 + all.len() as i64 * gap;
             let index = all.len() as u32;
             all.push(Line { app: format!("app-{service:02}"), log: 1, timestamp, seq, index, text, metadata: vec![] });
             trial.ids.push(id);
@@ -336,7 +337,7 @@ impl Trial {
 async fn search_reads_one_stripe_of_a_large_flush() {
     let mut trial = Trial::new(memory(), 1, false);
     for _ in 0..8 {
-        add_flush(&mut trial, 12, |service| 30 + service).await;
+        add_flush(&mut trial, 12, 1, |service| 30 + service).await;
     }
     trial.store.round().await;
     let id = trial.ids[100].clone();
@@ -356,15 +357,17 @@ async fn search_reads_one_stripe_of_a_large_flush() {
 /// A merge divides the stripes of many small streams, and copies the others.
 #[tokio::test(flavor = "multi_thread")]
 async fn lines_of_divided_stripes_are_found() {
-    let mut trial = Trial::new(memory(), 1, false);
-    for flush in 0..8 {
-        add_flush(&mut trial, 20, |service| if (service + flush) % 10 == 0 { 60 } else { 4 }).await;
-    }
-    trial.store.round().await;
-    trial.compact().await;
+    for gap in [0, 1] {
+        let mut trial = Trial::new(memory(), 1, false);
+        for flush in 0..8 {
+            add_flush(&mut trial, 16, gap, |service| if service == flush { 70 } else { 4 }).await;
+        }
+        trial.store.round().await;
+        trial.compact().await;
 
-    for id in trial.ids.iter().step_by(7) {
-        trial.groups_read_for(id).await;
+        for id in trial.ids.iter().step_by(13) {
+            trial.groups_read_for(id).await;
+        }
     }
 }
 
