@@ -170,6 +170,21 @@ fn manifests_inherit_lints_and_versions() {
     }
 }
 
+/// A tag publishes them too, and its workflow checks only the version of the crates.
+#[test]
+fn client_libraries_have_the_version_of_the_crates() {
+    let version = env!("CARGO_PKG_VERSION");
+    for (file, line) in [
+        ("clients/js/package.json", format!(r#"  "version": "{version}","#)),
+        ("clients/python/pyproject.toml", format!(r#"version = "{version}""#)),
+        ("clients/python/logfleet/pyproject.toml", format!(r#"version = "{version}""#)),
+        ("clients/python/logfleet/pyproject.toml", format!(r#"dependencies = ["tailwater-client=={version}"]"#)),
+    ] {
+        let text = std::fs::read_to_string(binary::workspace().join(file)).unwrap();
+        assert!(text.lines().any(|found| found == line), "{file} lacks the line {line}");
+    }
+}
+
 /// Licences of dependencies that are linked into the binary.
 const LICENCES: [&str; 12] = [
     "0BSD",

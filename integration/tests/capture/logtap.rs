@@ -8,7 +8,7 @@ use tailwater_integration::binary;
 use tailwater_integration::collector::{Process, Project};
 use tailwater_integration::server::UNKNOWN_SYSTEM;
 
-use crate::{capture_of, data_files, entry, push_raw, read, result, run, texts, words};
+use crate::{capture_of, data_files, entry, push_raw, read, result, run, spawn, texts, words};
 
 fn logtap(project: &Project, line: &str) -> Process {
     let link = project.home().join("logtap");
@@ -86,11 +86,11 @@ async fn unfinished_capture(project: &Project) {
     project.write("capture/metadata.json", metadata.to_string());
 
     let data = project.path("capture").join(&data_files(project, "capture")[0]);
-    File::open(data).unwrap().set_modified(SystemTime::now() - Duration::from_secs(60)).unwrap();
+    File::open(data).unwrap().set_modified(SystemTime::now() - Duration::from_hours(2)).unwrap();
 }
 
 #[tokio::test]
-async fn capture_whose_writer_may_run_is_not_continued() {
+async fn capture_whose_writer_may_run_is_not_changed() {
     let project = Project::new().env(UNKNOWN_SYSTEM, "1");
     unfinished_capture(&project).await;
 
@@ -99,5 +99,9 @@ async fn capture_whose_writer_may_run_is_not_continued() {
 
     let reading = run(&project, "grep first capture", 0).await;
     assert_eq!(reading.lines().len(), 1);
-    assert!(reading.stderr().contains("does not tell if its writer runs"), "{}", reading.stderr());
+    assert!(reading.stderr().contains("does not tell if it still runs"), "{}", reading.stderr());
+
+    run(&project, "inspect --write-index capture", 2).await;
+    assert!(spawn(&project, "gc . --max-total 1B").exit_code().await < 2);
+    assert_eq!(texts(&project, "capture").await, ["first"]);
 }

@@ -61,6 +61,10 @@ fn temporary_files(project: &Project) -> usize {
 
 #[tokio::test]
 async fn unpacked_snapshots_are_removed_however_a_command_ends() {
+    if tailwater_integration::skips::lacks_linux("the list of ignored signals") {
+        return;
+    }
+
     let project = Project::new();
     std::fs::create_dir(project.path("tmp")).unwrap();
     project.write("capture/a.jsonl", entry(0, "a", &"x".repeat(1000)).repeat(2000));

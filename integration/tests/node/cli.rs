@@ -348,7 +348,8 @@ async fn bench_compares_two_servers() {
     let report: serde_json::Value = serde_json::from_str(&out(&output)).unwrap();
     let figure = |name: &str| report["figures"].as_array().unwrap().iter().find(|f| f["name"] == name).unwrap();
     assert!(figure("query_median_seconds")["ratio"].as_f64().unwrap() > 0.0);
-    assert!(figure("peak_mib")["value"].is_null() && figure("peak_mib")["compared"].as_f64().unwrap() > 0.0);
+    assert!(figure("peak_mib")["value"].is_null());
+    assert_eq!(figure("peak_mib")["compared"].as_f64().is_some_and(|peak| peak > 0.0), cfg!(target_os = "linux"));
     for (runs, server) in [("runs", &own), ("compared_runs", &other)] {
         let delivered: Vec<_> = report[runs].as_array().unwrap().iter().map(|run| &run["tails"]["delivered"]).collect();
         assert_eq!(delivered, [200, 200]);

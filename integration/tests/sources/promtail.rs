@@ -469,6 +469,10 @@ async fn removed_positions_name_the_state_file() {
 async fn gelf_messages_are_stored_or_counted() {
     const MESSAGES: usize = 300;
 
+    if tailwater_integration::skips::lacks_linux("the count of dropped datagrams") {
+        return;
+    }
+
     let setup = Setup::new().await;
     let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();

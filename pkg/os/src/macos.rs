@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use socket2::{SockRef, Socket, Type};
@@ -21,7 +22,11 @@ const DATAGRAM_BUFFER_BYTES: usize = 128 << 10;
 
 /// Unlike `kern.boottime`, this does not change when the clock is set.
 pub(crate) fn boot_id() -> Option<String> {
-    Ctl::new("kern.bootsessionuuid").ok()?.value_string().ok()
+    read_sysctl("kern.bootsessionuuid")
+}
+
+fn read_sysctl(name: &str) -> Option<String> {
+    Ctl::new(name).ok()?.value_string().ok()
 }
 
 pub(crate) fn memory_limit() -> Option<usize> {
@@ -43,6 +48,12 @@ pub(crate) fn usage(pid: u32) -> Option<Usage> {
 
 pub(crate) fn own_usage() -> Option<Usage> {
     usage(std::process::id())
+}
+
+/// macOS accepts any soft limit, but opens no more files than this.
+pub(crate) fn max_open_files() -> Option<u64> {
+    static MAXIMUM: LazyLock<Option<u64>> = LazyLock::new(|| read_sysctl("kern.maxfilesperproc")?.parse().ok());
+    *MAXIMUM
 }
 
 pub(crate) fn run_queue_wait() -> Option<Duration> {

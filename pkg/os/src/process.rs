@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::process::{Resource, getrlimit};
+
 use crate::{optional, system};
 
 /// The resources that a process has used.
@@ -27,6 +29,14 @@ pub fn usage(pid: u32) -> Option<Usage> {
 #[must_use]
 pub fn own_usage() -> Option<Usage> {
     optional(system::own_usage)
+}
+
+/// Returns the number of files that this process may have open. It is not cached, because `prlimit`
+/// can change it for a running process.
+#[must_use]
+pub fn open_file_limit() -> u64 {
+    let soft_limit = getrlimit(Resource::Nofile).current;
+    soft_limit.into_iter().chain(optional(system::max_open_files)).min().unwrap_or(u64::MAX)
 }
 
 /// Returns the time for which the present threads of this process were ready to run, but had no

@@ -304,5 +304,5 @@ pub(crate) fn raise_file_limit() -> usize {
         limit.current = limit.current.map(|current| current.max(allowed));
         let _refused = setrlimit(Resource::Nofile, limit);
     }
-    getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
+    tailwater_os::process::open_file_limit().try_into().unwrap_or(usize::MAX)
 }

@@ -69,6 +69,8 @@ pub struct Capture {
     /// In reading order.
     pub(crate) files: Vec<DataFile>,
     pub(crate) is_live: bool,
+    /// True if logtap may be writing it unseen. It is read as finished, but never changed.
+    pub(crate) has_unknown_writer: bool,
     pub(crate) findings: Mutex<Findings>,
     /// One per file.
     summaries: OnceLock<Vec<Summary>>,
@@ -159,6 +161,7 @@ impl Capture {
             folder: folder.to_owned(),
             files: data_files(&listing),
             is_live: has_writer == Some(true),
+            has_unknown_writer: has_writer.is_none(),
             metadata,
             findings: Mutex::new(findings),
             summaries: OnceLock::new(),
@@ -175,8 +178,8 @@ impl Capture {
             Err(error) => capture.note(format!("{INDEX}: {error}; `inspect --write-index` writes it")),
         }
 
-        if has_writer.is_none() {
-            capture.note("the capture is unfinished, and this system does not tell if its writer runs".to_owned());
+        if capture.has_unknown_writer {
+            capture.note(writer::UNKNOWN_WRITER.to_owned());
         } else if capture.metadata.stopped.is_none() && capture.metadata.started.is_some() && !capture.is_live {
             capture.note("the capture is unfinished: its writer did not stop in order".to_owned());
         }

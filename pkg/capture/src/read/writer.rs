@@ -12,6 +12,9 @@ use crate::format::names::METADATA;
 /// A writer of another user or machine counts as running for this long after it wrote.
 const SILENCE: Duration = Duration::from_secs(5);
 
+pub(crate) const UNKNOWN_WRITER: &str =
+    "logtap has not finished this capture, and this system does not tell if it still runs";
+
 /// Returns true if a writer runs, and `None` if only its open file could tell, which this system
 /// does not show.
 pub(crate) fn is_running(folder: &Path, metadata: &Metadata) -> Option<bool> {

@@ -187,7 +187,8 @@ pub struct Collected {
 struct Candidate {
     capture: Expired,
     folder: PathBuf,
-    may_be_running: bool,
+    /// The reason to keep it whatever its age.
+    protection: Option<&'static str>,
 }
 
 impl Candidate {
@@ -199,12 +200,16 @@ impl Candidate {
         };
 
         let is_foreign = capture.metadata.writer.is_none() && capture.metadata.stopped.is_none();
-        let may_be_running =
-            capture.is_live || (is_foreign && writer::has_changed_within(&folder, FOREIGN_WRITER_GRACE));
+        let protection = if capture.is_live || (is_foreign && writer::has_changed_within(&folder, FOREIGN_WRITER_GRACE))
+        {
+            Some("it is being written, or was within the last hour")
+        } else {
+            capture.has_unknown_writer.then_some(writer::UNKNOWN_WRITER)
+        };
         let size_bytes = own_files(&folder)?.iter().map(|(_, size)| size).sum();
 
         let capture = Expired { dir: capture.shown, started, size_bytes, reasons: Vec::new() };
-        Ok(Some(Self { capture, folder, may_be_running }))
+        Ok(Some(Self { capture, folder, protection }))
     }
 }
 
@@ -262,7 +267,7 @@ pub fn collect(root: &Path, retention: Retention, mut warn: impl FnMut(Error)) -
     let total_bytes = found.iter().map(|candidate| candidate.capture.size_bytes).sum();
     let mut remaining_bytes = total_bytes;
     let mut deleted = Vec::new();
-    for Candidate { mut capture, folder, may_be_running } in found {
+    for Candidate { mut capture, folder, protection } in found {
         if retention.max_age.is_some_and(|max| now.since(capture.started.timestamp()) > max) {
             capture.reasons.push("max-age");
         } else if retention.max_total.is_some_and(|max| remaining_bytes > max) {
@@ -271,8 +276,8 @@ pub fn collect(root: &Path, retention: Retention, mut warn: impl FnMut(Error)) -
             continue;
         }
 
-        if may_be_running {
-            warn(Error::failed(format!("{} stays: it is being written, or was within the last hour", capture.dir)));
+        if let Some(reason) = protection {
+            warn(Error::failed(format!("{} stays: {reason}", capture.dir)));
             continue;
         }
         if !retention.is_dry_run {

@@ -12,6 +12,7 @@ use crate::format::metadata::Metadata;
 use crate::format::names::INDEX;
 use crate::format::time::{DAY, HOUR, MINUTE, Period, Time, or_zero};
 use crate::read::losses::Losses;
+use crate::read::writer::UNKNOWN_WRITER;
 use crate::text::{self, excerpt, percent};
 use crate::{Capture, Error};
 
@@ -127,6 +128,9 @@ impl Capture {
     /// The capture is being written, or the index cannot be written.
     pub fn write_index(&self) -> Result<(), Error> {
         let path = self.folder.join(INDEX);
+        if self.has_unknown_writer {
+            return Err(Error::usage(format!("{}: {UNKNOWN_WRITER}, so its index stays", self.shown)));
+        }
         if self.is_live || !std::path::Path::new(&self.shown).is_dir() {
             return Err(Error::usage(format!("{} is a snapshot or is being written, so its index stays", self.shown)));
         }

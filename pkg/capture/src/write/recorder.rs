@@ -576,7 +576,7 @@ fn refuse_running_logtap(folder: &Path) -> Result<(), Error> {
     let reason = match writer::is_open_for_writing(folder) {
         Some(false) => return Ok(()),
         Some(true) => "another process is writing this capture",
-        None => "logtap has not finished this capture, and this system does not tell if it still runs",
+        None => writer::UNKNOWN_WRITER,
     };
     Err(Error::failed(format!("{}: {reason}; choose another directory", folder.display())))
 }

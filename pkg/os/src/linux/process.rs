@@ -38,6 +38,11 @@ fn parse_cpu_time(stat: &str) -> Option<Duration> {
     Some(Duration::from_millis(millis))
 }
 
+/// Linux rejects a soft limit that it would not honour.
+pub(crate) fn max_open_files() -> Option<u64> {
+    None
+}
+
 pub(crate) fn run_queue_wait() -> Option<Duration> {
     let threads = Path::new(OWN).join("task").read_dir().ok()?.flatten();
     threads.filter_map(|thread| parse_wait(&read(thread.path().join("schedstat"))?)).reduce(Duration::saturating_add)

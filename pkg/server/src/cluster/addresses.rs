@@ -204,6 +204,7 @@ mod tests {
         text.parse().unwrap()
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "it binds 127.0.0.2")]
     #[tokio::test]
     async fn advertised_addresses_are_configured_or_local() {
         let found =

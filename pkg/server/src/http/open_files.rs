@@ -16,6 +16,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+pub(crate) use tailwater_os::process::open_file_limit as limit;
 
 /// Limits to try if the hard limit is refused: the usual maximums of Linux and of macOS.
 const FALLBACK_LIMITS: [u64; 2] = [1 << 20, 10_240];
@@ -33,11 +34,6 @@ pub fn raise_open_file_limit() {
     let is_raised = |wanted| setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok();
     let raised = maximum.into_iter().chain(FALLBACK_LIMITS).filter(|wanted| *wanted > current).any(is_raised);
     tracing::debug!(before = current, raised, limit = limit(), "limit of open files");
-}
-
-/// The soft limit. It is not cached, because `prlimit` can change it for a running process.
-pub(crate) fn limit() -> u64 {
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 fn reserve(limit: u64) -> u64 {
