@@ -81,6 +81,15 @@ unpack() { # platform
     tree=$work/${archive%.tar.gz}
 }
 
+# Unlike `cp -R`, this follows directories that are links, as /usr/local/share/man is on Arch.
+copy_shared_files() (
+    cd "$tree"
+    find share -type f | while read -r file; do
+        mkdir -p "$prefix/${file%/*}" || exit 1
+        cp "$file" "$prefix/$file" || exit 1
+    done
+)
+
 # Installs from `tree`, and returns 1 if its binary does not run here. The binary is tried in its
 # final directory, because the temporary one may forbid programs. The rename spares a running one.
 install_tree() {
@@ -88,7 +97,7 @@ install_tree() {
     chmod 755 "$staged"
     version=$("$staged" --version 2>"$work/complaint") || return 1
 
-    cp -R "$tree/share" "$prefix" || fail "cannot write to $prefix/share"
+    copy_shared_files || fail "cannot write to $prefix/share"
     mv -f "$staged" "$prefix/bin/tailwater" || fail "cannot replace $prefix/bin/tailwater"
 }
 

@@ -33,13 +33,10 @@ The Python library is the package `tailwater-client`.
 """
 
 
-def spell_for_python(version: str) -> str:
-    """Turns `1.0.0-rc.1` into `1.0.0rc1`."""
-    found = re.fullmatch(r"(\d+\.\d+\.\d+)(?:-(alpha|beta|rc)\.?(\d+))?(\+[a-z0-9.]+)?", version)
-    if not found:
+def parse_version(version: str) -> str:
+    if not re.fullmatch(r"\d+\.\d+\.\d+((a|b|rc)\d+)?(\+[a-z0-9.]+)?", version):
         raise SystemExit(f"error: a wheel cannot have the version {version}; its pre-releases are alpha, beta and rc")
-    release, stage, number, local = found.groups("")
-    return release + {"alpha": "a", "beta": "b"}.get(stage, stage) + number + local
+    return version
 
 
 def describe(name: str, content: bytes) -> str:
@@ -73,7 +70,7 @@ def write_wheel(binary: Path, version: str, platforms: str, out: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
-    parser.add_argument("version", type=spell_for_python)
+    parser.add_argument("version", type=parse_version)
     parser.add_argument("platforms", help="platform tags, joined by dots")
     parser.add_argument("out", type=Path)
     options = parser.parse_args()

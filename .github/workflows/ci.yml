@@ -35,6 +35,8 @@ jobs:
 
   other-systems:
     runs-on: ${{ matrix.runner }}
+    # The manual calls macOS untested, so its tests hold no release back.
+    continue-on-error: ${{ github.ref_type == 'tag' && startsWith(matrix.runner, 'macos') }}
     timeout-minutes: 90
     strategy:
       fail-fast: false

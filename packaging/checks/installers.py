@@ -47,6 +47,9 @@ def expect_refusal(address: Path, prefix: Path, cause: str) -> None:
 
 def check_script(setup: Setup) -> None:
     prefix = setup.work / "a prefix"
+    (prefix / "share").mkdir(parents=True)
+    (prefix / "man").mkdir()
+    (prefix / "share/man").symlink_to("../man")
     # The second run replaces the first.
     for _ in range(2):
         run("sh", "-s", "--", "--prefix", prefix, ADDRESS, stdin=get(f"{ADDRESS}/install.sh"))
