@@ -45,6 +45,7 @@ step_arm() {
     local binary arm
     binary=$(compile_unoptimized aarch64-unknown-linux-musl)
     arm=$(wrap arm qemu-aarch64 "$binary")
+    local -x TAILWATER_TEST_EMULATED=1
 
     run_tutorial "$arm"
     run_tutorial "$(wrap arm-64k qemu-aarch64 -p 65536 "$binary")"

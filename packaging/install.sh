@@ -93,7 +93,7 @@ copy_shared_files() (
 # Installs from `tree`, and returns 1 if its binary does not run here. The binary is tried in its
 # final directory, because the temporary one may forbid programs. The rename spares a running one.
 install_tree() {
-    cp "$tree/bin/tailwater" "$staged" || fail "cannot write to $prefix/bin; --prefix names another directory"
+    cp "$tree/bin/tailwater" "$staged" || fail "cannot write to $prefix/bin; choose a writable directory with --prefix"
     chmod 755 "$staged"
     version=$("$staged" --version 2>"$work/complaint") || return 1
 
@@ -103,6 +103,7 @@ install_tree() {
 
 report() {
     echo "Installed $version as $prefix/bin/tailwater."
+    [ -z "$is_upgrade" ] || echo "Running servers and agents keep the old version until you restart them."
     found=$(command -v tailwater || true)
     if [ -z "$found" ]; then
         echo "Add its directory to your PATH: export PATH=\"$prefix/bin:\$PATH\""
@@ -133,11 +134,21 @@ parse_arguments() {
         shift
     done
 
-    [ -n "$address" ] || fail "name the URL or the directory that has SHA256SUMS and the archives" 2
+    [ -n "$address" ] || fail "name the URL or the directory that has SHA256SUMS and the archives; see --help" 2
     if [ -z "$prefix" ]; then
         if [ "$(id -u)" = 0 ]; then prefix=/usr/local; else prefix=$HOME/.local; fi
     fi
-    case $prefix in /*) ;; *) prefix=$PWD/$prefix ;; esac
+    # Shells leave the tilde of --prefix=~/NAME as it is.
+    case $prefix in
+    /*) ;;
+    \~ | \~/*) prefix=$HOME${prefix#?} ;;
+    *) prefix=$PWD/$prefix ;;
+    esac
+
+    case $address in
+    http://* | https://*) ;;
+    *) [ -d "${address#file://}" ] || fail "$address is no directory, and a URL begins with https:// or http://" 2 ;;
+    esac
 }
 
 main() {
@@ -149,11 +160,14 @@ main() {
     trap 'rm -rf "$work" "$staged"' EXIT
     trap 'exit 130' HUP INT TERM
 
+    is_upgrade=""
+    [ ! -e "$prefix/bin/tailwater" ] || is_upgrade=1
+
     download SHA256SUMS
     for platform in $platforms; do
         unpack "$platform"
         [ -n "$tree" ] || continue
-        mkdir -p "$prefix/bin" || fail "cannot create $prefix/bin; --prefix names another directory"
+        mkdir -p "$prefix/bin" || fail "cannot create $prefix/bin; choose a writable directory with --prefix"
         if install_tree; then
             report
             return

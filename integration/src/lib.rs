@@ -55,7 +55,9 @@ pub use skips::skip;
 pub use tail::Tail;
 
 /// Timeout for everything that must happen. It is long, because only a failing test reaches it.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+/// `TAILWATER_TEST_EMULATED`, at compile time, allows for an unoptimized binary under an emulator.
+pub const DEADLINE: Duration =
+    Duration::from_mins(if option_env!("TAILWATER_TEST_EMULATED").is_some() { 15 } else { 1 });
 
 /// The pause between two polls is a quarter of the time waited so far, within these bounds. Quicker
 /// polls would take the processor from the servers that they wait for.

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from .common import (
     ENVIRONMENT,
+    TARGET,
     TOP,
     Failure,
     Setup,
@@ -68,8 +69,10 @@ def check_script(setup: Setup) -> None:
     report("install.sh: installs from a URL, and rejects a wrong checksum")
 
 
-def check_wheel(home: Path) -> None:
-    run("pipx", "install", "tailwater-bin", f"--pip-args=--no-index --find-links {ADDRESS}/")
+def check_wheel(setup: Setup, home: Path) -> None:
+    # At its first run, pipx installs a current pip. This directory stands in for PyPI.
+    ENVIRONMENT.update(PIP_NO_INDEX="1", PIP_FIND_LINKS=str(TARGET / "cross/wheels"))
+    run("pipx", "install", f"{ADDRESS}/{setup.package('*linux*_x86_64.whl').name}")
     expect_working(home / ".local/bin/tailwater", "pipx")
     expect_notices(Path(run("pipx", "environment", "--value", "PIPX_LOCAL_VENVS").strip()))
 
@@ -88,4 +91,4 @@ def check(setup: Setup) -> None:
     with background(sys.executable, "-m", "http.server", "--bind", "127.0.0.1", "8000", cwd=setup.packages):
         wait_for(ADDRESS, lambda: get(f"{ADDRESS}/SHA256SUMS"))
         check_script(setup)
-        check_wheel(home)
+        check_wheel(setup, home)
