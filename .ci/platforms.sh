@@ -2,16 +2,17 @@
 # The steps of .ci/release for other systems than this machine's. Unoptimized builds prove that the
 # static ones and that for macOS work; only the default target is built as users get it.
 
-# A Rust that has the standard library for macOS, and can compile that for musl.
+# Usage: use_cross_rust TARGET
+# Selects a Rust that has the standard library for macOS, and can compile that for musl.
 use_cross_rust() {
     export PATH=$cross/rust/bin:$PATH
-    # Another compiler in the same directory would make cargo compile everything again and again.
-    export CARGO_TARGET_DIR=$cross/build
+    # In one directory, each change of the compiler or of its settings would compile all macros again.
+    export CARGO_TARGET_DIR=$cross/build-${1##*-}
 }
 
 # Usage: compile_unoptimized TARGET [-- RUSTC_OPTION...]
 compile_unoptimized() (
-    use_cross_rust
+    use_cross_rust "$1"
     packaging/compile "$1" --profile dev "${@:2}"
 )
 
@@ -49,7 +50,8 @@ step_arm() {
 
     run_tutorial "$arm"
     run_tutorial "$(wrap arm-64k qemu-aarch64 -p 65536 "$binary")"
-    TAILWATER_BIN=$arm cargo test --locked --test compat -- --test-threads 2
+    # The directories of all releases. One test at a time, because the emulator is slow.
+    TAILWATER_BIN=$arm cargo test --locked --test compat -- --test-threads 1 stopped:: killed::
     # The members change from x86-64 to ARM64 one by one, and back, under open tails.
     integration/rolling-upgrade "$tailwater" "$arm"
 }
@@ -84,7 +86,7 @@ compile_for_macos() {
 
 step_macos() {
     compile_for_macos
-    use_cross_rust
+    use_cross_rust aarch64-apple-darwin
     cargo-zigbuild check --locked --target aarch64-apple-darwin --workspace --all-targets \
         --features tailwater/nats,tailwater-integration/tools
 }

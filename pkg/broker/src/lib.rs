@@ -30,8 +30,8 @@ pub enum Error {
     Usage(String),
     /// The build lacks this feature.
     #[error(
-        "this build lacks the feature `{0}`. The packages and the image have it, and so does a build with \
-         `cargo build --release -p tailwater --features {0}`"
+        "this build lacks the feature `{0}`. The packages and the image for Linux with glibc have it, and so \
+         does a build with `cargo build --release -p tailwater --features {0}`"
     )]
     NotBuilt(&'static str),
 }
