@@ -52,8 +52,7 @@ step_arm() {
     run_tutorial "$(wrap arm-64k qemu-aarch64 -p 65536 "$binary")"
     # The directories of all releases. One test at a time, because the emulator is slow.
     TAILWATER_BIN=$arm cargo test --locked --test compat -- --test-threads 1 stopped:: killed::
-    # The members change from x86-64 to ARM64 one by one, and back, under open tails.
-    integration/rolling-upgrade "$tailwater" "$arm"
+    TAILWATER_BIN=$tailwater TAILWATER_TEST_OTHER_BIN=$arm cargo test --locked --test cluster builds::
 }
 
 # Only Apple's SDK has the frameworks. For the linker, a list of their symbols stands in for each.

@@ -12,6 +12,7 @@ mod alerts;
 mod any_node;
 mod backfill;
 mod block_versions;
+mod builds;
 mod context;
 mod deaths;
 mod health;
