@@ -83,9 +83,9 @@ class Documents(ServerCase):
 
     def test_c4_wheels_are_typed_and_need_only_websockets(self) -> None:
         for name, module, needs in (
-            ("tailwater", "tailwater", "websockets"),
-            ("tailwater-logfleet", "logfleet", "tailwater"),
+            ("tailwater-client", "tailwater", "websockets"),
+            ("tailwater-logfleet", "logfleet", "tailwater-client"),
         ):
             wheel = metadata.distribution(name)
             assert f"{module}/py.typed" in map(str, wheel.files or ())
-            assert [re.split(r"\W", requirement)[0] for requirement in wheel.requires or ()] == [needs]
+            assert [re.split(r"[^\w-]", requirement)[0] for requirement in wheel.requires or ()] == [needs]
