@@ -106,12 +106,13 @@ fn no_limits() -> Limits {
     }
 }
 
-/// Waits until the WAL in a directory is free. Another thread may still be dropping it.
-fn wait_until_unlocked(dir: &std::path::Path) {
+/// Waits until the WAL in a directory is free. Another thread may still be dropping it, or a task
+/// of this runtime may hold it, so the wait must not block.
+async fn wait_until_unlocked(dir: &std::path::Path) {
     let Ok(lock) = std::fs::File::open(dir.join("lock")) else { return };
     let began = std::time::Instant::now();
     while lock.try_lock().is_err() && began.elapsed().as_secs() < 10 {
-        std::thread::park_timeout(std::time::Duration::from_millis(1));
+        settle().await;
     }
 }
 
@@ -141,7 +142,7 @@ impl Bench {
         disk: &Arc<FaultyDisk>,
         now: i64,
     ) -> Self {
-        wait_until_unlocked(&wal.dir);
+        wait_until_unlocked(&wal.dir).await;
         let bench = Self::open(limits, log_memory_bytes, wal, disk, now);
         let ingester = Arc::clone(&bench.ingester);
         tokio::task::spawn_blocking(move || ingester.recover()).await.unwrap().unwrap();

@@ -52,7 +52,7 @@ impl ReplicaNode {
         replicas.end_abruptly();
         drop(replicas);
         for folder in std::fs::read_dir(self.dir.path()).unwrap().flatten() {
-            wait_until_unlocked(&folder.path());
+            wait_until_unlocked(&folder.path()).await;
         }
         self.open();
         self.replicas().opened().await;
