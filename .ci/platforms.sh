@@ -6,7 +6,7 @@
 # Selects a Rust that has the standard library for macOS, and can compile that for musl.
 use_cross_rust() {
     export PATH=$cross/rust/bin:$PATH
-    # In one directory, each change of the compiler or of its settings would compile all macros again.
+    # In one directory, each change of target between these would compile all macros again.
     export CARGO_TARGET_DIR=$cross/build-${1##*-}
 }
 
