@@ -4,9 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{optional, system};
+
+/// Limits of open files to try if a higher one is rejected: the usual maximum of Linux, and that of
+/// old versions of macOS.
+const FALLBACK_LIMITS: [u64; 2] = [1 << 20, 10_240];
 
 /// The resources that a process has used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +41,21 @@ pub fn own_usage() -> Option<Usage> {
 pub fn open_file_limit() -> u64 {
     let soft_limit = getrlimit(Resource::Nofile).current;
     soft_limit.into_iter().chain(optional(system::max_open_files)).min().unwrap_or(u64::MAX)
+}
+
+/// Raises the soft limit of open files towards `wanted`, as far as the system allows, and returns
+/// [`open_file_limit`]. Programs that this process starts afterwards inherit the limit.
+pub fn raise_open_file_limit(wanted: u64) -> u64 {
+    if let Rlimit { current: Some(current), maximum } = getrlimit(Resource::Nofile) {
+        let highest = wanted.min(maximum.unwrap_or(u64::MAX));
+        let fallbacks = FALLBACK_LIMITS.into_iter().filter(|limit| *limit < highest);
+        for limit in [highest].into_iter().chain(fallbacks).filter(|limit| *limit > current) {
+            if setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum }).is_ok() {
+                break;
+            }
+        }
+    }
+    open_file_limit()
 }
 
 /// Returns the time for which the present threads of this process were ready to run, but had no

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tailwater_private::url::hide_secrets_in;
 use tokio::task::JoinSet;
 
@@ -19,6 +18,9 @@ use crate::{Error, NoticeKind, Options, Sink, Start, docker, file, journal, pipe
 
 /// Time for an engine or a cluster to name its services.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The limit of open files is raised no further. Followed files take half of it.
+const USEFUL_OPEN_FILES: u64 = 65_536;
 
 enum Kind {
     Files(file::Pattern),
@@ -297,12 +299,5 @@ impl Sources {
 
 /// Raises the limit of open files as far as it is allowed and useful, and returns it.
 pub(crate) fn raise_file_limit() -> usize {
-    // The second is the most that macOS allows.
-    for wanted in [65_536, 10_240] {
-        let mut limit = getrlimit(Resource::Nofile);
-        let allowed = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));
-        limit.current = limit.current.map(|current| current.max(allowed));
-        let _refused = setrlimit(Resource::Nofile, limit);
-    }
-    tailwater_os::process::open_file_limit().try_into().unwrap_or(usize::MAX)
+    tailwater_os::process::raise_open_file_limit(USEFUL_OPEN_FILES).try_into().unwrap_or(usize::MAX)
 }

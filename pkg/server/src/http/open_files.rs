@@ -15,11 +15,7 @@ use std::os::fd::AsRawFd;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub(crate) use tailwater_os::process::open_file_limit as limit;
-
-/// Limits to try if the hard limit is refused: the usual maximums of Linux and of macOS.
-const FALLBACK_LIMITS: [u64; 2] = [1 << 20, 10_240];
 
 /// Reserved descriptors, unless that is less than an eighth or more than half of the limit.
 const RESERVE: u64 = 256;
@@ -30,10 +26,9 @@ const SINGLE_REQUESTS_SHARE: u64 = 8;
 /// Raises the soft limit of open files of the process to the hard one. Programs that the process
 /// starts afterwards inherit it.
 pub fn raise_open_file_limit() {
-    let Rlimit { current: Some(current), maximum } = getrlimit(Resource::Nofile) else { return };
-    let is_raised = |wanted| setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok();
-    let raised = maximum.into_iter().chain(FALLBACK_LIMITS).filter(|wanted| *wanted > current).any(is_raised);
-    tracing::debug!(before = current, raised, limit = limit(), "limit of open files");
+    let before = limit();
+    let limit = tailwater_os::process::raise_open_file_limit(u64::MAX);
+    tracing::debug!(before, limit, "limit of open files");
 }
 
 fn reserve(limit: u64) -> u64 {
