@@ -26,4 +26,4 @@ images:
   - name: tailwater
     # The name of the image in your registry.
     newName: tailwater
-    newTag: 0.4.0
+    newTag: 0.5.0
