@@ -4,17 +4,17 @@
 //! * A read ends at the head that the log had when it began, or earlier with at least one line.
 //!   A long scan without a line ends earlier too, but has moved the position.
 //! * A failed read moves nothing, so the next request repeats it. Only the gaps of the cursors are
-//!   passed unread, and they set [`LogPart::has_losses`].
+//!   passed unread, and they are in [`LogPart::gaps`].
 //! * Neither logs nor blocks return backfill for a read by position.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tailwater_model::spans::Spans;
-use tailwater_model::{LogId, Seq, Timestamp};
+use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{BackfillSpan, GapCause, MatchedLine, ReadChunk};
 use tokio::time::Instant;
 
@@ -22,8 +22,8 @@ use super::Search;
 use super::survey::{Holder, Survey};
 use super::token::{Mark, Position};
 use crate::cursor::{
-    Begin, CLOCK_MARGIN, Chunk, Cursor, CursorLimits, Knowledge, LogSource, Start, StartTime, Step, Tier, UNCONFIRMED,
-    usable_origin,
+    Begin, CLOCK_MARGIN, Chunk, Cursor, CursorLimits, Gap, Knowledge, LogSource, Start, StartTime, Step, Tier,
+    UNCONFIRMED, usable_origin,
 };
 use crate::tail::feed::FeedTenant;
 use crate::tail::sources::SourceId;
@@ -50,7 +50,7 @@ pub(super) struct LogPart {
     pub(super) end: Position,
     /// The read has ended before the head.
     pub(super) has_more: bool,
-    pub(super) has_losses: bool,
+    pub(super) gaps: Vec<Gap>,
     /// See [`super::Arrivals::backfill`].
     pub(super) backfill: Option<BackfillSpan>,
     /// The timestamps of all backfill that was passed.
@@ -77,13 +77,13 @@ impl LogPart {
 struct Estimate {
     /// A batch before all matching lines since the origin. `None`: an ended log has none.
     after: Option<Seq>,
-    has_losses: bool,
+    gaps: Vec<Gap>,
 }
 
 /// Some batches of one tenant.
 struct TenantChunk {
     chunk: Chunk,
-    has_losses: bool,
+    gaps: Vec<Gap>,
 }
 
 /// One read of one log.
@@ -121,25 +121,33 @@ impl LogRead<'_> {
             Holder::Unknown => return Err("this member does not know it".to_owned()),
         };
 
-        let mut has_losses = matches!(holder, Holder::Abandoned);
+        let is_abandoned = matches!(holder, Holder::Abandoned);
+        let mut gaps = Vec::new();
         let start = if let Some(position) = self.mark.position(self.log) {
             position
         } else {
             let estimate = self.estimate_start(&holder, head).await?;
-            has_losses |= estimate.has_losses;
+            gaps = estimate.gaps;
             match estimate.after {
                 Some(after) => Position { after, index: 0, is_estimated: true },
-                None if has_losses => Position::after(head),
-                None => return Ok(None),
+                None if is_abandoned => {
+                    gaps.push(self.gap(SeqRange::ALL, GapCause::Unreachable));
+                    Position::after(head)
+                }
+                None if gaps.is_empty() => return Ok(None),
+                None => Position::after(head),
             }
         };
+        if is_abandoned && start.after < head {
+            gaps.push(self.gap(SeqRange::new(start.after, head), GapCause::Unreachable));
+        }
 
         let mut part = LogPart {
             lines: VecDeque::new(),
             start,
             end: start,
             has_more: false,
-            has_losses,
+            gaps,
             backfill: None,
             backfill_times: Spans::default(),
             held_since: None,
@@ -155,6 +163,10 @@ impl LogRead<'_> {
         part.has_more = part.end.after < head;
         part.end.is_estimated &= part.has_more;
         Ok(Some(part))
+    }
+
+    fn gap(&self, range: SeqRange, cause: GapCause) -> Gap {
+        Gap { log: self.log, range, cause, lines: None }
     }
 
     /// The earliest acceptance time of lines after the mark, in a log that it does not name.
@@ -174,20 +186,20 @@ impl LogRead<'_> {
         let estimates = try_join_all(estimates).await?;
 
         let after = estimates.iter().filter_map(|estimate| estimate.after).min();
-        Ok(Estimate { after, has_losses: estimates.iter().any(|estimate| estimate.has_losses) })
+        Ok(Estimate { after, gaps: estimates.into_iter().flat_map(|estimate| estimate.gaps).collect() })
     }
 
     async fn estimate_start_of(&self, tenant: &FeedTenant, holder: &Holder<'_>, head: Seq) -> Result<Estimate, String> {
         let is_listed = matches!(holder, Holder::Listed(_));
         if is_listed && head == Seq::BEGINNING {
-            return Ok(Estimate { after: Some(head), has_losses: false });
+            return Ok(Estimate { after: Some(head), gaps: Vec::new() });
         }
 
         // Lines before the mark are left out by their times, so too early a start does no harm.
         let time = StartTime::new(self.origin(), self.search.querier.clock().now().since(self.earliest()));
         let start = Box::pin(self.source(tenant, holder).find_start_or_earlier(time)).await;
         let Start { after, may_have_lines, gaps } = start.map_err(|wait| wait.reason.to_string())?;
-        Ok(Estimate { after: (is_listed || may_have_lines).then_some(after), has_losses: !gaps.is_empty() })
+        Ok(Estimate { after: (is_listed || may_have_lines).then_some(after), gaps })
     }
 
     fn source(&self, tenant: &FeedTenant, holder: &Holder<'_>) -> LogSource {
@@ -214,8 +226,8 @@ impl LogRead<'_> {
             (start.precedes(line) || self.search.new.is_some())
                 && (!start.is_estimated || line.accepted_at >= self.earliest())
         };
-        for (index, TenantChunk { chunk, has_losses }) in chunks.iter().enumerate() {
-            part.has_losses |= has_losses;
+        for (index, TenantChunk { chunk, gaps }) in chunks.iter().enumerate() {
+            part.gaps.extend(gaps);
             part.backfill = part.backfill.take().or_else(|| chunk.backfill.spans().first().cloned());
             let backfill = chunk.backfill.spans().iter().map(|span| (span.first.nanos(), span.last.nanos()));
             part.backfill_times = part.backfill_times.union(&backfill.collect());
@@ -248,19 +260,19 @@ impl LogRead<'_> {
         let begin = Begin::After(after, self.earliest());
         let mut cursor = Cursor::open(self.source(tenant, holder), begin, head, Knowledge::Nothing, limits);
 
-        let mut has_losses = false;
+        let mut gaps = Vec::new();
         loop {
             match cursor.next().await {
-                Step::Lines(chunk) => return self.without_deleted(tenant, TenantChunk { chunk, has_losses }).await,
+                Step::Lines(chunk) => return self.without_deleted(tenant, TenantChunk { chunk, gaps }).await,
                 Step::Gap(gap) if gap.cause == GapCause::Unreachable && !matches!(holder, Holder::Abandoned) => {
                     return Err("no member serves it".to_owned());
                 }
-                Step::Gap(_) => has_losses = true,
+                Step::Gap(gap) => gaps.push(gap),
                 Step::Wait(wait) if wait.is_pending => {}
                 Step::Wait(wait) => return Err(wait.reason.to_string()),
                 Step::End => {
                     let ReadChunk { batch, backfill, .. } = ReadChunk::empty(head);
-                    return Ok(TenantChunk { chunk: Chunk { batch, backfill, tier: Tier::Blocks }, has_losses });
+                    return Ok(TenantChunk { chunk: Chunk { batch, backfill, tier: Tier::Blocks }, gaps });
                 }
             }
         }
@@ -276,13 +288,15 @@ impl LogRead<'_> {
 
         let mut requests = blocks.delete_requests(tenant.view.tenant()).await?;
         requests.retain(|request| request.query.matchers().may_overlap(self.search.query.matchers()));
-        let count = lines.len();
-        lines.retain(|line| {
-            !requests.iter().any(|request| {
+        let withheld = lines.extract_if(.., |line| {
+            requests.iter().any(|request| {
                 request.concerns(line.accepted_at) && (request.first..=request.last).contains(&line.timestamp)
             })
         });
-        read.has_losses |= lines.len() < count;
+        let batches: BTreeSet<_> = withheld.map(|line| line.seq).collect();
+        if let (Some(first), Some(last)) = (batches.first(), batches.last()) {
+            read.gaps.push(self.gap(SeqRange::new(first.previous(), *last), GapCause::Deleted));
+        }
         Ok(read)
     }
 }

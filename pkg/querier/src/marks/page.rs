@@ -22,6 +22,7 @@ use super::Search;
 use super::log_read::{FoundLine, LogPart, LogRead};
 use super::survey::{Holder, Survey};
 use super::token::{Mark, Place, Position};
+use crate::cursor::Gap;
 use crate::novelty::live::LiveJudge;
 use crate::query::read_plan::coverage_warning;
 use crate::tail::delivered::SourceKey;
@@ -43,6 +44,8 @@ pub(super) struct Page {
     pub(super) lines: Vec<(MatchedLine, Bytes)>,
     pub(super) mark: Mark,
     pub(super) has_more: bool,
+    /// The gaps that this page has met. The mark remembers only that there were any.
+    pub(super) gaps: Vec<Gap>,
     /// See [`super::Arrivals::backfill`].
     pub(super) backfill: Option<BackfillSpan>,
     /// Reasons for missing lines that a later request may find.
@@ -200,6 +203,7 @@ impl<'a> Draft<'a> {
             lines: self.take_lines(limit, max_bytes),
             mark: self.mark.clone(),
             has_more: self.has_unread_logs,
+            gaps: Vec::new(),
             backfill: None,
             warnings: self.warnings.clone(),
             sources: Vec::new(),
@@ -209,7 +213,8 @@ impl<'a> Draft<'a> {
             let end = part.lines.front().map_or(part.end, |next| Position::before(&next.line));
             page.has_more |= part.has_more || !part.lines.is_empty();
             page.backfill = page.backfill.or_else(|| part.backfill.clone());
-            page.mark.has_losses |= part.has_losses;
+            page.gaps.extend(&part.gaps);
+            page.mark.has_losses |= !part.gaps.is_empty();
             page.mark.places.insert(*log, if end.after == Seq::MAX { Place::Abandoned } else { Place::At(end) });
             add_warnings(&mut page.warnings, part.warnings.iter().cloned());
 

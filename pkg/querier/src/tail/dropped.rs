@@ -55,6 +55,13 @@ pub(crate) fn trimmed_notice(lines: u64, now: Timestamp) -> Dropped {
     dropped_notice(lines, LOG_TRIMMED, now)
 }
 
+/// Returns the notice about gaps that were too many to remember.
+pub(crate) fn unknown_gaps_notice(now: Timestamp) -> Dropped {
+    let pairs: Vec<(Box<str>, Box<str>)> =
+        vec![("cause".into(), GapCause::Unknown.as_str().into()), ("reason".into(), LOG_TRIMMED.into())];
+    Dropped { timestamp: now, labels: LabelSet::from(&Labels::from_pairs(pairs)) }
+}
+
 /// Returns the notice about lines that `not in` cannot decide.
 pub(crate) fn undecided_notice(lines: u64, cause: HoleCause, now: Timestamp) -> Dropped {
     let pairs: Vec<(Box<str>, Box<str>)> = vec![

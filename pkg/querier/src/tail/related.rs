@@ -14,13 +14,15 @@ use futures_util::future::BoxFuture;
 use tailwater_memory::Holding;
 use tailwater_model::Timestamp;
 use tailwater_wire::frame::{Dropped, Extras, FrameEncoder, Notice, TailEncoding};
-use tailwater_wire::log::memory_of_lines;
+use tailwater_wire::log::{GapCause, memory_of_lines};
 use tokio::time::{Instant, timeout_at};
 
-use super::dropped::{HISTORY_UNREADABLE, dropped_notice, trimmed_notice, undecided_notice};
+use super::dropped::{HISTORY_UNREADABLE, dropped_notice, gap_notice, gone_notice, undecided_notice};
 use super::follow_budget::FollowReservation;
+use super::losses::SettledLosses;
 use super::request::TokenContent;
 use super::session::{MAX_HISTORY_LINES, TailAccount};
+use crate::cursor::Gap;
 use crate::marks::related::{Consumer, Portion, Progress, ProgressCodec, RelatedReader, Round};
 use crate::querier::AdmittedTail;
 use crate::tail::admission::Admission;
@@ -35,6 +37,14 @@ type PendingRound = BoxFuture<'static, (RelatedReader, Timestamp, Result<Round, 
 enum State {
     Reading(PendingRound),
     Done(EndReason),
+}
+
+enum Resume {
+    /// No round has ended yet.
+    Begun,
+    CatchingUp,
+    /// The tail has caught up, or is new.
+    Over,
 }
 
 /// See the module documentation.
@@ -56,9 +66,10 @@ pub(crate) struct RelatedTail {
     /// Reported with the next frame.
     notices: Vec<Notice>,
     dropped: Vec<Dropped>,
+    /// The gaps that this connection has reported. Tokens do not have them.
+    reported: SettledLosses,
     resumed: Option<bool>,
-    /// Set from a resume until the first round has shown whether it loses lines.
-    is_resuming: bool,
+    resume: Resume,
     is_delayed: bool,
     lacks_token: bool,
     /// The start of the last round that has left nothing to read.
@@ -139,8 +150,9 @@ impl RelatedTail {
             wants_notices: request.notices,
             notices: Vec::new(),
             dropped: Vec::new(),
+            reported: SettledLosses::default(),
             resumed: None,
-            is_resuming: matches!(request.resume, ResumeMode::From(_)),
+            resume: if matches!(request.resume, ResumeMode::From(_)) { Resume::Begun } else { Resume::Over },
             is_delayed: false,
             lacks_token: false,
             current_at: account.opened_at,
@@ -179,9 +191,7 @@ impl RelatedTail {
     fn on_round(&mut self, reader: RelatedReader, started_at: Timestamp, mut round: Round) {
         self.report_losses(&mut round);
         self.report_delays(&round);
-        if std::mem::take(&mut self.is_resuming) {
-            self.resumed = Some(!round.has_losses && round.history_faults.is_empty());
-        }
+        self.report_resume(&round);
         self.history_cut_at = self.history_cut_at.or(round.history_cut_at);
 
         if !round.has_more {
@@ -214,7 +224,9 @@ impl RelatedTail {
 
     fn report_losses(&mut self, round: &mut Round) {
         let now = self.querier.clock().now();
-        self.dropped.extend(round.has_losses.then(|| trimmed_notice(0, now)));
+        for gap in &round.gaps {
+            self.report_gap(gap, now);
+        }
         self.dropped.extend(round.is_incomplete.then(|| dropped_notice(0, RELATED_UNREADABLE, now)));
         round.skipped.sort_unstable();
         for equal in round.skipped.chunk_by(PartialEq::eq) {
@@ -231,6 +243,30 @@ impl RelatedTail {
         } else {
             self.dropped.push(dropped_notice(0, HISTORY_UNREADABLE, now));
         }
+    }
+
+    fn report_gap(&mut self, gap: &Gap, now: Timestamp) {
+        for range in self.reported.unreported_parts(gap) {
+            // A count of lines would tell a restricted role of those that it cannot see.
+            let part = Gap { range, lines: None, ..*gap };
+            self.reported.add_gap(&part);
+            // A read by marks waits for an unreachable log until that is given up.
+            self.dropped.push(match gap.cause {
+                GapCause::Unreachable => gone_notice(gap.log, range.after, now),
+                _ => gap_notice(&part, now),
+            });
+        }
+    }
+
+    /// The first frame says whether a resume is whole, and a later one may retract that.
+    fn report_resume(&mut self, round: &Round) {
+        let is_whole = round.gaps.is_empty() && !round.is_incomplete && round.history_faults.is_empty();
+        match self.resume {
+            Resume::Over => return,
+            Resume::CatchingUp if is_whole => {}
+            Resume::CatchingUp | Resume::Begun => self.resumed = Some(is_whole),
+        }
+        self.resume = if round.has_more || !round.delays.is_empty() { Resume::CatchingUp } else { Resume::Over };
     }
 
     fn report_delays(&mut self, round: &Round) {

@@ -36,7 +36,7 @@ pub(in crate::marks) async fn arrivals(
     let mut round = loop {
         let is_last = Instant::now() >= deadline || *querier.closing().borrow();
         let round = reader.read(querier).await?;
-        has_losses |= round.has_losses || round.is_incomplete;
+        has_losses |= !round.gaps.is_empty() || round.is_incomplete;
         has_skipped |= !round.skipped.is_empty();
 
         let is_passing = round.has_more && Instant::now() < passing_until;

@@ -41,6 +41,7 @@ use super::page::{Draft, MAX_PAGE_BYTES, Page};
 use super::token::Mark;
 use super::wait::Wait;
 use crate::context::Line;
+use crate::cursor::Gap;
 use crate::novelty::StoredEntry;
 use crate::query::logs::split_tenants;
 use crate::query::tenant_reader::ReadReport;
@@ -92,8 +93,8 @@ pub(crate) struct Round {
     pub(crate) has_more: bool,
     /// Reasons why lines are late.
     pub(crate) delays: Vec<String>,
-    /// Lines were gone before they were read.
-    pub(crate) has_losses: bool,
+    /// Lines were gone before they were read. Each round that begins within a gap has it again.
+    pub(crate) gaps: Vec<Gap>,
     /// Lines may be missing or repeated, because stored lines could not be read.
     pub(crate) is_incomplete: bool,
     /// The cause for each line that `not in` has skipped.
@@ -265,8 +266,10 @@ impl RelatedReader {
         let (limit, max_bytes) = self.plan.portion_size();
         draft.label_with_tenants();
         loop {
-            let Page { lines, mut mark, has_more, backfill, warnings, sources } = draft.take_page(limit, max_bytes);
-            round.has_losses |= std::mem::take(&mut mark.has_losses);
+            let Page { lines, mut mark, has_more, gaps, backfill, warnings, sources } =
+                draft.take_page(limit, max_bytes);
+            round.gaps.extend(gaps);
+            mark.has_losses = false;
             self.progress.outer = mark;
             if !lines.is_empty() {
                 round.portions.push(Portion { lines, progress: self.progress.clone() });

@@ -182,7 +182,8 @@ impl RelatedReader {
         let has_backfill = times.len() > live_lines;
 
         let mut page = draft.take_page(usize::MAX, usize::MAX);
-        round.has_losses |= std::mem::take(&mut page.mark.has_losses);
+        round.gaps.append(&mut page.gaps);
+        page.mark.has_losses = false;
         round.has_more |= page.has_more;
         add_warnings(&mut round.delays, page.warnings);
         self.rest.inner = page.sources;

@@ -16,7 +16,7 @@ use crate::cursor::Gap;
 use crate::resume::{Place, ResumePoint};
 use crate::tail::catch_up::{CatchUp, CatchUpChunk, Tally, Unread};
 use crate::tail::delivered::{Delivered, PortableCheckpoint};
-use crate::tail::dropped::{dropped_notice, trimmed_notice};
+use crate::tail::dropped::{dropped_notice, trimmed_notice, unknown_gaps_notice};
 use crate::tail::frame_buffer::{Skip, SkippedFrames};
 use crate::tail::replay::ReplayedLines;
 
@@ -87,7 +87,7 @@ impl Session {
             self.report_gap(*gap);
         }
         if skipped.is_incomplete {
-            self.dropped.push(trimmed_notice(0, self.clock.now()));
+            self.dropped.push(unknown_gaps_notice(self.clock.now()));
         }
     }
 

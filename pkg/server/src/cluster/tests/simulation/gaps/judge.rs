@@ -181,8 +181,9 @@ impl TailJudge<'_> {
     }
 
     fn check_labels(&self, missing: &[&Line], faults: &mut Vec<String>) {
-        let (with_range, without): (Vec<_>, Vec<_>) =
-            self.seen.reports.iter().partition(|report| ReportedRange::of(report).is_some());
+        // Each line that is judged beside a gap may lack its partner, which is no further gap.
+        let of_gaps = self.seen.reports.iter().filter(|report| report["reason"] != "related_unreadable");
+        let (with_range, without): (Vec<_>, Vec<_>) = of_gaps.partition(|report| ReportedRange::of(report).is_some());
         if without.len() > self.closing_counts().count().min(1) {
             faults.push("has a report without a range".to_owned());
         }

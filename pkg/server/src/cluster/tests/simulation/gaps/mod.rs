@@ -12,7 +12,8 @@
 //! | `Hidden` | the counts of a query, which omits deleted lines. A warning is optional |
 //! | `Ends` | nothing: this reader ends with its server, and cannot resume |
 //!
-//! Tails with `| new` need the store to judge lines, so they may wait during an outage.
+//! Tails with `| new` need the store to judge lines, so they may wait during an outage. So may
+//! those with `in`, which read by marks.
 //!
 //! No cell allows a report twice, not even after the client has resumed from its last token.
 
@@ -41,9 +42,11 @@ enum Reader {
     NewTail,
     LineAlert,
     MetricRule,
+    /// A resumed tail with `in`, of which each line is its own partner.
+    RelatedTail,
 }
 
-const READERS: [Reader; 8] = [
+const READERS: [Reader; 9] = [
     Reader::LiveTail,
     Reader::SlowTail,
     Reader::ResumedTail,
@@ -52,6 +55,7 @@ const READERS: [Reader; 8] = [
     Reader::NewTail,
     Reader::LineAlert,
     Reader::MetricRule,
+    Reader::RelatedTail,
 ];
 
 /// See the module documentation.
@@ -83,65 +87,65 @@ macro_rules! table {
 
 table! {
     in_cluster, Setup::Cluster;
-    //                              live   slow   resumed mark   metric new    line   metric
-    //                              tail   tail   tail           tail   tail   alert  rule
-    trimmed_but_stored:             All    All    All     All    All    All    All    All;
-    size_limit:                     Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    retention:                      Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    expiry_of_other_tenant:         All    All    All     All    All    All    All    All;
-    expiry_of_passed_lines:         All    All    All     All    All    All    All    All;
-    pending_delete:                 Gap    Gap    Gap     Gap    Hidden Gap    Gap    Hidden;
-    processed_delete:               Gap    Gap    Gap     Gap    Hidden Gap    Gap    Hidden;
-    pending_delete_of_others:       All    All    All     All    All    All    All    All;
-    processed_delete_of_others:     All    All    All     All    All    All    All    All;
-    corrupt_batch:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    corrupt_batch_then_flush:       Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    power_failure:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    power_failure_then_flush:       Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    missing_block:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    corrupt_block:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    accepted_loss:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    accepted_loss_in_new_log:       Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    accepted_loss_of_blocks:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    loss_accepted_earlier:          All    All    All     All    All    All    All    All;
-    unconfirmed_store:              All    All    All     All    All    All    All    All;
-    unconfirmed_older_store:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
-    store_outage:                   Late   Late   Late    All    All    All    Late   All;
-    store_refuses:                  Late   Late   Late    All    All    All    Late   All;
-    member_down:                    All    All    All     All    All    All    All    All;
-    member_down_for_long:           All    Doubt  Doubt   All    All    Doubt  All    All;
-    member_given_up:                Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap;
+    //                              live   slow   resumed mark   metric new    line   metric related
+    //                              tail   tail   tail           tail   tail   alert  rule   tail
+    trimmed_but_stored:             All    All    All     All    All    All    All    All    All;
+    size_limit:                     Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    retention:                      Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    expiry_of_other_tenant:         All    All    All     All    All    All    All    All    All;
+    expiry_of_passed_lines:         All    All    All     All    All    All    All    All    All;
+    pending_delete:                 Gap    Gap    Gap     Gap    Hidden Gap    Gap    Hidden Gap;
+    processed_delete:               Gap    Gap    Gap     Gap    Hidden Gap    Gap    Hidden Gap;
+    pending_delete_of_others:       All    All    All     All    All    All    All    All    All;
+    processed_delete_of_others:     All    All    All     All    All    All    All    All    All;
+    corrupt_batch:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    corrupt_batch_then_flush:       Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    power_failure:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    power_failure_then_flush:       Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    missing_block:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    corrupt_block:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    accepted_loss:                  Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    accepted_loss_in_new_log:       Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    accepted_loss_of_blocks:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    loss_accepted_earlier:          All    All    All     All    All    All    All    All    All;
+    unconfirmed_store:              All    All    All     All    All    All    All    All    All;
+    unconfirmed_older_store:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
+    store_outage:                   Late   Late   Late    All    All    All    Late   All    All;
+    store_refuses:                  Late   Late   Late    All    All    All    Late   All    All;
+    member_down:                    All    All    All     All    All    All    All    All    All;
+    member_down_for_long:           All    Doubt  Doubt   All    All    Doubt  All    All    All;
+    member_given_up:                Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
 }
 
 // No link can fail here, so live tails, metric tails and rules see each line before it is lost.
 // After a restart, the live tail resumes.
 table! {
     on_single_server, Setup::Single;
-    //                              live   slow   resumed mark   metric new    line   metric
-    //                              tail   tail   tail           tail   tail   alert  rule
-    trimmed_but_stored:             All    All    All     All    All    All    All    All;
-    size_limit:                     All    Gap    Gap     Gap    All    Gap    All    All;
-    retention:                      All    Gap    Gap     Gap    All    Gap    All    All;
-    expiry_of_other_tenant:         All    All    All     All    All    All    All    All;
-    expiry_of_passed_lines:         All    All    All     All    All    All    All    All;
-    pending_delete:                 All    Gap    Gap     Gap    All    Gap    All    Hidden;
-    processed_delete:               All    Gap    Gap     Gap    All    Gap    All    Hidden;
-    pending_delete_of_others:       All    All    All     All    All    All    All    All;
-    processed_delete_of_others:     All    All    All     All    All    All    All    All;
-    corrupt_batch:                  All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    corrupt_batch_then_flush:       All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    power_failure:                  Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    power_failure_then_flush:       Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    missing_block:                  All    Gap    Gap     Gap    Doubt  Gap    All    Doubt;
-    corrupt_block:                  All    Gap    Gap     Gap    Doubt  Gap    All    Doubt;
-    accepted_loss:                  All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    accepted_loss_in_new_log:       All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    accepted_loss_of_blocks:        Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    loss_accepted_earlier:          All    Ends   All     All    Ends   All    All    All;
-    unconfirmed_store:              All    Ends   All     All    Ends   All    All    All;
-    unconfirmed_older_store:        Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt;
-    store_outage:                   All    Late   Late    All    All    All    All    All;
-    store_outage_after_restart:     All    Ends   Late    All    Ends   All    All    All;
+    //                              live   slow   resumed mark   metric new    line   metric related
+    //                              tail   tail   tail           tail   tail   alert  rule   tail
+    trimmed_but_stored:             All    All    All     All    All    All    All    All    All;
+    size_limit:                     All    Gap    Gap     Gap    All    Gap    All    All    Gap;
+    retention:                      All    Gap    Gap     Gap    All    Gap    All    All    Gap;
+    expiry_of_other_tenant:         All    All    All     All    All    All    All    All    All;
+    expiry_of_passed_lines:         All    All    All     All    All    All    All    All    All;
+    pending_delete:                 All    Gap    Gap     Gap    All    Gap    All    Hidden Gap;
+    processed_delete:               All    Gap    Gap     Gap    All    Gap    All    Hidden Gap;
+    pending_delete_of_others:       All    All    All     All    All    All    All    All    All;
+    processed_delete_of_others:     All    All    All     All    All    All    All    All    All;
+    corrupt_batch:                  All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    corrupt_batch_then_flush:       All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    power_failure:                  Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    power_failure_then_flush:       Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    missing_block:                  All    Gap    Gap     Gap    Doubt  Gap    All    Doubt  Gap;
+    corrupt_block:                  All    Gap    Gap     Gap    Doubt  Gap    All    Doubt  Gap;
+    accepted_loss:                  All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    accepted_loss_in_new_log:       All    Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    accepted_loss_of_blocks:        Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    loss_accepted_earlier:          All    Ends   All     All    Ends   All    All    All    All;
+    unconfirmed_store:              All    Ends   All     All    Ends   All    All    All    All;
+    unconfirmed_older_store:        Doubt  Ends   Gap     Gap    Ends   Gap    Doubt  Doubt  Gap;
+    store_outage:                   All    Late   Late    All    All    All    All    All    All;
+    store_outage_after_restart:     All    Ends   Late    All    Ends   All    All    All    All;
 }
 
 fn check_row(row: &str, setup: Setup, cause: fn(Setup) -> stage::Stage, cells: [Cell; READERS.len()]) {

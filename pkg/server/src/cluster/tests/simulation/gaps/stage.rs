@@ -160,6 +160,7 @@ impl Stage {
             Tail::new(Reader::ResumedTail, Habit::Leaves, self.near),
             Tail::new(Reader::ResumedTail, Habit::Hops, self.near),
             Tail::new(Reader::NewTail, Habit::Leaves, self.near),
+            Tail::new(Reader::RelatedTail, Habit::Leaves, self.near),
         ];
         if self.setup == Setup::Cluster {
             self.tails.extend([

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_model::{TenantIds, Timestamp};
-use tailwater_querier::{OnSlow, ResumeMode, Session, SessionEvent, TailRequest};
+use tailwater_querier::{LogTail, OnSlow, ResumeMode, SessionEvent, TailRequest};
 use tailwater_visibility::Views;
 use tailwater_wire::frame::{Notice, TailEncoding, TailFrame, decode_tail};
 use tokio::task::JoinHandle;
@@ -130,6 +130,7 @@ impl Tail {
         let query = match self.reader {
             Reader::SlowTail => format!("{SELECTOR} | {LARGE_LINE}"),
             Reader::NewTail => format!("{SELECTOR} | new 7d"),
+            Reader::RelatedTail => format!("{SELECTOR} | app in ({SELECTOR}) within 1s"),
             _ => SELECTOR.to_owned(),
         };
         let expr = tailwater_logql::parse_log(&query).unwrap();
@@ -159,7 +160,7 @@ impl Connection {
             request.resume = ResumeMode::From(querier.verify_token(&request, &token).unwrap());
         }
 
-        let result = match querier.tail(request).await {
+        let result = match querier.tail_logs(request).await {
             Ok(session) => self.read(session).await,
             Err(error) => Err(error.to_string()),
         };
@@ -169,7 +170,7 @@ impl Connection {
         }
     }
 
-    async fn read(&self, mut session: Session) -> Result<(), String> {
+    async fn read(&self, mut session: LogTail) -> Result<(), String> {
         loop {
             let activity = self.seen.lock().activity;
             match activity {
@@ -197,7 +198,7 @@ impl Connection {
     }
 }
 
-fn progress_frame(session: &mut Session) -> TailFrame {
+fn progress_frame(session: &mut LogTail) -> TailFrame {
     let Some(progress) = session.take_progress() else { return TailFrame::default() };
     let resume = progress.token.map(|token| token.to_string());
     TailFrame { resumed: progress.resumed, resume, ..TailFrame::default() }
