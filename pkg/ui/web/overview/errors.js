@@ -26,12 +26,11 @@ import { silenceAfter, silenceNow } from './silence.js';
 const TOP_SHAPES = 5;
 const FATAL_SHAPES = 2;
 const FAILING_SERVICES = 3;
-/** Characters that a long title keeps at each end. Its error and cause come last. */
-const TITLE_END = 70;
+/** A long title keeps 70 code points at each end. Its error and cause come last. */
+const LONG_TITLE = /^(.{70}).{4,}(.{70})$/su;
 
 /** @param {string} title */
-const withoutMiddle = (title) =>
-  title.length > 2 * TITLE_END + 3 ? `${title.slice(0, TITLE_END)} … ${title.slice(-TITLE_END)}` : title;
+const withoutMiddle = (title) => title.replace(LONG_TITLE, '$1 … $2');
 
 /** @param {ErrorGroup} group */
 const isFatal = (group) => rankOf(group.level) < ERROR;
