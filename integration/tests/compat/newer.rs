@@ -156,9 +156,12 @@ async fn newer_delete_requests_fail_queries_and_are_kept() {
         let mut file = written.clone();
         change(&mut file);
         let before = edit(&path, |bytes| *bytes = file.to_string().into_bytes());
-        // The first query finds the requests of the last change in the cache.
+        // Until its cache expires, the server answers with the requests from before the change.
         let query = RangeQuery { start: START, end: END, ..RangeQuery::all(ALL) };
-        let Err(reply) = query.page(&server.tenant(DELETE_TENANT)).await else { panic!("answered despite {file}") };
+        let client = server.tenant(DELETE_TENANT);
+        eventually("a query to fail", async || query.page(&client).await.is_err()).await;
+
+        let Err(reply) = query.page(&client).await else { panic!("answered again despite {file}") };
         assert!(reply.status >= 500 && reply.text().contains(NEWER), "{file}: {}", reply.text());
         assert!(add_delete_request(&server).await >= 500, "{file}");
         assert!(std::fs::read(&path).unwrap() == before, "{file}");
