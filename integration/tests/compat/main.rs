@@ -49,19 +49,19 @@ const FIRST_WITH_VERSION_2: &str = "52df84b4";
 /// The first release with ties, reasons for removals, derived data and saved views.
 const FIRST_WITH_TIES: &str = "2d01853a";
 
-/// Runs a function as a test of its own for each release that has archives.
+/// Runs a function as a test of its own for each of these releases, by default 0.3.0 and 0.4.0.
 macro_rules! test_each_release {
     ($check:ident) => {
+        test_each_release!($check: from_52df84b4, from_2d01853a);
+    };
+    ($check:ident: $($test:ident),+) => {
         mod $check {
-            #[tokio::test]
-            async fn from_52df84b4() {
-                super::$check(crate::FIRST_WITH_VERSION_2).await;
-            }
-
-            #[tokio::test]
-            async fn from_2d01853a() {
-                super::$check(crate::FIRST_WITH_TIES).await;
-            }
+            $(
+                #[tokio::test]
+                async fn $test() {
+                    super::$check(stringify!($test).trim_start_matches("from_")).await;
+                }
+            )+
         }
     };
 }

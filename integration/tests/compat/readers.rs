@@ -8,7 +8,7 @@ use tailwater_integration::read::warnings;
 use tailwater_integration::rules::items;
 use tailwater_integration::{Batch, Client, Tail};
 
-use crate::{FIRST_WITH_VERSION_2, flush, machine, push, test_each_release};
+use crate::{LAST_WITH_VERSION_1, flush, machine, push, test_each_release};
 
 const LABELS: &str = "/loki/api/v1/labels";
 
@@ -50,7 +50,7 @@ async fn marks_and_cursor_continue_exactly(release: &str) {
     assert_marks("after a flush", &machine, &client, 4).await;
 }
 
-test_each_release!(tokens_and_cookie_keep_their_rights);
+test_each_release!(tokens_and_cookie_keep_their_rights: from_fbbe21d, from_52df84b4, from_2d01853a);
 async fn tokens_and_cookie_keep_their_rights(release: &str) {
     let machine = machine(release, "access");
     let Some(server) = machine.start_back_then(&access_settings(&machine)).await else { return };
@@ -58,7 +58,9 @@ async fn tokens_and_cookie_keep_their_rights(release: &str) {
     let reader = server.client().bearer(&machine.note("reader"));
     assert_eq!(reader.get(LABELS).await.status, 200);
     assert_eq!(reader.push(&Batch::one(r#"{app="shop"}"#, "refused")).await.status, 403);
-    assert_eq!(server.client().header("Cookie", &machine.note("cookie")).get(LABELS).await.status, 200);
+    // 0.2.0 signed cookies with a key in the store, with which any reader of that could forge one.
+    let status = if release == LAST_WITH_VERSION_1 { 401 } else { 200 };
+    assert_eq!(server.client().header("Cookie", &machine.note("cookie")).get(LABELS).await.status, status);
     assert_eq!(server.client().bearer(&machine.note("revoked")).get(LABELS).await.status, 401);
 }
 
@@ -66,7 +68,7 @@ async fn texts(mut tail: Tail, count: usize) -> Vec<String> {
     tail.lines(count).await.into_iter().map(|line| line.line).collect()
 }
 
-test_each_release!(session_tail_and_grafana_continue_under_access_control);
+test_each_release!(session_tail_and_grafana_continue_under_access_control: from_fbbe21d, from_52df84b4, from_2d01853a);
 async fn session_tail_and_grafana_continue_under_access_control(release: &str) {
     let machine = machine(release, "access");
     let Some(server) = machine.start_back_then(&access_settings(&machine)).await else { return };
@@ -103,9 +105,9 @@ fn captured_line(json: &str) -> QueryLine {
     QueryLine { labels: client::labels(&entry["labels"]), timestamp, line: client::text(&entry["msg"]) }
 }
 
-#[tokio::test]
-async fn capture_and_its_snapshot_have_all_lines() {
-    let machine = machine(FIRST_WITH_VERSION_2, "capture");
+test_each_release!(capture_and_its_snapshot_have_all_lines: from_fbbe21d, from_52df84b4);
+async fn capture_and_its_snapshot_have_all_lines(release: &str) {
+    let machine = machine(release, "capture");
     machine.run("capture sign --verify capture").await;
     machine.run("capture snapshot --extract snapshot.tar.zst --output extracted").await;
 

@@ -46,9 +46,9 @@ fn text_of(lines: &[QueryLine]) -> String {
     lines.iter().flat_map(|line| [&line.line, "\n"]).collect()
 }
 
-#[tokio::test]
-async fn agent_sends_its_disk_buffer_and_continues_its_file() {
-    let Some(machine) = collecting_machine(FIRST_WITH_VERSION_2, "agent") else { return };
+test_each_release!(agent_sends_its_disk_buffer_and_continues_its_file: from_fbbe21d, from_52df84b4);
+async fn agent_sends_its_disk_buffer_and_continues_its_file(release: &str) {
+    let Some(machine) = collecting_machine(release, "agent") else { return };
     let server = empty_server().await;
 
     let mut agent = machine.spawn(&agent_command(&server.url()));

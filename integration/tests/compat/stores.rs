@@ -135,7 +135,7 @@ async fn restore(machine: &Machine, batches: u32) -> Server {
     server
 }
 
-test_each_release!(backup_is_restored_and_continued_from_the_restored_store);
+test_each_release!(backup_is_restored_and_continued_from_the_restored_store: from_fbbe21d, from_52df84b4, from_2d01853a);
 async fn backup_is_restored_and_continued_from_the_restored_store(release: &str) {
     let machine = machine(release, "backup");
     machine.run("storage restore --dry-run backup").await;
@@ -149,7 +149,7 @@ async fn backup_is_restored_and_continued_from_the_restored_store(release: &str)
     assert_batches_in_blocks("continued", &machine.project.path("second"), 3).await;
 }
 
-test_each_release!(upgraded_server_continues_its_backup);
+test_each_release!(upgraded_server_continues_its_backup: from_fbbe21d, from_52df84b4, from_2d01853a);
 async fn upgraded_server_continues_its_backup(release: &str) {
     let machine = machine(release, "backup");
     let released_blocks = machine.files("backup", ".blk");

@@ -39,7 +39,11 @@ async fn main() {
 /// Returns the fixtures of the release, which is recognised by its commands.
 async fn fixture_names() -> Vec<&'static str> {
     let mut names = vec!["killed", "stopped", "cluster"];
+    if !has_command("agent").await {
+        return names;
+    }
     if !has_command("rules").await {
+        names.extend(["access", "agent", "backup", "capture"]);
         return names;
     }
 
