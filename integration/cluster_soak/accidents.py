@@ -2,8 +2,8 @@
 
 Invariants:
 * Some copy of every line survives, so after each remedy all lines are owed again, without a warning.
-* No member is removed while the cluster has a wrong store. The logs thus still have all that was
-  flushed there when the real store is back.
+* While the cluster has a wrong store, no member is removed and the logs are long. They thus still
+  have all that was flushed there when the real store is back.
 * Losses are accepted only after a wrong store, where nobody can tell whether there are any.
 """
 
@@ -146,6 +146,7 @@ class Accidents(Faults):
             await self._live_with_it()
             await self._cluster.operate("storage", "accept-loss", "--addr", member.url)
         self._cluster.swapped_at = None
+        self._cluster.accepted_at = time.time_ns()
 
     async def _manifests(self, ledger: Ledger) -> list[str]:
         keys = await self._bucket.keys(f"{REAL_STORE}/{ledger.tenant}/")
@@ -158,6 +159,7 @@ class Accidents(Faults):
             # Rules make up for their last turns, whose windows reach further back.
             first_read = time.time_ns() - ALERT_WINDOW - 3 * TURN
             await self._stop_all()
+            ledger.hidden_before = ledger.now()
             for key in await self._manifests(ledger):
                 self._report.say(f"{key} is {'replaced by an old copy' if key in copies else 'deleted'}")
                 await self._bucket.write(key, copies.get(key))
@@ -169,6 +171,7 @@ class Accidents(Faults):
             await self._start_all(QUERIER)
             await self._live_with_it()
             await self._cluster.operate("storage", "repair", "--config", str(self._cluster.config))
+        ledger.hidden_before = 0
 
     @asynccontextmanager
     async def _accident_of_the_store(self) -> AsyncIterator[None]:

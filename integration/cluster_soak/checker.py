@@ -3,7 +3,8 @@
 * No reader may get a line that was not pushed, or that its query does not select.
 * A reader must get each line that was acknowledged before it asked, unless it gets a warning.
 * A log query must have no line twice. Tails and counts may have a line once for each attempt of its
-  push that may have been stored (ADR 13). These excused repeats are counted.
+  push that may have been stored (ADR 13). These excused repeats are counted. The attempts of
+  documents get different timestamps, so all readers may have each of them.
 """
 
 import itertools
@@ -14,13 +15,15 @@ from typing import NamedTuple
 
 from benchmarks.common.pushes import NANOS
 
-from .ledger import LINE_SPACING, STREAMS_PER_PUSH, Ledger, Selection
+from .ledger import LINE_SPACING, STREAMS_PER_PUSH, Ledger
+from .selections import Selection
 
 TURN = 5 * NANOS
 """Interval and offset of all rules, and the window of the recording rule."""
 ALERT_WINDOW = 20 * NANOS
 START_ERROR = 10 * NANOS
 """By this much, a resumed tail may start too early in a log that its token does not name."""
+FOREVER = 1 << 63
 
 
 class Entry(NamedTuple):
@@ -64,6 +67,14 @@ class TailCheck:
         """Lines before this number are history, which may be missing."""
         self.may_repeat_history = False
         """Set after a restart of all members, when only times tell where the tail began."""
+        self.may_repeat_all = False
+        """Set for a client without tokens."""
+        self.undecided = 0
+        """The number of lines that `not in` has reported as skipped."""
+        self.undecided_before = 0
+        """The windows of earlier lines may reach into a loss."""
+        # Of ten lines in a row, a filter passes at most one.
+        self._lines_per_flag = min(selection.spacing, 10)
         self._seen = bytearray()
         self._repeats: Counter[int] = Counter()
         self._repeats_of_connection: set[int] = set()
@@ -71,17 +82,22 @@ class TailCheck:
 
     def receive(self, entry: Entry) -> None:
         number = self.ledger.identify(*entry)
-        if number is None or number not in self.selection.among(self.ledger.numbers):
+        if number is None or not self.selection.permits(self.ledger, number):
             self._foreign.append(entry)
             return
 
-        if number >= len(self._seen):
-            self._seen += bytes(number + 1 - len(self._seen))
-        is_repeatable = self.may_repeat_history and number < self.first_owed
-        if self._seen[number] and not is_repeatable:
+        is_repeatable = self.may_repeat_all or (self.may_repeat_history and number < self.first_owed)
+        if self._has(number) and not is_repeatable:
             self._repeats[number] += 1
             self._repeats_of_connection.add(number)
-        self._seen[number] = True
+
+        flag = number // self._lines_per_flag
+        self._seen += bytes(max(0, flag + 1 - len(self._seen)))
+        self._seen[flag] = True
+
+    def _has(self, number: int) -> bool:
+        flag = number // self._lines_per_flag
+        return flag < len(self._seen) and bool(self._seen[flag])
 
     def end_connection(self, opened_at: int, *, has_found_logs: bool) -> int:
         """Excuses one repeat of the end of history, if this connection has read a log that its token lacked.
@@ -100,8 +116,11 @@ class TailCheck:
 
     def missing(self, end: int) -> list[int]:
         """Returns the lines below the number `end` that have not come, acknowledged or not."""
-        owed = self.selection.among(range(self.first_owed, end))
-        return [number for number in owed if number >= len(self._seen) or not self._seen[number]]
+        absent = itertools.filterfalse(self._has, self.selection.among(range(self.first_owed, end)))
+        missing = [number for number in absent if self.selection.demands(self.ledger, number, FOREVER)]
+        later = (number for number in missing if self.ledger.timestamp(number) >= self.undecided_before)
+        certain = [number for number in later if not self.selection.may_be_undecided(self.ledger, number)]
+        return certain if len(missing) - len(certain) <= self.undecided else missing
 
     def judge(self, end: int) -> Verdict:
         verdict = Verdict()
@@ -121,31 +140,33 @@ class TailCheck:
 def judge_lines(
     ledger: Ledger, question: Question, entries: Iterable[Entry], *, limit: int, is_forward: bool, is_complete: bool
 ) -> Verdict:
-    selected = question.selection.among(ledger.between(question.start, question.end))
+    in_range = ledger.between(question.start, question.end)
     seen: Counter[int] = Counter()
     foreign = []
     for entry in entries:
         number = ledger.identify(*entry)
-        if number is not None and number in selected:
+        if number is not None and number in in_range and question.selection.permits(ledger, number):
             seen[number] += 1
         else:
             foreign.append(entry)
 
     verdict = Verdict()
     verdict.add("lines that were not pushed or not selected", foreign)
-    verdict.add("repeated lines", sorted(number for number, count in seen.items() if count > 1))
+    repeated = sorted(number for number, count in seen.items() if count > 1)
+    if ledger.max_shift:
+        repeated = [number for number in repeated if seen[number] > ledger.push(number).copies]
+    verdict.add("repeated lines", repeated)
     if seen.total() > limit:
         verdict.faults.append(f"{seen.total()} lines at a limit of {limit}")
     if not is_complete:
         return verdict
 
     # An answer that has reached its limit owes only the lines up to its last one.
-    if seen.total() >= limit and is_forward:
-        selected = selected[: selected.index(max(seen))]
-    elif seen.total() >= limit:
-        selected = selected[selected.index(min(seen)) :]
-    absent = (number for number in selected if number not in seen)
-    lost = [number for number in absent if ledger.push(number).is_acknowledged_before(question.asked_at)]
+    if seen.total() >= limit:
+        in_range = range(in_range.start, max(seen)) if is_forward else range(min(seen), in_range.stop)
+    absent = (number for number in question.selection.among(in_range) if number not in seen)
+    owed = (number for number in absent if ledger.is_owed(number, question.asked_at))
+    lost = [number for number in owed if question.selection.demands(ledger, number, question.asked_at)]
     verdict.add("lost lines", lost)
     return verdict
 
@@ -207,8 +228,8 @@ def judge_counts(
     bounds = Bounds()
     for run, end in runs(ledger, question.selection.among(ledger.between(question.start, question.end)), step):
         push = ledger.push(run[0])
-        is_owed = is_complete and push.is_acknowledged_before(question.asked_at)
-        copies = 1 if is_flushed else push.copies
+        is_owed = is_complete and ledger.is_owed(run[0], question.asked_at)
+        copies = 1 if is_flushed and not ledger.max_shift else push.copies
         for index, number in enumerate(run[:STREAMS_PER_PUSH]):
             lines = len(run[index::STREAMS_PER_PUSH])
             bounds.add(Point(ledger.stream(number), end), lines, is_owed=is_owed, copies=copies)

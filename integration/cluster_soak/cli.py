@@ -1,8 +1,9 @@
 """Kills, pauses, adds and removes the members of a cluster under load, and checks its tails, queries,
 rules and imports against the acknowledged lines. It also causes the accidents of operators, with
-folders, names, stores and manifests, and makes members sick. It fails if a line is lost without a
-warning or is repeated, if a requested kind of fault is never injected, and if the memory, threads
-or open files of a member grow beyond their limits in the second half.
+folders, names, stores and manifests, makes members sick, and lets lines expire. It fails if a line
+is lost without a warning or is repeated, if a tail is told of a loss that nothing explains, if a
+requested kind of fault is never injected, and if the memory, threads or open files of a member
+grow beyond their limits in the second half.
 
 It needs Linux, Python 3.11 with `websockets`, MinIO and Prometheus. All processes are on loopback.
 Sick members also need root, iproute2, iptables, e2fsprogs and libfaketime.
@@ -33,21 +34,24 @@ from benchmarks.common.servers import LOOPBACK
 
 from . import imports, machine
 from .accidents import ACCIDENTS
+from .audience import ENDINGS, Audience
 from .faults import FAULTS, Faults
-from .ledger import Ledger, Selection
-from .members import INGESTER, QUERIER, Cluster, StuckError
-from .pushes import Sender
-from .queries import Asker
+from .ledger import DocumentLedger, Ledger
+from .members import CREATION_GRACE_SECONDS, INGESTER, QUERIER, Cluster, StuckError
+from .pushes import BulkSender, Sender
+from .queries import COUNTS, LINES, RELATED, Asker
 from .report import Report
 from .resources import Resources, disk_bytes
+from .retention import Retention
 from .rules import Rules
 from .sickness import SICKNESSES, Sicknesses
-from .tails import Tail, open_short_tails
+from .tails import Tail
 
 KINDS = FAULTS | ACCIDENTS | SICKNESSES
 SIZES = {INGESTER: 5, QUERIER: 3}
 LARGE_TENANT = "large"
 TENANTS = (LARGE_TENANT, "small-1", "small-2", "small-3")
+BULK_TENANT = "bulk"
 SENDERS = ("a", "b")
 ASKERS = 2
 CORPUS_PUSHES = 50
@@ -58,13 +62,12 @@ BASE_RATE = 10
 PEAK_RATE = 500
 WAVE_SECONDS = 900
 
-# Spared members warm up from this share of the run until its half. Short runs lack the time.
-SPARED_FROM = 1 / 3
+# Spared members warm up from this time until the run's half. Short runs lack the time.
+SPARED_FROM_SECONDS = 30 * 60
 MINUTES_FOR_GROWTH = 120
 
 WARM_UP_SECONDS = 10
 PROGRESS_SECONDS = 30
-ABSENCE_SECONDS = 90
 # The last fault and the final check may take this many times `--patience`.
 OVERTIME_FACTOR = 8
 
@@ -75,8 +78,13 @@ SETTINGS: dict[str, object] = {
     "compactor.compaction_interval": "2m",
     "ingester.max_block_age": "1m",
     "ingester.orphan_after": "15s",
+    "limits_config.creation_grace_period": f"{CREATION_GRACE_SECONDS}s",
+    "limits_config.max_concurrent_tail_requests": 5000,
     "limits_config.max_query_series": 100_000,
     "querier.slice_lines": 20_000,
+    # Tails that were away must read blocks.
+    "ingester.wal.keep_mb": 1,
+    "ingester.wal.segment_mb": 1,
     # A cache that is still filling looks like a leak.
     "ingester.log_memory_mb": 2,
     "querier.result_cache_mb": 1,
@@ -116,6 +124,10 @@ class Soak:
         self._options = options
         self._began = 0.0
         self._seconds: float = options.minutes * 60
+        self._documents = DocumentLedger(BULK_TENANT, corpus)
+        self._retention = Retention(cluster, corpus, self._seconds)
+        self._pushed = [*self._ledgers, self._documents, self._retention.ledger]
+        self._audience = Audience(cluster, self._ledgers, self._documents, self._choices("tails"))
         self._resources = Resources(cluster, self._progress)
         self._imported = Ledger(imports.TENANT, corpus, imports.age_of_history())
         self._importer = imports.Importer(cluster, self._imported, self._choices("imports"))
@@ -128,7 +140,7 @@ class Soak:
 
         async with asyncio.TaskGroup() as tasks:
             watches = list(map(tasks.create_task, [self._cluster.watch(), self._print_progress(), self._end_overdue()]))
-            tails = await self._open_tails()
+            tails = await self._audience.open_lasting(self._retention)
             resources = await self._load()
             print(f"\n{resources}\n\n{self._cluster.resources('at the end')}\n", flush=True)
             if self._options.growth:
@@ -164,16 +176,6 @@ class Soak:
 
         await asyncio.gather(*map(self._rules.create, TENANTS))
 
-    async def _open_tails(self) -> list[Tail]:
-        tails = []
-        for ledger in self._ledgers:
-            tails.append(Tail(self._cluster, ledger, Selection(), self._choices(f"tail {ledger.tenant}")))
-            choices = self._choices(f"absent tail {ledger.tenant}")
-            tails.append(Tail(self._cluster, ledger, Selection(sevens=1), choices, ABSENCE_SECONDS))
-        for tail in tails:
-            await asyncio.wait_for(tail.is_open.wait(), self._cluster.patience)
-        return tails
-
     def _rate_of_large_tenant(self) -> float:
         # The quarters whose resources are compared need the same load, and thus whole waves.
         period = self._seconds / 4 if self._options.growth else self._seconds
@@ -186,16 +188,19 @@ class Soak:
         self._began = time.monotonic()
         stop = asyncio.Event()
         async with asyncio.TaskGroup() as tasks:
-            for ledger in self._ledgers:
+            for ledger in self._pushed:
+                kind = BulkSender if ledger is self._documents else Sender
                 rate = self._rate_of_large_tenant if ledger.tenant == LARGE_TENANT else lambda: BASE_RATE
                 for name in SENDERS:
-                    sender = Sender(self._cluster, ledger, name, self._choices(f"sender {ledger.tenant} {name}"))
+                    sender = kind(self._cluster, ledger, name, self._choices(f"sender {ledger.tenant} {name}"))
                     tasks.create_task(sender.run(rate, stop))
             for number in range(ASKERS):
                 asker = Asker(self._cluster, self._choices(f"asker {number}"))
-                tasks.create_task(self._contain("queries", asker.run([*self._ledgers, self._imported], stop)))
+                tasks.create_task(self._contain("queries", asker.run([*self._pushed, self._imported], stop)))
             parts = {
-                "short tails": open_short_tails(self._cluster, self._ledgers, self._choices("short tails"), stop),
+                "changing tails": self._audience.keep_others_open(self._options.tails, stop),
+                RELATED: Asker(self._cluster, self._choices(RELATED)).ask_related(self._ledgers, stop),
+                "expiries": self._retention.run(stop),
                 "imports": self._importer.run(stop),
                 "samples of resources": self._resources.sample(),
                 "snapshots of resources": self._resources.take_snapshots(),
@@ -212,7 +217,7 @@ class Soak:
 
     async def _cause_faults(self, role: str) -> None:
         deadline = self._began + self._seconds
-        spare_from = self._began + self._seconds * SPARED_FROM if self._options.growth else math.inf
+        spare_from = self._began + min(SPARED_FROM_SECONDS, self._seconds / 3) if self._options.growth else math.inf
         chosen = self._options.faults
         if role == INGESTER:
             of_ingesters = Sicknesses(self._cluster, self._choices(role), self._ledgers, self._imported)
@@ -230,11 +235,12 @@ class Soak:
         for member in self._cluster.of_role(INGESTER):
             await self._cluster.flush(member)
         asker = Asker(self._cluster, self._choices("final queries"))
-        await asyncio.gather(*map(asker.read_everything, [*self._ledgers, self._imported]))
+        await asyncio.gather(*map(asker.read_everything, [*self._pushed, self._imported]))
+        await self._retention.finish(asker)
         self._report.measure("time of the final check", time.monotonic() - began)
 
         # An answer with a warning proves little, so a cluster must not pass by always warning.
-        for kind in ("log queries", "metric queries"):
+        for kind in (LINES, COUNTS, RELATED):
             counts = self._report.counts
             if counts[f"{kind}: complete"] <= counts[f"{kind}: with a warning"] + counts[f"{kind}: failed"]:
                 self._report.fail(f"most {kind} have failed or had a warning")
@@ -286,12 +292,15 @@ def parse_options() -> argparse.Namespace:
         action=argparse.BooleanOptionalAction,
         help=f"keeps some members alive, and judges their resources (default: from {MINUTES_FOR_GROWTH} minutes)",
     )
+    parser.add_argument("--tails", type=int, default=500, help="further tails with different queries (default: 500)")
     parser.add_argument("--patience", type=float, default=300, help="seconds to wait for anything (default: 300)")
     parser.add_argument("--keep", action="store_true", help="keeps the folder of a run that passes too")
     parser.add_argument("--minio", default=os.environ.get("TAILWATER_TEST_MINIO", "minio"), help="MinIO's program")
     parser.add_argument("--prometheus", default="prometheus", help="Prometheus' program")
 
     options = parser.parse_args()
+    if not 0 <= options.tails <= len(ENDINGS):
+        parser.error(f"--tails is at most {len(ENDINGS)}")
     if options.growth is None:
         options.growth = options.minutes >= MINUTES_FOR_GROWTH
     for program in (options.binary.resolve(), options.minio, options.prometheus):
@@ -320,7 +329,8 @@ def main() -> int:
         cluster = Cluster(options.binary.resolve(), folder, variables, report, options.patience)
         rules = Rules(stack, cluster, options.prometheus, folder)
         stack.callback(cluster.close)
-        cluster.config.write_text(json.dumps(nested(SETTINGS | rules.settings() | dict(options.set))))
+        settings = SETTINGS | rules.settings() | Retention.settings(folder) | dict(options.set)
+        cluster.config.write_text(json.dumps(nested(settings)))
 
         try:
             asyncio.run(Soak(stack, cluster, rules, options).run())

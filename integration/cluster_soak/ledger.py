@@ -9,14 +9,17 @@ Times are Unix nanoseconds.
 """
 
 import bisect
+import json
 import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from benchmarks.common.pushes import NANOS
+
 APP = "soak"
 STREAMS_PER_PUSH = 4
-LINE_SPACING = 1000
+LINE_SPACING = 10_000
 NUMBER = re.compile(r"#(\d+)#")
 
 
@@ -33,35 +36,23 @@ class Push:
         return self.acknowledged_at is not None and self.acknowledged_at < time
 
 
-@dataclass(frozen=True)
-class Selection:
-    """The lines whose numbers end with this many sevens."""
-
-    sevens: int = 0
-
-    @property
-    def spacing(self) -> int:
-        return int(10**self.sevens)
-
-    @property
-    def query(self) -> str:
-        selector = f'{{app="{APP}"}}'
-        return f'{selector} |= "{"7" * self.sevens}#"' if self.sevens else selector
-
-    def among(self, numbers: range) -> range:
-        remainder = int("0" + "7" * self.sevens)
-        return numbers[(remainder - numbers.start) % self.spacing :: self.spacing]
-
-
 class Ledger:
+    max_shift = 0
+    """The nanoseconds that the server may add to a timestamp. Only equal lines are deduplicated."""
+
     def __init__(self, tenant: str, corpus: Sequence[str], age: int = 0) -> None:
         """No line of the corpus may contain `#`, which marks the numbers."""
         self.tenant = tenant
         self.pushes: list[Push] = []
         self.unaudited: list[range] = []
         """Times for which rules may have read a wrong manifest before its audit."""
+        self.age = age
+        """How far new lines lie in the past."""
+        self.expired_before = 0
+        """Retention may have removed the lines before this time."""
+        self.hidden_before = 0
+        """Until its repair, a wrong manifest may hide the blocks of lines before this time."""
         self._corpus = corpus
-        self._age = age
         self._push_of_line: list[Push] = []
 
     @property
@@ -70,7 +61,7 @@ class Ledger:
 
     def now(self) -> int:
         """Returns the timestamp of a line that is added now."""
-        return time.time_ns() - self._age
+        return time.time_ns() - self.age
 
     def add(self, lines: int, pod: str, now: int) -> Push:
         first = len(self._push_of_line)
@@ -83,6 +74,10 @@ class Ledger:
         self.pushes.append(push)
         self._push_of_line += [push] * lines
         return push
+
+    def is_owed(self, number: int, asked_at: int) -> bool:
+        """Returns true if a query without a warning must have the line."""
+        return self.push(number).is_acknowledged_before(asked_at) and self.timestamp(number) >= self.expired_before
 
     def is_audited(self, time: int) -> bool:
         return not any(time in times for times in self.unaudited)
@@ -99,7 +94,7 @@ class Ledger:
 
     def text(self, number: int) -> str:
         line = self._corpus[number % len(self._corpus)]
-        mark = f"{self.tenant}#{number}#"
+        mark = f"#{number}#{self.tenant}"
         return f'{line[:-1]},"soak":"{mark}"}}' if line.endswith('"}') else f"{line} soak={mark}"
 
     def between(self, start: int, end: int) -> range:
@@ -113,5 +108,17 @@ class Ledger:
             return None
 
         number = int(mark[1])
-        is_equal = timestamp == self.timestamp(number) and stream == self.stream(number) and text == self.text(number)
-        return number if is_equal else None
+        is_on_time = 0 <= timestamp - self.timestamp(number) <= self.max_shift
+        return number if is_on_time and stream == self.stream(number) and text == self.text(number) else None
+
+
+class DocumentLedger(Ledger):
+    """Lines that are JSON documents with their own labels and times."""
+
+    # The server adds less than a microsecond to such times, and a nanosecond for each repeat.
+    max_shift = 1100
+
+    def text(self, number: int) -> str:
+        seconds, nanos = divmod(self.timestamp(number), NANOS)
+        written = f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(seconds))}.{nanos:09}Z"
+        return json.dumps({"@timestamp": written, "app": APP, "pod": self.stream(number), "log": super().text(number)})

@@ -32,6 +32,9 @@ REAL_STORE = "real"
 # The load balancer sends requests to a failed member for this long.
 DETECTION_SECONDS = 2
 
+# A loss of unknown extent covers the timestamps until this long after its discovery.
+CREATION_GRACE_SECONDS = 180
+
 # A restarted member needs its ports again. Outgoing connections take those from 32768 on.
 PORTS = range(20_000, 32_000)
 
@@ -60,7 +63,7 @@ async def request(
     body: object = None,
     timeout: float = 10,
 ) -> Response:
-    """Makes one attempt. With a body, it posts JSON."""
+    """Makes one attempt. It posts a body of bytes as it is, and any other as JSON."""
     target = f"{path}?{urllib.parse.urlencode(parameters or {})}"
     headers = {"Content-Type": "application/json"} | ({"X-Scope-OrgID": tenant} if tenant else {})
 
@@ -75,7 +78,8 @@ async def request(
                 if body is None:
                     connection.request("GET", target, headers=headers)
                 else:
-                    connection.request("POST", target, json.dumps(body).encode(), headers)
+                    content = body if isinstance(body, bytes) else json.dumps(body).encode()
+                    connection.request("POST", target, content, headers)
                 response = connection.getresponse()
                 return Response(response.status, response.read().decode())
             except (OSError, http.client.HTTPException) as error:
@@ -162,6 +166,8 @@ class Cluster:
         """The prefix in the bucket with which members start."""
         self.swapped_at: int | None = None
         """Unix nanoseconds at which the store was last swapped, until its loss is accepted."""
+        self.accepted_at = 0
+        """Unix nanoseconds at which such a loss was last accepted."""
         self.full_stops = 0
         self.failed_pushes: list[tuple[Member, float]] = []
         """The receiver of each, and the monotonic time at which it was sent."""
@@ -203,7 +209,11 @@ class Cluster:
 
     def _environment(self, store: str) -> dict[str, str]:
         # The user's variables must not change settings, or lead requests away from loopback.
-        return self.variables | {"TAILWATER_STORAGE_URL": f"s3://{BUCKET_NAME}/{store}"}
+        environment = self.variables | {"TAILWATER_STORAGE_URL": f"s3://{BUCKET_NAME}/{store}"}
+        # What is flushed to a wrong store survives only in the WALs, so these must be long there.
+        if store != REAL_STORE:
+            environment["TAILWATER_INGESTER_WAL_KEEP_MB"] = "512"
+        return environment
 
     async def start(self, member: Member) -> None:
         self.launch(member, self.store)

@@ -1,6 +1,7 @@
 """Senders that behave like agents: one push at a time, to any member, until it is acknowledged."""
 
 import asyncio
+import json
 import random
 import time
 from collections import defaultdict
@@ -9,7 +10,7 @@ from collections.abc import Callable
 from benchmarks.common.pushes import Stream
 
 from .ledger import APP, STREAMS_PER_PUSH, Ledger, Push
-from .members import Cluster, request
+from .members import Cluster, Member, Response, request
 
 BATCH_SECONDS = 0.5
 MAX_BATCH_LINES = 2000
@@ -45,10 +46,16 @@ class Sender:
             batched_at = now
 
             pod = f"{self._name}-{int((now - began) // POD_SECONDS)}"
-            await self._deliver(self._ledger.add(lines, pod, time.time_ns()))
+            await self._deliver(self._ledger.add(lines, pod, self._ledger.now()))
+
+    async def _send(self, member: Member, push: Push) -> Response:
+        body = {"streams": streams_of(self._ledger, push)}
+        return await request(member.port, "/loki/api/v1/push", tenant=self._ledger.tenant, body=body)
+
+    def _is_stored(self, response: Response) -> bool:
+        return response.status == 204
 
     async def _deliver(self, push: Push) -> None:
-        body = {"streams": streams_of(self._ledger, push)}
         name = f"the push of {self._ledger.tenant} with the lines {push.numbers[0]} to {push.numbers[-1]}"
         began = time.monotonic()
         backoff = BATCH_SECONDS
@@ -56,10 +63,10 @@ class Sender:
             member = self._cluster.pick(self._choices)
             push.copies += 1
             sent_at = time.monotonic()
-            response = await request(member.port, "/loki/api/v1/push", tenant=self._ledger.tenant, body=body)
+            response = await self._send(member, push)
             self._report.note(f"{name} gets from {member.name}: {response}")
 
-            if response.status == 204:
+            if self._is_stored(response):
                 push.acknowledged_at = time.time_ns()
                 self._report.counts["lines acknowledged"] += len(push.numbers)
                 self._report.counts["pushes acknowledged"] += 1
@@ -80,3 +87,16 @@ class Sender:
             await asyncio.sleep(backoff)
             backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
         self._report.fail(f"{name} is not acknowledged in {self._cluster.patience:.0f} s")
+
+
+class BulkSender(Sender):
+    """An Elasticsearch shipper, which repeats the whole request after an error."""
+
+    async def _send(self, member: Member, push: Push) -> Response:
+        body = "".join(f'{{"create":{{"_index":"{APP}"}}}}\n{self._ledger.text(number)}\n' for number in push.numbers)
+        path = "/insert/elasticsearch/_bulk"
+        parameters = {"_stream_fields": "app,pod"}
+        return await request(member.port, path, parameters, tenant=self._ledger.tenant, body=body.encode())
+
+    def _is_stored(self, response: Response) -> bool:
+        return response.status == 200 and not json.loads(response.text)["errors"]

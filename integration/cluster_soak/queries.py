@@ -10,12 +10,16 @@ from typing import Any
 from benchmarks.common.pushes import NANOS
 
 from .checker import Entry, Point, Question, judge_counts, judge_lines, window_end
-from .ledger import LINE_SPACING, Ledger, Selection
+from .ledger import LINE_SPACING, Ledger
 from .members import QUERIER, Cluster, Member, request
+from .report import wait_until
+from .selections import GRACE_PERIOD, WINDOW, Selection, WithoutPartner, WithPartner
 
 PAUSE_SECONDS = 1
 QUERY_TIMEOUT_SECONDS = 70
 MAX_LIMIT = 5000
+# The lines of a final query leave room for repeated documents within its limit.
+FINAL_LINES = 3000
 
 # A question selects at most this many lines. One with a rarer filter thus covers a longer time.
 SELECTED_LINES = 1500
@@ -25,6 +29,12 @@ WEIGHTS_OF_SEVENS = (8, 6, 3, 1)
 STEP_SECONDS = (1, 5, 30, 300)
 MAX_STEPS = 60
 
+RELATED_PAUSE_SECONDS = 3
+RELATED_HISTORY = 1200 * NANOS
+
+LINES = "log queries"
+COUNTS = "metric queries"
+RELATED = "queries of related lines"
 FINAL = "final queries"
 PROBES = "queries that probe an accident"
 
@@ -42,14 +52,23 @@ class Asker:
             if ledger.numbers:
                 await self._ask_anything(ledger)
 
+    async def ask_related(self, ledgers: list[Ledger], stop: asyncio.Event) -> None:
+        while not await wait_until(stop.is_set, RELATED_PAUSE_SECONDS):
+            ledger = self._choices.choice(ledgers)
+            selection = self._choices.choice([WithPartner(), WithoutPartner()])
+            # A warning about undecided lines would excuse all missing ones.
+            newest = ledger.now() - (WINDOW + GRACE_PERIOD if isinstance(selection, WithoutPartner) else 0)
+            end = self._choices.choice([newest, newest - self._choices.randrange(RELATED_HISTORY)]) // NANOS * NANOS
+            await self._ask_lines(RELATED, ledger, selection, end - 2 * WINDOW, end, MAX_LIMIT, is_forward=True)
+
     async def read_everything(self, ledger: Ledger) -> None:
         """Reads and counts all lines of a cluster that has healed and flushed."""
-        for first in ledger.numbers[:: MAX_LIMIT - 1]:
-            last = min(first + MAX_LIMIT - 1, len(ledger.numbers)) - 1
+        for first in ledger.numbers[::FINAL_LINES]:
+            last = min(first + FINAL_LINES, len(ledger.numbers)) - 1
             start = ledger.timestamp(first) - 1
             end = ledger.timestamp(last) - 1 + LINE_SPACING
             deadline = time.monotonic() + self._cluster.patience
-            while not await self._ask_lines(ledger, Selection(), start, end, MAX_LIMIT, is_forward=True, is_final=True):
+            while not await self._ask_lines(FINAL, ledger, Selection(), start, end, MAX_LIMIT, is_forward=True):
                 if not await self._may_retry(deadline):
                     return
 
@@ -60,12 +79,18 @@ class Asker:
                 return
 
     async def read_range(self, ledger: Ledger, start: int, end: int) -> None:
-        await self._ask_lines(ledger, Selection(), start, end, MAX_LIMIT, is_forward=True)
+        await self._ask_lines(LINES, ledger, Selection(), start, end, MAX_LIMIT, is_forward=True)
 
     async def count_everything(self, ledger: Ledger, member: Member | None = None) -> bool:
         """Returns true if the answer claims to be complete."""
         step = STEP_SECONDS[-1] * NANOS
         return await self._ask_counts(PROBES, ledger, Selection(), ledger.timestamp(0), ledger.now(), step, member)
+
+    async def has_lines_before(self, ledger: Ledger, end: int) -> bool:
+        """Also returns true if there is no answer."""
+        parameters = {"query": Selection().query, "start": ledger.timestamp(0) - 1, "end": end, "limit": 1}
+        answer = await self._ask(FINAL, ledger, parameters)
+        return answer is None or bool(answer["data"]["result"])
 
     async def is_warned(self, ledger: Ledger, member: Member, about: str) -> bool:
         """Looks only at the warnings of an answer, and does not judge its lines."""
@@ -83,7 +108,7 @@ class Asker:
         return True
 
     async def _ask_anything(self, ledger: Ledger) -> None:
-        selection = Selection(self._choices.choices(range(len(WEIGHTS_OF_SEVENS)), WEIGHTS_OF_SEVENS)[0])
+        selection = Selection("7" * self._choices.choices(range(len(WEIGHTS_OF_SEVENS)), WEIGHTS_OF_SEVENS)[0])
         newest = ledger.numbers[-1]
         last = self._choices.choice([newest, newest, self._choices.choice(ledger.numbers)])
         start = ledger.timestamp(max(0, last - SELECTED_LINES * selection.spacing)) - 1
@@ -91,25 +116,16 @@ class Asker:
 
         if self._choices.random() < 0.5:
             limit = self._choices.choice([100, MAX_LIMIT, MAX_LIMIT])
-            await self._ask_lines(ledger, selection, start, end, limit, is_forward=self._choices.random() < 0.5)
+            await self._ask_lines(LINES, ledger, selection, start, end, limit, is_forward=self._choices.random() < 0.5)
         else:
             fitting = (step for step in STEP_SECONDS if end - start < step * NANOS * MAX_STEPS)
             step = next(fitting, STEP_SECONDS[-1]) * NANOS
-            await self._ask_counts("metric queries", ledger, selection, start, end, step)
+            await self._ask_counts(COUNTS, ledger, selection, start, end, step)
 
     async def _ask_lines(
-        self,
-        ledger: Ledger,
-        selection: Selection,
-        start: int,
-        end: int,
-        limit: int,
-        *,
-        is_forward: bool,
-        is_final: bool = False,
+        self, kind: str, ledger: Ledger, selection: Selection, start: int, end: int, limit: int, *, is_forward: bool
     ) -> bool:
         """Returns true if the answer claims to be complete."""
-        kind = FINAL if is_final else "log queries"
         question = Question(selection, start, end, time.time_ns())
         direction = "forward" if is_forward else "backward"
         parameters = {"query": selection.query, "start": start, "end": end, "limit": limit, "direction": direction}
@@ -149,7 +165,7 @@ class Asker:
         counts = counts_of(answer)
         is_complete = not answer.get("warnings")
         verdict = judge_counts(ledger, question, counts, step=step, is_complete=is_complete, is_flushed=kind == FINAL)
-        self._report.add("metric queries", f"the query {parameters} of {ledger.tenant}", verdict)
+        self._report.add(COUNTS, f"the query {parameters} of {ledger.tenant}", verdict)
         return is_complete
 
     async def _ask(

@@ -15,9 +15,10 @@ from benchmarks.common.pushes import NANOS
 from benchmarks.common.servers import LOOPBACK
 
 from .checker import ALERT_WINDOW, TURN, Notification, Point, judge_alerts, judge_samples
-from .ledger import Ledger, Selection
+from .ledger import Ledger
 from .members import QUERIER, Cluster, StuckError, request
 from .queries import counts_of
+from .selections import Selection
 
 RECORD = "soak:lines"
 
@@ -115,7 +116,11 @@ class Rules:
 
     def _receive(self, tenant: str, body: bytes) -> None:
         for alert in json.loads(body)["alerts"]:
-            stream = alert["labels"]["pod"]
+            stream = alert["labels"].get("pod")
+            if stream is None:
+                self._report.fail(f"a rule of {tenant} has sent {alert['labels']}: {alert['annotations']}")
+                continue
+
             resolved_at = None
             if alert["status"] == "resolved":
                 resolved_at = round(datetime.fromisoformat(alert["endsAt"]).timestamp() * 1000) * (NANOS // 1000)

@@ -1,41 +1,66 @@
-"""Tails of the Python client that move from querier to querier with their tokens."""
+"""Tails that move from querier to querier, and the judgement of the losses that they are told of."""
 
 import asyncio
 import contextlib
 import random
 import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from dataclasses import dataclass
 
 from benchmarks.common.pushes import NANOS
-from benchmarks.common.servers import LOOPBACK
-from tailwater import AsyncClient, Missing, TailwaterError, Unavailable
 
-from .checker import Entry, TailCheck
-from .ledger import Ledger, Selection
-from .members import QUERIER, REAL_STORE, Cluster, Member
+from .checker import START_ERROR, Entry, TailCheck
+from .ledger import Ledger
+from .members import CREATION_GRACE_SECONDS, QUERIER, REAL_STORE, Cluster, Member
 from .report import wait_until
+from .selections import GRACE_PERIOD, WINDOW, Selection
 from .tokens import logs_of
 
-STAY_SECONDS = (3, 20)
 CONNECT_SECONDS = 5
-SHORT_TAIL_SECONDS = 15
 
 
-class Tail:
+class NoConnectionError(Exception):
+    """The member is down or not ready, so the tail tries another."""
+
+
+@dataclass(frozen=True)
+class Loss:
+    reason: str
+    cause: str | None = None
+    lines: int = 0
+    """0 if their number is unknown."""
+    batches: str = ""
+
+
+@dataclass(frozen=True)
+class Habits:
+    stay: tuple[float, float] = (3, 20)
+    """The shortest and longest time of a connection, in seconds."""
+    absence: float = 0
+    """The longest time between two connections."""
+
+
+class Tail(ABC):
+    kind = "tails"
+    """The name in the figures."""
+
     def __init__(
-        self, cluster: Cluster, ledger: Ledger, selection: Selection, choices: random.Random, absence: float = 0
+        self, cluster: Cluster, ledger: Ledger, selection: Selection, choices: random.Random, habits: Habits
     ) -> None:
-        """Between two queriers, the tail stays away for up to `absence` seconds."""
         self.is_open = asyncio.Event()
         self._check = TailCheck(ledger, selection)
         self._cluster = cluster
         self._report = cluster.report
         self._ledger = ledger
         self._choices = choices
-        self._absence = absence
+        self._habits = habits
         self._name = f"the tail {selection.query} of {ledger.tenant}"
         self._token: str | None = None
         self._full_stops = cluster.full_stops
+        self._began_at = 0
         self._opened_at = 0
+        """The same time among the timestamps of the ledger."""
         self._is_ending = False
         self._task = asyncio.create_task(self._run())
 
@@ -51,82 +76,101 @@ class Tail:
         self._task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
-        self._report.counts["tails"] += 1
-        self._report.add("tails", self._name, self._check.judge(end))
+        self._report.counts[self.kind] += 1
+        self._report.add(self.kind, self._name, self._check.judge(end))
+
+    @abstractmethod
+    async def _read(self, member: Member, seconds: float) -> None:
+        """Reads one connection for at most that time."""
+
+    def _choose_member(self, previous: Member | None) -> Member:
+        return self._cluster.pick(self._choices, QUERIER, avoid=previous)
 
     async def _run(self) -> None:
         member = None
         while True:
-            member = self._cluster.pick(self._choices, QUERIER, avoid=member)
+            member = self._choose_member(member)
             try:
-                await self._read(member)
-            except Unavailable as error:
-                self._report.counts["tails: failed connections"] += 1
+                await self._read(member, self._choices.uniform(*self._habits.stay))
+            except NoConnectionError as error:
+                self._report.counts[f"{self.kind}: failed connections"] += 1
                 self._report.note(f"{self._name} cannot connect to {member.name}: {error}")
-            except TailwaterError as error:
-                self._report.fail(f"{self._name} is ended by {member.name}: {error}")
-                await asyncio.sleep(1)
-            await wait_until(lambda: self._is_ending, self._choices.uniform(0, self._absence))
-
-    async def _read(self, member: Member) -> None:
-        url = f"http://{LOOPBACK}:{member.port}"
-        async with AsyncClient("", url, tenant=self._ledger.tenant, timeout=CONNECT_SECONDS) as client:
-            tail = await client.tail(self._check.selection.query, resume=self._token)
-            tail.on_missing = self._hear_of_loss
-            self._check.may_repeat_history = self._cluster.full_stops > self._full_stops
-            if self.is_open.is_set():
-                self._report.counts["tails: resumed at another querier"] += 1
+                await asyncio.sleep(self._choices.uniform(0.5, 2))
             else:
-                self._opened_at = time.time_ns()
-                self._check.first_owed = len(self._ledger.numbers)
-                self._name += f" from line {self._check.first_owed}"
-                self.is_open.set()
-            self._report.note(f"{self._name} is at {member.name}, after the token {self._token}")
+                await wait_until(lambda: self._is_ending, self._choices.uniform(0, self._habits.absence))
 
-            tokens = set()
-            # The timeout strikes only while no line waits, so the token covers all that were read.
-            try:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(self._choices.uniform(*STAY_SECONDS)):
-                        async for line in tail:
-                            self._receive(Entry(line.timestamp, line.labels.get("pod", ""), line.line))
-                            tokens.add(tail.resume_token)
-            finally:
-                self._end_connection(tokens | {tail.resume_token})
-                self._token = tail.resume_token
+    def _begin_connection(self, member: Member) -> None:
+        self._check.may_repeat_history = self._cluster.full_stops > self._full_stops
+        if self.is_open.is_set():
+            self._report.counts[f"{self.kind}: reconnects"] += 1
+        else:
+            self._began_at = time.time_ns()
+            self._opened_at = self._ledger.now()
+            self._check.first_owed = len(self._ledger.numbers)
+            self._name += f" from line {self._check.first_owed}"
+            self.is_open.set()
+        self._report.note(f"{self._name} is at {member.name}, after the token {self._token}")
 
-    def _end_connection(self, tokens: set[str | None]) -> None:
-        read_logs = {log for token in tokens if token for log in logs_of(token)}
+    def _end_connection(self, tokens: list[str]) -> None:
+        """Takes the tokens that the connection has brought, in their order."""
+        read_logs = {log for token in set(tokens) for log in logs_of(token)}
         has_found_logs = self._token is not None and not read_logs <= logs_of(self._token)
         repeats = self._check.end_connection(self._opened_at, has_found_logs=has_found_logs)
-        self._report.counts["tails: resumes that read a log which their token lacked"] += has_found_logs
-        self._report.counts["tails: lines of history that such resumes repeated"] += repeats
+        self._report.counts[f"{self.kind}: resumes that read a log which their token lacked"] += has_found_logs
+        self._report.counts[f"{self.kind}: lines of history that such resumes repeated"] += repeats
+        if tokens:
+            self._token = tokens[-1]
 
-    def _hear_of_loss(self, missing: Missing) -> None:
-        text = f"{self._name} is told of a loss: {missing}"
-        if self._cluster.swapped_at is None:
+    def _hear_of_loss(self, loss: Loss) -> None:
+        text = f"{self._name} is told of a loss: {loss}"
+        if explanation := self._explain(loss):
+            name = " ".join(filter(None, [loss.reason, loss.cause]))
+            self._report.counts[f"{self.kind}: reports of {name}, after {explanation}"] += 1
+            self._report.note(text)
+        else:
             self._report.fail(text)
-            return
 
-        self._report.counts["tails: losses that a wrong store explains"] += 1
-        self._report.say(text)
-        # A wrong store lacks the lines of former members, which only a tail that was away needs.
-        if self._absence and self._cluster.store != REAL_STORE:
-            self._check.excuse_before(self._cluster.swapped_at)
+    def _explain(self, loss: Loss) -> str | None:
+        """Returns what the run has done to cause a report, and excuses the lines which that has put at risk."""
+        if loss.reason == "undecided":
+            self._check.undecided += loss.lines
+        if loss.cause == "rejected":
+            return "a failed push" if any(push.copies > 1 for push in self._ledger.pushes) else None
+        if loss.cause == "retention":
+            self._check.excuse_before(self._ledger.expired_before)
+            return "an expiry" if self._ledger.expired_before else None
+        if self._ledger.hidden_before:
+            self._check.excuse_before(self._ledger.hidden_before)
+            return "a wrong manifest"
+        if not self._may_meet_wrong_store():
+            # Lost blocks name no batches, so only the start of a tail can rule them out.
+            is_older = self._began_at < self._cluster.accepted_at + START_ERROR
+            is_of_blocks = loss.reason == "log_trimmed" and loss.cause in (None, "data_loss")
+            return "an accepted loss of unknown extent" if is_older and is_of_blocks else None
+
+        if loss.cause == "lost":
+            self._check.undecided_before = time.time_ns()
+        # A wrong store lacks the lines of former members, and those that have left the WALs.
+        elif self._cluster.store != REAL_STORE and self._cluster.swapped_at:
+            self._check.excuse_before(self._cluster.swapped_at - self._ledger.age)
+        return "a wrong store"
+
+    def _may_meet_wrong_store(self) -> bool:
+        """The loss that is accepted afterwards is reported until the tail has passed its times."""
+        covered_until = self._cluster.accepted_at + CREATION_GRACE_SECONDS * NANOS
+        delay = 2 * WINDOW + GRACE_PERIOD + (self._habits.absence + self._habits.stay[1]) * NANOS
+        return self._cluster.swapped_at is not None or time.time_ns() < covered_until + delay
 
     def _receive(self, entry: Entry) -> None:
         self._check.receive(entry)
-        self._report.counts["tails: lines"] += 1
-        if not self._absence and not self._check.first_owed:
-            self._report.measure("time from a line to a lasting tail", (time.time_ns() - entry.timestamp) / NANOS)
+        self._report.counts[f"{self.kind}: lines"] += 1
 
 
-async def open_short_tails(
-    cluster: Cluster, ledgers: list[Ledger], choices: random.Random, stop: asyncio.Event
-) -> None:
+async def keep_open(open_tail: Callable[[], Tail], lifetime: Callable[[], float], stop: asyncio.Event) -> None:
     """Opens one tail after the other. Each owes the lines that are pushed after its handshake."""
     while not stop.is_set():
-        tail = Tail(cluster, choices.choice(ledgers), Selection(choices.randrange(3)), choices)
-        await asyncio.wait_for(tail.is_open.wait(), cluster.patience)
-        await wait_until(stop.is_set, SHORT_TAIL_SECONDS)
+        tail = open_tail()
+        await tail.is_open.wait()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(stop.wait(), lifetime())
         await tail.finish()

@@ -20,7 +20,8 @@ from .checker import (
     window_end,
 )
 from .growth import FILES, MEMORY, POOL, THREADS, Sample, judge_growth
-from .ledger import Ledger, Selection
+from .ledger import DocumentLedger, Ledger
+from .selections import Selection, WithoutPartner, WithPartner
 
 CORPUS = ["level=info msg=paid", '{"msg":"declined"}']
 ALL = range(24)
@@ -103,9 +104,52 @@ class Tails(Case):
             self.assert_fault(self.judge([wrong, *self.entries(ALL)]), "1 lines that were not pushed")
 
     def test_filter_holds_both_ways(self) -> None:
-        self.assertEqual(self.judge(self.entries([7, 17]), Selection(1)), Verdict())
-        self.assert_fault(self.judge(self.entries([7]), Selection(1)), "1 lost lines")
-        self.assert_fault(self.judge(self.entries([7, 8, 17]), Selection(1)), "1 lines that were not pushed or not")
+        self.assertEqual(self.judge(self.entries([7, 17]), Selection("7")), Verdict())
+        self.assert_fault(self.judge(self.entries([7]), Selection("7")), "1 lost lines")
+        self.assert_fault(self.judge(self.entries([7, 8, 17]), Selection("7")), "1 lines that were not pushed or not")
+
+
+class RelatedLines(unittest.TestCase):
+    """The partners of the lines 72 and 17 are 77 and 12. The line 97 has none."""
+
+    def find_faults(self, selection: Selection, numbers: list[int], pushes: list[tuple[int, int, int]]) -> list[str]:
+        """Takes the size of each push, and the seconds of its lines and of its acknowledgement."""
+        ledger = Ledger("shop", CORPUS)
+        for lines, second, acknowledged_at in pushes:
+            ledger.add(lines, "pod", second * NANOS).acknowledged_at = acknowledged_at * NANOS
+        check = TailCheck(ledger, selection)
+        for number in numbers:
+            check.receive(Entry(ledger.timestamp(number), ledger.stream(number), ledger.text(number)))
+        return [" ".join(fault.split()[:3]) for fault in check.judge(len(ledger.numbers)).faults]
+
+    def test_line_is_owed_if_its_partner_is_within_the_window(self) -> None:
+        self.assertEqual(self.find_faults(WithPartner(), [72], [(100, 100, 101)]), [])
+        self.assertEqual(self.find_faults(WithPartner(), [], [(75, 100, 101), (25, 150, 151)]), ["1 lost lines,"])
+        self.assertEqual(self.find_faults(WithPartner(), [], [(75, 100, 101), (25, 170, 171)]), [])
+
+    def test_line_without_a_partner_is_foreign(self) -> None:
+        self.assertEqual(self.find_faults(WithPartner(), [62, 72], [(100, 100, 101)]), ["1 lines that"])
+        self.assertEqual(self.find_faults(WithPartner(), [72], [(75, 100, 101)]), ["1 lines that"])
+
+    def test_absence_is_excused_only_by_a_late_partner(self) -> None:
+        for acknowledged_at, numbers, faults in [
+            (101, [97], []),
+            (101, [], ["1 lost lines,"]),
+            (180, [17, 97], ["1 lines that"]),
+            (200, [17, 97], []),
+        ]:
+            pushes = [(15, 100, acknowledged_at), (85, 101, 102)]
+            self.assertEqual(self.find_faults(WithoutPartner(), numbers, pushes), faults)
+
+    def test_line_may_be_undecided_only_near_a_failed_push(self) -> None:
+        for copies, reported, faults in [(2, 1, 0), (2, 0, 1), (1, 1, 1)]:
+            ledger = Ledger("shop", CORPUS)
+            push = ledger.add(100, "pod", 100 * NANOS)
+            push.copies = copies
+            push.acknowledged_at = 101 * NANOS
+            check = TailCheck(ledger, WithoutPartner())
+            check.undecided = reported
+            self.assertEqual(len(check.judge(100).faults), faults)
 
 
 class LogQueries(Case):
@@ -124,6 +168,17 @@ class LogQueries(Case):
     def test_warning_excuses_losses_but_no_repeat(self) -> None:
         self.assertEqual(self.judge([], complete=False), Verdict())
         self.assert_fault(self.judge([8, 8], complete=False), "1 repeated lines")
+
+    def test_expiry_excuses_only_earlier_lines(self) -> None:
+        self.ledger.expired_before = 105 * NANOS
+        self.assertEqual(self.judge(ALL[8:]), Verdict())
+        self.assert_fault(self.judge(ALL[9:]), "1 lost lines")
+
+    def test_document_may_be_stored_once_for_each_attempt(self) -> None:
+        self.ledger = DocumentLedger("shop", CORPUS)
+        self.ledger.add(8, "pod", 101 * NANOS).copies = 2
+        self.assertEqual(self.judge([0, 0]), Verdict())
+        self.assert_fault(self.judge([0, 0, 0]), "1 repeated lines")
 
     def test_limit_keeps_the_right_end(self) -> None:
         self.assertEqual(self.judge([0, 1, 2], limit=3), Verdict())
@@ -149,7 +204,7 @@ class Counts(Case):
     def test_push_may_span_two_windows(self) -> None:
         push = self.ledger.add(999, "wide", 120 * NANOS - 333_000)
         push.acknowledged_at = 121 * NANOS
-        for selection in map(Selection, range(3)):
+        for selection in map(Selection, ["", "7", "77"]):
             entries = self.entries(selection.among(self.ledger.numbers))
             counts = Counter(Point(entry.stream, window_end(entry.timestamp, NANOS)) for entry in entries)
             question = Question(selection, 0, 200 * NANOS, 200 * NANOS)

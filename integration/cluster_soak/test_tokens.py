@@ -32,3 +32,6 @@ class Tokens(unittest.TestCase):
         body = bytes(VERSION_AND_BINDING_BYTES) + start_and_delay + log_and_losses + one_source
 
         self.assertEqual(logs_of(base64.urlsafe_b64encode(body).decode().rstrip("=")), {log})
+
+    def test_mark_names_no_log(self) -> None:
+        self.assertEqual(logs_of(base64.urlsafe_b64encode(b"M" + b"\x01" * 60).decode().rstrip("=")), set())

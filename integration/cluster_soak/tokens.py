@@ -5,10 +5,15 @@ import io
 
 VERSION_AND_BINDING_BYTES = 17
 LOG_ID_BYTES = 16
+MARK = b"M"
 
 
 def logs_of(token: str) -> set[bytes]:
     body = io.BytesIO(base64.urlsafe_b64decode(token + "=="))
+    # The tokens of `in` and `not in` are marks. They name no log here, so no repeat is excused.
+    if body.read(1) == MARK:
+        return set()
+
     body.seek(VERSION_AND_BINDING_BYTES)
     _start = read_number(body)
     _delay = read_number(body)

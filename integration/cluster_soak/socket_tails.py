@@ -1,0 +1,135 @@
+"""Tails that read the frames of the WebSocket themselves: with tokens, or as logcli does."""
+
+import asyncio
+import contextlib
+import json
+import time
+import urllib.parse
+from abc import abstractmethod
+from collections.abc import Mapping
+from typing import Any
+
+from benchmarks.common.pushes import NANOS
+from benchmarks.common.servers import LOOPBACK
+from websockets.asyncio.client import ClientConnection, connect
+from websockets.exceptions import ConnectionClosed, InvalidHandshake, InvalidStatus
+
+from .checker import Entry
+from .members import Member
+from .tails import CONNECT_SECONDS, Loss, NoConnectionError, Tail
+
+# The share of reconnects at which the load balancer gives logcli the same member, if that is up.
+SAME_MEMBER_SHARE = 0.8
+
+# Only the closing count of a slow tail has none. The other reasons are causes themselves.
+REASONS_WITH_CAUSE = {"log_trimmed", "log_away", "undecided"}
+
+
+class SocketTail(Tail):
+    user_agent = "soak"
+
+    @abstractmethod
+    def _parameters(self) -> dict[str, object]:
+        """Returns the parameters of the next connection, apart from the query."""
+
+    async def _read(self, member: Member, seconds: float) -> None:
+        socket = await self._connect(member)
+        self._begin_connection(member)
+        tokens = []
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    while True:
+                        frame = json.loads(await socket.recv())
+                        self._take_frame(frame)
+                        if "resume" in frame:
+                            tokens.append(frame["resume"])
+        except ConnectionClosed as error:
+            self._report.note(f"{self._name} is closed by {member.name}: {error}")
+        finally:
+            # Frames that are on their way are lost, as when a network fails.
+            socket.transport.abort()
+            self._end_connection(tokens)
+
+    async def _connect(self, member: Member) -> ClientConnection:
+        parameters = urllib.parse.urlencode({"query": self._check.selection.query} | self._parameters())
+        try:
+            return await connect(
+                f"ws://{LOOPBACK}:{member.port}/loki/api/v1/tail?{parameters}",
+                additional_headers={"X-Scope-OrgID": self._ledger.tenant},
+                user_agent_header=self.user_agent,
+                open_timeout=CONNECT_SECONDS,
+                ping_interval=None,
+                max_size=None,
+            )
+        except InvalidStatus as error:
+            refusal = f"{error.response.status_code} {bytes(error.response.body).decode()}"
+            if error.response.status_code < 500:
+                self._report.fail(f"{self._name} is refused by {member.name}: {refusal}")
+            raise NoConnectionError(refusal) from error
+        except (OSError, InvalidHandshake, ConnectionClosed) as error:
+            raise NoConnectionError(repr(error)) from error
+
+    def _take_frame(self, frame: Mapping[str, Any]) -> None:
+        for stream in frame["streams"]:
+            for timestamp, text, *_ in stream["values"]:
+                self._receive(Entry(int(timestamp), stream["stream"].get("pod", ""), text))
+        for dropped in frame.get("dropped_entries") or []:
+            labels = dropped["labels"]
+            batches = " ".join(labels[name] for name in ("log", "after", "through") if name in labels)
+            loss = Loss(labels.get("reason", ""), labels.get("cause"), int(labels.get("dropped_lines", 0)), batches)
+            if loss.reason in REASONS_WITH_CAUSE and not loss.cause and not loss.lines:
+                self._report.fail(f"{self._name} is told of a loss without a cause: {loss}")
+            self._hear_of_loss(loss)
+
+
+class TokenTail(SocketTail):
+    """It asks for no ledger, so its token is as old as its last line."""
+
+    kind = "tails with tokens"
+
+    def _parameters(self) -> dict[str, object]:
+        return {"resume": self._token or "true"}
+
+
+class LogcliTail(SocketTail):
+    """It returns with the timestamp of its last line. Only a new process may have lost its position."""
+
+    kind = "tails like logcli's"
+    user_agent = "loki-logcli/3.5.0"
+    _start = 0
+    _has_printed = False
+    _process: int | None = None
+    _is_at_new_process = False
+    _lines_at_handshake = 0
+
+    def _choose_member(self, previous: Member | None) -> Member:
+        if previous in self._cluster.members and previous.is_up and self._choices.random() < SAME_MEMBER_SHARE:
+            return previous
+        return super()._choose_member(previous)
+
+    def _parameters(self) -> dict[str, object]:
+        self._start = self._start or time.time_ns() - 3600 * NANOS
+        return {"limit": 30, "start": self._start}
+
+    def _begin_connection(self, member: Member) -> None:
+        super()._begin_connection(member)
+        self._check.may_repeat_all = True
+        self._is_at_new_process = member.process.pid != self._process
+        self._process = member.process.pid
+        self._lines_at_handshake = len(self._ledger.numbers)
+        # Without a line to return with, it cannot be told from a new one.
+        if self._is_at_new_process and not self._has_printed:
+            self._check.first_owed = self._lines_at_handshake
+
+    def _receive(self, entry: Entry) -> None:
+        super()._receive(entry)
+        self._start = entry.timestamp
+        self._has_printed = True
+
+    def _explain(self, loss: Loss) -> str | None:
+        if loss.reason != "position_unknown":
+            return super()._explain(loss)
+
+        self._check.first_owed = self._lines_at_handshake
+        return "a change of the process" if self._is_at_new_process else None
