@@ -44,7 +44,7 @@ pub(super) struct Page {
     pub(super) lines: Vec<(MatchedLine, Bytes)>,
     pub(super) mark: Mark,
     pub(super) has_more: bool,
-    /// The gaps that this page has met. The mark remembers only that there were any.
+    /// The gaps of a draft, which its first page takes. A mark says only that there were some.
     pub(super) gaps: Vec<Gap>,
     /// See [`super::Arrivals::backfill`].
     pub(super) backfill: Option<BackfillSpan>,
@@ -209,12 +209,12 @@ impl<'a> Draft<'a> {
             sources: Vec::new(),
         };
 
-        for (log, part) in &self.parts {
+        for (log, part) in &mut self.parts {
             let end = part.lines.front().map_or(part.end, |next| Position::before(&next.line));
             page.has_more |= part.has_more || !part.lines.is_empty();
             page.backfill = page.backfill.or_else(|| part.backfill.clone());
-            page.gaps.extend(&part.gaps);
             page.mark.has_losses |= !part.gaps.is_empty();
+            page.gaps.append(&mut part.gaps);
             page.mark.places.insert(*log, if end.after == Seq::MAX { Place::Abandoned } else { Place::At(end) });
             add_warnings(&mut page.warnings, part.warnings.iter().cloned());
 

@@ -3,11 +3,12 @@
 //! The roster does not say when a log was given up. A resume token therefore names the losses that
 //! its tail has dealt with, and every other loss is new to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ring::digest;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
+use tailwater_wire::log::GapCause;
 
 use crate::cursor::Gap;
 
@@ -117,19 +118,55 @@ impl SettledLosses {
     /// blocks. One with the end of a reported gap is that gap.
     pub(crate) fn unreported_parts(&self, gap: &Gap) -> Vec<SeqRange> {
         let id = LossId::of_gaps_like(gap);
-        let mut parts = vec![gap.range];
-        for reported in self.gaps.iter().filter(|reported| reported.id == id) {
-            if reported.range.through == gap.range.through {
-                return Vec::new();
+        let reported = self.gaps.iter().filter(|reported| reported.id == id).map(|reported| reported.range);
+        if reported.clone().any(|range| range.through == gap.range.through) {
+            return Vec::new();
+        }
+        subtract(gap.range, reported)
+    }
+}
+
+/// The gaps that one connection of a tail with `in` or `not in` has reported. Its outer and inner
+/// query are at different positions, and each of their reads within a gap finds it again.
+#[derive(Default)]
+pub(crate) struct RecentGaps(VecDeque<Gap>);
+
+impl RecentGaps {
+    /// Forgets that a log was given up. It has returned, and may be lost again.
+    pub(crate) fn on_listed(&mut self, log: LogId) {
+        self.0.retain(|gap| gap.log != log || gap.cause != GapCause::Unreachable);
+    }
+
+    /// Takes the gaps of one round of reads, and returns the parts that are new.
+    pub(crate) fn add_round(&mut self, gaps: &[Gap]) -> Vec<Gap> {
+        let mut new = Vec::new();
+        for gap in gaps {
+            let earlier = self.0.iter().filter(|earlier| earlier.log == gap.log && earlier.cause == gap.cause);
+            let parts = subtract(gap.range, earlier.map(|earlier| earlier.range));
+            if parts.is_empty() {
+                continue;
             }
 
-            let outside =
-                [SeqRange::new(Seq::BEGINNING, reported.range.after), SeqRange::new(reported.range.through, Seq::MAX)];
-            parts = parts.iter().flat_map(|part| outside.map(|side| part.intersection(side))).collect();
-            parts.retain(|part| !part.is_empty());
+            if self.0.len() == MAX_REPORTED_GAPS {
+                self.0.pop_front();
+            }
+            self.0.push_back(*gap);
+            // A count of lines would tell a restricted role of those that it cannot see.
+            new.extend(parts.into_iter().map(|range| Gap { range, lines: None, ..*gap }));
         }
-        parts
+        new
     }
+}
+
+/// Returns the parts of a range that none of the others covers.
+fn subtract(range: SeqRange, others: impl Iterator<Item = SeqRange>) -> Vec<SeqRange> {
+    let mut parts = vec![range];
+    for other in others {
+        let outside = [SeqRange::new(Seq::BEGINNING, other.after), SeqRange::new(other.through, Seq::MAX)];
+        parts = parts.iter().flat_map(|part| outside.map(|side| part.intersection(side))).collect();
+        parts.retain(|part| !part.is_empty());
+    }
+    parts
 }
 
 /// Returns the settled losses of a tail that has dealt with all these logs.
@@ -139,8 +176,6 @@ pub(crate) fn settle(lost_logs: &[LostLog]) -> SettledLosses {
 
 #[cfg(test)]
 mod tests {
-    use tailwater_wire::log::GapCause;
-
     use super::*;
 
     fn gap(after: u64, through: u64) -> Gap {
@@ -161,5 +196,33 @@ mod tests {
 
         let expired = Gap { cause: GapCause::Retention, ..gap(8, 10) };
         assert_eq!(settled.unreported_parts(&expired), [expired.range]);
+    }
+
+    #[test]
+    fn reader_that_is_further_back_reports_its_own_part() {
+        let mut recent = RecentGaps::default();
+        assert_eq!(recent.add_round(&[gap(50, 100), gap(20, 100), gap(20, 100)]), [gap(50, 100), gap(20, 50)]);
+        assert_eq!(recent.add_round(&[]), []);
+        assert_eq!(recent.add_round(&[gap(30, 100)]), []);
+    }
+
+    #[test]
+    fn log_that_is_lost_again_is_reported_again() {
+        let mut recent = RecentGaps::default();
+        let given_up = [Gap { cause: GapCause::Unreachable, ..gap(5, u64::MAX) }];
+        assert_eq!(recent.add_round(&given_up), given_up);
+        assert_eq!(recent.add_round(&given_up), []);
+
+        recent.on_listed(given_up[0].log);
+        assert_eq!(recent.add_round(&given_up), given_up);
+    }
+
+    #[test]
+    fn latest_of_many_gaps_is_reported_once() {
+        let mut recent = RecentGaps::default();
+        for after in 0..3 * MAX_REPORTED_GAPS as u64 {
+            assert_eq!(recent.add_round(&[gap(after, after + 1)]).len(), 1);
+            assert_eq!(recent.add_round(&[gap(after, after + 1)]), []);
+        }
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::dropped::{HISTORY_UNREADABLE, dropped_notice, gap_notice, gone_notice, undecided_notice};
 use super::follow_budget::FollowReservation;
-use super::losses::SettledLosses;
+use super::losses::RecentGaps;
 use super::request::TokenContent;
 use super::session::{MAX_HISTORY_LINES, TailAccount};
 use crate::cursor::Gap;
@@ -67,7 +67,7 @@ pub(crate) struct RelatedTail {
     notices: Vec<Notice>,
     dropped: Vec<Dropped>,
     /// The gaps that this connection has reported. Tokens do not have them.
-    reported: SettledLosses,
+    reported: RecentGaps,
     resumed: Option<bool>,
     resume: Resume,
     is_delayed: bool,
@@ -150,7 +150,7 @@ impl RelatedTail {
             wants_notices: request.notices,
             notices: Vec::new(),
             dropped: Vec::new(),
-            reported: SettledLosses::default(),
+            reported: RecentGaps::default(),
             resumed: None,
             resume: if matches!(request.resume, ResumeMode::From(_)) { Resume::Begun } else { Resume::Over },
             is_delayed: false,
@@ -189,9 +189,13 @@ impl RelatedTail {
     }
 
     fn on_round(&mut self, reader: RelatedReader, started_at: Timestamp, mut round: Round) {
-        self.report_losses(&mut round);
+        for log in self.querier.log_set().logs().borrow().iter() {
+            self.reported.on_listed(log.log_id());
+        }
+        let gaps = self.reported.add_round(&round.gaps);
+        self.report_resume(&round, &gaps);
+        self.report_losses(&mut round, &gaps);
         self.report_delays(&round);
-        self.report_resume(&round);
         self.history_cut_at = self.history_cut_at.or(round.history_cut_at);
 
         if !round.has_more {
@@ -222,10 +226,14 @@ impl RelatedTail {
         }
     }
 
-    fn report_losses(&mut self, round: &mut Round) {
+    fn report_losses(&mut self, round: &mut Round, new_gaps: &[Gap]) {
         let now = self.querier.clock().now();
-        for gap in &round.gaps {
-            self.report_gap(gap, now);
+        for gap in new_gaps {
+            // A read by marks waits for an unreachable log until that is given up.
+            self.dropped.push(match gap.cause {
+                GapCause::Unreachable => gone_notice(gap.log, gap.range.after, now),
+                _ => gap_notice(gap, now),
+            });
         }
         self.dropped.extend(round.is_incomplete.then(|| dropped_notice(0, RELATED_UNREADABLE, now)));
         round.skipped.sort_unstable();
@@ -245,22 +253,9 @@ impl RelatedTail {
         }
     }
 
-    fn report_gap(&mut self, gap: &Gap, now: Timestamp) {
-        for range in self.reported.unreported_parts(gap) {
-            // A count of lines would tell a restricted role of those that it cannot see.
-            let part = Gap { range, lines: None, ..*gap };
-            self.reported.add_gap(&part);
-            // A read by marks waits for an unreachable log until that is given up.
-            self.dropped.push(match gap.cause {
-                GapCause::Unreachable => gone_notice(gap.log, range.after, now),
-                _ => gap_notice(&part, now),
-            });
-        }
-    }
-
     /// The first frame says whether a resume is whole, and a later one may retract that.
-    fn report_resume(&mut self, round: &Round) {
-        let is_whole = round.gaps.is_empty() && !round.is_incomplete && round.history_faults.is_empty();
+    fn report_resume(&mut self, round: &Round, new_gaps: &[Gap]) {
+        let is_whole = new_gaps.is_empty() && !round.is_incomplete && round.history_faults.is_empty();
         match self.resume {
             Resume::Over => return,
             Resume::CatchingUp if is_whole => {}
