@@ -56,7 +56,7 @@ class Audience:
 
         tails = [self._open(seat, self._fork()) for seat in seats]
         for tail in tails:
-            await asyncio.wait_for(tail.is_open.wait(), self._cluster.patience)
+            await tail.wait_until_open()
         return tails
 
     async def keep_others_open(self, different: int, stop: asyncio.Event) -> None:

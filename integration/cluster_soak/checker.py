@@ -23,6 +23,8 @@ TURN = 5 * NANOS
 ALERT_WINDOW = 20 * NANOS
 START_ERROR = 10 * NANOS
 """By this much, a resumed tail may start too early in a log that its token does not name."""
+MAX_LATENESS = 180 * NANOS
+"""A tail that has got a line has passed all that were acknowledged this long before it."""
 FOREVER = 1 << 63
 
 
@@ -76,6 +78,10 @@ class TailCheck:
         # Of ten lines in a row, a filter passes at most one.
         self._lines_per_flag = min(selection.spacing, 10)
         self._seen = bytearray()
+        self._newest: int | None = None
+        self.resumed_after: int | None = None
+        """The newest line of the earlier connections."""
+        self._passed_silently: list[int] = []
         self._repeats: Counter[int] = Counter()
         self._repeats_of_connection: set[int] = set()
         self._foreign: list[Entry] = []
@@ -94,6 +100,7 @@ class TailCheck:
         flag = number // self._lines_per_flag
         self._seen += bytes(max(0, flag + 1 - len(self._seen)))
         self._seen[flag] = True
+        self._newest = max(number, self._newest or 0)
 
     def _has(self, number: int) -> bool:
         flag = number // self._lines_per_flag
@@ -108,15 +115,27 @@ class TailCheck:
         excused = Counter(number for number in self._repeats_of_connection if number in repeatable)
         self._repeats -= excused
         self._repeats_of_connection.clear()
+        self.resumed_after = self._newest
         return len(excused)
 
     def excuse_before(self, time: int) -> None:
-        """Takes a justified report of a loss, which does not name its lines."""
-        self.first_owed = max(self.first_owed, self.ledger.between(0, time).stop)
+        self.excuse_below(self.ledger.between(0, time).stop)
+
+    def excuse_below(self, end: int) -> None:
+        """Takes a justified report, which does not cover the lines that earlier connections have passed."""
+        if end <= self.first_owed:
+            return
+
+        newest = self.resumed_after
+        passed_until = (self.ledger.push(newest).acknowledged_at or 0) - MAX_LATENESS if newest is not None else 0
+        missing = self.missing(end)
+        self._passed_silently = [n for n in missing if self.ledger.push(n).is_acknowledged_before(passed_until)]
+        self.first_owed = end
 
     def missing(self, end: int) -> list[int]:
         """Returns the lines below the number `end` that have not come, acknowledged or not."""
-        absent = itertools.filterfalse(self._has, self.selection.among(range(self.first_owed, end)))
+        owed = itertools.chain(self._passed_silently, self.selection.among(range(self.first_owed, end)))
+        absent = itertools.filterfalse(self._has, owed)
         missing = [number for number in absent if self.selection.demands(self.ledger, number, FOREVER)]
         later = (number for number in missing if self.ledger.timestamp(number) >= self.undecided_before)
         certain = [number for number in later if not self.selection.may_be_undecided(self.ledger, number)]

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import subprocess
 import time
 import urllib.parse
 from abc import abstractmethod
@@ -27,6 +28,7 @@ REASONS_WITH_CAUSE = {"log_trimmed", "log_away", "undecided"}
 
 class SocketTail(Tail):
     user_agent = "soak"
+    survives_close_frames = True
 
     @abstractmethod
     def _parameters(self) -> dict[str, object]:
@@ -45,7 +47,9 @@ class SocketTail(Tail):
                         if "resume" in frame:
                             tokens.append(frame["resume"])
         except ConnectionClosed as error:
-            self._report.note(f"{self._name} is closed by {member.name}: {error}")
+            is_fatal = error.rcvd is not None and not self.survives_close_frames
+            tell = self._report.fail if is_fatal else self._report.note
+            tell(f"{self._name} is closed by {member.name}: {error}")
         finally:
             # Frames that are on their way are lost, as when a network fails.
             socket.transport.abort()
@@ -76,8 +80,9 @@ class SocketTail(Tail):
                 self._receive(Entry(int(timestamp), stream["stream"].get("pod", ""), text))
         for dropped in frame.get("dropped_entries") or []:
             labels = dropped["labels"]
-            batches = " ".join(labels[name] for name in ("log", "after", "through") if name in labels)
-            loss = Loss(labels.get("reason", ""), labels.get("cause"), int(labels.get("dropped_lines", 0)), batches)
+            batches = range(int(labels.get("after", 0)) + 1, int(labels.get("through", 0)) + 1)
+            lines = int(labels.get("dropped_lines", 0))
+            loss = Loss(labels.get("reason", ""), labels.get("cause"), lines, labels.get("log"), batches)
             if loss.reason in REASONS_WITH_CAUSE and not loss.cause and not loss.lines:
                 self._report.fail(f"{self._name} is told of a loss without a cause: {loss}")
             self._hear_of_loss(loss)
@@ -93,14 +98,16 @@ class TokenTail(SocketTail):
 
 
 class LogcliTail(SocketTail):
-    """It returns with the timestamp of its last line. Only a new process may have lost its position."""
+    """It returns with the timestamp of its last line. It ends at a close frame."""
 
     kind = "tails like logcli's"
     user_agent = "loki-logcli/3.5.0"
+    survives_close_frames = False
     _start = 0
     _has_printed = False
-    _process: int | None = None
-    _is_at_new_process = False
+    _previous: tuple[Member, subprocess.Popen[bytes]] | None = None
+    _break: str | None = None
+    """The reason why the server of this connection may not know the position."""
     _lines_at_handshake = 0
 
     def _choose_member(self, previous: Member | None) -> Member:
@@ -115,12 +122,20 @@ class LogcliTail(SocketTail):
     def _begin_connection(self, member: Member) -> None:
         super()._begin_connection(member)
         self._check.may_repeat_all = True
-        self._is_at_new_process = member.process.pid != self._process
-        self._process = member.process.pid
+        self._break = self._describe_break(member)
+        self._previous = member, member.process
         self._lines_at_handshake = len(self._ledger.numbers)
         # Without a line to return with, it cannot be told from a new one.
-        if self._is_at_new_process and not self._has_printed:
-            self._check.first_owed = self._lines_at_handshake
+        if self._break and not self._has_printed:
+            self._check.excuse_below(self._lines_at_handshake)
+
+    def _describe_break(self, member: Member) -> str | None:
+        if self._previous is None:
+            return "its first connection"
+        earlier_member, earlier_process = self._previous
+        if earlier_member is not member:
+            return "a change of the member"
+        return "a crash" if earlier_process.returncode else None
 
     def _receive(self, entry: Entry) -> None:
         super()._receive(entry)
@@ -131,5 +146,5 @@ class LogcliTail(SocketTail):
         if loss.reason != "position_unknown":
             return super()._explain(loss)
 
-        self._check.first_owed = self._lines_at_handshake
-        return "a change of the process" if self._is_at_new_process else None
+        self._check.excuse_below(self._lines_at_handshake)
+        return self._break

@@ -7,6 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Self
 
 from benchmarks.common.pushes import NANOS
 
@@ -17,7 +18,10 @@ from .report import wait_until
 from .selections import GRACE_PERIOD, WINDOW, Selection
 from .tokens import logs_of
 
-CONNECT_SECONDS = 5
+# A server may search for the last line of logcli for 5 seconds.
+CONNECT_SECONDS = 8
+
+REASONS_OF_STORE = {"log_trimmed", "log_history_unreadable", "related_unreadable", "undecided"}
 
 
 class NoConnectionError(Exception):
@@ -30,7 +34,12 @@ class Loss:
     cause: str | None = None
     lines: int = 0
     """0 if their number is unknown."""
-    batches: str = ""
+    log: str | None = None
+    batches: range = range(0)
+
+    def overlaps(self, other: Self) -> bool:
+        is_alike = (self.log, self.cause) == (other.log, other.cause)
+        return is_alike and max(self.batches.start, other.batches.start) < min(self.batches.stop, other.batches.stop)
 
 
 @dataclass(frozen=True)
@@ -48,7 +57,6 @@ class Tail(ABC):
     def __init__(
         self, cluster: Cluster, ledger: Ledger, selection: Selection, choices: random.Random, habits: Habits
     ) -> None:
-        self.is_open = asyncio.Event()
         self._check = TailCheck(ledger, selection)
         self._cluster = cluster
         self._report = cluster.report
@@ -61,8 +69,13 @@ class Tail(ABC):
         self._began_at = 0
         self._opened_at = 0
         """The same time among the timestamps of the ledger."""
+        self._losses_of_connection: list[Loss] = []
         self._is_ending = False
         self._task = asyncio.create_task(self._run())
+
+    async def wait_until_open(self) -> None:
+        if not await wait_until(lambda: self._began_at or self._task.done(), self._cluster.patience):
+            self._report.fail(f"{self._name} does not open")
 
     async def finish(self) -> None:
         """Waits for all lines that were pushed so far, and judges the tail."""
@@ -74,8 +87,9 @@ class Tail(ABC):
             await asyncio.sleep(2)
 
         self._task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await self._task
+        [outcome] = await asyncio.gather(self._task, return_exceptions=True)
+        if isinstance(outcome, Exception):
+            self._report.fail_with(f"{self._name} has broken", outcome)
         self._report.counts[self.kind] += 1
         self._report.add(self.kind, self._name, self._check.judge(end))
 
@@ -100,15 +114,15 @@ class Tail(ABC):
                 await wait_until(lambda: self._is_ending, self._choices.uniform(0, self._habits.absence))
 
     def _begin_connection(self, member: Member) -> None:
+        self._losses_of_connection.clear()
         self._check.may_repeat_history = self._cluster.full_stops > self._full_stops
-        if self.is_open.is_set():
+        if self._began_at:
             self._report.counts[f"{self.kind}: reconnects"] += 1
         else:
             self._began_at = time.time_ns()
             self._opened_at = self._ledger.now()
             self._check.first_owed = len(self._ledger.numbers)
             self._name += f" from line {self._check.first_owed}"
-            self.is_open.set()
         self._report.note(f"{self._name} is at {member.name}, after the token {self._token}")
 
     def _end_connection(self, tokens: list[str]) -> None:
@@ -123,6 +137,10 @@ class Tail(ABC):
 
     def _hear_of_loss(self, loss: Loss) -> None:
         text = f"{self._name} is told of a loss: {loss}"
+        if any(map(loss.overlaps, self._losses_of_connection)):
+            self._report.fail(f"{text}, of which it has just heard")
+        self._losses_of_connection.append(loss)
+
         if explanation := self._explain(loss):
             name = " ".join(filter(None, [loss.reason, loss.cause]))
             self._report.counts[f"{self.kind}: reports of {name}, after {explanation}"] += 1
@@ -138,7 +156,10 @@ class Tail(ABC):
             return "a failed push" if any(push.copies > 1 for push in self._ledger.pushes) else None
         if loss.cause == "retention":
             self._check.excuse_before(self._ledger.expired_before)
-            return "an expiry" if self._ledger.expired_before else None
+            position = self._ledger.timestamp(self._check.resumed_after or 0)
+            return "an expiry" if position < self._ledger.expired_before + START_ERROR else None
+        if loss.reason not in REASONS_OF_STORE:
+            return None
         if self._ledger.hidden_before:
             self._check.excuse_before(self._ledger.hidden_before)
             return "a wrong manifest"
@@ -170,7 +191,7 @@ async def keep_open(open_tail: Callable[[], Tail], lifetime: Callable[[], float]
     """Opens one tail after the other. Each owes the lines that are pushed after its handshake."""
     while not stop.is_set():
         tail = open_tail()
-        await tail.is_open.wait()
+        await tail.wait_until_open()
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(stop.wait(), lifetime())
         await tail.finish()

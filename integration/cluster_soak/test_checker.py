@@ -92,6 +92,18 @@ class Tails(Case):
         check.excuse_before(110 * NANOS)
         self.assert_fault(check.judge(len(ALL)), "8 lost lines, from 16 to 23")
 
+    def test_reported_loss_excuses_no_line_that_was_passed_long_before(self) -> None:
+        self.ledger.add(8, "pod", 400 * NANOS).acknowledged_at = 401 * NANOS
+        self.ledger.add(8, "pod", 500 * NANOS).acknowledged_at = 501 * NANOS
+        check = TailCheck(self.ledger, EVERYTHING)
+        for entry in self.entries(number for number in range(28) if number != 5):
+            check.receive(entry)
+        check.end_connection(100 * NANOS, has_found_logs=False)
+
+        check.excuse_before(450 * NANOS)
+        check.excuse_before(600 * NANOS)
+        self.assert_fault(check.judge(40), "1 lost lines, from 5 to 5")
+
     def test_changed_and_foreign_lines_are_found(self) -> None:
         entry = self.entries([0])[0]
         for wrong in [
