@@ -168,7 +168,7 @@ fn rank_of(before: &[u8]) -> Option<usize> {
 
     // Of a name with dots, the last part counts, or the last two in `http.request.id`. An object
     // counts like a dot: `"trace":{"id"`.
-    let before_dot = before.strip_suffix(b".id").or_else(|| before.strip_suffix(b"\":{\"id"));
+    let before_dot = [&b".id"[..], b"\":{\"id", b"\": {\"id"].into_iter().find_map(|id| before.strip_suffix(id));
     let before = before_dot.unwrap_or(before);
 
     let mut name = [0; MAX_NAME_BYTES];

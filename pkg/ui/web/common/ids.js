@@ -18,7 +18,7 @@ const MAX_MATCHES = 32;
 const UUID = String.raw`[\da-fA-F]{8}(?:-[\da-fA-F]{4}){3}-[\da-fA-F]{12}`;
 const TRACE = String.raw`[\da-fA-F]{32}`;
 const NAMED =
-  /(?<![\w-])([\w-]{1,18}(?:\.|":\{")?id|(?<=")@tr)(?:(\\?["']\s*:|=(?! ))| [=:]|[: ])[ \\[]{0,3}["']?[ \\[]{0,2}(?=([\w.-]{6,130}))/gi;
+  /(?<![\w-])([\w-]{1,18}(?:\.|": ?\{")?id|(?<=")@tr)(?:(\\?["']\s*:|=(?! ))| [=:]|[: ])[ \\[]{0,3}["']?[ \\[]{0,2}(?=([\w.-]{6,130}))/gi;
 const IN_PATH = new RegExp(String.raw`/traces/(${TRACE})(?![\w-])`, 'g');
 const TRACEPARENT = new RegExp(String.raw`00-(${TRACE})-[\da-f]{16}-[\da-f]{2}`, 'g');
 /** A number is a process if a time follows, and may be the time itself. */
