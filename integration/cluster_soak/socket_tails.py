@@ -89,12 +89,18 @@ class SocketTail(Tail):
 
 
 class TokenTail(SocketTail):
-    """It asks for no ledger, so its token is as old as its last line."""
+    """Only its first token comes with a ledger. Later ones are as old as its last line."""
 
     kind = "tails with tokens"
 
     def _parameters(self) -> dict[str, object]:
-        return {"resume": self._token or "true"}
+        return {"resume": self._token} if self._token else {"resume": "true", "ledger": "true"}
+
+    def _begin_connection(self, member: Member) -> None:
+        super()._begin_connection(member)
+        # Its first connection may have ended before any frame.
+        if not self._token:
+            self._check.excuse_below(len(self._ledger.numbers))
 
 
 class LogcliTail(SocketTail):

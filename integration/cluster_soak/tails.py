@@ -152,13 +152,15 @@ class Tail(ABC):
         """Returns what the run has done to cause a report, and excuses the lines which that has put at risk."""
         if loss.reason == "undecided":
             self._check.undecided += loss.lines
-        if loss.cause == "rejected":
-            return "a failed push" if any(push.copies > 1 for push in self._ledger.pushes) else None
+        # The history of `not in` is incomplete if it has undecided lines.
+        is_of_history = loss.reason == "log_history_unreadable" and not self._token
+        if (loss.cause == "rejected" or is_of_history) and any(push.copies > 1 for push in self._ledger.pushes):
+            return "a failed push"
         if loss.cause == "retention":
             self._check.excuse_before(self._ledger.expired_before)
             position = self._ledger.timestamp(self._check.resumed_after or 0)
             return "an expiry" if position < self._ledger.expired_before + START_ERROR else None
-        if loss.reason not in REASONS_OF_STORE:
+        if loss.reason not in REASONS_OF_STORE or loss.cause == "rejected":
             return None
         if self._ledger.hidden_before:
             self._check.excuse_before(self._ledger.hidden_before)
