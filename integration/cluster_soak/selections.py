@@ -10,8 +10,8 @@ SELECTOR = f'{{app="{APP}"}}'
 WINDOW = 60 * NANOS
 GRACE_PERIOD = 30 * NANOS
 """The default of `querier.absence_grace_period`."""
-PUSH_SPAN = NANOS
-"""A failed push counts for all times between its lines, which are no further apart than this."""
+PUSH_SPAN = 60 * NANOS
+"""Members remember a failed push by the times of its attempts, and join those that are close."""
 
 
 @dataclass(frozen=True)
