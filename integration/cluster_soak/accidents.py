@@ -27,6 +27,7 @@ from .queries import Asker
 
 # Members need up to 10 seconds to notice an accident. The rest is for a busy machine.
 NOTICE_SECONDS = 30
+CACHE_SECONDS = 15
 STOPS = (signal.SIGTERM, signal.SIGKILL)
 
 
@@ -171,6 +172,8 @@ class Accidents(Faults):
             await self._start_all(QUERIER)
             await self._live_with_it()
             await self._cluster.operate("storage", "repair", "--config", str(self._cluster.config))
+        # Some queriers still have the old manifest in their caches.
+        await asyncio.sleep(CACHE_SECONDS)
         ledger.hidden_before = 0
 
     @asynccontextmanager
