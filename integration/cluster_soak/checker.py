@@ -128,8 +128,8 @@ class TailCheck:
 
         newest = self.resumed_after
         passed_until = (self.ledger.push(newest).acknowledged_at or 0) - MAX_LATENESS if newest is not None else 0
-        missing = self.missing(end)
-        self._passed_silently = [n for n in missing if self.ledger.push(n).is_acknowledged_before(passed_until)]
+        missing = [number for number in self.missing(end) if number >= self.first_owed]
+        self._passed_silently += [n for n in missing if self.ledger.push(n).is_acknowledged_before(passed_until)]
         self.first_owed = end
 
     def missing(self, end: int) -> list[int]:

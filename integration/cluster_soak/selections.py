@@ -106,7 +106,7 @@ class WithoutPartner(Selection):
         return super().permits(ledger, number) or not is_partner(ledger, number, number - 5, decided_at)
 
     def may_be_undecided(self, ledger: Ledger, number: int) -> bool:
-        """Returns true if the line's window has a push that has failed once."""
+        """Returns true if a push has failed in the line's window, or near it."""
         timestamp = ledger.timestamp(number)
         near = ledger.between(timestamp - WINDOW - PUSH_SPAN, timestamp + WINDOW + PUSH_SPAN)
         return any(ledger.push(other).copies > 1 for other in near[::STREAMS_PER_PUSH])

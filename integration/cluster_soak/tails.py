@@ -15,7 +15,7 @@ from .checker import START_ERROR, Entry, TailCheck
 from .ledger import Ledger
 from .members import CREATION_GRACE_SECONDS, QUERIER, REAL_STORE, Cluster, Member
 from .report import wait_until
-from .selections import GRACE_PERIOD, WINDOW, Selection
+from .selections import GRACE_PERIOD, WINDOW, Selection, WithoutPartner
 from .tokens import logs_of
 
 # A server may search for the last line of logcli for 5 seconds.
@@ -153,7 +153,8 @@ class Tail(ABC):
         if loss.reason == "undecided":
             self._check.undecided += loss.lines
         # The history of `not in` is incomplete if it has undecided lines.
-        is_of_history = loss.reason == "log_history_unreadable" and not self._token
+        is_new_absence = isinstance(self._check.selection, WithoutPartner) and not self._token
+        is_of_history = is_new_absence and loss.reason == "log_history_unreadable"
         if (loss.cause == "rejected" or is_of_history) and any(push.copies > 1 for push in self._ledger.pushes):
             return "a failed push"
         if loss.cause == "retention":
