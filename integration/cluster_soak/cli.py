@@ -88,7 +88,7 @@ SETTINGS: dict[str, object] = {
     # A cache that is still filling looks like a leak.
     "ingester.log_memory_mb": 2,
     "querier.result_cache_mb": 1,
-    "storage.cache_mb": 2,
+    "storage.cache_mb": 8,
 }
 
 

@@ -100,7 +100,7 @@ impl BlockRead {
     pub(super) async fn run(self) -> Result<StoredLines, String> {
         let Self { source, window, stored, accepted_since, max_bytes } = self;
         let LogSource { selection, log, .. } = &source;
-        let mut chunk = selection.read_blocks(*log, window, max_bytes).await?;
+        let mut chunk = selection.read_blocks(*log, window, max_bytes, Instant::now()).await?;
 
         // Batches beyond the last line of an unflushed range may not have reached blocks yet.
         let last_line = chunk.batch.lines.last().map_or(window.after, |line| line.seq);
@@ -122,11 +122,19 @@ impl BlockRead {
 
 impl Selection {
     /// Reads the start of a range from blocks. The chunk ends after the start of the range.
-    pub(super) async fn read_blocks(&self, log: LogId, range: SeqRange, max_bytes: usize) -> Result<ReadChunk, String> {
+    /// `fresh_since` is a time at which the range had reached blocks. Manifests that were read
+    /// before it are read again, which takes a request for each day in the store.
+    pub(super) async fn read_blocks(
+        &self,
+        log: LogId,
+        range: SeqRange,
+        max_bytes: usize,
+        fresh_since: Instant,
+    ) -> Result<ReadChunk, String> {
         let store = self.log_set().store().ok_or("there is no store")?;
         let _turn = self.tiers.block_reads.acquire().await.map_err(|error| error.to_string())?;
 
-        let blocks = store.through(Arc::new([(log, range.through)]), log, Instant::now());
+        let blocks = store.through(Arc::new([(log, range.through)]), log, fresh_since);
         let mut chunk = blocks.read(self.request(range, max_bytes)).await.map_err(|error| notice_reason(&error))?;
 
         // A read that does not advance has found no further block.

@@ -28,6 +28,9 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Silence of the store after which [`LogSource::find_start`] does not try it.
 const MAX_STORE_SILENCE: Duration = Duration::from_secs(2);
 
+/// Factor by which each read of a search moves further away from the end of a log.
+const REACH_FACTOR: u64 = 8;
+
 /// Returns the time from which to read a log that a token or mark does not name. An origin that is
 /// ahead of the clock says nothing, and a repeated line is better than a missing one.
 pub(crate) fn usable_origin(origin: Timestamp, now: Timestamp) -> Timestamp {
@@ -82,8 +85,16 @@ pub(super) enum Located {
     InBlocks(StoredRange, Timestamp),
 }
 
-/// The result of a search in the blocks of one log.
-struct Search {
+/// A search in blocks for the first matching line that was accepted since a time.
+struct Search<'a> {
+    selection: &'a Selection,
+    since: Timestamp,
+    /// All reads share the manifests that were read since then.
+    began: std::time::Instant,
+}
+
+/// The result of a [`Search`] in one log.
+struct Found {
     start: Start,
     /// The last batch that is known to be older than the time.
     old_through: Seq,
@@ -180,13 +191,14 @@ impl Selection {
     /// # Errors
     /// The reason why the store cannot be read.
     pub(crate) async fn search_blocks(&self, logs: &[(LogId, Seq)], since: Timestamp) -> Result<Vec<Start>, String> {
+        let search = Search { selection: self, since, began: std::time::Instant::now() };
         let stored = self.log_set().batches_since(self.tenant.view.tenant(), since).await?;
 
         let mut starts = Vec::new();
         let mut uncertain = Vec::new();
         for &(log, through) in logs {
             let recent = stored.as_ref().map_or(SeqRange::ALL, |stored| stored.get(&log).copied().unwrap_or_default());
-            let Search { start, old_through } = self.search_log(log, recent, through, since).await?;
+            let Found { start, old_through } = search.search_log(log, recent, through).await?;
             let skipped = SeqRange::new(old_through, start.after);
             if through < Seq::MAX && !skipped.is_empty() {
                 uncertain.push((log, skipped));
@@ -204,18 +216,22 @@ impl Selection {
         }
         Ok(starts)
     }
+}
 
+impl Search<'_> {
     /// A merged block may have a day of earlier lines, so this is a binary search.
-    async fn search_log(&self, log: LogId, recent: SeqRange, through: Seq, since: Timestamp) -> Result<Search, String> {
+    async fn search_log(&self, log: LogId, recent: SeqRange, through: Seq) -> Result<Found, String> {
         let mut start = Start { after: through, may_have_lines: false, gaps: Vec::new() };
         let mut old_through = Seq::BEGINNING;
         let mut rest = recent.intersection(SeqRange::new(Seq::BEGINNING, through));
 
-        // Most often all lines are late enough, which the first read shows.
+        // Most often all lines are late enough, which the first read shows. Otherwise few or none
+        // are, so the next reads stay within a growing reach of the end.
         let mut middle = rest.after;
+        let mut reach = 1;
         while !rest.is_empty() {
             match self.first_line(log, SeqRange::new(middle, rest.through), &mut start.gaps).await? {
-                Some((batch, accepted_at)) if accepted_at < since => {
+                Some((batch, accepted_at)) if accepted_at < self.since => {
                     old_through = batch;
                     rest.after = batch.max(middle.next());
                 }
@@ -226,9 +242,11 @@ impl Selection {
                 }
                 None => rest.through = middle,
             }
-            middle = Seq::new(rest.after.get().midpoint(rest.through.get()));
+            let midpoint = rest.after.get().midpoint(rest.through.get());
+            middle = Seq::new(midpoint.max(rest.through.get().saturating_sub(reach)));
+            reach = reach.saturating_mul(REACH_FACTOR);
         }
-        Ok(Search { start, old_through })
+        Ok(Found { start, old_through })
     }
 
     /// Returns the batch and the acceptance time of the first matching line in a range.
@@ -239,7 +257,7 @@ impl Selection {
         damage: &mut Vec<Gap>,
     ) -> Result<Option<(Seq, Timestamp)>, String> {
         while !range.is_empty() {
-            let chunk = self.read_blocks(log, range, 1).await?;
+            let chunk = self.selection.read_blocks(log, range, 1, self.began).await?;
             damage.extend(damage_in(log, &chunk, range));
             if let Some(line) = chunk.batch.lines.first() {
                 return Ok(Some((line.seq, line.accepted_at)));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_logql::LogQuery;
 use tailwater_memory::{Budget, TailMemory};
@@ -19,12 +20,30 @@ use crate::{EndedLog, LogCoverage};
 
 const LIMITS: CursorLimits = CursorLimits { chunk_bytes: 100, read_ahead_bytes: 1000, log_timeout: LOG_TIMEOUT };
 
-struct Blocks(Arc<TestLog>);
+struct Blocks {
+    lines: Arc<TestLog>,
+    /// For each read, the time since which it wants the manifests to have been read.
+    reads: Mutex<Vec<std::time::Instant>>,
+}
+
+impl Blocks {
+    fn of(lines: &Arc<TestLog>) -> Arc<Self> {
+        Arc::new(Self { lines: Arc::clone(lines), reads: Mutex::default() })
+    }
+}
 
 impl BlockStore for Blocks {
-    fn through(&self, _: Arc<[(LogId, Seq)]>, _: LogId, _: std::time::Instant) -> Arc<dyn LogReader> {
-        Arc::<TestLog>::clone(&self.0)
+    fn through(&self, _: Arc<[(LogId, Seq)]>, _: LogId, fresh_since: std::time::Instant) -> Arc<dyn LogReader> {
+        self.reads.lock().push(fresh_since);
+        Arc::<TestLog>::clone(&self.lines)
     }
+}
+
+fn select_all(log_set: &Arc<TestLogSet>, read_ahead: Gauge) -> Selection {
+    let query = Arc::new(LogQuery::parse(r#"{a=~".+"}"#).unwrap());
+    let tenant = FeedTenant { view: View::unrestricted(TenantId::parse(TENANT).unwrap()), detect_level: false };
+    let memory = TailMemory::within(&Budget::new(1 << 30));
+    Tiers::new(Arc::<TestLogSet>::clone(log_set), memory, read_ahead).select(&query, &tenant)
 }
 
 /// A log with four batches, which has trimmed the first two.
@@ -49,20 +68,13 @@ impl Fixture {
         *log.flushed_through.lock() = Seq::new(flushed as u64);
         log.trim(Seq::new(2));
 
-        let log_set = TestLogSet::new(Some(Arc::new(Blocks(Arc::clone(&blocks)))));
+        let log_set = TestLogSet::new(Some(Blocks::of(&blocks)));
         log_set.set(&[&log]);
         Self { log, blocks, log_set, read_ahead: Gauge::default() }
     }
 
     fn open(&self, through: Seq, known: Knowledge) -> Cursor {
-        let query = Arc::new(LogQuery::parse(r#"{a=~".+"}"#).unwrap());
-        let tenant = FeedTenant { view: View::unrestricted(TenantId::parse(TENANT).unwrap()), detect_level: false };
-        let tiers = Tiers::new(
-            Arc::<TestLogSet>::clone(&self.log_set),
-            TailMemory::within(&Budget::new(1 << 30)),
-            self.read_ahead.clone(),
-        );
-        let source = tiers.select(&query, &tenant).in_log(self.log.log_id(), None);
+        let source = select_all(&self.log_set, self.read_ahead.clone()).in_log(self.log.log_id(), None);
         Cursor::open(source, Begin::After(Seq::BEGINNING, Timestamp(0)), through, known, LIMITS)
     }
 }
@@ -203,4 +215,47 @@ fn window_fits_the_read_ahead() {
     let density = Density::of(Seq::new(10), &read_ahead()).unwrap();
     assert_eq!(SeqRange::new(Seq::new(25), density.window_end(Seq::new(25), 8000)).len(), 45);
     assert_eq!(density.window_end(Seq::new(25), 1), Seq::new(26));
+}
+
+/// Searches blocks of 1000 batches, each accepted at its number, of which every `step`th has a
+/// line. Returns the start and the reads.
+async fn search_blocks(step: i64, since: i64) -> (Start, Vec<std::time::Instant>) {
+    let lines = TestLog::new(1);
+    for number in 1..=1000 {
+        let line = [(0, "line")];
+        lines.push(number, if number % step == 0 { &line } else { &[] });
+    }
+    let blocks = Blocks::of(&lines);
+    let log_set = TestLogSet::new(Some(Arc::<Blocks>::clone(&blocks)));
+    log_set.in_catalog.lock().push(lines.log_id());
+
+    let ends = [(lines.log_id(), Seq::new(1000))];
+    let mut starts = select_all(&log_set, Gauge::default()).search_blocks(&ends, Timestamp(since)).await.unwrap();
+    (starts.remove(0), blocks.reads.lock().clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_finds_the_first_line_since_any_time() {
+    for step in [1, 7, 300] {
+        for since in (0..=1001).step_by(13).chain(990..=1001) {
+            let (start, _) = search_blocks(step, since).await;
+            let first = (since.max(1)..=1000).find(|number| number % step == 0);
+            let after = first.map_or(1000, |number| number - 1);
+            assert_eq!(start.after, Seq::new(after.cast_unsigned()), "step {step}, since {since}");
+            assert_eq!(start.may_have_lines, first.is_some(), "step {step}, since {since}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn search_reads_the_manifests_once() {
+    let (_, reads) = search_blocks(1, 500).await;
+    assert!(reads.len() > 2);
+    assert!(reads.iter().all(|fresh_since| *fresh_since == reads[0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_has_ended_before_the_time_takes_two_reads() {
+    let (_, reads) = search_blocks(1, 2000).await;
+    assert_eq!(reads.len(), 2);
 }
