@@ -15,7 +15,7 @@ from .library_tails import LibraryTail
 from .members import Cluster
 from .retention import Retention
 from .selections import Respelled, Selection, WithoutPartner, WithPartner
-from .socket_tails import LogcliTail, TokenTail
+from .socket_tails import LogcliTail, PinnedLogcliTail, TokenTail
 from .tails import Habits, Tail, keep_open
 
 STEADY = Habits()
@@ -71,6 +71,7 @@ class Audience:
             yield Seat(LibraryTail, ledger, Selection("7" * sevens), STEADY, SHORT_LIFE_SECONDS)
         for ledger, ending in itertools.product(self._with_documents, ["3", "33"]):
             yield Seat(LogcliTail, ledger, Selection(ending), LIKE_LOGCLI)
+            yield Seat(PinnedLogcliTail, ledger, Selection(ending), LIKE_LOGCLI)
         for ledger, habits in itertools.product(self._ledgers, [SETTLED, ABSENT]):
             yield Seat(TokenTail, ledger, WithPartner(), habits)
             yield Seat(TokenTail, ledger, WithoutPartner(), habits)

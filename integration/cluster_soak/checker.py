@@ -126,8 +126,10 @@ class TailCheck:
         if end <= self.first_owed:
             return
 
-        newest = self.resumed_after
-        passed_until = (self.ledger.push(newest).acknowledged_at or 0) - MAX_LATENESS if newest is not None else 0
+        passed_until = 0
+        if self.resumed_after is not None:
+            newest = self.ledger.push(self.resumed_after)
+            passed_until = (newest.acknowledged_at or newest.first_timestamp) - MAX_LATENESS
         missing = [number for number in self.missing(end) if number >= self.first_owed]
         self._passed_silently += [n for n in missing if self.ledger.push(n).is_acknowledged_before(passed_until)]
         self.first_owed = end

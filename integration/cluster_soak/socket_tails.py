@@ -98,9 +98,14 @@ class TokenTail(SocketTail):
 
     def _begin_connection(self, member: Member) -> None:
         super()._begin_connection(member)
-        # Its first connection may have ended before any frame.
-        if not self._token:
-            self._check.excuse_below(len(self._ledger.numbers))
+        if self._token:
+            return
+
+        # Its first connections may have ended before any frame.
+        self._report.counts[f"{self.kind}: connections without a token"] += 1
+        if time.time_ns() > self._began_at + self._cluster.patience * NANOS:
+            self._report.fail(f"{self._name} still has no token")
+        self._check.excuse_below(len(self._ledger.numbers))
 
 
 class LogcliTail(SocketTail):
@@ -154,3 +159,12 @@ class LogcliTail(SocketTail):
 
         self._check.excuse_below(self._lines_at_handshake)
         return self._break
+
+
+class PinnedLogcliTail(LogcliTail):
+    """It waits for its member. Reports are then rare, so that they cannot excuse a silent loss."""
+
+    kind = "tails like logcli's at one member"
+
+    def _choose_member(self, previous: Member | None) -> Member:
+        return previous if previous in self._cluster.members else super()._choose_member(previous)

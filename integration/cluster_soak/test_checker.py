@@ -104,6 +104,16 @@ class Tails(Case):
         check.excuse_before(600 * NANOS)
         self.assert_fault(check.judge(40), "1 lost lines, from 5 to 5")
 
+    def test_line_of_an_unanswered_push_passes_earlier_ones_too(self) -> None:
+        self.ledger.add(8, "pod", 400 * NANOS)
+        check = TailCheck(self.ledger, EVERYTHING)
+        for entry in self.entries(number for number in range(28) if number != 5):
+            check.receive(entry)
+        check.end_connection(100 * NANOS, has_found_logs=False)
+
+        check.excuse_before(450 * NANOS)
+        self.assert_fault(check.judge(32), "1 lost lines, from 5 to 5")
+
     def test_changed_and_foreign_lines_are_found(self) -> None:
         entry = self.entries([0])[0]
         for wrong in [
