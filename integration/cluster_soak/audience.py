@@ -69,9 +69,10 @@ class Audience:
     def _list_seats(self, different: int) -> Iterator[Seat]:
         for sevens, ledger in zip(range(3), self._ledgers, strict=False):
             yield Seat(LibraryTail, ledger, Selection("7" * sevens), STEADY, SHORT_LIFE_SECONDS)
-        for ledger, ending in itertools.product(self._with_documents, ["3", "33"]):
-            yield Seat(LogcliTail, ledger, Selection(ending), LIKE_LOGCLI)
-            yield Seat(PinnedLogcliTail, ledger, Selection(ending), LIKE_LOGCLI)
+        # A server cannot tell two logcli with the same query and address apart.
+        for ledger, digits in itertools.product(self._with_documents, [1, 2]):
+            yield Seat(LogcliTail, ledger, Selection("3" * digits), LIKE_LOGCLI)
+            yield Seat(PinnedLogcliTail, ledger, Selection("6" * digits), LIKE_LOGCLI)
         for ledger, habits in itertools.product(self._ledgers, [SETTLED, ABSENT]):
             yield Seat(TokenTail, ledger, WithPartner(), habits)
             yield Seat(TokenTail, ledger, WithoutPartner(), habits)
