@@ -196,8 +196,9 @@ impl Reading {
 
     fn on_start(&mut self, Start { after, gaps, .. }: Start) {
         self.unknowns.start = None;
+        // The search may have passed the cursor's end. The next reader reports the gaps there.
         for gap in gaps {
-            self.yield_gap(gap);
+            self.yield_gap(Gap { range: gap.range.intersection(self.rest), ..gap });
         }
 
         // Only the end of a log that was given up is not known. Blocks have nothing to read there.

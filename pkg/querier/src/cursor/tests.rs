@@ -73,9 +73,12 @@ impl Fixture {
         Self { log, blocks, log_set, read_ahead: Gauge::default() }
     }
 
+    fn source(&self) -> LogSource {
+        select_all(&self.log_set, self.read_ahead.clone()).in_log(self.log.log_id(), None)
+    }
+
     fn open(&self, through: Seq, known: Knowledge) -> Cursor {
-        let source = select_all(&self.log_set, self.read_ahead.clone()).in_log(self.log.log_id(), None);
-        Cursor::open(source, Begin::After(Seq::BEGINNING, Timestamp(0)), through, known, LIMITS)
+        Cursor::open(self.source(), Begin::After(Seq::BEGINNING, Timestamp(0)), through, known, LIMITS)
     }
 }
 
@@ -137,6 +140,17 @@ async fn recorded_gap_comes_once_before_its_lines() {
     let fixture = Fixture::new(2);
     fixture.log_set.has_lost_blocks.store(true, Ordering::Relaxed);
     assert_eq!(steps(&mut fixture.open(Seq::new(4), Knowledge::Nothing)).await, "data_loss(1..=2) a b c d end");
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_before_a_start_ends_with_the_cursor() {
+    let fixture = Fixture::new(3);
+    fixture.log_set.in_catalog.lock().push(TestLog::new(2).log_id());
+    fixture.log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+
+    let begin = Begin::At(StartTime::new(Timestamp(0), Duration::from_secs(60)));
+    let mut cursor = Cursor::open(fixture.source(), begin, Seq::new(2), Knowledge::Nothing, LIMITS);
+    assert_eq!(steps(&mut cursor).await, "data_loss(1..=2) end");
 }
 
 #[tokio::test(start_paused = true)]

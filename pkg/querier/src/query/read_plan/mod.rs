@@ -1,6 +1,6 @@
 //! Read plan of a query: blocks and the logs of its tenant.
 //!
-//! If the querier reads blocks itself ([`LogSet::blocks`](crate::LogSet::blocks)), each log has a
+//! If the querier reads blocks itself ([`crate::LogSet::queries_read_store`]), each log has a
 //! **read boundary**. Lines up to it are read from blocks, later ones from the log. Logs without a
 //! boundary, because they are unavailable or removed, are read from blocks entirely. Each line is
 //! therefore read once, regardless of concurrent flushes, merges and trims
