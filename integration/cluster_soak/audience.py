@@ -69,7 +69,7 @@ class Audience:
     def _list_seats(self, different: int) -> Iterator[Seat]:
         for sevens, ledger in zip(range(3), self._ledgers, strict=False):
             yield Seat(LibraryTail, ledger, Selection("7" * sevens), STEADY, SHORT_LIFE_SECONDS)
-        # A server cannot tell two logcli with the same query and address apart.
+        # A server cannot tell two logcli with the same query and credentials apart.
         for ledger, digits in itertools.product(self._with_documents, [1, 2]):
             yield Seat(LogcliTail, ledger, Selection("3" * digits), LIKE_LOGCLI)
             yield Seat(PinnedLogcliTail, ledger, Selection("6" * digits), LIKE_LOGCLI)
