@@ -29,6 +29,7 @@ REASONS_WITH_CAUSE = {"log_trimmed", "log_away", "undecided"}
 class SocketTail(Tail):
     user_agent = "soak"
     survives_close_frames = True
+    waits_for_paused_member = False
 
     @abstractmethod
     def _parameters(self) -> dict[str, object]:
@@ -37,15 +38,11 @@ class SocketTail(Tail):
     async def _read(self, member: Member, seconds: float) -> None:
         socket = await self._connect(member)
         self._begin_connection(member)
-        tokens = []
+        tokens: list[str] = []
         try:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    while True:
-                        frame = json.loads(await socket.recv())
-                        self._take_frame(frame)
-                        if "resume" in frame:
-                            tokens.append(frame["resume"])
+            await self._read_frames(socket, seconds, tokens)
+            while self.waits_for_paused_member and not member.is_up:
+                await self._read_frames(socket, seconds, tokens)
         except ConnectionClosed as error:
             is_fatal = error.rcvd is not None and not self.survives_close_frames
             tell = self._report.fail if is_fatal else self._report.note
@@ -55,6 +52,15 @@ class SocketTail(Tail):
             socket.transport.abort()
             self._end_connection(tokens)
 
+    async def _read_frames(self, socket: ClientConnection, seconds: float, tokens: list[str]) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while True:
+                    frame = json.loads(await socket.recv())
+                    self._take_frame(frame)
+                    if "resume" in frame:
+                        tokens.append(frame["resume"])
+
     async def _connect(self, member: Member) -> ClientConnection:
         parameters = urllib.parse.urlencode({"query": self._check.selection.query} | self._parameters())
         try:
@@ -62,7 +68,7 @@ class SocketTail(Tail):
                 f"ws://{LOOPBACK}:{member.port}/loki/api/v1/tail?{parameters}",
                 additional_headers={"X-Scope-OrgID": self._ledger.tenant},
                 user_agent_header=self.user_agent,
-                open_timeout=CONNECT_SECONDS,
+                open_timeout=self._cluster.patience if self.waits_for_paused_member else CONNECT_SECONDS,
                 ping_interval=None,
                 max_size=None,
             )
@@ -109,11 +115,12 @@ class TokenTail(SocketTail):
 
 
 class LogcliTail(SocketTail):
-    """It returns with the timestamp of its last line. It ends at a close frame."""
+    """It returns with the timestamp of its last line. It ends at a close frame, and has no timeouts."""
 
     kind = "tails like logcli's"
     user_agent = "loki-logcli/3.5.0"
     survives_close_frames = False
+    waits_for_paused_member = True
     _start = 0
     _has_printed = False
     _previous: tuple[Member, subprocess.Popen[bytes]] | None = None

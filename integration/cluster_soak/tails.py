@@ -18,7 +18,6 @@ from .report import wait_until
 from .selections import GRACE_PERIOD, WINDOW, Selection, WithoutPartner
 from .tokens import logs_of
 
-# A server may search for the last line of logcli for 5 seconds.
 CONNECT_SECONDS = 8
 
 REASONS_OF_STORE = {"log_trimmed", "log_history_unreadable", "related_unreadable", "undecided"}
@@ -160,7 +159,11 @@ class Tail(ABC):
         if loss.cause == "retention":
             self._check.excuse_before(self._ledger.expired_before)
             position = self._ledger.timestamp(self._check.resumed_after or 0)
-            return "an expiry" if position < self._ledger.expired_before + START_ERROR else None
+            if position < self._ledger.expired_before + START_ERROR:
+                return "an expiry"
+            # WALs are flushed into a wrong store again, and their old lines then expire again.
+            is_repeated = self._ledger.expired_before > 0 and self._may_meet_wrong_store()
+            return "an expiry in a wrong store" if is_repeated else None
         if loss.reason not in REASONS_OF_STORE or loss.cause == "rejected":
             return None
         if self._ledger.hidden_before:
