@@ -24,6 +24,7 @@ from .faults import REST_SECONDS, Faults
 from .ledger import Ledger
 from .members import INGESTER, QUERIER, REAL_STORE, Cluster, Member, StuckError, request
 from .queries import Asker
+from .rules import wait_for_complete_turn
 
 # Members need up to 10 seconds to notice an accident. The rest is for a busy machine.
 NOTICE_SECONDS = 30
@@ -93,11 +94,13 @@ class Accidents(Faults):
         await self._expect_all_lines()
 
     async def empty_store(self, member: Member) -> None:
+        await self._wait_for_rules()
         await self._flush_all()
         await self._visit_store(f"empty-{next(self._numbers)}", member)
 
     async def old_store(self, member: Member) -> None:
         store = f"old-{next(self._numbers)}"
+        await self._wait_for_rules()
         await self._flush_all()
         self._report.say(f"the store is copied to {store}")
         for key in await self._bucket.keys(f"{REAL_STORE}/"):
@@ -118,6 +121,15 @@ class Accidents(Faults):
         copies = {key: await self._bucket.read(key) for key in await self._manifests(ledger)}
         await self._rest()
         await self._replace_manifests(ledger, copies, member)
+
+    async def _wait_for_rules(self) -> None:
+        """An accident of the store puts rules on hold for minutes. Several in a row would rightly
+        make them alert that they fail."""
+        began = time.monotonic()
+        async with self.turn_of(QUERIER):
+            for ledger in self._live:
+                await wait_for_complete_turn(self._cluster, ledger.tenant)
+        self._report.measure("wait for rules before an accident of the store", time.monotonic() - began)
 
     async def _copy_folder(self, member: Member) -> Path:
         """Takes a snapshot of a member that goes on, or copies the folder of one that stays stopped."""
@@ -155,6 +167,7 @@ class Accidents(Faults):
 
     async def _replace_manifests(self, ledger: Ledger, copies: Mapping[str, bytes | None], member: Member) -> None:
         """Deletes the tenant's manifests that have no copy."""
+        await self._wait_for_rules()
         await self._flush_all()
         async with self._accident_of_the_store():
             # Rules make up for their last turns, whose windows reach further back.

@@ -33,6 +33,19 @@ def group_of(tenant: str) -> dict[str, object]:
     return {"name": "soak", "interval": turn, "query_offset": turn, "labels": {"owner": tenant}, "rules": rules}
 
 
+async def wait_for_complete_turn(cluster: Cluster, tenant: str) -> None:
+    """Needs all queriers to be up."""
+    port = cluster.of_role(QUERIER)[0].port
+    deadline = time.monotonic() + cluster.patience
+    while True:
+        response = await request(port, "/prometheus/api/v1/rules", tenant=tenant)
+        if response.text.count('"health":"ok"') >= 2:
+            return
+        if time.monotonic() > deadline:
+            raise StuckError(f"the rules of {tenant} have no complete turn: {response}")
+        await asyncio.sleep(1)
+
+
 class Rules:
     def __init__(self, stack: ExitStack, cluster: Cluster, prometheus: str, folder: Path) -> None:
         self._cluster = cluster
@@ -53,16 +66,10 @@ class Rules:
     async def create(self, tenant: str) -> None:
         """Stores the rules, and waits for their first turn."""
         port = self._cluster.of_role(QUERIER)[0].port
-        deadline = time.monotonic() + self._cluster.patience
         response = await request(port, "/loki/api/v1/rules/soak", tenant=tenant, body=group_of(tenant), timeout=60)
         if response.status != 202:
             raise StuckError(f"the rules of {tenant} are not stored: {response}")
-
-        while response.text.count('"health":"ok"') < 2:
-            if time.monotonic() > deadline:
-                raise StuckError(f"the rules of {tenant} do not run: {response}")
-            await asyncio.sleep(1)
-            response = await request(port, "/prometheus/api/v1/rules", tenant=tenant)
+        await wait_for_complete_turn(self._cluster, tenant)
 
     async def finish(self, ledger: Ledger) -> None:
         """Waits for the results of all lines, and judges them."""
