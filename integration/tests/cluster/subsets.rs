@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use tailwater_integration::cluster::{Cluster, Role, Settings};
+use tailwater_integration::s3::S3Server;
 use tailwater_integration::tail::{self, Tail};
 use tailwater_integration::{Batch, Client, client, eventually, now_ns, read};
 
 use crate::marks::mark;
-use crate::{S3_SERVER, assert_no_violations, pause, with_two_replicas};
+use crate::{S3_SERVER, assert_no_violations, flush, pause, with_two_replicas};
 
 const QUERY: &str = r#"{app="t"}"#;
 const STREAMS: usize = 30;
@@ -61,12 +62,16 @@ impl Pusher {
     }
 }
 
+fn stored_layouts(cluster: &mut Cluster) -> serde_json::Value {
+    let stored = cluster.store().objects(".subsets");
+    let text = stored.first().and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
+}
+
 async fn start(settings: Settings) -> Cluster {
     let mut cluster = Cluster::start(S3_SERVER, settings, 5, 1).await;
     eventually("subsets over all ingesters", async || {
-        let stored = cluster.store().objects(".subsets");
-        let text = stored.first().and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
-        let layouts: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+        let layouts = stored_layouts(&mut cluster);
         let floors = layouts["floors"].as_object().into_iter().flatten();
         let newest = layouts["layouts"].as_array().map_or(0, Vec::len);
         let has_all = layouts["ingesters"].as_array().is_some_and(|all| all.len() == 5);
@@ -177,4 +182,34 @@ async fn subset_grows_under_load_without_loss() {
     pusher.assert_delivered(&mut resumed, before).await;
     assert_no_violations(&cluster).await;
     cluster.assert_healthy();
+}
+
+async fn restart_on(cluster: &mut Cluster, store: Option<&S3Server>) {
+    cluster.kill_all().await;
+    for name in ["i0", "i1", "i2", "i3", "i4", "q0"] {
+        cluster.set_store(name, store);
+    }
+    cluster.start_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn layouts_rule_out_no_ingester_for_the_time_on_a_wrong_store() {
+    let mut cluster = start(Settings::new()).await;
+    let mut pusher = Pusher::default();
+    let mark = mark(&cluster, "q0", "small").await;
+
+    let other = S3Server::start(S3_SERVER).await;
+    restart_on(&mut cluster, Some(&other)).await;
+    pusher.push(&cluster.tenant("q0", "small"), 0).await;
+    for name in ["i0", "i1", "i2", "i3", "i4"] {
+        flush(&cluster.server(name).client()).await;
+    }
+
+    let returned_at = now_ns();
+    restart_on(&mut cluster, None).await;
+    eventually("layouts that begin with the return", async || {
+        stored_layouts(&mut cluster)["layouts"][0]["created_at"].as_i64() > Some(returned_at)
+    })
+    .await;
+    pusher.assert_arrived(&cluster.tenant("q0", "small"), &mark, 0).await;
 }

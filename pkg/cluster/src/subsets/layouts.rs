@@ -2,7 +2,8 @@
 //! (`docs/formats/subsets.md`). No I/O.
 //!
 //! Invariants:
-//! * A layout never changes. Subsets follow from it by a hash on which all releases must agree.
+//! * A layout never changes, but for its time. Subsets follow from it by a hash on which all
+//!   releases must agree.
 //! * A layout that is not remembered counts as one without subsets, which makes readers ask all
 //!   logs.
 //! * At most the newest layout is not active yet.
@@ -188,6 +189,19 @@ impl Layouts {
             sizes.retain(|size| is_needed(size.span));
             !sizes.is_empty()
         });
+    }
+
+    /// Returns layouts that say nothing about the pushes before a time, unless these do so already.
+    pub(super) fn redate(&self, time: Timestamp) -> Option<Self> {
+        if self.layouts.iter().all(|layout| layout.created_at >= time.nanos()) {
+            return None;
+        }
+
+        let mut redated = self.clone();
+        for layout in &mut redated.layouts {
+            layout.created_at = layout.created_at.max(time.nanos());
+        }
+        Some(redated)
     }
 
     /// Returns the oldest layout that a tail which began at `time` may have missed.

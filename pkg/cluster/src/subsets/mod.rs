@@ -16,7 +16,7 @@ mod layouts;
 mod tests;
 mod view;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -111,6 +111,8 @@ pub struct Subsets {
     /// Earlier gates, which pushes may still hold.
     closed_gates: Mutex<Vec<Weak<Gate>>>,
     coordinator: Mutex<Coordinator>,
+    /// See [`Subsets::note_unrecorded_pushes`].
+    unrecorded_until: OnceLock<Timestamp>,
 }
 
 impl Subsets {
@@ -128,7 +130,14 @@ impl Subsets {
             gate: RwLock::new(Arc::new(Gate::new(Some(Arc::default())))),
             closed_gates: Mutex::default(),
             coordinator: Mutex::default(),
+            unrecorded_until: OnceLock::new(),
         }
+    }
+
+    /// Notes that this member may have taken pushes under the layouts of another store, until a
+    /// time. Its next proposal makes tails from before that time ask all logs.
+    pub fn note_unrecorded_pushes(&self, until: Timestamp) {
+        self.unrecorded_until.get_or_init(|| until);
     }
 
     /// Takes the layouts that the store had at some time after `started_at`. Unchanged ones should
@@ -204,12 +213,16 @@ impl Subsets {
             return None;
         }
         let Reads { layouts, known_since, highest, .. } = reads;
-        let members = Arc::clone(&self.members.borrow());
+        let layouts = layouts?;
+        if let Some(redated) = self.unrecorded_until.get().and_then(|until| layouts.redate(*until)) {
+            return Some(redated);
+        }
 
+        let members = Arc::clone(&self.members.borrow());
         self.coordinator.lock().propose(&Situation {
             me: &self.me,
             config,
-            layouts: layouts.as_deref()?,
+            layouts: &layouts,
             known_since: known_since?,
             highest: highest.max(highest_floor(&members)),
             members: &members,

@@ -399,6 +399,31 @@ async fn tails_get_the_logs_of_layouts_that_they_have_missed() {
     assert!((336..340).contains(&state.aged_through.get()), "{state:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn tails_from_before_unrecorded_pushes_get_all_logs() {
+    let mut world = World::with_ingesters(8).await;
+    let small = tenant(0);
+    world.run(1000).await;
+    let before = world.time();
+    let subset = world.push_to_all(&small);
+    let hosts_since = |world: &World, time| -> BTreeSet<usize> {
+        (0..8).filter(|index| world.nodes[7].subsets.had_tenant(&name(*index), &small, time)).collect()
+    };
+    assert_eq!(hosts_since(&world, before), subset);
+
+    world.run(30).await;
+    world.nodes[5].subsets.note_unrecorded_pushes(world.time());
+    world.run(4).await;
+    assert_eq!(hosts_since(&world, before).len(), 8);
+    assert_eq!(world.nodes[7].subsets.logs_since(&small, before).len(), 8);
+    assert_eq!(world.push_to_all(&small), subset);
+
+    let stored = Arc::clone(&world.stored);
+    world.run(200).await;
+    assert!(Arc::ptr_eq(&stored, &world.stored));
+    assert_eq!(hosts_since(&world, world.time()), subset);
+}
+
 #[test]
 fn forgotten_layouts_have_all_tenants() {
     let mut layouts = Layouts::default();

@@ -167,6 +167,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
             directory: Arc::clone(&directory),
             membership: Arc::clone(&membership),
             ingester: options.ingester.clone(),
+            has_retired_logs: options.logs.as_ref().is_some_and(|logs| !logs.retired().borrow().is_empty()),
             quotas: options.quotas,
         })
     });

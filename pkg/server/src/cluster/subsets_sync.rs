@@ -39,6 +39,8 @@ pub(super) struct SubsetParts {
     pub(super) directory: Arc<Directory>,
     pub(super) membership: Arc<Membership>,
     pub(super) ingester: Option<Arc<Ingester>>,
+    /// A retired log may have taken its pushes under the layouts of another store.
+    pub(super) has_retired_logs: bool,
     pub(super) quotas: Option<Arc<Quotas>>,
 }
 
@@ -67,6 +69,9 @@ impl SubsetsSync {
     pub(super) fn start(parts: SubsetParts) -> Arc<Self> {
         parts.membership.set_floor(0);
         let subsets = Subsets::new(parts.membership.me().name, parts.membership.members(), parts.directory.logs());
+        if parts.has_retired_logs {
+            subsets.note_unrecorded_pushes(parts.clock.now());
+        }
         let file = SubsetsFile::new(parts.objects.clone(), parts.cluster_id.clone());
 
         let sync = Arc::new(Self {
