@@ -60,6 +60,9 @@ class SocketTail(Tail):
                     self._take_frame(frame)
                     if "resume" in frame:
                         tokens.append(frame["resume"])
+                    elif frame["streams"] and self._token:
+                        self._report.counts[f"{self.kind}: frames with lines and no token"] += 1
+                        self._report.note(f"{self._name} gets lines without a token")
 
     async def _connect(self, member: Member) -> ClientConnection:
         parameters = urllib.parse.urlencode({"query": self._check.selection.query} | self._parameters())

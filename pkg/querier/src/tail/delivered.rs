@@ -4,8 +4,8 @@
 //! [`PortableCheckpoint`] therefore contains the key of each source ID.
 //!
 //! Invariants:
-//! * A line has been received if any of the checkpoints contains it. Checkpoints that another one
-//!   covers are removed, so there are rarely more than two.
+//! * A line has been received if any of the checkpoints contains it. Checkpoints that the others
+//!   cover together are removed, so there are rarely more than two. A token has room for four.
 //! * A checkpoint makes no statement about sources that it does not name. Of logs that no
 //!   checkpoint names, lines accepted before `origin` do not belong to the tail.
 
@@ -128,6 +128,12 @@ impl PortableCheckpoint {
         other.sources().all(|(id, source_key)| self.covers_source(other, id, source_key) == Some(true))
     }
 
+    /// Returns true if the lines of each source are certainly contained in one of the others.
+    fn is_covered_by<'a>(&self, others: impl Iterator<Item = &'a Self> + Clone) -> bool {
+        self.sources()
+            .all(|(id, source_key)| others.clone().any(|other| other.covers_source(self, id, source_key) == Some(true)))
+    }
+
     /// Returns true if `other` may contain further lines of a source that is named here.
     pub(crate) fn lags(&self, other: &Self) -> bool {
         other.sources().any(|(id, source_key)| self.covers_source(other, id, source_key) == Some(false))
@@ -149,8 +155,12 @@ impl Delivered {
 
     /// Adds the lines of a checkpoint.
     pub(crate) fn add(&mut self, checkpoint: PortableCheckpoint) {
-        self.checkpoints.retain(|other| !checkpoint.covers(other));
-        self.checkpoints.push(checkpoint);
+        let mut earlier = std::mem::replace(&mut self.checkpoints, vec![checkpoint]);
+        while let Some(last) = earlier.pop() {
+            if !last.is_covered_by(earlier.iter().chain(&self.checkpoints)) {
+                self.checkpoints.insert(0, last);
+            }
+        }
     }
 
     /// Returns the last batch up to which all lines of a source have been received. `None`: no
@@ -170,5 +180,35 @@ impl Delivered {
             }
         }
         missing_from_feed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source_key(number: usize) -> SourceKey {
+        SourceKey { log: LogId::from_u128(number as u128), tenant: TenantId::parse("t").unwrap() }
+    }
+
+    fn checkpoint(positions: &[u64]) -> PortableCheckpoint {
+        let heads = positions.iter().copied().map(Seq::new).collect();
+        PortableCheckpoint::new((0..positions.len()).map(source_key).collect(), Checkpoint::initial(heads))
+    }
+
+    #[test]
+    fn checkpoints_do_not_pile_up_while_a_feed_is_behind_in_changing_logs() {
+        let mut delivered = Delivered::new(Timestamp(0), checkpoint(&[9; 8]));
+        for behind in 0..8 {
+            let mut positions = [9; 9];
+            positions[behind] = 1;
+            positions[8] = behind as u64;
+            delivered.add(checkpoint(&positions));
+
+            assert!(delivered.checkpoints.len() <= 2, "{delivered:?}");
+            let through: Vec<_> = (0..9).map(|log| delivered.delivered_through(&source_key(log))).collect();
+            positions[behind] = 9;
+            assert_eq!(through, positions.map(|seq| Some(Seq::new(seq))));
+        }
     }
 }
