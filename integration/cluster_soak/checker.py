@@ -78,7 +78,7 @@ class TailCheck:
         # Of ten lines in a row, a filter passes at most one.
         self._lines_per_flag = min(selection.spacing, 10)
         self._seen = bytearray()
-        self._newest: int | None = None
+        self.newest: int | None = None
         self.resumed_after: int | None = None
         """The newest line of the earlier connections."""
         self._passed_silently: list[int] = []
@@ -100,7 +100,7 @@ class TailCheck:
         flag = number // self._lines_per_flag
         self._seen += bytes(max(0, flag + 1 - len(self._seen)))
         self._seen[flag] = True
-        self._newest = max(number, self._newest or 0)
+        self.newest = max(number, self.newest or 0)
 
     def _has(self, number: int) -> bool:
         flag = number // self._lines_per_flag
@@ -115,7 +115,7 @@ class TailCheck:
         excused = Counter(number for number in self._repeats_of_connection if number in repeatable)
         self._repeats -= excused
         self._repeats_of_connection.clear()
-        self.resumed_after = self._newest
+        self.resumed_after = self.newest
         return len(excused)
 
     def excuse_before(self, time: int) -> None:

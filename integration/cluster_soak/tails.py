@@ -186,7 +186,13 @@ class Tail(ABC):
         """The loss that is accepted afterwards is reported until the tail has passed its times."""
         covered_until = self._cluster.accepted_at + CREATION_GRACE_SECONDS * NANOS
         delay = 2 * WINDOW + GRACE_PERIOD + (self._habits.absence + self._habits.stay[1]) * NANOS
-        return self._cluster.swapped_at is not None or time.time_ns() < covered_until + delay
+        return self._cluster.swapped_at is not None or self._estimate_progress() < covered_until + delay
+
+    def _estimate_progress(self) -> int:
+        """Outages can keep `not in` back for minutes, and short connections then do not catch up."""
+        if not isinstance(self._check.selection, WithoutPartner):
+            return time.time_ns()
+        return self._began_at if self._check.newest is None else self._ledger.timestamp(self._check.newest)
 
     def _receive(self, entry: Entry) -> None:
         self._check.receive(entry)

@@ -84,13 +84,14 @@ impl Completion {
 
     fn name_logs(&mut self, logs: &LogAccess, tenant: &TenantId, ended: &[EndedLog], starts: Vec<Start>) {
         for (ended, start) in ended.iter().zip(starts) {
-            self.gaps.extend(start.gaps);
-
-            // A listed log is read even if it has no lines.
+            // A listed log is read even if it has no lines. Each resume would find the gaps of an
+            // unnamed log again.
             let source_key = SourceKey { log: ended.log, tenant: tenant.clone() };
-            if start.may_have_lines || (ended.head.is_some() && logs.source(&source_key).is_some()) {
+            let is_listed = ended.head.is_some() && logs.source(&source_key).is_some();
+            if start.may_have_lines || is_listed || !start.gaps.is_empty() {
                 self.token.resume_point.set_start(source_key, start.after);
             }
+            self.gaps.extend(start.gaps);
         }
     }
 

@@ -9,8 +9,9 @@ use tailwater_wire::log::{LogReader as _, OWNER_IS_LEAVING};
 
 use super::ended_logs::{first_token, flushed, receive, receive_after};
 use super::resume::{ResumeFixture, next, numbers, push, resume, tail};
+use crate::tail::losses::MAX_REPORTED_GAPS;
 use crate::testing::{TestLog, TestLogSet};
-use crate::{Querier, TailRequest};
+use crate::{EndedLog, Querier, TailRequest};
 
 /// The tail has followed the `listed` logs, and has missed three lines of the second log.
 async fn interrupted_tail(listed: &[usize]) -> (ResumeFixture, String) {
@@ -48,6 +49,21 @@ async fn flushed_log_is_reported() {
 
         assert_is_told_once(&querier, &token).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_flushed_logs_than_a_token_has_gaps_are_reported_once() {
+    let fixture = ResumeFixture::new(MAX_REPORTED_GAPS as u128 + 10, 1 << 20);
+    let token = first_token(&fixture, &fixture.querier(&[0], true)).await;
+    let (querier, log_set) = fixture.querier_and_log_set(&[0], true);
+    log_set.has_lost_blocks.store(true, Ordering::Relaxed);
+    for log in &fixture.logs[1..] {
+        log_set.end(EndedLog { log: log.log_id(), ..flushed(&fixture, 3) });
+    }
+
+    let received = receive_after(&querier, &token).await;
+    assert_eq!(received.losses.len(), fixture.logs.len() - 1);
+    assert_eq!(receive_after(&querier, received.tokens.last().unwrap()).await.losses, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
