@@ -129,9 +129,9 @@ impl PortableCheckpoint {
     }
 
     /// Returns true if the lines of each source are certainly contained in one of the others.
-    fn is_covered_by<'a>(&self, others: impl Iterator<Item = &'a Self> + Clone) -> bool {
+    fn is_covered_by(&self, others: &[Self]) -> bool {
         self.sources()
-            .all(|(id, source_key)| others.clone().any(|other| other.covers_source(self, id, source_key) == Some(true)))
+            .all(|(id, source_key)| others.iter().any(|other| other.covers_source(self, id, source_key) == Some(true)))
     }
 
     /// Returns true if `other` may contain further lines of a source that is named here.
@@ -155,10 +155,11 @@ impl Delivered {
 
     /// Adds the lines of a checkpoint.
     pub(crate) fn add(&mut self, checkpoint: PortableCheckpoint) {
-        let mut earlier = std::mem::replace(&mut self.checkpoints, vec![checkpoint]);
-        while let Some(last) = earlier.pop() {
-            if !last.is_covered_by(earlier.iter().chain(&self.checkpoints)) {
-                self.checkpoints.insert(0, last);
+        self.checkpoints.push(checkpoint);
+        for index in (0..self.checkpoints.len() - 1).rev() {
+            let earlier = self.checkpoints.remove(index);
+            if !earlier.is_covered_by(&self.checkpoints) {
+                self.checkpoints.insert(index, earlier);
             }
         }
     }
