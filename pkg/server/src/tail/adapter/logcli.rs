@@ -89,6 +89,9 @@ pub(super) struct Logcli {
     token: Option<Arc<str>>,
     /// The stop of `start` takes `token` once the outbox is written.
     moves_when_written: bool,
+    /// The token for the stop of `start`, once the connection has outlived its first report. One
+    /// that a proxy has abandoned takes writes too.
+    token_after_report: Option<Arc<str>>,
     encoding: TailEncoding,
 }
 
@@ -116,13 +119,14 @@ impl Logcli {
             typed_start: is_typed(start).then_some(start),
             token: token.map(Arc::from).or_else(|| session.initial_token()),
             moves_when_written: false,
+            token_after_report: None,
             encoding,
         };
         if needs_report {
             services.metrics.tail_unknown_positions.inc();
             logcli.bookmark.set_stop(start, None);
             logcli.report(POSITION_UNKNOWN, outbox);
-            logcli.moves_when_written = true;
+            logcli.token_after_report.clone_from(&logcli.token);
         } else {
             logcli.bookmark.set_stop(start, logcli.token.as_deref());
         }
@@ -150,6 +154,9 @@ impl Logcli {
     }
 
     pub(super) fn on_progress(&mut self, progress: &Progress, outbox: &mut Outbox) {
+        if let Some(token) = self.token_after_report.take() {
+            self.bookmark.set_stop(self.start, Some(&token));
+        }
         if progress.resumed == Some(false) {
             self.report(HISTORY_UNREADABLE, outbox);
         }
@@ -186,6 +193,7 @@ impl Logcli {
         }
         self.earlier_starts.push_back(self.start);
         self.start = start;
+        self.token_after_report = None;
 
         if start <= self.greatest_start && self.earlier_starts.contains(&start) {
             self.bookmark.revisit_stop(start);

@@ -311,6 +311,23 @@ async fn report_that_was_not_written_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn report_to_an_abandoned_connection_is_repeated_once() {
+    let member = Member::new();
+    member.push_at(WHOLE_SECOND - 1, 0).await;
+    let mut logcli = Reader::from(WHOLE_SECOND - 1);
+    let mut abandoned = logcli.try_connect(&member).await.unwrap();
+    for _report_and_history in 0..2 {
+        abandoned.next().await;
+    }
+    abandoned.finish(&TailEnd::Disconnected);
+
+    for _ in 0..2 {
+        logcli.connect(&member).await.finish(&TailEnd::Disconnected);
+        assert_eq!(logcli.reports, UNKNOWN);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn return_is_recognized_by_context_and_future_lines() {
     for (query, timestamp) in [(r#"{app="a"} |= "0" | context 1"#, WHOLE_SECOND - 1), (QUERY, WHOLE_SECOND + SECOND)] {
         let member = Member::new();
