@@ -16,7 +16,7 @@ mod layouts;
 mod tests;
 mod view;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -111,8 +111,8 @@ pub struct Subsets {
     /// Earlier gates, which pushes may still hold.
     closed_gates: Mutex<Vec<Weak<Gate>>>,
     coordinator: Mutex<Coordinator>,
-    /// See [`Subsets::note_unrecorded_pushes`].
-    unrecorded_until: OnceLock<Timestamp>,
+    /// Set from [`Subsets::note_unrecorded_pushes`] until the stored layouts allow for them.
+    unrecorded_until: Mutex<Option<Timestamp>>,
 }
 
 impl Subsets {
@@ -130,14 +130,14 @@ impl Subsets {
             gate: RwLock::new(Arc::new(Gate::new(Some(Arc::default())))),
             closed_gates: Mutex::default(),
             coordinator: Mutex::default(),
-            unrecorded_until: OnceLock::new(),
+            unrecorded_until: Mutex::default(),
         }
     }
 
     /// Notes that this member may have taken pushes under the layouts of another store, until a
     /// time. Its next proposal makes tails from before that time ask all logs.
     pub fn note_unrecorded_pushes(&self, until: Timestamp) {
-        self.unrecorded_until.get_or_init(|| until);
+        *self.unrecorded_until.lock() = Some(until);
     }
 
     /// Takes the layouts that the store had at some time after `started_at`. Unchanged ones should
@@ -214,9 +214,12 @@ impl Subsets {
         }
         let Reads { layouts, known_since, highest, .. } = reads;
         let layouts = layouts?;
-        if let Some(redated) = self.unrecorded_until.get().and_then(|until| layouts.redate(*until)) {
+        let unrecorded_until = *self.unrecorded_until.lock();
+        if let Some(redated) = unrecorded_until.and_then(|until| layouts.redate(until)) {
             return Some(redated);
         }
+        // A clock that was far ahead must not change all later layouts too.
+        *self.unrecorded_until.lock() = None;
 
         let members = Arc::clone(&self.members.borrow());
         self.coordinator.lock().propose(&Situation {
