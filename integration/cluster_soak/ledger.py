@@ -50,6 +50,8 @@ class Ledger:
         """How far new lines lie in the past."""
         self.expired_before = 0
         """Retention may have removed the lines before this time."""
+        self.expired_at = 0
+        """The time of the last expiry."""
         self.hidden_before = 0
         """Until its repair, a wrong manifest may hide the blocks of lines before this time."""
         self._corpus = corpus

@@ -61,6 +61,7 @@ class Retention:
             raise StuckError(f"a push of {TENANT} is not acknowledged")
 
         self.ledger.expired_before = self.ledger.now() // DAY * DAY
+        self.ledger.expired_at = time.time_ns()
         self._write_period((time.time_ns() - self.ledger.expired_before - HOUR // 2) // NANOS)
         self._report.counts["days that have expired"] += 1
         self._report.say(f"the lines of {TENANT} before {self.ledger.expired_before} expire")

@@ -136,6 +136,11 @@ class LogcliTail(SocketTail):
             return previous
         return super()._choose_member(previous)
 
+    async def _connect(self, member: Member) -> ClientConnection:
+        # logcli returns only after the server has ended its connection. Here the client has.
+        await asyncio.sleep(1)
+        return await super()._connect(member)
+
     def _parameters(self) -> dict[str, object]:
         self._start = self._start or time.time_ns() - 3600 * NANOS
         return {"limit": 30, "start": self._start}

@@ -20,6 +20,9 @@ from .tokens import logs_of
 
 CONNECT_SECONDS = 8
 
+# The record of a removed block names all batches of its flush, also those of the next day.
+FLUSH_SPAN = 120 * NANOS
+
 REASONS_OF_STORE = {"log_trimmed", "log_history_unreadable", "related_unreadable", "undecided"}
 
 
@@ -158,8 +161,8 @@ class Tail(ABC):
             return "a failed push"
         if loss.cause == "retention":
             self._check.excuse_before(self._ledger.expired_before)
-            position = self._ledger.timestamp(self._check.resumed_after or 0)
-            if position < self._ledger.expired_before + START_ERROR:
+            passed_at = self._ledger.push(self._check.resumed_after or 0).acknowledged_at or time.time_ns()
+            if passed_at < self._ledger.expired_at + FLUSH_SPAN:
                 return "an expiry"
             # WALs are flushed into a wrong store again, and their old lines then expire again.
             is_repeated = self._ledger.expired_before > 0 and self._may_meet_wrong_store()
