@@ -1,12 +1,14 @@
 //! Cache of compiled queries from other nodes. Many calls contain the same queries.
 //!
-//! Invariants: a cache holds at most [`MAX_QUERIES`] queries of each type. A query is compiled once
-//! for all calls that wait for it, and compiling blocks no others.
+//! Invariants: a cache holds at most [`MAX_QUERIES`] queries of each type, and [`MAX_BYTES`] of
+//! their encodings. A query is compiled once for all calls that wait for it, and compiling blocks
+//! no others.
 
 use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use tailwater_logql::LogQuery;
 use tailwater_logql::matchers::Matchers;
@@ -17,16 +19,29 @@ use tonic::Status;
 /// Maximum number of cached queries of a type.
 const MAX_QUERIES: usize = 128;
 
+/// Maximum length of the cached queries of a type together. Each read for the stage `in` has other
+/// partners, so such queries would fill all places.
+const MAX_BYTES: usize = 4 << 20;
+
 /// Maximum length of a cached query in bytes. Longer ones have the partners of the stage `in`, and
 /// seldom come again.
 const MAX_CACHED_BYTES: usize = 1 << 20;
 
+#[derive(Clone)]
+struct KeyWeighter;
+
+impl<T> Weighter<Bytes, T> for KeyWeighter {
+    fn weight(&self, key: &Bytes, _: &T) -> u64 {
+        key.len().max(MAX_BYTES / MAX_QUERIES) as u64
+    }
+}
+
 /// Compiled queries of one type by their encoding.
-struct QueryCache<T>(Cache<Bytes, Arc<T>>);
+struct QueryCache<T>(Cache<Bytes, Arc<T>, KeyWeighter>);
 
 impl<T> Default for QueryCache<T> {
     fn default() -> Self {
-        Self(Cache::new(MAX_QUERIES))
+        Self(Cache::with_weighter(MAX_QUERIES, MAX_BYTES as u64, KeyWeighter))
     }
 }
 
@@ -77,5 +92,25 @@ impl CompiledQueries {
 
     pub(super) async fn matchers(&self, bytes: Bytes) -> Result<Arc<Matchers>, Status> {
         self.matchers.get(bytes, Matchers::from_bytes).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn long_queries_are_cached_within_a_bound_of_bytes() {
+        let cache = QueryCache::<Vec<u8>>::default();
+        let mut compiled = Vec::new();
+        for number in 0..100 {
+            let query = cache.get(vec![number; 300_000].into(), |bytes| Ok::<_, Infallible>(bytes.to_vec())).await;
+            compiled.push(Arc::downgrade(&query.unwrap()));
+        }
+
+        let kept: usize = compiled.iter().filter_map(|query| Some(query.upgrade()?.len())).sum();
+        assert!((1..=MAX_BYTES).contains(&kept), "{kept} bytes");
     }
 }
