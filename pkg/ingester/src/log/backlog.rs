@@ -27,6 +27,10 @@ pub(super) struct BacklogIndex {
     samples: VecDeque<BacklogSample>,
     /// Earlier samples, for tails that resume after their tenant has come to this log.
     flushed: VecDeque<BacklogSample>,
+    newest: Option<BacklogSample>,
+    /// The last batch before the start of the process. A tail that began while the log was down
+    /// continues exactly there, or it would repeat the end of its history.
+    last_recovered: Option<BacklogSample>,
 }
 
 /// Size and time of the log at one batch.
@@ -41,6 +45,7 @@ pub(super) struct BacklogSample {
 impl BacklogIndex {
     /// Records an appended batch, if it is far enough from the last sample.
     pub(super) fn add(&mut self, seq: Seq, bytes_before: u64, accepted_at: Timestamp) {
+        self.newest = Some(BacklogSample { seq, bytes_before, accepted_at });
         let is_far = |last: &BacklogSample| {
             bytes_before.saturating_sub(last.bytes_before) >= SAMPLE_BYTES
                 || accepted_at.nanos().abs_diff(last.accepted_at.nanos()) >= SAMPLE_NANOS
@@ -57,6 +62,11 @@ impl BacklogIndex {
         }
     }
 
+    /// Notes that all batches from before the start of the process are added.
+    pub(super) fn finish_recovery(&mut self) {
+        self.last_recovered = self.newest;
+    }
+
     /// The last sample at or before a batch, or the first sample if all are later.
     pub(super) fn at(&self, seq: Seq) -> Option<BacklogSample> {
         let after = self.samples.partition_point(|sample| sample.seq <= seq);
@@ -65,11 +75,13 @@ impl BacklogIndex {
 
     /// The last sampled batch that was accepted before a time, or [`Seq::BEGINNING`].
     pub(super) fn before(&self, time: Timestamp, clock: &AcceptClock) -> Seq {
+        let is_before = |sample: &BacklogSample| clock.correct(sample.seq, sample.accepted_at) < time;
         let last_in = |samples: &VecDeque<BacklogSample>| {
-            let later = samples.partition_point(|sample| clock.correct(sample.seq, sample.accepted_at) < time);
+            let later = samples.partition_point(is_before);
             Some(samples.get(later.checked_sub(1)?)?.seq)
         };
-        last_in(&self.samples).or_else(|| last_in(&self.flushed)).unwrap_or(Seq::BEGINNING)
+        let sampled = last_in(&self.samples).or_else(|| last_in(&self.flushed));
+        sampled.max(self.last_recovered.filter(is_before).map(|sample| sample.seq)).unwrap_or(Seq::BEGINNING)
     }
 
     /// Sets the samples aside that only concern flushed batches, and thins them out.

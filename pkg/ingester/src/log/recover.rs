@@ -160,6 +160,7 @@ impl ArrivalLog {
         disk.wal.recover(self.head(), replay, progress)?;
         version?;
         self.skip_through(disk.wal.next().previous(), GapReason::Failed, || ());
+        disk.backlog.lock().finish_recovery();
         Ok(())
     }
 

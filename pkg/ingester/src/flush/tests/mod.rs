@@ -541,3 +541,20 @@ async fn old_batches_leave_disk_and_memory_without_a_loss() {
     let fixture = fixture.crash();
     assert_eq!((fixture.ingester.log.head(), fixture.ingester.log.open_losses()), (Seq::new(1), 0));
 }
+
+#[tokio::test]
+async fn position_during_a_downtime_is_after_all_flushed_batches() {
+    let mut fixture = FlushFixture::new();
+    for text in ["first", "second", "third"] {
+        fixture.push("a", &[("x", NOW, text, &[])]).await;
+        fixture.clock.advance(Duration::from_secs(1));
+    }
+    fixture.flush_all(&fixture.worker(None), u64::MAX).await.unwrap();
+
+    fixture.clock.advance(Duration::from_secs(5));
+    fixture = fixture.crash();
+    fixture.push("a", &[("x", NOW, "after the start", &[])]).await;
+    let position = |age| fixture.ingester.log.log_state(Some(Duration::from_secs(age))).aged_through;
+    assert_eq!(position(3), Seq::new(3));
+    assert!(position(7) < Seq::new(3));
+}
