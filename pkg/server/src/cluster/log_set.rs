@@ -52,6 +52,9 @@ impl LogSet for ClusterLogSet {
             if let Some(subsets) = &self.subsets {
                 subsets.renew().await;
             }
+            if let Some(roster) = &self.roster {
+                roster.renew().await;
+            }
         })
     }
 

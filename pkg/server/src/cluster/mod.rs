@@ -9,6 +9,7 @@ pub(crate) mod committers;
 mod connections;
 mod ended_logs;
 pub(crate) mod forward;
+mod freezes;
 pub(crate) mod health;
 mod join;
 mod log_set;

@@ -5,7 +5,8 @@
 //! * The own log is registered before it accepts a push, unless that takes more than
 //!   [`ENTER_TIMEOUT`]: the store is away, or many members race for the object. Other members then
 //!   register it from gossip. The same holds for its end.
-//! * Until the roster has been read, the set of logs counts as unknown.
+//! * Until the roster has been read, the set of logs counts as unknown. It does so again after a
+//!   freeze of the process, for at most [`WAKE_TIME`].
 //! * The holders of the own log together have all its acknowledged lines. A former replica stays
 //!   among them until a current one has caught up.
 //! * The more members there are, the longer one waits after it has lost a race for the object. The
@@ -27,8 +28,9 @@ use tailwater_store::catalog::Catalog;
 use tailwater_store::objects::Objects;
 use tailwater_wire::log::{LogReader as _, StateRequest};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::freezes::Freezes;
 use super::roster_file::{RosterError, RosterFile};
 
 /// Longest delay of the start for the store and for the first gossip.
@@ -36,6 +38,12 @@ const ENTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longest delay of the shutdown for the store.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time after a freeze from which gossip stands in for a store that is away, as in any outage.
+const WAKE_TIME: Duration = Duration::from_secs(30);
+
+/// Time after a freeze for which requests wait for the roster.
+const RENEW_TIME: Duration = Duration::from_secs(5);
 
 /// Interval at which local changes are written, and at which the roster is read while an owner is
 /// away.
@@ -106,6 +114,9 @@ pub(crate) struct RosterSync {
     has_entered: AtomicBool,
     /// Reason why the stored roster is unknown.
     unknown: Mutex<Option<String>>,
+    /// Start of the last read that succeeded.
+    read_at: watch::Sender<Option<Instant>>,
+    freezes: Arc<Freezes>,
     lost_logs: watch::Sender<LostLogs>,
     /// Result of [`RosterSync::note_orphaned_copy`].
     orphaned_copy: Mutex<Option<String>>,
@@ -132,6 +143,8 @@ impl RosterSync {
             is_registered: AtomicBool::new(false),
             objection: Mutex::default(),
             unknown: Mutex::new(Some("the store has not responded yet".to_owned())),
+            read_at: watch::Sender::default(),
+            freezes: Freezes::watch(),
             lost_logs: watch::Sender::default(),
             orphaned_copy: Mutex::default(),
         });
@@ -203,11 +216,28 @@ impl RosterSync {
             return LogCoverage::Unknown(reason);
         }
 
+        if self.unsettled_wake().is_some() {
+            return LogCoverage::Unknown("this member was frozen, and has not read the WAL registry since".to_owned());
+        }
+
         match &*self.unknown.lock() {
             Some(reason) => LogCoverage::Unknown(format!("the WAL registry cannot be read: {reason}")),
             None if self.roster.borrow().iter().next().is_none() => LogCoverage::Unverified,
             None => LogCoverage::Complete,
         }
+    }
+
+    /// Waits briefly for the first read after a freeze.
+    pub(super) async fn renew(&self) {
+        let Some(woke_at) = self.unsettled_wake() else { return };
+        let mut reads = self.read_at.subscribe();
+        let _in_time = timeout_at(woke_at + RENEW_TIME, reads.wait_for(|read_at| *read_at >= Some(woke_at))).await;
+    }
+
+    /// Returns the end of a freeze during which logs may have begun that this member does not know.
+    fn unsettled_wake(&self) -> Option<Instant> {
+        let woke_at = self.freezes.woke_at()?;
+        (*self.read_at.borrow() < Some(woke_at) && woke_at.elapsed() < WAKE_TIME).then_some(woke_at)
     }
 
     /// Returns true once the stored roster has listed the own log.
@@ -319,6 +349,7 @@ impl RosterSync {
     /// Makes one attempt at [`RosterSync::sync`]. Returns false if another member was first.
     async fn try_sync(&self) -> Result<bool, RosterError> {
         let mut file = self.file.lock().await;
+        let started_at = Instant::now();
         if let Err(error) = file.read().await {
             let mut unknown = self.unknown.lock();
             // A roster that was read before stays in use while the store is away.
@@ -333,6 +364,7 @@ impl RosterSync {
         // The directory must list the logs of the roster before it counts as complete.
         self.directory.on_roster_read();
         *self.unknown.lock() = None;
+        self.read_at.send_replace(Some(started_at));
 
         self.update_own_entry().await;
         let mut is_stored = self.is_read_only || *self.roster.borrow() == *file.roster();
@@ -450,7 +482,8 @@ async fn run(sync: Weak<RosterSync>) {
 
         let has_new_entry = sync.update_own_entry().await;
         let has_ended_logs = sync.directory.end_flushed_orphans().await;
-        let is_urgent = has_new_entry || has_ended_logs || !sync.directory.away_logs().is_empty();
+        let has_woken = sync.unsettled_wake().is_some();
+        let is_urgent = has_woken || has_new_entry || has_ended_logs || !sync.directory.away_logs().is_empty();
 
         // Every member has the news of gossip, so one of many writes it soon.
         let now = Instant::now();

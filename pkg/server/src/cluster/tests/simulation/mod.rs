@@ -23,6 +23,7 @@ mod checker;
 mod clients;
 mod clock_steps;
 mod cluster;
+mod freezes;
 mod gaps;
 mod gossip;
 mod machine;

@@ -131,6 +131,14 @@ impl Process {
         });
     }
 
+    /// Skips to a time of the simulation, as after a freeze, and runs a request to its end.
+    pub(super) fn wake_at<T>(&self, time: Duration, request: impl Future<Output = T>) -> T {
+        self.runtime.block_on(async {
+            tokio::time::advance(self.origin + (time - self.started_at) - Instant::now()).await;
+            request.await
+        })
+    }
+
     /// Returns the server if a load balancer would send it requests.
     pub(super) fn ready(&self) -> Option<&Endpoint> {
         self.listening().filter(|Endpoint { app, .. }| {
