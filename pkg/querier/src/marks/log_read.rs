@@ -106,6 +106,7 @@ impl LogRead<'_> {
         let scan_until = Instant::now() + MAX_SCAN_TIME.min(timeout / 2);
 
         let mut warnings = Vec::new();
+        let mut log_time = Timestamp::MAX;
         let holder = self.survey.holder(self.log);
         let head = match holder {
             Holder::Listed(reader) => {
@@ -113,6 +114,9 @@ impl LogRead<'_> {
                 if state.is_unconfirmed {
                     let name = self.survey.name(self.log);
                     warnings.push(format!("the answer is partial: {name} may lack lines: {UNCONFIRMED}"));
+                }
+                if state.watermark > Timestamp::MIN {
+                    log_time = state.watermark;
                 }
                 state.head
             }
@@ -153,8 +157,9 @@ impl LogRead<'_> {
             held_since: None,
             warnings,
         };
+        let earliest = self.earliest_by(log_time);
         while part.lines.is_empty() && part.end.after < head {
-            self.read_on(&holder, &mut part, head).await?;
+            self.read_on(&holder, &mut part, head, earliest).await?;
             if Instant::now() >= scan_until {
                 break;
             }
@@ -172,6 +177,12 @@ impl LogRead<'_> {
     /// The earliest acceptance time of lines after the mark, in a log that it does not name.
     fn earliest(&self) -> Timestamp {
         self.origin().saturating_sub(CLOCK_MARGIN)
+    }
+
+    /// Like [`Self::earliest`], for a log whose clock has just shown a time, and may be far behind.
+    fn earliest_by(&self, log_time: Timestamp) -> Timestamp {
+        let age = self.search.querier.clock().now().since(self.earliest());
+        self.earliest().min(log_time.saturating_sub(age))
     }
 
     fn origin(&self) -> Timestamp {
@@ -207,8 +218,15 @@ impl LogRead<'_> {
         self.search.querier.tiers().select(&self.search.query, tenant).in_log(self.log, reader)
     }
 
-    /// Reads one chunk of each tenant, and keeps the batches that all of them cover.
-    async fn read_on(&self, holder: &Holder<'_>, part: &mut LogPart, head: Seq) -> Result<(), String> {
+    /// Reads one chunk of each tenant, and keeps the batches that all of them cover. After an
+    /// estimated position, it leaves out the lines that were accepted before `earliest`.
+    async fn read_on(
+        &self,
+        holder: &Holder<'_>,
+        part: &mut LogPart,
+        head: Seq,
+        earliest: Timestamp,
+    ) -> Result<(), String> {
         let start = part.end;
 
         let mut reads = Vec::new();
@@ -223,8 +241,7 @@ impl LogRead<'_> {
         }
 
         let is_after_mark = |line: &MatchedLine| {
-            (start.precedes(line) || self.search.new.is_some())
-                && (!start.is_estimated || line.accepted_at >= self.earliest())
+            (start.precedes(line) || self.search.new.is_some()) && (!start.is_estimated || line.accepted_at >= earliest)
         };
         for (index, TenantChunk { chunk, gaps }) in chunks.iter().enumerate() {
             part.gaps.extend(gaps);

@@ -176,6 +176,22 @@ async fn log_that_joins_counts_from_the_mark() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_that_joins_with_a_slow_clock_counts_from_the_mark() {
+    let fixture = Fixture::new(&[0]);
+    let slow_clock = Arc::new(ManualClock::new(fixture.clock.now().saturating_sub(2 * MINUTE)));
+    let slow = TestLog::with_clock(4, &slow_clock);
+    slow.push(slow_clock.now().nanos(), &[(1, "of an earlier stay")]);
+    fixture.clock.advance(MINUTE);
+    slow_clock.advance(MINUTE);
+    let mark = fixture.mark().await;
+
+    slow.push(slow_clock.now().nanos(), &[(2, "new")]);
+    *slow.watermark.lock() = slow_clock.now();
+    fixture.log_set.set(&[&fixture.logs[0], &slow]);
+    assert_complete(&fixture.read(&mark).await, &["new"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn ended_logs_are_read_from_blocks() {
     let fixture = Fixture::new(&[0, 1]);
     fixture.push(2, &["long before"]);
