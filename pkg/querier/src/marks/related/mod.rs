@@ -84,6 +84,15 @@ pub(crate) struct Portion {
     pub(crate) progress: Progress,
 }
 
+/// The worst outcome of the reads of stored lines in one round of `in`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum StoredReads {
+    #[default]
+    None,
+    Complete,
+    Incomplete,
+}
+
 /// The result of [`RelatedReader::read`].
 #[derive(Default)]
 pub(crate) struct Round {
@@ -106,6 +115,7 @@ pub(crate) struct Round {
     /// The arrival of the oldest line that `not in` has yet to decide.
     undecided_since: Option<Timestamp>,
     backfill: Option<BackfillSpan>,
+    stored_reads: StoredReads,
 }
 
 /// The news for which a reader waits between two rounds.
@@ -151,7 +161,7 @@ pub(crate) struct RelatedReader {
     rest: Rest,
     /// The time before which `in` looks for no earlier lines.
     next_lookup: Instant,
-    /// Set from an incomplete read of stored lines until a complete one.
+    /// Set from an incomplete read of stored lines until a round has only complete ones.
     failing_since: Option<Instant>,
     /// The last time at which pushes may have failed: an outage, or the start of the process.
     disturbed_at: Timestamp,
@@ -218,6 +228,10 @@ impl RelatedReader {
                 round.has_more = false;
             }
             Ok(()) => {}
+        }
+        // A complete read for one mark must not prolong the wait of the other.
+        if round.stored_reads == StoredReads::Complete {
+            self.failing_since = None;
         }
         if !round.delays.is_empty() {
             self.rest.at_most_until = self.rest.at_most_until.min(Instant::now() + RETRY_INTERVAL);

@@ -17,7 +17,9 @@ use tailwater_wire::log::{Direction, MatchedLine, add_warnings};
 use tokio::time::Instant;
 
 use super::progress::{Lookup, Progress, Sent};
-use super::{Consumer, PATIENCE, Plan, Portion, RETRY_INTERVAL, RelatedReader, Round, end_of_rest, read_values};
+use super::{
+    Consumer, PATIENCE, Plan, Portion, RETRY_INTERVAL, RelatedReader, Round, StoredReads, end_of_rest, read_values,
+};
 use crate::context::Line;
 use crate::cursor::CLOCK_MARGIN;
 use crate::marks::page::Draft;
@@ -34,6 +36,10 @@ const LOOKUP_LINES: usize = 2000;
 /// The age beyond its window up to which a partner in backfill brings earlier lines. An import of
 /// old logs would otherwise fill the tail.
 const MAX_BACKFILL_AGE: Duration = Duration::from_hours(1);
+
+/// Time for which a tail repeats reads that warn of lost lines. An ingester that has just started
+/// warns until the store has confirmed its WAL.
+const WARNING_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Some stored lines of one tenant, in the order of their timestamps.
 struct EarlierLines {
@@ -220,20 +226,21 @@ impl RelatedReader {
     fn accept(&mut self, report: &ReadReport, round: &mut Round) -> bool {
         if report.is_complete() {
             if report.logs > 0 {
-                self.failing_since = None;
+                round.stored_reads = round.stored_reads.max(StoredReads::Complete);
             }
             return true;
         }
 
+        round.stored_reads = StoredReads::Incomplete;
         self.rest.at_least_until = Instant::now() + RETRY_INTERVAL;
+        let waited = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         // Waiting does not bring lost lines back.
-        if report.outages.is_empty() {
+        if report.outages.is_empty() && (waited >= WARNING_PATIENCE || self.plan.consumer != Consumer::Tail) {
             round.is_incomplete = true;
             return true;
         }
 
-        let has_waited = self.failing_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
-        let goes_on = has_waited && self.plan.consumer == Consumer::Tail;
+        let goes_on = waited >= PATIENCE && self.plan.consumer == Consumer::Tail;
         add_warnings(&mut round.delays, report.reasons());
         round.is_incomplete |= goes_on;
         round.has_more &= goes_on;

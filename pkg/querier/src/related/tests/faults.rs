@@ -113,16 +113,32 @@ async fn tail_with_in_goes_on_without_an_ingester_and_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tail_with_in_does_not_wait_for_lost_lines() {
+async fn tail_with_in_waits_only_briefly_for_lost_lines() {
     let (world, node) = World::with_node();
     node.push(&[world.line(0, "id=0 work")]).await;
     node.has_lost_lines.store(true, Ordering::Relaxed);
     let mut client = Client::open(&world, FAILED, 0).await;
     node.push(&[world.line(0, "id=1 work"), world.line(0, "id=1 fail")]).await;
 
-    client.read(3, 10).await;
+    client.read(3, 20).await;
     assert_eq!(client.texts, ["id=1 work", "id=1 fail"]);
     assert_eq!(client.dropped[0].labels["reason"], "related_unreadable");
+}
+
+/// An ingester warns of lost lines from its start until the store has confirmed its WAL.
+#[tokio::test(start_paused = true)]
+async fn tail_with_in_reports_no_warning_that_passes() {
+    let (world, node) = World::with_node();
+    node.push(&[world.line(0, "id=0 work")]).await;
+    node.has_lost_lines.store(true, Ordering::Relaxed);
+    let mut client = Client::open(&world, FAILED, 0).await;
+    node.push(&[world.line(0, "id=1 work"), world.line(0, "id=1 fail")]).await;
+    client.read(usize::MAX, 3).await;
+
+    node.has_lost_lines.store(false, Ordering::Relaxed);
+    client.read(usize::MAX, 10).await;
+    assert_eq!(client.texts, ["id=1 work", "id=1 fail"]);
+    assert_eq!(client.dropped, []);
 }
 
 /// The paused clock stands still while a tail is busy, so the reads end only if the tail rests.
