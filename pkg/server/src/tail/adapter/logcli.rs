@@ -27,7 +27,7 @@ use tailwater_model::{LabelSet, Labels, Limits, Timestamp};
 use tailwater_querier::{Error, LogTail, LogsRequest, Progress, ResumeMode, TailRequest, VerifiedToken, check_range};
 use tailwater_wire::frame::{self, Dropped, Extras, FrameEncoder, TailEncoding};
 use tailwater_wire::log::Direction;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Outbox, Services};
 use crate::tail::bookmarks::{Bookmark, PreviousTail};
@@ -46,6 +46,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest time that a new tail waits for its bookmark to be saved.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time for which a connection must outlive its first report. One that a proxy has abandoned takes
+/// writes too, and logcli tries again for about 25 seconds.
+const REPORT_TIME: Duration = Duration::from_secs(30);
 
 /// Most times of earlier frames that are remembered. A time that recurs later counts as new.
 const MAX_EARLIER_STARTS: usize = 1024;
@@ -89,10 +93,16 @@ pub(super) struct Logcli {
     token: Option<Arc<str>>,
     /// The stop of `start` takes `token` once the outbox is written.
     moves_when_written: bool,
-    /// The token for the stop of `start`, once the connection has outlived its first report. One
-    /// that a proxy has abandoned takes writes too.
-    token_after_report: Option<Arc<str>>,
+    /// While it is set, the stop of `start` has no token, so that a return gets the report again.
+    unconfirmed_report: Option<UnconfirmedReport>,
     encoding: TailEncoding,
+}
+
+/// A report at the start of a connection, which logcli may not have seen.
+struct UnconfirmedReport {
+    sent_at: Instant,
+    /// The position after it.
+    token: Option<Arc<str>>,
 }
 
 impl Logcli {
@@ -119,14 +129,15 @@ impl Logcli {
             typed_start: is_typed(start).then_some(start),
             token: token.map(Arc::from).or_else(|| session.initial_token()),
             moves_when_written: false,
-            token_after_report: None,
+            unconfirmed_report: None,
             encoding,
         };
         if needs_report {
             services.metrics.tail_unknown_positions.inc();
             logcli.bookmark.set_stop(start, None);
             logcli.report(POSITION_UNKNOWN, outbox);
-            logcli.token_after_report.clone_from(&logcli.token);
+            logcli.unconfirmed_report =
+                Some(UnconfirmedReport { sent_at: Instant::now(), token: logcli.token.clone() });
         } else {
             logcli.bookmark.set_stop(start, logcli.token.as_deref());
         }
@@ -154,8 +165,8 @@ impl Logcli {
     }
 
     pub(super) fn on_progress(&mut self, progress: &Progress, outbox: &mut Outbox) {
-        if let Some(token) = self.token_after_report.take() {
-            self.bookmark.set_stop(self.start, Some(&token));
+        if let Some(report) = self.unconfirmed_report.take_if(|report| report.sent_at.elapsed() >= REPORT_TIME) {
+            self.bookmark.set_stop(self.start, report.token.as_deref());
         }
         if progress.resumed == Some(false) {
             self.report(HISTORY_UNREADABLE, outbox);
@@ -163,7 +174,7 @@ impl Logcli {
 
         if let Some(token) = &progress.token {
             self.token = Some(Arc::clone(token));
-            self.moves_when_written = true;
+            self.moves_when_written = self.unconfirmed_report.is_none();
         }
     }
 
@@ -193,7 +204,7 @@ impl Logcli {
         }
         self.earlier_starts.push_back(self.start);
         self.start = start;
-        self.token_after_report = None;
+        self.unconfirmed_report = None;
 
         if start <= self.greatest_start && self.earlier_starts.contains(&start) {
             self.bookmark.revisit_stop(start);

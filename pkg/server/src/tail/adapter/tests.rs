@@ -316,13 +316,13 @@ async fn report_to_an_abandoned_connection_is_repeated_once() {
     member.push_at(WHOLE_SECOND - 1, 0).await;
     let mut logcli = Reader::from(WHOLE_SECOND - 1);
     let mut abandoned = logcli.try_connect(&member).await.unwrap();
-    for _report_and_history in 0..2 {
-        abandoned.next().await;
-    }
+    lose_frames(&mut abandoned).await;
     abandoned.finish(&TailEnd::Disconnected);
 
     for _ in 0..2 {
-        logcli.connect(&member).await.finish(&TailEnd::Disconnected);
+        let mut tail = logcli.connect(&member).await;
+        assert!(tokio::time::timeout(Duration::from_secs(40), tail.next()).await.is_err());
+        tail.finish(&TailEnd::Disconnected);
         assert_eq!(logcli.reports, UNKNOWN);
     }
 }
