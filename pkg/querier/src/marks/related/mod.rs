@@ -90,7 +90,10 @@ enum StoredReads {
     #[default]
     None,
     Complete,
-    Incomplete,
+    /// A read has warned of lost lines.
+    Warned,
+    /// A member or the store has not responded.
+    Outage,
 }
 
 /// The result of [`RelatedReader::read`].
@@ -161,8 +164,10 @@ pub(crate) struct RelatedReader {
     rest: Rest,
     /// The time before which `in` looks for no earlier lines.
     next_lookup: Instant,
-    /// Set from an incomplete read of stored lines until a round has only complete ones.
-    failing_since: Option<Instant>,
+    /// For `in`, the first of the latest rounds in a row whose reads have had an outage.
+    outage_since: Option<Instant>,
+    /// The same for warnings without an outage.
+    warned_since: Option<Instant>,
     /// The last time at which pushes may have failed: an outage, or the start of the process.
     disturbed_at: Timestamp,
 }
@@ -191,7 +196,8 @@ impl RelatedReader {
             memory,
             rest: Rest::new(),
             next_lookup: Instant::now(),
-            failing_since: None,
+            outage_since: None,
+            warned_since: None,
             disturbed_at: querier.started_at,
         })
     }
@@ -229,9 +235,12 @@ impl RelatedReader {
             }
             Ok(()) => {}
         }
-        // A complete read for one mark must not prolong the wait of the other.
-        if round.stored_reads == StoredReads::Complete {
-            self.failing_since = None;
+        // Whole rounds count, or a complete read for one mark would prolong the wait of the other.
+        match round.stored_reads {
+            StoredReads::None => {}
+            StoredReads::Complete => (self.outage_since, self.warned_since) = (None, None),
+            StoredReads::Warned => self.outage_since = None,
+            StoredReads::Outage => self.warned_since = None,
         }
         if !round.delays.is_empty() {
             self.rest.at_most_until = self.rest.at_most_until.min(Instant::now() + RETRY_INTERVAL);

@@ -231,16 +231,20 @@ impl RelatedReader {
             return true;
         }
 
-        round.stored_reads = StoredReads::Incomplete;
         self.rest.at_least_until = Instant::now() + RETRY_INTERVAL;
-        let waited = self.failing_since.get_or_insert_with(Instant::now).elapsed();
+        let is_tail = self.plan.consumer == Consumer::Tail;
+        let is_outage = !report.outages.is_empty();
+        round.stored_reads = round.stored_reads.max(if is_outage { StoredReads::Outage } else { StoredReads::Warned });
+        let since = if is_outage { &mut self.outage_since } else { &mut self.warned_since };
+        let waited = since.get_or_insert_with(Instant::now).elapsed();
+
         // Waiting does not bring lost lines back.
-        if report.outages.is_empty() && (waited >= WARNING_PATIENCE || self.plan.consumer != Consumer::Tail) {
+        if !is_outage && (waited >= WARNING_PATIENCE || !is_tail) {
             round.is_incomplete = true;
             return true;
         }
 
-        let goes_on = waited >= PATIENCE && self.plan.consumer == Consumer::Tail;
+        let goes_on = is_tail && self.outage_since.is_some_and(|since| since.elapsed() >= PATIENCE);
         add_warnings(&mut round.delays, report.reasons());
         round.is_incomplete |= goes_on;
         round.has_more &= goes_on;

@@ -141,6 +141,41 @@ async fn tail_with_in_reports_no_warning_that_passes() {
     assert_eq!(client.dropped, []);
 }
 
+#[tokio::test(start_paused = true)]
+async fn tail_with_in_waits_for_a_warning_after_an_outage() {
+    let (world, node) = World::with_node();
+    let other = world.listed_node();
+    other.push(&[world.line(0, "id=0 work")]).await;
+    other.set_away(true);
+    let mut client = Client::open(&world, FAILED, 0).await;
+    node.push(&[world.line(0, "id=1 work"), world.line(0, "id=1 fail")]).await;
+    client.read(usize::MAX, 20).await;
+
+    other.has_lost_lines.store(true, Ordering::Relaxed);
+    other.set_away(false);
+    client.read(usize::MAX, 5).await;
+    other.has_lost_lines.store(false, Ordering::Relaxed);
+    client.read(usize::MAX, 10).await;
+    assert_eq!(client.texts, ["id=1 work", "id=1 fail"]);
+    assert_eq!(client.dropped, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tail_with_in_waits_for_an_outage_after_lost_lines() {
+    let (world, node) = World::with_node();
+    let other = world.listed_node();
+    other.push(&[world.line(0, "id=0 work")]).await;
+    other.has_lost_lines.store(true, Ordering::Relaxed);
+    let mut client = Client::open(&world, FAILED, 0).await;
+    node.push(&[world.line(0, "id=1 work"), world.line(0, "id=1 fail")]).await;
+    client.read(usize::MAX, 90).await;
+
+    other.set_away(true);
+    node.push(&[world.line(0, "id=2 work"), world.line(0, "id=2 fail")]).await;
+    client.read(usize::MAX, 30).await;
+    assert_eq!(client.texts, ["id=1 work", "id=1 fail"]);
+}
+
 /// The paused clock stands still while a tail is busy, so the reads end only if the tail rests.
 #[tokio::test(start_paused = true)]
 async fn tail_that_resumes_within_a_batch_rests_while_its_ingester_is_away() {
