@@ -106,7 +106,7 @@ impl LogRead<'_> {
         let scan_until = Instant::now() + MAX_SCAN_TIME.min(timeout / 2);
 
         let mut warnings = Vec::new();
-        let mut log_time = Timestamp::MAX;
+        let mut earliest = self.earliest();
         let holder = self.survey.holder(self.log);
         let head = match holder {
             Holder::Listed(reader) => {
@@ -116,7 +116,7 @@ impl LogRead<'_> {
                     warnings.push(format!("the answer is partial: {name} may lack lines: {UNCONFIRMED}"));
                 }
                 if state.watermark > Timestamp::MIN {
-                    log_time = state.watermark;
+                    earliest = self.earliest_by(state.watermark);
                 }
                 state.head
             }
@@ -157,7 +157,6 @@ impl LogRead<'_> {
             held_since: None,
             warnings,
         };
-        let earliest = self.earliest_by(log_time);
         while part.lines.is_empty() && part.end.after < head {
             self.read_on(&holder, &mut part, head, earliest).await?;
             if Instant::now() >= scan_until {
@@ -180,6 +179,7 @@ impl LogRead<'_> {
     }
 
     /// Like [`Self::earliest`], for a log whose clock has just shown a time, and may be far behind.
+    /// A stalled append holds that time back too, so some lines from before the mark may count.
     fn earliest_by(&self, log_time: Timestamp) -> Timestamp {
         let age = self.search.querier.clock().now().since(self.earliest());
         self.earliest().min(log_time.saturating_sub(age))
@@ -231,7 +231,7 @@ impl LogRead<'_> {
 
         let mut reads = Vec::new();
         for tenant in &self.search.tenants {
-            reads.push(self.read_tenant(holder, tenant, start.after, head));
+            reads.push(self.read_tenant(holder, tenant, Begin::After(start.after, earliest), head));
         }
         let chunks = try_join_all(reads).await?;
 
@@ -269,12 +269,11 @@ impl LogRead<'_> {
         &self,
         holder: &Holder<'_>,
         tenant: &FeedTenant,
-        after: Seq,
+        begin: Begin,
         head: Seq,
     ) -> Result<TenantChunk, String> {
         let log_timeout = self.search.querier.strictest_timeout(self.search.views.tenants());
         let limits = CursorLimits { chunk_bytes: self.max_bytes, read_ahead_bytes: 0, log_timeout };
-        let begin = Begin::After(after, self.earliest());
         let mut cursor = Cursor::open(self.source(tenant, holder), begin, head, Knowledge::Nothing, limits);
 
         let mut gaps = Vec::new();
