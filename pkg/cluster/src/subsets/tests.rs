@@ -424,6 +424,18 @@ async fn tails_from_before_unrecorded_pushes_get_all_logs() {
     assert_eq!(hosts_since(&world, world.time()), subset);
 }
 
+#[tokio::test(start_paused = true)]
+async fn clock_far_ahead_at_unrecorded_pushes_changes_no_later_layout() {
+    let mut world = World::with_ingesters(8).await;
+    world.run(30).await;
+    let ahead = world.time().saturating_add(Duration::from_hours(24));
+    world.nodes[5].subsets.note_unrecorded_pushes(ahead);
+    world.run(4).await;
+
+    assert!(world.stored.redate(ahead).is_none());
+    assert_eq!(*world.nodes[5].subsets.unrecorded_until.lock(), None);
+}
+
 #[test]
 fn forgotten_layouts_have_all_tenants() {
     let mut layouts = Layouts::default();

@@ -1,10 +1,11 @@
-//! Notices that this process has not run for a while, as under `SIGSTOP` or in heavy swapping. What
-//! it has heard from other members is then old, although no request has failed.
+//! Notices that this process has not run for a while, as under `SIGSTOP` or on a suspended machine.
+//! What it has heard from other members is then old, although no request has failed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tailwater_model::{Clock, Timestamp};
 use tokio::time::{Instant, sleep};
 
 const BEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -13,18 +14,22 @@ const BEAT_INTERVAL: Duration = Duration::from_millis(500);
 const MIN_FREEZE: Duration = Duration::from_secs(3);
 
 pub(super) struct Freezes {
+    clock: Arc<dyn Clock>,
     beats: Mutex<Beats>,
 }
 
 struct Beats {
     last: Instant,
+    /// The same by the system clock, which alone goes on while the machine is suspended.
+    last_time: Timestamp,
     woke_at: Option<Instant>,
 }
 
 impl Freezes {
     /// Starts the background task, which ends when the result is dropped.
-    pub(super) fn watch() -> Arc<Self> {
-        let freezes = Arc::new(Self { beats: Mutex::new(Beats { last: Instant::now(), woke_at: None }) });
+    pub(super) fn watch(clock: Arc<dyn Clock>) -> Arc<Self> {
+        let beats = Beats { last: Instant::now(), last_time: clock.now(), woke_at: None };
+        let freezes = Arc::new(Self { clock, beats: Mutex::new(beats) });
         let weak = Arc::downgrade(&freezes);
         tokio::spawn(async move {
             while weak.upgrade().map(|freezes| freezes.woke_at()).is_some() {
@@ -39,10 +44,30 @@ impl Freezes {
     pub(super) fn woke_at(&self) -> Option<Instant> {
         let mut beats = self.beats.lock();
         let now = Instant::now();
-        if now.duration_since(beats.last) >= MIN_FREEZE {
+        let time = self.clock.now();
+        if now.duration_since(beats.last).max(time.since(beats.last_time)) >= MIN_FREEZE {
             beats.woke_at = Some(now);
         }
         beats.last = now;
+        beats.last_time = time;
         beats.woke_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tailwater_model::ManualClock;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn suspended_machine_counts_as_frozen_and_an_idle_one_does_not() {
+        let clock = Arc::new(ManualClock::new(Timestamp(0)));
+        let freezes = Freezes::watch(Arc::clone(&clock) as _);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(freezes.woke_at(), None);
+
+        clock.advance(Duration::from_secs(60));
+        assert_eq!(freezes.woke_at(), Some(Instant::now()));
     }
 }

@@ -160,7 +160,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     let subsets = options.subset_settings.zip(objects.clone()).map(|(settings, objects)| {
         SubsetsSync::start(SubsetParts {
-            clock: options.clock,
+            clock: Arc::clone(&options.clock),
             settings,
             objects,
             cluster_id: options.cluster_id.clone(),
@@ -177,7 +177,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let roster = shared_roster.zip(objects).map(|(roster, objects)| {
         let own = options.logs.map(|logs| OwnLog { logs, replicator: replicator.as_ref().map(Arc::downgrade) });
         let membership = Arc::clone(&membership);
-        RosterSync::start(roster, objects, options.cluster_id, Arc::clone(&directory), membership, own)
+        RosterSync::start(roster, objects, options.cluster_id, Arc::clone(&directory), membership, own, options.clock)
     });
 
     let nodes: Arc<dyn LogSet> = Arc::new(ClusterLogSet {

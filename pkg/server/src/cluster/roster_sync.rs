@@ -22,7 +22,7 @@ use tailwater_cluster::{
     AwayLog, Directory, LogStatus, MemberState, Members, Membership, ReplicaStatus, Replicator, Roster,
 };
 use tailwater_ingester::{OwnLogs, RetiredLog};
-use tailwater_model::{LogId, LogLimiter, SeqRange, with_jitter};
+use tailwater_model::{Clock, LogId, LogLimiter, SeqRange, with_jitter};
 use tailwater_querier::{LogCoverage, LostLog, LostLogs};
 use tailwater_store::catalog::Catalog;
 use tailwater_store::objects::Objects;
@@ -131,6 +131,7 @@ impl RosterSync {
         directory: Arc<Directory>,
         membership: Arc<Membership>,
         own: Option<OwnLog>,
+        clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let sync = Arc::new(Self {
             roster,
@@ -144,7 +145,7 @@ impl RosterSync {
             objection: Mutex::default(),
             unknown: Mutex::new(Some("the store has not responded yet".to_owned())),
             read_at: watch::Sender::default(),
-            freezes: Freezes::watch(),
+            freezes: Freezes::watch(clock),
             lost_logs: watch::Sender::default(),
             orphaned_copy: Mutex::default(),
         });
