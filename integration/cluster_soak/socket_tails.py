@@ -22,6 +22,10 @@ from .tails import CONNECT_SECONDS, Loss, NoConnectionError, Tail
 # The share of reconnects at which the load balancer gives logcli the same member, if that is up.
 SAME_MEMBER_SHARE = 0.8
 
+# logcli's report is repeated unless its connection has lasted 30 seconds. The server notices that
+# with its next progress, and sees the end of a connection a little later than the client.
+REPORT_SECONDS = 35
+
 # Only the closing count of a slow tail has none. The other reasons are causes themselves.
 REASONS_WITH_CAUSE = {"log_trimmed", "log_away", "undecided"}
 
@@ -130,6 +134,10 @@ class LogcliTail(SocketTail):
     _break: str | None = None
     """The reason why the server of this connection may not know the position."""
     _lines_at_handshake = 0
+    _report_of_connection: tuple[int, float] | None = None
+    """The start for which this connection has got a report, and when."""
+    _unconfirmed_start: int | None = None
+    """That start, if the connection has ended so soon that the server must repeat the report."""
 
     def _choose_member(self, previous: Member | None) -> Member:
         if previous in self._cluster.members and previous.is_up and self._choices.random() < SAME_MEMBER_SHARE:
@@ -155,13 +163,24 @@ class LogcliTail(SocketTail):
         if self._break and not self._has_printed:
             self._check.excuse_below(self._lines_at_handshake)
 
+    def _end_connection(self, tokens: list[str]) -> None:
+        super()._end_connection(tokens)
+        self._unconfirmed_start = None
+        if self._report_of_connection:
+            start, reported_at = self._report_of_connection
+            if time.monotonic() < reported_at + REPORT_SECONDS:
+                self._unconfirmed_start = start
+        self._report_of_connection = None
+
     def _describe_break(self, member: Member) -> str | None:
         if self._previous is None:
             return "its first connection"
         earlier_member, earlier_process = self._previous
         if earlier_member is not member:
             return "a change of the member"
-        return "a crash" if earlier_process.returncode else None
+        if earlier_process.returncode:
+            return "a crash"
+        return "a report on a short connection without lines" if self._start == self._unconfirmed_start else None
 
     def _receive(self, entry: Entry) -> None:
         super()._receive(entry)
@@ -173,6 +192,7 @@ class LogcliTail(SocketTail):
             return super()._explain(loss)
 
         self._check.excuse_below(self._lines_at_handshake)
+        self._report_of_connection = self._start, time.monotonic()
         return self._break
 
 
