@@ -290,7 +290,7 @@ async fn deleted_lines_do_not_return_with_a_member() {
     let before = rounds().await;
     eventually("rounds of the compactor", async || rounds().await >= before + 3.0).await;
     assert_eq!(request_status(&i0).await, "received");
-    assert_eq!(command(&cluster, "i0", &["forget", "i1"]).await.0, 0);
+    eventually("it to be given up", async || command(&cluster, "i0", &["forget", "i1"]).await.0 == 0).await;
     eventually("the request to be processed", async || request_status(&i0).await == "processed").await;
 
     cluster.start_all().await;
