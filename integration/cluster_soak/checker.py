@@ -139,8 +139,8 @@ class TailCheck:
         owed = itertools.chain(self._passed_silently, self.selection.among(range(self.first_owed, end)))
         absent = itertools.filterfalse(self._has, owed)
         missing = [number for number in absent if self.selection.demands(self.ledger, number, FOREVER)]
-        later = (number for number in missing if self.ledger.timestamp(number) >= self.undecided_before)
-        certain = [number for number in later if not self.selection.may_be_undecided(self.ledger, number)]
+        later = [number for number in missing if self.ledger.timestamp(number) >= self.undecided_before]
+        certain = self.selection.keep_decidable(self.ledger, later)
         return certain if len(missing) - len(certain) <= self.undecided else missing
 
     def judge(self, end: int) -> Verdict:

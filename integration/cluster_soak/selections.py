@@ -1,5 +1,6 @@
 """Queries whose lines follow from their numbers, so that the ledger knows the right result."""
 
+import bisect
 from dataclasses import dataclass
 
 from benchmarks.common.pushes import NANOS
@@ -38,8 +39,9 @@ class Selection:
     def permits(self, ledger: Ledger, number: int) -> bool:
         return number in self.among(ledger.numbers)
 
-    def may_be_undecided(self, ledger: Ledger, number: int) -> bool:
-        return False
+    def keep_decidable(self, ledger: Ledger, numbers: list[int]) -> list[int]:
+        """Leaves out the lines that a tail may report as undecided."""
+        return numbers
 
 
 class Respelled(Selection):
@@ -105,8 +107,19 @@ class WithoutPartner(Selection):
         decided_at = ledger.timestamp(number) + WINDOW + GRACE_PERIOD
         return super().permits(ledger, number) or not is_partner(ledger, number, number - 5, decided_at)
 
-    def may_be_undecided(self, ledger: Ledger, number: int) -> bool:
-        """Returns true if a push has failed in the line's window, or near it."""
-        timestamp = ledger.timestamp(number)
-        near = ledger.between(timestamp - WINDOW - PUSH_SPAN, timestamp + WINDOW + PUSH_SPAN)
-        return any(ledger.push(other).copies > 1 for other in near[::STREAMS_PER_PUSH])
+    def keep_decidable(self, ledger: Ledger, numbers: list[int]) -> list[int]:
+        """Leaves out the lines with a failed push in their window, or near it.
+
+        A window has up to 240,000 lines. Going through them for each line would hold up the load.
+        """
+        failed = [push.numbers for push in ledger.pushes if push.copies > 1]
+        starts = [ledger.timestamp(lines[0]) - WINDOW - PUSH_SPAN for lines in failed]
+        ends = [ledger.timestamp(lines[-1]) + WINDOW + PUSH_SPAN for lines in failed]
+
+        decidable = []
+        for number in numbers:
+            timestamp = ledger.timestamp(number)
+            begun = bisect.bisect_left(starts, timestamp)
+            if not begun or ends[begun - 1] < timestamp:
+                decidable.append(number)
+        return decidable

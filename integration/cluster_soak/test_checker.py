@@ -173,6 +173,14 @@ class RelatedLines(unittest.TestCase):
             check.undecided = reported
             self.assertEqual(len(check.judge(100).faults), faults)
 
+    def test_failed_push_excuses_only_the_lines_of_two_minutes_on_each_side(self) -> None:
+        ledger = Ledger("shop", CORPUS)
+        for second in (79, 81, 200, 319, 321, 500, 600):
+            push = ledger.add(100, "pod", second * NANOS)
+            push.copies = 2 if second in (200, 600) else 1
+        numbers = list(range(97, 700, 100))
+        self.assertEqual(WithoutPartner().keep_decidable(ledger, numbers), [97, 497])
+
 
 class LogQueries(Case):
     def judge(
