@@ -1,7 +1,7 @@
 //! Positions of logs, now and at an earlier time.
 //!
-//! Invariants: requests are bounded by the timeouts below. The position at an earlier time is at or
-//! slightly before the actual one, by the clock of the log's node.
+//! Invariants: each request has a timeout. The position at an earlier time is at or slightly before
+//! the actual one, by the clock of the log's node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,15 +24,24 @@ const AGE_MARGIN: Duration = Duration::from_millis(50);
 const CLOCK_DRIFT_DIVISOR: u32 = 2000;
 
 /// Returns a log's position at a time in the past, `elapsed` before the call.
-pub(crate) async fn position_at(reader: &dyn LogReader, elapsed: Duration) -> Result<Seq, LogError> {
+///
+/// The log must respond within `limit`, which is at least [`STATE_TIMEOUT`]. The position of a slow
+/// log may be that much too early.
+pub(crate) async fn position_at(reader: &dyn LogReader, elapsed: Duration, limit: Duration) -> Result<Seq, LogError> {
     let started_at = Instant::now();
+    let mut response_time = Duration::ZERO;
     // The request takes time and clocks drift. Without a margin, the position could be after that
     // time.
-    for margin in [AGE_MARGIN, STATE_TIMEOUT] {
+    for margin in [AGE_MARGIN, STATE_TIMEOUT, limit] {
+        if margin < response_time.min(limit) {
+            continue;
+        }
+
         let (requested_at, total) = (Instant::now(), elapsed.saturating_add(started_at.elapsed()));
         let age = total.saturating_add(margin).saturating_add(total / CLOCK_DRIFT_DIVISOR);
-        let state = state_within(STATE_TIMEOUT, reader, StateRequest { age: Some(age) }).await?;
-        if requested_at.elapsed() <= margin {
+        let state = state_within(limit, reader, StateRequest { age: Some(age) }).await?;
+        response_time = requested_at.elapsed();
+        if response_time <= margin {
             return Ok(state.aged_through);
         }
     }

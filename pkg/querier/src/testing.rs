@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use futures_util::{Stream, StreamExt as _, TryFutureExt as _, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _, stream};
 use parking_lot::Mutex;
 use tailwater_logql::LogQuery;
 use tailwater_logql::patterns::Pattern;
@@ -237,6 +237,8 @@ pub(crate) struct TestLog {
     clock: Option<Arc<ManualClock>>,
     /// Requests fail. Follow streams continue.
     pub(crate) fails_requests: AtomicBool,
+    /// Time that a request for the state takes to reach the log.
+    pub(crate) state_delay: Mutex<Duration>,
     /// Warnings of all responses.
     pub(crate) warnings: Mutex<Vec<String>>,
     pub(crate) flushed_through: Mutex<Seq>,
@@ -263,6 +265,7 @@ impl TestLog {
             stream,
             clock,
             fails_requests: AtomicBool::new(false),
+            state_delay: Mutex::default(),
             warnings: Mutex::default(),
             flushed_through: Mutex::default(),
             watermark: Mutex::new(Timestamp::MAX),
@@ -439,9 +442,11 @@ impl FakeLog for TestLog {
     }
 
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
-        self.respond(|| {
+        let delay = *self.state_delay.lock();
+        let age_now = request.age.map(|age| age.saturating_sub(delay));
+        let state = self.respond(|| {
             let batches = self.batches.lock();
-            let (head, aged_through) = (batches.head(), self.aged_through(&batches, request.age));
+            let (head, aged_through) = (batches.head(), self.aged_through(&batches, age_now));
             let flushed_through = *self.flushed_through.lock();
             LogState {
                 head,
@@ -452,7 +457,8 @@ impl FakeLog for TestLog {
                 is_unconfirmed: false,
                 watermark: *self.watermark.lock(),
             }
-        })
+        });
+        if delay.is_zero() { state } else { Box::pin(tokio::time::sleep(delay).then(|()| state)) }
     }
 
     fn follow(&self, request: FollowRequest) -> FollowStream {

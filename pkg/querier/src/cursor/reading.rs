@@ -18,7 +18,8 @@ use super::blocks::{BlockRead, Density, ReadAhead, StoredLines, split};
 use super::source::{NO_READER, UNCONFIRMED};
 use super::start::Located;
 use super::{
-    Awaited, Begin, Chunk, CursorLimits, Gap, Knowledge, LogSource, Start, StartTime, Step, StoredRange, Tier, Wait,
+    Awaited, Begin, CLOCK_MARGIN, Chunk, CursorLimits, Gap, Knowledge, LogSource, Start, StartTime, Step, StoredRange,
+    Tier, Wait,
 };
 use crate::tail::unavailable::notice_reason;
 
@@ -183,7 +184,9 @@ impl Reading {
     }
 
     async fn find_start(&mut self, time: StartTime) -> Result<(), Wait> {
-        match self.source.locate(time).await? {
+        // Readers give up on a log that keeps failing, so one that is only slow must not fail. It
+        // gets the error that a search in blocks has anyway.
+        match self.source.locate(time, CLOCK_MARGIN).await? {
             Located::At(start) => self.on_start(start),
             Located::InBlocks(stored, since) => {
                 let source = self.source.clone();

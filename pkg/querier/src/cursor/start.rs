@@ -16,7 +16,7 @@ use super::blocks::{damage_in, join_by_cause};
 use super::source::NO_READER;
 use super::{Awaited, Gap, LOG_TIMEOUT, LogSource, Selection, StoredRange, Wait};
 use crate::LogEnding;
-use crate::log_position::position_at;
+use crate::log_position::{STATE_TIMEOUT, position_at};
 use crate::tail::unavailable::notice_reason;
 
 /// Time by which the clock of an ingester may be behind that of a querier.
@@ -111,7 +111,7 @@ impl LogSource {
 
     /// Like [`LogSource::find_start`], with a timeout for the search in blocks.
     pub(crate) async fn find_start_within(&self, time: StartTime, limit: Duration) -> Result<Start, Wait> {
-        let (stored, since) = match self.locate(time).await? {
+        let (stored, since) = match self.locate(time, STATE_TIMEOUT).await? {
             Located::At(start) => return Ok(start),
             Located::InBlocks(stored, since) => (stored, since),
         };
@@ -138,14 +138,15 @@ impl LogSource {
         }
     }
 
-    pub(super) async fn locate(&self, time: StartTime) -> Result<Located, Wait> {
+    /// Looks a time up in the log. See [`position_at`] for the limit.
+    pub(super) async fn locate(&self, time: StartTime, limit: Duration) -> Result<Located, Wait> {
         let ending = self.log_set().ending(self.log);
         let Some(reader) = self.reader() else {
             let ending = ending.ok_or_else(|| Wait::for_log(NO_READER))?;
             return Ok(Located::InBlocks(stored_range(ending), time.earliest()));
         };
 
-        let position = position_at(reader.as_ref(), time.age()).await;
+        let position = position_at(reader.as_ref(), time.age(), limit).await;
         let position = position.map_err(|error| Wait::for_log(notice_reason(&error)));
         let is_known = position.as_ref().is_ok_and(|after| *after > Seq::BEGINNING);
         if is_known || self.log_set().store().is_none() {

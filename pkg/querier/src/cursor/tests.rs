@@ -154,6 +154,25 @@ async fn gap_before_a_start_ends_with_the_cursor() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn start_in_a_slow_log_is_early_by_a_bounded_time() {
+    for (delay_ms, expected) in [(0, "c end"), (500, "c end"), (1500, "b c end"), (4900, "c end"), (5100, "log?")] {
+        let log = TestLog::new(1);
+        for (line, seconds) in [("a", 4), ("b", 2), ("c", 1)] {
+            log.push(0, &[(0, line)]);
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+        }
+        *log.state_delay.lock() = Duration::from_millis(delay_ms);
+        let log_set = TestLogSet::new(None);
+        log_set.set(&[&log]);
+
+        let source = select_all(&log_set, Gauge::default()).in_log(log.log_id(), None);
+        let begin = Begin::At(StartTime::new(Timestamp(0), Duration::from_secs(1)));
+        let mut cursor = Cursor::open(source, begin, Seq::new(3), Knowledge::Nothing, LIMITS);
+        assert_eq!(steps(&mut cursor).await, expected, "{delay_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn batches_that_no_flush_has_passed_are_a_gap() {
     let fixture = Fixture::new(1);
     *fixture.log_set.lost_batch.lock() = Some((fixture.log.log_id(), Seq::new(2)));

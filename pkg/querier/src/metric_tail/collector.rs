@@ -23,7 +23,7 @@ use super::aggregates::PartialSeries;
 use super::frame::StepNotices;
 use super::{LeafTenant, StepPlan};
 use crate::cursor::UNCONFIRMED;
-use crate::log_position::position_at;
+use crate::log_position::{STATE_TIMEOUT, position_at};
 
 /// See the module documentation.
 pub(super) struct LogCollector {
@@ -253,7 +253,7 @@ async fn read_samples(
     }
     let after = match after {
         Some(after) => after,
-        None => position_at(reader.as_ref(), feed_opened_at.elapsed()).await?,
+        None => position_at(reader.as_ref(), feed_opened_at.elapsed(), STATE_TIMEOUT).await?,
     };
     let request = |leaf_tenant: LeafTenant<'_>, range: SeqRange, settled: Option<u32>| {
         let memory_limit = memory_limits.get(leaf_tenant.leaf).copied().unwrap_or_default();

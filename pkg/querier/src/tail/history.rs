@@ -474,7 +474,7 @@ impl HistoryReader {
         // one.
         let age = self.logs.clock.now().since(self.origin) + 2 * STATE_TIMEOUT;
         let position = |reader: Arc<dyn LogReader>| async move {
-            (reader.log_id(), position_at(reader.as_ref(), age).await.unwrap_or_default())
+            (reader.log_id(), position_at(reader.as_ref(), age, STATE_TIMEOUT).await.unwrap_or_default())
         };
         join_all(unstarted.map(position)).await.into_iter().collect()
     }

@@ -9,6 +9,7 @@ use tailwater_model::{Clock as _, Limits, TenantIds};
 use tailwater_visibility::Views;
 use tokio::time::{sleep, timeout};
 
+use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
 use super::session::{TailFixture, drain, request, world_with};
 use crate::{Config, Error, ResumeMode, Session, TailRequest};
 
@@ -191,4 +192,25 @@ async fn slow_and_delayed_tails_share_their_buffers_and_lose_nothing() {
         assert!(received == lines && dropped == 0, "{} lines", received.len());
     }
     assert!(world.querier.metrics().catch_ups.get() > 0 && world.querier.metrics().forced_lines.get() > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumed_tail_does_not_give_up_a_slow_log_that_its_token_lacks() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let request = tail("t", 0);
+    push(&fixture, 1, 0..5);
+    fixture.clock.advance(Duration::from_secs(60));
+    let mut first = fixture.querier(&[0], false).tail(request.clone()).await.unwrap();
+    push(&fixture, 0, 5..6);
+    let token = next(&mut first, Duration::from_secs(1)).await.unwrap().token;
+    push(&fixture, 1, 6..12);
+    fixture.clock.advance(Duration::from_secs(60));
+
+    let querier = fixture.querier(&[0, 1], false);
+    let _keeps_feed_open = querier.tail(request.clone()).await.unwrap();
+    *fixture.logs[1].state_delay.lock() = Duration::from_secs(2);
+    let mut session = resume(&querier, &request, &token).await;
+    let frame = next(&mut session, Duration::from_secs(100)).await.unwrap();
+    assert!(frame.dropped_entries.is_empty(), "{frame:?}");
+    assert_eq!([frame.lines, remaining_lines(&mut session).await].concat(), numbers(6..12));
 }
