@@ -14,6 +14,8 @@ from pathlib import Path
 
 PROGRAMS = ("unshare", "ip", "tc", "iptables", "mkfs.ext4", "fsfreeze")
 THIN_RATE = "160kbit"
+PACKET_BYTES = 1500
+QUEUE_BYTES = 1000 * PACKET_BYTES
 DISK_BYTES = 4 << 30
 MARKS = itertools.count(1)
 
@@ -44,7 +46,7 @@ def enter_namespaces() -> None:
     if os.environ.setdefault(OUTER_NAMESPACE, current) == current:
         os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, *sys.argv])
     # One packet of loopback's usual size would take seconds on the thin link.
-    run("ip", "link", "set", "lo", "up", "mtu", 1500, "gso_max_size", 1500)
+    run("ip", "link", "set", "lo", "up", "mtu", PACKET_BYTES)
 
 
 def made_by(group: int, ports: list[int]) -> list[object]:
@@ -74,6 +76,10 @@ def thin_link(*connections: list[object]) -> Iterator[None]:
         run("tc", "qdisc", "add", "dev", "lo", "root", "handle", "1:", "htb")
         stack.callback(run, "tc", "qdisc", "del", "dev", "lo", "root")
         run("tc", "class", "add", "dev", "lo", "parent", "1:", "classid", "1:1", "htb", "rate", THIN_RATE)
+        # The kernel sends packets in bundles, which tbf splits. Without bundles, the whole run would
+        # need much more CPU time.
+        shaper = ("tbf", "rate", THIN_RATE, "burst", 2 * PACKET_BYTES, "limit", QUEUE_BYTES)
+        run("tc", "qdisc", "add", "dev", "lo", "parent", "1:1", *shaper)
         for selection in connections:
             stack.enter_context(packet_rule(*selection, "-j", "CONNMARK", "--set-mark", mark))
         stack.enter_context(packet_rule("-m", "connmark", "--mark", mark, "-j", "CLASSIFY", "--set-class", "1:1"))
