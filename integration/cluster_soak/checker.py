@@ -134,19 +134,20 @@ class TailCheck:
         self._passed_silently += [n for n in missing if self.ledger.push(n).is_acknowledged_before(passed_until)]
         self.first_owed = end
 
-    def missing(self, end: int) -> list[int]:
+    def missing(self, end: int, time: int = FOREVER) -> list[int]:
         """Returns the lines below the number `end` that have not come, acknowledged or not."""
         owed = itertools.chain(self._passed_silently, self.selection.among(range(self.first_owed, end)))
         absent = itertools.filterfalse(self._has, owed)
-        missing = [number for number in absent if self.selection.demands(self.ledger, number, FOREVER)]
+        missing = [number for number in absent if self.selection.demands(self.ledger, number, time)]
         later = [number for number in missing if self.ledger.timestamp(number) >= self.undecided_before]
         certain = self.selection.keep_decidable(self.ledger, later)
         return certain if len(missing) - len(certain) <= self.undecided else missing
 
-    def judge(self, end: int) -> Verdict:
+    def judge(self, end: int, closed_at: int = FOREVER) -> Verdict:
+        missing = self.missing(end, closed_at)
         verdict = Verdict()
         verdict.add("lines that were not pushed or not selected", self._foreign)
-        verdict.add("lost lines", [number for number in self.missing(end) if self.ledger.push(number).acknowledged_at])
+        verdict.add("lost lines", [number for number in missing if self.ledger.push(number).acknowledged_at])
 
         repeated = []
         for number, repeats in sorted(self._repeats.items()):

@@ -88,12 +88,14 @@ class Tail(ABC):
             self._report.note(f"{self._name} waits for {len(missing)} lines, from {missing[0]} to {missing[-1]}")
             await asyncio.sleep(2)
 
+        # Partners that are acknowledged while the task ends bring no lines any more.
+        closed_at = time.time_ns()
         self._task.cancel()
         [outcome] = await asyncio.gather(self._task, return_exceptions=True)
         if isinstance(outcome, Exception):
             self._report.fail_with(f"{self._name} has broken", outcome)
         self._report.counts[self.kind] += 1
-        self._report.add(self.kind, self._name, self._check.judge(end))
+        self._report.add(self.kind, self._name, self._check.judge(end, closed_at))
 
     @abstractmethod
     async def _read(self, member: Member, seconds: float) -> None:

@@ -163,6 +163,14 @@ class RelatedLines(unittest.TestCase):
             pushes = [(15, 100, acknowledged_at), (85, 101, 102)]
             self.assertEqual(self.find_faults(WithoutPartner(), numbers, pushes), faults)
 
+    def test_partner_after_the_close_of_a_tail_brings_no_line(self) -> None:
+        ledger = Ledger("shop", CORPUS)
+        ledger.add(75, "pod", 100 * NANOS).acknowledged_at = 101 * NANOS
+        ledger.add(25, "pod", 101 * NANOS).acknowledged_at = 103 * NANOS
+        check = TailCheck(ledger, WithPartner())
+        self.assertEqual(check.judge(75, 102 * NANOS).faults, [])
+        self.assertEqual(check.judge(75, 104 * NANOS).faults, ["1 lost lines, from 72 to 72"])
+
     def test_line_may_be_undecided_only_near_a_failed_push(self) -> None:
         for copies, reported, faults in [(2, 1, 0), (2, 0, 1), (1, 1, 1)]:
             ledger = Ledger("shop", CORPUS)
