@@ -184,8 +184,8 @@ impl Reading {
     }
 
     async fn find_start(&mut self, time: StartTime) -> Result<(), Wait> {
-        // Readers give up on a log that keeps failing, so one that is only slow must not fail. It
-        // gets the error that a search in blocks has anyway.
+        // Readers give up on a log that keeps failing, so a slow one gets more time. Its start
+        // may then be as early as that of a search in blocks.
         match self.source.locate(time, CLOCK_MARGIN).await? {
             Located::At(start) => self.on_start(start),
             Located::InBlocks(stored, since) => {

@@ -470,8 +470,8 @@ impl HistoryReader {
         let unstarted = listed
             .into_values()
             .filter(|reader| !started(reader.log_id()) && self.unavailable.reason(reader.log_id()).is_none());
-        // The additional age ensures that later requests for this position never return an earlier
-        // one.
+        // The additional age ensures that the feed's request for this position never returns an
+        // earlier one. That of a catch-up may, if the log is slow.
         let age = self.logs.clock.now().since(self.origin) + 2 * STATE_TIMEOUT;
         let position = |reader: Arc<dyn LogReader>| async move {
             (reader.log_id(), position_at(reader.as_ref(), age, STATE_TIMEOUT).await.unwrap_or_default())

@@ -11,6 +11,7 @@
 //!   checkpoint must cover all others in the sources that it names. Sources that the feed starts
 //!   later are first read up to the feed's position.
 //! * Sources that stay missing are reported as lost after [`RESUME_DEADLINE`].
+//! * The origin stays while the feed waits for a log in which the client has no position.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -179,13 +180,24 @@ impl Session {
         }
         delivered.checkpoints.retain(|checkpoint| !current.covers(checkpoint));
         let is_caught_up = delivered.checkpoints.is_empty() && delivered.origin == self.feed.opened();
-        if is_caught_up || is_last_attempt {
+        if is_last_attempt && self.needs_origin(&delivered, &current) {
+            if let Some(resume_state) = &mut self.resume_state {
+                resume_state.deadline = Instant::now() + RESUME_DEADLINE;
+            }
+        } else if is_caught_up || is_last_attempt {
             self.resume_state = None;
             self.losses.forget_reports();
             self.origin = self.feed.opened();
         }
         // Pending notices precede the feed's frames.
         self.continue_with(delivered, SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live));
+    }
+
+    /// Returns true if the feed has yet to start a log that no checkpoint names. No catch-up has
+    /// read or reported its lines from before the feed, and only the origin says where they begin.
+    fn needs_origin(&self, delivered: &Delivered, current: &PortableCheckpoint) -> bool {
+        let is_named = |log| delivered.checkpoints.iter().chain([current]).any(|it| it.position_in(log).is_some());
+        delivered.origin != self.feed.opened() && !self.feed.logs().iter().all(|reader| is_named(reader.log_id()))
     }
 
     fn continue_with(&mut self, delivered: Delivered, next_state: SessionState) {

@@ -256,3 +256,30 @@ async fn catch_up_has_pushes_by_acceptance_and_their_lines_by_time() {
 
     assert_eq!(remaining_lines(&mut resume(&querier, &tail("t", 0), &token).await).await, expected);
 }
+
+#[tokio::test(start_paused = true)]
+async fn log_that_the_token_lacks_is_read_from_the_origin_after_a_long_outage() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let request = tail("t", 0);
+    let mut first = fixture.querier(&[0], false).tail(request.clone()).await.unwrap();
+    push(&fixture, 0, 0..1);
+    let token = next(&mut first, Duration::from_secs(1)).await.unwrap().token;
+    push(&fixture, 1, 1..5);
+    fixture.clock.advance(Duration::from_secs(60));
+
+    fixture.logs[1].set_unavailable(Some("it is down"));
+    let mut session = resume(&fixture.querier(&[0, 1], false), &request, &token).await;
+    let outage = Duration::from_secs(600);
+    assert!(next(&mut session, outage).await.is_none());
+    fixture.clock.advance(outage);
+    push(&fixture, 0, 5..6);
+    let late_token = next(&mut session, Duration::from_secs(1)).await.unwrap().token;
+
+    fixture.logs[1].set_unavailable(None);
+    assert_eq!(remaining_lines(&mut session).await, numbers(1..5));
+    let mut other = resume(&fixture.querier(&[0, 1], false), &request, &late_token).await;
+    assert_eq!(remaining_lines(&mut other).await, numbers(1..5));
+
+    // The wait is over, and repeats nothing.
+    assert!(next(&mut session, outage).await.is_none());
+}
