@@ -13,7 +13,7 @@ use tailwater_model::Timestamp;
 use tailwater_wire::log::{MatchedLine, add_warnings};
 use tokio::time::Instant;
 
-use super::{Consumer, PATIENCE, Plan, RelatedReader, Round, end_of_rest, read_values};
+use super::{Consumer, PATIENCE, Plan, RelatedReader, Round, WARNING_PATIENCE, end_of_rest, read_values};
 use crate::cursor::CLOCK_MARGIN;
 use crate::marks::page::Draft;
 use crate::marks::token::Mark;
@@ -90,8 +90,13 @@ impl RelatedReader {
             self.disturbed_at = now;
         }
         let mut schedule = usual;
-        if !report.is_complete() && draft.lines().any(|found| !found.is_dropped) {
-            schedule.wait = if report.outages.is_empty() { wait.saturating_add(PATIENCE) } else { Duration::MAX };
+        if let Some(waited) = self.note_reads(&report, round)
+            && draft.lines().any(|found| !found.is_dropped)
+        {
+            // The lines of a tail that is behind are overdue at the first warning, which may pass.
+            let is_recent = plan.consumer == Consumer::Tail && waited < WARNING_PATIENCE;
+            let may_pass = is_recent || !report.outages.is_empty();
+            schedule.wait = if may_pass { Duration::MAX } else { wait.saturating_add(PATIENCE) };
             add_warnings(&mut round.delays, report.reasons());
         }
         held.extend(schedule.hold(&mut draft, now));

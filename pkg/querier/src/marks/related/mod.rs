@@ -54,6 +54,10 @@ use crate::{Error, ErrorKind, Querier, run_blocking};
 /// Time for which incomplete reads are repeated, before lines are passed with a report.
 const PATIENCE: Duration = Duration::from_mins(1);
 
+/// Time for which a tail repeats reads that warn of lost lines. An ingester that has just started
+/// warns until the store has confirmed its WAL, and a replica while another one is silent.
+const WARNING_PATIENCE: Duration = Duration::from_secs(10);
+
 /// Shortest and longest time between the starts of two rounds, unless the first has left lines.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
@@ -84,7 +88,7 @@ pub(crate) struct Portion {
     pub(crate) progress: Progress,
 }
 
-/// The worst outcome of the reads of stored lines in one round of `in`.
+/// The worst outcome of the reads of stored lines in one round.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum StoredReads {
     #[default]
@@ -164,7 +168,7 @@ pub(crate) struct RelatedReader {
     rest: Rest,
     /// The time before which `in` looks for no earlier lines.
     next_lookup: Instant,
-    /// For `in`, the first of the latest rounds in a row whose reads have had an outage.
+    /// The first of the latest rounds in a row whose reads have had an outage.
     outage_since: Option<Instant>,
     /// The same for warnings without an outage.
     warned_since: Option<Instant>,
@@ -282,6 +286,22 @@ impl RelatedReader {
             () = news => {}
             _ = closing.wait_for(|is_closing| *is_closing) => {}
         }
+    }
+
+    /// Records the outcome of reads of stored lines. If they are incomplete, it returns for how long
+    /// reads have had this kind of fault.
+    fn note_reads(&mut self, report: &ReadReport, round: &mut Round) -> Option<Duration> {
+        if report.is_complete() {
+            if report.logs > 0 {
+                round.stored_reads = round.stored_reads.max(StoredReads::Complete);
+            }
+            return None;
+        }
+
+        let is_outage = !report.outages.is_empty();
+        round.stored_reads = round.stored_reads.max(if is_outage { StoredReads::Outage } else { StoredReads::Warned });
+        let since = if is_outage { &mut self.outage_since } else { &mut self.warned_since };
+        Some(since.get_or_insert_with(Instant::now).elapsed())
     }
 
     /// Moves the lines of a draft of the outer query into portions.

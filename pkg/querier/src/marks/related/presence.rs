@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::progress::{Lookup, Progress, Sent};
 use super::{
-    Consumer, PATIENCE, Plan, Portion, RETRY_INTERVAL, RelatedReader, Round, StoredReads, end_of_rest, read_values,
+    Consumer, PATIENCE, Plan, Portion, RETRY_INTERVAL, RelatedReader, Round, WARNING_PATIENCE, end_of_rest, read_values,
 };
 use crate::context::Line;
 use crate::cursor::CLOCK_MARGIN;
@@ -36,10 +36,6 @@ const LOOKUP_LINES: usize = 2000;
 /// The age beyond its window up to which a partner in backfill brings earlier lines. An import of
 /// old logs would otherwise fill the tail.
 const MAX_BACKFILL_AGE: Duration = Duration::from_hours(1);
-
-/// Time for which a tail repeats reads that warn of lost lines. An ingester that has just started
-/// warns until the store has confirmed its WAL.
-const WARNING_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Some stored lines of one tenant, in the order of their timestamps.
 struct EarlierLines {
@@ -224,19 +220,11 @@ impl RelatedReader {
 
     /// Returns false if a round must wait, because its reads of stored lines are incomplete.
     fn accept(&mut self, report: &ReadReport, round: &mut Round) -> bool {
-        if report.is_complete() {
-            if report.logs > 0 {
-                round.stored_reads = round.stored_reads.max(StoredReads::Complete);
-            }
-            return true;
-        }
+        let Some(waited) = self.note_reads(report, round) else { return true };
 
         self.rest.at_least_until = Instant::now() + RETRY_INTERVAL;
         let is_tail = self.plan.consumer == Consumer::Tail;
         let is_outage = !report.outages.is_empty();
-        round.stored_reads = round.stored_reads.max(if is_outage { StoredReads::Outage } else { StoredReads::Warned });
-        let since = if is_outage { &mut self.outage_since } else { &mut self.warned_since };
-        let waited = since.get_or_insert_with(Instant::now).elapsed();
 
         // Waiting does not bring lost lines back.
         if !is_outage && (waited >= WARNING_PATIENCE || !is_tail) {

@@ -141,6 +141,26 @@ async fn tail_with_in_reports_no_warning_that_passes() {
     assert_eq!(client.dropped, []);
 }
 
+/// A replica also warns while another one does not respond.
+#[tokio::test(start_paused = true)]
+async fn late_tail_with_not_in_skips_lines_only_for_a_warning_that_lasts() {
+    for (lasts, texts, causes) in [(false, vec!["id=1 start"], vec![]), (true, vec![], vec!["lost"])] {
+        let (world, node) = World::with_node();
+        let mut client = Client::open(&world, UNFINISHED, 0).await;
+        client.read(usize::MAX, 1).await;
+        node.push(&[world.line(0, "id=1 start")]).await;
+        sleep(seconds(600)).await;
+
+        node.has_lost_lines.store(true, Ordering::Relaxed);
+        client.read(usize::MAX, 3).await;
+        node.has_lost_lines.store(lasts, Ordering::Relaxed);
+        client.read(usize::MAX, 20).await;
+
+        assert_eq!(client.texts, texts);
+        assert_eq!(client.dropped.iter().map(|report| &report.labels["cause"]).collect::<Vec<_>>(), causes);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn tail_with_in_waits_for_a_warning_after_an_outage() {
     let (world, node) = World::with_node();
