@@ -10,8 +10,8 @@
 //! * A frame of the feed is used only if the client has received none of its lines: the feed's
 //!   checkpoint must cover all others in the sources that it names. Sources that the feed starts
 //!   later are first read up to the feed's position.
-//! * Sources that stay missing are reported as lost after [`RESUME_DEADLINE`].
-//! * The origin stays while the feed waits for a log in which the client has no position.
+//! * Sources that stay missing are reported as lost after [`RESUME_DEADLINE`], also those that the
+//!   token lacks. The deadline moves while the querier may not know all logs.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -143,15 +143,25 @@ impl Session {
 
     /// Starts to read the lines that the feed has emitted and the client has not received.
     pub(super) fn catch_up_with_feed(&mut self) {
-        let Some(resume_state) = &self.resume_state else {
+        let Some(resume_state) = &mut self.resume_state else {
             self.state = SessionState::Live;
             return;
         };
+        let now = Instant::now();
+        // Only the token's origin says where the tail begins in logs that appear later.
+        if now >= resume_state.deadline && self.log_access.log_set().doubts().borrow().is_some() {
+            resume_state.deadline = now + RESUME_DEADLINE;
+        }
+        let is_last_attempt = now >= resume_state.deadline;
+        let delivered = resume_state.delivered.clone();
+
         let snapshot = self.feed.buffer.lock().snapshot();
         // The session needs all frames from here on.
         self.cursor.store(snapshot.next, Ordering::Relaxed);
-        let is_last_attempt = Instant::now() >= resume_state.deadline;
-        let mut catch_up = CatchUp::to_feed(&self.log_access, resume_state.delivered.clone(), snapshot, true);
+        if is_last_attempt {
+            self.report_unstarted_logs(&delivered, &snapshot.checkpoint);
+        }
+        let mut catch_up = CatchUp::to_feed(&self.log_access, delivered, snapshot, true);
         catch_up.is_last_attempt = is_last_attempt;
         self.state = SessionState::CatchUp(Box::new(catch_up));
         if is_last_attempt {
@@ -180,24 +190,13 @@ impl Session {
         }
         delivered.checkpoints.retain(|checkpoint| !current.covers(checkpoint));
         let is_caught_up = delivered.checkpoints.is_empty() && delivered.origin == self.feed.opened();
-        if is_last_attempt && self.needs_origin(&delivered, &current) {
-            if let Some(resume_state) = &mut self.resume_state {
-                resume_state.deadline = Instant::now() + RESUME_DEADLINE;
-            }
-        } else if is_caught_up || is_last_attempt {
+        if is_caught_up || is_last_attempt {
             self.resume_state = None;
             self.losses.forget_reports();
             self.origin = self.feed.opened();
         }
         // Pending notices precede the feed's frames.
         self.continue_with(delivered, SessionState::Replaying(ReplayedLines::new(), AfterReplay::Live));
-    }
-
-    /// Returns true if the feed has yet to start a log that no checkpoint names. No catch-up has
-    /// read or reported its lines from before the feed, and only the origin says where they begin.
-    fn needs_origin(&self, delivered: &Delivered, current: &PortableCheckpoint) -> bool {
-        let is_named = |log| delivered.checkpoints.iter().chain([current]).any(|it| it.position_in(log).is_some());
-        delivered.origin != self.feed.opened() && !self.feed.logs().iter().all(|reader| is_named(reader.log_id()))
     }
 
     fn continue_with(&mut self, delivered: Delivered, next_state: SessionState) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tailwater_model::{Clock as _, Seq};
 use tailwater_wire::log::LogReader as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::ended_logs::receive;
 use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
@@ -257,29 +257,52 @@ async fn catch_up_has_pushes_by_acceptance_and_their_lines_by_time() {
     assert_eq!(remaining_lines(&mut resume(&querier, &tail("t", 0), &token).await).await, expected);
 }
 
-#[tokio::test(start_paused = true)]
-async fn log_that_the_token_lacks_is_read_from_the_origin_after_a_long_outage() {
-    let fixture = ResumeFixture::new(2, 1 << 20);
-    let request = tail("t", 0);
-    let mut first = fixture.querier(&[0], false).tail(request.clone()).await.unwrap();
-    push(&fixture, 0, 0..1);
-    let token = next(&mut first, Duration::from_secs(1)).await.unwrap().token;
-    push(&fixture, 1, 1..5);
+/// Returns a token that lacks the second log, which has four lines from a minute ago.
+async fn token_without_second_log(fixture: &ResumeFixture) -> String {
+    let mut session = fixture.querier(&[0], false).tail(tail("t", 0)).await.unwrap();
+    push(fixture, 0, 0..1);
+    let token = next(&mut session, Duration::from_secs(1)).await.unwrap().token;
+    push(fixture, 1, 1..5);
     fixture.clock.advance(Duration::from_secs(60));
+    token
+}
 
-    fixture.logs[1].set_unavailable(Some("it is down"));
-    let mut session = resume(&fixture.querier(&[0, 1], false), &request, &token).await;
+#[tokio::test(start_paused = true)]
+async fn log_that_the_token_lacks_is_read_after_a_short_outage_and_reported_in_a_long_one() {
+    for (seconds, lines, reasons) in [(120, numbers(1..5), vec![]), (600, vec![], vec!["log_away"])] {
+        let fixture = ResumeFixture::new(2, 1 << 20);
+        let token = token_without_second_log(&fixture).await;
+        fixture.logs[1].set_unavailable(Some("it is down"));
+        let mut session = resume(&fixture.querier(&[0, 1], false), &tail("t", 0), &token).await;
+
+        let outage = Duration::from_secs(seconds);
+        let mut reports = Vec::new();
+        let end = Instant::now() + outage;
+        while let Some(frame) = next(&mut session, end.duration_since(Instant::now())).await {
+            reports.extend(frame.dropped_entries.iter().map(|entry| entry["labels"]["reason"].clone()));
+        }
+        assert_eq!(reports, reasons);
+
+        fixture.clock.advance(outage);
+        fixture.logs[1].set_unavailable(None);
+        push(&fixture, 1, 5..6);
+        assert_eq!(remaining_lines(&mut session).await, [lines, numbers(5..6)].concat());
+        assert!(next(&mut session, Duration::from_secs(600)).await.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_the_querier_finds_after_long_doubts_is_read_from_the_origin() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    let token = token_without_second_log(&fixture).await;
+    let (querier, log_set) = fixture.querier_and_log_set(&[0], false);
+    log_set.doubts.send_replace(Some("the tenant may have moved".to_owned()));
+    let mut session = resume(&querier, &tail("t", 0), &token).await;
+
     let outage = Duration::from_secs(600);
     assert!(next(&mut session, outage).await.is_none());
     fixture.clock.advance(outage);
-    push(&fixture, 0, 5..6);
-    let late_token = next(&mut session, Duration::from_secs(1)).await.unwrap().token;
-
-    fixture.logs[1].set_unavailable(None);
+    log_set.set(&[&fixture.logs[0], &fixture.logs[1]]);
+    log_set.doubts.send_replace(None);
     assert_eq!(remaining_lines(&mut session).await, numbers(1..5));
-    let mut other = resume(&fixture.querier(&[0, 1], false), &request, &late_token).await;
-    assert_eq!(remaining_lines(&mut other).await, numbers(1..5));
-
-    // The wait is over, and repeats nothing.
-    assert!(next(&mut session, outage).await.is_none());
 }
