@@ -101,11 +101,13 @@ pub(crate) struct SettledLosses {
 }
 
 impl SettledLosses {
-    /// Remembers a report, unless there are too many. Further gaps may be reported twice.
+    /// Remembers a report. Beyond the limit it forgets the oldest, whose gap the tail has most likely
+    /// passed. A client with short connections keeps the reports of all its catch-ups.
     pub(crate) fn add_gap(&mut self, gap: &Gap) {
-        if self.gaps.len() < MAX_REPORTED_GAPS {
-            self.gaps.push(gap.into());
+        if self.gaps.len() >= MAX_REPORTED_GAPS {
+            self.gaps.remove(0);
         }
+        self.gaps.push(gap.into());
     }
 
     pub(crate) fn remove_gap(&mut self, gap: &Gap) {
@@ -196,6 +198,16 @@ mod tests {
 
         let expired = Gap { cause: GapCause::Retention, ..gap(8, 10) };
         assert_eq!(settled.unreported_parts(&expired), [expired.range]);
+    }
+
+    #[test]
+    fn latest_of_many_settled_gaps_is_left_out() {
+        let mut settled = SettledLosses::default();
+        for after in 0..3 * MAX_REPORTED_GAPS as u64 {
+            settled.add_gap(&gap(after, after + 1));
+            assert_eq!(settled.unreported_parts(&gap(after, after + 1)), []);
+        }
+        assert_eq!(settled.gaps.len(), MAX_REPORTED_GAPS);
     }
 
     #[test]
