@@ -76,8 +76,8 @@ def thin_link(*connections: list[object]) -> Iterator[None]:
         run("tc", "qdisc", "add", "dev", "lo", "root", "handle", "1:", "htb")
         stack.callback(run, "tc", "qdisc", "del", "dev", "lo", "root")
         run("tc", "class", "add", "dev", "lo", "parent", "1:", "classid", "1:1", "htb", "rate", THIN_RATE)
-        # The kernel sends packets in bundles, which tbf splits. Without bundles, the whole run would
-        # need much more CPU time.
+        # The kernel sends packets in bundles, which tbf splits. Without bundles, the whole run
+        # would need much more CPU time.
         shaper = ("tbf", "rate", THIN_RATE, "burst", 2 * PACKET_BYTES, "limit", QUEUE_BYTES)
         run("tc", "qdisc", "add", "dev", "lo", "parent", "1:1", *shaper)
         for selection in connections:

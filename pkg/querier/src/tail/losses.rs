@@ -101,8 +101,8 @@ pub(crate) struct SettledLosses {
 }
 
 impl SettledLosses {
-    /// Remembers a report. Beyond the limit it forgets the oldest, whose gap the tail has most likely
-    /// passed. A client with short connections keeps the reports of all its catch-ups.
+    /// Remembers a report. Beyond the limit it forgets the oldest, whose gap the tail has most
+    /// likely passed. A client with short connections keeps the reports of all its catch-ups.
     pub(crate) fn add_gap(&mut self, gap: &Gap) {
         if self.gaps.len() >= MAX_REPORTED_GAPS {
             self.gaps.remove(0);

@@ -288,8 +288,8 @@ impl RelatedReader {
         }
     }
 
-    /// Records the outcome of reads of stored lines. If they are incomplete, it returns for how long
-    /// reads have had this kind of fault.
+    /// Records the outcome of reads of stored lines. If they are incomplete, it returns for how
+    /// long reads have had this kind of fault.
     fn note_reads(&mut self, report: &ReadReport, round: &mut Round) -> Option<Duration> {
         if report.is_complete() {
             if report.logs > 0 {
