@@ -14,8 +14,7 @@ use tokio::sync::watch;
 use super::{AfterReplay, Session, SessionState};
 use crate::LogEnding;
 use crate::cursor::{CLOCK_MARGIN, Gap};
-use crate::tail::checkpoint::Checkpoint;
-use crate::tail::delivered::{Delivered, PortableCheckpoint, SourceKey};
+use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::dropped::{gap_notice, gone_notice};
 use crate::tail::frame_buffer::Skip;
 use crate::tail::losses::{LossId, LostLog, LostLogs, MAX_REPORTED_GAPS, SettledLosses, settle};
@@ -111,19 +110,10 @@ impl Session {
         }
     }
 
-    /// Reports the logs that the feed has yet to start, and in which the client has no position. No
-    /// catch-up reads them, and the feed will skip their lines from before it opened.
-    pub(super) fn report_unstarted_logs(&mut self, delivered: &Delivered, of_feed: &Checkpoint) {
-        if delivered.origin == self.feed.opened() {
-            return;
-        }
-
-        let of_feed = self.feed.portable(of_feed.clone());
-        for log in self.feed.logs().iter().map(|reader| reader.log_id()) {
-            let mut checkpoints = delivered.checkpoints.iter().chain([&of_feed]);
-            if checkpoints.all(|checkpoint| checkpoint.position_in(log).is_none()) {
-                self.report_gap(Gap { log, range: SeqRange::ALL, lines: None, cause: GapCause::Unreachable });
-            }
+    /// Reports logs in which the client has no position, so that any batch may be missing.
+    pub(super) fn report_unreachable_logs(&mut self, logs: &[LogId]) {
+        for &log in logs {
+            self.report_gap(Gap { log, range: SeqRange::ALL, lines: None, cause: GapCause::Unreachable });
         }
     }
 

@@ -11,19 +11,23 @@
 //!   checkpoint must cover all others in the sources that it names. Sources that the feed starts
 //!   later are first read up to the feed's position.
 //! * Sources that stay missing are reported as lost after [`RESUME_DEADLINE`], also those that the
-//!   token lacks. The deadline moves while the querier may not know all logs.
+//!   token lacks. The deadline moves while the querier may not know all logs, and for a log that
+//!   was listed during the wait.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tailwater_model::LogId;
 use tokio::time::Instant;
 
 use super::{AfterReplay, Session, SessionState};
-use crate::cursor::STORE_PATIENCE;
+use crate::LogCoverage;
+use crate::cursor::{CLOCK_MARGIN, STORE_PATIENCE};
 use crate::resume::{BacklogPoint, Place, ResumePoint, ResumeToken};
 use crate::tail::catch_up::CatchUp;
 use crate::tail::checkpoint::Checkpoint;
 use crate::tail::delivered::{Delivered, PortableCheckpoint};
+use crate::tail::feed::Feed;
 use crate::tail::replay::ReplayedLines;
 use crate::tail::unnamed_logs::Completion;
 
@@ -42,11 +46,14 @@ pub(super) struct ResumeState {
     pub(super) delivered: Delivered,
     /// Time at which missing logs are reported as lost.
     pub(super) deadline: Instant,
+    /// The logs that were listed when the deadline was set.
+    awaited: Vec<LogId>,
 }
 
 impl ResumeState {
-    pub(super) fn new(delivered: Delivered) -> Self {
-        Self { delivered, deadline: Instant::now() + RESUME_DEADLINE }
+    pub(super) fn new(delivered: Delivered, feed: &Feed) -> Self {
+        let awaited = feed.logs().iter().map(|reader| reader.log_id()).collect();
+        Self { delivered, deadline: Instant::now() + RESUME_DEADLINE, awaited }
     }
 }
 
@@ -108,7 +115,7 @@ impl Session {
             self.state = SessionState::CatchUp(Box::new(catch_up));
         }
 
-        self.resume_state = Some(ResumeState::new(Delivered { origin, checkpoints }));
+        self.resume_state = Some(ResumeState::new(Delivered { origin, checkpoints }, &self.feed));
         self.losses.settled = settled_losses;
         self.report_lost_logs();
         for gap in gaps {
@@ -143,30 +150,55 @@ impl Session {
 
     /// Starts to read the lines that the feed has emitted and the client has not received.
     pub(super) fn catch_up_with_feed(&mut self) {
-        let Some(resume_state) = &mut self.resume_state else {
+        let Some(resume_state) = &self.resume_state else {
             self.state = SessionState::Live;
             return;
         };
-        let now = Instant::now();
-        // Only the token's origin says where the tail begins in logs that appear later.
-        if now >= resume_state.deadline && self.log_access.log_set().doubts().borrow().is_some() {
-            resume_state.deadline = now + RESUME_DEADLINE;
-        }
-        let is_last_attempt = now >= resume_state.deadline;
         let delivered = resume_state.delivered.clone();
 
         let snapshot = self.feed.buffer.lock().snapshot();
         // The session needs all frames from here on.
         self.cursor.store(snapshot.next, Ordering::Relaxed);
-        if is_last_attempt {
-            self.report_unstarted_logs(&delivered, &snapshot.checkpoint);
+
+        let mut is_last_attempt = false;
+        if Instant::now() >= resume_state.deadline {
+            let unstarted = self.unstarted_logs(&delivered, &snapshot.checkpoint);
+            // Only the token's origin says where the tail begins in logs that appear later.
+            is_last_attempt = !self.may_lack_logs() && unstarted.iter().all(|log| resume_state.awaited.contains(log));
+            if is_last_attempt {
+                self.report_unreachable_logs(&unstarted);
+            } else {
+                self.resume_state = Some(ResumeState::new(delivered.clone(), &self.feed));
+            }
         }
+
         let mut catch_up = CatchUp::to_feed(&self.log_access, delivered, snapshot, true);
         catch_up.is_last_attempt = is_last_attempt;
         self.state = SessionState::CatchUp(Box::new(catch_up));
         if is_last_attempt {
             self.report_unknown_logs();
         }
+    }
+
+    /// Returns the logs that the feed has yet to start, and in which the client has no position. No
+    /// catch-up reads them, and the feed will skip their lines from before it opened.
+    fn unstarted_logs(&self, delivered: &Delivered, of_feed: &Checkpoint) -> Vec<LogId> {
+        let opened = self.feed.opened();
+        if opened == delivered.origin || opened.saturating_add(CLOCK_MARGIN) <= delivered.origin {
+            return Vec::new();
+        }
+
+        let of_feed = self.feed.portable(of_feed.clone());
+        let mut logs: Vec<LogId> = self.feed.logs().iter().map(|reader| reader.log_id()).collect();
+        for checkpoint in delivered.checkpoints.iter().chain([&of_feed]) {
+            logs.retain(|log| checkpoint.position_in(*log).is_none());
+        }
+        logs
+    }
+
+    fn may_lack_logs(&self) -> bool {
+        let log_set = self.log_access.log_set();
+        matches!(log_set.coverage(), LogCoverage::Unknown(_)) || log_set.doubts().borrow().is_some()
     }
 
     /// Handles the end of a catch-up of a resumed session.

@@ -65,7 +65,7 @@ impl Session {
         }
         let catch_up = self.catch_up_to(&judged, &std::mem::take(&mut switch.heads));
         let position = ResumePoint::Checkpoints(judged.checkpoints.clone());
-        self.resume_state = Some(ResumeState::new(judged));
+        self.resume_state = Some(ResumeState::new(judged, &self.feed));
         if let Some(catch_up) = catch_up {
             (self.state, self.switch) = (SessionState::CatchUp(Box::new(catch_up)), Some(switch));
             return None;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::ended_logs::receive;
 use super::resume::{ResumeFixture, next, numbers, push, remaining_lines, resume, tail};
 use crate::tail::request::TokenContent;
-use crate::{EndedLog, OnSlow, Querier, ResumeMode, Session, TailRequest, VerifiedToken};
+use crate::{EndedLog, LogCoverage, OnSlow, Querier, ResumeMode, Session, TailRequest, VerifiedToken};
 
 fn with_notices() -> TailRequest {
     TailRequest { notices: true, limit: 0, ..tail("t", 0) }
@@ -267,6 +267,18 @@ async fn token_without_second_log(fixture: &ResumeFixture) -> String {
     token
 }
 
+/// Lets a time pass, in which no line may come, and returns the reasons of its reports of loss.
+async fn reasons_within(session: &mut Session, fixture: &ResumeFixture, time: Duration) -> Vec<serde_json::Value> {
+    let mut reasons = Vec::new();
+    let end = Instant::now() + time;
+    while let Some(frame) = next(session, end.duration_since(Instant::now())).await {
+        assert!(frame.lines.is_empty(), "{frame:?}");
+        reasons.extend(frame.dropped_entries.iter().map(|entry| entry["labels"]["reason"].clone()));
+    }
+    fixture.clock.advance(time);
+    reasons
+}
+
 #[tokio::test(start_paused = true)]
 async fn log_that_the_token_lacks_is_read_after_a_short_outage_and_reported_in_a_long_one() {
     for (seconds, lines, reasons) in [(120, numbers(1..5), vec![]), (600, vec![], vec!["log_away"])] {
@@ -275,15 +287,8 @@ async fn log_that_the_token_lacks_is_read_after_a_short_outage_and_reported_in_a
         fixture.logs[1].set_unavailable(Some("it is down"));
         let mut session = resume(&fixture.querier(&[0, 1], false), &tail("t", 0), &token).await;
 
-        let outage = Duration::from_secs(seconds);
-        let mut reports = Vec::new();
-        let end = Instant::now() + outage;
-        while let Some(frame) = next(&mut session, end.duration_since(Instant::now())).await {
-            reports.extend(frame.dropped_entries.iter().map(|entry| entry["labels"]["reason"].clone()));
-        }
-        assert_eq!(reports, reasons);
+        assert_eq!(reasons_within(&mut session, &fixture, Duration::from_secs(seconds)).await, reasons);
 
-        fixture.clock.advance(outage);
         fixture.logs[1].set_unavailable(None);
         push(&fixture, 1, 5..6);
         assert_eq!(remaining_lines(&mut session).await, [lines, numbers(5..6)].concat());
@@ -293,16 +298,60 @@ async fn log_that_the_token_lacks_is_read_after_a_short_outage_and_reported_in_a
 
 #[tokio::test(start_paused = true)]
 async fn log_that_the_querier_finds_after_long_doubts_is_read_from_the_origin() {
-    let fixture = ResumeFixture::new(2, 1 << 20);
-    let token = token_without_second_log(&fixture).await;
-    let (querier, log_set) = fixture.querier_and_log_set(&[0], false);
-    log_set.doubts.send_replace(Some("the tenant may have moved".to_owned()));
-    let mut session = resume(&querier, &tail("t", 0), &token).await;
+    let doubts = [
+        (Some("the tenant may have moved".to_owned()), LogCoverage::Complete),
+        (None, LogCoverage::Unknown("the WAL registry cannot be read".to_owned())),
+    ];
+    for (doubt, coverage) in doubts {
+        let fixture = ResumeFixture::new(2, 1 << 20);
+        let token = token_without_second_log(&fixture).await;
+        let (querier, log_set) = fixture.querier_and_log_set(&[0], false);
+        log_set.doubts.send_replace(doubt);
+        *log_set.coverage.lock() = coverage;
+        let mut session = resume(&querier, &tail("t", 0), &token).await;
 
-    let outage = Duration::from_secs(600);
-    assert!(next(&mut session, outage).await.is_none());
-    fixture.clock.advance(outage);
-    log_set.set(&[&fixture.logs[0], &fixture.logs[1]]);
-    log_set.doubts.send_replace(None);
+        let outage = Duration::from_secs(600);
+        assert!(next(&mut session, outage).await.is_none());
+        fixture.clock.advance(outage);
+        log_set.set(&[&fixture.logs[0], &fixture.logs[1]]);
+        log_set.doubts.send_replace(None);
+        *log_set.coverage.lock() = LogCoverage::Complete;
+        assert_eq!(remaining_lines(&mut session).await, numbers(1..5));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_that_is_listed_just_before_the_deadline_gets_time_to_respond() {
+    for (seconds, lines, reasons) in [(120, numbers(1..5), vec![]), (600, vec![], vec!["log_away"])] {
+        let fixture = ResumeFixture::new(2, 1 << 20);
+        let token = token_without_second_log(&fixture).await;
+        let (querier, log_set) = fixture.querier_and_log_set(&[0], false);
+        let mut session = resume(&querier, &tail("t", 0), &token).await;
+        assert!(reasons_within(&mut session, &fixture, Duration::from_secs(178)).await.is_empty());
+
+        fixture.logs[1].set_unavailable(Some("it is starting"));
+        log_set.set(&[&fixture.logs[0], &fixture.logs[1]]);
+        assert_eq!(reasons_within(&mut session, &fixture, Duration::from_secs(seconds)).await, reasons);
+
+        fixture.logs[1].set_unavailable(None);
+        push(&fixture, 1, 5..6);
+        assert_eq!(remaining_lines(&mut session).await, [lines, numbers(5..6)].concat());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn feed_that_is_older_than_the_tail_skips_no_line_of_an_unstarted_log() {
+    let fixture = ResumeFixture::new(2, 1 << 20);
+    fixture.logs[1].set_unavailable(Some("it is down"));
+    let querier = fixture.querier(&[0, 1], false);
+    let mut older = querier.tail(tail("t", 0)).await.unwrap();
+    assert!(reasons_within(&mut older, &fixture, Duration::from_secs(60)).await.is_empty());
+
+    let token = token_without_second_log(&fixture).await;
+    sleep(Duration::from_secs(60)).await;
+    let mut session = resume(&querier, &tail("t", 0), &token).await;
+    assert!(reasons_within(&mut session, &fixture, Duration::from_secs(600)).await.is_empty());
+
+    fixture.logs[1].set_unavailable(None);
     assert_eq!(remaining_lines(&mut session).await, numbers(1..5));
 }
