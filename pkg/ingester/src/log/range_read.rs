@@ -318,7 +318,7 @@ impl ArrivalLog {
                 // The segments must be listed before the flush checkpoint is read. Batches in none
                 // of them were flushed before, and flushed segments may be deleted at any time.
                 let segments = disk.wal.segments();
-                snapshot.boundary = match boundary {
+                let chosen = match boundary {
                     ReadBoundary::Lowest => disk.flush_checkpoint.get().min(recent.first.previous()),
                     ReadBoundary::Highest => disk.flush_checkpoint.get(),
                     ReadBoundary::At(after) => {
@@ -326,6 +326,7 @@ impl ArrivalLog {
                         after.max(oldest.previous())
                     }
                 };
+                snapshot.boundary = chosen.max(skipped_through(&segments));
                 next = next.max(snapshot.boundary.next());
                 let on_disk =
                     SeqRange::new(range.after.max(snapshot.boundary), range.through.min(recent.first.previous()));
@@ -369,7 +370,7 @@ impl ArrivalLog {
     }
 
     /// Adds the tenant's batches in memory from `next` to `through`. Returns false if batches were
-    /// evicted meanwhile and their segments were deleted; the search must then start again.
+    /// skipped meanwhile, or evicted and their segments deleted; the search must then start again.
     fn add_recent_batches(
         self: &Arc<Self>,
         units: &mut Vec<Unit>,
@@ -389,7 +390,8 @@ impl ArrivalLog {
                     let evicted = SeqRange::new(next.previous(), through.min(recent.first.previous()));
                     next = recent.first;
                     drop(recent);
-                    if segments.first().is_none_or(|oldest| oldest.first() > evicted.first()) {
+                    let is_trimmed = segments.first().is_none_or(|oldest| oldest.first() > evicted.first());
+                    if is_trimmed || skipped_through(&segments) > evicted.after {
                         return false;
                     }
                     self.add_segments(units, &segments, account, evicted, (first, last));
@@ -416,6 +418,13 @@ impl ArrivalLog {
             }
         }
     }
+}
+
+/// Returns the last flushed batch that the log has skipped. A replica that is behind a flush
+/// continues after it and keeps its older segments, so the oldest does not tell where it is whole.
+fn skipped_through(segments: &[Arc<Segment>]) -> Seq {
+    let after_gap = segments.iter().rfind(|segment| segment.follows_flushed_gap());
+    after_gap.map_or(Seq::BEGINNING, |segment| segment.first().previous())
 }
 
 /// Bytes that a batch counts for in a flush: those of its entries, or half of its memory if that is

@@ -71,7 +71,7 @@ impl Bench {
         (lines, gaps)
     }
 
-    fn select(&self, as_of: u64, (start, end): (i64, i64)) -> SelectRequest {
+    pub(super) fn select(&self, as_of: u64, (start, end): (i64, i64)) -> SelectRequest {
         let (start, end) = (Timestamp(start), Timestamp(end));
         let (query, direction) = (match_all(), Direction::Forward);
         SelectRequest {

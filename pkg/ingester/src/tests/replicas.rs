@@ -21,7 +21,7 @@ pub(super) struct ReplicaNode {
     dir: tempfile::TempDir,
     pub(super) disk: Arc<FaultyDisk>,
     pub(super) clock: Arc<ManualClock>,
-    config: ReplicaConfig,
+    pub(super) config: ReplicaConfig,
     replicas: Option<ReplicaStore>,
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tailwater_model::Seq;
-use tailwater_wire::log::LogReader;
+use tailwater_wire::log::{LogError, LogReader};
 
 use super::durable::DataDir;
 use super::replicas::{ReplicaNode, copy_records, push, read, state, wait_until};
@@ -149,5 +149,37 @@ async fn replica_reports_flushed_batches_that_it_has_skipped() {
             }
             replica_node.reopen(false).await;
         }
+    }
+}
+
+#[tokio::test]
+async fn replica_answers_no_query_from_the_segments_around_batches_that_it_has_skipped() {
+    let data_dir = DataDir::new(SyncPolicy::Os);
+    let bench = data_dir.open(no_limits(), 64 << 20).await;
+    let mut replica_node = ReplicaNode::new(SyncPolicy::Os, 1 << 20);
+    replica_node.config.wal.keep_bytes = 1 << 20;
+    replica_node.reopen(true).await;
+
+    // The owner writes the batches 4 to 6 to another node, flushes them, and returns.
+    for (pushes, flushed) in [(0..3, 0), (3..6, 6), (6..8, 6)] {
+        for i in pushes {
+            push(&bench, "t", i);
+        }
+        bench.ingester.log.set_flushed(Seq::new(flushed));
+        copy_records(&bench.ingester, &replica_node.begin(&bench.ingester).await).await;
+    }
+
+    for is_restarted in [false, true] {
+        for after in (0..=8).map(Seq::new) {
+            let all = bench.select(u64::MAX, (i64::MIN, i64::MAX));
+            let request = SelectRequest { scope: ReadScope::LogOnly { after }, limit: 1000, ..all };
+            let of_owner = bench.ingester.select(request.clone()).await.unwrap();
+            match replica_node.node(&bench.ingester).select(request).await {
+                Ok(found) => assert_eq!(found.lines.len(), of_owner.lines.len(), "after {after}, {is_restarted}"),
+                Err(LogError::Trimmed { through, .. }) => assert!(after < through && through == Seq::new(6)),
+                Err(other) => panic!("{other}"),
+            }
+        }
+        replica_node.reopen(false).await;
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use tailwater_model::{Seq, Timestamp};
 
+use super::GapReason;
 use super::age::Accepted;
 use super::cursor::{Cursor, CursorItem, Garbage, Window};
 use super::disk::{Disk, append_all};
@@ -291,6 +292,13 @@ impl Segment {
     #[must_use]
     pub fn first(&self) -> Seq {
         self.header.first
+    }
+
+    /// Returns true if the log has skipped the batches just before this segment, because blocks had
+    /// them. Older segments may still exist.
+    #[must_use]
+    pub fn follows_flushed_gap(&self) -> bool {
+        self.header.reason == GapReason::Trimmed && self.header.from < self.header.first
     }
 
     /// Sequence number of the last record; one less than [`Self::first`] if there is none.
