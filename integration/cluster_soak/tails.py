@@ -156,9 +156,8 @@ class Tail(ABC):
         """Returns what the run has done to cause a report, and excuses the lines which that has put at risk."""
         if loss.reason == "undecided":
             self._check.undecided += loss.lines
-        # The history of `not in` is incomplete if it has undecided lines. A resume may continue it.
-        has_later_lines = self._check.newest is not None and self._check.newest >= self._check.first_owed
-        is_new_absence = isinstance(self._check.selection, WithoutPartner) and not (self._token and has_later_lines)
+        # The history of `not in` is incomplete if it has undecided lines.
+        is_new_absence = isinstance(self._check.selection, WithoutPartner) and not self._token
         is_of_history = is_new_absence and loss.reason == "log_history_unreadable"
         if (loss.cause == "rejected" or is_of_history) and any(push.copies > 1 for push in self._ledger.pushes):
             return "a failed push"
