@@ -6,8 +6,8 @@ use std::time::Duration;
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp, varint};
 
 use super::{
-    BacklogPoint, HistoryProgress, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead,
-    Place, ResumePoint, ResumeToken,
+    BacklogPoint, HistoryProgress, LastSentLine, MAX_BACKLOG_BYTES, MAX_CHECKPOINTS, MAX_SOURCES,
+    MAX_UNFINISHED_STREAMS, PartialRead, Place, ResumePoint, ResumeToken,
 };
 use crate::context::live::{ContextProgress, Unfinished};
 use crate::tail::catch_up::Unread;
@@ -42,7 +42,11 @@ impl<'a> TokenReader<'a> {
         }
 
         let token = ResumeToken { origin, delay, resume_point, context, settled_losses, backlog: None };
-        if backlog.is_empty() { Some(token) } else { TokenReader::new(backlog).add_backlog(token, tenants) }
+        if backlog.is_empty() {
+            return Some(token);
+        }
+        let backlog = zstd::bulk::decompress(backlog, MAX_BACKLOG_BYTES).ok()?;
+        TokenReader::new(&backlog).add_backlog(token, tenants)
     }
 
     /// Reads the true position of a tail, of which `token` has the floor.

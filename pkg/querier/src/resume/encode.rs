@@ -3,8 +3,8 @@
 use tailwater_model::{LogId, Seq, TenantId, Timestamp, varint};
 
 use super::{
-    HistoryProgress, LOG_BYTES, LastSentLine, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS, PartialRead,
-    ResumePoint,
+    HistoryProgress, LOG_BYTES, LastSentLine, MAX_BACKLOG_BYTES, MAX_CHECKPOINTS, MAX_SOURCES, MAX_UNFINISHED_STREAMS,
+    PartialRead, ResumePoint,
 };
 use crate::context::live::{ContextProgress, Unfinished};
 use crate::tail::catch_up::Unread;
@@ -12,6 +12,9 @@ use crate::tail::checkpoint::SortKey;
 use crate::tail::delivered::{PortableCheckpoint, SourceKey};
 use crate::tail::losses::SettledLosses;
 use crate::tail::sources::SourceId;
+
+/// Each frame of a tail with a backlog has its own token, so speed counts.
+const BACKLOG_ZSTD_LEVEL: i32 = 1;
 
 /// Appends a resume point to the header of a token.
 pub(super) struct TokenWriter {
@@ -242,5 +245,8 @@ pub(super) fn backlog_section(
         writer.source_keys.clear();
         writer.resume_point(&unread.to_resume_point(), tenants, &[])?;
     }
-    Some(writer.into_bytes())
+
+    // Each unread range repeats the ID of its log, the origin and the keys of its checkpoints.
+    let bytes = Some(writer.into_bytes()).filter(|bytes| bytes.len() <= MAX_BACKLOG_BYTES)?;
+    zstd::bulk::compress(&bytes, BACKLOG_ZSTD_LEVEL).ok()
 }

@@ -45,6 +45,9 @@ const MAX_CHECKPOINTS: usize = 4;
 /// Maximum number of sources in a token. Each takes more than one byte.
 const MAX_SOURCES: usize = MAX_TOKEN_BYTES;
 
+/// Maximum length of a token's backlog before its compression.
+const MAX_BACKLOG_BYTES: usize = 64 << 10;
+
 /// Maximum number of streams with unfinished context that a token names.
 const MAX_UNFINISHED_STREAMS: usize = 32;
 
@@ -277,8 +280,7 @@ impl TokenCodec {
         self.secret.sign(writer.into_bytes())
     }
 
-    /// Encodes the token of a tail with a backlog. If that would be too long, the token has only
-    /// the position before the backlog, and later lines are repeated.
+    /// Like [`TokenCodec::encode_with`], for a tail with a backlog.
     pub(crate) fn encode_with_backlog(
         &self,
         origin: Timestamp,
@@ -286,13 +288,10 @@ impl TokenCodec {
         backlog: &BacklogPoint,
         settled: Option<&SettledLosses>,
     ) -> Option<String> {
-        let floor = &backlog.floor;
-        let whole = backlog_section(origin, resume_point, &backlog.unread, &self.tenants).and_then(|section| {
-            let mut writer = TokenWriter::new(self.header(floor.origin));
-            writer.resume_point(&floor.resume_point, &self.tenants, &spare_entries(settled, &section))?;
-            self.secret.sign(writer.into_bytes())
-        });
-        whole.or_else(|| self.encode_with(floor.origin, &floor.resume_point, None, settled))
+        let section = backlog_section(origin, resume_point, &backlog.unread, &self.tenants)?;
+        let mut writer = TokenWriter::new(self.header(backlog.floor.origin));
+        writer.resume_point(&backlog.floor.resume_point, &self.tenants, &spare_entries(settled, &section))?;
+        self.secret.sign(writer.into_bytes())
     }
 
     /// Encodes the token of a client that has received all lines of a checkpoint.

@@ -4,6 +4,7 @@ use tailwater_visibility::View;
 
 use super::*;
 use crate::tail::checkpoint::Frontier;
+use crate::tail::delivered::Delivered;
 use crate::tail::feed::FeedTenant;
 use crate::tail::losses::{LossId, LostLog, ReportedGap};
 use crate::tail::sources::{Positions, SourceId};
@@ -237,4 +238,46 @@ fn oversized_resume_points_have_no_token() {
     assert_eq!(token(1000), None);
     assert_eq!(codec().missing_reason(), TOO_LONG);
     assert_eq!(TokenCodec { secret: TokenSecret(Keys::default()), ..codec() }.missing_reason(), NO_SECRET);
+}
+
+/// Returns the position of a tail that has passed unread lines in each of its logs, and these lines.
+fn backlog_in_every_log(logs: usize) -> (ResumePoint, BacklogPoint) {
+    let mut random = fastrand::Rng::with_seed(1);
+    let origin = Timestamp(1 << 60);
+    let source_keys: Arc<[SourceKey]> = (0..logs).map(|_| source_key(random.u128(..), "a")).collect();
+    let mut heads = vec![0; logs];
+
+    let mut checkpoints = Vec::new();
+    for _ in 0..2 {
+        heads.iter_mut().for_each(|head| *head += random.u64(..100_000));
+        let mut checkpoint = Checkpoint::initial(heads.iter().copied().map(Seq::new).collect());
+        checkpoint.completed.until = SortKey::end_of(Timestamp(random.i64(1 << 60..1 << 61)));
+        checkpoint.current.until = checkpoint.completed.until;
+        checkpoints.push(PortableCheckpoint::new(Arc::clone(&source_keys), checkpoint));
+    }
+
+    let delivered = Delivered::new(origin, checkpoints[0].clone());
+    let unread = source_keys.iter().map(|key| Unread::new(&delivered, &checkpoints[1], key).unwrap()).collect();
+    let floor = Place { origin, resume_point: ResumePoint::Checkpoints(delivered.checkpoints) };
+    (ResumePoint::Checkpoints(checkpoints.split_off(1)), BacklogPoint { floor, unread })
+}
+
+#[test]
+fn tokens_hold_a_backlog_in_seventy_logs() {
+    let (position, backlog) = backlog_in_every_log(70);
+    let text = codec().encode_with_backlog(Timestamp(7), &position, &backlog, None).unwrap();
+
+    let token = codec().decode(&text).unwrap();
+    assert_eq!(token.origin, Timestamp(7));
+    assert_eq!(format!("{:?}", token.resume_point), format!("{position:?}"));
+    assert_eq!(format!("{:?}", token.backlog), format!("{:?}", Some(backlog)));
+}
+
+/// A token of the floor alone would repeat lines without a notice.
+#[test]
+fn oversized_backlog_has_no_token() {
+    let (position, backlog) = backlog_in_every_log(150);
+
+    assert!(codec().encode(backlog.floor.origin, &backlog.floor.resume_point).is_some());
+    assert_eq!(codec().encode_with_backlog(Timestamp(7), &position, &backlog, None), None);
 }
