@@ -1,6 +1,6 @@
 //! Responses that can carry a warning about missing data.
 
-use tailwater_model::Timestamp;
+use tailwater_model::{Seq, Timestamp};
 use tailwater_wire::log::{LogState, Partial, ReadChunk, SampledSeries, SelectedLines, add_warnings};
 
 /// A response that a replica may give incompletely.
@@ -13,6 +13,9 @@ pub(super) trait PartialAnswer {
 
     /// Takes back a claim to be up to date, because a silent replica may have more.
     fn mark_uncertain(&mut self) {}
+
+    /// Adds that the store has all batches up to this one, as another holder knows.
+    fn add_stored(&mut self, _through: Seq) {}
 }
 
 impl PartialAnswer for SelectedLines {
@@ -41,6 +44,12 @@ impl PartialAnswer for LogState {
 
     fn mark_uncertain(&mut self) {
         self.watermark = Timestamp::MIN;
+    }
+
+    /// A reader takes batches for lost if one holder lacks them and the state does not count them
+    /// as stored. The replica that gives the state may have missed their flush.
+    fn add_stored(&mut self, through: Seq) {
+        self.stored_through = self.stored_through.max(through.min(self.head));
     }
 }
 

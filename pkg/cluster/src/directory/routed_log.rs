@@ -11,6 +11,7 @@
 //!   reported their heads; otherwise it has a warning that lines may be missing.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::TryFutureExt as _;
 use futures_util::stream::unfold;
@@ -30,13 +31,18 @@ use super::routes::{Heads, LogRoutes, Route};
 pub(super) struct RoutedLog(pub(super) Arc<LogRoutes>);
 
 impl RoutedLog {
+    fn begin_read(&self) -> Arc<LogRoutes> {
+        self.0.was_read.store(true, Ordering::Relaxed);
+        Arc::clone(&self.0)
+    }
+
     /// Calls holders one after the other. A replica must have everything up to `required`.
     fn call<R, T>(&self, request: R, required: Seq, method: fn(&dyn LogReader, R) -> LogFuture<T>) -> LogFuture<T>
     where
         R: Clone + Send + Sync + 'static,
         T: PartialAnswer + Send + 'static,
     {
-        let log_routes = Arc::clone(&self.0);
+        let log_routes = self.begin_read();
         Box::pin(async move { call_best(&log_routes, request, required, method).await })
     }
 }
@@ -83,7 +89,8 @@ where
     }
     // The owner is tried again with the replicas. After a restart it responds before gossip reports
     // it, and it may have more than any replica.
-    let Heads { list, mut silent, .. } = log_routes.heads(holders.iter(), required == Seq::BEGINNING).await;
+    let Heads { list, mut silent, flushed_through } =
+        log_routes.heads(holders.iter(), required == Seq::BEGINNING).await;
     for (head, route) in list {
         if route.owner {
             match call_route(log_routes, &route, request.clone(), method, false).await {
@@ -109,6 +116,7 @@ where
                 log_routes.metrics.failovers.inc_by((!route.is_blocks()).into());
                 let is_partial = may_be_partial && !silent.is_empty();
                 return response.map(|mut response| {
+                    response.add_stored(flushed_through);
                     if !silent.is_empty() && !route.is_blocks() {
                         response.mark_uncertain();
                     }
@@ -211,7 +219,7 @@ impl LogReader for RoutedLog {
     }
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
-        let follow = RoutedFollow::new(Arc::clone(&self.0), request);
+        let follow = RoutedFollow::new(self.begin_read(), request);
         Box::pin(unfold(follow, |mut follow| async move { Some((follow.next().await?, follow)) }))
     }
 

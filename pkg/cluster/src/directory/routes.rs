@@ -1,6 +1,7 @@
 //! Routes to the holders of a log, and the observed health of each.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -164,7 +165,7 @@ pub(super) struct Heads {
     pub(super) list: Vec<(Seq, Arc<Route>)>,
     /// Holders that did not respond in time. Any of them may have more than all others.
     pub(super) silent: Vec<String>,
-    /// Highest flush checkpoint that any holder has reported.
+    /// Highest flush checkpoint that a holder has reported, without doubts about the store.
     pub(super) flushed_through: Seq,
 }
 
@@ -184,6 +185,8 @@ pub(super) struct LogRoutes {
     pub(super) routes: watch::Sender<Arc<Routes>>,
     /// Name of the last known owner. It outlasts the routes.
     pub(super) owner: Mutex<Option<Arc<str>>>,
+    /// True once the log's reader has been called, so that a tail may have a position in it.
+    pub(super) was_read: AtomicBool,
     pub(super) probes: Probes,
     pub(super) access: Arc<MemberAccess>,
     pub(super) metrics: DirectoryMetrics,
@@ -259,7 +262,9 @@ impl LogRoutes {
         for (state, route) in requests.collect::<Vec<_>>().await {
             match state {
                 Some(state) => {
-                    flushed_through = flushed_through.max(state.stored_through);
+                    if !state.is_unconfirmed {
+                        flushed_through = flushed_through.max(state.stored_through);
+                    }
                     heads.push(((state.complete_through, state.head), route));
                 }
                 None if route.needed => silent.push(route.name.clone()),

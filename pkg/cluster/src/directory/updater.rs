@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -218,10 +219,9 @@ impl DirectoryUpdater {
 
         let is_flushed = planned.iter().any(|route| matches!(route.target, Target::Blocks(_)))
             && !planned.iter().any(|route| route.owner && !route.is_away());
-        let is_recent = |entry: &LogEntry| entry.flushed_since.is_none_or(|at| now - at < FLUSHED_LOG_TIMEOUT);
         let was_missed = self.was_missed(log);
         let has_ended = if is_flushed {
-            !was_missed && !previous.as_ref().is_some_and(is_recent)
+            !was_missed && !previous.as_ref().is_some_and(|entry| self.keeps_flushed(now, entry))
         } else {
             planned.is_empty() && recorded.is_some()
         };
@@ -246,6 +246,14 @@ impl DirectoryUpdater {
         Some(entry)
     }
 
+    /// Returns true if a listed log that is flushed stays listed for its tails.
+    fn keeps_flushed(&self, now: Instant, entry: &LogEntry) -> bool {
+        // Members announce replicas of logs that ended long ago, and gossip may come before the
+        // first roster. Every tail would follow all these logs, and name them in its tokens.
+        let may_have_tails = self.has_read_roster || entry.log_routes.was_read.load(Ordering::Relaxed);
+        may_have_tails && entry.flushed_since.is_none_or(|at| now - at < FLUSHED_LOG_TIMEOUT)
+    }
+
     /// Returns true if this node has not listed a log in its last run, as during a pause or a split
     /// network. Open tails then still need its lines.
     fn was_missed(&self, log: LogId) -> bool {
@@ -268,6 +276,7 @@ impl DirectoryUpdater {
             require_complete: self.require_complete,
             routes: watch::Sender::default(),
             owner: Mutex::default(),
+            was_read: AtomicBool::new(false),
             probes: Probes::default(),
             access: Arc::clone(&self.access),
             metrics: self.metrics.clone(),

@@ -161,6 +161,20 @@ async fn orphan_ends_once_its_replicas_have_flushed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn state_of_a_replica_has_the_flush_that_only_another_has_heard_of() {
+    let (mut cluster, _) = FakeCluster::new(&["owner", "ahead", "informed"]);
+    let directory = cluster.observer(&watch::Sender::default());
+    cluster.push(&["ahead"], Seq::new(7));
+    cluster.push(&["informed"], Seq::new(5));
+    cluster.holders["ahead"].flushed_through.send_replace(2);
+    cluster.holders["informed"].flushed_through.send_replace(5);
+    cluster.up("owner", false);
+
+    let state = reader(&directory).state(StateRequest::default()).await.unwrap();
+    assert_eq!((state.head, state.stored_through), (Seq::new(7), Seq::new(5)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn leftover_replica_of_an_unreplicated_log_is_partial() {
     let (mut cluster, _) = FakeCluster::new(&["owner", "leftover"]);
     let roster = watch::Sender::default();
@@ -247,4 +261,23 @@ async fn log_that_ran_unseen_is_listed_once() {
     roster.send_if_modified(|roster| roster.edit(log, |entry| entry.holders = ["x".to_owned()].into()));
     sleep(Duration::from_millis(1)).await;
     assert!(directory.logs().borrow().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_roster_ends_an_announced_flushed_log_unless_it_was_read() {
+    for was_read in [false, true] {
+        let (mut cluster, _) = FakeCluster::new(&["owner", "copy"]);
+        let owner = Member { flushed: Some(Seq::new(3)), ..cluster.members.remove(0) };
+        cluster.published.send_replace(members(&cluster.members));
+        let roster = watch::Sender::<Roster>::default();
+        let directory = cluster.observer(&roster);
+        assert_eq!(directory.logs().borrow().len(), 1);
+        if was_read {
+            reader(&directory).state(StateRequest::default()).await.unwrap();
+        }
+
+        roster.send_if_modified(|roster| roster.register(LOG, &owner));
+        directory.on_roster_read();
+        assert_eq!(directory.logs().borrow().len(), usize::from(was_read));
+    }
 }
