@@ -16,7 +16,7 @@ from .ledger import Ledger
 from .members import CREATION_GRACE_SECONDS, QUERIER, REAL_STORE, Cluster, Member
 from .report import wait_until
 from .selections import GRACE_PERIOD, WINDOW, Selection, WithoutPartner
-from .tokens import logs_of
+from .tokens import has_history_left, logs_of
 
 CONNECT_SECONDS = 8
 
@@ -157,8 +157,7 @@ class Tail(ABC):
         if loss.reason == "undecided":
             self._check.undecided += loss.lines
         # The history of `not in` is incomplete if it has undecided lines.
-        is_new_absence = isinstance(self._check.selection, WithoutPartner) and not self._token
-        is_of_history = is_new_absence and loss.reason == "log_history_unreadable"
+        is_of_history = loss.reason == "log_history_unreadable" and self._reads_history_of_absence()
         if (loss.cause == "rejected" or is_of_history) and any(push.copies > 1 for push in self._ledger.pushes):
             return "a failed push"
         if loss.cause == "retention":
@@ -186,6 +185,10 @@ class Tail(ABC):
         elif self._cluster.store != REAL_STORE and self._cluster.swapped_at:
             self._check.excuse_before(self._cluster.swapped_at - self._ledger.age)
         return "a wrong store"
+
+    def _reads_history_of_absence(self) -> bool:
+        is_absence = isinstance(self._check.selection, WithoutPartner)
+        return is_absence and (self._token is None or has_history_left(self._token))
 
     def _may_meet_wrong_store(self) -> bool:
         """The loss that is accepted afterwards is reported until the tail has passed its times."""

@@ -6,7 +6,7 @@ import json
 import unittest
 from pathlib import Path
 
-from .tokens import LOG_ID_BYTES, VERSION_AND_BINDING_BYTES, logs_of
+from .tokens import LOG_ID_BYTES, VERSION_AND_BINDING_BYTES, has_history_left, logs_of
 
 CLUSTER = Path(__file__).parents[1] / "fixtures/52df84b4/cluster"
 ULID_TO_BASE32 = str.maketrans("JKMNPQRSTVWXYZ", "IJKLMNOPQRSTUV")
@@ -35,3 +35,11 @@ class Tokens(unittest.TestCase):
 
     def test_mark_names_no_log(self) -> None:
         self.assertEqual(logs_of(base64.urlsafe_b64encode(b"M" + b"\x01" * 60).decode().rstrip("=")), set())
+
+    def test_only_the_flag_of_a_mark_says_that_history_is_left(self) -> None:
+        outer = bytes([0x82, 0x01]) + b"\xff" * 130
+        before_flags = b"M\x02" + b"\xff" * 8 + outer + b"\xff" * 8
+
+        for flags, expected in [(0b01111, False), (0b10000, True)]:
+            mark = base64.urlsafe_b64encode(before_flags + bytes([flags]) + b"\xff" * 40).decode().rstrip("=")
+            self.assertEqual(has_history_left(mark), expected)

@@ -1,4 +1,4 @@
-"""Reads from a resume token which logs it has positions in. See pkg/querier/src/resume/FORMAT.md."""
+"""Reads fields of resume tokens. See pkg/querier/src/resume/FORMAT.md and docs/formats/mark.md."""
 
 import base64
 import io
@@ -6,6 +6,9 @@ import io
 VERSION_AND_BINDING_BYTES = 17
 LOG_ID_BYTES = 16
 MARK = b"M"
+MARK_HEADER_BYTES = 10
+QUERY_HASH_BYTES = 8
+HAS_HISTORY = 16
 
 
 def logs_of(token: str) -> set[bytes]:
@@ -25,6 +28,15 @@ def logs_of(token: str) -> set[bytes]:
         logs.add(entries[read_number(body)])
         _tenant = read_number(body)
     return logs
+
+
+def has_history_left(mark: str) -> bool:
+    """Takes the token of a tail with `in` or `not in`."""
+    body = io.BytesIO(base64.urlsafe_b64decode(mark + "=="))
+    body.seek(MARK_HEADER_BYTES)
+    _outer = body.read(read_number(body))
+    _query = body.read(QUERY_HASH_BYTES)
+    return bool(body.read(1)[0] & HAS_HISTORY)
 
 
 def read_number(body: io.BytesIO) -> int:
