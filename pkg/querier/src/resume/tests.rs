@@ -240,7 +240,7 @@ fn oversized_resume_points_have_no_token() {
     assert_eq!(TokenCodec { secret: TokenSecret(Keys::default()), ..codec() }.missing_reason(), NO_SECRET);
 }
 
-/// Returns the position of a tail that has passed unread lines in each of its logs, and these lines.
+/// Returns the position of a tail that has passed unread lines in all its logs, and these lines.
 fn backlog_in_every_log(logs: usize) -> (ResumePoint, BacklogPoint) {
     let mut random = fastrand::Rng::with_seed(1);
     let origin = Timestamp(1 << 60);

@@ -162,7 +162,7 @@ async fn orphan_ends_once_its_replicas_have_flushed() {
 
 #[tokio::test(start_paused = true)]
 async fn state_of_a_replica_has_the_flush_that_only_another_has_heard_of() {
-    let (mut cluster, _) = FakeCluster::new(&["owner", "ahead", "informed"]);
+    let (cluster, _) = FakeCluster::new(&["owner", "ahead", "informed"]);
     let directory = cluster.observer(&watch::Sender::default());
     cluster.push(&["ahead"], Seq::new(7));
     cluster.push(&["informed"], Seq::new(5));
