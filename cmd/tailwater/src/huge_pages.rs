@@ -9,7 +9,9 @@ use tailwater_os::process::{allow_huge_pages, are_huge_pages_allowed};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Ingest is heavy if two steps of its volume follow each other within this time.
+/// Ingest is heavy if two steps of its volume follow each other within this time, which is from
+/// 128 MiB per second. Below that, page faults take less than a twentieth of a core, which is not
+/// worth the memory of huge pages.
 const HEAVY_STEP_TIME: Duration = Duration::from_millis(500);
 
 /// Time for which huge pages stay allowed after heavy ingest.

@@ -275,7 +275,7 @@ impl Ingester {
         self.tenants.with_batches_after(&self.log, self.log.listed_through())
     }
 
-    /// Returns a receiver that sees a change after every 4 MiB of pushed lines.
+    /// Returns a receiver that sees a change after every 64 MiB of pushed lines.
     #[must_use]
     pub fn push_steps(&self) -> watch::Receiver<()> {
         self.push_volume.subscribe()

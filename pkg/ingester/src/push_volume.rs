@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// Bytes of accepted lines from one signal to the next.
-const STEP_BYTES: u64 = 4 << 20;
+const STEP_BYTES: u64 = 64 << 20;
 
 /// Counts the bytes of accepted lines.
 #[derive(Debug, Default)]
