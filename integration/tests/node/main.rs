@@ -19,6 +19,7 @@ mod equal_entries;
 mod expect;
 mod formats;
 mod http;
+mod huge_pages;
 mod import;
 mod limits;
 mod manual;
