@@ -9,20 +9,22 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Milliseconds after which free memory is returned to the system.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
+/// Transparent huge pages. They make memory resident in pieces of 2 MiB, and save no CPU time here.
+const NO_HUGE_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "0");
+
 /// Lowers the peak memory of a server by about a quarter. Each query allocates on threads of its
 /// own, so the memory that the previous one has freed adds to it until that is returned. With a
 /// shorter delay, heavy ingest would have to clear the same pages again and again.
-///
-/// The allocator must keep asking for huge pages, or [`crate::huge_pages`] has none to allow.
 pub(crate) fn tune_for_server() {
-    restart_with(&[(PURGE_DELAY, "200")]);
+    restart_with(&[(PURGE_DELAY, "200"), NO_HUGE_PAGES]);
+    // There is no restart if the operator has set the delay.
+    tailwater_os::process::forbid_huge_pages();
 }
 
-/// Halves the memory of a sidecar, whose allocator takes no huge pages and returns free pages at
-/// once.
+/// Halves the memory of a sidecar, whose allocator returns free pages at once.
 #[cfg(feature = "kubernetes")]
 pub(crate) fn tune_for_sidecar() {
-    restart_with(&[(PURGE_DELAY, "0"), ("MIMALLOC_ALLOW_THP", "0")]);
+    restart_with(&[(PURGE_DELAY, "0"), NO_HUGE_PAGES]);
 }
 
 /// Replaces the process by one with these variables, because the allocator reads them before

@@ -17,7 +17,6 @@ mod flags;
 #[cfg(feature = "kubernetes")]
 mod forwarder;
 mod help;
-mod huge_pages;
 mod import;
 mod listing;
 mod login;
@@ -141,7 +140,7 @@ pub fn run() -> ExitCode {
         return block_on(Threads::ONE_WORKER, forwarder::run());
     }
     if let Some(invocation) = promtail::Invocation::detect(std::env::args_os()) {
-        tailwater_os::process::allow_huge_pages(false);
+        tailwater_os::process::forbid_huge_pages();
         return block_on(Threads::default(), invocation.run());
     }
 

@@ -11,7 +11,6 @@ use tailwater_terminal::print_status;
 use tailwater_terminal::signals::{Hangup, stop_on_signal};
 
 use crate::error::Error;
-use crate::huge_pages;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -167,11 +166,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), Error> {
     let stop = stop_on_signal()?;
     let mut hangup = Hangup::listen()?;
 
-    let may_use_huge_pages = huge_pages::suspend();
     let server = Server::start(config).await?;
-    if may_use_huge_pages && let Some(steps) = server.push_steps() {
-        tokio::spawn(huge_pages::follow_ingest(steps, tailwater_os::process::allow_huge_pages));
-    }
 
     let certificates = server.certificates();
     let access_files = server.access_files();

@@ -19,6 +19,7 @@ mod equal_entries;
 mod expect;
 mod formats;
 mod http;
+#[cfg(target_os = "linux")]
 mod huge_pages;
 mod import;
 mod limits;

@@ -23,7 +23,6 @@ use tailwater_wire::log::{
 };
 use tailwater_wire::peer::Draw;
 use tailwater_wire::push::{DocumentRules, Push, PushMode};
-use tokio::sync::watch;
 
 use crate::backfill::{self, BatchRules};
 use crate::error::{PushError, PushErrorKind};
@@ -31,7 +30,6 @@ use crate::flush::{FlushMetrics, Flusher};
 use crate::log::{Account, ArrivalLog, FORKED, LogRole};
 use crate::metrics::{LogCollector, Metrics};
 use crate::push_ack::PushAck;
-use crate::push_volume::PushVolume;
 use crate::quorum::{Quorum, Replication};
 use crate::read::{self, TenantSource};
 use crate::recent_pushes::Fingerprinter;
@@ -103,7 +101,6 @@ pub struct Ingester {
     pub(crate) flush_metrics: FlushMetrics,
     wal_metrics: wal::Metrics,
     pub(crate) readiness: Arc<Readiness>,
-    pub(crate) push_volume: PushVolume,
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) refuses_expired: AtomicBool,
     tail_host: Arc<TailHost>,
@@ -209,7 +206,6 @@ impl Ingester {
             Arc::new(TailHost { log: Arc::clone(&log), turns, metrics: metrics.clone(), closed: Arc::default() });
         Arc::new(Self {
             readiness: Arc::new(Readiness::new(!log.is_durable(), log.bytes_on_disk())),
-            push_volume: PushVolume::default(),
             log,
             flusher: OnceLock::new(),
             flush_metrics: FlushMetrics::new(),
@@ -273,12 +269,6 @@ impl Ingester {
     #[must_use]
     pub fn unflushed_tenants(&self) -> Vec<TenantId> {
         self.tenants.with_batches_after(&self.log, self.log.listed_through())
-    }
-
-    /// Returns a receiver that sees a change after every 64 MiB of pushed lines.
-    #[must_use]
-    pub fn push_steps(&self) -> watch::Receiver<()> {
-        self.push_volume.subscribe()
     }
 
     /// Returns true if the write-ahead log has ever had a batch. It is known before the recovery.

@@ -22,7 +22,6 @@ mod own_logs;
 mod past_streams;
 mod push;
 mod push_ack;
-mod push_volume;
 mod quorum;
 mod read;
 mod recent_pushes;

@@ -76,11 +76,7 @@ pub(crate) fn any_writes_to(_matches: &dyn Fn(&Path) -> bool) -> Option<bool> {
     None
 }
 
-pub(crate) fn are_huge_pages_allowed() -> Option<bool> {
-    None
-}
-
-pub(crate) fn allow_huge_pages(_is_allowed: bool) {}
+pub(crate) fn forbid_huge_pages() {}
 
 /// stat(2) has `st_birthtimespec`.
 pub(crate) fn describe(subject: Subject<'_>) -> io::Result<(fs::Metadata, Option<SystemTime>)> {

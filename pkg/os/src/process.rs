@@ -92,15 +92,9 @@ pub fn any_writes_to(matches: impl Fn(&Path) -> bool) -> Option<bool> {
     optional(|| system::any_writes_to(&matches))
 }
 
-/// Returns true if this process may get transparent huge pages, which only Linux has.
-#[must_use]
-pub fn are_huge_pages_allowed() -> bool {
-    optional(system::are_huge_pages_allowed).unwrap_or(false)
-}
-
-/// Allows or forbids transparent huge pages for this process and those that it starts.
-pub fn allow_huge_pages(is_allowed: bool) {
-    system::allow_huge_pages(is_allowed);
+/// Forbids transparent huge pages, which only Linux has, for this process and those that it starts.
+pub fn forbid_huge_pages() {
+    system::forbid_huge_pages();
 }
 
 #[cfg(test)]

@@ -272,13 +272,6 @@ impl Server {
         page_url(&self.app.config, self.addrs.http)
     }
 
-    /// Returns a receiver that sees a change after every 4 MiB of lines that the server stores, or
-    /// `None` if it has no ingester.
-    #[must_use]
-    pub fn push_steps(&self) -> Option<watch::Receiver<()>> {
-        self.app.distributor.ingester().map(|ingester| ingester.push_steps())
-    }
-
     /// Stores lines while the server runs.
     #[must_use]
     pub fn loader(&self) -> Loader {

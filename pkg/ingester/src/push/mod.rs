@@ -235,7 +235,6 @@ fn accept(
     });
     drop(guard);
     let appended = appended?;
-    ingester.push_volume.add(bytes);
     tenant.count_accepted(lines, bytes);
     ingester.report_rejected(id, rejected);
     refusals.count(&tenant.metrics);

@@ -12,8 +12,8 @@ pub use self::changes::{Changes, Watch};
 pub(crate) use self::file::{describe, path_of};
 pub(crate) use self::net::{allow_large_datagrams, dropped_datagrams, limit_unsent_bytes, set_ack_timeout};
 pub(crate) use self::process::{
-    allow_huge_pages, any_writes_to, are_huge_pages_allowed, ignores_signal, max_open_files, mounts, own_program,
-    own_usage, run_queue_wait, usage,
+    any_writes_to, forbid_huge_pages, ignores_signal, max_open_files, mounts, own_program, own_usage, run_queue_wait,
+    usage,
 };
 
 pub(crate) fn boot_id() -> Option<String> {

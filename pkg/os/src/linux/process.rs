@@ -80,12 +80,8 @@ pub(crate) fn any_writes_to(matches: &dyn Fn(&Path) -> bool) -> Option<bool> {
     }))
 }
 
-pub(crate) fn are_huge_pages_allowed() -> Option<bool> {
-    rustix::thread::transparent_huge_pages_are_disabled().ok().map(|are_disabled| !are_disabled)
-}
-
-pub(crate) fn allow_huge_pages(is_allowed: bool) {
-    let _not_supported = rustix::thread::disable_transparent_huge_pages(!is_allowed);
+pub(crate) fn forbid_huge_pages() {
+    let _not_supported = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 #[cfg(test)]
