@@ -2,17 +2,15 @@
 # The steps of .ci/release for other systems than this machine's. Unoptimized builds prove that the
 # static ones and that for macOS work; only the default target is built as users get it.
 
-# Usage: use_cross_rust TARGET
-# Selects a Rust that has the standard library for macOS, and can compile that for musl.
-use_cross_rust() {
-    export PATH=$cross/rust/bin:$PATH
+# Usage: use_build_directory TARGET
+use_build_directory() {
     # In one directory, each change of target between these would compile all macros again.
     export CARGO_TARGET_DIR=$cross/build-${1##*-}
 }
 
 # Usage: compile_unoptimized TARGET [-- RUSTC_OPTION...]
 compile_unoptimized() (
-    use_cross_rust "$1"
+    use_build_directory "$1"
     packaging/compile "$1" --profile dev "${@:2}"
 )
 
@@ -28,7 +26,7 @@ wrap() {
 
 step_old-glibc() {
     step_build
-    local libraries=$cross/rust/x86_64-conda-linux-gnu/sysroot/lib64
+    local libraries=$cross/conda/x86_64-conda-linux-gnu/sysroot/lib64
     run_tutorial "$(wrap old-glibc "$libraries/ld-2.17.so" --inhibit-cache --library-path "$libraries" "$tailwater")"
 }
 
@@ -85,7 +83,7 @@ compile_for_macos() {
 
 step_macos() {
     compile_for_macos
-    use_cross_rust aarch64-apple-darwin
+    use_build_directory aarch64-apple-darwin
     cargo-zigbuild check --locked --target aarch64-apple-darwin --workspace --all-targets \
         --features tailwater/nats,tailwater-integration/tools
 }
@@ -110,5 +108,5 @@ step_targets() {
 }
 
 step_workflows() {
-    "$cross/rust/bin/actionlint"
+    "$cross/conda/bin/actionlint"
 }

@@ -1,7 +1,7 @@
 # The image of packaging/build, from the sources:
 #
 #   docker build -f docker/Dockerfile -t tailwater .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \

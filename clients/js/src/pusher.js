@@ -134,7 +134,7 @@ export class Pusher {
 
   #fillBatch() {
     this.#batchStart = this.#logged - this.#waiting.length;
-    for (let size = 0; this.#batch.length < this.#limits.batch && size < MAX_BATCH_CHARACTERS; ) {
+    for (let size = 0; this.#batch.length < this.#limits.batch && size < MAX_BATCH_CHARACTERS;) {
       const value = this.#waiting.shift();
       if (!value) return;
       this.#batch.push(value);

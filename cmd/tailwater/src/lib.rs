@@ -128,7 +128,6 @@ enum Command {
 }
 
 /// Runs the command that the arguments of the process name.
-#[must_use]
 pub fn run() -> ExitCode {
     // Captures have the exit codes and the flag syntax of logtap.
     if let Some(invocation) = capture::Invocation::detect(std::env::args_os()) {

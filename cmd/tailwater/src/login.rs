@@ -165,7 +165,7 @@ async fn wait_for_confirmation(http: &mut HttpClient, code: &DeviceCode) -> Resu
 
 fn summary(SignedIn { name, role, tenants, expires_at, .. }: &SignedIn) -> String {
     let until = match expires_at.parse::<jiff::Timestamp>() {
-        Ok(end) => end.to_zoned(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M").to_string(),
+        Ok(end) => end.to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M").to_string(),
         Err(_) => expires_at.clone(),
     };
     let scope = match &tenants[..] {

@@ -49,7 +49,7 @@ async fn the_capture_comes_home_through_breaks_and_a_kill() {
         let mut command = recv(&project, "--image i --redact --max-file 20KB");
         let (_pod, address) = start_pod(&api, &project).await;
         for round in 0..4 {
-            api.forward("logtap-receiver", Some(address).filter(|_| round != 1));
+            api.forward("logtap-receiver", (round != 1).then_some(address));
             push(address, round * 1000..(round + 1) * 1000).await;
             api.break_tunnels();
             if round == 1 {

@@ -145,6 +145,9 @@ impl Drop for Script {
 
 /// Runs the blocks of a page between two further scripts, and returns their output.
 async fn run_page(page: &str, setup: &str, ending: &str) -> String {
+    // This may compile the binary, during which the timeouts of other pages would expire.
+    binary::path();
+
     let store = S3Server::start(env!("CARGO_BIN_EXE_s3-server")).await;
     let folder = tempfile::tempdir().unwrap();
     let home = folder.path();

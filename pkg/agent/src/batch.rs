@@ -205,7 +205,7 @@ impl Request {
         let Some(redactor) = &self.redactor else {
             return self.builder.add_entry(number, time, line, metadata);
         };
-        let values: SmallVec<[_; 6]> =
+        let values: SmallVec<_, 6> =
             metadata.iter().map(|(name, value)| redactor.redact_field_str(name, value)).collect();
         let metadata: Metadata<'_> = metadata.iter().zip(&values).map(|((name, _), value)| (*name, &**value)).collect();
         let line = redactor.redact(line, &mut self.scratch).unwrap_or(line);

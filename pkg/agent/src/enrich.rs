@@ -9,7 +9,7 @@ use tailwater_meaning::{Level, colour, level};
 use tailwater_source::{Entry, Stream};
 
 /// Names and values of structured metadata.
-pub type Metadata<'a> = SmallVec<[(&'a str, &'a str); 6]>;
+pub type Metadata<'a> = SmallVec<(&'a str, &'a str), 6>;
 
 /// Finds the correlation ID of a line, and the level of an entry with colours or several lines,
 /// which Loki would miss.
@@ -83,7 +83,7 @@ impl<'a> Enrichment<'a> {
     /// All structured metadata of the entry.
     #[inline]
     pub fn metadata(&self) -> Metadata<'a> {
-        let mut all = Metadata::from_slice(&self.own);
+        let mut all = Metadata::from(self.own.as_slice());
         if let Some(level) = self.level {
             all.push((level::LABEL, level));
         }

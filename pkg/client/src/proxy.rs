@@ -98,7 +98,7 @@ fn is_exempt(server: &Uri, no_proxy: &str) -> bool {
     }
 
     // The matcher needs some proxy to tell whether it applies. No connection is made to it.
-    let matcher = Matcher::builder().all("http://proxy.invalid").no(no_proxy).build();
+    let matcher = Matcher::builder().all("http://proxy.invalid").no(no_proxy).build_lossy();
     matcher.intercept(server).is_none()
 }
 

@@ -44,7 +44,7 @@ impl ManualClock {
     pub fn advance(&self, by: Duration) {
         let later = |now| Some(Timestamp(now).saturating_add(by).nanos());
         // The closure always returns a value, so the update cannot fail.
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+        let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, later);
     }
 }
 

@@ -81,8 +81,11 @@ impl Repeats {
 
 /// The local time of day, with the date unless that is today.
 pub(crate) fn clock_time(time: Timestamp) -> String {
-    let zoned = jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default().to_zoned(TimeZone::system());
-    zoned.strftime(if zoned.date() == jiff::Zoned::now().date() { "%H:%M:%S" } else { "%Y-%m-%d %H:%M:%S" }).to_string()
+    let zoned =
+        jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default().to_zoned_datetime(TimeZone::system());
+    zoned
+        .strftime(if zoned.date() == jiff::ZonedDateTime::now().date() { "%H:%M:%S" } else { "%Y-%m-%d %H:%M:%S" })
+        .to_string()
 }
 
 /// The text for a gap between two lines.

@@ -55,6 +55,17 @@ mod tests {
 
     type Services = BTreeMap<String, BTreeMap<String, String>>;
 
+    /// Released versions accept these spellings, so an update of the parser must keep them.
+    #[test]
+    fn null_is_an_empty_list_and_numbers_may_be_quoted() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("ports.yaml");
+        std::fs::write(&path, "blank:\nnull_sign: ~\nquoted: ['514']\n").unwrap();
+
+        let ports = read_yaml::<BTreeMap<String, Vec<u16>>>(&path).unwrap();
+        assert_eq!(ports.into_values().collect::<Vec<_>>(), [vec![], vec![], vec![514]]);
+    }
+
     #[test]
     fn aliases_are_bounded_by_size_not_number() {
         let folder = tempfile::tempdir().unwrap();

@@ -16,7 +16,7 @@ use tailwater_wire::push::{EntrySpan, FIRST_BACKFILL_INDEX, PairSpan, Push};
 use crate::Stream;
 
 /// Structured metadata of an entry. Up to eight pairs need no allocation.
-pub type Pairs<'a> = SmallVec<[(&'a str, &'a str); 8]>;
+pub type Pairs<'a> = SmallVec<(&'a str, &'a str), 8>;
 
 /// Log entries with their streams and positions.
 #[derive(Debug)]

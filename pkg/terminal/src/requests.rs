@@ -44,7 +44,7 @@ impl TimeColumn {
     /// Formats a time.
     pub fn text(&self, time: Timestamp) -> String {
         let instant = jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default();
-        instant.to_zoned(self.zone.clone()).strftime(&self.format).to_string()
+        instant.to_zoned_datetime(self.zone.clone()).strftime(&self.format).to_string()
     }
 }
 

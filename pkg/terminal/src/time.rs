@@ -170,9 +170,9 @@ pub fn format_range(range: &Range<Timestamp>, zone: &TimeZone) -> String {
     format!("{} to {}", start.strftime("%F %T"), end.strftime(end_format))
 }
 
-pub(crate) fn zoned(time: Timestamp, zone: &TimeZone) -> jiff::Zoned {
+pub(crate) fn zoned(time: Timestamp, zone: &TimeZone) -> jiff::ZonedDateTime {
     // Every `i64` of nanoseconds is in jiff's range.
-    jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default().to_zoned(zone.clone())
+    jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default().to_zoned_datetime(zone.clone())
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ fn escaped(text: &str) -> String {
 
 fn format_time(sample: &MetricSample, zone: &TimeZone) -> String {
     match jiff::Timestamp::from_millisecond((sample.seconds * 1000.0) as i64) {
-        Ok(at) => at.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string(),
+        Ok(at) => at.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string(),
         Err(_) => sample.seconds.to_string(),
     }
 }

@@ -309,7 +309,7 @@ fn print_table(all: &[Tested<'_>], range: &Range<Timestamp>, zone: &TimeZone, sc
 
     let clock = |time: Timestamp| {
         let time = jiff::Timestamp::from_nanosecond(time.nanos().into()).unwrap_or_default();
-        time.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
+        time.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
     };
 
     let mut table = TextTable::new(&COLUMNS);

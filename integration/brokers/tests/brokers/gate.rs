@@ -31,8 +31,11 @@ pub(crate) async fn start(broker: SocketAddr, folder: &Path) -> SocketAddr {
     let certificate = |name| CertificateDer::from_pem_file(folder.join(name)).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate("ca.pem")).unwrap();
-    let config = ServerConfig::builder()
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.into()).build().unwrap())
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), tailwater_net::tls::provider());
+    let config = ServerConfig::builder_with_provider(tailwater_net::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_client_cert_verifier(verifier.build().unwrap())
         .with_single_cert(
             vec![certificate("server.pem")],
             PrivateKeyDer::from_pem_file(folder.join("server.key")).unwrap(),

@@ -182,7 +182,8 @@ impl Key {
         let bytes = info.subject_public_key.raw_bytes();
 
         if info.algorithm.oid == RSA {
-            let [modulus, exponent] = <[UintRef<'_>; 2]>::from_der(bytes).map_err(|_| damaged())?;
+            let numbers = Vec::<UintRef<'_>>::from_der(bytes).map_err(|_| damaged())?;
+            let [modulus, exponent] = numbers[..] else { return Err(damaged()) };
             Self::rsa(modulus.as_bytes(), exponent.as_bytes())
         } else if info.algorithm.parameters_oid() == Ok(P256) {
             Self::p256(bytes.to_vec())

@@ -35,7 +35,7 @@ impl Time {
     /// The present, with the offset of this machine.
     #[must_use]
     pub fn now() -> Self {
-        let now = jiff::Zoned::now();
+        let now = jiff::ZonedDateTime::now();
         Self { nanos: now.timestamp().as_nanosecond() as i64, offset: (now.offset().seconds() / 60) as i16 }
     }
 

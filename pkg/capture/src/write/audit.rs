@@ -57,8 +57,8 @@ pub(super) fn open_for_lines(path: &Path, mode: u32) -> io::Result<(File, u64)> 
     let mut file = File::options().read(true).append(true).create(true).mode(mode).open(path)?;
     let size = file.metadata()?.len();
 
-    let mut last = [b'\n'];
-    if size > 0 && file.read_exact_at(&mut last, size - 1).is_ok() && last != [b'\n'] {
+    let mut last = *b"\n";
+    if size > 0 && file.read_exact_at(&mut last, size - 1).is_ok() && last != *b"\n" {
         file.write_all(b"\n")?;
     }
     Ok((file, size))

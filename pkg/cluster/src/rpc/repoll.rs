@@ -44,7 +44,7 @@ impl Wake for Relay {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let mark = |state| (state != IDLE).then_some(WOKEN);
-        if self.state.fetch_update(Ordering::SeqCst, Ordering::SeqCst, mark).is_err()
+        if self.state.try_update(Ordering::SeqCst, Ordering::SeqCst, mark).is_err()
             && let Some(task) = self.task.get()
         {
             task.wake_by_ref();
@@ -95,7 +95,7 @@ mod tests {
         let (self_wakes, inner_waker) = (AtomicUsize::new(2), Mutex::new(Waker::noop().clone()));
         let mut future = pin!(repoll(poll_fn(|context| {
             inner_waker.lock().clone_from(context.waker());
-            if self_wakes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+            if self_wakes.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
                 context.waker().wake_by_ref();
             }
             Poll::<()>::Pending

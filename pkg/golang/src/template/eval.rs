@@ -25,7 +25,7 @@ const MAX_REGEX_BYTES: usize = 2 << 20;
 /// Cost of a new map, which takes the memory of eleven members even if it has one.
 const MAP_COST: u64 = 8 * STEP_COST;
 
-type Args<'a> = SmallVec<[ReflectValue<'a>; 4]>;
+type Args<'a> = SmallVec<ReflectValue<'a>, 4>;
 
 /// Compiled regular expression, either cached in its command or owned.
 enum CompiledRegex<'a> {

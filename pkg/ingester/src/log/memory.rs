@@ -93,7 +93,7 @@ fn max_samples(max_bytes: usize) -> usize {
 }
 
 /// Evicted batches. Callers drop them after they have released the log's lock.
-pub(super) type Evicted = SmallVec<[Arc<Batch>; 4]>;
+pub(super) type Evicted = SmallVec<Arc<Batch>, 4>;
 
 impl RecentBatches {
     /// Creates an empty buffer, whose first batch will follow `head`.

@@ -175,7 +175,7 @@ pub(crate) struct Head {
 pub(crate) enum Fetched {
     /// The tenant's next batches after the position, in order; possibly none.
     Batches {
-        batches: SmallVec<[Arc<Batch>; FETCH_BATCHES]>,
+        batches: SmallVec<Arc<Batch>, FETCH_BATCHES>,
         /// Last sequence number that was scanned.
         through: Seq,
     },

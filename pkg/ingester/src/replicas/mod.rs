@@ -176,7 +176,6 @@ impl ReplicaStore {
     /// Creates a replica of a log, or continues the existing one. Implements
     /// [`PeerService::replicate`](tailwater_wire::peer::PeerService::replicate). Must be called
     /// within a runtime.
-    #[must_use]
     pub fn replicate(&self, start: ReplicationStart) -> LogFuture<Arc<dyn ReplicaSink>> {
         let inner = Arc::clone(&self.0);
         let log = start.log;

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::log::ArrivalLog;
 use crate::match_reader::{FLUSH_BYTES, MatchReader, ReadStep, ReaderPosition};
 
-pub(super) type LineNumbers = SmallVec<[u32; 4]>;
+pub(super) type LineNumbers = SmallVec<u32, 4>;
 
 /// Some batches of the log, or some lines of one.
 #[derive(Clone, Debug)]

@@ -51,7 +51,7 @@ struct Matches {
     /// The newest selector when the stream was last compared.
     checked_through: SelectorId,
     /// Ascending. Some may have been removed since.
-    ids: SmallVec<[SelectorId; 2]>,
+    ids: SmallVec<SelectorId, 2>,
 }
 
 /// See the module documentation. IDs ascend, and are never used again.

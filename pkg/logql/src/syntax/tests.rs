@@ -207,7 +207,7 @@ fn operator_chains_are_limited_by_tree_depth() {
     for operator in [" or ", " and ", " , ", " "] {
         let expr = parse(&filter(operator, MAX_DEPTH)).unwrap_or_else(|e| panic!("{operator}: {e}"));
         // Cloning, comparing, printing and dropping are recursive.
-        let printed = expr.clone().to_string();
+        let printed = expr.to_string();
         assert!(printed.len() > 4 * MAX_DEPTH as usize, "{operator}");
         assert_eq!(expr.clone(), expr);
         let longest = (MAX_QUERY_BYTES - 20) / (operator.len() + 3);

@@ -46,13 +46,14 @@ impl<'a> Certificate<'a> {
         let parse = || -> x509_cert::der::Result<Self> {
             let all = x509_cert::Certificate::from_der(der)?;
             let signed = SliceReader::new(AnyRef::from_der(der)?.value())?.tlv_bytes()?;
-            Ok(Self { der, signed, signature: all.signature.raw_bytes().to_vec(), fields: all.tbs_certificate })
+            let signature = all.signature().raw_bytes().to_vec();
+            Ok(Self { der, signed, signature, fields: all.tbs_certificate().clone() })
         };
         parse().map_err(|error| format!("a certificate cannot be read: {error}"))
     }
 
     fn fault(&self, what: &str) -> String {
-        format!("the certificate {:?} {what}", self.fields.subject.to_string())
+        format!("the certificate {:?} {what}", self.fields.subject().to_string())
     }
 
     fn require(&self, condition: bool, otherwise: &str) -> Result<(), String> {
@@ -60,13 +61,16 @@ impl<'a> Certificate<'a> {
     }
 
     fn extension<T: for<'d> Decode<'d> + AssociatedOid>(&self) -> Result<Option<T>, String> {
-        let found = self.fields.get::<T>().map_err(|_| self.fault(&format!("has an invalid extension {}", T::OID)))?;
+        let found = self
+            .fields
+            .get_extension::<T>()
+            .map_err(|_| self.fault(&format!("has an invalid extension {}", T::OID)))?;
         Ok(found.map(|(_, extension)| extension))
     }
 
     pub(super) fn names_as_issuer(&self, issuer: &Certificate<'_>) -> bool {
         // As text, because tools write the same name in different string types.
-        self.fields.issuer.to_string().eq_ignore_ascii_case(&issuer.fields.subject.to_string())
+        self.fields.issuer().to_string().eq_ignore_ascii_case(&issuer.fields.subject().to_string())
     }
 
     /// The error for a certificate whose issuer is not known.
@@ -75,7 +79,7 @@ impl<'a> Certificate<'a> {
         if self.names_as_issuer(self) {
             self.fault(&format!("is self-signed and not trusted; to trust it, name its file with {setting}"))
         } else {
-            let issuer = self.fields.issuer.to_string();
+            let issuer = self.fields.issuer().to_string();
             self.fault(&format!(
                 "is not trusted: its issuer {issuer:?} is unknown; name the issuer's file with {setting}"
             ))
@@ -84,8 +88,8 @@ impl<'a> Certificate<'a> {
 
     /// Checks what applies to every certificate of a server's chain.
     pub(super) fn check_usable(&self, now: UnixTime) -> Result<(), String> {
-        let from = self.fields.validity.not_before;
-        let until = self.fields.validity.not_after;
+        let from = self.fields.validity().not_before;
+        let until = self.fields.validity().not_after;
         let now = now.as_secs();
         self.require(
             from.to_unix_duration().as_secs() <= now,
@@ -93,7 +97,7 @@ impl<'a> Certificate<'a> {
         )?;
         self.require(now <= until.to_unix_duration().as_secs(), &format!("has expired at {until}; renew it"))?;
 
-        for extension in self.fields.extensions.iter().flatten().filter(|extension| extension.critical) {
+        for extension in self.fields.extensions().into_iter().flatten().filter(|extension| extension.critical) {
             let id = extension.extn_id;
             self.require(UNDERSTOOD.contains(&id), &format!("has the unknown critical extension {id}"))?;
         }
@@ -125,14 +129,14 @@ impl<'a> Certificate<'a> {
         for name in self.extension::<SubjectAltName>()?.into_iter().flat_map(|names| names.0) {
             match name {
                 GeneralName::DnsName(name) => hosts.push(Host::name(name.as_str())),
-                GeneralName::IpAddress(address) => hosts.push(Host::Address(address.into_bytes())),
+                GeneralName::IpAddress(address) => hosts.push(Host::Address(address.into_bytes().into())),
                 _ => {}
             }
         }
 
         if hosts.is_empty() {
-            let mut attributes = self.fields.subject.0.iter().flat_map(|part| part.0.iter());
-            if let Some(common_name) = attributes.rfind(|attribute| attribute.oid == rfc4519::CN) {
+            let attributes = self.fields.subject().iter();
+            if let Some(common_name) = attributes.filter(|attribute| attribute.oid == rfc4519::CN).last() {
                 hosts.push(Host::parse(&String::from_utf8_lossy(common_name.value.value())));
             }
         }
@@ -145,7 +149,7 @@ impl<'a> Certificate<'a> {
         let basic = self.extension::<BasicConstraints>()?;
 
         // Roots without basic constraints count as authorities, other certificates do not.
-        let is_old_root = usage.is_some() || (self.fields.version == Version::V1 && self.names_as_issuer(self));
+        let is_old_root = usage.is_some() || (self.fields.version() == Version::V1 && self.names_as_issuer(self));
         let is_authority = basic.as_ref().map_or(is_trusted && is_old_root, |basic| basic.ca);
         self.require(
             is_authority && usage.is_none_or(|usage| usage.key_cert_sign()),
@@ -183,14 +187,14 @@ impl<'a> Certificate<'a> {
         advice: Advice,
     ) -> Result<(), String> {
         let setting = advice.ca_file;
-        let id = content(&self.fields.signature);
+        let id = content(self.fields.signature());
         let fitting: Vec<_> = algorithms.iter().copied().filter(|known| *known.signature_alg_id() == id).collect();
 
         let Some(is_valid) = issuer.verifies(self.signed, &self.signature, &fitting) else {
             return Err(self.fault(&format!(
                 "is signed with a weak or unsupported algorithm ({}); to trust it directly, name its file with \
                  {setting}",
-                self.fields.signature.oid
+                self.fields.signature().oid
             )));
         };
         self.require(
@@ -205,7 +209,7 @@ impl<'a> Certificate<'a> {
     /// Returns true if this certificate's key has made the signature. `None` if none of the
     /// algorithms is for such a key.
     pub(super) fn verifies(&self, message: &[u8], signature: &[u8], algorithms: &Algorithms) -> Option<bool> {
-        let key = &self.fields.subject_public_key_info;
+        let key = self.fields.subject_public_key_info();
         let id = content(&key.algorithm);
         let algorithm = algorithms.iter().find(|known| *known.public_key_alg_id() == id)?;
         Some(algorithm.verify_signature(key.subject_public_key.as_bytes()?, message, signature).is_ok())
@@ -213,7 +217,7 @@ impl<'a> Certificate<'a> {
 
     /// The public key with its algorithm, in DER.
     pub(super) fn public_key(&self) -> Option<Vec<u8>> {
-        self.fields.subject_public_key_info.to_der().ok()
+        self.fields.subject_public_key_info().to_der().ok()
     }
 }
 

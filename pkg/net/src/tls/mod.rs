@@ -17,6 +17,7 @@ pub use self::pem::PemFile;
 pub use self::verifier::{Advice, Verifier};
 
 /// The cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is what our other libraries use")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

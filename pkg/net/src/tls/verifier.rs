@@ -292,8 +292,8 @@ impl ServerCertVerifier for Verifier {
 
 #[cfg(test)]
 mod tests {
+    use rustls::ServerConfig;
     use rustls::sign::{CertifiedKey, SingleCertAndKey};
-    use rustls::{ClientConfig, ServerConfig};
     use tokio_rustls::{TlsAcceptor, TlsConnector};
 
     use super::*;
@@ -348,16 +348,17 @@ mod tests {
         let chain = vec![params.self_signed(&own).unwrap().der().clone()];
         assert!(ParsedCertificate::try_from(&chain[0]).is_err());
 
-        let provider = crypto::ring::default_provider();
+        let provider = crate::tls::provider();
         let verifier = Arc::new(Verifier::with_named(chain.clone()).unwrap());
-        let client = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+        let client = crate::tls::config_builder().dangerous().with_custom_certificate_verifier(verifier);
         let connector = TlsConnector::from(Arc::new(client.with_no_client_auth()));
 
         for version in rustls::ALL_VERSIONS {
             for (key, is_accepted) in [(&own, true), (&other, false)] {
                 let key = provider.key_provider.load_private_key(key.serialize_der().try_into().unwrap()).unwrap();
                 let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain.clone(), key)));
-                let server = ServerConfig::builder_with_protocol_versions(&[version]).with_no_client_auth();
+                let server = ServerConfig::builder_with_provider(Arc::clone(&provider));
+                let server = server.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
                 let acceptor = TlsAcceptor::from(Arc::new(server.with_cert_resolver(identity)));
 
                 let (near, far) = tokio::io::duplex(1 << 16);

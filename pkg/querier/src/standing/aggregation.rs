@@ -223,7 +223,7 @@ impl Aggregation {
         let own_offset = self.query().aggregation().offset_nanos;
         self.window.set_stream(stream);
 
-        let mut counted = SmallVec::<[_; 16]>::new();
+        let mut counted = SmallVec::<_, 16>::new();
         for line in lines.iter().filter(|line| line.novelty != Novelty::Repeat) {
             let Line { matched, text, metadata, novelty, .. } = line;
             let time = matched.timestamp;

@@ -36,7 +36,7 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(600);
 pub(super) struct Line<'a> {
     pub(super) matched: &'a MatchedLine,
     pub(super) text: &'a [u8],
-    pub(super) metadata: SmallVec<[(&'a str, &'a str); 2]>,
+    pub(super) metadata: SmallVec<(&'a str, &'a str), 2>,
     pub(super) novelty: Novelty,
     pub(super) may_be_deleted: bool,
     /// All aggregations that keep the line share this copy.

@@ -31,7 +31,7 @@ impl FollowBudget {
     pub(crate) fn reserve(&self, tenants: usize) -> Result<FollowReservation, Error> {
         let limit = if tenants > 1 { MAX_MULTI_TENANT_FOLLOWS } else { MAX_FOLLOWS };
         let add = |used: usize| Some(used + tenants).filter(|sum| *sum <= limit);
-        match self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
+        match self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add) {
             Ok(_) => Ok(FollowReservation { used: Arc::clone(&self.0), tenants }),
             Err(count) => Err(Error::TooManyFollows { count, more: tenants, limit }),
         }

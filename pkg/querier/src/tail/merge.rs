@@ -456,7 +456,7 @@ mod tests {
                 prop_assert!(merged.lines.is_sorted());
                 check(&merged.after, &out)?;
                 check(m.checkpoint(), &out)?;
-                checkpoints.push((merged.after.clone(), out.len()));
+                checkpoints.push((merged.after, out.len()));
             }
             for (index, (to, until)) in checkpoints.iter().enumerate() {
                 for (from, had) in &checkpoints[..index] {

@@ -141,7 +141,7 @@ impl Sources {
 
 /// Position per source: the last batch before it. Sources that are not named are at the beginning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Positions(SmallVec<[Seq; 2]>);
+pub(crate) struct Positions(SmallVec<Seq, 2>);
 
 impl Positions {
     pub(crate) fn seq(&self, source: SourceId) -> Seq {

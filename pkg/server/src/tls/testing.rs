@@ -54,7 +54,7 @@ impl Authority {
     /// A server that requires no client certificate.
     pub(crate) fn server(&self) -> Arc<ServerConfig> {
         let (chain, key) = parsed(&self.signed());
-        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ServerConfig::builder_with_provider(tailwater_net::tls::provider());
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         Arc::new(builder.with_single_cert(chain, key).unwrap())
     }
@@ -62,8 +62,8 @@ impl Authority {
     fn trusting(&self) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots)
+        let builder = tailwater_net::tls::config_builder();
+        builder.with_root_certificates(roots)
     }
 }
 

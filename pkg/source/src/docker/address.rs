@@ -149,7 +149,7 @@ fn tls_connector(folder: &Path) -> Result<TlsConnector, SourceError> {
 
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates("ca.pem")?);
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(tailwater_net::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| SourceError::permanent(format!("TLS: {error}")))?
         .with_root_certificates(roots);

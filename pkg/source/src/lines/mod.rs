@@ -320,7 +320,7 @@ impl LineReader {
         let rest = &self.pending[self.searched..];
         let found = match newline {
             [byte] => memchr(*byte, rest),
-            _ => rest.chunks_exact(2).position(|unit| unit == newline).map(|units| units * 2),
+            _ => rest.as_chunks::<2>().0.iter().position(|unit| unit == newline).map(|units| units * 2),
         };
 
         if let Some(found) = found {

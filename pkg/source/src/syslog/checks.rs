@@ -14,7 +14,7 @@ const MAX_INPUT_BYTES: usize = 64 << 10;
 /// Reads `data` as a message, and as a value of structured data.
 pub fn syslog_message(data: &[u8]) {
     let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("the rule is a valid constant");
-    let now = jiff::Timestamp::constant(1_767_222_010, 0).to_zoned(zone);
+    let now = jiff::Timestamp::constant(1_767_222_010, 0).to_zoned_datetime(zone);
 
     let Message { header, text, .. } = Message::parse(data, &now);
     let end = data.iter().rposition(|byte| !b"\n\r\0".contains(byte)).map_or(0, |last| last + 1);

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use tailwater_model::Timestamp;
 
 use super::job::Labeler;
@@ -66,7 +66,7 @@ impl Decoder {
         }
     }
 
-    pub(super) fn push(&mut self, bytes: &[u8], sender: &mut Sender, now: &Zoned) {
+    pub(super) fn push(&mut self, bytes: &[u8], sender: &mut Sender, now: &ZonedDateTime) {
         let Message { header, mut time, mut text } = Message::parse(bytes, now);
         if let Some(job) = &self.job {
             if !job.settings.uses_incoming_time {

@@ -79,7 +79,7 @@ pub fn tls_config(certificate: &Path, key: &Path, authorities: Option<&Path>) ->
         all.map_err(|error| invalid(path, &error))
     };
 
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tailwater_net::tls::provider();
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     let builder = match authorities {

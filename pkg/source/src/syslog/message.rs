@@ -1,7 +1,7 @@
 //! Parses RFC 5424, RFC 3164 and the forms between them. A part that cannot be parsed remains in
 //! the text, whose bytes are never changed.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::time::SenderTime;
 use super::traditional;
@@ -46,7 +46,7 @@ pub(super) struct Message<'a> {
 
 impl<'a> Message<'a> {
     /// `now` gives the zone and the year of times that have none.
-    pub(super) fn parse(bytes: &'a [u8], now: &Zoned) -> Self {
+    pub(super) fn parse(bytes: &'a [u8], now: &ZonedDateTime) -> Self {
         let end = bytes.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r' | 0)).map_or(0, |last| last + 1);
         let Some((priority, rest)) = priority(&bytes[..end]) else {
             let header = Header { priority: DEFAULT_PRIORITY, ..Header::default() };
@@ -70,7 +70,7 @@ pub(super) fn word(bytes: &[u8]) -> Option<(&str, &[u8])> {
     Some((word, bytes.get(end + 1..).unwrap_or_default()))
 }
 
-fn rfc5424<'a>(priority: u8, bytes: &'a [u8], now: &Zoned) -> Option<Message<'a>> {
+fn rfc5424<'a>(priority: u8, bytes: &'a [u8], now: &ZonedDateTime) -> Option<Message<'a>> {
     let mut rest = bytes.strip_prefix(b"1 ")?;
     let mut next_field = || {
         let (field, after) = word(rest)?;
@@ -173,7 +173,7 @@ mod tests {
         ("<192>app: a", "user|||||<192>app: a"),
     ];
 
-    fn now() -> Zoned {
+    fn now() -> ZonedDateTime {
         "2026-01-01T00:00:10[Europe/Berlin]".parse().unwrap()
     }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures_util::FutureExt as _;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -213,7 +213,7 @@ impl Receiver {
         receive: impl Fn(&mut [u8]) -> io::Result<(usize, Option<IpAddr>)>,
     ) {
         for _ in 0..2 * RECEIVE_BUFFER_BYTES / Chunk::TARGET_BYTES {
-            let now = Zoned::now();
+            let now = ZonedDateTime::now();
             let chunk = self.decode(|decoder| {
                 while !decoder.assembler.chunk.is_full()
                     && let Ok((length, address)) = receive(buffer)
@@ -294,7 +294,7 @@ impl Receiver {
                 _ => break,
             };
 
-            let now = Zoned::now();
+            let now = ZonedDateTime::now();
             let chunk = self.decode(|decoder| {
                 reason = loop {
                     match frames.next() {

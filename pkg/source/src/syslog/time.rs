@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
@@ -41,7 +41,7 @@ pub(super) struct SenderTime {
 
 impl SenderTime {
     /// Reads the time at the start of `bytes`. `now` gives the zone and the year if it has none.
-    pub(super) fn split<'a>(bytes: &'a [u8], now: &Zoned) -> Option<(Self, &'a [u8])> {
+    pub(super) fn split<'a>(bytes: &'a [u8], now: &ZonedDateTime) -> Option<(Self, &'a [u8])> {
         // Cisco marks the time of a clock that is not synchronized.
         let bytes = bytes.strip_prefix(b"*").or_else(|| bytes.strip_prefix(b".")).unwrap_or(bytes);
         let (first, rest) = word(bytes)?;
@@ -52,7 +52,7 @@ impl SenderTime {
     }
 
     /// Reads `2026-01-02T15:04:05`, with or without a fraction and an offset.
-    pub(super) fn parse_iso(text: &str, now: &Zoned) -> Option<Self> {
+    pub(super) fn parse_iso(text: &str, now: &ZonedDateTime) -> Option<Self> {
         if !text.contains(['T', 't']) {
             return None;
         }
@@ -62,7 +62,7 @@ impl SenderTime {
     }
 
     /// Reads `Jan  2 15:04:05`. A year may stand before the month, the clock or the zone.
-    fn split_traditional<'a>(bytes: &'a [u8], now: &Zoned) -> Option<(Self, &'a [u8])> {
+    fn split_traditional<'a>(bytes: &'a [u8], now: &ZonedDateTime) -> Option<(Self, &'a [u8])> {
         let mut rest = bytes;
         let mut year = take(&mut rest, parse_year);
         let month = take(&mut rest, |word| MONTHS.iter().position(|name| name.eq_ignore_ascii_case(word)))?;
@@ -86,7 +86,11 @@ impl SenderTime {
     }
 
     /// Picks the reading that is nearest to `now`.
-    fn nearest(readings: impl IntoIterator<Item = DateTime>, offset: Option<Offset>, now: &Zoned) -> Option<Self> {
+    fn nearest(
+        readings: impl IntoIterator<Item = DateTime>,
+        offset: Option<Offset>,
+        now: &ZonedDateTime,
+    ) -> Option<Self> {
         let zone = offset.map_or_else(|| now.time_zone().clone(), Offset::to_time_zone);
         let instants = readings.into_iter().flat_map(|reading| {
             // An hour occurs twice at the end of summer time.

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::message::{Header, Message, word};
 use super::time::SenderTime;
@@ -17,7 +17,7 @@ const WITHOUT_HOST: [&str; 12] = [
 /// A counter, an origin, a second counter, and a time of up to five words.
 const MAX_WORDS_BEFORE_CODE: usize = 8;
 
-pub(super) fn parse<'a>(priority: u8, bytes: &'a [u8], now: &Zoned) -> Message<'a> {
+pub(super) fn parse<'a>(priority: u8, bytes: &'a [u8], now: &ZonedDateTime) -> Message<'a> {
     let mut header = Header { priority, ..Header::default() };
 
     // A device that omits its counter may still write the colon after it.
@@ -61,7 +61,7 @@ struct DevicePrefix<'a> {
 }
 
 impl<'a> DevicePrefix<'a> {
-    fn parse(bytes: &'a [u8], now: &Zoned) -> Option<Self> {
+    fn parse(bytes: &'a [u8], now: &ZonedDateTime) -> Option<Self> {
         let after_counter = skip_counters(bytes);
         let named = word(after_counter).and_then(|(first, rest)| Some((first.strip_suffix(':')?, rest)));
         let (origin, after_origin) = named.filter(|(name, _)| is_host(name)).unwrap_or(("", after_counter));

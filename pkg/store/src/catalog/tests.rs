@@ -220,9 +220,9 @@ async fn racing_writers_lose_nothing_over_s3_with_faults() {
     let options = Options { timing: crate::objects::Timing::default(), ..server.options() };
     let objects = Objects::open("s3://logs/p", &options).unwrap();
     let lose_answers = async {
-        for round in 0_usize.. {
-            let faults = [Fault::DoneBroken, Fault::DoneStatus, Fault::Broken, Fault::Status(503), Fault::Status(409)];
-            server.next([Fault::None, Fault::None, faults[round % 5]]);
+        let faults = [Fault::DoneBroken, Fault::DoneStatus, Fault::Broken, Fault::Status(503), Fault::Status(409)];
+        for fault in faults.into_iter().cycle() {
+            server.next([Fault::None, Fault::None, fault]);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

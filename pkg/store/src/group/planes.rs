@@ -138,7 +138,7 @@ pub(super) fn read_integers<T: Integer>(input: &mut Decoder<'_>, len: usize) -> 
         return Err(too_large);
     }
 
-    let planes: SmallVec<[_; 8]> = (0..width).map(|_| read_plane(input, len)).collect::<Result<_, _>>()?;
+    let planes: SmallVec<_, 8> = (0..width).map(|_| read_plane(input, len)).collect::<Result<_, _>>()?;
 
     // Most lists have at most three planes, which are joined in one pass.
     let value = |bits: u32| min.add_bits(bits.into(), 0);

@@ -485,7 +485,6 @@ impl Objects {
     /// Lists all objects below a folder at any depth, in no particular order; an empty name lists
     /// everything. Needs one request per thousand objects, so it is meant for startup, the
     /// compactor and commands.
-    #[must_use]
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<ListedObject, Error>> {
         listing::objects(self.clone(), folder)
     }

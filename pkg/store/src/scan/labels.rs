@@ -161,7 +161,7 @@ fn find_labels(
     let mut warnings = Vec::new();
     for (times, units) in remaining_parts(&units, times, &covered) {
         let selection = StreamPredicate {
-            known_labels: Some(Arc::clone(&of_summaries)).filter(|_| !covered.is_empty()),
+            known_labels: (!covered.is_empty()).then(|| Arc::clone(&of_summaries)),
             ..StreamPredicate::new(matchers, times, StreamDetail::Presence, &deletions)
         };
         let scan = RunScan::of_units(log, units, view, selection, detect_level, cancel)?;

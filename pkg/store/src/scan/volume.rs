@@ -52,7 +52,7 @@ pub fn volume(
     let warnings =
         for_each_run(source, selection, steps.range, StreamDetail::Volume(steps), cancel, |matched, times| {
             // Consecutive entries are usually in one step, so their bytes are added up first.
-            let mut sums: SmallVec<[(i64, u64); 4]> = SmallVec::new();
+            let mut sums: SmallVec<(i64, u64), 4> = SmallVec::new();
             matched.for_each_size(times, |timestamp, bytes| {
                 let step = steps.end_of_step(timestamp);
                 match sums.last_mut() {

@@ -226,7 +226,7 @@ impl WalShared {
         }
         let mut header = std::mem::take(&mut writer.header);
         encode_header(&mut header, crc_seed(self.log), record, payload);
-        let mut parts: SmallVec<[IoSlice<'_>; INLINE_PARTS]> = SmallVec::new();
+        let mut parts: SmallVec<IoSlice<'_>, INLINE_PARTS> = SmallVec::new();
         let size = (header.len() + len) as u64;
         let mut try_write = || {
             parts.clear();

@@ -529,7 +529,7 @@ impl TimeFormatter {
         }
     }
 
-    fn zoned(&self, at: Timestamp) -> jiff::Zoned {
+    fn zoned(&self, at: Timestamp) -> jiff::ZonedDateTime {
         crate::time::zoned(at, &self.zone)
     }
 }

@@ -324,7 +324,7 @@ test('newest first follows at the top, pauses, pages and keeps its keys', async 
   await tab.painted();
   const rows = (await visibleNumbers(tab)).length;
   // Upwards, the rows cross the gap between the pages of both ends.
-  for (let top = (await visibleNumbers(tab))[0]; top < 1400; ) {
+  for (let top = (await visibleNumbers(tab))[0]; top < 1400;) {
     await tab.page.locator('.log').evaluate((log) => log.scrollBy(0, -log.clientHeight * 0.9));
     top = await eventually(async () => {
       const numbers = (await visibleNumbers(tab)).reverse();

@@ -40,7 +40,7 @@ export async function locateWarning(span, size, warns) {
   /** @type {Span[]} */
   const settled = [];
   let hasClearPart = false;
-  for (let probes = 0; probes < MAX_PROBES && (hasClearPart || open.length < PARTS_OF_ALL); ) {
+  for (let probes = 0; probes < MAX_PROBES && (hasClearPart || open.length < PARTS_OF_ALL);) {
     // The edges of what is marked matter more than gaps within it.
     const marked = [...settled, ...open];
     /** @param {Span} part */

@@ -141,7 +141,7 @@ function alternativesOf(node) {
 
   /** @type {FieldTerm[][]} */
   const alternatives = [];
-  for (let open = node.tallies; open.length; ) {
+  for (let open = node.tallies; open.length;) {
     const { labels } = open[0];
     const namespace = conditionOf(labels, SPELLINGS.namespace);
     const pod = conditionOf(labels, SPELLINGS.pod);

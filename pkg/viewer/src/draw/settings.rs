@@ -60,7 +60,7 @@ impl Settings {
     }
 
     pub(crate) fn format(&self, time: Timestamp, format: &str) -> String {
-        to_jiff(time).to_zoned(self.shown_zone()).strftime(format).to_string()
+        to_jiff(time).to_zoned_datetime(self.shown_zone()).strftime(format).to_string()
     }
 
     /// Formats a range as `12:00 to 12:15`, with dates and seconds where they matter.

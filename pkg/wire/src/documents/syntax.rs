@@ -27,7 +27,6 @@ fn without_byte_order_mark(body: &[u8]) -> &[u8] {
 
 /// Returns the documents of JSON lines with their line numbers. A line may be an array of them. So
 /// may the whole body, whose elements are then numbered.
-#[must_use]
 pub fn split(body: &[u8]) -> Box<dyn Iterator<Item = (usize, &[u8])> + Send + '_> {
     if let Some(elements) = Elements::of(without_byte_order_mark(body)) {
         return Box::new((1..).zip(elements));

@@ -654,7 +654,7 @@ mod tests {
                 .map(|pairs| Labels::from_pairs(pairs.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect()));
             let [bypassing, full] = [true, false].map(|bypasses| {
                 let mut query = SampleQuery::compile(&aggregation, None).unwrap();
-                query.logfmt_fields = Some(query.logfmt_fields.unwrap()).filter(|_| bypasses);
+                query.logfmt_fields = bypasses.then_some(query.logfmt_fields.unwrap());
                 let mut runner = Arc::new(query).runner(true);
                 let sample = |(stream, line): &(bool, String)| {
                     runner.set_stream(&streams[usize::from(*stream)]);

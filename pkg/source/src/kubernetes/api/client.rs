@@ -17,6 +17,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use k8s_openapi::jiff::Timestamp;
 use kube::client::{Body, ConfigExt as _};
 use kube::config::AuthInfo;
 use kube::{Client, Config};
@@ -43,7 +44,7 @@ type Transport = BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<TcpStream>>, 
 
 /// Makes a client. It blocks while a login program runs.
 pub(super) fn build(mut config: Config) -> Result<Client, BoxError> {
-    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = Arc::unwrap_or_clone(tailwater_net::tls::provider()).install_default();
 
     let mut token = Token::take(&mut config.auth_info)?;
     let identity = take_identity(&mut config.auth_info)?;
@@ -201,10 +202,10 @@ fn read_pem(setting: &str, data: Option<&str>, file: Option<String>) -> Result<O
 }
 
 /// The end of the certificate that a login program has issued.
-fn certificate_expiry(tls: &ClientConfig) -> Option<jiff::Timestamp> {
+fn certificate_expiry(tls: &ClientConfig) -> Option<Timestamp> {
     let identity = tls.client_auth_cert_resolver.resolve(&[], &[])?;
     let certificate = x509_cert::Certificate::from_der(identity.cert.first()?).ok()?;
-    jiff::Timestamp::UNIX_EPOCH.checked_add(certificate.tbs_certificate.validity.not_after.to_unix_duration()).ok()
+    Timestamp::UNIX_EPOCH.checked_add(certificate.tbs_certificate().validity().not_after.to_unix_duration()).ok()
 }
 
 /// The judge for `certificate-authority`. In a pod, `kube` keeps its own, which follows the file.
@@ -239,7 +240,7 @@ fn transport(config: &Config, tls: &ClientConfig) -> Result<Transport, String> {
     }
 
     let mut tunnel = Tunnel::new(url.clone(), with_tls(config, tls, tcp)?);
-    let proxy = Matcher::builder().all(url.to_string()).build().intercept(&config.cluster_url);
+    let proxy = Matcher::builder().all(url.to_string()).build_lossy().intercept(&config.cluster_url);
     if let Some(credentials) = proxy.as_ref().and_then(|proxy| proxy.basic_auth()) {
         tunnel = tunnel.with_auth(credentials.clone());
     }

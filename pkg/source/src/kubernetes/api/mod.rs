@@ -181,8 +181,8 @@ impl Api {
     /// The client, with new credentials if the old ones were refused or have expired.
     async fn client(&self) -> Result<Client, SourceError> {
         let known = self.client.lock().clone();
-        if let Some(client) = known.filter(|client| client.valid_until().is_none_or(|end| end > jiff::Timestamp::now()))
-        {
+        let now = k8s_openapi::jiff::Timestamp::now();
+        if let Some(client) = known.filter(|client| client.valid_until().is_none_or(|end| end > now)) {
             return Ok(client);
         }
 

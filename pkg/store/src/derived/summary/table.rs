@@ -129,7 +129,7 @@ impl Cell {
 
 /// The cells of a row that have lines, in the order of time. Short-lived streams have one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Cells(pub(super) SmallVec<[Cell; 1]>);
+pub(crate) struct Cells(pub(super) SmallVec<Cell, 1>);
 
 impl Cells {
     pub(crate) fn as_slice(&self) -> &[Cell] {

@@ -113,7 +113,7 @@ pub(super) fn run(
             printer.print(&label.value, row, text);
         }
         let labels = computation.labels.iter().zip(&texts).map(|(label, text)| (&*label.name, text.as_str()));
-        let labels: SmallVec<[_; 4]> = labels.collect();
+        let labels: SmallVec<_, 4> = labels.collect();
 
         for (builder, text) in builders.iter_mut().zip(calculator.run(&line, &labels, cache)?) {
             builder.add_combination(text);

@@ -49,7 +49,7 @@ impl RowSeries {
             let present =
                 plan.series.iter().zip(&texts).filter(|(label, text)| !(label.is_optional && text.is_empty()));
             let pairs = present.map(|(label, text)| (&*label.name, text.as_str()));
-            lookup(&pairs.collect::<SmallVec<[_; 4]>>())
+            lookup(&pairs.collect::<SmallVec<_, 4>>())
         };
 
         let values = plan.series.iter().map(|label| &label.value);

@@ -248,7 +248,7 @@ impl Rows<'_, '_> {
             }
 
             let metadata = plan.metadata.iter().zip(&texts).map(|(pair, text)| (&*pair.name, text.as_str()));
-            counter.read_record(&line, &metadata.collect::<SmallVec<[_; 4]>>())
+            counter.read_record(&line, &metadata.collect::<SmallVec<_, 4>>())
         }))
     }
 
@@ -304,7 +304,7 @@ impl Rows<'_, '_> {
 
             let metadata =
                 pairs.iter().map(|(name, span)| (*name, str::from_utf8(&values[span.clone()]).unwrap_or_default()));
-            *statement = Some(counter.read_line(&line, &metadata.collect::<SmallVec<[_; 4]>>()));
+            *statement = Some(counter.read_line(&line, &metadata.collect::<SmallVec<_, 4>>()));
         }
         Ok(())
     }

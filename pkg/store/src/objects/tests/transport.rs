@@ -39,7 +39,7 @@ impl Pair {
         let listener = socket.listen(16).unwrap();
         let url = format!("http://{}/x", listener.local_addr().unwrap());
         tokio::spawn(async move {
-            for connection in 0.. {
+            for connection in 0..usize::MAX {
                 let (socket, respond) = (TokioIo::new(listener.accept().await.unwrap().0), respond.clone());
                 let service = service_fn(move |request: Request<Incoming>| {
                     let chunks = respond(connection, request.into_body());

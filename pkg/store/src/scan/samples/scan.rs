@@ -484,7 +484,7 @@ impl SampleScan<'_> {
     fn reserve(&self, needed: usize) -> Result<usize, Stopped> {
         let min = needed.max(1);
         let max = min.max(MAX_RESERVATION.min(self.request.max_bytes / RESERVATION_DIVISOR));
-        let reserved = self.memory.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |memory| {
+        let reserved = self.memory.try_update(Ordering::Relaxed, Ordering::Relaxed, |memory| {
             (memory >= min).then(|| memory - max.min(memory))
         });
         reserved.map(|memory| max.min(memory)).map_err(|_too_little| {

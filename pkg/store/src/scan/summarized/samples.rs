@@ -112,7 +112,7 @@ impl Question for Sampling<'_> {
 
 impl Sampling<'_> {
     /// Returns metadata with which an empty line gets the labels of a class.
-    fn metadata<'c>(&self, class: &'c Class) -> SmallVec<[(&'c str, &'c str); 2]> {
+    fn metadata<'c>(&self, class: &'c Class) -> SmallVec<(&'c str, &'c str), 2> {
         let detected = self.request.detect_level.then_some((level::LABEL, &*class.detected_level));
         class.level.iter().map(|level| (Class::LEVEL, &**level)).chain(detected).collect()
     }
