@@ -508,13 +508,13 @@ mod tests {
     #[test]
     fn headers_are_read_from_a_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "X-Key: a:b\r\n\nX-Other: c\n").unwrap();
+        std::fs::write(&file, "X-Key: a:b\r\n\nX-Other: ç\n").unwrap();
 
         let options = EndpointOptions { headers: vec![format!("@{}", file.path().display())], ..options("http://x") };
         let headers = options.endpoint().unwrap().headers;
 
         assert_eq!(headers["x-key"], "a:b");
-        assert_eq!(headers["x-other"], "c");
+        assert_eq!(headers["x-other"], "ç");
     }
 
     #[test]

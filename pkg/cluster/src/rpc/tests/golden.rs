@@ -709,3 +709,10 @@ fn protocol_keeps_all_released_names() {
     let gone: Vec<_> = released.lines().filter(|statement| !now.contains(*statement)).collect();
     assert!(gone.is_empty(), "not in proto/ any more: {gone:#?}");
 }
+
+/// Members compare these bytes, and reject a call if they differ.
+#[test]
+fn cluster_header_has_the_released_bytes() {
+    assert_eq!(crate::rpc::cluster_header("köln").as_bytes(), "köln".as_bytes());
+    assert_eq!(crate::rpc::cluster_header("a\n").as_bytes(), b"610a");
+}

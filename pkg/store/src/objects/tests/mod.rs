@@ -50,6 +50,19 @@ async fn paths(objects: &Objects, folder: &str) -> Vec<String> {
     paths
 }
 
+/// A proxy without a backend answers like this, and a backup of that listing would be empty.
+#[tokio::test]
+async fn listing_with_status_404_is_not_empty() {
+    let server = Server::start().await;
+    let objects = patient(&server).await;
+    server.always(Fault::Status(404));
+
+    let listed = objects.list("t").try_collect::<Vec<_>>().await;
+    for error in [listed.err(), objects.list_folders("t").await.err()] {
+        assert!(matches!(error, Some(Error::Refused { .. })), "{error:?}");
+    }
+}
+
 #[tokio::test]
 async fn objects_are_read_whole_and_by_range() {
     for (objects, _folder, _server) in all().await {
