@@ -111,6 +111,17 @@ pub(super) fn classify(error: &object_store::Error, what: &str, credentials: Opt
     }
 }
 
+/// Like [`classify`], for a listing. A bucket lists an unused prefix as empty, so a status of 404
+/// says nothing about its objects.
+pub(super) fn classify_listing(error: &object_store::Error, what: &str, credentials: Option<&str>) -> ObjectError {
+    match classify(error, what, credentials) {
+        ObjectError::NotFound if let Some(response) = ErrorResponse::from_error(error) => {
+            ObjectError::Permanent(Error::Refused { what: what.to_owned(), reason: response.summary() })
+        }
+        failure => failure,
+    }
+}
+
 /// Returns true if the storage has answered that the bucket does not exist.
 pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
     ErrorResponse::from_error(error).is_some_and(|response| response.is_missing_bucket())

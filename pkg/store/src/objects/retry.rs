@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tailwater_model::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::failure::{ObjectError, classify, is_throttled};
+use super::failure::{ObjectError, classify, classify_listing, is_throttled};
 use super::metrics::Operation;
 use super::outage::OutageProbe;
 use super::slots::prefix_of;
@@ -164,9 +164,13 @@ impl<'a> Retry<'a> {
         if let Some(result) = &response {
             self.inner.admission.record(access, result.as_ref().err());
         }
+        let credentials = self.inner.credentials.as_deref();
         let response = match response {
             Some(Ok(value)) => Ok(value),
-            Some(Err(error)) => Err(classify(&error, &self.what, self.inner.credentials.as_deref())),
+            Some(Err(error)) if self.operation == Operation::List => {
+                Err(classify_listing(&error, &self.what, credentials))
+            }
+            Some(Err(error)) => Err(classify(&error, &self.what, credentials)),
             None => {
                 if let Some(outage_probe) = self.outage_probe.as_ref().filter(|_| !is_silent) {
                     outage_probe.record_timeout(timing.attempt);
