@@ -45,8 +45,11 @@ pub(crate) fn open(
 
     let verifier = Trust::new("SSL_CERT_FILE").into_verifier(endpoint, &settings, environment, &mut warnings)?;
     // Bulk deletes use the JSON API, which not every endpoint has.
-    let builder =
-        builder.with_url(url).with_disable_bulk_delete(true).with_http_connector(Connector::new(verifier, &network)).with_retry(network.retry);
+    let builder = builder
+        .with_url(url)
+        .with_disable_bulk_delete(true)
+        .with_http_connector(Connector::new(verifier, &network))
+        .with_retry(network.retry);
 
     let document = Document::find(&settings, environment);
     let plain = builder.clone().build().map_err(|error| match &document {

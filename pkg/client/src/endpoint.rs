@@ -202,7 +202,7 @@ fn append_header(headers: &mut HeaderMap, setting: &str, header: &str) -> Result
 }
 
 fn header_value(setting: &str, text: &str) -> Result<HeaderValue, Error> {
-    HeaderValue::from_str(text)
+    HeaderValue::from_bytes(text.as_bytes())
         .map_err(|_| Error::Usage(format!("{setting} contains a character that headers cannot have")))
 }
 
@@ -274,7 +274,7 @@ impl Endpoint {
 
     /// Names an agent in all requests.
     pub fn set_agent(&mut self, hello: &Hello) {
-        if let Ok(id) = HeaderValue::from_str(&hello.agent_id) {
+        if let Ok(id) = HeaderValue::from_bytes(hello.agent_id.as_bytes()) {
             self.headers.insert(AGENT_HEADER, id);
         }
         if hello.keeps_streams {
@@ -284,7 +284,7 @@ impl Endpoint {
 
     /// Replaces the tenant, unless headers cannot have its name.
     pub(crate) fn set_tenant(&mut self, tenant: &str) {
-        if let Ok(tenant) = HeaderValue::from_str(tenant) {
+        if let Ok(tenant) = HeaderValue::from_bytes(tenant.as_bytes()) {
             self.headers.insert(TENANT_HEADER, tenant);
         }
     }
@@ -429,7 +429,7 @@ impl Endpoint {
         let text = read_text(self.token_file.as_ref()?).ok()?;
         let token = non_empty(Some(text.trim()))?;
 
-        let mut value = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
+        let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).ok()?;
         value.set_sensitive(true);
         Some(value)
     }

@@ -74,7 +74,7 @@ async fn upgrade(
         (CONNECTION, HeaderValue::from_static("Upgrade")),
         (UPGRADE, HeaderValue::from_static("websocket")),
         (SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13")),
-        (SEC_WEBSOCKET_KEY, HeaderValue::from_str(&key).expect("Base64 is valid in a header")),
+        (SEC_WEBSOCKET_KEY, HeaderValue::from_bytes(key.as_bytes()).expect("Base64 is valid in a header")),
         categorize_labels(),
     ];
     let request = endpoint.request(Method::GET, target, headers, Bytes::new())?;

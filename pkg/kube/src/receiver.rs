@@ -239,13 +239,13 @@ impl Receiver {
         let token = self.token().ok_or_else(unusable)?;
 
         // An image of 0.2.0 takes a hash for the key itself.
-        let bearer = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| unusable())?;
+        let bearer = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).map_err(|_| unusable())?;
         let mut headers = HeaderMap::from_iter([(AUTHORIZATION, bearer)]);
 
         if let Some(name) = secret_name(token) {
             cluster.renew_limit();
             let secret = cluster.get(SECRETS, &name).await?;
-            let key = HeaderValue::from_str(text(&secret["data"]["key"]));
+            let key = HeaderValue::from_bytes(text(&secret["data"]["key"]).as_bytes());
             headers.insert(KEY_HEADER, key.map_err(|_| Error::failed(format!("Secret/{name} has no valid key")))?);
         }
         Ok(headers)

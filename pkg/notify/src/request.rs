@@ -331,7 +331,8 @@ fn describe(error: &ClientError) -> String {
 }
 
 fn header_value(text: &str) -> Result<HeaderValue, String> {
-    HeaderValue::from_str(text).map_err(|_| "a header or a token has a character that HTTP does not allow".to_owned())
+    HeaderValue::from_bytes(text.as_bytes())
+        .map_err(|_| "a header or a token has a character that HTTP does not allow".to_owned())
 }
 
 fn basic(credentials: &[u8]) -> String {

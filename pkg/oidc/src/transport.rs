@@ -56,7 +56,7 @@ impl Transport {
     pub(crate) async fn get(&self, url: &str, bearer_token: Option<&str>) -> Result<Vec<u8>, Error> {
         let mut request = Request::get(parse(url)?).header(ACCEPT, "application/json");
         if let Some(token) = bearer_token {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+            request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
         }
         let request = request.body(Vec::new()).map_err(|_| unavailable(url, "its access token is no header"))?;
 
@@ -74,7 +74,9 @@ impl Transport {
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
 
         // Some providers make their issuer from this header, so a default port must stay out.
-        if let Some(host) = head.uri.authority().and_then(|authority| HeaderValue::from_str(authority.as_str()).ok()) {
+        if let Some(host) =
+            head.uri.authority().and_then(|authority| HeaderValue::from_bytes(authority.as_str().as_bytes()).ok())
+        {
             head.headers.insert(HOST, host);
         }
 

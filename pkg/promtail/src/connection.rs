@@ -27,7 +27,7 @@ const SETTING_NAMES: SettingNames =
     SettingNames { addr: "url", tls_ca: "ca_file", tls_cert: "cert_file", tls_key: "key_file" };
 
 fn header(text: &str) -> Result<HeaderValue, String> {
-    HeaderValue::from_str(text).map_err(|_| "a header has a character that HTTP does not allow".to_owned())
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| "a header has a character that HTTP does not allow".to_owned())
 }
 
 fn basic(credentials: &[u8]) -> String {

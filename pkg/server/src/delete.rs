@@ -63,7 +63,7 @@ pub(crate) async fn add(State(app): State<Arc<App>>, caller: Caller, request: Re
     tracing::info!(tenant = %context.tenant, id, "lines are to be deleted");
 
     let mut response = StatusCode::NO_CONTENT.into_response();
-    if let Ok(id) = HeaderValue::from_str(&id) {
+    if let Ok(id) = HeaderValue::from_bytes(id.as_bytes()) {
         response.headers_mut().insert(DELETE_REQUEST_ID.clone(), id);
     }
     response

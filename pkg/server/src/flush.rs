@@ -77,7 +77,7 @@ fn respond(FlushOutcome { error, store }: FlushOutcome) -> Response {
         }
     };
 
-    if let Ok(store) = HeaderValue::try_from(store) {
+    if let Ok(store) = HeaderValue::from_bytes(store.as_bytes()) {
         response.headers_mut().insert(STORE_HEADER, store);
     }
     response

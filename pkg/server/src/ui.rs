@@ -54,8 +54,7 @@ pub(crate) async fn file(State(app): State<Arc<App>>, uri: Uri, headers: HeaderM
         && path.is_empty()
         && query_string(&uri, &headers).is_empty()
     {
-        return (StatusCode::FOUND, [(LOCATION, format!("./?{view}").as_str()), (CACHE_CONTROL, "no-store")])
-            .into_response();
+        return redirect_to(&format!("./?{view}"));
     }
 
     let server = &app.config.server;
@@ -90,7 +89,7 @@ fn policy_for_frames(origins: &[String]) -> Option<HeaderValue> {
     }
 
     let ancestors = format!("{OWN_FRAMES} {}", origins.join(" "));
-    HeaderValue::try_from(POLICY.replace(OWN_FRAMES, &ancestors)).ok()
+    HeaderValue::from_bytes(POLICY.replace(OWN_FRAMES, &ancestors).as_bytes()).ok()
 }
 
 /// `/ui/pass`; see [`crate::pass`].
@@ -103,7 +102,11 @@ pub(crate) async fn pass(State(app): State<Arc<App>>) -> Response {
 pub(crate) async fn redirect(uri: Uri, headers: HeaderMap) -> Response {
     let query = query_string(&uri, &headers);
     let location = if query.is_empty() { "ui/".to_owned() } else { format!("ui/?{query}") };
-    (StatusCode::FOUND, [(LOCATION, location.as_str()), (CACHE_CONTROL, "no-store")]).into_response()
+    redirect_to(&location)
+}
+
+fn redirect_to(location: &str) -> Response {
+    (StatusCode::FOUND, [(LOCATION, location.as_bytes())], [(CACHE_CONTROL, "no-store")]).into_response()
 }
 
 /// Returns true if a browser navigates to `/`.

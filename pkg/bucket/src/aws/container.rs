@@ -91,7 +91,7 @@ impl ContainerEndpoint {
             (None, None) => return Ok(None),
         };
 
-        let mut header = HeaderValue::from_str(trim(&token))
+        let mut header = HeaderValue::from_bytes(trim(&token).as_bytes())
             .map_err(|_| "the token of AWS_CONTAINER_AUTHORIZATION_TOKEN or its file has a control character")?;
         header.set_sensitive(true);
         Ok(Some(header))

@@ -190,6 +190,7 @@ struct DecodeError(&'static str);
 /// header value.
 fn cluster_header(id: &str) -> http::HeaderValue {
     let hex = || id.bytes().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let text = http::HeaderValue::from_str(id).or_else(|_| http::HeaderValue::from_str(&hex()));
+    let text =
+        http::HeaderValue::from_bytes(id.as_bytes()).or_else(|_| http::HeaderValue::from_bytes(hex().as_bytes()));
     text.unwrap_or_else(|_| http::HeaderValue::from_static(""))
 }

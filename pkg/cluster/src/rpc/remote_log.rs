@@ -57,7 +57,7 @@ impl ResponseLimit {
 impl RemoteLog {
     pub(super) fn new(peer: Arc<Peer>, log: LogId, name: &str, owner: bool) -> Self {
         let description = format!("ingester {name} at {}", peer.address()).into();
-        let owned_log = HeaderValue::from_str(&log.to_string()).ok().filter(|_| owner);
+        let owned_log = HeaderValue::from_bytes(log.to_string().as_bytes()).ok().filter(|_| owner);
         Self { peer, log, description, owned_log }
     }
 

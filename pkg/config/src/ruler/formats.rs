@@ -144,7 +144,7 @@ impl ValueFormat for Headers {
                 let name = plain_start(name);
                 return Err(format!("{name:?} is not a header name; allowed: letters, digits, - and _"));
             }
-            if HeaderValue::try_from(value.trim()).is_err() {
+            if HeaderValue::from_bytes(value.trim().as_bytes()).is_err() {
                 return Err(format!("{name}: the value has a control character; remove it"));
             }
 

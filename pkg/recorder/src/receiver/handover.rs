@@ -83,7 +83,7 @@ fn lines_after(receiver: &Receiver, cursor: &Cursor) -> Result<Response<String>,
     let text = String::from_utf8(text).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned());
 
     let response = Response::builder()
-        .header(CURSOR_HEADER, serde_json::to_string(&next).unwrap_or_default())
+        .header(CURSOR_HEADER, serde_json::to_vec(&next).unwrap_or_default())
         .header(MISSING_HEADER, missing);
     response.body(text).map_err(|error| error.to_string())
 }

@@ -125,7 +125,7 @@ impl Webhooks {
 
         match scheme {
             "bearer" => {
-                let value = format!("Bearer {secret}").parse().map_err(|_| invalid())?;
+                let value = HeaderValue::from_bytes(format!("Bearer {secret}").as_bytes()).map_err(|_| invalid())?;
                 self.headers.insert(AUTHORIZATION, value);
             }
             "hmac-sha256" => self.key = Some(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     fn id_of(header: &str) -> String {
-        let headers = HeaderMap::from_iter([(REQUEST_ID.clone(), HeaderValue::from_str(header).unwrap())]);
+        let headers = HeaderMap::from_iter([(REQUEST_ID.clone(), HeaderValue::from_bytes(header.as_bytes()).unwrap())]);
         RequestId::from_headers(&headers).as_str().to_owned()
     }
 

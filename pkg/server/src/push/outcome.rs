@@ -68,7 +68,7 @@ impl PushOutcome {
             headers.insert(BACKFILL_LINES_HEADER, self.backfill_lines.into());
         }
         if (self.deleted_lines > 0 || !self.dropped.is_empty())
-            && let Ok(warning) = HeaderValue::try_from(self.warning())
+            && let Ok(warning) = HeaderValue::from_bytes(self.warning().as_bytes())
         {
             headers.insert(WARNING_HEADER, warning);
         }
@@ -113,7 +113,7 @@ impl PushOutcome {
         }
 
         let mut headers = HeaderMap::new();
-        if let Some(warning) = HeaderValue::try_from(self.warning()).ok().filter(|text| !text.is_empty()) {
+        if let Some(warning) = HeaderValue::from_bytes(self.warning().as_bytes()).ok().filter(|text| !text.is_empty()) {
             headers.insert(WARNING_HEADER, warning);
         }
         Ok(headers)

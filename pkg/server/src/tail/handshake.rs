@@ -43,8 +43,9 @@ pub(crate) fn accept(method: &Method, headers: &HeaderMap) -> Result<Response, B
     }
 
     let key = headers.get(SEC_WEBSOCKET_KEY).map(|key| key.as_bytes().trim_ascii());
-    let accept =
-        key.filter(|key| is_challenge(key)).and_then(|key| HeaderValue::from_str(&derive_accept_key(key)).ok());
+    let accept = key
+        .filter(|key| is_challenge(key))
+        .and_then(|key| HeaderValue::from_bytes(derive_accept_key(key).as_bytes()).ok());
     let Some(accept) = accept else {
         return Err(refuse(StatusCode::BAD_REQUEST, "The header Sec-WebSocket-Key must be 16 bytes in base64"));
     };

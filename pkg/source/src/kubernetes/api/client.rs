@@ -164,7 +164,7 @@ fn read_token(file: &Path) -> Result<HeaderValue, String> {
 }
 
 fn bearer(token: &str, setting: &str) -> Result<HeaderValue, String> {
-    let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
+    let header = HeaderValue::from_bytes(format!("Bearer {}", token.trim()).as_bytes());
     let mut header = header.map_err(|_| format!("{setting} must hold one line without control characters"))?;
     header.set_sensitive(true);
     Ok(header)
