@@ -1,7 +1,10 @@
 //! The allocator, and its settings for single commands.
 
+use std::ffi::c_long;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+
+use mimalloc::sys::{mi_option_allow_thp, mi_option_arena_purge_mult};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -11,6 +14,18 @@ const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
 /// Transparent huge pages. They make memory resident in pieces of 2 MiB, and save no CPU time here.
 const NO_HUGE_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "0");
+
+/// The value of that option with which a part of a huge page may be returned.
+const SPLIT_HUGE_PAGES: c_long = 1;
+
+/// Makes free memory return after the plain delay, and page by page. By default, the allocator
+/// waits four times as long, and returns only whole huge pages.
+pub(crate) fn return_memory_promptly() {
+    mimalloc::option_set(mi_option_arena_purge_mult, 1);
+    if mimalloc::option_is_enabled(mi_option_allow_thp) {
+        mimalloc::option_set(mi_option_allow_thp, SPLIT_HUGE_PAGES);
+    }
+}
 
 /// Lowers the peak memory of a server by about a quarter. Each query allocates on threads of its
 /// own, so the memory that the previous one has freed adds to it until that is returned. With a

@@ -129,6 +129,8 @@ enum Command {
 
 /// Runs the command that the arguments of the process name.
 pub fn run() -> ExitCode {
+    allocator::return_memory_promptly();
+
     // Captures have the exit codes and the flag syntax of logtap.
     if let Some(invocation) = capture::Invocation::detect(std::env::args_os()) {
         return invocation.run();
