@@ -83,7 +83,7 @@ impl EventTime {
 
 #[derive(Clone, Copy)]
 enum WrittenTime {
-    ZonedDateTime(Timestamp),
+    Zoned(Timestamp),
     /// Read as UTC.
     Local(Timestamp),
 }
@@ -151,7 +151,7 @@ pub fn order_events(lines: &[StoredLine<'_>]) -> Vec<(usize, EventTime)> {
 fn read_own_times(lines: &[StoredLine<'_>], streams: &[String]) -> Vec<Option<Timestamp>> {
     let written: Vec<_> = lines.iter().map(read_written_time).collect();
     let mut first = written.iter().flatten().find_map(|time| match time {
-        WrittenTime::ZonedDateTime(time) => Some(*time),
+        WrittenTime::Zoned(time) => Some(*time),
         WrittenTime::Local(_) => None,
     });
 
@@ -160,7 +160,7 @@ fn read_own_times(lines: &[StoredLine<'_>], streams: &[String]) -> Vec<Option<Ti
     let mut times = Vec::new();
     for ((line, stream), written) in lines.iter().zip(streams).zip(written) {
         let time = written.map(|written| match written {
-            WrittenTime::ZonedDateTime(time) => time,
+            WrittenTime::Zoned(time) => time,
             WrittenTime::Local(time) => {
                 let references = [Some(line.timestamp), first, previous];
                 let shift = zone_shifts.entry(stream).or_insert_with(|| find_zone_shift(time, references));
@@ -178,7 +178,7 @@ fn read_written_time(line: &StoredLine<'_>) -> Option<WrittenTime> {
     let first_line = line.text.lines().next()?.as_bytes();
     let [in_utc, elsewhere] = [TimeZone::UTC, TimeZone::fixed(tz::offset(1))]
         .map(|zone| TimeReader::new(zone).read(first_line, line.timestamp));
-    in_utc.map(if in_utc == elsewhere { WrittenTime::ZonedDateTime } else { WrittenTime::Local })
+    in_utc.map(if in_utc == elsewhere { WrittenTime::Zoned } else { WrittenTime::Local })
 }
 
 /// Returns the nanoseconds that bring a local time nearest to any of some others: its timestamp,

@@ -210,8 +210,8 @@ pub fn zstd(body: &[u8], limits: &BodyLimits) -> Result<Vec<u8>, Error> {
 /// [`Error::Malformed`] for corrupt input, [`Error::TooLarge`] for output above the limit.
 pub fn lz4(body: &[u8], limits: &BodyLimits) -> Result<Vec<u8>, Error> {
     let out = read_limited(lz4_flex::frame::FrameDecoder::new(body), body.len(), limits, "lz4: corrupt input")?;
-    // The decoder accepts truncated frames. A complete frame ends with a block of length 0 and, if
-    // bit 2 of the flags is set, a checksum of four bytes.
+    // The decoder accepts some truncated input. A complete frame ends with a block of length 0 and,
+    // if bit 2 of the flags is set, a checksum of four bytes.
     let checksum = if body.get(4).is_some_and(|flags| flags & 4 != 0) { 4 } else { 0 };
     let end = body.len().saturating_sub(checksum);
     if !body[..end].ends_with(&[0; 4]) {
