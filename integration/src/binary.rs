@@ -45,10 +45,16 @@ pub fn cargo() -> Command {
     command
 }
 
+/// The directory that all tests of a run share, such as `target/debug`.
+pub(crate) fn profile_dir() -> PathBuf {
+    // The path of a test is <target>/[<triple>/]<profile>/build/<package>/<hash>/out/<name>.
+    let test = std::env::current_exe().expect("a running test has a path");
+    let build_dir = test.ancestors().nth(4).filter(|directory| directory.ends_with("build"));
+    build_dir.and_then(Path::parent).expect("cargo has changed the layout of its build directory").to_owned()
+}
+
 fn build() -> Result<PathBuf, String> {
-    // The path of this test is <target>/[<triple>/]<profile>/deps/<name>.
-    let this = std::env::current_exe().expect("a running test has a path");
-    let profile_dir = this.parent().and_then(Path::parent).expect("cargo puts tests two folders down");
+    let profile_dir = profile_dir();
     let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
         None | Some("debug") => "dev",
         Some(name) => name,

@@ -64,8 +64,7 @@ pub fn take_summary() -> String {
 }
 
 fn list_path() -> PathBuf {
-    let program = std::env::current_exe().expect("a running test has a path");
-    program.with_file_name(format!("skipped-{}.txt", std::os::unix::process::parent_id()))
+    crate::binary::profile_dir().join(format!("skipped-{}.txt", std::os::unix::process::parent_id()))
 }
 
 fn summarize(list: &str) -> String {
