@@ -143,6 +143,17 @@ mod tests {
         }
     }
 
+    /// A logged request body can have any key, even the one with which the parser marks raw values.
+    #[test]
+    fn marker_of_raw_values_is_an_ordinary_key() {
+        let body = r#"{"$serde_json::private::RawValue":"1"}"#;
+        let line = format!(r#"{{"body":{body}}}"#);
+        let mut values = Vec::new();
+
+        assert_eq!(visit_object(&line, |_, value| values.push(value)), Some(()));
+        assert_eq!(values, [body]);
+    }
+
     #[test]
     fn trees_are_bounded_by_values_not_bytes() {
         let items = "0,".repeat(MAX_TREE_VALUES);
