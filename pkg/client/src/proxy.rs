@@ -92,11 +92,6 @@ impl Proxy {
 
 /// Returns true if a list in the syntax of `NO_PROXY` has the server's name, domain or network.
 fn is_exempt(server: &Uri, no_proxy: &str) -> bool {
-    // The matcher applies `*` only to names, not to addresses.
-    if no_proxy.split(',').any(|entry| entry.trim() == "*") {
-        return true;
-    }
-
     // The matcher needs some proxy to tell whether it applies. No connection is made to it.
     let matcher = Matcher::builder().all("http://proxy.invalid").no(no_proxy).build_lossy();
     matcher.intercept(server).is_none()
