@@ -67,6 +67,7 @@ pub(crate) fn open(
     let mut warnings = Vec::new();
     let mut settings = read_settings(url, options, environment, &network, &mut warnings)?;
     settings.hide_contents(&[Key::FederatedTokenFile], &mut warnings);
+    settings.remove_unusable_proxy(&mut warnings);
 
     let builder = settings.apply(MicrosoftAzureBuilder::new(), MicrosoftAzureBuilder::with_config)?;
     let endpoint = settings.get(Key::Endpoint);

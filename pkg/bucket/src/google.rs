@@ -38,6 +38,7 @@ pub(crate) fn open(
 
     let mut warnings = Vec::new();
     settings.hide_contents(&[Key::ServiceAccount, Key::ApplicationCredentials], &mut warnings);
+    settings.remove_unusable_proxy(&mut warnings);
 
     let builder = settings.apply(GoogleCloudStorageBuilder::new(), GoogleCloudStorageBuilder::with_config)?;
     let endpoint = settings.get(Key::BaseUrl);

@@ -149,6 +149,20 @@ impl Settings {
         }
     }
 
+    /// Removes a proxy whose scheme the HTTP client rejects. It is only a warning, because released
+    /// versions start with it.
+    pub(crate) fn remove_unusable_proxy(&mut self, warnings: &mut Vec<String>) {
+        const SCHEMES: [&str; 6] = ["http", "https", "socks4", "socks4a", "socks5", "socks5h"];
+
+        if let Some(Setting { value, origin, .. }) = self.find("proxy_url")
+            && let Some((scheme, _)) = value.split_once("://")
+            && !SCHEMES.iter().any(|known| scheme.eq_ignore_ascii_case(known))
+        {
+            warnings.push(format!("the proxy of {origin} is not used; its URL must begin with http:// or https://"));
+            self.remove("proxy_url");
+        }
+    }
+
     /// Passes all settings to a builder of `object_store`.
     ///
     /// # Errors

@@ -65,6 +65,7 @@ pub(crate) fn open(
             Addressing::Host(Some(endpoint)) => settings.set(Key::S3Endpoint, &endpoint, CONFIGURATION),
         }
     }
+    settings.remove_unusable_proxy(&mut warnings);
 
     let builder = settings.apply(AmazonS3Builder::new(), AmazonS3Builder::with_config)?;
     settings.check_endpoint(endpoint(&settings))?;
@@ -96,6 +97,8 @@ pub(crate) fn open(
 
 fn read_settings(options: &BucketOptions, environment: &Environment, network: &Network) -> Settings {
     let mut settings = Settings::read::<Key>("AWS_", environment, options, network);
+    // Released versions ignore it, and a firewall may not admit the other host.
+    settings.remove(Key::UseDualstackEndpoint);
     let is_in_host = options.path_style.map(|is_in_path| (!is_in_path).to_string());
 
     for (key, value) in [

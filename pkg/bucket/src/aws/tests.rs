@@ -13,17 +13,20 @@ struct Chosen {
     warnings: String,
 }
 
+fn network() -> Network {
+    Network {
+        retry: object_store::RetryConfig::default(),
+        connect_timeout: None,
+        connect: |clients| Ok(object_store::client::HttpClient::new(clients.pooled()?)),
+    }
+}
+
 fn choose(config: &str, variables: &[(&str, &str)]) -> Chosen {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, config).unwrap();
     let environment = Environment::new(&[variables, &[("AWS_CONFIG_FILE", file.path().to_str().unwrap())]].concat());
-    let network = Network {
-        retry: object_store::RetryConfig::default(),
-        connect_timeout: None,
-        connect: |clients| Ok(object_store::client::HttpClient::new(clients.pooled()?)),
-    };
 
-    let mut settings = read_settings(&BucketOptions::default(), &environment, &network);
+    let mut settings = read_settings(&BucketOptions::default(), &environment, &network());
     let mut warnings = Vec::new();
     let choice = choose_credentials(&mut settings, &environment, &mut warnings).unwrap();
     Chosen { settings, source: choice.source.into_name(), warnings: warnings.concat() }
@@ -56,6 +59,13 @@ fn region_of_a_named_profile_applies_to_all_credentials() {
         assert_eq!(choose(CONFIG, variables).settings.get(Key::Region), region, "{variables:?}");
     }
     assert!(choose(CONFIG, &[profile]).warnings.contains("and set AWS_REGION"));
+}
+
+#[test]
+fn variables_that_releases_ignore_do_not_prevent_the_start() {
+    let variables = [KEYS[0], KEYS[1], ("AWS_PROXY_URL", "tcp://127.0.0.1:1"), ("AWS_USE_DUALSTACK_ENDPOINT", "?")];
+    let bucket = open("s3://logs", &BucketOptions::default(), &Environment::new(&variables), network()).unwrap();
+    assert!(bucket.warnings.concat().starts_with("the proxy of AWS_PROXY_URL is not used"));
 }
 
 #[test]
