@@ -15,14 +15,16 @@ const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 /// Transparent huge pages. They make memory resident in pieces of 2 MiB, and save no CPU time here.
 const NO_HUGE_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "0");
 
-/// The value of that option with which a part of a huge page may be returned.
+/// The value of `allow_thp` with which the allocator may return a part of a huge page.
 const SPLIT_HUGE_PAGES: c_long = 1;
 
 /// Makes free memory return after the plain delay, and page by page. By default, the allocator
-/// waits four times as long, and returns only whole huge pages.
+/// waits four times as long, and returns only whole huge pages. Variables that are set still apply.
 pub(crate) fn return_memory_promptly() {
-    mimalloc::option_set(mi_option_arena_purge_mult, 1);
-    if mimalloc::option_is_enabled(mi_option_allow_thp) {
+    if std::env::var_os("MIMALLOC_ARENA_PURGE_MULT").is_none() {
+        mimalloc::option_set(mi_option_arena_purge_mult, 1);
+    }
+    if std::env::var_os(NO_HUGE_PAGES.0).is_none() {
         mimalloc::option_set(mi_option_allow_thp, SPLIT_HUGE_PAGES);
     }
 }
