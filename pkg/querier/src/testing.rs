@@ -137,7 +137,7 @@ impl crate::LogSet for TestLogSet {
             gaps.extend(request.gap(log, SeqRange::inclusive(batch, batch), GapCause::DataLoss));
         }
         let removed_until = *self.removed_until.lock();
-        if removed_until > Timestamp::MIN && removed_until >= request.wanted.earliest() {
+        if removed_until > Timestamp::MIN && removed_until >= request.wanted.earliest().by_log {
             gaps.extend(request.all(GapCause::Unknown));
         }
         Box::pin(std::future::ready(Ok(gaps)))

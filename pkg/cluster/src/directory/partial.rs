@@ -8,7 +8,7 @@ pub(super) trait PartialAnswer {
     /// True if the response can be incomplete and has room for a warning.
     const HAS_WARNINGS: bool = true;
 
-    /// Adds a warning, if the response has room for one.
+    /// Adds a warning about a silent replica, if the response has room for one.
     fn add_warning(&mut self, warning: String);
 
     /// Takes back a claim to be up to date, because a silent replica may have more.
@@ -21,12 +21,14 @@ pub(super) trait PartialAnswer {
 impl PartialAnswer for SelectedLines {
     fn add_warning(&mut self, warning: String) {
         add_warnings(&mut self.warnings, [warning]);
+        self.has_outage = true;
     }
 }
 
 impl PartialAnswer for SampledSeries {
     fn add_warning(&mut self, warning: String) {
         add_warnings(&mut self.warnings, [warning]);
+        self.has_outage = true;
     }
 }
 
@@ -58,4 +60,18 @@ impl PartialAnswer for ReadChunk {
     const HAS_WARNINGS: bool = false;
 
     fn add_warning(&mut self, _: String) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_about_a_silent_replica_is_an_outage() {
+        let mut lines = SelectedLines::default();
+        lines.add_warning("silent".to_owned());
+        let mut samples = SampledSeries::default();
+        samples.add_warning("silent".to_owned());
+        assert!(lines.has_outage && samples.has_outage);
+    }
 }

@@ -181,7 +181,7 @@ pub(super) fn encode_chunk(chunk: &ReadChunk) -> ResponseRecords {
 }
 
 pub(super) fn encode_selected(selected: SelectedLines) -> ResponseRecords {
-    let SelectedLines { lines, warnings, scanned } = selected;
+    let SelectedLines { lines, warnings, has_outage: _, scanned } = selected;
     let end = What::End(proto::End { warnings, scanned: Some(encode_scanned(scanned)), ..Default::default() });
     let (mut rest, mut writer) = (lines.into_iter(), LineWriter::default());
     let records = std::iter::from_fn(move || {
@@ -208,7 +208,7 @@ pub(super) fn encode_selected(selected: SelectedLines) -> ResponseRecords {
 }
 
 pub(super) fn encode_sampled(sampled: SampledSeries) -> ResponseRecords {
-    let SampledSeries { series, tally, through, watermark, gap, late, warnings, scanned } = sampled;
+    let SampledSeries { series, tally, through, watermark, gap, late, warnings, has_outage: _, scanned } = sampled;
     let end = What::End(proto::End {
         warnings,
         scanned: Some(encode_scanned(scanned)),
@@ -332,7 +332,8 @@ impl ResponseBuilder for SelectBuilder {
     }
 
     fn finish(self, end: proto::End) -> Result<SelectedLines, DecodeError> {
-        Ok(SelectedLines { lines: self.lines, warnings: end.warnings, scanned: decode_scanned(end.scanned) })
+        let scanned = decode_scanned(end.scanned);
+        Ok(SelectedLines { lines: self.lines, warnings: end.warnings, has_outage: false, scanned })
     }
 }
 
@@ -369,6 +370,7 @@ impl ResponseBuilder for SamplesBuilder {
             gap: end.gap.map(decode_gap),
             late: LateLines { lines: end.late_lines, oldest: Timestamp(end.late_oldest) },
             warnings: end.warnings,
+            has_outage: false,
             scanned: decode_scanned(end.scanned),
         })
     }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_store::Error;
 use tailwater_store::ties::{LogProgress, Ties, Verdict};
-use tailwater_store::{Error, log_record};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -107,7 +107,7 @@ impl Witness {
         let head = log.head();
         match compare(&self.ties, log, head, summary.through).await? {
             Verdict::Current => {}
-            Verdict::Outdated => log_record::advance(worker.catalog.objects(), log.id(), summary.through).await?,
+            Verdict::Outdated => worker.record_flush(log.id(), summary.through).await?,
             Verdict::StoreBehind => {
                 state.has_passed_gap = true;
                 return Err(failure(log, "the store was restored or swapped during its flush"));
@@ -177,7 +177,7 @@ impl Witness {
         let range = SeqRange::new(state.rescued.max(worker.log.flushed_through()), worker.log.head());
         if !range.is_empty() {
             self.write_all(worker, fork, range).await?;
-            log_record::advance(worker.catalog.objects(), fork, range.through).await?;
+            worker.record_flush(fork, range.through).await?;
             state.rescued = range.through;
         }
         Ok(())
@@ -209,8 +209,12 @@ impl Witness {
 
 /// Compares a log with the store, which learns of the batch `noted` and the checkpoint `flushed`.
 pub(crate) async fn compare(ties: &Ties, log: &ArrivalLog, noted: Seq, flushed: Seq) -> Result<Verdict, Error> {
-    let progress =
-        || LogProgress { last: log.last_written(), noted, flushed, latest_line: log.latest_line_after(flushed) };
+    let progress = || LogProgress {
+        last: log.last_written(),
+        noted,
+        flushed: log.date_batches(flushed),
+        latest_line: log.latest_line_after(flushed),
+    };
     let verdict = Box::pin(ties.compare(log.id(), progress)).await?;
     // The next push would fork an outdated log.
     if verdict == Verdict::Forked || (verdict == Verdict::Outdated && !log.is_replica()) {

@@ -145,9 +145,14 @@ impl FlushWorker {
         }
 
         let summary = Box::pin(self.write_range(self.log.id(), range, max_bytes, urgency)).await?;
-        Box::pin(log_record::advance(self.catalog.objects(), self.log.id(), summary.through)).await?;
+        self.record_flush(self.log.id(), summary.through).await?;
         self.set_flushed(summary.through).await?;
         Ok(summary)
+    }
+
+    /// Raises the flush checkpoint in the store's record of the log `id`.
+    pub(super) async fn record_flush(&self, id: LogId, through: Seq) -> Result<(), Error> {
+        Box::pin(log_record::advance(self.catalog.objects(), id, self.log.date_batches(through))).await
     }
 
     /// Advances the flush checkpoint.

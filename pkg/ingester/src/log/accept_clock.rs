@@ -5,6 +5,8 @@
 //!   is set back by more than [`tailwater_model::CLOCK_TOLERANCE`]. Times then follow the clock.
 //! * Batches keep their times across such a step. Their [corrected](AcceptClock::correct) times
 //!   never decrease with the sequence number, and give their ages.
+//! * The step itself may have been the error. So the times by which readers
+//!   [find their start](AcceptClock::date_for_start) are corrected only while they are in the future.
 //! * While a batch has its acceptance time but is not visible yet, watermarks do not exceed it.
 //! * Acceptance times and the visibility of batches change together, under the log's lock. A
 //!   watermark issued with a head therefore holds for everything after that head.
@@ -23,14 +25,26 @@ struct DatedBatch {
     time: Timestamp,
 }
 
+/// A step back of the clock.
+#[derive(Clone, Copy, Debug)]
+struct StepBack {
+    /// The last batch before the step.
+    seq: Seq,
+    /// The time of that batch.
+    from: Timestamp,
+    /// The first time after the step.
+    to: Timestamp,
+}
+
 /// Issues acceptance times and watermarks; see [the module](self).
 #[derive(Debug)]
 pub(super) struct AcceptClock {
     /// Latest time issued since the last step.
     last: Timestamp,
     newest: DatedBatch,
-    /// For each step back, the last batch before it, and the first time after it.
-    steps: VecDeque<DatedBatch>,
+    /// Latest time of any batch, also from before a step.
+    latest: Timestamp,
+    steps: VecDeque<StepBack>,
     /// Batches that are not visible yet, and their acceptance times.
     pending: VecDeque<(Seq, Timestamp)>,
 }
@@ -38,7 +52,7 @@ pub(super) struct AcceptClock {
 impl Default for AcceptClock {
     fn default() -> Self {
         let newest = DatedBatch { seq: Seq::BEGINNING, time: Timestamp::MIN };
-        Self { last: Timestamp::MIN, newest, steps: VecDeque::new(), pending: VecDeque::new() }
+        Self { last: Timestamp::MIN, newest, latest: Timestamp::MIN, steps: VecDeque::new(), pending: VecDeque::new() }
     }
 }
 
@@ -47,6 +61,7 @@ impl AcceptClock {
     pub(super) fn timestamp(&mut self, seq: Seq, now: Timestamp) -> Timestamp {
         self.follow(now);
         self.newest = DatedBatch { seq, time: self.last };
+        self.latest = self.latest.max(self.last);
         self.last
     }
 
@@ -81,6 +96,12 @@ impl AcceptClock {
         }
         self.last = self.last.max(accepted_at);
         self.newest = DatedBatch { seq, time: accepted_at };
+        self.latest = self.latest.max(accepted_at);
+    }
+
+    /// Returns the latest time that any issued or restored batch has, without correction.
+    pub(super) fn latest(&self) -> Timestamp {
+        self.latest
     }
 
     /// Takes a reading of the clock. The caller reads it under the lock of this object, because a
@@ -95,7 +116,24 @@ impl AcceptClock {
     /// Returns the latest time, by the present clock, at which a batch can have been accepted.
     pub(super) fn correct(&self, seq: Seq, accepted_at: Timestamp) -> Timestamp {
         let later_steps = self.steps.iter().filter(|step| seq <= step.seq);
-        later_steps.map(|step| step.time).fold(accepted_at, Timestamp::min)
+        later_steps.map(|step| step.to).fold(accepted_at, Timestamp::min)
+    }
+
+    /// Returns the time of a batch for a reader that must not start too late. It never decreases
+    /// with the sequence number.
+    ///
+    /// Once the clock has reached the time before a step again, that time may have been right.
+    /// Earlier batches then keep their times, and later ones are at least as young.
+    pub(super) fn date_for_start(&self, seq: Seq, accepted_at: Timestamp, now: Timestamp) -> Timestamp {
+        let mut time = accepted_at;
+        for step in &self.steps {
+            match (seq <= step.seq, step.from.is_ahead_of(now)) {
+                (true, true) => time = time.min(step.to),
+                (false, false) => time = time.max(step.from),
+                (true, false) | (false, true) => {}
+            }
+        }
+        time
     }
 
     fn step_back(&mut self, now: Timestamp) {
@@ -104,11 +142,11 @@ impl AcceptClock {
             return;
         }
 
-        self.newest.time = now;
         if self.steps.len() == MAX_STEPS {
             self.steps.pop_front();
         }
-        self.steps.push_back(self.newest);
+        self.steps.push_back(StepBack { seq: self.newest.seq, from: self.newest.time, to: now });
+        self.newest.time = now;
     }
 }
 
@@ -148,9 +186,26 @@ mod tests {
         }
 
         for mut clock in [owner, recovered] {
+            assert_eq!(clock.latest(), hour(90));
             let corrected: Vec<_> = (1..).zip(times).map(|(seq, time)| clock.correct(Seq::new(seq), time)).collect();
             assert_eq!(corrected, [1, 2, 2, 3, 4, 4].map(hour));
             assert_eq!(clock.watermark(hour(5)), hour(5));
+        }
+    }
+
+    #[test]
+    fn start_trusts_the_times_before_a_step_once_the_clock_has_reached_them() {
+        let times = [10, 11, 2, 3, 90, 13].map(hour);
+        let mut clock = AcceptClock::default();
+        for (seq, time) in (1..).map(Seq::new).zip(times) {
+            clock.restore(seq, time);
+        }
+
+        for (now, expected) in
+            [(4, [2, 2, 2, 3, 13, 13]), (14, [10, 11, 11, 11, 13, 13]), (91, [10, 11, 11, 11, 90, 90])]
+        {
+            let dated = (1..).zip(times).map(|(seq, time)| clock.date_for_start(Seq::new(seq), time, hour(now)));
+            assert_eq!(Vec::from_iter(dated), expected.map(hour), "{now}");
         }
     }
 

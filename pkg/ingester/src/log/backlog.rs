@@ -74,8 +74,8 @@ impl BacklogIndex {
     }
 
     /// The last sampled batch that was accepted before a time, or [`Seq::BEGINNING`].
-    pub(super) fn before(&self, time: Timestamp, clock: &AcceptClock) -> Seq {
-        let is_before = |sample: &BacklogSample| clock.correct(sample.seq, sample.accepted_at) < time;
+    pub(super) fn before(&self, time: Timestamp, clock: &AcceptClock, now: Timestamp) -> Seq {
+        let is_before = |sample: &BacklogSample| clock.date_for_start(sample.seq, sample.accepted_at, now) < time;
         let last_in = |samples: &VecDeque<BacklogSample>| {
             let later = samples.partition_point(is_before);
             Some(samples.get(later.checked_sub(1)?)?.seq)
@@ -131,7 +131,7 @@ mod tests {
         backlog.trim(Seq::new(900));
         assert_eq!(backlog.flushed.len(), 90);
         assert_eq!(
-            [1, 505, 950].map(|time| backlog.before(second(time), &AcceptClock::default()).get()),
+            [1, 505, 950].map(|time| backlog.before(second(time), &AcceptClock::default(), second(1000)).get()),
             [0, 501, 949]
         );
     }

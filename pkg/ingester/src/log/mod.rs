@@ -44,6 +44,7 @@ use parking_lot::{Mutex, RwLock};
 use smallvec::SmallVec;
 use tailwater_model::{AtomicSeq, Clock, LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_store::catalog::Catalog;
+use tailwater_store::log_record::FlushedBatches;
 use tailwater_wire::log::{Gap, LogState};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -267,6 +268,13 @@ impl ArrivalLog {
         if self.is_replica() { now.saturating_sub(REPLICA_WATERMARK_LAG) } else { now }
     }
 
+    /// Returns the batches up to a flush checkpoint, with a time for the store's record.
+    pub(crate) fn date_batches(&self, through: Seq) -> FlushedBatches {
+        // Batches that were flushed before the last start have not been restored.
+        let now = self.clock.now();
+        FlushedBatches { through, accepted_until: self.accept_clock.lock().latest().max(now) }
+    }
+
     /// Returns the acceptance time of a batch by the present clock, from which its age follows.
     fn corrected_time(&self, seq: Seq, accepted_at: Timestamp) -> Timestamp {
         let mut accept_clock = self.accept_clock.lock();
@@ -344,16 +352,7 @@ impl ArrivalLog {
         let watermark = self.accept_clock.lock().watermark(self.latest_watermark());
         let aged_through = age.map_or(recent.head, |age| {
             let time = now.saturating_sub(age);
-            let later =
-                recent.batches.partition_point(|batch| self.corrected_time(batch.seq, batch.accepted_at) < time);
-            let aged = match later.checked_sub(1).and_then(|last| recent.batches.get(last)) {
-                Some(last) => last.seq,
-                // Positions before the batches in memory are approximate.
-                None => self
-                    .disk
-                    .as_ref()
-                    .map_or(Seq::BEGINNING, |disk| disk.backlog.lock().before(time, &self.accept_clock.lock())),
-            };
+            let aged = self.last_before(&recent, time, now);
             // The log has no times of flushed batches, but held ones must count as that old.
             if held_since.is_some_and(|since| since < time) {
                 aged.max(flushed_through.next().min(recent.head))
@@ -372,6 +371,21 @@ impl ArrivalLog {
             // No wait would end the doubt about a fork.
             is_unconfirmed: self.is_doubted() && !self.is_forked(),
             watermark,
+        }
+    }
+
+    /// Returns the last batch that is known to have been accepted before a time.
+    fn last_before(&self, recent: &RecentBatches, time: Timestamp, now: Timestamp) -> Seq {
+        let later = {
+            let mut clock = self.accept_clock.lock();
+            clock.follow(self.latest_watermark());
+            recent.batches.partition_point(|batch| clock.date_for_start(batch.seq, batch.accepted_at, now) < time)
+        };
+        match (later.checked_sub(1).and_then(|last| recent.batches.get(last)), &self.disk) {
+            (Some(last), _) => last.seq,
+            // Positions before the batches in memory are approximate.
+            (None, Some(disk)) => disk.backlog.lock().before(time, &self.accept_clock.lock(), now),
+            (None, None) => Seq::BEGINNING,
         }
     }
 

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{StateRequest, WantedBatches};
+use tailwater_wire::log::{Moment, StateRequest, WantedBatches};
 use tokio::time::{Instant, timeout};
 
 use super::blocks::{damage_in, join_by_cause};
@@ -82,7 +82,7 @@ impl Start {
 pub(super) enum Located {
     At(Start),
     /// Blocks must be searched for the first line that was accepted since a time.
-    InBlocks(StoredRange, Timestamp),
+    InBlocks(StoredRange, Moment),
 }
 
 /// A search in blocks for the first matching line that was accepted since a time.
@@ -143,7 +143,7 @@ impl LogSource {
         let ending = self.log_set().ending(self.log);
         let Some(reader) = self.reader() else {
             let ending = ending.ok_or_else(|| Wait::for_log(NO_READER))?;
-            return Ok(Located::InBlocks(stored_range(ending), time.earliest()));
+            return Ok(Located::InBlocks(stored_range(ending), Moment::at(time.earliest())));
         };
 
         let position = position_at(reader.as_ref(), time.age(), limit).await;
@@ -153,7 +153,7 @@ impl LogSource {
             return position.map(|after| Located::At(Start::after(after)));
         }
         if let Some(head) = self.flushed_head() {
-            return Ok(Located::InBlocks(stored_range(LogEnding::Flushed(head)), time.earliest()));
+            return Ok(Located::InBlocks(stored_range(LogEnding::Flushed(head)), Moment::at(time.earliest())));
         }
 
         // A log knows no times of flushed batches. The tenant may have been there long before.
@@ -166,12 +166,14 @@ impl LogSource {
             return Ok(Located::At(Start::after(position)));
         }
 
-        let has_clock = state.watermark > Timestamp::MIN;
-        let since = if has_clock { state.watermark.saturating_sub(time.age()) } else { time.earliest() };
+        let mut since = Moment::at(time.earliest());
+        if state.watermark > Timestamp::MIN {
+            since.by_log = state.watermark.saturating_sub(time.age());
+        }
         Ok(Located::InBlocks(StoredRange { through: state.flushed_through, is_flushed: true }, since))
     }
 
-    pub(super) async fn search_blocks(&self, through: Seq, since: Timestamp) -> Result<Start, String> {
+    pub(super) async fn search_blocks(&self, through: Seq, since: Moment) -> Result<Start, String> {
         let mut starts = self.selection.search_blocks(&[(self.log, through)], since).await?;
         starts.pop().ok_or_else(|| "the search has no result".to_owned())
     }
@@ -191,9 +193,9 @@ impl Selection {
     ///
     /// # Errors
     /// The reason why the store cannot be read.
-    pub(crate) async fn search_blocks(&self, logs: &[(LogId, Seq)], since: Timestamp) -> Result<Vec<Start>, String> {
-        let search = Search { selection: self, since, began: std::time::Instant::now() };
-        let stored = self.log_set().batches_since(self.tenant.view.tenant(), since).await?;
+    pub(crate) async fn search_blocks(&self, logs: &[(LogId, Seq)], since: Moment) -> Result<Vec<Start>, String> {
+        let search = Search { selection: self, since: since.by_log, began: std::time::Instant::now() };
+        let stored = self.log_set().batches_since(self.tenant.view.tenant(), since.by_log).await?;
 
         let mut starts = Vec::new();
         let mut uncertain = Vec::new();

@@ -10,7 +10,7 @@ use tailwater_logql::LogQuery;
 use tailwater_memory::{Budget, TailMemory};
 use tailwater_model::{LabelSet, Labels, TenantId};
 use tailwater_visibility::View;
-use tailwater_wire::log::{BlockStore, LogReader, MatchedLine};
+use tailwater_wire::log::{BlockStore, LogReader, MatchedLine, Moment};
 
 use super::blocks::{Density, split};
 use super::*;
@@ -263,7 +263,8 @@ async fn search_blocks(step: i64, since: i64) -> (Start, Vec<std::time::Instant>
     log_set.in_catalog.lock().push(lines.log_id());
 
     let ends = [(lines.log_id(), Seq::new(1000))];
-    let mut starts = select_all(&log_set, Gauge::default()).search_blocks(&ends, Timestamp(since)).await.unwrap();
+    let mut starts =
+        select_all(&log_set, Gauge::default()).search_blocks(&ends, Moment::at(Timestamp(since))).await.unwrap();
     (starts.remove(0), blocks.reads.lock().clone())
 }
 

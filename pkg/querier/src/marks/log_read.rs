@@ -97,7 +97,8 @@ pub(super) struct LogRead<'a> {
 }
 
 impl LogRead<'_> {
-    /// Returns `None` for an ended log without a place or a line, which a mark need not name.
+    /// Returns `None` for an ended log without a place or a line, if the mark has no room for it.
+    /// Each later read then searches its blocks again.
     ///
     /// # Errors
     /// The reason why the log cannot be read now.
@@ -138,7 +139,7 @@ impl LogRead<'_> {
                     gaps.push(self.gap(SeqRange::ALL, GapCause::Unreachable));
                     Position::after(head)
                 }
-                None if gaps.is_empty() => return Ok(None),
+                None if gaps.is_empty() && !self.survey.has_room_for_places() => return Ok(None),
                 None => Position::after(head),
             }
         };
@@ -202,8 +203,8 @@ impl LogRead<'_> {
 
     async fn estimate_start_of(&self, tenant: &FeedTenant, holder: &Holder<'_>, head: Seq) -> Result<Estimate, String> {
         let is_listed = matches!(holder, Holder::Listed(_));
-        if is_listed && head == Seq::BEGINNING {
-            return Ok(Estimate { after: Some(head), gaps: Vec::new() });
+        if head == Seq::BEGINNING {
+            return Ok(Estimate { after: is_listed.then_some(head), gaps: Vec::new() });
         }
 
         // Lines before the mark are left out by their times, so too early a start does no harm.
@@ -231,7 +232,7 @@ impl LogRead<'_> {
 
         let mut reads = Vec::new();
         for tenant in &self.search.tenants {
-            reads.push(self.read_tenant(holder, tenant, Begin::After(start.after, earliest), head));
+            reads.push(self.read_tenant(holder, tenant, Begin::After(start.after, self.earliest()), head));
         }
         let chunks = try_join_all(reads).await?;
 

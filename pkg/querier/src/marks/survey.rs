@@ -26,7 +26,7 @@ const NAMED_TIME: Duration = CLOCK_MARGIN.saturating_mul(2);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of flushed logs without a reader that a new mark names, the youngest first. To a
-/// member that has just started, all logs of the roster have ended lately.
+/// member that has just started, all logs without a time in their records have ended lately.
 const MAX_FLUSHED_LOGS: usize = 32;
 
 /// The source of a log's lines.
@@ -100,6 +100,11 @@ impl<'a> Survey<'a> {
             (None, None) if self.querier.log_set().may_gain_logs() => Holder::Unknown,
             (None, None) => Holder::Abandoned,
         }
+    }
+
+    /// Returns true if a mark can name all logs since its origin, also those without lines.
+    pub(super) fn has_room_for_places(&self) -> bool {
+        self.since_origin.len() <= MAX_FLUSHED_LOGS
     }
 
     /// Returns the name of a log in messages.

@@ -216,6 +216,21 @@ async fn ended_logs_are_read_from_blocks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ended_log_without_lines_is_searched_once() {
+    let fixture = Fixture::new(&[0]);
+    fixture.push(2, &["long before"]);
+    fixture.clock.advance(MINUTE);
+    let mark = fixture.mark().await;
+
+    fixture.end(2, Some(1));
+    let page = fixture.read(&mark).await;
+    assert_complete(&page, &[]);
+
+    fixture.blocks.logs[2].set_unavailable(Some("the store is away"));
+    assert_complete(&fixture.read(&page.mark).await, &[]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lost_lines_taint_all_later_answers() {
     let fixture = Fixture::new(&[0]);
     let mark = fixture.mark().await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tailwater_logql::LogQuery;
 use tailwater_model::{LogId, Seq, Timestamp};
-use tailwater_wire::log::Partial;
+use tailwater_wire::log::{Moment, Partial};
 
 use crate::Querier;
 use crate::context::Line;
@@ -96,11 +96,12 @@ impl Past {
             found.insert(log, start.map(|start| start.after).map_err(|wait| wait.reason.to_string()));
         }
 
-        let mut ended = log_set.ended_within(age, name, since);
+        // The searches above may have taken long.
+        let mut ended = log_set.ended_within(querier.clock().now().since(since), name, since);
         ended.retain(|ended| ended.may_have_tenant && !found.contains_key(&ended.log));
         let ends: Vec<_> = ended.iter().map(|ended| (ended.log, ended.head.unwrap_or(Seq::MAX))).collect();
         if !ends.is_empty() {
-            match Box::pin(selection.search_blocks(&ends, since)).await {
+            match Box::pin(selection.search_blocks(&ends, Moment::at(since))).await {
                 Ok(starts) => {
                     let with_lines = ends.iter().zip(starts).filter(|(_, start)| start.may_have_lines);
                     found.extend(with_lines.map(|((log, _), start)| (*log, Ok(start.after))));

@@ -49,6 +49,11 @@ impl ReadReport {
         self.logs = self.logs.max(other.logs);
     }
 
+    /// Adds the warnings of one response. Those that outlast its outage come again after it.
+    fn add_warnings(&mut self, warnings: Vec<String>, has_outage: bool) {
+        add_warnings(if has_outage { &mut self.outages } else { &mut self.warnings }, warnings);
+    }
+
     /// Returns all reasons for missing lines.
     pub(crate) fn reasons(&self) -> Vec<String> {
         let mut reasons = self.outages.clone();
@@ -126,7 +131,8 @@ impl TenantReader<'_> {
 
         let mut parts = Vec::with_capacity(responses.values.len());
         for held in responses.values {
-            self.note_scan(held.selected.scanned, held.selected.warnings, report);
+            self.note_scan(held.selected.scanned, report);
+            report.add_warnings(held.selected.warnings, held.selected.has_outage);
             parts.push(held.selected.lines);
         }
 
@@ -171,7 +177,8 @@ impl TenantReader<'_> {
 
         let mut groups = Vec::new();
         for part in responses.values {
-            self.note_scan(part.scanned, part.warnings, report);
+            self.note_scan(part.scanned, report);
+            report.add_warnings(part.warnings, part.has_outage);
             groups.extend(
                 part.series.into_iter().filter_map(|(labels, column)| Some((labels, column.into_collected()?))),
             );
@@ -179,8 +186,8 @@ impl TenantReader<'_> {
         Ok(groups)
     }
 
-    fn note_scan(self, scanned: ScanStats, warnings: Vec<String>, report: &mut ReadReport) {
+    fn note_scan(self, scanned: ScanStats, report: &mut ReadReport) {
         self.querier.count_scanned(self.tenant.view.tenant(), scanned);
-        report.add(ReadReport { warnings, scanned, ..ReadReport::default() });
+        report.scanned += scanned;
     }
 }

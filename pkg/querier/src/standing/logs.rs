@@ -17,7 +17,8 @@ use futures_util::future::try_join_all;
 use tailwater_logql::LogQuery;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{
-    BackfillSpan, GapCause, GapsRequest, LogError, LogReader, LogState, MatchedBatch, StateRequest, WantedBatches,
+    BackfillSpan, GapCause, GapsRequest, LogError, LogReader, LogState, MatchedBatch, Moment, StateRequest,
+    WantedBatches,
 };
 use tokio::task::{AbortHandle, Id};
 use tokio::time::{Instant, timeout};
@@ -335,7 +336,8 @@ async fn read(
         ReadBegin::After(after, since) if after < state.head && !queries.is_empty() => (after, since),
         ReadBegin::NewLog(since) if state.stored_through > Seq::BEGINNING => {
             let stored = SeqRange::new(Seq::BEGINNING, state.stored_through);
-            lines.skip = Some(skip_stored(&context, &queries, (log, stored), WantedBatches::Since(since)).await);
+            let wanted = WantedBatches::Since(Moment::at(since));
+            lines.skip = Some(skip_stored(&context, &queries, (log, stored), wanted).await);
             return Ok(LogRead { state, lines: Some(lines) });
         }
         _ => return Ok(LogRead { state, lines: None }),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::{Seq, TenantId};
+use tailwater_wire::log::Moment;
 use tokio::time::{Instant, timeout_at};
 
 use crate::EndedLog;
@@ -62,7 +63,7 @@ impl Completion {
 
     /// Adds to the token where its tail begins in these logs, as far as the store answers in time.
     pub(crate) async fn search(mut self, logs: LogAccess, limit: Duration) -> Self {
-        let since = self.token.origin.saturating_sub(CLOCK_MARGIN);
+        let since = Moment::at(self.token.origin.saturating_sub(CLOCK_MARGIN));
         let deadline = Instant::now() + limit;
         self.store_failure = None;
 

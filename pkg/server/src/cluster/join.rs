@@ -173,12 +173,15 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     });
     let tenant_subsets = subsets.as_ref().map(|sync| Arc::clone(&sync.subsets));
 
-    let ended = shared_roster.as_ref().map(|roster| EndedLogs::start(roster.subscribe()));
-    let roster = shared_roster.zip(objects).map(|(roster, objects)| {
+    let ended = shared_roster.as_ref().map(|roster| EndedLogs::start(roster.subscribe(), Arc::clone(&options.clock)));
+    let roster = shared_roster.zip(objects.clone()).map(|(roster, objects)| {
         let own = options.logs.map(|logs| OwnLog { logs, replicator: replicator.as_ref().map(Arc::downgrade) });
         let membership = Arc::clone(&membership);
         RosterSync::start(roster, objects, options.cluster_id, Arc::clone(&directory), membership, own, options.clock)
     });
+    if let (Some(ended), Some(roster), Some(objects)) = (&ended, &roster, objects) {
+        ended.read_records(objects, roster.first_read());
+    }
 
     let nodes: Arc<dyn LogSet> = Arc::new(ClusterLogSet {
         members: membership.members(),

@@ -228,6 +228,12 @@ impl RosterSync {
         }
     }
 
+    /// Returns a future that ends once the stored roster has been read, or this object is dropped.
+    pub(super) fn first_read(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut reads = self.read_at.subscribe();
+        async move { drop(reads.wait_for(Option::is_some).await) }
+    }
+
     /// Waits briefly for the first read after a freeze.
     pub(super) async fn renew(&self) {
         let Some(woke_at) = self.unsettled_wake() else { return };

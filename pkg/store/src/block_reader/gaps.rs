@@ -94,9 +94,14 @@ fn concerns(loss: &Loss, request: GapsRequest<'_>, times: &RemovalTimes) -> bool
     if !loss.lines.may_have(request.tenant, (i64::MIN, i64::MAX)) {
         return false;
     }
-    let is_decided_by_position = names_batches(loss) && matches!(request.wanted, WantedBatches::All { .. });
-    is_decided_by_position
-        || arrived_until(loss, times).is_some_and(|time| Timestamp(time) >= request.wanted.earliest())
+    if names_batches(loss) && matches!(request.wanted, WantedBatches::All { .. }) {
+        return true;
+    }
+
+    // Any member may have dated a loss of blocks, so the clock of the log that is read says nothing.
+    let earliest = request.wanted.earliest();
+    let earliest = if names_batches(loss) { earliest.by_log } else { earliest.by_reader };
+    arrived_until(loss, times).is_some_and(|time| Timestamp(time) >= earliest)
 }
 
 /// Returns a time after which no line of a loss has arrived, in nanoseconds.

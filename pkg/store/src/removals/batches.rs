@@ -158,7 +158,7 @@ impl RemovedBatches {
 #[cfg(test)]
 mod tests {
     use tailwater_model::{LogId, Seq, SeqRange, TenantId};
-    use tailwater_wire::log::WantedBatches;
+    use tailwater_wire::log::{Moment, WantedBatches};
 
     use super::*;
 
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(gaps_after(&removed, 5, r#"{a="b"}"#, ALL), [(6, 6), (9, 9)]);
         assert_eq!(gaps_after(&removed, 6, r#"{a="b"}"#, ALL), [(9, 9)]);
         assert_eq!(gaps_after(&removed, 9, r#"{a="b"}"#, ALL), []);
-        assert_eq!(gaps_after(&removed, 0, r#"{a="b"}"#, WantedBatches::Since(Timestamp(21))), [(9, 9)]);
+        assert_eq!(gaps_after(&removed, 0, r#"{a="b"}"#, WantedBatches::Since(Moment::at(Timestamp(21)))), [(9, 9)]);
     }
 
     #[test]

@@ -255,7 +255,7 @@ pub(crate) async fn removed_batches(
     let of_tenant = batches.unlisted_until.unwrap_or(i64::MIN).min(times.all.until);
     let before_reasons = Some(times.unrecorded.until).filter(|until| *until > 0).unwrap_or(i64::MIN);
     let unlisted_until = of_tenant.max(before_reasons);
-    if unlisted_until > i64::MIN && Timestamp(unlisted_until) >= request.wanted.earliest() {
+    if unlisted_until > i64::MIN && Timestamp(unlisted_until) >= request.wanted.earliest().by_log {
         gaps.extend(request.all(GapCause::Unknown));
     }
     Ok(gaps)

@@ -445,6 +445,6 @@ impl SelectScan<'_> {
             };
             (matched, line)
         });
-        Ok(SelectedLines { lines: lines.collect(), warnings, scanned })
+        Ok(SelectedLines { lines: lines.collect(), warnings, has_outage: false, scanned })
     }
 }

@@ -4,7 +4,7 @@ use tailwater_model::{LogId, Seq};
 
 use super::{Tie, Ties};
 use crate::Error;
-use crate::log_record::{self, LogRecord, was_taken};
+use crate::log_record::{self, FlushedBatches, LogRecord, was_taken};
 use crate::record::{self, Stored};
 
 /// The positions of a log in the data folder.
@@ -14,9 +14,9 @@ pub struct LogProgress {
     pub last: Seq,
     /// An accepted batch that the store should know of.
     pub noted: Seq,
-    /// The flush checkpoint.
-    pub flushed: Seq,
-    /// The latest timestamp of the lines after it, in nanoseconds.
+    /// The batches that blocks have.
+    pub flushed: FlushedBatches,
+    /// The latest timestamp of the lines after them, in nanoseconds.
     pub latest_line: Option<i64>,
 }
 
@@ -55,10 +55,9 @@ impl Tie {
     /// Returns the record after some progress; `None` if it says all that already.
     fn updated(&self, before: LogRecord, progress: LogProgress) -> Option<LogRecord> {
         let mut record = LogRecord {
-            flushed: before.flushed.max(progress.flushed),
-            confirmed: before.confirmed.max(progress.flushed),
+            confirmed: before.confirmed.max(progress.flushed.through),
             head: before.head.max(progress.noted),
-            ..before
+            ..before.after_flush(progress.flushed)
         };
         let is_behind = before.revision < self.revision || before.revision == 0;
         if self.run.is_some() && before.run != self.run {

@@ -106,19 +106,37 @@ impl GapsRequest<'_> {
 pub enum WantedBatches {
     /// All. The time only rules out records that name no batches.
     All {
-        /// No batch of the range was accepted before this time.
+        /// No batch of the range was accepted before this time, by the reader's clock.
         accepted_since: Timestamp,
     },
-    /// Those that were accepted since a time.
-    Since(Timestamp),
+    /// Those that were accepted since a moment.
+    Since(Moment),
+}
+
+/// One moment by two clocks, which may differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moment {
+    /// For comparisons with the times that the log's owner has given to its batches and blocks.
+    pub by_log: Timestamp,
+    /// For comparisons with the times of any other member.
+    pub by_reader: Timestamp,
+}
+
+impl Moment {
+    /// Returns a moment of the reader, for a log whose clock is not known.
+    #[must_use]
+    pub const fn at(time: Timestamp) -> Self {
+        Self { by_log: time, by_reader: time }
+    }
 }
 
 impl WantedBatches {
-    /// No wanted batch was accepted before this time.
+    /// No wanted batch was accepted before this moment.
     #[must_use]
-    pub const fn earliest(self) -> Timestamp {
+    pub const fn earliest(self) -> Moment {
         match self {
-            Self::All { accepted_since: time } | Self::Since(time) => time,
+            Self::All { accepted_since } => Moment::at(accepted_since),
+            Self::Since(moment) => moment,
         }
     }
 
@@ -128,7 +146,7 @@ impl WantedBatches {
     pub fn may_include(self, accepted_until: Timestamp) -> bool {
         match self {
             Self::All { .. } => true,
-            Self::Since(time) => accepted_until >= time,
+            Self::Since(moment) => accepted_until >= moment.by_log,
         }
     }
 }

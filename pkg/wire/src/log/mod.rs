@@ -41,7 +41,7 @@ pub use self::backfill::{BackfillSpan, SkippedBackfill};
 pub use self::follow::{
     FollowEvent, FollowPace, FollowPurpose, FollowRequest, FollowStream, HEARTBEAT, RELAXED_HEARTBEAT,
 };
-pub use self::gaps::{BlockGap, GapCause, GapsRequest, WantedBatches};
+pub use self::gaps::{BlockGap, GapCause, GapsRequest, Moment, WantedBatches};
 pub use self::label_values::LabelValues;
 pub use self::scan_stats::{BlockScanStats, ScanStats};
 pub use self::slice::{Slice, SliceBlock, SliceKey, SliceMember, SliceMembers, SliceScanner};
@@ -381,6 +381,9 @@ pub struct SelectedLines {
     pub lines: Vec<(MatchedLine, Bytes)>,
     /// One message per part that could not be read. Empty if the response is complete.
     pub warnings: Vec<String>,
+    /// True if one of the warnings ends when a silent replica responds again. Only the caller's own
+    /// member sets it.
+    pub has_outage: bool,
     /// Cost of the read.
     pub scanned: ScanStats,
 }
@@ -441,6 +444,9 @@ pub struct SampledSeries {
     pub late: LateLines,
     /// One message per part that could not be read. Empty if the response is complete.
     pub warnings: Vec<String>,
+    /// True if one of the warnings ends when a silent replica responds again. Only the caller's own
+    /// member sets it.
+    pub has_outage: bool,
     /// Cost of the read.
     pub scanned: ScanStats,
 }

@@ -160,7 +160,7 @@ proptest! {
         let blocks = BlockScanStats { blocks: a, pages: b, fetched_bytes: c, lines: d, cache_hits: e, ..Default::default() };
         let scanned = ScanStats { lines: e, bytes: d, column_lines: a, matched: c, batches: b, blocks };
         let lines = lines.into_iter().map(|(line, text)| (line, text.into())).collect();
-        let selected = SelectedLines { lines, warnings: warnings.clone(), scanned };
+        let selected = SelectedLines { lines, warnings: warnings.clone(), has_outage: false, scanned };
         prop_assert_eq!(debug_text(&round_trip::<responses::SelectBuilder>(responses::encode_selected(selected.clone()))), debug_text(&selected));
 
         let mut column = sample_query(r#"avg_over_time({a="1"} | unwrap v [1m])"#).column();
@@ -168,7 +168,7 @@ proptest! {
         let late = LateLines { lines: a, oldest: Timestamp(-1) };
         let series = streams.iter().map(|labels| (labels.clone(), column.clone())).collect();
         let sampled =
-            SampledSeries { series, tally: Tally { lines: b, ..Tally::default() }, through: Seq::new(b), watermark: Timestamp(-7), gap, late, warnings: warnings.clone(), scanned };
+            SampledSeries { series, tally: Tally { lines: b, ..Tally::default() }, through: Seq::new(b), watermark: Timestamp(-7), gap, late, warnings: warnings.clone(), has_outage: false, scanned };
         prop_assert_eq!(debug_text(&round_trip::<responses::SamplesBuilder>(responses::encode_sampled(sampled.clone()))), debug_text(&sampled));
 
         let names = Partial { value: warnings.clone(), warnings: warnings.clone() };

@@ -283,7 +283,7 @@ fn chunk() -> ReadChunk {
 fn selected() -> SelectedLines {
     let text = |number: u32| Bytes::from(vec![b'z'; 3 + number as usize]);
     let lines = (0..5).map(|number| (line(number, shared_labels(), 3 + number), text(number))).collect();
-    SelectedLines { lines, warnings: vec!["a block is damaged".to_owned()], scanned: scanned() }
+    SelectedLines { lines, warnings: vec!["a block is damaged".to_owned()], has_outage: false, scanned: scanned() }
 }
 
 /// Aggregations that produce every type of column.
@@ -322,6 +322,7 @@ fn sampled() -> SampledSeries {
         gap: Some(gap()),
         late: LateLines { lines: 4, oldest: Timestamp(1_699_999_999_000_000_000) },
         warnings: vec!["a block is gone".to_owned()],
+        has_outage: false,
         scanned: scanned(),
     }
 }

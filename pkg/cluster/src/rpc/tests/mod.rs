@@ -173,7 +173,12 @@ impl testing::FakeLog for TestLog {
         };
         let scanned =
             ScanStats { lines: 5, blocks: BlockScanStats { pages: 3, ..Default::default() }, ..Default::default() };
-        ready(SelectedLines { lines: (0..request.limit).map(line).collect(), warnings: vec!["one".into()], scanned })
+        ready(SelectedLines {
+            lines: (0..request.limit).map(line).collect(),
+            warnings: vec!["one".into()],
+            has_outage: false,
+            scanned,
+        })
     }
 
     fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {

@@ -1,5 +1,6 @@
 //! Flushes that fail at any step and are repeated. Every line must be readable exactly once.
 
+mod clocks;
 mod held;
 mod replicas;
 mod scale;

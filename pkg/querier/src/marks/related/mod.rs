@@ -55,7 +55,7 @@ use crate::{Error, ErrorKind, Querier, run_blocking};
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Time for which a tail repeats reads that warn of lost lines. An ingester that has just started
-/// warns until the store has confirmed its WAL, and a replica while another one is silent.
+/// warns until the store has confirmed its WAL.
 const WARNING_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Shortest and longest time between the starts of two rounds, unless the first has left lines.

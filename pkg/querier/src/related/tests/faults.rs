@@ -141,7 +141,21 @@ async fn tail_with_in_reports_no_warning_that_passes() {
     assert_eq!(client.dropped, []);
 }
 
-/// A replica also warns while another one does not respond.
+#[tokio::test(start_paused = true)]
+async fn tail_with_not_in_waits_for_a_silent_replica() {
+    let (world, node) = World::with_node();
+    let mut client = Client::open(&world, UNFINISHED, 0).await;
+    node.push(&[world.line(0, "id=1 start")]).await;
+
+    node.has_silent_replica.store(true, Ordering::Relaxed);
+    client.read(usize::MAX, 600).await;
+    assert_eq!((client.texts.len(), client.dropped.len()), (0, 0));
+
+    node.has_silent_replica.store(false, Ordering::Relaxed);
+    client.read(usize::MAX, 60).await;
+    assert_eq!((client.texts, client.dropped), (vec!["id=1 start".to_owned()], Vec::new()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn late_tail_with_not_in_skips_lines_only_for_a_warning_that_lasts() {
     for (lasts, texts, causes) in [(false, vec!["id=1 start"], vec![]), (true, vec![], vec!["lost"])] {

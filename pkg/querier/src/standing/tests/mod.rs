@@ -74,6 +74,8 @@ pub(crate) struct Node {
     pub(crate) refuses_samples: AtomicBool,
     /// Its samples come with a warning of lost lines.
     pub(crate) has_lost_lines: AtomicBool,
+    /// Its samples come with a warning that another replica may have more.
+    pub(crate) has_silent_replica: AtomicBool,
     /// Seconds that a request for the samples of a range of an hour or more takes.
     long_samples_delay: AtomicU64,
     /// Requests for the state wait while this is locked.
@@ -148,12 +150,17 @@ impl LogReader for Node {
         let delay = if is_long { self.long_samples_delay.load(Ordering::Relaxed) } else { 0 };
         let response = self.call(self.ingester.samples(request));
         let warning = self.has_lost_lines.load(Ordering::Relaxed).then(|| "lines are lost".to_owned());
+        let has_silent_replica = self.has_silent_replica.load(Ordering::Relaxed);
         Box::pin(async move {
             if delay > 0 {
                 sleep(seconds(delay)).await;
             }
             let mut samples = response.await?;
             samples.warnings.extend(warning);
+            if has_silent_replica {
+                samples.warnings.push("a replica is silent".to_owned());
+                samples.has_outage = true;
+            }
             Ok(samples)
         })
     }
@@ -261,6 +268,7 @@ impl World {
             fails_samples: AtomicBool::new(false),
             refuses_samples: AtomicBool::new(false),
             has_lost_lines: AtomicBool::new(false),
+            has_silent_replica: AtomicBool::new(false),
             long_samples_delay: AtomicU64::new(0),
             gate: Arc::default(),
             _folder: folder,

@@ -10,7 +10,7 @@ use crate::block::BlockVersion;
 use crate::block_version::WriteVersion;
 use crate::catalog::{Seal, names};
 use crate::deletes::NewRequest;
-use crate::log_record;
+use crate::log_record::{self, FlushedBatches};
 use crate::removals::{Policy, REMOVALS_PATH};
 
 pub(super) const MANIFEST: &str = "t/1970-01-01/manifest.json";
@@ -20,6 +20,11 @@ pub(super) const GRACE: Duration = Duration::from_hours(25);
 
 pub(super) fn new_store() -> TestStore {
     TestStore::new(Settings { retention: true, ..Settings::default() }, Limits::default())
+}
+
+async fn record_first_batch(store: &TestStore) {
+    let flushed = FlushedBatches { through: Seq::new(1), accepted_until: store.clock.now() };
+    log_record::advance(&store.objects, LogId::from_u128(1), flushed).await.unwrap();
 }
 
 /// Returns three lines of the first day, each of another stream. Later batches have later times.
@@ -188,7 +193,7 @@ async fn any_accident_of_a_manifest_warns_and_is_repaired() {
 async fn leftover_waits_without_an_alarm_until_its_log_has_flushed_again() {
     let store = new_store();
     store.add("t", &batch(1)).await;
-    log_record::advance(&store.objects, LogId::from_u128(1), Seq::new(1)).await.unwrap();
+    record_first_batch(&store).await;
     store.leave_behind(&batch(2)).await;
 
     store.wait(GRACE);
@@ -248,7 +253,7 @@ async fn altered_manifest_warns_also_without_a_seal() {
         {
             let store = new_store();
             store.add("t", &batch(1)).await;
-            log_record::advance(&store.objects, LogId::from_u128(1), Seq::new(1)).await.unwrap();
+            record_first_batch(&store).await;
             let mut json: serde_json::Value = serde_json::from_slice(&store.content(MANIFEST).await).unwrap();
             if !is_sealed {
                 json["change"] = ulid::Ulid::generate().to_string().into();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tailwater_logql::LogQuery;
 use tailwater_model::{Clock as _, Limits, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{GapCause, GapsRequest, WantedBatches};
+use tailwater_wire::log::{GapCause, GapsRequest, Moment, WantedBatches};
 use tokio::runtime::Handle;
 
 use super::{TestStore, some_lines, tenant};
@@ -118,7 +118,7 @@ async fn accepted_loss_of_blocks_concerns_only_earlier_readers() {
     let store = store_with_retention();
     let block = add_old_line(&store, "t").await;
     store.catalog.record_lost_blocks(LineBounds::UNKNOWN).await.unwrap();
-    let later = WantedBatches::Since(store.clock.now().saturating_add(DAY));
+    let later = WantedBatches::Since(Moment::at(store.clock.now().saturating_add(DAY)));
     let later = Reader { wanted: later, ..Reader::new(&store, &block) };
     assert_eq!(later.causes_after(0).await, [GapCause::DataLoss]);
 
@@ -126,6 +126,22 @@ async fn accepted_loss_of_blocks_concerns_only_earlier_readers() {
     store.catalog.accept_losses().await.unwrap();
     assert_eq!(later.causes_after(0).await, []);
     assert_eq!(Reader::new(&store, &block).causes_after(0).await, [GapCause::DataLoss]);
+}
+
+#[tokio::test]
+async fn accepted_loss_of_blocks_is_judged_by_the_readers_clock() {
+    let store = store_with_retention();
+    let block = add_old_line(&store, "t").await;
+    store.catalog.record_lost_blocks(LineBounds::UNKNOWN).await.unwrap();
+    removals::record_acceptance(&store.objects, store.clock.now()).await.unwrap();
+    store.catalog.accept_losses().await.unwrap();
+
+    let before = store.clock.now().saturating_sub(DAY);
+    let after = store.clock.now().saturating_add(DAY);
+    for (by_log, by_reader, causes) in [(before, after, &[][..]), (after, before, &[GapCause::DataLoss])] {
+        let wanted = WantedBatches::Since(Moment { by_log, by_reader });
+        assert_eq!(Reader { wanted, ..Reader::new(&store, &block) }.causes_after(0).await, causes);
+    }
 }
 
 #[tokio::test]
@@ -145,6 +161,6 @@ async fn open_loss_concerns_no_reader_after_its_end() {
 
     let earlier = Reader::new(&store, &block);
     assert_eq!(earlier.causes_after(0).await, [GapCause::DataLoss]);
-    let wanted = WantedBatches::Since(store.clock.now().saturating_add(DAY));
+    let wanted = WantedBatches::Since(Moment::at(store.clock.now().saturating_add(DAY)));
     assert_eq!(Reader { wanted, ..earlier }.causes_after(0).await, []);
 }

@@ -39,7 +39,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    fn of_lines(SelectedLines { lines, warnings, scanned }: SelectedLines) -> Self {
+    fn of_lines(SelectedLines { lines, warnings, has_outage: _, scanned }: SelectedLines) -> Self {
         Self { lines, warnings, scanned, ..Self::default() }
     }
 
@@ -48,7 +48,7 @@ impl Part {
     }
 
     pub(super) fn into_lines(self) -> SelectedLines {
-        SelectedLines { lines: self.lines, warnings: self.warnings, scanned: self.scanned }
+        SelectedLines { lines: self.lines, warnings: self.warnings, has_outage: false, scanned: self.scanned }
     }
 
     pub(super) fn into_samples(self, response: &SampledSeries) -> SampledSeries {

@@ -29,6 +29,10 @@ impl Machine {
         self.clock_error_nanos.store(lead.as_nanos().try_into().unwrap(), Ordering::Relaxed);
     }
 
+    pub(super) fn set_clock_lag(&self, lag: Duration) {
+        self.clock_error_nanos.store(-i64::try_from(lag.as_nanos()).unwrap(), Ordering::Relaxed);
+    }
+
     /// Only syncs stall, because a write would stop the one thread of the simulation.
     pub(super) fn set_stalled(&self, is_stalled: bool) {
         *self.is_stalled.lock() = is_stalled;

@@ -2,6 +2,7 @@
 //! something to it. The lines `before` and `after` surround it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailwater_cluster::Role;
 use tailwater_store::catalog::names::BlockName;
@@ -180,6 +181,31 @@ pub(super) fn loss_accepted_earlier(setup: Setup) -> Stage {
     end_with_stored_line(stage)
 }
 
+/// By the clock of the new log, the readers have begun before the loss was accepted.
+pub(super) fn earlier_loss_and_wrong_clock(setup: Setup) -> Stage {
+    let mut stage = Stage::start(setup, Removal::None);
+    lose_stored_line(&mut stage, "ancient");
+    stage.start_ingester();
+    stage.pause(CONFIRMATION);
+    accept_losses(&mut stage);
+    stage.pause(CONFIRMATION);
+    stage.open_readers();
+    stage.fall_behind();
+
+    begin_new_log(&mut stage);
+    stage.push_unread(OTHER_TENANT, "shop", stage.now(), "begins the log");
+    stage.store("hit");
+    stage.kill_ingester();
+    stage.start_ingester();
+    stage.set_ingester_clock_back(Duration::from_mins(2));
+    stage.come_back();
+
+    stage.pause(CONFIRMATION);
+    stage.set_ingester_clock_back(Duration::ZERO);
+    stage.end_trouble_in(CONFIRMATION);
+    stage
+}
+
 pub(super) fn unconfirmed_store(setup: Setup) -> Stage {
     let mut stage = Stage::with_readers_behind(setup, Removal::None);
     stage.store("hit");
@@ -339,11 +365,16 @@ fn begin_new_log(stage: &mut Stage) {
     stage.start_ingester();
 }
 
-/// Kills the ingester, and takes the store back to the time before the line `hit`.
 fn put_back_store(setup: Setup) -> Stage {
     let mut stage = Stage::with_readers_behind(setup, Removal::None);
+    lose_stored_line(&mut stage, "hit");
+    stage
+}
+
+/// Stores a line, kills the ingester, and takes the store back to the time before that line.
+fn lose_stored_line(stage: &mut Stage, name: &'static str) {
     let older = stage.cluster.world.bucket.snapshot().connect().unwrap();
-    stage.store("hit");
+    stage.store(name);
     stage.let_open_readers_read();
     stage.kill_ingester();
 
@@ -356,8 +387,7 @@ fn put_back_store(setup: Setup) -> Stage {
             }
         }
     });
-    stage.lose(&["hit"], ACCIDENT);
-    stage
+    stage.lose(&[name], ACCIDENT);
 }
 
 /// Starts the ingester without its store. The queriers of a cluster still reach that.

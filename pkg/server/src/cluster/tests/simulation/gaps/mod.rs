@@ -108,6 +108,7 @@ table! {
     accepted_loss_in_new_log:       Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
     accepted_loss_of_blocks:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
     loss_accepted_earlier:          All    All    All     All    All    All    All    All    All;
+    earlier_loss_and_wrong_clock:   All    All    All     All    All    All    All    All    All;
     unconfirmed_store:              All    All    All     All    All    All    All    All    All;
     unconfirmed_older_store:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
     store_outage:                   Late   Late   Late    All    All    All    Late   All    All;

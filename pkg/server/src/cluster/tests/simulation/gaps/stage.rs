@@ -372,6 +372,11 @@ impl Stage {
         self.start_hosts(&[self.ingester]);
     }
 
+    /// Sets the ingester's clock back until its next start.
+    pub(super) fn set_ingester_clock_back(&mut self, lag: Duration) {
+        self.cluster.hosts[self.ingester].process.as_ref().unwrap().machine.set_clock_lag(lag);
+    }
+
     fn start_hosts(&mut self, hosts: &[usize]) {
         for host in hosts {
             let config = self.config(*host);
