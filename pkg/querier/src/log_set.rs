@@ -105,8 +105,9 @@ pub trait LogSet: Send + Sync + 'static {
     /// reason appears or goes. Their lines are late, not lost.
     fn doubts(&self) -> Doubts;
 
-    /// Returns at least the ended logs that have accepted a batch within the last `age`, listed or
-    /// not. [`Duration::MAX`] gives all. `since` is the time for [`EndedLog::may_have_tenant`].
+    /// Returns at least the logs that have ended within the last `age`, and are listed or have
+    /// accepted a batch in that time. [`Duration::MAX`] gives all ended logs. `since` is the time
+    /// for [`EndedLog::may_have_tenant`].
     fn ended_within(&self, age: Duration, tenant: &TenantId, since: Timestamp) -> Vec<EndedLog>;
 
     /// Returns how a log has ended, or `None` if it is open or unknown. An end is known before the

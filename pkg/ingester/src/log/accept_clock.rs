@@ -5,8 +5,9 @@
 //!   is set back by more than [`tailwater_model::CLOCK_TOLERANCE`]. Times then follow the clock.
 //! * Batches keep their times across such a step. Their [corrected](AcceptClock::correct) times
 //!   never decrease with the sequence number, and give their ages.
-//! * The step itself may have been the error. So the times by which readers
-//!   [find their start](AcceptClock::date_for_start) are corrected only while they are in the future.
+//! * The step itself may have been the error. So readers
+//!   [find their start](AcceptClock::date_for_start) by times that are corrected only while they
+//!   are in the future.
 //! * While a batch has its acceptance time but is not visible yet, watermarks do not exceed it.
 //! * Acceptance times and the visibility of batches change together, under the log's lock. A
 //!   watermark issued with a head therefore holds for everything after that head.
@@ -127,10 +128,12 @@ impl AcceptClock {
     pub(super) fn date_for_start(&self, seq: Seq, accepted_at: Timestamp, now: Timestamp) -> Timestamp {
         let mut time = accepted_at;
         for step in &self.steps {
-            match (seq <= step.seq, step.from.is_ahead_of(now)) {
-                (true, true) => time = time.min(step.to),
-                (false, false) => time = time.max(step.from),
-                (true, false) | (false, true) => {}
+            let is_before_step = seq <= step.seq;
+            let is_reached_again = !step.from.is_ahead_of(now);
+            if is_before_step && !is_reached_again {
+                time = time.min(step.to);
+            } else if !is_before_step && is_reached_again {
+                time = time.max(step.from);
             }
         }
         time

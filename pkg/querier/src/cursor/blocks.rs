@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_memory::{Holding, Purpose};
-use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{GapCause, GapsRequest, MatchedBatch, MatchedLine, ReadChunk, WantedBatches};
+use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_wire::log::{GapCause, GapsRequest, MatchedBatch, MatchedLine, Moment, ReadChunk, WantedBatches};
 
 use super::{CursorLimits, Gap, LogSource, Selection, StoredRange};
 use crate::tail::unavailable::notice_reason;
@@ -83,7 +83,7 @@ pub(super) struct BlockRead {
     pub(super) window: SeqRange,
     /// The batches that the cursor takes from blocks, which may reach beyond the window.
     pub(super) stored: StoredRange,
-    pub(super) accepted_since: Timestamp,
+    pub(super) accepted_since: Moment,
     pub(super) max_bytes: usize,
 }
 

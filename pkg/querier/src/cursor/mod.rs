@@ -27,8 +27,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
-use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{self, BlockGap, GapCause, MatchedBatch, SkippedBackfill};
+use tailwater_model::{LogId, Seq, SeqRange};
+use tailwater_wire::log::{self, BlockGap, GapCause, MatchedBatch, Moment, SkippedBackfill};
 
 pub(crate) use self::blocks::MAX_READ_AHEAD_BYTES;
 pub(crate) use self::given_up::GivenUpLogs;
@@ -126,8 +126,8 @@ impl Wait {
 /// The place at which a cursor opens.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Begin {
-    /// After a batch. No later one was accepted before the time.
-    After(Seq, Timestamp),
+    /// After a batch. No later one was accepted before the moment.
+    After(Seq, Moment),
     /// Before the first line that was accepted since a time, or slightly earlier.
     At(StartTime),
 }

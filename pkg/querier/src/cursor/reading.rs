@@ -9,8 +9,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailwater_model::{Backoff, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{self, GapCause, LogError, LogReader, ReadChunk, StateRequest};
+use tailwater_model::{Backoff, Seq, SeqRange};
+use tailwater_wire::log::{self, GapCause, LogError, LogReader, Moment, ReadChunk, StateRequest};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -65,8 +65,8 @@ pub(super) struct Reading {
     rest: SeqRange,
     /// The position of the last chunk. Only blocks of an unreachable log are read beyond it.
     passed: Seq,
-    /// No batch of `rest` was accepted before this time.
-    accepted_since: Timestamp,
+    /// No batch of `rest` was accepted before this moment.
+    accepted_since: Moment,
     log: LogStatus,
     /// Batches up to this one are read from blocks.
     stored_through: Seq,
@@ -85,7 +85,7 @@ impl Reading {
     pub(super) fn new(source: LogSource, begin: Begin, through: Seq, known: Knowledge, limits: CursorLimits) -> Self {
         let (after, accepted_since, start) = match begin {
             Begin::After(after, accepted_since) => (after, accepted_since, None),
-            Begin::At(time) => (Seq::BEGINNING, time.earliest(), Some(time)),
+            Begin::At(time) => (Seq::BEGINNING, Moment::at(time.earliest()), Some(time)),
         };
         let log = match known {
             Knowledge::Nothing | Knowledge::Flushed => LogStatus::Readable,
@@ -399,7 +399,7 @@ impl Reading {
         self.passed = batch.through;
         self.rest.after = batch.through;
         if let Some(last) = batch.lines.last() {
-            self.accepted_since = self.accepted_since.max(last.accepted_at);
+            self.accepted_since = self.accepted_since.at_least(last.accepted_at);
         }
 
         let part_bytes = if self.read_ahead.is_some() { self.limits.chunk_bytes } else { usize::MAX };

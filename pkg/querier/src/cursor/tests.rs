@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use tailwater_logql::LogQuery;
 use tailwater_memory::{Budget, TailMemory};
-use tailwater_model::{LabelSet, Labels, TenantId};
+use tailwater_model::{LabelSet, Labels, TenantId, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{BlockStore, LogReader, MatchedLine, Moment};
 
@@ -78,7 +78,7 @@ impl Fixture {
     }
 
     fn open(&self, through: Seq, known: Knowledge) -> Cursor {
-        Cursor::open(self.source(), Begin::After(Seq::BEGINNING, Timestamp(0)), through, known, LIMITS)
+        Cursor::open(self.source(), Begin::After(Seq::BEGINNING, Moment::at(Timestamp(0))), through, known, LIMITS)
     }
 }
 

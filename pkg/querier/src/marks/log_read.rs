@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tailwater_model::spans::Spans;
 use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{BackfillSpan, GapCause, MatchedLine, ReadChunk};
+use tailwater_wire::log::{BackfillSpan, GapCause, MatchedLine, Moment, ReadChunk};
 use tokio::time::Instant;
 
 use super::Search;
@@ -229,10 +229,11 @@ impl LogRead<'_> {
         earliest: Timestamp,
     ) -> Result<(), String> {
         let start = part.end;
+        let begin = Begin::After(start.after, Moment { by_log: earliest, by_reader: self.earliest() });
 
         let mut reads = Vec::new();
         for tenant in &self.search.tenants {
-            reads.push(self.read_tenant(holder, tenant, Begin::After(start.after, self.earliest()), head));
+            reads.push(self.read_tenant(holder, tenant, begin, head));
         }
         let chunks = try_join_all(reads).await?;
 

@@ -102,9 +102,10 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Returns true if a mark can name all logs since its origin, also those without lines.
+    /// Returns true if a mark can name all flushed logs since its origin, also those without lines.
     pub(super) fn has_room_for_places(&self) -> bool {
-        self.since_origin.len() <= MAX_FLUSHED_LOGS
+        let flushed = self.since_origin.iter().filter(|log| matches!(self.holder(**log), Holder::Flushed(_)));
+        flushed.count() <= MAX_FLUSHED_LOGS
     }
 
     /// Returns the name of a log in messages.

@@ -262,6 +262,19 @@ async fn blocks_prove_nothing_after_a_removal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removal_is_compared_with_the_clock_of_a_log_that_is_behind() {
+    let fixture = Fixture::new(&[0]);
+    let mark = fixture.mark().await;
+    fixture.push(0, &["stored"]);
+    fixture.flush_and_trim(0, 1);
+
+    let log_time = fixture.clock.now().saturating_sub(2 * MINUTE);
+    *fixture.logs[0].watermark.lock() = log_time;
+    *fixture.log_set.removed_until.lock() = log_time;
+    assert_partial(&fixture.read(&mark).await, &["stored"], "may be lost");
+}
+
+#[tokio::test(start_paused = true)]
 async fn blocks_prove_nothing_while_some_are_lost() {
     // The mark does not name the second log.
     for log in [0, 1] {

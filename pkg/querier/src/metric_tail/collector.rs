@@ -15,7 +15,8 @@ use std::sync::Arc;
 use futures_util::future::{join_all, try_join_all};
 use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_wire::log::{
-    GapCause, GapsRequest, LogError, LogFuture, LogReader, SampledSeries, StateRequest, WantedBatches, add_warnings,
+    GapCause, GapsRequest, LogError, LogFuture, LogReader, Moment, SampledSeries, StateRequest, WantedBatches,
+    add_warnings,
 };
 use tokio::time::Instant;
 
@@ -334,7 +335,7 @@ async fn gap_warnings(
     }
 
     let ranges = [(reader.log_id(), SeqRange::new(range.after, range.through.min(state.stored_through)))];
-    let wanted = WantedBatches::All { accepted_since: plan.time(settled) };
+    let wanted = WantedBatches::All { accepted_since: Moment::at(plan.time(settled)) };
     let mut searches = Vec::new();
     for LeafTenant { aggregation, tenant, .. } in plan.leaf_tenants() {
         let request = GapsRequest { tenant, matchers: aggregation.query.matchers(), ranges: &ranges, wanted };

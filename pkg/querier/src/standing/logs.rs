@@ -333,7 +333,7 @@ async fn read(
     let mut lines = NewLines { log, through: state.head, batches: Vec::new(), backfill: Vec::new(), skip: None };
 
     let (after, accepted_since) = match begin {
-        ReadBegin::After(after, since) if after < state.head && !queries.is_empty() => (after, since),
+        ReadBegin::After(after, since) if after < state.head && !queries.is_empty() => (after, Moment::at(since)),
         ReadBegin::NewLog(since) if state.stored_through > Seq::BEGINNING => {
             let stored = SeqRange::new(Seq::BEGINNING, state.stored_through);
             let wanted = WantedBatches::Since(Moment::at(since));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, unfold};
 use tailwater_model::{Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{FollowEvent, FollowStream, GapCause};
+use tailwater_wire::log::{FollowEvent, FollowStream, GapCause, Moment};
 use tokio::time::{Instant, timeout};
 
 use crate::cursor::{
@@ -72,7 +72,8 @@ pub(crate) fn fill_gaps(source: LogSource, events: FollowStream, mut accepted_si
 
 /// Reads a range with a cursor. The last event passes its end, unless that is [`Seq::MAX`].
 pub(crate) fn read(source: LogSource, range: SeqRange, known: Knowledge, accepted_since: Timestamp) -> SourceEvents {
-    let cursor = Cursor::open(source.clone(), Begin::After(range.after, accepted_since), range.through, known, LIMITS);
+    let begin = Begin::After(range.after, Moment::at(accepted_since));
+    let cursor = Cursor::open(source.clone(), begin, range.through, known, LIMITS);
     let fill = Fill { source, cursor, rest: range, accepted_since, waits_since: None };
     Box::pin(unfold(fill, |mut fill| async move { Some((fill.next_event().await?, fill)) }))
 }
@@ -139,7 +140,7 @@ impl Fill {
     fn skip(&mut self, StoredRange { through, is_flushed }: StoredRange, reason: Arc<str>) -> SourceEvent {
         let after = std::mem::replace(&mut self.rest.after, through);
 
-        let begin = Begin::After(through, self.accepted_since);
+        let begin = Begin::After(through, Moment::at(self.accepted_since));
         self.cursor = Cursor::open(self.source.clone(), begin, self.rest.through, Knowledge::Nothing, LIMITS);
         SourceEvent::Unread(UnreadBatches { after: Some(after), through, is_flushed, reason })
     }

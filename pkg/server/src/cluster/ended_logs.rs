@@ -1,11 +1,13 @@
 //! The times at which logs have ended. The roster has none.
 //!
 //! A process times each end from when it learns of it. To a new process, all ends of the roster are
-//! news, and each resume would search the store for hundreds of logs. So it reads from their records
-//! when they accepted their last batches.
+//! news, and each resume would search the store for hundreds of logs. So it reads the times of
+//! their last flushes from their records.
 //!
-//! Invariant: a log counts as old only if it has accepted no batch lately, either by the monotonic
-//! clock or by the log's own. A search of its blocks would rely on that clock too.
+//! Invariants:
+//! * A log counts as old only if it has accepted no batch lately, either by the monotonic clock or
+//!   by the log's own. A search of its blocks would rely on that clock too.
+//! * No record makes a listed log old. Tails follow it, so their tokens must get its position.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -19,10 +21,13 @@ use tailwater_querier::LogEnding;
 use tailwater_store::log_record::{self, FlushedBatches};
 use tailwater_store::objects::Objects;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Maximum number of records that are read at a time.
 const MAX_CONCURRENT_READS: usize = 16;
+
+/// Time after the start for which requests wait for the roster and the records.
+const START_TIME: Duration = Duration::from_secs(5);
 
 /// Delay before records are read again, while the store is unavailable.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -32,6 +37,9 @@ pub(super) struct EndedLogs {
     roster: watch::Receiver<Roster>,
     clock: Arc<dyn Clock>,
     ends: Mutex<HashMap<EndId, KnownEnd>>,
+    started_at: Instant,
+    /// True once the roster has been read, and each record has been tried.
+    is_informed: watch::Sender<bool>,
 }
 
 /// A log and the generation of its owner, who may run again between two versions of the roster.
@@ -54,7 +62,13 @@ pub(super) struct LogEnd {
 impl EndedLogs {
     /// Follows the roster in the background.
     pub(super) fn start(roster: watch::Receiver<Roster>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let ended = Arc::new(Self { roster: roster.clone(), clock, ends: Mutex::default() });
+        let ended = Arc::new(Self {
+            roster: roster.clone(),
+            clock,
+            ends: Mutex::default(),
+            started_at: Instant::now(),
+            is_informed: watch::Sender::new(false),
+        });
         tokio::spawn(follow(Arc::downgrade(&ended), roster));
         ended
     }
@@ -66,6 +80,18 @@ impl EndedLogs {
             first_read.await;
             read_records(ended, objects).await;
         });
+    }
+
+    /// Waits briefly in a new process until it knows which logs have ended long ago.
+    ///
+    /// Members announce their replicas of such logs, and gossip may come before the roster. A log
+    /// that one early request has read stays listed for a minute, and all tails then follow it.
+    pub(super) async fn wait_until_informed(&self) {
+        let deadline = self.started_at + START_TIME;
+        if Instant::now() < deadline {
+            let mut is_informed = self.is_informed.subscribe();
+            let _in_time = timeout_at(deadline, is_informed.wait_for(|is_informed| *is_informed)).await;
+        }
     }
 
     pub(super) fn ending(&self, log: LogId) -> Option<LogEnding> {
@@ -82,7 +108,7 @@ impl EndedLogs {
     }
 
     /// Returns the logs that may have ended within the last `age`, and may have had lines then.
-    pub(super) fn within(&self, age: Duration) -> Vec<LogEnd> {
+    pub(super) fn within(&self, age: Duration, listed: &[LogId]) -> Vec<LogEnd> {
         let now = self.clock.now();
         let mut ends = self.ends.lock();
         let before = std::mem::take(&mut *ends);
@@ -102,7 +128,7 @@ impl EndedLogs {
             // A record may lag behind the roster, if the store has declined its last change.
             let record = end.record.filter(|record| head.is_some_and(|head| head <= record.through));
             let is_old_by_record = record.is_some_and(|record| now.since(record.accepted_until) > age);
-            if end.known_since.elapsed() <= age && !is_old_by_record {
+            if end.known_since.elapsed() <= age && (!is_old_by_record || listed.contains(&log)) {
                 recent.push(LogEnd { log, head, owner: entry.owner.clone() });
             }
         }
@@ -111,7 +137,7 @@ impl EndedLogs {
 
     fn list_flushed(&self) -> Vec<EndId> {
         // Lists their ends, so that records have a place.
-        self.within(Duration::ZERO);
+        self.within(Duration::ZERO, &[]);
 
         let roster = self.roster.borrow();
         let flushed = roster.iter().filter(|(_, entry)| matches!(entry.status, LogStatus::Flushed(_)));
@@ -122,7 +148,7 @@ impl EndedLogs {
 async fn follow(ended: Weak<EndedLogs>, mut roster: watch::Receiver<Roster>) {
     while roster.changed().await.is_ok() {
         let Some(ended) = ended.upgrade() else { return };
-        ended.within(Duration::ZERO);
+        ended.within(Duration::ZERO, &[]);
     }
 }
 
@@ -144,6 +170,9 @@ async fn read_records(ended: Weak<EndedLogs>, objects: Objects) {
             }
         }
 
+        let Some(ended) = ended.upgrade() else { return };
+        ended.is_informed.send_replace(true);
+        drop(ended);
         if unread.is_empty() {
             return;
         }
@@ -190,7 +219,7 @@ mod tests {
     }
 
     fn logs_within(ended: &EndedLogs, age: Duration) -> Vec<u128> {
-        ended.within(age).iter().map(|end| end.log.as_u128()).collect()
+        ended.within(age, &[]).iter().map(|end| end.log.as_u128()).collect()
     }
 
     #[tokio::test(start_paused = true)]
@@ -207,6 +236,28 @@ mod tests {
         assert_eq!(logs_within(&ended, MINUTE), [2, 3, 4, 5]);
         assert_eq!(logs_within(&ended, 2 * HOUR), [1, 2, 3, 4, 5]);
         assert_eq!(logs_within(&ended, Duration::MAX), [1, 2, 3, 4, 5]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_wait_only_briefly_for_a_roster_that_cannot_be_read() {
+        let roster = watch::Sender::<Roster>::default();
+        let ended = EndedLogs::start(roster.subscribe(), Arc::new(ManualClock::new(NOW)));
+        let started_at = Instant::now();
+        for _ in 0..2 {
+            ended.wait_until_informed().await;
+            assert_eq!(started_at.elapsed(), START_TIME);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn listed_log_is_recent() {
+        let objects = SimulatedBucket::new(Duration::ZERO).connect().unwrap();
+        record(&objects, 1, 5, HOUR).await;
+        let roster = watch::Sender::new(Roster::from_iter([entry(1, 1, flushed(5))]));
+
+        let ended = start(&roster, &objects).await;
+        assert_eq!(ended.within(MINUTE, &[]).len(), 0);
+        assert_eq!(ended.within(MINUTE, &[LogId::from_u128(1)]).len(), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -49,6 +49,9 @@ impl LogSet for ClusterLogSet {
 
     fn renew(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            if let Some(ended) = &self.ended {
+                ended.wait_until_informed().await;
+            }
             if let Some(subsets) = &self.subsets {
                 subsets.renew().await;
             }
@@ -89,7 +92,8 @@ impl LogSet for ClusterLogSet {
 
     fn ended_within(&self, age: Duration, tenant: &TenantId, since: Timestamp) -> Vec<EndedLog> {
         let had_tenant = |owner: &str| self.subsets.as_ref().is_none_or(|it| it.had_tenant(owner, tenant, since));
-        let recent = self.ended.iter().flat_map(|ended| ended.within(age));
+        let listed: Vec<LogId> = self.logs().borrow().iter().map(|reader| reader.log_id()).collect();
+        let recent = self.ended.iter().flat_map(|ended| ended.within(age, &listed));
         recent.map(|it| EndedLog { log: it.log, head: it.head, may_have_tenant: had_tenant(&it.owner) }).collect()
     }
 

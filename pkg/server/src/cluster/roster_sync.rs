@@ -103,7 +103,7 @@ pub(crate) struct RosterSync {
     roster: watch::Sender<Roster>,
     file: tokio::sync::Mutex<RosterFile>,
     is_read_only: bool,
-    directory: Arc<Directory>,
+    pub(super) directory: Arc<Directory>,
     pub(super) membership: Arc<Membership>,
     own: Option<OwnLog>,
     /// True once the stored roster has listed the own log.

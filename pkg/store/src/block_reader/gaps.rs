@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use tailwater_model::{Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{BlockGap, GapCause, GapsRequest, WantedBatches};
+use tailwater_wire::log::{BlockGap, GapCause, GapsRequest, Moment, WantedBatches};
 
 use super::BlockReader;
 use crate::catalog::{Loss, Wanted};
@@ -98,9 +98,16 @@ fn concerns(loss: &Loss, request: GapsRequest<'_>, times: &RemovalTimes) -> bool
         return true;
     }
 
-    // Any member may have dated a loss of blocks, so the clock of the log that is read says nothing.
-    let earliest = request.wanted.earliest();
-    let earliest = if names_batches(loss) { earliest.by_log } else { earliest.by_reader };
+    // Any member may have dated a loss of blocks. Once it is accepted, a log whose clock is behind
+    // must not raise the alarm again.
+    let Moment { by_log, by_reader } = request.wanted.earliest();
+    let earliest = if names_batches(loss) {
+        by_log
+    } else if loss.accepted {
+        by_reader
+    } else {
+        by_log.min(by_reader)
+    };
     arrived_until(loss, times).is_some_and(|time| Timestamp(time) >= earliest)
 }
 

@@ -175,7 +175,7 @@ mod tests {
         removed.gaps(request).iter().map(|gap| (gap.range.first().get(), gap.range.through.get())).collect()
     }
 
-    const ALL: WantedBatches = WantedBatches::All { accepted_since: Timestamp::MAX };
+    const ALL: WantedBatches = WantedBatches::All { accepted_since: Moment::at(Timestamp::MAX) };
 
     #[test]
     fn position_rules_out_earlier_removals() {

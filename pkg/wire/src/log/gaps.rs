@@ -104,10 +104,10 @@ impl GapsRequest<'_> {
 /// The batches of a range that a reader wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WantedBatches {
-    /// All. The time only rules out records that name no batches.
+    /// All. The moment only rules out records that name no batches.
     All {
-        /// No batch of the range was accepted before this time, by the reader's clock.
-        accepted_since: Timestamp,
+        /// No batch of the range was accepted before this moment.
+        accepted_since: Moment,
     },
     /// Those that were accepted since a moment.
     Since(Moment),
@@ -123,10 +123,16 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Returns a moment of the reader, for a log whose clock is not known.
+    /// Returns a moment of which only one clock's time is known.
     #[must_use]
     pub const fn at(time: Timestamp) -> Self {
         Self { by_log: time, by_reader: time }
+    }
+
+    /// Returns the moment, or a later time.
+    #[must_use]
+    pub fn at_least(self, time: Timestamp) -> Self {
+        Self { by_log: self.by_log.max(time), by_reader: self.by_reader.max(time) }
     }
 }
 
@@ -135,8 +141,7 @@ impl WantedBatches {
     #[must_use]
     pub const fn earliest(self) -> Moment {
         match self {
-            Self::All { accepted_since } => Moment::at(accepted_since),
-            Self::Since(moment) => moment,
+            Self::All { accepted_since: moment } | Self::Since(moment) => moment,
         }
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tailwater_model::{Seq, SeqRange, Timestamp};
-use tailwater_wire::log::{GapCause, MatchedBatch, MatchedLine};
+use tailwater_wire::log::{GapCause, MatchedBatch, MatchedLine, Moment};
 use tokio::time::Instant;
 
 use super::merge::{CatchUpChunk, Policy};
@@ -195,7 +195,7 @@ impl SourceRead {
     fn open(&self, logs: &LogAccess, known: Knowledge, limits: CursorLimits) -> Option<Cursor> {
         let origin = usable_origin(self.unread.origin, logs.clock.now());
         let begin = match self.read_through {
-            Some(after) => Begin::After(after, origin.saturating_sub(CLOCK_MARGIN)),
+            Some(after) => Begin::After(after, Moment::at(origin.saturating_sub(CLOCK_MARGIN))),
             None => Begin::At(StartTime::new(origin, logs.clock.now().since(origin))),
         };
         Some(Cursor::open(logs.log_source(&self.unread.source_key)?, begin, self.unread.through(), known, limits))

@@ -40,7 +40,12 @@ impl<'a> Reader<'a> {
     /// Its tail has begun a year ago.
     fn new(store: &'a TestStore, block: &'a BlockMeta) -> Self {
         let accepted_since = store.clock.now().saturating_sub(365 * DAY);
-        Self { store, block, query: r#"{app="a"}"#, wanted: WantedBatches::All { accepted_since } }
+        Self {
+            store,
+            block,
+            query: r#"{app="a"}"#,
+            wanted: WantedBatches::All { accepted_since: Moment::at(accepted_since) },
+        }
     }
 
     async fn causes_after(&self, position: u64) -> Vec<GapCause> {
@@ -83,8 +88,10 @@ async fn removal_by_an_earlier_release_is_ruled_out_by_time() {
 
     store.wait(DAY);
     let old = Reader::new(&store, &block);
-    let new =
-        Reader { wanted: WantedBatches::All { accepted_since: store.clock.now() }, ..Reader::new(&store, &block) };
+    let new = Reader {
+        wanted: WantedBatches::All { accepted_since: Moment::at(store.clock.now()) },
+        ..Reader::new(&store, &block)
+    };
     assert_eq!(old.causes_after(50).await, [GapCause::Unknown]);
     assert_eq!(new.causes_after(50).await, []);
 
@@ -141,6 +148,21 @@ async fn accepted_loss_of_blocks_is_judged_by_the_readers_clock() {
     for (by_log, by_reader, causes) in [(before, after, &[][..]), (after, before, &[GapCause::DataLoss])] {
         let wanted = WantedBatches::Since(Moment { by_log, by_reader });
         assert_eq!(Reader { wanted, ..Reader::new(&store, &block) }.causes_after(0).await, causes);
+    }
+}
+
+#[tokio::test]
+async fn open_loss_of_blocks_concerns_a_reader_that_is_earlier_by_any_clock() {
+    let store = store_with_retention();
+    let block = add_old_line(&store, "t").await;
+    let lines = LineBounds { max: store.clock.now().nanos(), ..LineBounds::UNKNOWN };
+    store.catalog.record_lost_blocks(lines).await.unwrap();
+
+    let before = store.clock.now().saturating_sub(DAY);
+    let after = store.clock.now().saturating_add(DAY);
+    for (by_log, by_reader) in [(before, after), (after, before)] {
+        let wanted = WantedBatches::Since(Moment { by_log, by_reader });
+        assert_eq!(Reader { wanted, ..Reader::new(&store, &block) }.causes_after(0).await, [GapCause::DataLoss]);
     }
 }
 

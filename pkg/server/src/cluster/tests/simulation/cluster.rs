@@ -176,6 +176,13 @@ impl SimulatedCluster {
         self.world.gossip.lock().step(self.now, &self.world.network.isolated());
     }
 
+    pub(super) fn run_for(&mut self, seconds: u64) {
+        let until = self.now + Duration::from_secs(seconds);
+        while self.now < until {
+            self.step();
+        }
+    }
+
     pub(super) fn processes(&self) -> impl Iterator<Item = &Process> {
         self.hosts.iter().filter_map(|host| host.process.as_ref())
     }

@@ -1,19 +1,11 @@
 //! A querier that does not run while an ingester joins, and gets a request as soon as it wakes.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use tailwater_cluster::Role;
 use tailwater_querier::LogCoverage;
 
 use super::cluster::SimulatedCluster;
-
-fn run_for(cluster: &mut SimulatedCluster, seconds: u64) {
-    let until = cluster.now + Duration::from_secs(seconds);
-    while cluster.now < until {
-        cluster.step();
-    }
-}
 
 #[test]
 fn woken_querier_doubts_its_logs_until_it_has_read_the_roster() {
@@ -21,12 +13,12 @@ fn woken_querier_doubts_its_logs_until_it_has_read_the_roster() {
     let mut cluster = SimulatedCluster::new(Some(1));
     cluster.add(Role::Ingester, &mut random);
     let reader = cluster.add(Role::Querier, &mut random);
-    run_for(&mut cluster, 5);
+    cluster.run_for(5);
 
     let frozen = cluster.hosts[reader].process.take().unwrap();
     cluster.world.network.isolate(BTreeSet::from([reader]));
     cluster.add(Role::Ingester, &mut random);
-    run_for(&mut cluster, 8);
+    cluster.run_for(8);
 
     let roster = frozen.listening().unwrap().app.cluster.as_ref().unwrap().roster.clone().unwrap();
     let knowledge = || (roster.coverage(), roster.known_roster().unwrap().iter().count());

@@ -23,6 +23,7 @@ mod checker;
 mod clients;
 mod clock_steps;
 mod cluster;
+mod first_roster;
 mod freezes;
 mod gaps;
 mod gossip;

@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
 use parking_lot::Mutex;
 use tailwater_cluster::Member;
 use tailwater_config::Config;
@@ -185,6 +187,29 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.machine.set_stalled(false);
     }
+}
+
+/// Returns the body of a response. That of a failure is the error.
+pub(super) async fn call(
+    server: Endpoint,
+    tenant: &'static str,
+    method: &'static str,
+    target: String,
+    body: String,
+) -> Result<String, String> {
+    let request = Request::builder()
+        .method(method)
+        .uri(target)
+        .header("host", "localhost")
+        .header("content-type", "application/json")
+        .header("x-scope-orgid", tenant)
+        .body(Body::from(body))
+        .unwrap();
+
+    let response = server.routes.call(request).await;
+    let status = response.status();
+    let text = String::from_utf8(to_bytes(response.into_body(), usize::MAX).await.unwrap().to_vec()).unwrap();
+    if status.is_success() { Ok(text) } else { Err(format!("{status}: {text}")) }
 }
 
 async fn serve(config: Config, environment: Environment, endpoint: Arc<OnceLock<Endpoint>>, stop: Arc<Notify>) {

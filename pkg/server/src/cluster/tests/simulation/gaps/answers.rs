@@ -15,9 +15,9 @@ use tailwater_visibility::Views;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::super::process::{Endpoint, Process};
+use super::super::process::{Endpoint, Process, call};
 use super::Reader;
-use super::stage::{TENANT, call};
+use super::stage::TENANT;
 use super::tails::SELECTOR;
 
 /// The window includes the lines that expire.

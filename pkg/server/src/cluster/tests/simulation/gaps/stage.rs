@@ -8,8 +8,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
-use axum::extract::Request;
 use futures_util::TryStreamExt as _;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -23,7 +21,7 @@ use tailwater_wire::log::{LogReader, StateRequest};
 use super::super::TICK;
 use super::super::cluster::SimulatedCluster;
 use super::super::network::LinkFault;
-use super::super::process::{Endpoint, Process};
+use super::super::process::{Endpoint, Process, call};
 use super::Reader;
 use super::answers::{self, Poller};
 use super::tails::{Activity, Habit, Tail};
@@ -485,27 +483,4 @@ impl Stage {
         }
         self.cluster.step();
     }
-}
-
-/// Returns the body of a response. That of a failure is the error.
-pub(super) async fn call(
-    server: Endpoint,
-    tenant: &'static str,
-    method: &'static str,
-    target: String,
-    body: String,
-) -> Result<String, String> {
-    let request = Request::builder()
-        .method(method)
-        .uri(target)
-        .header("host", "localhost")
-        .header("content-type", "application/json")
-        .header("x-scope-orgid", tenant)
-        .body(Body::from(body))
-        .unwrap();
-
-    let response = server.routes.call(request).await;
-    let status = response.status();
-    let text = String::from_utf8(to_bytes(response.into_body(), usize::MAX).await.unwrap().to_vec()).unwrap();
-    if status.is_success() { Ok(text) } else { Err(format!("{status}: {text}")) }
 }
