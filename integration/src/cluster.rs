@@ -4,6 +4,7 @@
 //! Invariants:
 //! * A node keeps its name through all restarts. A restart gets other ports, unless the node has
 //!   its own address in a [`NodeNetwork`]. The [`NodeDirectory`] has the current addresses.
+//! * The address of a stopped node refuses connections. Its former port may belong to another test.
 //! * Every cluster has its own label, so clusters of tests that run at the same time never join.
 //! * All processes are killed when the [`Cluster`] is dropped.
 
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::cluster_permit::ClusterPermit;
+use crate::port::ReservedPort;
 use crate::s3::S3Server;
 use crate::server::{self, WIDE_LIMITS};
 use crate::{Client, Server, ServerConfig, eventually};
@@ -102,7 +104,7 @@ pub struct NodeInfo {
     pub role: Role,
     /// Number of the node, from 1. It stays the same after a restart.
     pub number: u32,
-    /// Current address for clients, or the last one.
+    /// Current address for clients. It refuses connections while the node is stopped.
     pub addr: SocketAddr,
 }
 
@@ -130,6 +132,12 @@ impl NodeDirectory {
         }
     }
 
+    fn set_addr(&self, name: &str, addr: SocketAddr) {
+        if let Some(entry) = self.0.lock().iter_mut().find(|entry| entry.name == name) {
+            entry.addr = addr;
+        }
+    }
+
     fn remove(&self, name: &str) {
         self.0.lock().retain(|entry| entry.name != name);
     }
@@ -153,6 +161,8 @@ pub struct Cluster {
     nodes: Vec<Member>,
     made: usize,
     directory: NodeDirectory,
+    /// Stands in for the ports of stopped nodes.
+    closed_port: ReservedPort,
     permit: Arc<ClusterPermit>,
 }
 
@@ -172,6 +182,7 @@ impl Cluster {
             nodes: Vec::new(),
             made: 0,
             directory,
+            closed_port: ReservedPort::any(),
             permit: ClusterPermit::of_this_test(),
         }
     }
@@ -332,6 +343,12 @@ impl Cluster {
         node.server = Some(server);
     }
 
+    fn on_stopped(&self, name: &str) {
+        if self.network.is_none() {
+            self.directory.set_addr(name, self.closed_port.addr);
+        }
+    }
+
     /// Gossip addresses of the running nodes.
     #[must_use]
     pub fn seeds(&self) -> Vec<SocketAddr> {
@@ -400,6 +417,7 @@ impl Cluster {
     /// If it had ended before, or had panicked.
     pub async fn kill(&mut self, name: &str) {
         self.take_server(name).kill().await;
+        self.on_stopped(name);
     }
 
     /// Sends SIGKILL to all nodes at once.
@@ -409,6 +427,7 @@ impl Cluster {
     pub async fn kill_all(&mut self) {
         let servers: Vec<_> = self.nodes.iter_mut().filter_map(|node| node.server.take()).collect();
         futures_util::future::join_all(servers.into_iter().map(Server::kill)).await;
+        self.nodes.iter().for_each(|node| self.on_stopped(&node.name));
     }
 
     /// Sends SIGTERM to a node and waits for its end.
@@ -416,7 +435,9 @@ impl Cluster {
     /// # Panics
     /// After [`crate::DEADLINE`].
     pub async fn terminate(&mut self, name: &str) -> (ExitStatus, String) {
-        self.take_server(name).terminate().await
+        let ended = self.take_server(name).terminate().await;
+        self.on_stopped(name);
+        ended
     }
 
     /// Sends SIGSTOP to a node: its connections stay open, but it does nothing.
