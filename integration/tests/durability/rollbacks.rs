@@ -274,6 +274,12 @@ async fn deleted_and_expired_lines_are_not_flushed_again() {
     let without_retention = ServerConfig::new("").data_dir(home.data());
     assert_eq!(lines(&without_retention.start().await.client()).await, ["spared", "kept"]);
     expect(0, "1 block, 2 lines", &["check", "--data-dir", text(home.data())]).await;
+
+    // A tail that reads the first batch from blocks hears of its expiry only by this record.
+    let removals = fs::read(home.data().join("store/fake/removals.json")).unwrap();
+    let removals: serde_json::Value = serde_json::from_slice(&removals).unwrap();
+    let ranges = removals["batches"]["ranges"].as_array().unwrap();
+    assert!(ranges.iter().any(|range| range["cause"] == "retention" && range["batches"]["first"] == 1), "{removals}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -59,19 +59,26 @@ impl fmt::Debug for FlushDeletes {
 impl GroupLines {
     /// Applies delete requests. Returns `None` if they delete no line.
     pub(super) fn without_deleted(&self, mut filter: DeleteFilter) -> Option<Deleted> {
+        let (rest, batches) = self.leave_out(|batch| filter.kept(batch))?;
+        Some(Deleted { rest, batches, by: filter.used() })
+    }
+
+    /// Like [`GroupLines::filtered`], and also returns the batches that have lost lines. Returns
+    /// `None` if all lines stay.
+    pub(super) fn leave_out(&self, mut select: impl FnMut(&Batch) -> Option<Vec<bool>>) -> Option<(Self, BatchRange)> {
         let mut batches: Option<BatchRange> = None;
         let rest = self.filtered(|batch| {
-            let kept = filter.kept(batch)?;
+            let kept = select(batch)?;
             let first = batches.map_or(batch.seq, |earlier| earlier.first);
             batches = Some(BatchRange { log: self.log, first, last: batch.seq });
             Some(kept)
         });
-        Some(Deleted { rest, batches: batches?, by: filter.used() })
+        Some((rest, batches?))
     }
 
     /// Returns the group with only the lines that `select` keeps, which is all for `None`. They
     /// keep their positions.
-    pub(super) fn filtered(&self, mut select: impl FnMut(&Batch) -> Option<Vec<bool>>) -> Self {
+    fn filtered(&self, mut select: impl FnMut(&Batch) -> Option<Vec<bool>>) -> Self {
         let DayGroup { tenant, day, refs, last } = &*self.group;
         let mut numbers: Vec<u32> = refs.iter().map(|run_ref| run_ref.batch).collect();
         numbers.sort_unstable();

@@ -199,11 +199,17 @@ impl Witness {
         let rules = self.ties.removals().rules(&lines.group.tenant, lines.group.day, worker.clock.now()).await?;
         let Some(rules) = rules else { return Ok(lines) };
 
-        blocking("removing deleted and expired lines", move || {
+        let all = lines.clone();
+        let removed = blocking("removing deleted and expired lines", move || {
             let mut filter = rules.filter();
-            Ok(lines.filtered(|batch| Some(filter.kept(batch)).filter(|kept| kept.contains(&false))))
+            let removed = all.leave_out(|batch| Some(filter.kept(batch)).filter(|kept| kept.contains(&false)));
+            Ok(removed.map(|(rest, batches)| (rest, filter.into_left_out(batches))))
         })
-        .await
+        .await?;
+        let Some((rest, left_out)) = removed else { return Ok(lines) };
+
+        worker.record_left_out(&lines, &left_out).await?;
+        Ok(rest)
     }
 }
 

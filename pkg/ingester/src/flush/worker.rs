@@ -11,7 +11,7 @@ use tailwater_store::block::{BlockOptions, BuiltBlock};
 use tailwater_store::block_version::{IngestLoad, WriteVersion};
 use tailwater_store::catalog::{Advance, BlockMeta, Catalog, Change, Committed, HeldRange, names};
 use tailwater_store::deletes::DeleteFilter;
-use tailwater_store::removals::record_unflushed_deletions;
+use tailwater_store::removals::{LeftOut, record_unflushed_deletions};
 use tailwater_store::{Error, ErrorKind, log_record};
 use tokio::sync::Semaphore;
 
@@ -315,6 +315,27 @@ impl FlushWorker {
         }
         let what = self.catalog.objects().url_of(&manifest());
         Err(Trouble::Group(Error::Unavailable { what, reason: Error::Conflict.to_string() }))
+    }
+
+    /// Records the lines that a repeated flush leaves out of a group. A fault that concerns only
+    /// this tenant must not stop the flushes of the others, so it is only logged.
+    pub(super) async fn record_left_out(&self, lines: &GroupLines, left_out: &LeftOut) -> Result<(), Error> {
+        let DayGroup { tenant, day, .. } = &*lines.group;
+        let record = left_out.record(self.catalog.objects(), tenant, self.creation_time(&lines.batches));
+        let mut patience = self.probe.patience(&self.catalog, tenant);
+        match patience.wait(|| names::manifest_path(tenant, *day), Box::pin(record)).await {
+            Ok(()) => Ok(()),
+            Err(Trouble::Group(error)) => {
+                tracing::warn!(
+                    %tenant,
+                    %error,
+                    "removed lines cannot be recorded, so tails that lack them may not learn why; check the \
+                     store's permissions for this tenant"
+                );
+                Ok(())
+            }
+            Err(Trouble::Flush(error)) => Err(error),
+        }
     }
 
     /// Returns the filter of a tenant's deleted lines, if it has any.

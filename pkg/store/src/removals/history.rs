@@ -206,11 +206,23 @@ pub async fn record_unflushed_deletions(
     removed: BatchRange,
     accepted_until: Timestamp,
 ) -> Result<(), Error> {
+    let kinds: Vec<_> = deletions.iter().map(|deletion| RemovalKind::of_deletion(&deletion.query)).collect();
+    record_batches(objects, tenant, &kinds, removed, accepted_until).await
+}
+
+/// Lists batches that lose lines for one of these causes.
+pub(super) async fn record_batches(
+    objects: &Objects,
+    tenant: &TenantId,
+    kinds: &[RemovalKind],
+    removed: BatchRange,
+    accepted_until: Timestamp,
+) -> Result<(), Error> {
     record::update(objects, &names::removals_path(tenant), |stored| {
         let mut history = History::of(stored, accepted_until);
         let mut batches = history.removed_batches();
-        for deletion in deletions {
-            batches.add(removed, accepted_until, &RemovalKind::of_deletion(&deletion.query));
+        for kind in kinds {
+            batches.add(removed, accepted_until, kind);
         }
 
         let is_changed = history.batches.as_ref() != Some(&batches);

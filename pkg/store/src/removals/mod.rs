@@ -25,7 +25,7 @@ pub use self::memory::RemovalMemory;
 pub(crate) use self::memory::RemovalNews;
 pub use self::readers::RemovalCheck;
 pub(crate) use self::reasons::Reasons;
-pub use self::reasons::{LineFilter, LineRules, Policy};
+pub use self::reasons::{LeftOut, LineFilter, LineRules, Policy};
 pub(crate) use self::retention::DayRetention;
 pub use self::retention::{Retention, StreamRule};
 pub(crate) use self::retention_clock::RETENTION_TIME_PATH;

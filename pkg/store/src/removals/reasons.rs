@@ -7,10 +7,11 @@ use std::time::Duration;
 use tailwater_logql::LogQuery;
 use tailwater_model::{DeletionMode, TenantId, TenantLimits, Timestamp};
 
-use super::history::{Cause, History, PastRemoval, Removal};
+use super::batches::RemovalKind;
+use super::history::{Cause, History, PastRemoval, Removal, record_batches};
 use super::retention::{DayRetention, Retention};
 use super::retention_clock::read_retention_time;
-use crate::catalog::{BlockMeta, Day};
+use crate::catalog::{BatchRange, BlockMeta, Day};
 use crate::deletes::{DeleteFilter, DeletedLines, Deletes, Deletion};
 use crate::entries::{Entries, Run};
 use crate::objects::Objects;
@@ -128,6 +129,7 @@ struct Expiry {
     /// Latest timestamp in nanoseconds.
     end: i64,
     accepted_until: Timestamp,
+    kind: RemovalKind,
     /// The retention and its time, if some streams have stayed.
     streams: Option<(Retention, Timestamp)>,
 }
@@ -142,7 +144,9 @@ impl LineRules {
 
             let accepted_until = Timestamp(accepted_until);
             match cause {
-                Cause::SizeLimit => expiries.push(Expiry { end, accepted_until, streams: None }),
+                Cause::SizeLimit => {
+                    expiries.push(Expiry { end, accepted_until, kind: RemovalKind::SizeLimit, streams: None });
+                }
                 Cause::Retention { periods, at } => {
                     let Ok(retention) = periods.compile() else { continue };
                     let streams = match retention.day_retention(day, Timestamp(at)) {
@@ -150,7 +154,7 @@ impl LineRules {
                         DayRetention::SomeStreams(_) => Some((retention, Timestamp(at))),
                         DayRetention::Nothing => None,
                     };
-                    expiries.push(Expiry { end, accepted_until, streams });
+                    expiries.push(Expiry { end, accepted_until, kind: RemovalKind::Retention, streams });
                 }
                 Cause::DeleteRequest { query } => {
                     let Ok(query) = LogQuery::parse(&query) else { continue };
@@ -182,7 +186,8 @@ impl LineRules {
     /// Returns a filter for one thread.
     #[must_use]
     pub fn filter(&self) -> LineFilter<'_> {
-        LineFilter { rules: self, eraser: DeleteFilter::new(Arc::clone(&self.deletions), self.detect_level) }
+        let eraser = DeleteFilter::new(Arc::clone(&self.deletions), self.detect_level);
+        LineFilter { rules: self, eraser, used_expiries: Vec::new() }
     }
 }
 
@@ -191,6 +196,8 @@ impl LineRules {
 pub struct LineFilter<'a> {
     rules: &'a LineRules,
     eraser: DeleteFilter,
+    /// The kinds of the expiries that have matched a line.
+    used_expiries: Vec<RemovalKind>,
 }
 
 impl LineFilter<'_> {
@@ -204,6 +211,7 @@ impl LineFilter<'_> {
         let LineRules { day, expiries, .. } = self.rules;
         let mut kept = self.eraser.kept(entries).unwrap_or_else(|| vec![true; entries.lines() as usize]);
         for expiry in expiries {
+            let mut is_used = false;
             for run in &entries.runs {
                 if expiry.streams.as_ref().is_some_and(|(retention, at)| retention.keeps(&run.stream.labels, *day, *at))
                 {
@@ -211,10 +219,41 @@ impl LineFilter<'_> {
                 }
                 let lines = entries.entries(run).iter().zip(entries.positions(run));
                 for ((span, position), is_kept) in lines.zip(kept.iter_mut().skip(run.first as usize)) {
-                    *is_kept &= span.timestamp > expiry.end || position.accepted_at > expiry.accepted_until;
+                    let has_expired = span.timestamp <= expiry.end && position.accepted_at <= expiry.accepted_until;
+                    *is_kept &= !has_expired;
+                    is_used |= has_expired;
                 }
+            }
+            if is_used && !self.used_expiries.contains(&expiry.kind) {
+                self.used_expiries.push(expiry.kind.clone());
             }
         }
         kept
+    }
+
+    /// Ends the filter, which has removed lines of `batches`.
+    #[must_use]
+    pub fn into_left_out(self, batches: BatchRange) -> LeftOut {
+        let mut kinds = self.used_expiries;
+        kinds.extend(self.eraser.used().iter().map(|deletion| RemovalKind::of_deletion(&deletion.query)));
+        LeftOut { batches, kinds }
+    }
+}
+
+/// Batches of which a repeated flush leaves out lines, and why. A store that has gone back does not
+/// know of their removal, so readers hear of it only if this is recorded.
+#[derive(Debug)]
+pub struct LeftOut {
+    batches: BatchRange,
+    kinds: Vec<RemovalKind>,
+}
+
+impl LeftOut {
+    /// Adds the batches to the tenant's removals.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn record(&self, objects: &Objects, tenant: &TenantId, accepted_until: Timestamp) -> Result<(), Error> {
+        record_batches(objects, tenant, &self.kinds, self.batches, accepted_until).await
     }
 }
