@@ -223,7 +223,8 @@ impl RoutedFollow {
             return true;
         }
         let replicas = routes.list.iter().filter(|route| !route.owner && !self.failed.contains(&route.name));
-        let heads = self.log_routes.heads(replicas, false).await.list;
+        let replicas: Vec<_> = replicas.cloned().collect();
+        let heads = self.log_routes.heads_reaching(&replicas, self.request.after).await.list;
         for (head, route) in &heads {
             if *head < self.request.after {
                 let after = self.request.after;

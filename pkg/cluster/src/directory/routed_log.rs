@@ -89,8 +89,11 @@ where
     }
     // The owner is tried again with the replicas. After a restart it responds before gossip reports
     // it, and it may have more than any replica.
-    let Heads { list, mut silent, flushed_through } =
-        log_routes.heads(holders.iter(), required == Seq::BEGINNING).await;
+    let Heads { list, mut silent, flushed_through } = if required == Seq::BEGINNING {
+        log_routes.heads(holders.iter(), true).await
+    } else {
+        log_routes.heads_reaching(&holders, required).await
+    };
     for (head, route) in list {
         if route.owner {
             match call_route(log_routes, &route, request.clone(), method, false).await {

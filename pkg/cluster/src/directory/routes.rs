@@ -240,6 +240,18 @@ impl LogRoutes {
         self.heads(routes.list.iter().chain(&unannounced), true).await.flushed_head()
     }
 
+    /// Requests the last positions to find one holder with all batches up to `required`. It waits
+    /// for slow replicas only if no quick holder has them.
+    pub(super) async fn heads_reaching(&self, routes: &[Arc<Route>], required: Seq) -> Heads {
+        let quick = self.heads(routes.iter(), false).await;
+        let has_holder = quick.list.iter().any(|(head, route)| route.owner || *head >= required);
+        let mut replicas = routes.iter().filter(|route| route.usable && !route.owner);
+        if has_holder || replicas.all(|replica| quick.list.iter().any(|(_, route)| Arc::ptr_eq(route, replica))) {
+            return quick;
+        }
+        self.heads(routes.iter(), true).await
+    }
+
     /// Requests the last positions of the log from these holders. With `wait_longer`, replicas on
     /// usable members have more time, so that the following response is complete.
     pub(super) async fn heads(&self, routes: impl Iterator<Item = &Arc<Route>>, wait_longer: bool) -> Heads {

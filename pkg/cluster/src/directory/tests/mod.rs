@@ -38,6 +38,7 @@ struct FakeHolder {
     /// Calls and streams neither respond nor fail.
     hangs: watch::Sender<bool>,
     next_follow_hangs: watch::Sender<bool>,
+    latency: watch::Sender<Duration>,
     flushed_through: watch::Sender<u64>,
     state_calls: watch::Sender<usize>,
 }
@@ -52,6 +53,7 @@ impl FakeHolder {
             mute,
             hangs,
             next_follow_hangs: watch::Sender::new(false),
+            latency: watch::Sender::new(Duration::from_millis(1)),
             flushed_through: watch::Sender::new(0),
             state_calls: watch::Sender::new(0),
         })
@@ -68,7 +70,8 @@ impl HolderReader {
             return Box::pin(std::future::pending());
         }
         Box::pin(async move {
-            sleep(Duration::from_millis(1)).await;
+            let latency = *holder.latency.borrow();
+            sleep(latency).await;
             if !*holder.up.borrow() {
                 return Err(LogError::Unavailable { log: LOG, reason: format!("{} is down", holder.name) });
             }
@@ -321,6 +324,28 @@ async fn follow_fails_over_to_best_replica_and_back() {
     cluster.up("owner", true);
     assert_eq!(lines(&mut tail, Seq::new(9)).await, (vec![6, 7, 8, 9], 0));
     assert_eq!(answering_member(&reader).await.unwrap(), "owner");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_replica_is_read_if_no_other_has_the_lines() {
+    let (cluster, directory) = FakeCluster::new(&["owner", "slow", "behind"]);
+    let reader = reader(&directory);
+    cluster.push(&["owner", "slow"], Seq::new(5));
+    cluster.push(&["behind"], Seq::new(2));
+    cluster.holders["slow"].latency.send_replace(Duration::from_secs(1));
+    cluster.up("owner", false);
+
+    let request = ReadRequest {
+        view: View::unrestricted(TenantId::parse("t").unwrap()),
+        query: Arc::new(LogQuery::parse(r#"{a="b"}"#).unwrap()),
+        detect_level: false,
+        range: SeqRange::new(Seq::new(3), Seq::new(5)),
+        max_bytes: usize::MAX,
+    };
+    assert_eq!(reader.read(request).await.unwrap().through, Seq::new(5));
+
+    let mut tail = follow(&reader, Seq::new(3));
+    assert_eq!(lines(&mut tail, Seq::new(5)).await.0, [4, 5]);
 }
 
 #[tokio::test(start_paused = true)]
