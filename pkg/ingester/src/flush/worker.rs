@@ -320,18 +320,13 @@ impl FlushWorker {
     /// Records the lines that a repeated flush leaves out of a group. A fault that concerns only
     /// this tenant must not stop the flushes of the others, so it is only logged.
     pub(super) async fn record_left_out(&self, lines: &GroupLines, left_out: &LeftOut) -> Result<(), Error> {
-        let DayGroup { tenant, day, .. } = &*lines.group;
+        let tenant = &lines.group.tenant;
         let record = left_out.record(self.catalog.objects(), tenant, self.creation_time(&lines.batches));
         let mut patience = self.probe.patience(&self.catalog, tenant);
-        match patience.wait(|| names::manifest_path(tenant, *day), Box::pin(record)).await {
+        match patience.wait(|| names::removals_path(tenant), Box::pin(record)).await {
             Ok(()) => Ok(()),
             Err(Trouble::Group(error)) => {
-                tracing::warn!(
-                    %tenant,
-                    %error,
-                    "removed lines cannot be recorded, so tails that lack them may not learn why; check the \
-                     store's permissions for this tenant"
-                );
+                tracing::warn!(%tenant, %error, "removed lines cannot be recorded, so tails may not learn the cause");
                 Ok(())
             }
             Err(Trouble::Flush(error)) => Err(error),

@@ -111,19 +111,17 @@ impl EndedLogs {
     pub(super) fn within(&self, age: Duration, listed: &[LogId]) -> Vec<LogEnd> {
         let now = self.clock.now();
         let mut ends = self.ends.lock();
-        let before = std::mem::take(&mut *ends);
+        let roster = self.roster.borrow();
+        note_ends(&mut ends, &roster);
 
         let mut recent = Vec::new();
-        for (log, entry) in self.roster.borrow().iter() {
+        for (log, entry) in roster.iter() {
             let head = match entry.status {
                 LogStatus::Open => continue,
                 LogStatus::Flushed(head) => Some(head),
                 LogStatus::Abandoned => None,
             };
-
-            let id = (log, entry.generation);
-            let end = before.get(&id).copied().unwrap_or(KnownEnd { known_since: Instant::now(), record: None });
-            ends.insert(id, end);
+            let Some(end) = ends.get(&(log, entry.generation)) else { continue };
 
             // A record may lag behind the roster, if the store has declined its last change.
             let record = end.record.filter(|record| head.is_some_and(|head| head <= record.through));
@@ -136,19 +134,28 @@ impl EndedLogs {
     }
 
     fn list_flushed(&self) -> Vec<EndId> {
-        // Lists their ends, so that records have a place.
-        self.within(Duration::ZERO, &[]);
-
+        let mut ends = self.ends.lock();
         let roster = self.roster.borrow();
+        note_ends(&mut ends, &roster);
+
         let flushed = roster.iter().filter(|(_, entry)| matches!(entry.status, LogStatus::Flushed(_)));
         flushed.map(|(log, entry)| (log, entry.generation)).collect()
+    }
+}
+
+/// Dates the ends that are new in the roster, and forgets those that it no longer has.
+fn note_ends(ends: &mut HashMap<EndId, KnownEnd>, roster: &Roster) {
+    let before = std::mem::take(ends);
+    for (log, entry) in roster.iter().filter(|(_, entry)| entry.status != LogStatus::Open) {
+        let id = (log, entry.generation);
+        ends.insert(id, before.get(&id).copied().unwrap_or(KnownEnd { known_since: Instant::now(), record: None }));
     }
 }
 
 async fn follow(ended: Weak<EndedLogs>, mut roster: watch::Receiver<Roster>) {
     while roster.changed().await.is_ok() {
         let Some(ended) = ended.upgrade() else { return };
-        ended.within(Duration::ZERO, &[]);
+        note_ends(&mut ended.ends.lock(), &ended.roster.borrow());
     }
 }
 
@@ -176,6 +183,7 @@ async fn read_records(ended: Weak<EndedLogs>, objects: Objects) {
         if unread.is_empty() {
             return;
         }
+        tracing::debug!(logs = unread.len(), "records of ended WALs cannot be read, so resumes search their blocks");
         sleep(backoff.next_delay()).await;
     }
 }
