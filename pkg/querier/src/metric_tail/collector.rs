@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::aggregates::PartialSeries;
 use super::frame::StepNotices;
 use super::{LeafTenant, StepPlan};
+use crate::LogEnding;
 use crate::cursor::UNCONFIRMED;
 use crate::log_position::{STATE_TIMEOUT, position_at};
 
@@ -67,6 +68,7 @@ enum SamplesOutcome {
 }
 
 /// Contribution of a log to a step.
+#[derive(Default)]
 pub(super) struct StepContribution {
     pub(super) parts: Vec<PartialSeries>,
     pub(super) notices: StepNotices,
@@ -150,10 +152,20 @@ impl LogCollector {
         memory_limits: &[usize],
         deadline: Instant,
     ) -> StepContribution {
+        if self.membership == Membership::Removed && self.has_read_to_end(plan) {
+            return StepContribution::default();
+        }
+
         let mut contribution = self.read_step(plan, step, memory_limits, deadline).await;
         // Blocks may have lines of the log that it did not give before it left.
         contribution.needs_reset |= self.membership == Membership::Removed && contribution.error.is_some();
         contribution
+    }
+
+    /// Returns true if the log has ended, and the aggregates have all its lines.
+    fn has_read_to_end(&self, plan: &StepPlan) -> bool {
+        let ending = plan.tiers.log_set.ending(self.log_id());
+        self.loaded && matches!(ending, Some(LogEnding::Flushed(head)) if self.position >= Some(head))
     }
 
     async fn read_step(
@@ -163,13 +175,7 @@ impl LogCollector {
         memory_limits: &[usize],
         deadline: Instant,
     ) -> StepContribution {
-        let mut contribution = StepContribution {
-            parts: Vec::new(),
-            notices: StepNotices::default(),
-            read_warnings: Vec::new(),
-            error: None,
-            needs_reset: false,
-        };
+        let mut contribution = StepContribution::default();
         let unavailable = |reason: &str| LogError::Unavailable { log: self.reader.log_id(), reason: reason.to_owned() };
         let (timed_out, clock_behind) = (unavailable("it did not respond in time"), unavailable("its clock is behind"));
         let relisted = unavailable("it has come to the tenant or returned, and is read from the next step on");
