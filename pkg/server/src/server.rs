@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use prometheus_client::registry::Registry;
+use tailwater_cluster::health::MemberClock;
 use tailwater_config::{ClientAuth, Config};
 use tailwater_model::{Clock, SystemClock};
 use tailwater_querier::Querier;
@@ -120,7 +121,9 @@ impl Server {
 
     /// Like [`Server::start`], in another environment. For tests.
     pub(crate) async fn start_in(config: Config, environment: Environment) -> Result<Self, Error> {
-        let Environment { clock, objects, disk, join } = environment;
+        let Environment { clock: system_clock, objects, disk, join } = environment;
+        let member_clock = MemberClock::new(Arc::clone(&system_clock));
+        let clock: Arc<dyn Clock> = Arc::clone(&member_clock) as _;
         let disk = WatchedDisk::new(disk);
         let mut registry = Registry::default();
         let access = Access::open(&config, &clock, &mut registry)?;
@@ -146,7 +149,7 @@ impl Server {
         let metrics = Metrics::register(&mut registry);
         registry.register_collector(Box::new(ProcessCollector::new(&config)));
         storage.register_metrics(&mut registry);
-        let clock_watch = crate::clock_steps::watch(Arc::clone(&clock), &mut registry);
+        let clock_watch = crate::clock_steps::watch(system_clock, &mut registry);
 
         let sessions = Hub::open(&config, &clock, &mut registry);
         let receiver = Arc::new(PushReceiver::new(
@@ -164,9 +167,16 @@ impl Server {
         let mut local_peer = None;
         let (cluster, nodes) = if config.is_clustered() {
             let pusher = grpc::pusher(&receiver);
-            let (mut options, local) =
-                JoinOptions::from_config(&config, &clock, http, &certificates, &storage, pusher, rule_stores.is_ok())
-                    .await?;
+            let (mut options, local) = JoinOptions::from_config(
+                &config,
+                member_clock,
+                http,
+                &certificates,
+                &storage,
+                pusher,
+                rule_stores.is_ok(),
+            )
+            .await?;
             options.quotas.clone_from(&metering.quotas);
             options.read_memory = Some(memory.budget_for_others(&mut registry));
             options.push_path =

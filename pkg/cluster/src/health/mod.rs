@@ -7,6 +7,7 @@
 //!   all share takes none out.
 
 mod calls;
+mod clock;
 mod prober;
 mod report;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 pub use self::calls::CallVerdict;
+pub use self::clock::MemberClock;
 pub use self::prober::{Prober, Vitals};
 pub use self::report::{Finding, GENERAL_KINDS, findings};
 use crate::Member;

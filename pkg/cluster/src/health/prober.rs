@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_model::{CLOCK_TOLERANCE, Clock};
+use tailwater_model::CLOCK_TOLERANCE;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::calls::{CallVerdict, Symptoms, judge, neighbours};
+use super::clock::{MemberClock, Reading};
 use super::{Trouble, Troubles};
 use crate::rpc::{Peer, Peers, ProbeError};
 use crate::{Member, Members};
@@ -61,14 +62,14 @@ const LAG_SAMPLES: usize = 20;
 
 /// The values with which this member answers probes.
 pub struct Vitals {
-    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<MemberClock>,
     lags: Mutex<VecDeque<Duration>>,
 }
 
 impl Vitals {
     /// Creates the values of a member that is not busy.
     #[must_use]
-    pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(clock: Arc<MemberClock>) -> Arc<Self> {
         Arc::new(Self { clock, lags: Mutex::default() })
     }
 
@@ -111,12 +112,14 @@ struct Target {
     running: JoinSet<Outcome>,
 }
 
-/// The delays on the way to a member that do not depend on the speed of the link.
+/// The delays on the way to a member that do not depend on the speed of the link, and its clock.
 #[derive(Clone, Copy)]
 struct Link {
     shortest_round_trip: Duration,
     /// The last lag that the member has reported.
     lag: Duration,
+    /// `None` while the member cannot be called.
+    clock: Option<Reading>,
 }
 
 impl Link {
@@ -148,6 +151,9 @@ impl Prober {
         let chosen = if me.takes_probes() { self.choose(me, members, peers) } else { Vec::new() };
         self.targets
             .retain(|name, target| chosen.iter().any(|it| it.name == *name && it.generation == target.generation));
+
+        let readings = self.targets.values().filter_map(|target| target.link.clock);
+        self.vitals.clock.compare(readings.map(Reading::extrapolate).min());
 
         let doubts_own_link = me.has_trouble(Trouble::Replicas)
             || is_called_slow(me, members)
@@ -230,7 +236,7 @@ impl Target {
         Self {
             generation: member.generation,
             symptoms: Symptoms::default(),
-            link: Link { shortest_round_trip: MAX_ROUND_TRIP, lag: Duration::ZERO },
+            link: Link { shortest_round_trip: MAX_ROUND_TRIP, lag: Duration::ZERO, clock: None },
             due_at: Instant::now(),
             has_measured: false,
             running: JoinSet::new(),
@@ -266,7 +272,7 @@ async fn examine(peer: Arc<Peer>, vitals: Arc<Vitals>, mut link: Link, measures:
 }
 
 async fn probe(peer: &Peer, vitals: &Vitals, link: &mut Link, padding_bytes: usize, patience: Duration) -> Troubles {
-    let sent_at = vitals.clock.now();
+    let sent_at = vitals.clock.system_time();
     let began_at = Instant::now();
     let result = timeout(patience, peer.probe(padding_bytes)).await;
     let round_trip = began_at.elapsed();
@@ -276,12 +282,18 @@ async fn probe(peer: &Peer, vitals: &Vitals, link: &mut Link, padding_bytes: usi
         Ok(Ok(answer)) => {
             link.lag = answer.lag.min(TIMEOUT);
             link.shortest_round_trip = link.shortest_round_trip.min(round_trip);
-            if sent_at.since(answer.time).max(answer.time.since(vitals.clock.now())) > CLOCK_TOLERANCE {
+            // Dated at its earliest, so that a slow answer does not set this member's time back.
+            link.clock = Some(Reading { time: answer.time, taken_at: began_at });
+            if sent_at.since(answer.time).max(answer.time.since(vitals.clock.system_time())) > CLOCK_TOLERANCE {
                 found.insert(Trouble::Clock);
             }
         }
+        // The last reading stays, because it may be this member's clock that has just been set.
         Ok(Err(ProbeError::Clock)) => return [Trouble::Clock, Trouble::IncomingCalls].into(),
-        Ok(Err(ProbeError::Failed)) => return [Trouble::IncomingCalls].into(),
+        Ok(Err(ProbeError::Failed)) => {
+            link.clock = None;
+            return [Trouble::IncomingCalls].into();
+        }
         Ok(Err(ProbeError::TooLarge)) | Err(_) => {}
     }
 

@@ -120,5 +120,5 @@ impl Peer {
 
 pub(super) fn answer(request: proto::ProbeRequest, vitals: &Vitals) -> proto::ProbeAnswer {
     let lag = u64::try_from(vitals.lag().as_micros()).unwrap_or(u64::MAX);
-    proto::ProbeAnswer { padding: request.padding, time: vitals.clock.now().nanos(), lag }
+    proto::ProbeAnswer { padding: request.padding, time: vitals.clock.system_time().nanos(), lag }
 }

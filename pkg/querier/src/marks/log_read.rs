@@ -220,7 +220,7 @@ impl LogRead<'_> {
     }
 
     /// Reads one chunk of each tenant, and keeps the batches that all of them cover. After an
-    /// estimated position, it leaves out the lines that were accepted before `earliest`.
+    /// estimated position, it begins with the first line that was accepted since `earliest`.
     async fn read_on(
         &self,
         holder: &Holder<'_>,
@@ -242,8 +242,11 @@ impl LogRead<'_> {
             return Err("its response makes no progress".to_owned());
         }
 
+        // A clock may have been set back, so later batches count whatever their times are.
+        let lines = chunks.iter().flat_map(|read| &read.chunk.batch.lines).filter(|line| line.seq <= through);
+        let first = lines.filter(|line| !start.is_estimated || line.accepted_at >= earliest).map(|line| line.seq).min();
         let is_after_mark = |line: &MatchedLine| {
-            (start.precedes(line) || self.search.new.is_some()) && (!start.is_estimated || line.accepted_at >= earliest)
+            (start.precedes(line) || self.search.new.is_some()) && first.is_some_and(|first| line.seq >= first)
         };
         for (index, TenantChunk { chunk, gaps }) in chunks.iter().enumerate() {
             part.gaps.extend(gaps);
@@ -262,7 +265,7 @@ impl LogRead<'_> {
         }
 
         part.lines.make_contiguous().sort_by_key(|found| (found.line.seq, found.line.index));
-        part.end = Position { after: through, index: 0, ..start };
+        part.end = Position { after: through, index: 0, is_estimated: start.is_estimated && first.is_none() };
         Ok(())
     }
 

@@ -216,6 +216,21 @@ async fn ended_logs_are_read_from_blocks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn line_that_follows_one_after_the_mark_is_after_it_by_any_clock() {
+    let fixture = Fixture::new(&[0]);
+    let mark = fixture.mark().await;
+    fixture.push(2, &["by the right clock"]);
+
+    let right_time = fixture.clock.now();
+    fixture.clock.set(right_time.saturating_sub(2 * MINUTE));
+    fixture.push(2, &["by the wrong clock"]);
+    fixture.clock.set(right_time.saturating_add(MINUTE));
+
+    fixture.end(2, Some(2));
+    assert_complete(&fixture.read(&mark).await, &["by the right clock", "by the wrong clock"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn ended_log_without_lines_is_searched_once() {
     let fixture = Fixture::new(&[0]);
     fixture.push(2, &["long before"]);

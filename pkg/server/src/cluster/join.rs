@@ -16,6 +16,7 @@ use tailwater_cluster::{
     Confirmer, Directory, DirectoryMetrics, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
     ReplicatorMetrics, Secret, generation,
 };
+use tailwater_model::Clock;
 use tailwater_querier::LogSet;
 use tailwater_wire::log::LogError;
 use tailwater_wire::peer::{PeerService, ReplicationSource};
@@ -51,6 +52,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let me = options.member(generation());
     let store = options.blocks.as_ref().map(|(_, objects)| objects.clone());
     let vitals = Vitals::new(Arc::clone(&options.clock));
+    let clock: Arc<dyn Clock> = options.clock;
     let call_metrics = RpcMetrics::default();
     let serve_metrics = ServeMetrics::default();
     let membership_metrics = MembershipMetrics::default();
@@ -160,7 +162,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
 
     let subsets = options.subset_settings.zip(objects.clone()).map(|(settings, objects)| {
         SubsetsSync::start(SubsetParts {
-            clock: Arc::clone(&options.clock),
+            clock: Arc::clone(&clock),
             settings,
             objects,
             cluster_id: options.cluster_id.clone(),
@@ -173,11 +175,11 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     });
     let tenant_subsets = subsets.as_ref().map(|sync| Arc::clone(&sync.subsets));
 
-    let ended = shared_roster.as_ref().map(|roster| EndedLogs::start(roster.subscribe(), Arc::clone(&options.clock)));
+    let ended = shared_roster.as_ref().map(|roster| EndedLogs::start(roster.subscribe(), Arc::clone(&clock)));
     let roster = shared_roster.zip(objects.clone()).map(|(roster, objects)| {
         let own = options.logs.map(|logs| OwnLog { logs, replicator: replicator.as_ref().map(Arc::downgrade) });
         let membership = Arc::clone(&membership);
-        RosterSync::start(roster, objects, options.cluster_id, Arc::clone(&directory), membership, own, options.clock)
+        RosterSync::start(roster, objects, options.cluster_id, Arc::clone(&directory), membership, own, clock)
     });
     if let (Some(ended), Some(roster), Some(objects)) = (&ended, &roster, objects) {
         ended.read_records(objects, roster.first_read());

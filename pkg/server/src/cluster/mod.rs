@@ -39,14 +39,14 @@ use futures_util::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
-use tailwater_cluster::health::Health;
+use tailwater_cluster::health::{Health, MemberClock};
 use tailwater_cluster::rpc::{Connect, Incoming};
 use tailwater_cluster::subsets::Admitted;
 use tailwater_cluster::{Member, MemberState, Members, Membership, MembershipConfig, MembershipMetrics, Quotas, Role};
 use tailwater_config::{Config, Secret, Target};
 use tailwater_ingester::{Ingester, OwnLogs};
 use tailwater_memory::Budget;
-use tailwater_model::{Clock, LogId, StoreId, TenantId};
+use tailwater_model::{LogId, StoreId, TenantId};
 use tailwater_querier::LogSet;
 use tailwater_store::block::BlockVersion;
 use tailwater_store::block_reader::BlockReader;
@@ -128,7 +128,7 @@ pub(crate) struct JoinOptions {
     pub(crate) replication_factor: usize,
     /// True if queries may return partial results with a warning.
     pub(crate) allow_partial: bool,
-    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<MemberClock>,
     /// The ingester of this process, if it has one.
     pub(crate) ingester: Option<Arc<Ingester>>,
     /// Its logs, unless lines are in memory only.
@@ -231,7 +231,7 @@ impl JoinOptions {
     /// An address cannot be bound or resolved, or a secret or certificate cannot be read.
     pub(crate) async fn from_config(
         config: &Config,
-        clock: &Arc<dyn Clock>,
+        clock: Arc<MemberClock>,
         http: SocketAddr,
         certificates: &Certificates,
         storage: &Storage,
@@ -278,7 +278,7 @@ impl JoinOptions {
             gossip_interval: config.cluster.gossip_interval,
             replication_factor: config.common.replication_factor,
             allow_partial: config.querier.allow_partial,
-            clock: Arc::clone(clock),
+            clock,
             ingester,
             logs: storage.logs.clone(),
             store: storage.identity().and_then(|identity| identity.known()),

@@ -206,6 +206,19 @@ pub(super) fn earlier_loss_and_wrong_clock(setup: Setup) -> Stage {
     stage
 }
 
+/// No token names the new log, and by the wrong clock its line is older than the readers.
+pub(super) fn wrong_clock_in_ended_log(setup: Setup) -> Stage {
+    let mut stage = Stage::with_readers_behind(setup, Removal::None);
+    begin_new_log(&mut stage);
+    stage.pause(CONFIRMATION);
+
+    stage.set_ingester_clock_back(Duration::from_mins(5));
+    stage.pause(CONFIRMATION);
+    stage.store("hit");
+    begin_new_log(&mut stage);
+    end_with_stored_line(stage)
+}
+
 pub(super) fn unconfirmed_store(setup: Setup) -> Stage {
     let mut stage = Stage::with_readers_behind(setup, Removal::None);
     stage.store("hit");

@@ -109,6 +109,7 @@ table! {
     accepted_loss_of_blocks:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
     loss_accepted_earlier:          All    All    All     All    All    All    All    All    All;
     earlier_loss_and_wrong_clock:   All    All    All     All    All    All    All    All    All;
+    wrong_clock_in_ended_log:       All    All    All     All    All    All    All    All    All;
     unconfirmed_store:              All    All    All     All    All    All    All    All    All;
     unconfirmed_older_store:        Gap    Gap    Gap     Gap    Gap    Gap    Gap    Gap    Gap;
     store_outage:                   Late   Late   Late    All    All    All    Late   All    All;
