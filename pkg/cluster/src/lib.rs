@@ -13,7 +13,7 @@ pub mod subsets;
 #[cfg(test)]
 mod testing;
 
-pub use directory::{AwayLog, Directory, DirectoryMetrics, LogTransport, Logs, PickedMember};
+pub use directory::{AwayLog, Directory, DirectoryConfig, DirectoryMetrics, LogTransport, Logs, PickedMember};
 pub use error::Error;
 pub use member::{Member, MemberState, Members, ReplicaCount, Role};
 pub use membership::{Confirmer, Membership, MembershipConfig, MembershipMetrics, Secret, generation};

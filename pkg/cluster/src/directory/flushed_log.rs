@@ -2,11 +2,12 @@
 //! trimmed every batch, which sends queries and tails to the blocks after its owner has left.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, StreamExt as _};
 use tailwater_logql::patterns::Pattern;
-use tailwater_model::{Labels, LogId, Seq, SeqRange, Timestamp};
+use tailwater_model::{Clock, Labels, LogId, Seq, SeqRange, Timestamp};
 use tailwater_wire::log::{
     FollowEvent, FollowRequest, FollowStream, Gap, HEARTBEAT, LabelsRequest, LogError, LogFuture, LogReader, LogState,
     Partial, PatternsRequest, ReadChunk, ReadRequest, ReadScope, SampledSeries, SamplesRequest, SelectRequest,
@@ -19,11 +20,12 @@ pub(super) struct FlushedLog {
     head: Seq,
     /// Time since which the end of the log is known.
     since: Instant,
+    clock: Arc<dyn Clock>,
 }
 
 impl FlushedLog {
-    pub(super) fn new(log: LogId, head: Seq) -> Self {
-        Self { log, head, since: Instant::now() }
+    pub(super) fn new(log: LogId, head: Seq, clock: Arc<dyn Clock>) -> Self {
+        Self { log, head, since: Instant::now(), clock }
     }
 
     /// Returns the batches of a range that the log has had.
@@ -65,7 +67,7 @@ impl LogReader for FlushedLog {
             let reason = "it has left, and only it knows when its lines were accepted".to_owned();
             return Box::pin(ready(Err(LogError::Unavailable { log: self.log, reason })));
         }
-        let (head, watermark) = (self.head, Timestamp::now());
+        let head = self.head;
         Box::pin(ready(Ok(LogState {
             head,
             complete_through: head,
@@ -73,16 +75,16 @@ impl LogReader for FlushedLog {
             flushed_through: head,
             stored_through: head,
             is_unconfirmed: false,
-            watermark,
+            watermark: self.clock.now(),
         })))
     }
 
     fn follow(&self, request: FollowRequest) -> FollowStream {
         let gap = self.gap_in(SeqRange::new(request.after, Seq::MAX));
         let through = self.head.max(request.after);
-        let heartbeats = stream::unfold(Duration::ZERO, move |delay| async move {
+        let heartbeats = stream::unfold((Duration::ZERO, Arc::clone(&self.clock)), move |(delay, clock)| async move {
             tokio::time::sleep(delay).await;
-            Some((FollowEvent::Idle { through, watermark: Timestamp::now(), lag: Duration::ZERO }, HEARTBEAT))
+            Some((FollowEvent::Idle { through, watermark: clock.now(), lag: Duration::ZERO }, (HEARTBEAT, clock)))
         });
         Box::pin(stream::iter(gap.map(FollowEvent::Gap)).chain(heartbeats))
     }
@@ -99,7 +101,7 @@ impl LogReader for FlushedLog {
 
     fn samples(&self, request: SamplesRequest) -> LogFuture<SampledSeries> {
         let through = request.range.through.min(self.head).max(request.range.after);
-        let empty = SampledSeries { through, watermark: Timestamp::now(), ..SampledSeries::default() };
+        let empty = SampledSeries { through, watermark: self.clock.now(), ..SampledSeries::default() };
         self.respond(request.scope, request.range, empty)
     }
 

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::Serialize;
-use tailwater_model::LogId;
+use tailwater_model::{Clock, LogId};
 use tailwater_wire::log::{LogError, LogReader, LogState, Partial};
 use tailwater_wire::peer::PeerService;
 use tokio::sync::watch;
@@ -67,6 +67,16 @@ pub struct AwayLog {
     pub running: Vec<String>,
 }
 
+/// Settings of a [`Directory`].
+pub struct DirectoryConfig {
+    /// Name of this node.
+    pub me: String,
+    /// Turns responses that may be incomplete into errors.
+    pub require_complete: bool,
+    /// The clock with which readers compare the watermarks of flushed logs.
+    pub clock: Arc<dyn Clock>,
+}
+
 /// Map from logs to the nodes that can answer for them. Its readers end when it is dropped.
 pub struct Directory {
     logs: watch::Receiver<Logs>,
@@ -79,20 +89,19 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Creates the directory of node `me`, whose logs `local` reads. With `require_complete`,
-    /// responses that may be incomplete become errors. Needs a runtime.
+    /// Creates the directory of a node whose logs `local` reads. Needs a runtime.
     #[must_use]
     pub fn new(
         members: watch::Receiver<Arc<Members>>,
-        me: String,
-        require_complete: bool,
+        config: DirectoryConfig,
         local: Arc<dyn PeerService>,
         transport: Arc<dyn LogTransport>,
         roster: Option<watch::Sender<Roster>>,
         metrics: DirectoryMetrics,
     ) -> Arc<Self> {
+        let DirectoryConfig { me, require_complete, clock } = config;
         let access = Arc::new(MemberAccess { me, members, local, transport });
-        let updater = DirectoryUpdater::new(Arc::clone(&access), require_complete, roster.clone(), metrics);
+        let updater = DirectoryUpdater::new(Arc::clone(&access), require_complete, clock, roster.clone(), metrics);
         let (logs, routes) = updater.subscribe();
         let updater = Arc::new(Mutex::new(updater));
         let task = tokio::spawn(DirectoryUpdater::run(Arc::clone(&updater)));

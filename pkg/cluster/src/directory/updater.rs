@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tailwater_model::LogId;
+use tailwater_model::{Clock, LogId};
 use tailwater_wire::log::LogReader;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -55,6 +55,7 @@ struct HolderEndpoint {
 pub(super) struct DirectoryUpdater {
     access: Arc<MemberAccess>,
     require_complete: bool,
+    clock: Arc<dyn Clock>,
     /// This node's copy of the roster. `None` if lines are in memory only.
     shared_roster: Option<watch::Sender<Roster>>,
     metrics: DirectoryMetrics,
@@ -83,12 +84,14 @@ impl DirectoryUpdater {
     pub(super) fn new(
         access: Arc<MemberAccess>,
         require_complete: bool,
+        clock: Arc<dyn Clock>,
         shared_roster: Option<watch::Sender<Roster>>,
         metrics: DirectoryMetrics,
     ) -> Self {
         let mut updater = Self {
             access,
             require_complete,
+            clock,
             roster_changes: shared_roster.as_ref().map(watch::Sender::subscribe),
             shared_roster,
             metrics,
@@ -297,7 +300,9 @@ impl DirectoryUpdater {
         let holder = entry.endpoints.remove(&name).filter(|holder| holder.key == key).unwrap_or_else(|| {
             let endpoint = match (&planned.target, &self.shared_roster) {
                 (Target::Member(member), _) => self.access.endpoint(log, member, planned.owner),
-                (Target::Blocks(head), Some(_)) => Endpoint::Blocks(Arc::new(FlushedLog::new(log, *head))),
+                (Target::Blocks(head), Some(_)) => {
+                    Endpoint::Blocks(Arc::new(FlushedLog::new(log, *head, Arc::clone(&self.clock))))
+                }
                 (Target::Blocks(_), None) => Endpoint::Absent("this node reads no blocks".to_owned()),
                 (Target::Absent(reason), _) => Endpoint::Absent(reason.clone()),
             };

@@ -118,7 +118,7 @@ struct Link {
     shortest_round_trip: Duration,
     /// The last lag that the member has reported.
     lag: Duration,
-    /// `None` while the member cannot be called.
+    /// `None` if the last probe got no answer.
     clock: Option<Reading>,
 }
 
@@ -153,7 +153,7 @@ impl Prober {
             .retain(|name, target| chosen.iter().any(|it| it.name == *name && it.generation == target.generation));
 
         let readings = self.targets.values().filter_map(|target| target.link.clock);
-        self.vitals.clock.compare(readings.map(Reading::extrapolate).min());
+        self.vitals.clock.confirm(readings.map(Reading::extrapolate).min());
 
         let doubts_own_link = me.has_trouble(Trouble::Replicas)
             || is_called_slow(me, members)
@@ -278,22 +278,19 @@ async fn probe(peer: &Peer, vitals: &Vitals, link: &mut Link, padding_bytes: usi
     let round_trip = began_at.elapsed();
 
     let mut found = Troubles::new();
+    link.clock = None;
     match result {
         Ok(Ok(answer)) => {
             link.lag = answer.lag.min(TIMEOUT);
             link.shortest_round_trip = link.shortest_round_trip.min(round_trip);
-            // Dated at its earliest, so that a slow answer does not set this member's time back.
+            // This gives the latest time that its clock may show, or slow answers would set ours back.
             link.clock = Some(Reading { time: answer.time, taken_at: began_at });
             if sent_at.since(answer.time).max(answer.time.since(vitals.clock.system_time())) > CLOCK_TOLERANCE {
                 found.insert(Trouble::Clock);
             }
         }
-        // The last reading stays, because it may be this member's clock that has just been set.
         Ok(Err(ProbeError::Clock)) => return [Trouble::Clock, Trouble::IncomingCalls].into(),
-        Ok(Err(ProbeError::Failed)) => {
-            link.clock = None;
-            return [Trouble::IncomingCalls].into();
-        }
+        Ok(Err(ProbeError::Failed)) => return [Trouble::IncomingCalls].into(),
         Ok(Err(ProbeError::TooLarge)) | Err(_) => {}
     }
 

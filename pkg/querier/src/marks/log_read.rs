@@ -242,11 +242,12 @@ impl LogRead<'_> {
             return Err("its response makes no progress".to_owned());
         }
 
-        // A clock may have been set back, so later batches count whatever their times are.
+        // A clock may have been set back, so the times after the first matching line do not matter.
         let lines = chunks.iter().flat_map(|read| &read.chunk.batch.lines).filter(|line| line.seq <= through);
-        let first = lines.filter(|line| !start.is_estimated || line.accepted_at >= earliest).map(|line| line.seq).min();
+        let first_batch =
+            lines.filter(|line| !start.is_estimated || line.accepted_at >= earliest).map(|line| line.seq).min();
         let is_after_mark = |line: &MatchedLine| {
-            (start.precedes(line) || self.search.new.is_some()) && first.is_some_and(|first| line.seq >= first)
+            (start.precedes(line) || self.search.new.is_some()) && first_batch.is_some_and(|first| line.seq >= first)
         };
         for (index, TenantChunk { chunk, gaps }) in chunks.iter().enumerate() {
             part.gaps.extend(gaps);
@@ -265,7 +266,7 @@ impl LogRead<'_> {
         }
 
         part.lines.make_contiguous().sort_by_key(|found| (found.line.seq, found.line.index));
-        part.end = Position { after: through, index: 0, is_estimated: start.is_estimated && first.is_none() };
+        part.end = Position { after: through, index: 0, is_estimated: start.is_estimated && first_batch.is_none() };
         Ok(())
     }
 

@@ -165,7 +165,7 @@ impl LogCollector {
     /// Returns true if the log has ended, and the aggregates have all its lines.
     fn has_read_to_end(&self, plan: &StepPlan) -> bool {
         let ending = plan.tiers.log_set.ending(self.log_id());
-        self.loaded && matches!(ending, Some(LogEnding::Flushed(head)) if self.position >= Some(head))
+        self.loaded && self.position.is_some_and(|position| ending == Some(LogEnding::Flushed(position)))
     }
 
     async fn read_step(

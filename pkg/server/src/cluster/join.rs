@@ -13,8 +13,8 @@ use serde_json::json;
 use tailwater_cluster::health::{Health, Vitals};
 use tailwater_cluster::rpc::{self, ClusterIdentity, Connect, Io, Peers, RpcMetrics, ServeMetrics};
 use tailwater_cluster::{
-    Confirmer, Directory, DirectoryMetrics, Members, Membership, MembershipConfig, MembershipMetrics, Replicator,
-    ReplicatorMetrics, Secret, generation,
+    Confirmer, Directory, DirectoryConfig, DirectoryMetrics, Members, Membership, MembershipConfig, MembershipMetrics,
+    Replicator, ReplicatorMetrics, Secret, generation,
 };
 use tailwater_model::Clock;
 use tailwater_querier::LogSet;
@@ -133,8 +133,7 @@ pub(crate) async fn join(options: JoinOptions, host: Arc<dyn PeerService>) -> Re
     let shared_roster = history.is_some().then(watch::Sender::default);
     let directory = Directory::new(
         members.clone(),
-        me.name.clone(),
-        certain,
+        DirectoryConfig { me: me.name.clone(), require_complete: certain, clock: Arc::clone(&clock) },
         host,
         log_transport,
         shared_roster.clone(),

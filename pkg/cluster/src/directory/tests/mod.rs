@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{pending, unfold};
 use proptest::prelude::*;
 use tailwater_logql::LogQuery;
-use tailwater_model::{LabelSet, Seq, SeqRange, TenantId, Timestamp};
+use tailwater_model::{LabelSet, Seq, SeqRange, SystemClock, TenantId, Timestamp};
 use tailwater_visibility::View;
 use tailwater_wire::log::{
     FollowEvent, FollowPace, FollowPurpose, FollowRequest, FollowStream, HEARTBEAT, LabelsRequest, LogError, LogFuture,
@@ -215,6 +215,10 @@ impl PeerService for LocalNode {
     }
 }
 
+fn config(require_complete: bool) -> DirectoryConfig {
+    DirectoryConfig { me: "me".to_owned(), require_complete, clock: Arc::new(SystemClock) }
+}
+
 fn directory_of(
     members: watch::Receiver<Arc<Members>>,
     require_complete: bool,
@@ -222,7 +226,7 @@ fn directory_of(
     holders: BTreeMap<String, Arc<FakeHolder>>,
 ) -> Arc<Directory> {
     let (local, transport) = (Arc::new(LocalNode(local)), Arc::new(FakeTransport(holders)));
-    Directory::new(members, "me".to_owned(), require_complete, local, transport, None, DirectoryMetrics::default())
+    Directory::new(members, config(require_complete), local, transport, None, DirectoryMetrics::default())
 }
 
 impl FakeCluster {

@@ -13,7 +13,7 @@ impl FakeCluster {
     fn observer(&self, roster: &watch::Sender<Roster>) -> Arc<Directory> {
         let (local, transport) = (Arc::new(LocalNode(None)), Arc::new(FakeTransport(self.holders.clone())));
         let (members, metrics) = (self.published.subscribe(), DirectoryMetrics::default());
-        Directory::new(members, "me".to_owned(), false, local, transport, Some(roster.clone()), metrics)
+        Directory::new(members, config(false), local, transport, Some(roster.clone()), metrics)
     }
 
     /// Stops a member, and lets gossip forget it.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tailwater_cluster::rpc::{self, Connect, Io, Peers, RpcMetrics, ServeMetrics};
-use tailwater_cluster::{Directory, DirectoryMetrics, Member, MemberState, Members, Role};
+use tailwater_cluster::{Directory, DirectoryConfig, DirectoryMetrics, Member, MemberState, Members, Role};
 use tailwater_ingester::{Config as IngesterConfig, Ingester};
 use tailwater_logql::LogQuery;
 use tailwater_model::{Clock, Limits, LogId, TenantId, TenantIds, TenantLimits, Timestamp};
@@ -324,7 +324,8 @@ async fn run_querier(members: watch::Receiver<Arc<Members>>, record: Arc<Mutex<S
     let clock = SimClock::started(0);
     let peers = Peers::new(Arc::new(SimulatedNetwork), CLUSTER.into(), RpcMetrics::default());
     let host: Arc<dyn PeerService> = Arc::new(LocalPeer(None));
-    let directory = Directory::new(members, QUERIER.to_owned(), false, host, peers, None, DirectoryMetrics::default());
+    let config = DirectoryConfig { me: QUERIER.to_owned(), require_complete: false, clock: Arc::clone(&clock) };
+    let directory = Directory::new(members, config, host, peers, None, DirectoryMetrics::default());
     // Lines before the start of the tail are history, which is read only from the logs that are
     // reachable at that time.
     directory.logs().wait_for(|nodes| nodes.len() == INGESTERS.len()).await?;
