@@ -46,7 +46,7 @@ struct State {
     ignores_step: bool,
 }
 
-/// See the module documentation. Without neighbours, it is the system clock.
+/// See the module documentation. On a single server, it is the system clock.
 pub struct MemberClock {
     system: Arc<dyn Clock>,
     state: Mutex<State>,
@@ -70,7 +70,7 @@ impl MemberClock {
     /// Takes the earliest time that the clock of a neighbour shows now, if any has answered.
     pub(super) fn confirm(&self, earliest: Option<Timestamp>) {
         let mut state = self.state.lock();
-        state.confirmed.take_if(|confirmed| confirmed.taken_at.elapsed() > MAX_SILENCE);
+        let has_expired = state.confirmed.take_if(|confirmed| confirmed.taken_at.elapsed() > MAX_SILENCE).is_some();
 
         let expected = state.confirmed.map_or(Timestamp::MIN, Reading::extrapolate);
         let agreed = expected.min(earliest.unwrap_or(Timestamp::MAX));
@@ -91,6 +91,11 @@ impl MemberClock {
                 seconds = step.as_secs(),
                 "this member ignores that its system clock was set back, because other members have not followed; \
                  synchronise the clocks of all members"
+            );
+        } else if has_changed && has_expired {
+            tracing::warn!(
+                "this member now follows its system clock, which was set back, because no other member has answered \
+                 for {MAX_SILENCE:?}; if that clock is wrong, correct it, or resumed tails may miss lines"
             );
         } else if has_changed {
             tracing::info!("this member follows its system clock again");
