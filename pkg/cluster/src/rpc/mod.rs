@@ -34,6 +34,7 @@ mod requests;
 mod responses;
 mod serve;
 mod service;
+mod shared_call;
 mod slices;
 #[cfg(test)]
 mod tests;

@@ -22,6 +22,7 @@ use super::peer::{FollowSlot, Peer, PeerChannel};
 use super::proto::node_client::NodeClient;
 use super::proto::record::What;
 use super::responses::{self, ResponseBuilder};
+use super::shared_call::SharedCall;
 use super::{DecodeError, FOLLOW_ENDED, MAX_EVENT_BYTES, MAX_RESPONSE_BYTES, errors, proto, requests};
 
 /// Allowance for the encoding of a response, in addition to twice the requested limit.
@@ -35,6 +36,8 @@ pub(super) struct RemoteLog {
     description: Arc<str>,
     /// ID of the log if the peer must own it.
     owned_log: Option<HeaderValue>,
+    /// The requests for the state that name no age, and so are all the same.
+    state_call: Arc<SharedCall<Result<LogState, LogError>>>,
 }
 
 /// Maximum size of a response, both encoded and in memory, and the error for larger ones.
@@ -58,12 +61,12 @@ impl RemoteLog {
     pub(super) fn new(peer: Arc<Peer>, log: LogId, name: &str, owner: bool) -> Self {
         let description = format!("ingester {name} at {}", peer.address()).into();
         let owned_log = HeaderValue::from_bytes(log.to_string().as_bytes()).ok().filter(|_| owner);
-        Self { peer, log, description, owned_log }
+        Self { peer, log, description, owned_log, state_call: Arc::default() }
     }
 
     /// Creates the caller for blocks that the peer reads on behalf of this process.
     pub(super) fn of_blocks(peer: Arc<Peer>, log: LogId) -> Self {
-        Self { description: peer.description().into(), peer, log, owned_log: None }
+        Self { description: peer.description().into(), peer, log, owned_log: None, state_call: Arc::default() }
     }
 
     pub(super) async fn client(&self) -> Result<NodeClient<PeerChannel>, LogError> {
@@ -71,6 +74,12 @@ impl RemoteLog {
             .node_client(self.owned_log.clone(), None)
             .await
             .map_err(|reason| self.peer.unavailable(&self.description, self.log, &reason))
+    }
+
+    async fn request_state(self, request: StateRequest) -> Result<LogState, LogError> {
+        let mut client = self.client().await?;
+        let response = client.state(requests::encode_state(self.log, request)).await;
+        Ok(requests::decode_log_state(response.map_err(|status| self.call_error(&status))?.into_inner()))
     }
 
     fn call_error(&self, status: &Status) -> LogError {
@@ -146,10 +155,14 @@ impl LogReader for RemoteLog {
 
     fn state(&self, request: StateRequest) -> LogFuture<LogState> {
         let remote = self.clone();
+        if !matches!(request, StateRequest { age: None }) {
+            return Box::pin(remote.request_state(request));
+        }
         Box::pin(async move {
-            let mut client = remote.client().await?;
-            let response = client.state(requests::encode_state(remote.log, request)).await;
-            Ok(requests::decode_log_state(response.map_err(|status| remote.call_error(&status))?.into_inner()))
+            let response = remote.state_call.join(remote.clone().request_state(request)).await;
+            response.unwrap_or_else(|| {
+                Err(remote.peer.unavailable(&remote.description, remote.log, "the call has stopped"))
+            })
         })
     }
 

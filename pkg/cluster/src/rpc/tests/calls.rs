@@ -221,12 +221,24 @@ impl Connect for UnreachablePeer {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_state_requests_without_an_age_share_a_call() {
+    for (age, calls) in [(None, 1), (Some(Duration::from_secs(1)), 10)] {
+        let metrics = RpcMetrics::default();
+        let peers = Peers::new(Arc::new(UnreachablePeer), "c".into(), metrics.clone());
+        let remote = peers.peer(address()).reader(LOG, "a");
+        let responses = futures_util::future::join_all((0..10).map(|_| remote.state(StateRequest { age }))).await;
+        assert!(responses.iter().all(Result::is_err));
+        assert_eq!(metrics.errors.get(), calls);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_to_a_silent_peer_time_out() {
     let metrics = RpcMetrics::default();
     let peers = Peers::new(Arc::new(UnreachablePeer), "c".into(), metrics.clone());
-    let remote = peers.peer(address()).reader(LOG, "a");
+    let peer = peers.peer(address());
     let started = tokio::time::Instant::now();
-    let calls = futures_util::future::join_all((0..10).map(|_| remote.state(StateRequest::default())));
+    let calls = futures_util::future::join_all((0..10).map(|_| peer.reader(LOG, "a").state(StateRequest::default())));
     assert!(calls.await.iter().all(Result::is_err));
     assert!(started.elapsed() < 2 * CONNECT_TIMEOUT, "all of them wait for one attempt");
     assert_eq!((metrics.connections.get(), metrics.errors.get()), (1, 10));
