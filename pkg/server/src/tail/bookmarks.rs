@@ -1,13 +1,14 @@
 //! Resume tokens that the server keeps for clients which reconnect without one. The bookmark of
 //! Grafana Explore is one token. That of logcli is a list of stops: a token for each `start` with
-//! which it may return.
+//! which it may return. A broken connection can lose hundreds of frames, so the earlier values of
+//! `start` share a few tokens, which repeat some lines.
 //!
 //! Invariants:
 //! * After a crash, a bookmark may be [`SAVE_INTERVAL`] behind.
 //! * A bookmark is found only after its tail has ended.
 //! * The file is a cache: no stored line depends on it (`pkg/querier/src/resume/FORMAT.md`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +36,14 @@ const CRASH_WINDOW: Duration = Duration::from_secs(60);
 /// Most stops of a bookmark. The oldest are removed first.
 const MAX_STOPS: usize = 8;
 
+/// Time after the end of a tail in which its groups count. logcli returns at once after a break. The
+/// longer they count, the likelier they serve another logcli with the same query.
+const GROUP_WINDOW: Duration = Duration::from_secs(60);
+
+/// Most groups of a bookmark, and most values of `start` in each. The oldest group is removed first.
+const MAX_GROUPS: usize = 9;
+const MAX_GROUP_STARTS: usize = 64;
+
 /// Shortest and longest time between two saves while tails are open.
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -61,7 +70,7 @@ struct BookmarkTable {
     ended: Vec<SavedBookmark>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct SavedBookmark {
     /// Hash of the request.
     viewer: String,
@@ -72,6 +81,9 @@ struct SavedBookmark {
     /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     stops: Vec<Stop>,
+    /// Oldest first. Not saved, because the file is written several times per second.
+    #[serde(skip)]
+    groups: VecDeque<StartGroup>,
     /// The tail has not ended, or its process has crashed.
     #[serde(default, rename = "open", skip_serializing_if = "std::ops::Not::not")]
     is_open: bool,
@@ -85,9 +97,21 @@ struct Stop {
     token: Option<String>,
 }
 
+/// The values of `start` after some frames in a row.
+#[derive(Clone)]
+struct StartGroup {
+    starts: Vec<Timestamp>,
+    /// The position at the first of these values.
+    token: Arc<str>,
+}
+
 impl SavedBookmark {
-    fn stop_at(&self, viewer: &str, start: Timestamp) -> Option<&Stop> {
-        self.stops.iter().find(|stop| stop.start == start.nanos() && self.viewer == viewer)
+    fn stop_at(&self, start: Timestamp) -> Option<&Stop> {
+        self.stops.iter().find(|stop| stop.start == start.nanos())
+    }
+
+    fn group_of(&self, start: Timestamp) -> Option<&StartGroup> {
+        self.groups.iter().find(|group| group.starts.contains(&start))
     }
 
     fn take_stop(&mut self, start: Timestamp) -> Option<Stop> {
@@ -163,10 +187,11 @@ impl Bookmarks {
         })
     }
 
-    /// Returns the position of an ended tail at a stop. Of several, the first to end is behind.
+    /// Returns the position of an ended tail for a client that returns with this `start`.
     pub(super) fn find_at(&self, viewer: &str, start: Timestamp) -> PreviousTail {
-        self.change(|table| match table.ended.iter().find_map(|saved| saved.stop_at(viewer, start)) {
-            Some(stop) => stop.token.clone().map_or(PreviousTail::Interrupted, PreviousTail::At),
+        self.change(|table| match self.find_ended(table, viewer, start) {
+            Some((_, Some(token))) => PreviousTail::At(token.to_owned()),
+            Some((_, None)) => PreviousTail::Interrupted,
             None => PreviousTail::Unknown,
         })
     }
@@ -174,10 +199,31 @@ impl Bookmarks {
     /// Removes the bookmark that [`Self::find_at`] finds.
     pub(super) fn remove_at(&self, viewer: &str, start: Timestamp) {
         self.change(|table| {
-            if let Some(index) = table.ended.iter().position(|saved| saved.stop_at(viewer, start).is_some()) {
+            if let Some((index, _)) = self.find_ended(table, viewer, start) {
                 table.ended.remove(index);
             }
         });
+    }
+
+    /// Returns the index of the ended tail to which a client returns, and its position there.
+    ///
+    /// Of several with a stop, the first to end is behind. Only without any stop does a group count,
+    /// and only if no other tail has one.
+    fn find_ended<'a>(
+        &self,
+        table: &'a BookmarkTable,
+        viewer: &str,
+        start: Timestamp,
+    ) -> Option<(usize, Option<&'a str>)> {
+        let own = table.ended.iter().enumerate().filter(|(_, saved)| saved.viewer == viewer);
+        if let Some((index, stop)) = own.clone().find_map(|(index, saved)| Some((index, saved.stop_at(start)?))) {
+            return Some((index, stop.token.as_deref()));
+        }
+
+        let recent = own.filter(|(_, saved)| self.age(saved) <= GROUP_WINDOW);
+        let mut groups = recent.filter_map(|(index, saved)| Some((index, saved.group_of(start)?)));
+        let (index, group) = groups.next()?;
+        groups.next().is_none().then_some((index, Some(&group.token)))
     }
 
     /// Returns the last stop of a tail that a recent crash has ended. Its bookmark stays, because
@@ -192,7 +238,7 @@ impl Bookmarks {
     pub(super) fn open(self: &Arc<Self>, viewer: String, token: Option<String>) -> Bookmark {
         self.change(|table| {
             table.next_id += 1;
-            let saved = SavedBookmark { viewer, token, seen_at: 0, stops: Vec::new(), is_open: true };
+            let saved = SavedBookmark { viewer, token, is_open: true, ..SavedBookmark::default() };
             table.open.insert(table.next_id, saved);
             Bookmark { bookmarks: Arc::clone(self), id: table.next_id }
         })
@@ -275,6 +321,20 @@ impl Bookmark {
         });
     }
 
+    /// Remembers a new `start` for longer than its stop. Calls must be in the order of the frames.
+    pub(super) fn add_to_group(&self, start: Timestamp, token: &Arc<str>) {
+        self.change(|saved| {
+            if let Some(group) = saved.groups.back_mut().filter(|group| group.starts.len() < MAX_GROUP_STARTS) {
+                group.starts.push(start);
+                return;
+            }
+            if saved.groups.len() == MAX_GROUPS {
+                saved.groups.pop_front();
+            }
+            saved.groups.push_back(StartGroup { starts: vec![start], token: Arc::clone(token) });
+        });
+    }
+
     /// Makes a stop the newest, if it still exists. It keeps its token.
     pub(super) fn revisit_stop(&self, start: Timestamp) {
         self.change(|saved| {
@@ -306,6 +366,9 @@ impl Drop for Bookmark {
     fn drop(&mut self) {
         let seen_at = self.bookmarks.clock.now().nanos();
         self.bookmarks.change(|table| {
+            for saved in table.ended.iter_mut().take_while(|saved| self.bookmarks.age(saved) > GROUP_WINDOW) {
+                saved.groups = VecDeque::new();
+            }
             if let Some(saved) = table.open.remove(&self.id) {
                 table.ended.push(SavedBookmark { seen_at, is_open: false, ..saved });
             }
@@ -339,6 +402,25 @@ mod tests {
         assert_eq!(second.claim("b"), PreviousTail::Interrupted);
         clock.advance(RETENTION);
         assert_eq!(second.claim("c"), PreviousTail::Unknown);
+    }
+
+    #[test]
+    fn group_serves_only_the_one_tail_that_has_just_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config { data_dir: folder.path().into(), ..Config::default() };
+        let clock = Arc::new(ManualClock::new(Timestamp(1)));
+        let bookmarks = Bookmarks::load(&config, Arc::clone(&clock) as _, Gauge::default());
+        for (token, starts) in [("first", [1, 2]), ("second", [2, 3])] {
+            let bookmark = bookmarks.open("a".into(), None);
+            for start in starts {
+                bookmark.add_to_group(Timestamp(start), &token.into());
+            }
+        }
+
+        assert_eq!(bookmarks.find_at("a", Timestamp(2)), PreviousTail::Unknown);
+        assert_eq!(bookmarks.find_at("a", Timestamp(3)), PreviousTail::At("second".into()));
+        clock.advance(2 * GROUP_WINDOW);
+        assert_eq!(bookmarks.find_at("a", Timestamp(3)), PreviousTail::Unknown);
     }
 
     #[test]

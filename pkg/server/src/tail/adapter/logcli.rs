@@ -4,6 +4,7 @@
 //! | `start` | the tail | report |
 //! |---|---|---|
 //! | is a stop of a bookmark | resumes there | no |
+//! | is in a group of a bookmark | resumes at the group's first frame | no |
 //! | has a line, after a crash | resumes at its bookmark | unless the line is newer than that |
 //! | has a line | has a history of up to [`RETURN_LIMIT`] lines | yes |
 //! | cannot be looked up | has its usual history | yes |
@@ -87,6 +88,8 @@ pub(super) struct Logcli {
     earlier_starts: VecDeque<Timestamp>,
     /// The greatest of all earlier values. Lines in order need no search among them.
     greatest_start: Timestamp,
+    /// The greatest value that `earlier_starts` no longer has.
+    greatest_forgotten: Timestamp,
     /// The `start` of the request, if a new logcli may send it too.
     typed_start: Option<Timestamp>,
     /// The newest token. A frame without one is read again from there.
@@ -126,6 +129,7 @@ impl Logcli {
             start,
             earlier_starts: VecDeque::new(),
             greatest_start: start,
+            greatest_forgotten: Timestamp::MIN,
             typed_start: is_typed(start).then_some(start),
             token: token.map(Arc::from).or_else(|| session.initial_token()),
             moves_when_written: false,
@@ -139,7 +143,7 @@ impl Logcli {
             logcli.unconfirmed_report =
                 Some(UnconfirmedReport { sent_at: Instant::now(), token: logcli.token.clone() });
         } else {
-            logcli.bookmark.set_stop(start, logcli.token.as_deref());
+            logcli.record_start();
         }
 
         // The old bookmark was kept until now, because logcli tries again after a refusal.
@@ -199,8 +203,10 @@ impl Logcli {
             self.bookmark.remove_stop(typed);
         }
 
-        if self.earlier_starts.len() == MAX_EARLIER_STARTS {
-            self.earlier_starts.pop_front();
+        if self.earlier_starts.len() == MAX_EARLIER_STARTS
+            && let Some(forgotten) = self.earlier_starts.pop_front()
+        {
+            self.greatest_forgotten = self.greatest_forgotten.max(forgotten);
         }
         self.earlier_starts.push_back(self.start);
         self.start = start;
@@ -209,9 +215,21 @@ impl Logcli {
         if start <= self.greatest_start && self.earlier_starts.contains(&start) {
             self.bookmark.revisit_stop(start);
         } else {
-            self.bookmark.set_stop(start, self.token.as_deref());
+            self.record_start();
         }
         self.greatest_start = self.greatest_start.max(start);
+    }
+
+    /// Records the position for a `start` that this connection has not had before.
+    fn record_start(&self) {
+        self.bookmark.set_stop(self.start, self.token.as_deref());
+
+        // A whole second may be the `--from` of a new logcli. With a time that has recurred
+        // unnoticed, the client may be before the group.
+        let is_unambiguous = !is_typed(self.start) && self.start > self.greatest_forgotten;
+        if is_unambiguous && let Some(token) = &self.token {
+            self.bookmark.add_to_group(self.start, token);
+        }
     }
 
     /// Queues a dropped entry, which logcli prints to its standard error.

@@ -226,8 +226,31 @@ async fn logcli_gets_frames_again_that_were_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn logcli_gets_every_line_after_hundreds_of_lost_frames() {
+    for (printed, lost, reports) in [(0, 100, &[][..]), (70, 512, &[]), (70, 600, &UNKNOWN)] {
+        let member = Member::new();
+        let mut logcli = Reader::from(WHOLE_SECOND - 1);
+        let mut tail = logcli.connect(&member).await;
+        for number in 0..printed + lost {
+            member.push(number..number + 1).await;
+            if number < printed {
+                logcli.read(&mut tail).await;
+            } else {
+                lose_frames(&mut tail).await;
+            }
+        }
+        tail.finish(&TailEnd::Disconnected);
+
+        logcli.connect(&member).await;
+        logcli.lines.sort_by_key(|line| line.parse::<i64>().unwrap());
+        logcli.lines.dedup();
+        logcli.assert_shown(0..printed + lost, reports);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn recurring_timestamp_does_not_skip_lost_frames() {
-    for (between, reports) in [(0, &[][..]), (2, &[]), (20, &UNKNOWN)] {
+    for (between, reports) in [(0, &[][..]), (2, &[]), (20, &[]), (600, &UNKNOWN)] {
         let member = Member::new();
         let mut logcli = member.new_logcli();
         let mut tail = logcli.connect(&member).await;
