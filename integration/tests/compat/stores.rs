@@ -67,20 +67,24 @@ async fn large_day_keeps_its_lines_with_new_levels_and_derived_data() {
     machine.run("storage check").await;
 }
 
-fn derived_objects(machine: &Machine) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = machine.files("data/store/.derived", "");
+fn derived_objects(machine: &Machine, suffix: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = machine.files("data/store/.derived", suffix);
+    assert!(!paths.is_empty(), "no object ends in {suffix}");
     paths.iter().map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
 }
 
 #[tokio::test]
 async fn index_answers_as_released_and_the_summary_is_rebuilt() {
     let machine = machine(FIRST_WITH_TIES, "derived");
-    let released = derived_objects(&machine);
+    let released_head = derived_objects(&machine, "day.head");
+    let released_index = derived_objects(&machine, ".keys");
     let server = machine.start(&level_settings().set("storage", "block_version: 1")).await;
     let client = server.client();
 
-    // The summary has the levels of an earlier rule.
-    assert_eq!(count_errors(&client).await, (LARGE_DAY_LINES / 2, 0));
+    // The summary has the levels of an earlier rule. The compactor's first round replaces it.
+    let (errors, summarized) = count_errors(&client).await;
+    assert_eq!(errors, LARGE_DAY_LINES / 2);
+    assert!(summarized == 0 || derived_objects(&machine, "day.head") != released_head, "the old summary was used");
     assert_lines("an absent word", &client, &format!("{ALL} |= `deadlock`"), []).await;
     assert_eq!(metric(&client, "tailwater_history_keys_skipped_lines_total").await, Some(f64::from(LARGE_DAY_LINES)));
 
@@ -91,7 +95,7 @@ async fn index_answers_as_released_and_the_summary_is_rebuilt() {
 
     assert_eq!(metric(&client, "tailwater_history_derived_failures_total").await, Some(0.0));
     stop(server).await;
-    assert!(derived_objects(&machine) == released, "the derived data was rewritten");
+    assert!(derived_objects(&machine, ".keys") == released_index, "the index was rewritten");
 
     let server = machine.start(&eager(level_settings())).await;
     let client = server.client();

@@ -310,8 +310,15 @@ async fn unflushed_line_stays_deleted_if_the_store_is_emptied_under_its_server()
     push(&server, "secret").await;
     delete(&server, "secret").await;
 
-    fs::rename(store.store_folder(), home.folder().join("aside")).unwrap();
+    // The push makes the server write its record. The stand-in checks the condition of a write
+    // before it stores the object, so a pending one would land in the emptied store.
     let records = store.store_folder().join(".logs");
+    eventually("the store to know of the push", async || {
+        files(&records, ".json").iter().any(|file| fs::read_to_string(file).unwrap().contains(r#""head":2"#))
+    })
+    .await;
+
+    fs::rename(store.store_folder(), home.folder().join("aside")).unwrap();
     eventually("the log to be flushed again", async || records.exists() && !files(&records, ".json").is_empty()).await;
     server.terminate().await;
     let server = home.start().await;
