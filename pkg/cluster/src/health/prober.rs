@@ -283,7 +283,7 @@ async fn probe(peer: &Peer, vitals: &Vitals, link: &mut Link, padding_bytes: usi
         Ok(Ok(answer)) => {
             link.lag = answer.lag.min(TIMEOUT);
             link.shortest_round_trip = link.shortest_round_trip.min(round_trip);
-            // This gives the latest time that its clock may show, or slow answers would set ours back.
+            // This is the latest time that it may have, so a slow answer cannot set ours back.
             link.clock = Some(Reading { time: answer.time, taken_at: began_at });
             if sent_at.since(answer.time).max(answer.time.since(vitals.clock.system_time())) > CLOCK_TOLERANCE {
                 found.insert(Trouble::Clock);

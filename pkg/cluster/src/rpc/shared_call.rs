@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
-/// Longest wait of a call for the one before it. It counts towards the timeouts of callers, of which
-/// the shortest is 300 ms.
+/// Longest wait of a call for the one before it. It counts towards the timeouts of callers, of
+/// which the shortest is 300 ms.
 const MAX_DELAY: Duration = Duration::from_millis(50);
 
 /// `None` if the task has panicked, or its runtime shuts down.
@@ -40,8 +40,8 @@ impl<T> Default for SharedCall<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> SharedCall<T> {
-    /// Joins the call that waits for its turn, or schedules `call`. A call has the request ID of its
-    /// first caller.
+    /// Joins the call that waits for its turn, or schedules `call`. A call has the request ID of
+    /// its first caller.
     pub(super) fn join(&self, call: impl Future<Output = T> + Send + 'static) -> Shared<Response<T>> {
         let mut latest = self.0.lock();
         let mut previous = None;

@@ -36,11 +36,11 @@ const CRASH_WINDOW: Duration = Duration::from_secs(60);
 /// Most stops of a bookmark. The oldest are removed first.
 const MAX_STOPS: usize = 8;
 
-/// Time after the end of a tail in which its groups count. logcli returns at once after a break. The
-/// longer they count, the likelier they serve another logcli with the same query.
+/// Time after the end of a tail in which its groups count. logcli returns at once after a break.
+/// The longer they count, the likelier they serve another logcli with the same query.
 const GROUP_WINDOW: Duration = Duration::from_secs(60);
 
-/// Most groups of a bookmark, and most values of `start` in each. The oldest group is removed first.
+/// Most groups of a bookmark, and most values of `start` in each. The oldest group goes first.
 const MAX_GROUPS: usize = 9;
 const MAX_GROUP_STARTS: usize = 64;
 
@@ -207,8 +207,8 @@ impl Bookmarks {
 
     /// Returns the index of the ended tail to which a client returns, and its position there.
     ///
-    /// Of several with a stop, the first to end is behind. Only without any stop does a group count,
-    /// and only if no other tail has one.
+    /// Of several with a stop, the first to end is behind. Only without any stop does a group
+    /// count, and only if no other tail has one.
     fn find_ended<'a>(
         &self,
         table: &'a BookmarkTable,
