@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! * The time is never behind the system clock.
-//! * It is ahead only as far as both the system clock before its step and the clocks of all
-//!   neighbours say. So no other member can move it forward.
+//! * It is ahead only as far as both the system clock before its step and the last answers of
+//!   the neighbours say. So no other member can move it forward.
 //! * Without any answer of a neighbour, it is the system clock again after [`MAX_SILENCE`].
 
 use std::sync::Arc;
