@@ -1,7 +1,9 @@
-//! Approximate size and age of the part of the log after a position.
+//! Approximate size and age of the part of the log after a position, and the position at a time.
 //!
-//! Invariants: the samples are in log order, and at most [`MAX_SAMPLES`]. Results are off by at
-//! most the distance between two samples.
+//! Invariants:
+//! * The samples are in log order. A size or an age is off by at most the distance between two.
+//! * The position at a time is never too late. The batches by which it is too early are at most
+//!   [`PERIOD_NANOS`] older than that time, or a resumed tail would repeat more of its history.
 
 use std::collections::VecDeque;
 
@@ -18,16 +20,19 @@ const SAMPLE_NANOS: u64 = 10_000_000_000;
 /// Maximum number of samples. When it is reached, every other sample is removed.
 const MAX_SAMPLES: usize = 1 << 16;
 
-/// Maximum number of samples of flushed batches. They cover at least 45 hours.
-const MAX_FLUSHED_SAMPLES: usize = 1 << 14;
+/// Length of the periods whose last batches are remembered.
+const PERIOD_NANOS: i64 = 5_000_000_000;
+
+/// Maximum number of remembered periods. They cover at least 45 hours.
+const MAX_PERIODS: usize = 1 << 15;
 
 /// Samples of the log's size and time; see [the module](self).
 #[derive(Debug, Default)]
 pub(super) struct BacklogIndex {
     samples: VecDeque<BacklogSample>,
-    /// Earlier samples, for tails that resume after their tenant has come to this log.
-    flushed: VecDeque<BacklogSample>,
-    newest: Option<BacklogSample>,
+    /// The last batch of each period that has any. Flushed ones stay, for tails that resume after
+    /// their tenant has come to this log.
+    period_ends: VecDeque<BacklogSample>,
     /// The last batch before the start of the process. A tail that began while the log was down
     /// continues exactly there, or it would repeat the end of its history.
     last_recovered: Option<BacklogSample>,
@@ -42,10 +47,18 @@ pub(super) struct BacklogSample {
     pub(super) accepted_at: Timestamp,
 }
 
+impl BacklogSample {
+    fn period(&self) -> i64 {
+        self.accepted_at.nanos().div_euclid(PERIOD_NANOS)
+    }
+}
+
 impl BacklogIndex {
-    /// Records an appended batch, if it is far enough from the last sample.
+    /// Records an appended batch.
     pub(super) fn add(&mut self, seq: Seq, bytes_before: u64, accepted_at: Timestamp) {
-        self.newest = Some(BacklogSample { seq, bytes_before, accepted_at });
+        let sample = BacklogSample { seq, bytes_before, accepted_at };
+        self.end_period_with(sample);
+
         let is_far = |last: &BacklogSample| {
             bytes_before.saturating_sub(last.bytes_before) >= SAMPLE_BYTES
                 || accepted_at.nanos().abs_diff(last.accepted_at.nanos()) >= SAMPLE_NANOS
@@ -58,13 +71,21 @@ impl BacklogIndex {
                     odd
                 });
             }
-            self.samples.push_back(BacklogSample { seq, bytes_before, accepted_at });
+            self.samples.push_back(sample);
         }
+    }
+
+    fn end_period_with(&mut self, sample: BacklogSample) {
+        self.period_ends.pop_back_if(|last| last.period() == sample.period());
+        if self.period_ends.len() >= MAX_PERIODS {
+            self.period_ends.pop_front();
+        }
+        self.period_ends.push_back(sample);
     }
 
     /// Notes that all batches from before the start of the process are added.
     pub(super) fn finish_recovery(&mut self) {
-        self.last_recovered = self.newest;
+        self.last_recovered = self.period_ends.back().copied();
     }
 
     /// The last sample at or before a batch, or the first sample if all are later.
@@ -80,21 +101,14 @@ impl BacklogIndex {
             let later = samples.partition_point(is_before);
             Some(samples.get(later.checked_sub(1)?)?.seq)
         };
-        let sampled = last_in(&self.samples).or_else(|| last_in(&self.flushed));
+        let sampled = last_in(&self.samples).max(last_in(&self.period_ends));
         sampled.max(self.last_recovered.filter(is_before).map(|sample| sample.seq)).unwrap_or(Seq::BEGINNING)
     }
 
-    /// Sets the samples aside that only concern flushed batches, and thins them out.
+    /// Drops the samples of sizes that only concern flushed batches.
     pub(super) fn trim(&mut self, flushed_through: Seq) {
         while self.samples.get(1).is_some_and(|next| next.seq <= flushed_through + 1) {
-            let Some(sample) = self.samples.pop_front() else { break };
-            let nanos_since = |last: &BacklogSample| sample.accepted_at.nanos().abs_diff(last.accepted_at.nanos());
-            if self.flushed.back().is_none_or(|last| nanos_since(last) >= SAMPLE_NANOS) {
-                self.flushed.push_back(sample);
-            }
-            if self.flushed.len() > MAX_FLUSHED_SAMPLES {
-                self.flushed.pop_front();
-            }
+            self.samples.pop_front();
         }
     }
 }
@@ -121,28 +135,37 @@ mod tests {
     }
 
     #[test]
-    fn flushed_batches_keep_their_times() {
+    fn position_at_a_time_is_too_early_by_at_most_five_seconds() {
         let second = |seconds: u64| Timestamp(seconds as i64 * 1_000_000_000);
-        let mut backlog = BacklogIndex::default();
-        for seq in 1..=1000 {
-            backlog.add(Seq::new(seq), seq * SAMPLE_BYTES, second(seq));
-        }
+        let steady: Vec<_> = (1..=300).collect();
+        let with_pauses: Vec<_> = (1..=300).filter(|time| time % 60 < 8).collect();
 
-        backlog.trim(Seq::new(900));
-        assert_eq!(backlog.flushed.len(), 90);
-        assert_eq!(
-            [1, 505, 950].map(|time| backlog.before(second(time), &AcceptClock::default(), second(1000)).get()),
-            [0, 501, 949]
-        );
+        for times in [steady, with_pauses] {
+            for batch_bytes in [1, SAMPLE_BYTES / 8, SAMPLE_BYTES] {
+                let mut backlog = BacklogIndex::default();
+                for (seq, time) in (1..).zip(&times) {
+                    backlog.add(Seq::new(seq), seq * batch_bytes, second(*time));
+                }
+                backlog.trim(Seq::new(times.len() as u64 * 2 / 3));
+
+                for start in 1..=320 {
+                    let position = backlog.before(second(start), &AcceptClock::default(), second(320));
+                    let (skipped, read) = times.split_at(position.get() as usize);
+                    assert!(skipped.last().is_none_or(|time| *time < start), "{start}: {skipped:?}");
+                    assert!(read.first().is_none_or(|time| time + 5 >= start), "{start}: {read:?}");
+                }
+            }
+        }
     }
 
     #[test]
     fn samples_are_bounded() {
         let mut backlog = BacklogIndex::default();
         for seq in 1..=(2 * MAX_SAMPLES as u64) {
-            backlog.add(Seq::new(seq), seq * SAMPLE_BYTES, Timestamp(0));
+            backlog.add(Seq::new(seq), seq * SAMPLE_BYTES, Timestamp(seq as i64 * PERIOD_NANOS));
         }
         assert!(backlog.samples.len() <= MAX_SAMPLES);
+        assert_eq!(backlog.period_ends.len(), MAX_PERIODS);
         assert!(backlog.samples.iter().is_sorted_by_key(|sample| sample.seq));
     }
 }
