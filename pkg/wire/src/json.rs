@@ -5,6 +5,7 @@
 //! escaped are escaped.
 
 use tailwater_model::Timestamp;
+use wide::u8x16;
 
 /// Bytes that are checked for special characters at once.
 const CHUNK: usize = 32;
@@ -34,15 +35,20 @@ pub(crate) fn string(out: &mut Vec<u8>, text: &[u8]) {
 /// Returns true if a text needs neither escapes nor validation. False for short texts.
 fn is_plain_ascii(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk::<LANES>() else { return false };
-    // One result per lane and no early exit, so that the loop is vectorized.
-    let mut special = [false; LANES];
-    for chunk in text.as_chunks::<LANES>().0.iter().chain([last]) {
-        for (special, b) in special.iter_mut().zip(chunk) {
-            // As signed numbers, bytes beyond ASCII are below the space too.
-            *special |= (b.cast_signed() < 0x20) | (*b == b'"') | (*b == b'\\');
-        }
+    let mut special = mark_special(*last);
+    for chunk in text.as_chunks().0 {
+        special |= mark_special(*chunk);
     }
-    special == [false; LANES]
+    special.to_bitmask() == 0
+}
+
+/// Sets the highest bit of the bytes that need an escape. Those beyond ASCII have it anyway.
+#[inline]
+fn mark_special(chunk: [u8; LANES]) -> u8x16 {
+    let bytes = u8x16::from_array(chunk);
+    // The subtraction wraps for control characters.
+    let controls = bytes - u8x16::splat(b' ');
+    bytes | controls | bytes.simd_eq(u8x16::splat(b'"')) | bytes.simd_eq(u8x16::splat(b'\\'))
 }
 
 fn escape(out: &mut Vec<u8>, text: &[u8]) {

@@ -104,12 +104,14 @@ impl SplitRows {
             split.slots.extend_from_slice(&slots);
             split.slot_ends.push(split.slots.len());
 
-            let hash = hash_shape(&hasher, row, &slots);
-            let is_of_row = |number: &u32| {
-                let first_row = split.candidates[*number as usize].first_row;
-                have_same_shape((row, &slots), (&rows[first_row], split.slots(first_row)))
-            };
-            let number = numbers.find(hash, is_of_row).copied().unwrap_or_else(|| {
+            // A stream often repeats the shape of its previous line, which then needs no hash.
+            let previous = split.candidate_of_row.last().copied();
+            let number = previous.filter(|number| split.has_shape(*number, rows, row, &slots)).unwrap_or_else(|| {
+                let hash = hash_shape(&hasher, row, &slots);
+                if let Some(number) = numbers.find(hash, |number| split.has_shape(*number, rows, row, &slots)) {
+                    return *number;
+                }
+
                 let number = split.candidates.len() as u32;
                 split.candidates.push(Candidate { first_row: row_number, rows: 0, hash });
                 numbers.insert_unique(hash, number, |number| split.candidates[*number as usize].hash);
@@ -119,6 +121,11 @@ impl SplitRows {
             split.candidate_of_row.push(number);
         }
         split
+    }
+
+    fn has_shape(&self, candidate: u32, rows: &[Row<'_>], row: &Row<'_>, slots: &[Slot]) -> bool {
+        let first_row = self.candidates[candidate as usize].first_row;
+        have_same_shape((row, slots), (&rows[first_row], self.slots(first_row)))
     }
 
     fn slots(&self, row: usize) -> &[Slot] {
