@@ -132,16 +132,17 @@ async fn collect(plan: &Arc<StepPlan>, steps: Range<u32>, as_of: &LogPositions) 
 
 fn frames(
     plan: &StepPlan,
-    (mut aggregates, mut read_warnings): CollectedSteps,
+    (mut aggregates, read_warnings): CollectedSteps,
     steps: Range<u32>,
     notices: StepNotices,
 ) -> VecDeque<Bytes> {
     let (mut frames, mut bytes, mut notices) = (VecDeque::new(), 0, Some(notices));
     for step in steps {
         let value = aggregates.evaluate(plan, step);
-        read_warnings.extend(plan.cut_warning(step));
-        let frame =
-            step_frame(plan, step, &value, notices.take().unwrap_or_default(), &std::mem::take(&mut read_warnings));
+        // Any step of the chunk may lack what could not be read.
+        let mut warnings = read_warnings.clone();
+        warnings.extend(plan.cut_warning(step));
+        let frame = step_frame(plan, step, &value, notices.take().unwrap_or_default(), &warnings);
         bytes += frame.len();
         frames.push_back(frame);
         if bytes > MAX_CHUNK_BYTES {

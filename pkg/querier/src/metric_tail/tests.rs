@@ -519,6 +519,23 @@ async fn unreadable_blocks_cause_warning_and_retry() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_past_step_warns_of_unreadable_blocks() {
+    let (w, _log_set) = world_with_blocks();
+    wait(3500).await;
+    w.logs[0].are_blocks_stuck.store(true, Ordering::Relaxed);
+    *w.logs[0].flushed_through.lock() = Seq::new(0);
+    let mut request = w.request(COUNT);
+    request.start = Timestamp(BEGIN + SECOND);
+
+    let mut session = w.querier.tail_metric(request).await.unwrap();
+    for step in 1..=3 {
+        let frame = frame(&mut session).await;
+        assert_eq!(time(&frame), step * SECOND);
+        assert!(warnings(&frame).iter().any(|warning| warning.contains("are missing")), "{frame}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn trimmed_lines_are_reported() {
     let w = world(1, Config::default());
     let mut session = w.tail(COUNT).await;
