@@ -177,3 +177,29 @@ async fn status_without_a_path_decides_the_outcome_of_a_request() {
     let outcomes = Vec::from_iter(rows.map(|row| [&row["failed"], &row["status"], &row["operation"]]));
     assert_eq!(json!(outcomes), json!([[true, 503, "POST /pay"], [true, 500, null]]));
 }
+
+#[tokio::test]
+async fn timestamps_in_whole_seconds_do_not_lengthen_a_request() {
+    let server = Server::start().await;
+    let client = server.client();
+    let second = (now_ns() / SECOND - 60) * SECOND;
+    let lines = [
+        (r#"{app="proxy"}"#, 0, "request_id=req-100001 took=13ms"),
+        (r#"{app="proxy"}"#, 0, "request_id=req-100002"),
+        (r#"{app="proxy"}"#, 0, "request_id=req-100003"),
+        (r#"{app="proxy"}"#, 3000, "request_id=req-100003"),
+        (r#"{app="api"}"#, 900, "request_id=req-100001"),
+        (r#"{app="api"}"#, 2500, "request_id=req-100002"),
+        (r#"{app="api"}"#, 4000, "request_id=req-100004"),
+        (r#"{app="api"}"#, 4250, "request_id=req-100004"),
+    ];
+    for (stream, millis, line) in lines {
+        client.push_ok(&Batch::new().line(stream, second + millis * 1_000_000, line)).await;
+    }
+
+    let answer = client.get_with("/api/v1/requests", &[("query", r#"{app=~".+"}"#), ("sort", "duration")]).await.json();
+    let rows = answer["data"]["requests"].as_array().unwrap().iter();
+    let durations = Vec::from_iter(rows.map(|row| [&row["id"], &row["duration_seconds"]]));
+    let expected = json!([["req-100003", 3.0], ["req-100002", 1.5], ["req-100004", 0.25], ["req-100001", 0.013]]);
+    assert_eq!(json!(durations), expected);
+}

@@ -15,9 +15,6 @@ use tailwater_model::{Category, LabelSet, Timestamp};
 
 use crate::steps::{MILLISECOND, SECOND, round_down};
 
-/// Senders number the lines of one whole second in nanoseconds.
-const NUMBERING: Duration = Duration::from_micros(100);
-
 /// All time zones differ by multiples of this.
 const ZONE_STEP_NANOS: i64 = 15 * 60 * 1_000_000_000;
 
@@ -31,11 +28,6 @@ const BACKLOG_DELAY: Duration = Duration::from_secs(10);
 /// log, which have no fraction.
 static ZERO_FRACTION: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("(:[0-9]{2}[.,]|[0-9]{10}[.]?)000").expect("the pattern is valid"));
-
-/// Returns true if a time has no fraction of its own.
-pub fn is_whole_second(time: Timestamp) -> bool {
-    time.since(round_down(time, SECOND)) < NUMBERING
-}
 
 /// A line as the server has it.
 #[derive(Clone, Copy)]
@@ -98,11 +90,11 @@ pub fn order_events(lines: &[StoredLine<'_>]) -> Vec<(usize, EventTime)> {
     let mut precise_texts = HashSet::new();
     let mut delay = Duration::ZERO;
     for ((line, stream), own) in lines.iter().zip(&streams).zip(&own_times) {
-        if !is_whole_second(line.timestamp) {
+        if !line.timestamp.is_whole_second() {
             precise_stamps.insert(stream);
         }
         match *own {
-            Some(own) if is_whole_second(own) => delay = delay.max(line.timestamp.since(own).saturating_sub(SECOND)),
+            Some(own) if own.is_whole_second() => delay = delay.max(line.timestamp.since(own).saturating_sub(SECOND)),
             Some(own) => {
                 precise_texts.insert(stream);
                 delay = delay.max(line.timestamp.since(own));
@@ -119,7 +111,7 @@ pub fn order_events(lines: &[StoredLine<'_>]) -> Vec<(usize, EventTime)> {
         let is_read_time = delay > STAMPING_TIME || (has_several_streams && line.labels.get("filename").is_some());
         events.push(match own {
             Some(own)
-                if !is_whole_second(own) || (precise_texts.contains(stream) && ZERO_FRACTION.is_match(line.text)) =>
+                if !own.is_whole_second() || (precise_texts.contains(stream) && ZERO_FRACTION.is_match(line.text)) =>
             {
                 let agrees = stored >= own && stored.since(own) < MILLISECOND;
                 EventTime::at(if agrees { stored } else { own }, Precision::Exact)

@@ -91,7 +91,7 @@ pub struct RequestSummary {
     /// The time of its last line.
     #[serde(deserialize_with = "timestamp")]
     pub end: Timestamp,
-    /// The time between those, or a longer one that a line reports.
+    /// The time between those less any rounding to seconds, or a longer one that a line reports.
     pub duration_seconds: f64,
     /// The number of its lines.
     pub lines: u64,

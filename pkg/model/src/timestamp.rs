@@ -4,6 +4,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::CLOCK_TOLERANCE;
 
+/// Senders number the lines of one whole second in nanoseconds, up to this many.
+const NUMBERING_NANOS: i64 = 100_000;
+
 /// Nanoseconds since 1970-01-01T00:00:00Z. Covers the years 1677 to 2262. Arithmetic saturates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
@@ -45,6 +48,12 @@ impl Timestamp {
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
+    }
+
+    /// Returns true if this time has no fraction of its own, like those of an access log.
+    #[must_use]
+    pub fn is_whole_second(self) -> bool {
+        self.0.rem_euclid(1_000_000_000) < NUMBERING_NANOS
     }
 
     /// Returns true if this remembered time is more than [`CLOCK_TOLERANCE`] after `now`. The clock

@@ -7,7 +7,6 @@ use tailwater_model::Timestamp;
 
 use super::RiseTimes;
 use crate::counts::ranked;
-use crate::event_time::is_whole_second;
 use crate::steps::{DAY, MILLISECOND, SECOND, TimeRange};
 
 /// Most errors in each of the two samples.
@@ -67,7 +66,7 @@ pub(super) fn origins(
     for line in before.iter().chain(during) {
         services.entry(&line.service).or_default().push(line.time);
     }
-    let is_coarse = services.get(&first.service).is_some_and(|times| times.iter().copied().all(is_whole_second));
+    let is_coarse = services.get(&first.service).is_some_and(|times| times.iter().all(|time| time.is_whole_second()));
     let precision = if is_coarse { SECOND } else { MILLISECOND };
 
     services.retain(|service, times| {

@@ -87,6 +87,8 @@ pub struct RequestSummary {
     /// Method and route of the last line that has them. The outermost service logs last.
     operation: Option<(i64, String)>,
     lines: Episode,
+    /// The first timestamp of the episodes whose ends are not both whole seconds.
+    precise_start: Option<Timestamp>,
 }
 
 /// Result of [`Querier::requests`].
@@ -105,6 +107,8 @@ pub struct Requests {
 impl RequestSummary {
     fn new(tenant: &TenantId, labels: &Labels, lines: Episode) -> Self {
         let operation = labels.get(METHOD_LABEL).zip(labels.get(ROUTE_LABEL));
+        let first = Timestamp(lines.times.0);
+        let is_coarse = first.is_whole_second() && Timestamp(lines.times.1).is_whole_second();
         Self {
             tenant: tenant.clone(),
             id: labels.get(ID_LABEL).unwrap_or_default().to_owned(),
@@ -113,6 +117,7 @@ impl RequestSummary {
             status: labels.get(STATUS_LABEL).and_then(|text| text.parse().ok()).filter(|it| (100..600).contains(it)),
             operation: operation.map(|(method, route)| (lines.times.1, format!("{method} {route}"))),
             lines,
+            precise_start: (!is_coarse).then_some(first),
         }
     }
 
@@ -122,6 +127,7 @@ impl RequestSummary {
         self.status = self.status.max(other.status);
         self.operation = self.operation.take().max(other.operation);
         self.lines = self.lines.join(other.lines);
+        self.precise_start = self.precise_start.into_iter().chain(other.precise_start).min();
     }
 
     /// Returns the timestamp of its first line.
@@ -143,9 +149,13 @@ impl RequestSummary {
     }
 
     /// Returns the time that its lines span, or the longest that one reports if that is longer.
+    /// Beside precise timestamps, one in whole seconds stands for any time within its second.
     #[must_use]
     pub fn duration(&self) -> Duration {
-        Duration::try_from_secs_f64(self.lines.max).unwrap_or_default().max(self.end().since(self.start()))
+        // An access log rounds its times down to a second, which must not lengthen the request.
+        let end_of_first_second = self.start().saturating_add(Duration::from_secs(1));
+        let start = self.precise_start.map_or(self.start(), |precise| precise.min(end_of_first_second));
+        Duration::try_from_secs_f64(self.lines.max).unwrap_or_default().max(self.end().since(start))
     }
 
     /// Returns its method and route.
