@@ -24,6 +24,7 @@ mod routed_log;
 mod routes;
 mod transport;
 mod updater;
+mod vanished;
 
 #[cfg(test)]
 mod tests;
@@ -100,7 +101,7 @@ impl Directory {
         metrics: DirectoryMetrics,
     ) -> Arc<Self> {
         let DirectoryConfig { me, require_complete, clock } = config;
-        let access = Arc::new(MemberAccess { me, members, local, transport });
+        let access = Arc::new(MemberAccess { me, members, local, transport, vanished: Mutex::default() });
         let updater = DirectoryUpdater::new(Arc::clone(&access), require_complete, clock, roster.clone(), metrics);
         let (logs, routes) = updater.subscribe();
         let updater = Arc::new(Mutex::new(updater));

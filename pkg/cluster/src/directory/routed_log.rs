@@ -8,7 +8,8 @@
 //!   replicas, and a replaced one keeps what it had.
 //! * So calls wait for all replicas on usable members, announced or not. An unannounced one can
 //!   only be on the owner's shortlist. A replica's response is complete if all other replicas have
-//!   reported their heads; otherwise it has a warning that lines may be missing.
+//!   reported their heads, and no other ingester has [just vanished](super::vanished). Otherwise it
+//!   has a warning that lines may be missing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,8 +85,12 @@ where
     let mut holders: Vec<_> = current.list.iter().chain(routes.list.iter().filter(is_departed)).cloned().collect();
     // A response as of a position that the replica has is complete.
     let may_be_partial = T::HAS_WARNINGS && required == Seq::BEGINNING;
-    if may_be_partial && holders.iter().any(|route| !route.owner && !route.away && !route.is_blocks()) {
+    let has_running_replica = holders.iter().any(|route| !route.owner && !route.away && !route.is_blocks());
+    if has_running_replica && may_be_partial {
         holders.extend(log_routes.unannounced(&holders).await);
+    } else if has_running_replica && required == Seq::BEGINNING {
+        // Rules must not take the replica's clock for the log's.
+        holders.extend(log_routes.vanished(&holders));
     }
     // The owner is tried again with the replicas. After a restart it responds before gossip reports
     // it, and it may have more than any replica.

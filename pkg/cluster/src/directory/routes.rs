@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::metrics::DirectoryMetrics;
 use super::probe::Probes;
 use super::transport::LogTransport;
+use super::vanished::VanishedIngesters;
 use crate::member::{Member, Members};
 use crate::replicate::possible_replicas;
 
@@ -27,6 +28,9 @@ const COMPLETE_HEAD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time for which a member is tried last after a call to it failed.
 const FAILED_PEER_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Maximum number of vanished ingesters that a warning names.
+const MAX_VANISHED_ROUTES: usize = 3;
 
 /// Access to a log through one of its holders.
 pub(super) enum Endpoint {
@@ -46,9 +50,18 @@ pub(super) struct MemberAccess {
     pub(super) members: watch::Receiver<Arc<Members>>,
     pub(super) local: Arc<dyn PeerService>,
     pub(super) transport: Arc<dyn LogTransport>,
+    pub(super) vanished: Mutex<VanishedIngesters>,
 }
 
 impl MemberAccess {
+    /// Returns the present members, after bringing `vanished` up to them.
+    pub(super) fn note_members(&self) -> Arc<Members> {
+        let mut vanished = self.vanished.lock();
+        let members = Arc::clone(&self.members.borrow());
+        vanished.update(Instant::now(), &members);
+        members
+    }
+
     pub(super) fn endpoint(&self, log: LogId, member: &Member, owner: bool) -> Endpoint {
         if member.name == self.me {
             Endpoint::Local(Arc::clone(&self.local))
@@ -91,6 +104,16 @@ pub(super) struct Route {
 }
 
 impl Route {
+    fn to_possible_replica(name: &str, endpoint: Endpoint) -> Arc<Self> {
+        let name = name.to_owned();
+        let endpoint = Arc::new(endpoint);
+        Arc::new(Self { name, owner: false, usable: true, away: false, needed: true, endpoint, health: Arc::default() })
+    }
+
+    fn silent(name: &str) -> Arc<Self> {
+        Self::to_possible_replica(name, Endpoint::Absent(format!("{name} does not respond")))
+    }
+
     /// Returns a reader of the log, or `None` if this node no longer has it.
     pub(super) fn reader(&self, log: LogId) -> Option<Arc<dyn LogReader>> {
         match &*self.endpoint {
@@ -210,23 +233,35 @@ impl LogRoutes {
     }
 
     /// Asks for replicas that gossip has not announced yet, wherever the owner may have begun one.
-    /// An owner uses a new replica at once. Members that do not answer are returned as absent.
+    /// An owner uses a new replica at once. Members that do not answer are returned as absent, and
+    /// so are those that have just [vanished](Self::vanished).
     pub(super) async fn unannounced(&self, known: &[Arc<Route>]) -> Vec<Arc<Route>> {
         let members = Arc::clone(&self.access.members.borrow());
         let owner = self.owner.lock().clone().and_then(|name| members.get(&name));
         let mut possible = possible_replicas(self.log, owner, &members);
         possible.retain(|member| known.iter().all(|route| route.name != member.name));
+        let vanished = self.vanished(known);
 
         let routes = possible.into_iter().map(|member| async move {
-            let endpoint = match self.access.has_log(member, self.log).await {
-                Some(false) => return None,
-                Some(true) => self.access.endpoint(self.log, member, false),
-                None => Endpoint::Absent(format!("{} does not respond", member.name)),
-            };
-            let (name, endpoint, health) = (member.name.clone(), Arc::new(endpoint), Arc::default());
-            Some(Arc::new(Route { name, owner: false, usable: true, away: false, needed: true, endpoint, health }))
+            match self.access.has_log(member, self.log).await {
+                Some(false) => None,
+                Some(true) => {
+                    Some(Route::to_possible_replica(&member.name, self.access.endpoint(self.log, member, false)))
+                }
+                None => Some(Route::silent(&member.name)),
+            }
         });
-        join_all(routes).await.into_iter().flatten().collect()
+        join_all(routes).await.into_iter().flatten().chain(vanished).collect()
+    }
+
+    /// Returns absent routes for some of the ingesters that have [just vanished](super::vanished).
+    pub(super) fn vanished(&self, known: &[Arc<Route>]) -> Vec<Arc<Route>> {
+        self.access.note_members();
+        let owner = self.owner.lock().clone();
+        let vanished = self.access.vanished.lock();
+        let others = vanished.names().filter(|name| owner.as_deref() != Some(name));
+        let unknown = others.filter(|name| known.iter().all(|route| route.name != *name));
+        unknown.take(MAX_VANISHED_ROUTES).map(Route::silent).collect()
     }
 
     /// Returns the last batch of an orphaned log, if all its replicas answer and have flushed all

@@ -134,7 +134,7 @@ impl DirectoryUpdater {
 
     pub(super) fn update(&mut self) {
         let now = Instant::now();
-        let members = Arc::clone(&self.access.members.borrow());
+        let members = self.access.note_members();
         let local_logs = self.access.local.logs();
         let has_new_members = !Arc::ptr_eq(&members, &self.members);
 

@@ -5,6 +5,7 @@ use tailwater_wire::log::ReadScope;
 
 use super::*;
 use crate::directory::updater::{FLUSHED_LOG_TIMEOUT, REPLACED_TIMEOUT};
+use crate::directory::vanished::REGISTRATION_TIME;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -200,6 +201,34 @@ async fn replica_is_found_before_gossip_announces_it() {
     assert_eq!(answering_member(&reader(&directory)).await.unwrap(), "new");
     cluster.up("new", false);
     assert!(warnings(&directory).await[0].contains("new did not respond"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_may_be_behind_one_that_was_cut_off_with_its_owner() {
+    for (state, is_registered) in
+        [(MemberState::Active, true), (MemberState::Active, false), (MemberState::Leaving, false)]
+    {
+        let (mut cluster, _) = FakeCluster::new(&["owner", "old", "new"]);
+        cluster.change("new", |member| (member.role, member.logs) = (Role::All, Vec::new()));
+        let roster = watch::Sender::default();
+        let directory = cluster.observer(&roster);
+        cluster.push(&["old"], Seq::new(2));
+
+        for name in ["owner", "new"] {
+            cluster.up(name, false);
+            cluster.change(name, |member| member.alive = false);
+        }
+        cluster.change("new", |member| member.state = state);
+        sleep(Duration::from_secs(1)).await;
+        let has_warning = warnings(&directory).await.concat().contains("because new did not respond");
+        assert_eq!(has_warning, state == MemberState::Active);
+        let watermark = reader(&directory).state(StateRequest::default()).await.unwrap().watermark;
+        assert_eq!(watermark == Timestamp::MIN, has_warning);
+
+        set_holders(&roster, if is_registered { &["new"] } else { &["old"] });
+        sleep(REGISTRATION_TIME).await;
+        assert_eq!(warnings(&directory).await.len(), usize::from(is_registered));
+    }
 }
 
 #[tokio::test(start_paused = true)]
