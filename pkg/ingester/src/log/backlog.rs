@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * The samples are in log order. A size or an age is off by at most the distance between two.
-//! * The position at a time is never too late. The batches by which it is too early are at most
-//!   [`PERIOD_NANOS`] older than that time, or a resumed tail would repeat more of its history.
+//! * The position at a time is never too late. Within the remembered periods, the batches by which
+//!   it is too early are at most [`PERIOD_NANOS`] older than that time. Resumed tails repeat them.
 
 use std::collections::VecDeque;
 

@@ -353,7 +353,7 @@ impl ArrivalLog {
         let aged_through = age.map_or(recent.head, |age| {
             let time = now.saturating_sub(age);
             let aged = self.last_before(&recent, time, now);
-            // The log has no times of flushed batches, but held ones must count as that old.
+            // The log may lack the times of flushed batches, but held ones must count as that old.
             if held_since.is_some_and(|since| since < time) {
                 aged.max(flushed_through.next().min(recent.head))
             } else {

@@ -156,7 +156,7 @@ impl LogSource {
             return Ok(Located::InBlocks(stored_range(LogEnding::Flushed(head)), Moment::at(time.earliest())));
         }
 
-        // A log knows no times of flushed batches. The tenant may have been there long before.
+        // A log may lack the times of old batches. The tenant may have been there long before.
         let position = position?;
         let state = match timeout(LOG_TIMEOUT, reader.state(StateRequest::default())).await {
             Ok(state) => state.map_err(|error| Wait::for_log(notice_reason(&error)))?,

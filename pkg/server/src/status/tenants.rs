@@ -150,6 +150,6 @@ fn find_remedy(reason: &str) -> &'static str {
         "request_too_large" => "send smaller batches, or raise distributor.max_recv_msg_size",
         "forbidden" => "give the sender a token with the permission that its response names",
         "unavailable" => "check that the senders have caught up; the server log has the cause",
-        _ => "correct the sender; its response and the server log say what is invalid",
+        _ => "correct the sender; its response says what is invalid, and the server logs one rejection per second",
     }
 }
