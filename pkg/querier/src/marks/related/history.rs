@@ -1,6 +1,7 @@
 //! The first round of a tail: the newest lines that were decided at its start.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailwater_model::Timestamp;
 use tailwater_wire::log::Direction;
@@ -13,6 +14,10 @@ use crate::query::logs::{compile_stoppably, label_with_tenant};
 use crate::query::tenant_reader::{ReadReport, Selection, TenantReader};
 use crate::tail::feed::FeedTenant;
 use crate::{Error, Querier, Span};
+
+/// Time for which a history is read again during an outage. It covers the failover from a silent
+/// ingester to its replicas. New lines wait behind the history, so it is no longer.
+const HISTORY_PATIENCE: Duration = Duration::from_secs(10);
 
 impl RelatedReader {
     pub(super) async fn read_history(&mut self, querier: &Querier, round: &mut Round) -> Result<(), Error> {
@@ -36,6 +41,12 @@ impl RelatedReader {
             }
             lines.sort_by_key(|(line, _): &Line| std::cmp::Reverse(line.timestamp));
             lines.truncate(history.limit);
+        }
+
+        let waited = self.note_reads(&report, round);
+        if !report.outages.is_empty() && waited < Some(HISTORY_PATIENCE) {
+            round.delays = report.outages;
+            return Ok(());
         }
 
         lines.reverse();

@@ -113,6 +113,30 @@ async fn tail_with_in_goes_on_without_an_ingester_and_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn history_waits_for_a_failover_and_no_longer() {
+    for (outage, expected) in [(6, &["id=1 fail", "id=1 work"][..]), (20, &["id=1 fail"])] {
+        let (world, node) = World::with_node();
+        let other = world.listed_node();
+        node.push(&[world.line(-2, "id=1 fail")]).await;
+        other.push(&[world.line(-1, "id=1 work")]).await;
+        sleep(seconds(10)).await;
+
+        other.set_away(true);
+        let mut client = Client::open(&world, FAILED, 10).await;
+        let comes_back = async {
+            sleep(seconds(outage)).await;
+            other.set_away(false);
+        };
+        tokio::join!(client.read(usize::MAX, 15), comes_back);
+
+        assert_eq!(client.texts, expected);
+        let is_reported =
+            client.notices.iter().any(|notice| matches!(notice, Notice::Away { what, .. } if what == "history"));
+        assert_eq!(is_reported, expected.len() == 1, "{:?}", client.notices);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn tail_with_in_waits_only_briefly_for_lost_lines() {
     let (world, node) = World::with_node();
     node.push(&[world.line(0, "id=0 work")]).await;
