@@ -1,10 +1,11 @@
-//! The first round of a tail: the newest lines that were decided at its start.
+//! The history of a tail: the newest lines that were decided at its start.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tailwater_model::Timestamp;
 use tailwater_wire::log::Direction;
+use tokio::time::Instant;
 
 use super::progress::History;
 use super::{Plan, Portion, RelatedReader, Round};
@@ -13,7 +14,7 @@ use crate::marks::token::Mark;
 use crate::query::logs::{compile_stoppably, label_with_tenant};
 use crate::query::tenant_reader::{ReadReport, Selection, TenantReader};
 use crate::tail::feed::FeedTenant;
-use crate::{Error, Querier, Span};
+use crate::{Error, ErrorKind, Querier, Span};
 
 /// Time for which a history is read again during an outage. It covers the failover from a silent
 /// ingester to its replicas. New lines wait behind the history, so it is no longer.
@@ -37,17 +38,22 @@ impl RelatedReader {
             match Box::pin(plan.select_history(querier, start, tenant, selection, &mut report)).await {
                 Ok(found) => lines.extend(found),
                 Err(error @ Error::StageDuringUpgrade) => return Err(error),
+                Err(error) if error.kind() == ErrorKind::Unavailable => report.outages.push(error.to_string()),
                 Err(error) => report.warnings.push(error.to_string()),
             }
             lines.sort_by_key(|(line, _): &Line| std::cmp::Reverse(line.timestamp));
             lines.truncate(history.limit);
         }
 
-        let waited = self.note_reads(&report, round);
-        if !report.outages.is_empty() && waited < Some(HISTORY_PATIENCE) {
-            round.delays = report.outages;
-            return Ok(());
+        if !report.outages.is_empty() {
+            self.disturbed_at = querier.clock().now();
+            if self.outage_since.get_or_insert_with(Instant::now).elapsed() < HISTORY_PATIENCE {
+                round.delays = report.outages;
+                return Ok(());
+            }
         }
+        // New lines may come much later, and have their own wait then.
+        self.outage_since = None;
 
         lines.reverse();
         round.history_faults = report.reasons();

@@ -114,12 +114,13 @@ async fn tail_with_in_goes_on_without_an_ingester_and_says_so() {
 
 #[tokio::test(start_paused = true)]
 async fn history_waits_for_a_failover_and_no_longer() {
-    for (outage, expected) in [(6, &["id=1 fail", "id=1 work"][..]), (20, &["id=1 fail"])] {
+    let both = &["id=1 fail", "id=1 work"][..];
+    for (age, outage, expected) in [(10, 6, both), (1, 6, both), (10, 20, &["id=1 fail"])] {
         let (world, node) = World::with_node();
         let other = world.listed_node();
         node.push(&[world.line(-2, "id=1 fail")]).await;
         other.push(&[world.line(-1, "id=1 work")]).await;
-        sleep(seconds(10)).await;
+        sleep(seconds(age)).await;
 
         other.set_away(true);
         let mut client = Client::open(&world, FAILED, 10).await;
@@ -134,6 +135,26 @@ async fn history_waits_for_a_failover_and_no_longer() {
             client.notices.iter().any(|notice| matches!(notice, Notice::Away { what, .. } if what == "history"));
         assert_eq!(is_reported, expected.len() == 1, "{:?}", client.notices);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn senders_have_their_grace_period_after_an_outage_of_the_history() {
+    let (world, node) = World::with_node();
+    let other = world.listed_node();
+    sleep(seconds(600)).await;
+    node.push(&[world.line(0, "id=1 start"), world.line(0, "id=2 start")]).await;
+    sleep(seconds(85)).await;
+
+    other.set_away(true);
+    let mut client = Client::open(&world, UNFINISHED, 10).await;
+    let retries = async {
+        sleep(seconds(7)).await;
+        other.set_away(false);
+        sleep(seconds(10)).await;
+        other.push(&[world.line(-90, "id=1 done")]).await;
+    };
+    tokio::join!(client.read(usize::MAX, 100), retries);
+    assert_eq!(client.texts, ["id=2 start"]);
 }
 
 #[tokio::test(start_paused = true)]
