@@ -2,14 +2,22 @@
 
 import asyncio
 import contextlib
+import math
 import time
 
 from benchmarks.common.pushes import NANOS
-from tailwater import AsyncClient, TailwaterError, Unavailable
+from tailwater import AsyncClient, AsyncTail, TailwaterError, Unavailable
 
 from .checker import Entry
 from .members import Member
+from .report import wait_until
 from .tails import CONNECT_SECONDS, Loss, NoConnectionError, Tail
+
+
+async def wait_for_restart(member: Member) -> None:
+    """Returns when the member has a new process, which is before that is ready."""
+    process = member.process
+    await wait_until(lambda: member.process is not process, math.inf)
 
 
 class LibraryTail(Tail):
@@ -30,7 +38,8 @@ class LibraryTail(Tail):
         tail.on_missing = lambda missing: self._hear_of_loss(Loss(missing.reason))
         self._begin_connection(member)
 
-        tokens = []
+        tokens: list[str | None] = []
+        restarts = asyncio.create_task(self._follow_restarts(member, tail, tokens))
         # The timeout strikes only while no line waits, so the token covers all that were read.
         try:
             with contextlib.suppress(TimeoutError):
@@ -39,7 +48,19 @@ class LibraryTail(Tail):
                         self._receive(Entry(line.timestamp, line.labels.get("pod", ""), line.line))
                         tokens.append(tail.resume_token)
         finally:
-            self._end_connection([token for token in [*tokens, tail.resume_token] if token])
+            restarts.cancel()
+            self._end_connection_of(tail, tokens)
+
+    async def _follow_restarts(self, member: Member, tail: AsyncTail, tokens: list[str | None]) -> None:
+        """The library resumes by itself at a restarted member. That is a connection like any other."""
+        while True:
+            await wait_for_restart(member)
+            self._end_connection_of(tail, tokens)
+            self._report.note(f"{self._name} waits for the restarted {member.name}, after the token {self._token}")
+
+    def _end_connection_of(self, tail: AsyncTail, tokens: list[str | None]) -> None:
+        self._end_connection([token for token in [*tokens, tail.resume_token] if token])
+        tokens.clear()
 
     def _receive(self, entry: Entry) -> None:
         super()._receive(entry)
