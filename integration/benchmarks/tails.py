@@ -10,6 +10,7 @@ import asyncio
 import json
 import math
 import statistics
+import sys
 import tempfile
 import time
 import urllib.parse
@@ -59,6 +60,11 @@ async def follow_json_lines(port: int) -> AsyncIterator[list[str]]:
         writer.write(f"GET /select/logsql/tail?{LOGSQL} HTTP/1.0\r\n\r\n".encode())
         await reader.readuntil(b"\r\n\r\n")
         async for line in reader:
+            # An error ends the response with plain text. The lines that have not come count as missed.
+            if not line.startswith(b"{"):
+                message = line + await reader.read()
+                print(f"The server has ended a tail: {message.decode().strip()}", file=sys.stderr)
+                return
             yield [json.loads(line)["_msg"]]
 
 

@@ -151,7 +151,7 @@ def otel(rng: random.Random, scale: float) -> Workload:
         Question("newest lines", Kind.LINES, every, "*", True),
         Question("one trace ID", Kind.LINES, f'{every} | trace_id="{trace}"', f'trace_id:="{trace}"', True),
         Question("one user", Kind.LINES, f'{every} | enduser_id="102000"', 'enduser.id:="102000"', True),
-        count("by level", every, "* | rename severity detected_level", "detected_level", True),
+        count("by level", every, "* | rename severity_text detected_level", "detected_level", True),
         count("by node", every, "*", "k8s.node.name", True),
         count("errors by route", f"{every} | http_status_code >= 500", "http.status_code:>=500", "http.route", True),
         count("a field in Drilldown", f'{every} {DRILLDOWN} | http_route!=""', "http.route:*", "http.route"),
