@@ -19,6 +19,7 @@ use tailwater_store::entries::Run;
 use tailwater_store::removals::RemovalCheck;
 use tailwater_store::scan::Evaluator;
 use tailwater_wire::log::{Gap, MatchedBatch, MatchedLine, SkippedBackfill};
+use tailwater_wire::push::EntrySpan;
 
 use crate::batch::Batch;
 use crate::log::{Account, ArrivalLog, Fetched, Head};
@@ -89,6 +90,15 @@ struct BatchScan {
     entry: usize,
     /// Number of matched lines and bytes of text before the batch.
     before: (usize, usize),
+}
+
+/// A line of a stream that the query selects.
+struct SelectedLine<'a> {
+    run: &'a Run,
+    stream_hash: u64,
+    /// Index of the entry in its run.
+    index: usize,
+    entry: &'a EntrySpan,
 }
 
 /// Result of a step.
@@ -364,13 +374,14 @@ impl MatchReader {
                 scan.run += 1;
                 continue;
             }
-            for index in scan.entry..run.len as usize {
+            let stream_hash = self.evaluator.stream_hash(run);
+            for (index, entry) in batch.entries(run).iter().enumerate().skip(scan.entry) {
                 if *budget == 0 {
                     scan.entry = index;
                     return ScanProgress::Partial;
                 }
                 let is_first_match = self.lines.is_empty();
-                if !self.scan_line(scan, run, index, budget) {
+                if !self.scan_line(scan, &SelectedLine { run, stream_hash, index, entry }, budget) {
                     return ScanProgress::TooLarge;
                 }
                 if is_first_match && !self.lines.is_empty() {
@@ -390,10 +401,8 @@ impl MatchReader {
         let batch = Arc::clone(&scan.batch);
         *budget = budget.saturating_sub(BATCH_COST);
         while let Some(number) = numbers.get(scan.entry) {
-            let runs_before = batch.runs.partition_point(|run| run.first + run.len <= *number);
-            if let Some(run) = batch.runs.get(runs_before)
-                && self.evaluator.selects(run)
-                && !self.scan_line(scan, run, (number - run.first) as usize, budget)
+            if let Some(line) = self.select_line(&batch, *number)
+                && !self.scan_line(scan, &line, budget)
             {
                 return ScanProgress::TooLarge;
             }
@@ -405,11 +414,20 @@ impl MatchReader {
         ScanProgress::Complete
     }
 
-    /// Runs the pipeline on a line of a selected run. Returns false above [`MAX_MATCHED_BYTES`].
-    #[inline]
-    fn scan_line(&mut self, scan: &BatchScan, run: &Run, index: usize, budget: &mut usize) -> bool {
+    /// Returns the line with this number in a batch, if the query selects its stream.
+    fn select_line<'a>(&mut self, batch: &'a Batch, number: u32) -> Option<SelectedLine<'a>> {
+        let runs_before = batch.runs.partition_point(|run| run.first + run.len <= number);
+        let run = batch.runs.get(runs_before).filter(|run| self.evaluator.selects(run))?;
+        let index = (number - run.first) as usize;
+        let entry = batch.entries(run).get(index)?;
+        Some(SelectedLine { run, stream_hash: self.evaluator.stream_hash(run), index, entry })
+    }
+
+    /// Runs the pipeline on a line. Returns false above [`MAX_MATCHED_BYTES`].
+    #[inline(always)]
+    fn scan_line(&mut self, scan: &BatchScan, line: &SelectedLine<'_>, budget: &mut usize) -> bool {
+        let SelectedLine { run, stream_hash, index, entry } = *line;
         let batch = &scan.batch;
-        let Some(entry) = batch.entries(run).get(index) else { return true };
         *budget = budget.saturating_sub(batch.bytes(entry) as usize + LINE_COST);
         let Some(hit) = self.evaluator.run(run, batch, entry) else { return true };
         let offset = self.text.len();
@@ -426,7 +444,7 @@ impl MatchReader {
             offset: u32::try_from(offset).unwrap_or(u32::MAX),
             len: u32::try_from(hit.line.len()).unwrap_or(u32::MAX),
             labels: hit.labels,
-            stream_hash: self.evaluator.stream_hash(run),
+            stream_hash,
         });
         true
     }
