@@ -60,7 +60,7 @@ async def follow_json_lines(port: int) -> AsyncIterator[list[str]]:
         writer.write(f"GET /select/logsql/tail?{LOGSQL} HTTP/1.0\r\n\r\n".encode())
         await reader.readuntil(b"\r\n\r\n")
         async for line in reader:
-            # An error ends the response with plain text. The lines that have not come count as missed.
+            # An error ends the response with plain text. Later lines count as missed.
             if not line.startswith(b"{"):
                 message = line + await reader.read()
                 print(f"The server has ended a tail: {message.decode().strip()}", file=sys.stderr)
