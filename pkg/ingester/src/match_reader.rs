@@ -424,6 +424,7 @@ impl MatchReader {
     }
 
     /// Runs the pipeline on a line. Returns false above [`MAX_MATCHED_BYTES`].
+    // It runs for every tailed line, and with two callers the compiler ignores a mere hint.
     #[inline(always)]
     fn scan_line(&mut self, scan: &BatchScan, line: &SelectedLine<'_>, budget: &mut usize) -> bool {
         let SelectedLine { run, stream_hash, index, entry } = *line;
