@@ -1,6 +1,7 @@
 // Alerts: making a rule, its list, muting and editing, with the real ruler and a webhook.
 
 import assert from 'node:assert/strict';
+import { EventEmitter, once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -332,10 +333,21 @@ test('1,000 rules of files load few curves, and their dialog gives YAML', async 
   await tab.follow(files, 'service_name=shop');
   await openForm(tab);
   await tab.sees('.told', /^Nobody\. The server has no receiver/);
+  // A backtest that ends after the copy must leave the confirmation.
+  const steps = new EventEmitter();
+  const copied = once(steps, 'copied');
+  await tab.page.route('**/query_range?*', (route) => copied.then(() => route.continue()));
   await tab.page.getByLabel('Comparison').selectOption('below');
   await fillIn(tab, { Threshold: '1', Window: '10 min' });
   await tab.click('Copy YAML');
   await tab.sees('dialog footer', /^Copied/);
+  await tab.sees('.backtest p', /^Testing/);
+  steps.emit('copied');
+  await tab.sees('.backtest p', /^Would/);
+  assert.match(await tab.text('dialog footer'), /^Copied/);
+  await fillIn(tab, { Threshold: '2' });
+  await tab.sees('dialog footer', /^This server reads rules from files/);
+
   const yaml = await tab.page.evaluate(() => navigator.clipboard.readText());
   writeFileSync(join(directory, 'fake/many.yaml'), yaml);
   await files.restart();

@@ -108,6 +108,8 @@ class RuleForm {
   #timer;
   /** A query with too many series for one answer. Only those beyond the limit are asked for. */
   #crowded = '';
+  /** The result of the last copy. It shows while the form still gives that rule file. */
+  #copied = { yaml: '', text: '' };
   #isNamed = false;
   #isLimited = false;
   #isSaving = false;
@@ -279,18 +281,23 @@ class RuleForm {
     const draft = this.#read();
     const isValid = 'expr' in draft;
     const needsDetect = isValid && /\|\s*detect\b/.test(masked(draft.expr));
-    setText(this.#yaml, isValid ? fileYaml(draft) : draft.text);
+    const yaml = isValid ? fileYaml(draft) : draft.text;
+    setText(this.#yaml, yaml);
     setText(this.#yamlNote, needsDetect ? 'Loki does not have the stage “detect”, which these filters need.' : '');
     setText(this.#action, edited ? 'Save' : this.#isWritable ? 'Create alert' : 'Copy YAML');
     update(this.#file.lastElementChild ?? this.#file, { hidden: !this.#isWritable });
-    if (!this.#states) return;
+    setText(this.#hint, yaml === this.#copied.yaml ? this.#copied.text : this.#refusal);
+    if (this.#states) this.#drawReceivers(this.#states);
+  }
 
-    const hasRuler = this.#states.writable !== undefined;
-    const refusal = hasRuler
+  /** Why the rule cannot be saved from here, or nothing. */
+  get #refusal() {
+    if (this.#isWritable) return '';
+
+    const hasRuler = this.#states?.writable !== undefined;
+    return hasRuler
       ? 'This server reads rules from files, or your role lacks the “rules” permission. Put the YAML into a rule file.'
       : 'This server does not accept rules from the web UI. Put the YAML into a rule file.';
-    setText(this.#hint, this.#isWritable ? '' : refusal);
-    this.#drawReceivers(this.#states);
   }
 
   /** @param {Choice} choice */
@@ -453,8 +460,10 @@ class RuleForm {
     const draft = this.#validDraft();
     if (!draft) return;
 
-    const isCopied = await copyText(fileYaml(draft));
-    setText(this.#hint, isCopied ? 'Copied the rule file.' : 'The browser blocked clipboard access.');
+    const yaml = fileYaml(draft);
+    const isCopied = await copyText(yaml);
+    this.#copied = { yaml, text: isCopied ? 'Copied the rule file.' : 'The browser blocked clipboard access.' };
+    this.#draw();
   }
 
   async #submit() {
