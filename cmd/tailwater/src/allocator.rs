@@ -3,6 +3,8 @@
 use std::ffi::c_long;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
 use mimalloc::sys::{mi_option_allow_thp, mi_option_arena_purge_mult};
 
@@ -18,6 +20,9 @@ const NO_HUGE_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "0");
 /// The value of `allow_thp` with which the allocator may return a part of a huge page.
 const SPLIT_HUGE_PAGES: c_long = 1;
 
+/// How often the allocator is asked to return the free memory whose delay has passed.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Makes free memory return after the plain delay, and page by page. By default, the allocator
 /// waits four times as long, and returns only whole huge pages. Variables that are set still apply.
 pub(crate) fn return_memory_promptly() {
@@ -26,6 +31,18 @@ pub(crate) fn return_memory_promptly() {
     }
     if std::env::var_os(NO_HUGE_PAGES.0).is_none() {
         mimalloc::option_set(mi_option_allow_thp, SPLIT_HUGE_PAGES);
+    }
+
+    // Without the thread, a command still works, and only keeps more memory.
+    let _failed = thread::Builder::new().name("memory-purge".to_owned()).spawn(purge_periodically);
+}
+
+/// The allocator has no timer, and purges only when one thread has left its fast path 10,000 times.
+/// An idle process never does, and neither does a busy querier, whose threads last for seconds.
+fn purge_periodically() {
+    loop {
+        thread::sleep(PURGE_INTERVAL);
+        mimalloc::collect(false);
     }
 }
 

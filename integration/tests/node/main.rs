@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the failure")]
 
+#[cfg(target_os = "linux")]
+mod allocator;
 mod backfill;
 mod bad_input;
 mod causes;
@@ -19,8 +21,6 @@ mod equal_entries;
 mod expect;
 mod formats;
 mod http;
-#[cfg(target_os = "linux")]
-mod huge_pages;
 mod import;
 mod limits;
 mod manual;
