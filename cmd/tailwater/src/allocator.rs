@@ -39,6 +39,7 @@ pub(crate) fn return_memory_promptly() {
 
 /// The allocator has no timer, and purges only when one thread has left its fast path 10,000 times.
 /// An idle process never does, and neither does a busy querier, whose threads last for seconds.
+#[expect(clippy::disallowed_methods, reason = "the thread is not one of the runtime")]
 fn purge_periodically() {
     loop {
         thread::sleep(PURGE_INTERVAL);
