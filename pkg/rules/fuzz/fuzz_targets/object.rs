@@ -1,5 +1,6 @@
 #![no_main]
 
+#[expect(dead_code, reason = "each target runs only its own check")]
 #[path = "../checks.rs"]
 mod checks;
 
