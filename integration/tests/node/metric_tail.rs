@@ -1,6 +1,7 @@
 //! Tails of metric queries send a frame per step, equal to the result of an instant query at that
 //! time.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,6 +10,7 @@ use tailwater_integration::{Batch, Client, Server, Tail, now_ns};
 
 const QUERY: &str = r#"sum by (level) (count_over_time({app="m"} | logfmt [10s]))"#;
 const STREAM: &str = r#"{app="m"}"#;
+const SECOND: i64 = 1_000_000_000;
 
 /// Returns the next frame that is not a ping.
 async fn step(tail: &mut Tail) -> Value {
@@ -33,85 +35,124 @@ async fn instant_query(client: &Client, time: i64) -> Value {
     answer
 }
 
-/// Number of late lines that frames report.
-fn late(frames: &[Value]) -> u64 {
-    let warnings = frames.iter().flat_map(|f| f["warnings"].as_array().map(Vec::as_slice).unwrap_or_default());
-    let late_warnings = warnings.filter_map(|w| w.as_str()).filter(|w| w.contains("too late"));
-    late_warnings.map(|w| w.split(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+/// Returns the frames up to and including the step at `last`, in seconds.
+async fn steps_through(tail: &mut Tail, last: i64) -> Vec<Value> {
+    let mut frames = Vec::new();
+    while frames.last().is_none_or(|frame| time(frame) < last) {
+        frames.push(step(tail).await);
+    }
+    frames
+}
+
+/// Number of late lines that frames report. They may have no other warnings.
+fn count_late_lines(frames: &[Value]) -> usize {
+    let mut lines = 0;
+    for warning in frames.iter().filter_map(|frame| frame["warnings"].as_array()).flatten() {
+        let text = warning.as_str().unwrap();
+        assert!(text.contains("too late"), "{text}");
+        lines += text.split(' ').next().unwrap().parse::<usize>().unwrap();
+    }
+    lines
+}
+
+/// A push of one line, with times in nanoseconds.
+#[derive(Debug)]
+struct Push {
+    timestamp: i64,
+    acknowledged: i64,
+}
+
+impl Push {
+    /// Returns whether the line belongs to a step, but was still in transit when that was due.
+    fn may_miss(&self, frame: &Value, delay: i64) -> bool {
+        self.timestamp <= time(frame) * SECOND && self.acknowledged >= (time(frame) + delay) * SECOND
+    }
+}
+
+/// Checks the frames of a tail that has `delay` seconds as `delay_for`. A frame may differ from the
+/// query only if one of its lines was in transit, and a later frame must then report a late line.
+async fn assert_frames_equal_queries(client: &Client, frames: &[Value], pushes: &[Push], delay: i64) {
+    let times: Vec<_> = frames.iter().map(time).collect();
+    assert!(times.windows(2).all(|pair| pair[1] == pair[0] + 1), "every second once and in order: {times:?}");
+
+    for (index, frame) in frames.iter().enumerate() {
+        let mut expected = instant_query(client, time(frame)).await;
+        expected["time"] = frame["time"].clone();
+        let mut result = frame.clone();
+        result.as_object_mut().unwrap().remove("warnings");
+
+        if !pushes.iter().any(|push| push.may_miss(frame, delay)) {
+            assert_eq!(result, expected);
+        } else if result != expected {
+            assert!(count_late_lines(&frames[index + 1..]) > 0, "{result} is not {expected}, and no frame says so");
+        }
+    }
+
+    let in_transit = pushes.iter().filter(|push| frames.iter().any(|frame| push.may_miss(frame, delay)));
+    assert!(count_late_lines(frames) <= in_transit.count(), "{frames:?} report lines that were in time: {pushes:?}");
 }
 
 #[tokio::test]
 async fn metric_tail_frames_equal_instant_queries() {
     let server = Server::start().await;
     let client = server.client();
-    let old = now_ns();
+    let start = now_ns() / SECOND;
     for i in 0..20 {
-        client.push_ok(&Batch::new().line(STREAM, old - i * 400_000_000, &format!("level=warn n={i}"))).await;
+        let timestamp = start * SECOND - i * 400_000_000;
+        client.push_ok(&Batch::new().line(STREAM, timestamp, &format!("level=warn n={i}"))).await;
     }
-    // The first tail has five seconds of history. The others have only live steps, and a delay of
-    // one second, so that no line is late.
-    let mut tail = client.tail(&[("query", QUERY), ("metrics", "1"), ("step", "1s"), ("since", "5s")]).await;
-    let live = [("query", QUERY), ("metrics", "1"), ("step", "1s"), ("delay_for", "1")];
-    let mut patient = client.tail(&live).await;
-    let mut twin = client.tail(&live).await;
+
+    let mut prompt = client.tail(&[("query", QUERY), ("metrics", "1"), ("step", "1s"), ("since", "5s")]).await;
+    let opened = now_ns() / SECOND;
+    // The equal tails name their first step, because a second may end between their requests.
+    let first = start.to_string();
+    let delayed = [("query", QUERY), ("metrics", "1"), ("step", "1s"), ("start", &first), ("delay_for", "1")];
+    let mut patient = client.tail(&delayed).await;
+    let mut twin = client.tail(&delayed).await;
     client.wait_for_tails(3).await;
-    let pusher = tokio::spawn({
-        let client = client.clone();
-        async move {
-            for i in 0..60 {
-                let level = ["info", "error", "debug"][i % 3];
-                client.push_ok(&Batch::one(STREAM, &format!("level={level} n={i}"))).await;
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
-    });
-    let (mut frames, mut exact) = (Vec::new(), Vec::new());
-    for _ in 0..12 {
-        frames.push(step(&mut tail).await);
+
+    let mut pushes = Vec::new();
+    for i in 0..60 {
+        let level = ["info", "error", "debug"][i % 3];
+        let timestamp = now_ns();
+        client.push_ok(&Batch::new().line(STREAM, timestamp, &format!("level={level} n={i}"))).await;
+        pushes.push(Push { timestamp, acknowledged: now_ns() });
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    for _ in 0..7 {
-        let frame = step(&mut patient).await;
-        assert_eq!(step(&mut twin).await, frame, "equal tails get equal frames");
-        exact.push(frame);
-    }
-    pusher.await.unwrap();
-    for frames in [&frames, &exact] {
-        let times: Vec<_> = frames.iter().map(time).collect();
-        assert!(times.windows(2).all(|pair| pair[1] == pair[0] + 1), "every second once and in order: {times:?}");
-    }
-    assert!(time(&frames[0]) >= old / 1_000_000_000 - 5 && time(&exact[0]) > old / 1_000_000_000);
-    for frame in &exact {
-        let mut answer = instant_query(&client, time(frame)).await;
-        answer["time"] = frame["time"].clone();
-        assert_eq!(*frame, answer);
-    }
-    assert_eq!(exact.last().unwrap()["data"]["result"].as_array().unwrap().len(), 4, "{exact:?}");
-    // Without a delay, a line in transit may be late, and is reported. Only then may a frame
-    // differ.
-    let differ = async |frame: &Value| instant_query(&client, time(frame)).await["data"] != frame["data"];
-    let mut different = 0;
-    for frame in &frames {
-        different += u64::from(differ(frame).await);
-    }
-    assert!(different == 0 || late(&frames) > 0, "{different} frames differ and nobody said so");
+
+    // By the first step after the last push, every late line has been reported.
+    let last = now_ns() / SECOND + 1;
+    let prompt_frames = steps_through(&mut prompt, last).await;
+    let patient_frames = steps_through(&mut patient, last).await;
+    assert_eq!(steps_through(&mut twin, last).await, patient_frames, "equal tails get equal frames");
+    assert!((start - 5..=opened - 4).contains(&time(&prompt_frames[0])), "five seconds of history: {prompt_frames:?}");
+    assert_eq!(time(&patient_frames[0]), start);
+    assert_frames_equal_queries(&client, &prompt_frames, &pushes, 0).await;
+    assert_frames_equal_queries(&client, &patient_frames, &pushes, 1).await;
+
+    let series = patient_frames.iter().flat_map(|frame| frame["data"]["result"].as_array().unwrap());
+    let levels: BTreeSet<_> = series.map(|series| series["metric"]["level"].as_str().unwrap()).collect();
+    assert_eq!(levels, BTreeSet::from(["debug", "error", "info", "warn"]));
 }
 
 #[tokio::test]
 async fn metric_tail_reports_late_lines_and_empty_steps() {
     let server = Server::start().await;
     let client = server.client();
+    let opened = now_ns();
     let mut tail = client.tail(&[("query", QUERY), ("metrics", "1"), ("step", "1s")]).await;
     let first = step(&mut tail).await;
     let at = time(&first);
+    assert!(at * SECOND >= opened, "a tail without `start` or `since` has no history");
     assert_eq!(first, json!({"status": "success", "data": {"resultType": "vector", "result": []}, "time": at}));
-    let old = (at - 3) * 1_000_000_000 + 250_000_000;
-    client
-        .push_ok(&Batch::new().line(STREAM, old, "level=late").line(STREAM, now_ns() + 60_000_000_000, "later"))
-        .await;
-    let second = step(&mut tail).await;
+    let old = (at - 3) * SECOND + 250_000_000;
+    client.push_ok(&Batch::new().line(STREAM, old, "level=late").line(STREAM, now_ns() + 60 * SECOND, "later")).await;
+    let frames = steps_through(&mut tail, now_ns() / SECOND + 1).await;
+    let report = frames.iter().find(|frame| frame.get("warnings").is_some()).expect("a report of the late line");
     let text = format!("1 line came too late for steps that had already been sent, the oldest of {}.25", at - 3);
-    assert_eq!(second["warnings"], json!([text]));
-    assert_eq!(second["data"]["result"][0]["value"], json!([at + 1, "1"]));
+    assert_eq!(report["warnings"], json!([text]));
+    assert_eq!(report["data"]["result"][0]["value"], json!([time(report), "1"]));
+    assert_eq!(count_late_lines(&frames), 1, "told once");
     assert_eq!(step(&mut tail).await.get("warnings"), None, "told once");
 }
 
@@ -121,17 +162,20 @@ async fn metric_tail_continues_after_a_failed_step() {
     let client = server.client();
     let query = r#"sum_over_time({app="m"} | logfmt | unwrap n [1s])"#;
     let mut tail = client.tail(&[("query", query), ("metrics", "1"), ("step", "1s"), ("delay_for", "1")]).await;
-    client.push_ok(&Batch::one(STREAM, "n=x")).await;
-    let failed = loop {
-        let frame = step(&mut tail).await;
-        if frame["status"] == "error" {
-            break frame;
+    // A push that takes longer than the delay is reported as late, and fails no step.
+    let frames = loop {
+        client.push_ok(&Batch::one(STREAM, "n=x")).await;
+        let frames = steps_through(&mut tail, now_ns() / SECOND + 2).await;
+        if count_late_lines(&frames) == 0 {
+            break frames;
         }
     };
+
+    let from_failure: Vec<_> = frames.iter().skip_while(|frame| frame["status"] != "error").collect();
+    let [failed, next, ..] = from_failure[..] else { panic!("no step has failed: {frames:?}") };
     assert_eq!(failed["errorType"], "execution");
     assert!(failed["error"].as_str().unwrap().starts_with("pipeline error: 'SampleExtractionErr'"), "{failed}");
-    let next = step(&mut tail).await;
-    assert_eq!((time(&next), &next["status"]), (time(&failed) + 1, &json!("success")));
+    assert_eq!((time(next), &next["status"]), (time(failed) + 1, &json!("success")));
 }
 
 #[tokio::test]
