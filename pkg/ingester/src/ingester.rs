@@ -413,15 +413,22 @@ impl Ingester {
     }
 
     /// The tenant's entries that a query reads. Queries register no tenant.
-    pub(crate) fn source(&self, tenant: &TenantId, scope: ReadScope) -> TenantSource {
+    ///
+    /// # Errors
+    /// The log is still being recovered.
+    pub(crate) fn source(&self, tenant: &TenantId, scope: ReadScope) -> Result<TenantSource, LogError> {
+        self.check_ready()?;
+        // Taken before the account, so that the tenant's batches up to here belong to that account.
+        let end = self.log.end();
         let account = self.tenants.get(tenant).map(|tenant| Arc::clone(&tenant.account));
-        TenantSource {
+        Ok(TenantSource {
             log: Arc::clone(&self.log),
+            end,
             account: account.unwrap_or_else(|| Arc::new(Account::new(tenant.clone()))),
             history: self.history.get().cloned(),
             scope,
             flushes_columns: self.flusher.get().is_some_and(Flusher::writes_columns),
-        }
+        })
     }
 
     fn check_ready(&self) -> Result<(), LogError> {
@@ -435,8 +442,10 @@ impl Ingester {
         (tenant, scope): (&TenantId, ReadScope),
         work: impl FnOnce(&TenantSource, &Cancel) -> Result<T, LogError> + Send + 'static,
     ) -> LogFuture<T> {
-        let source = self.source(tenant, scope);
-        self.blocking(tenant.clone(), move |cancel| work(&source, cancel))
+        match self.source(tenant, scope) {
+            Ok(source) => self.blocking(tenant.clone(), move |cancel| work(&source, cancel)),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
     }
 
     /// Runs a query on a thread that may block, and queues it if too many are running.
@@ -445,16 +454,12 @@ impl Ingester {
         tenant: TenantId,
         work: impl FnOnce(&Cancel) -> Result<T, LogError> + Send + 'static,
     ) -> LogFuture<T> {
-        if let Err(error) = self.check_ready() {
-            return Box::pin(async { Err(error) });
-        }
         scan::blocking(Arc::clone(&self.reads), tenant, self.log.id(), work)
     }
 
     /// Returns the means to read the log and the blocks in slices, if there are both.
     fn sliced(&self, tenant: &TenantId) -> Option<read::SlicedSearch> {
-        self.check_ready().ok()?;
-        read::SlicedSearch::new(self.source(tenant, ReadScope::All), &self.reads, self.seed)
+        read::SlicedSearch::new(self.source(tenant, ReadScope::All).ok()?, &self.reads, self.seed)
     }
 }
 
@@ -515,7 +520,10 @@ impl LogReader for Ingester {
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
         // The log may have trimmed batches of a tenant that is no longer registered.
-        let source = self.source(request.view.tenant(), ReadScope::All);
+        let source = match self.source(request.view.tenant(), ReadScope::All) {
+            Ok(source) => source,
+            Err(error) => return Box::pin(async { Err(error) }),
+        };
         let renewal = source.renew_removals(request.range.after);
         let flush_trigger = self.flusher.get().map(Flusher::trigger).unwrap_or_default();
         let read = self.blocking(request.view.tenant().clone(), move |cancel| {

@@ -163,6 +163,15 @@ pub(crate) struct LogSize {
 
 /// End of the log at one instant.
 #[derive(Clone, Copy, Debug)]
+pub(crate) struct LogEnd {
+    /// Last batch.
+    pub(crate) seq: Seq,
+    /// Lower bound of the acceptance times of all later batches.
+    pub(crate) watermark: Timestamp,
+}
+
+/// A [`LogEnd`] with the number of one tenant's lines.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
     /// Last batch.
     pub(crate) seq: Seq,
@@ -327,6 +336,12 @@ impl ArrivalLog {
     #[cfg(test)]
     pub(crate) fn before_disk(&self) -> Seq {
         self.disk.as_ref().map_or(Seq::BEGINNING, |disk| disk.first().previous())
+    }
+
+    /// Returns the end of the log.
+    pub(crate) fn end(&self) -> LogEnd {
+        let recent = self.recent.read();
+        LogEnd { seq: recent.head, watermark: self.accept_clock.lock().watermark(self.latest_watermark()) }
     }
 
     /// Returns the end of the log and the result of `read`, which runs while no batch can be added.

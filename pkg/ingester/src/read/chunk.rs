@@ -33,8 +33,8 @@ pub(crate) fn chunk(
     flush_trigger: &FlushTrigger,
     cancel: &Cancel,
 ) -> Result<ReadChunk, LogError> {
-    let TenantSource { log, account, .. } = source;
-    let through = request.range.through.min(log.head());
+    let TenantSource { log, end, account, .. } = source;
+    let through = request.range.through.min(end.seq);
     let evaluator = Evaluator::new(&request.view, Arc::clone(&request.query), request.detect_level);
     let start = ReaderPosition::after(request.range.after);
     let mut reader = MatchReader::new(Arc::clone(log), Arc::clone(account), evaluator, start);

@@ -22,9 +22,8 @@ pub(crate) fn samples(
     seed: u64,
     cancel: &Cancel,
 ) -> Result<SampledSeries, LogError> {
-    let TenantSource { log, account, history, scope, .. } = source;
-    let (head, ()) = log.with_head(account, || ());
-    let range = SeqRange::new(request.range.after, request.range.through.min(head.seq));
+    let TenantSource { log, end, account, history, scope, .. } = source;
+    let range = SeqRange::new(request.range.after, request.range.through.min(end.seq));
     let is_from_beginning = range.after == Seq::BEGINNING && request.settled.is_none();
     // With blocks, no trimmed batch is missing. Callers that read blocks themselves receive
     // `LogError::Trimmed` instead of a gap.
@@ -36,7 +35,7 @@ pub(crate) fn samples(
     } else {
         log.gap_in(account, range)
     };
-    let series = SampledSeries { through: range.through, watermark: head.watermark, gap, ..SampledSeries::default() };
+    let series = SampledSeries { through: range.through, watermark: end.watermark, gap, ..SampledSeries::default() };
     match (scan::samples(source, request, series.clone(), seed, cancel), scope) {
         // The trimmed batches are before the requested range. They would only show which later
         // entries are duplicates.

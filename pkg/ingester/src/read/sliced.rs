@@ -28,14 +28,14 @@ impl SlicedSearch {
 
     pub(crate) fn select(self, request: SelectRequest) -> LogFuture<SelectedLines> {
         // All slices end at the same batch, even those that collect their units again.
-        let (head, ()) = self.source.log.with_head(&self.source.account, || ());
-        self.slicer.select(self.search, SelectRequest { as_of: request.as_of.min(head.seq), ..request })
+        let as_of = request.as_of.min(self.source.end.seq);
+        self.slicer.select(self.search, SelectRequest { as_of, ..request })
     }
 
     pub(crate) fn samples(self, request: SamplesRequest) -> LogFuture<SampledSeries> {
-        let (head, ()) = self.source.log.with_head(&self.source.account, || ());
-        let through = request.range.through.min(head.seq);
-        let response = SampledSeries { through, watermark: head.watermark, ..SampledSeries::default() };
+        let end = self.source.end;
+        let through = request.range.through.min(end.seq);
+        let response = SampledSeries { through, watermark: end.watermark, ..SampledSeries::default() };
         self.slicer.samples(self.search, request, response)
     }
 }

@@ -15,12 +15,15 @@ use tailwater_store::removals::RemovalMemory;
 use tailwater_store::scan::{EntrySource, Unit};
 use tailwater_wire::log::{LogError, ReadScope};
 
-use crate::log::{Account, ArrivalLog, LogSnapshot, ReadBoundary};
+use crate::log::{Account, ArrivalLog, LogEnd, LogSnapshot, ReadBoundary};
 
 /// Source of a tenant's entries for searches; see [the module](self).
 #[derive(Clone)]
 pub(crate) struct TenantSource {
     pub(crate) log: Arc<ArrivalLog>,
+    /// No read may report a later position. A tenant that is registered after this point gets a new
+    /// account, whose batches `account` does not find.
+    pub(crate) end: LogEnd,
     pub(crate) account: Arc<Account>,
     /// Reader of blocks, or `None` if lines are in memory only.
     pub(crate) history: Option<BlockReader>,

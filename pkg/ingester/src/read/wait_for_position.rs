@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream};
-use tailwater_model::{Seq, TenantId};
+use tailwater_model::Seq;
 use tailwater_wire::log::{FollowEvent, HEARTBEAT};
 use tokio::sync::watch;
 
-use crate::log::{Account, ArrivalLog};
+use crate::log::ArrivalLog;
 
 /// Interval of idle events: shorter than the promised one, because timers fire late.
 const IDLE_INTERVAL: Duration = HEARTBEAT.saturating_sub(Duration::from_millis(50));
@@ -23,10 +23,8 @@ pub(crate) fn wait_for_position(
     ready: watch::Receiver<bool>,
     after: Seq,
 ) -> impl Stream<Item = FollowEvent> + Send {
-    // Only the watermark is used, which does not depend on the tenant.
-    let account = TenantId::parse("nobody").ok().map(Account::new);
-    let state = (log, closed, ready, account, false);
-    stream::unfold(state, move |(log, closed, mut ready, account, has_waited)| async move {
+    let state = (log, closed, ready, false);
+    stream::unfold(state, move |(log, closed, mut ready, has_waited)| async move {
         ready.wait_for(|is_ready| *is_ready).await.ok()?;
         if log.head() >= after || closed.load(Ordering::Acquire) {
             return None;
@@ -37,10 +35,7 @@ pub(crate) fn wait_for_position(
                 return None;
             }
         }
-        let watermark = log.with_head(account.as_ref()?, || ()).0.watermark;
-        Some((
-            FollowEvent::Idle { through: after, watermark, lag: Duration::ZERO },
-            (log, closed, ready, account, true),
-        ))
+        let watermark = log.end().watermark;
+        Some((FollowEvent::Idle { through: after, watermark, lag: Duration::ZERO }, (log, closed, ready, true)))
     })
 }

@@ -307,6 +307,7 @@ async fn run(mut storage: LogStorage, ops: Vec<Op>) {
                     };
                     let source = crate::read::TenantSource {
                         log: Arc::clone(&log),
+                        end: log.end(),
                         account: Arc::clone(&of.account),
                         history: None,
                         scope: tailwater_wire::log::ReadScope::All,
