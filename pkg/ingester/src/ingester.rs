@@ -27,11 +27,11 @@ use tailwater_wire::push::{DocumentRules, Push, PushMode};
 use crate::backfill::{self, BatchRules};
 use crate::error::{PushError, PushErrorKind};
 use crate::flush::{FlushMetrics, Flusher};
-use crate::log::{Account, ArrivalLog, FORKED, LogRole};
+use crate::log::{ArrivalLog, FORKED, LogRole};
 use crate::metrics::{LogCollector, Metrics};
 use crate::push_ack::PushAck;
 use crate::quorum::{Quorum, Replication};
-use crate::read::{self, TenantSource};
+use crate::read::{self, TenantSource, TenantSources};
 use crate::recent_pushes::Fingerprinter;
 use crate::recover::{self, Readiness, RecoveryProgress};
 use crate::tails::{Follower, TailGroup, TailHost, Turns};
@@ -412,23 +412,13 @@ impl Ingester {
         }
     }
 
-    /// The tenant's entries that a query reads. Queries register no tenant.
-    ///
-    /// # Errors
-    /// The log is still being recovered.
-    pub(crate) fn source(&self, tenant: &TenantId, scope: ReadScope) -> Result<TenantSource, LogError> {
-        self.check_ready()?;
-        // Taken before the account, so that the tenant's batches up to here belong to that account.
-        let end = self.log.end();
-        let account = self.tenants.get(tenant).map(|tenant| Arc::clone(&tenant.account));
-        Ok(TenantSource {
+    pub(crate) fn sources(&self) -> TenantSources {
+        TenantSources {
             log: Arc::clone(&self.log),
-            end,
-            account: account.unwrap_or_else(|| Arc::new(Account::new(tenant.clone()))),
+            tenants: Arc::clone(&self.tenants),
             history: self.history.get().cloned(),
-            scope,
             flushes_columns: self.flusher.get().is_some_and(Flusher::writes_columns),
-        })
+        }
     }
 
     fn check_ready(&self) -> Result<(), LogError> {
@@ -436,30 +426,28 @@ impl Ingester {
         self.readiness.is_ready().then_some(()).ok_or_else(starting)
     }
 
-    /// Runs a query on the tenant's entries, on a thread that may block.
+    /// Runs a query on the tenant's entries, on a thread that may block. It is queued if too many
+    /// are running, and includes the lines that arrive meanwhile.
     fn search<T: Send + 'static>(
         &self,
         (tenant, scope): (&TenantId, ReadScope),
         work: impl FnOnce(&TenantSource, &Cancel) -> Result<T, LogError> + Send + 'static,
     ) -> LogFuture<T> {
-        match self.source(tenant, scope) {
-            Ok(source) => self.blocking(tenant.clone(), move |cancel| work(&source, cancel)),
-            Err(error) => Box::pin(async { Err(error) }),
+        if let Err(error) = self.check_ready() {
+            return Box::pin(async { Err(error) });
         }
-    }
 
-    /// Runs a query on a thread that may block, and queues it if too many are running.
-    fn blocking<T: Send + 'static>(
-        &self,
-        tenant: TenantId,
-        work: impl FnOnce(&Cancel) -> Result<T, LogError> + Send + 'static,
-    ) -> LogFuture<T> {
-        scan::blocking(Arc::clone(&self.reads), tenant, self.log.id(), work)
+        let sources = self.sources();
+        let tenant = tenant.clone();
+        scan::blocking(Arc::clone(&self.reads), tenant.clone(), self.log.id(), move |cancel| {
+            work(&sources.open(&tenant, scope), cancel)
+        })
     }
 
     /// Returns the means to read the log and the blocks in slices, if there are both.
     fn sliced(&self, tenant: &TenantId) -> Option<read::SlicedSearch> {
-        read::SlicedSearch::new(self.source(tenant, ReadScope::All).ok()?, &self.reads, self.seed)
+        self.check_ready().ok()?;
+        read::SlicedSearch::new(self.sources().open(tenant, ReadScope::All), &self.reads, self.seed)
     }
 }
 
@@ -519,15 +507,11 @@ impl LogReader for Ingester {
     }
 
     fn read(&self, request: ReadRequest) -> LogFuture<ReadChunk> {
-        // The log may have trimmed batches of a tenant that is no longer registered.
-        let source = match self.source(request.view.tenant(), ReadScope::All) {
-            Ok(source) => source,
-            Err(error) => return Box::pin(async { Err(error) }),
-        };
-        let renewal = source.renew_removals(request.range.after);
+        let tenant = request.view.tenant().clone();
+        let renewal = self.sources().open(&tenant, ReadScope::All).renew_removals(request.range.after);
         let flush_trigger = self.flusher.get().map(Flusher::trigger).unwrap_or_default();
-        let read = self.blocking(request.view.tenant().clone(), move |cancel| {
-            read::chunk(&source, &request, &flush_trigger, cancel)
+        let read = self.search((&tenant, ReadScope::All), move |source, cancel| {
+            read::chunk(source, &request, &flush_trigger, cancel)
         });
         Box::pin(async move {
             renewal.await;

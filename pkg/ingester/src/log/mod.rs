@@ -340,18 +340,22 @@ impl ArrivalLog {
 
     /// Returns the end of the log.
     pub(crate) fn end(&self) -> LogEnd {
-        let recent = self.recent.read();
-        LogEnd { seq: recent.head, watermark: self.accept_clock.lock().watermark(self.latest_watermark()) }
+        self.end_of(&self.recent.read())
+    }
+
+    fn end_of(&self, recent: &RecentBatches) -> LogEnd {
+        // A batch receives its acceptance time before it is added. Until then it holds back the
+        // watermark.
+        let watermark = self.accept_clock.lock().watermark(self.latest_watermark());
+        LogEnd { seq: recent.head, watermark }
     }
 
     /// Returns the end of the log and the result of `read`, which runs while no batch can be added.
     pub(crate) fn with_head<T>(&self, account: &Account, read: impl FnOnce() -> T) -> (Head, T) {
         let recent = self.recent.read();
         let tenant_lines = account.total.load(Ordering::Relaxed);
-        // A batch receives its acceptance time before it is added. Until then it holds back the
-        // watermark.
-        let watermark = self.accept_clock.lock().watermark(self.latest_watermark());
-        let head = Head { seq: recent.head, watermark, tenant_lines };
+        let LogEnd { seq, watermark } = self.end_of(&recent);
+        let head = Head { seq, watermark, tenant_lines };
         let result = read();
         drop(recent);
         (head, result)

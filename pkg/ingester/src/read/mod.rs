@@ -12,7 +12,7 @@ use tailwater_wire::log::{Gap, LogError, ReadScope, SampledSeries, SamplesReques
 
 pub(crate) use self::chunk::chunk;
 pub(crate) use self::sliced::SlicedSearch;
-pub(crate) use self::tenant_source::TenantSource;
+pub(crate) use self::tenant_source::{TenantSource, TenantSources};
 pub(crate) use self::wait_for_position::wait_for_position;
 
 /// Implements [`tailwater_wire::log::LogReader::samples`].

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use tailwater_model::{LogId, Seq, SeqRange, Timestamp};
+use tailwater_model::{LogId, Seq, SeqRange, TenantId, Timestamp};
 use tailwater_store::block_reader::BlockReader;
 use tailwater_store::deletes::Deletion;
 use tailwater_store::removals::RemovalMemory;
@@ -16,13 +16,36 @@ use tailwater_store::scan::{EntrySource, Unit};
 use tailwater_wire::log::{LogError, ReadScope};
 
 use crate::log::{Account, ArrivalLog, LogEnd, LogSnapshot, ReadBoundary};
+use crate::tenant::Tenants;
+
+/// The places with the entries of all tenants.
+pub(crate) struct TenantSources {
+    pub(crate) log: Arc<ArrivalLog>,
+    pub(crate) tenants: Arc<Tenants>,
+    pub(crate) history: Option<BlockReader>,
+    pub(crate) flushes_columns: bool,
+}
+
+impl TenantSources {
+    /// Returns the source of a tenant's entries up to now. Queries register no tenant.
+    pub(crate) fn open(self, tenant: &TenantId, scope: ReadScope) -> TenantSource {
+        let Self { log, tenants, history, flushes_columns } = self;
+        // Taken first: a tenant that is registered after the lookup has only later batches.
+        let end = log.end();
+        let account = match tenants.get(tenant) {
+            Some(registered) => Arc::clone(&registered.account),
+            None => Arc::new(Account::new(tenant.clone())),
+        };
+        TenantSource { log, end, account, history, scope, flushes_columns }
+    }
+}
 
 /// Source of a tenant's entries for searches; see [the module](self).
 #[derive(Clone)]
 pub(crate) struct TenantSource {
     pub(crate) log: Arc<ArrivalLog>,
-    /// No read may report a later position. A tenant that is registered after this point gets a new
-    /// account, whose batches `account` does not find.
+    /// End of the log before `account` was looked up. No read may report a later position, because
+    /// later batches of the tenant may have another account.
     pub(crate) end: LogEnd,
     pub(crate) account: Arc<Account>,
     /// Reader of blocks, or `None` if lines are in memory only.

@@ -303,41 +303,48 @@ async fn cancelled_read_stops_early() {
     let query = sample_query(QUERIES[0], 1000);
     let all = request("one", &query, steps(500, 0, 1));
     let cancel = tailwater_store::scan::Cancel::default();
-    let source = bench.ingester.source(all.view.tenant(), ReadScope::All).unwrap();
+    let source = bench.ingester.sources().open(all.view.tenant(), ReadScope::All);
     let read = || crate::read::samples(&source, &all, 0, &cancel).unwrap();
     assert_eq!((read().scanned.batches, counted(&read(), &all)), (50, 50.0));
     cancel.set();
     assert_eq!(read().scanned.batches, 0);
 }
 
-/// A caller continues after `through`, and never reads the batches up to it again.
+/// A metric tail continues after `through`, and completes a step only with a recent watermark.
 #[tokio::test]
-async fn first_push_of_a_tenant_during_a_read_is_not_skipped() {
+async fn queued_reads_include_the_first_push_of_a_tenant() {
     let bench = Bench::new(no_limits());
     let all = request("one", &sample_query(QUERIES[0], 1000), steps(500, 0, 1));
-    let read_after = |after| ReadRequest {
+    let queued_samples = bench.ingester.samples(all.clone());
+    let queued_chunk = bench.ingester.read(ReadRequest {
         view: all.view.clone(),
         query: match_all(),
         detect_level: false,
-        range: SeqRange::new(after, Seq::MAX),
+        range: all.range,
         max_bytes: usize::MAX,
-    };
+    });
 
-    // Both reads wait for a thread while the push is accepted.
-    let waiting_samples = bench.ingester.samples(all.clone());
-    let waiting_chunk = bench.ingester.read(read_after(Seq::BEGINNING));
-    bench.advance(SECOND);
     push_many(&bench, 1);
     bench.advance(SECOND);
 
-    let first = waiting_samples.await.unwrap();
-    let rest = SamplesRequest { range: SeqRange::new(first.through, Seq::MAX), ..all.clone() };
-    assert_eq!(counted(&first, &all) + counted(&sampled(&bench, &rest).await, &rest), 1.0);
-    assert!(counted(&first, &all) > 0.0 || first.watermark <= Timestamp(NOW + SECOND), "{first:?}");
+    let samples = queued_samples.await.unwrap();
+    assert_eq!((samples.through, counted(&samples, &all)), (Seq::new(1), 1.0));
+    assert_eq!(samples.watermark, Timestamp(NOW + SECOND));
+    let chunk = queued_chunk.await.unwrap();
+    assert_eq!((chunk.through, chunk.batch.lines.len()), (Seq::new(1), 1));
+}
 
-    let first = waiting_chunk.await.unwrap();
-    let rest = bench.ingester.read(read_after(first.through)).await.unwrap();
-    assert_eq!(first.batch.lines.len() + rest.batch.lines.len(), 1);
+#[tokio::test]
+async fn running_read_ends_before_the_first_push_of_a_tenant() {
+    let bench = Bench::new(no_limits());
+    let all = request("one", &sample_query(QUERIES[0], 1000), steps(500, 0, 1));
+    let source = bench.ingester.sources().open(all.view.tenant(), ReadScope::All);
+
+    push_many(&bench, 1);
+    bench.advance(SECOND);
+
+    let samples = crate::read::samples(&source, &all, 0, &tailwater_store::scan::Cancel::default()).unwrap();
+    assert_eq!((samples.through, samples.watermark), (Seq::BEGINNING, Timestamp(NOW)));
 }
 
 #[tokio::test]
