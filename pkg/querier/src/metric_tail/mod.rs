@@ -243,9 +243,12 @@ impl StepPlan {
                     sampled => sampled?,
                 };
                 if request.range.after < boundary {
+                    let flushed = SeqRange::new(request.range.after, request.range.through.min(boundary));
+                    // A replica that has taken over since the boundary was read may end before it.
+                    sampled.through = sampled.through.max(flushed.through);
                     let block_request = SamplesRequest {
                         scope: ReadScope::LogOnly { after: request.range.after },
-                        range: SeqRange::new(request.range.after, request.range.through.min(boundary)),
+                        range: flushed,
                         ..request.clone()
                     };
                     let block_reader = blocks.through(Arc::new([(log, boundary)]), log, std::time::Instant::now());

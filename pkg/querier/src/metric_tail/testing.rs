@@ -58,6 +58,8 @@ pub(super) struct SampleLog {
     batches: Mutex<Vec<(i64, Vec<SampleLine>)>>,
     trimmed: Mutex<Seq>,
     pub(super) flushed_through: Mutex<Seq>,
+    /// Last batch of the replica that answers requests for samples.
+    pub(super) replica_head: Mutex<Seq>,
     /// For blocks: the lines of other logs.
     other_lines: Vec<SampleLine>,
     /// Requests receive no response.
@@ -78,6 +80,7 @@ impl SampleLog {
             batches: Mutex::default(),
             trimmed: Mutex::default(),
             flushed_through: Mutex::default(),
+            replica_head: Mutex::new(Seq::MAX),
             other_lines: Vec::new(),
             is_stuck: Arc::default(),
             are_blocks_stuck: Arc::default(),
@@ -112,7 +115,7 @@ impl SampleLog {
         let batches = self.batches.lock();
         let trimmed = *self.trimmed.lock();
         let SeqRange { after, through } = request.range;
-        let through = through.min(Seq::new(batches.len() as u64));
+        let through = through.min(Seq::new(batches.len() as u64)).min(*self.replica_head.lock());
         let mut runner = request.query.runner(request.detect_level);
         let (mut columns, mut late, mut samples_returned) = (HashMap::<Labels, Column>::new(), LateLines::default(), 0);
         let (mut seen, mut lost) = (HashSet::new(), 0);

@@ -443,6 +443,22 @@ async fn first_windows_include_ownerless_logs() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn flushed_lines_that_a_replica_lacks_are_counted_once() {
+    let (w, _log_set) = world_with_blocks();
+    let mut session = w.tail(COUNT).await;
+    frame(&mut session).await;
+
+    wait(300).await;
+    w.push("level=new");
+    *w.logs[0].flushed_through.lock() = Seq::new(3);
+    *w.logs[0].replica_head.lock() = Seq::new(2);
+    assert!(levels(&frame(&mut session).await).contains(&"new".to_owned()));
+
+    *w.logs[0].replica_head.lock() = Seq::MAX;
+    assert_eq!(levels(&frame(&mut session).await), ["new"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lines_of_later_log_are_counted_once() {
     const LONG: &str = r#"sum by (level) (count_over_time({s=~".+"} | logfmt [1m]))"#;
     let all = ["l01", "l02", "l11", "l12", "l21", "l22"];
