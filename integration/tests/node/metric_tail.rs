@@ -162,11 +162,13 @@ async fn metric_tail_continues_after_a_failed_step() {
     let client = server.client();
     let query = r#"sum_over_time({app="m"} | logfmt | unwrap n [1s])"#;
     let mut tail = client.tail(&[("query", query), ("metrics", "1"), ("step", "1s"), ("delay_for", "1")]).await;
-    // A push that takes longer than the delay is reported as late, and fails no step.
+    // A push that takes longer than the delay may be late, and then fails no step.
     let frames = loop {
-        client.push_ok(&Batch::one(STREAM, "n=x")).await;
-        let frames = steps_through(&mut tail, now_ns() / SECOND + 2).await;
-        if count_late_lines(&frames) == 0 {
+        let timestamp = now_ns();
+        client.push_ok(&Batch::new().line(STREAM, timestamp, "n=x")).await;
+        let acknowledged = now_ns();
+        let frames = steps_through(&mut tail, acknowledged / SECOND + 2).await;
+        if acknowledged - timestamp < SECOND {
             break frames;
         }
     };
