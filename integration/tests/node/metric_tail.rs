@@ -163,6 +163,7 @@ async fn metric_tail_continues_after_a_failed_step() {
     let query = r#"sum_over_time({app="m"} | logfmt | unwrap n [1s])"#;
     let mut tail = client.tail(&[("query", query), ("metrics", "1"), ("step", "1s"), ("delay_for", "1")]).await;
     // A push that takes longer than the delay may be late, and then fails no step.
+    let mut slow_pushes = 0;
     let frames = loop {
         let timestamp = now_ns();
         client.push_ok(&Batch::new().line(STREAM, timestamp, "n=x")).await;
@@ -171,6 +172,8 @@ async fn metric_tail_continues_after_a_failed_step() {
         if acknowledged - timestamp < SECOND {
             break frames;
         }
+        slow_pushes += 1;
+        assert!(slow_pushes < 10, "ten pushes in a row took longer than the delay");
     };
 
     let from_failure: Vec<_> = frames.iter().skip_while(|frame| frame["status"] != "error").collect();

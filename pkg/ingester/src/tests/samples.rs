@@ -10,6 +10,7 @@ use tailwater_visibility::View;
 use tailwater_wire::log::{Gap, LogError, ReadRequest, ReadScope, SampledSeries, SamplesRequest};
 
 use super::*;
+use crate::flush::FlushTrigger;
 
 const TENANTS: [&str; 2] = ["one", "two"];
 
@@ -310,19 +311,19 @@ async fn cancelled_read_stops_early() {
     assert_eq!(read().scanned.batches, 0);
 }
 
+/// Requests the lines of the same tenant and range.
+fn read_request(samples: &SamplesRequest) -> ReadRequest {
+    let view = samples.view.clone();
+    ReadRequest { view, query: match_all(), detect_level: false, range: samples.range, max_bytes: usize::MAX }
+}
+
 /// A metric tail continues after `through`, and completes a step only with a recent watermark.
 #[tokio::test]
 async fn queued_reads_include_the_first_push_of_a_tenant() {
     let bench = Bench::new(no_limits());
     let all = request("one", &sample_query(QUERIES[0], 1000), steps(500, 0, 1));
     let queued_samples = bench.ingester.samples(all.clone());
-    let queued_chunk = bench.ingester.read(ReadRequest {
-        view: all.view.clone(),
-        query: match_all(),
-        detect_level: false,
-        range: all.range,
-        max_bytes: usize::MAX,
-    });
+    let queued_chunk = bench.ingester.read(read_request(&all));
 
     push_many(&bench, 1);
     bench.advance(SECOND);
@@ -343,8 +344,11 @@ async fn running_read_ends_before_the_first_push_of_a_tenant() {
     push_many(&bench, 1);
     bench.advance(SECOND);
 
-    let samples = crate::read::samples(&source, &all, 0, &tailwater_store::scan::Cancel::default()).unwrap();
+    let cancel = tailwater_store::scan::Cancel::default();
+    let samples = crate::read::samples(&source, &all, 0, &cancel).unwrap();
     assert_eq!((samples.through, samples.watermark), (Seq::BEGINNING, Timestamp(NOW)));
+    let chunk = crate::read::chunk(&source, &read_request(&all), &FlushTrigger::default(), &cancel).unwrap();
+    assert_eq!(chunk.through, Seq::BEGINNING);
 }
 
 #[tokio::test]
