@@ -9,6 +9,7 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { eventually, LONG, launch, Tab } from './support/browser.js';
 import { assertSequence, BATCH_LINES, numbersIn, Server } from './support/server.js';
+import { launchUnrecorded } from './support/unrecorded.js';
 
 /** @import { TestContext } from 'node:test' */
 
@@ -82,8 +83,8 @@ async function metricsOf({ page }) {
  * @param {TestContext} t
  */
 async function setUp(t) {
-  const [server, browser] = await Promise.all([new Server().start(), launch()]);
-  t.after(() => Promise.all([browser.close(), server.close()]));
+  const [server, { browser, close }] = await Promise.all([new Server().start(), launchUnrecorded()]);
+  t.after(() => Promise.all([close(), server.close()]));
   const tab = await Tab.create(browser, t);
   const [metric, system] = [await metricsOf(tab), await browser.newBrowserCDPSession()];
   const peak = { memory: 0, nodes: 0 };

@@ -20,14 +20,15 @@ const TIMEOUT = 60_000;
 /** The headless shell comes first, because it needs less processor time than a whole browser. */
 const BROWSERS = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'google-chrome'];
 
-export function launch() {
+/** @param {string[]} extraArgs */
+export function launch(extraArgs = []) {
   const candidates = BROWSERS.flatMap((name) =>
     (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, name)),
   );
   const executablePath = process.env.CHROMIUM ?? candidates.find(existsSync);
   assert(executablePath, 'Chromium is not on the PATH. Install it, or set CHROMIUM.');
   const args = ['--disable-gpu', '--disable-quic', `--host-resolver-rules=MAP ${PLAIN_HOST} 127.0.0.1`];
-  return chromium.launch({ executablePath, args });
+  return chromium.launch({ executablePath, args: [...args, ...extraArgs] });
 }
 
 /**
