@@ -19,7 +19,7 @@ pub(crate) fn regex(data: &[u8]) {
         }
         (valid, translated) => panic!("{valid:?} but {translated:?}"),
     };
-    let plain = match regex::bytes::RegexBuilder::new(&translated).nest_limit(10_000).build() {
+    let plain = match regex::RegexBuilder::new(&translated).nest_limit(10_000).build() {
         Ok(plain) => plain,
         Err(regex::Error::CompiledTooBig(_)) => return,
         Err(e) => panic!("{translated}: {e}"),
@@ -40,7 +40,8 @@ pub(crate) fn regex(data: &[u8]) {
         }
     }
     if let Ok(text) = std::str::from_utf8(text) {
-        assert_eq!(found, plain.is_match(text.as_bytes()), "{translated} in {text:?}");
+        // `is_match` stumbles over `\B` inside of a character.
+        assert_eq!(found, plain.find(text).is_some(), "{translated} in {text:?}");
         // Unterminated quoting would swallow the closing parenthesis.
         let whole = format!("^(?:{})$", String::from_utf8_lossy(pattern));
         if let (false, Ok(anchored), Ok(whole)) =

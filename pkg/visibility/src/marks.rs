@@ -133,8 +133,7 @@ fn marks(value: &str) -> impl Iterator<Item = &str> {
 
 /// Compiles a regular expression, if only its `.*` and `.+` can match [`UNKNOWN`].
 fn compile_blind(pattern: &str) -> Option<regex::Matcher> {
-    let translated = regex::translate(&format!("(?s){pattern}")).ok()?;
-    let syntax = regex_syntax::ParserBuilder::new().utf8(false).build().parse(&translated).ok()?;
+    let syntax = regex::parse_syntax(&format!("(?s){pattern}")).ok()?;
     if is_blind(&syntax) { regex::compile_anchored(pattern, true).ok() } else { None }
 }
 

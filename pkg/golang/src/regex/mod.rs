@@ -17,10 +17,13 @@ mod escape;
 pub mod literals;
 mod matcher;
 mod parse;
+mod print;
 mod required;
 mod search;
 mod size;
 mod stop;
+
+use regex_syntax::hir::Hir;
 
 pub use matcher::Matcher;
 pub use search::{CaptureRegex, Groups};
@@ -45,11 +48,17 @@ pub fn required_literals(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<Vec<li
     matcher::parse_hir(pattern.as_ref(), false).map(|hir| required::known_literals(&hir).finish())
 }
 
-/// Translates a pattern to the syntax of the `regex` crate (`regex::bytes`). Groups keep their
-/// numbers but lose their names, which may repeat in Go. The error is Go's text.
-pub fn translate(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<String, String> {
+/// Parses a pattern into its syntax tree. Groups keep their numbers but lose their names, which may
+/// repeat in Go. The error is Go's text.
+pub fn parse_syntax(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<Hir, String> {
     let options = parse::ParseOptions { captures: true, ..Default::default() };
-    parse::parse(pattern.as_ref(), options).map(|p| p.hir.to_string()).map_err(|e| e.to_string())
+    parse::parse(pattern.as_ref(), options).map(|p| p.hir).map_err(|e| e.to_string())
+}
+
+/// Translates a pattern to the syntax of the `regex` crate, with the groups of [`parse_syntax`].
+/// The error is Go's text.
+pub fn translate(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<String, String> {
+    parse_syntax(pattern).map(print::print)
 }
 
 /// Compiles `pattern` to match whole texts. With `dot_all`, `.` also matches line feeds, as in

@@ -143,6 +143,16 @@ fn valid_syntax_is_accepted() {
 }
 
 #[test]
+fn optional_repetition_is_translated_to_no_lazy_one() {
+    for (pattern, text, expected) in
+        [("(?:a+)?", "", ""), ("(?:a+)?", "aa", "aa"), ("(?:a+)??", "aa", ""), ("x(a{2}(?i)?|b)*", "x", "x")]
+    {
+        let regex = regex::Regex::new(&translate(pattern).expect(pattern)).expect(pattern);
+        assert_eq!(regex.find(text).map(|found| found.as_str()), Some(expected), "{pattern} in {text:?}");
+    }
+}
+
+#[test]
 fn depth_size_and_work_are_bounded() {
     let nested = |n: usize| format!("{}a{}", "(".repeat(n), ")".repeat(n));
     assert_eq!(validate(&nested(450)), Ok(()));
@@ -239,6 +249,9 @@ fn unanchored_matching_equals_go() {
         (r"\x{D800}", b"\xed\xa0\x80", false),
         ("^", b"\x93i", true),
         (r"\B", "aéa".as_bytes(), false),
+        (r"\B|é", "aéa".as_bytes(), true),
+        (r"a.a|\B", "aéa".as_bytes(), true),
+        (r"\B|a.a", b"a\xffa", true),
     ] {
         assert_eq!(found(pattern, text), expected, "{pattern:?} in {text:?}");
     }
@@ -418,9 +431,10 @@ proptest! {
         text in "[abxAk\n \u{212a}]{0,8}",
     ) {
         if validate(&pattern).is_ok() {
-            let regex = regex::bytes::Regex::new(&translate(&pattern).expect("valid")).expect("translates");
+            // `regex::bytes` finds `\B` inside of a character, and `is_match` stumbles over it.
+            let regex = regex::Regex::new(&translate(&pattern).expect("valid")).expect("translates");
             let matcher = compile_unanchored(&pattern).expect("small");
-            prop_assert_eq!(matcher.is_match(text.as_bytes()), regex.is_match(text.as_bytes()));
+            prop_assert_eq!(matcher.is_match(text.as_bytes()), regex.find(&text).is_some());
             if let Some(literal) = matcher.longest_literal() && matcher.is_match(text.as_bytes()) {
                 prop_assert!(memchr::memmem::find(text.as_bytes(), literal).is_some());
             }

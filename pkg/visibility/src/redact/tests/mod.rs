@@ -92,6 +92,12 @@ fn own_patterns_follow_the_built_in_ones() {
 }
 
 #[test]
+fn optional_repetition_is_accepted_as_in_earlier_releases() {
+    assert!(Patterns::new(vec![own("p", r"^(?:\d{4})?$", "[pin]")]).is_ok());
+    assert!(Patterns::new(vec![own("p", r"^(\d{4})?$", "[pin]")]).is_err());
+}
+
+#[test]
 fn invalid_patterns_are_refused_with_their_name() {
     for (pattern, reason) in [
         (own("email", "a", ""), "\"email\" is taken"),
