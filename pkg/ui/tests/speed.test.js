@@ -83,8 +83,9 @@ async function metricsOf({ page }) {
  * @param {TestContext} t
  */
 async function setUp(t) {
-  const [server, { browser, close }] = await Promise.all([new Server().start(), launchUnrecorded()]);
-  t.after(() => Promise.all([close(), server.close()]));
+  const browser = await launchUnrecorded(t);
+  const server = await new Server().start();
+  t.after(() => server.close());
   const tab = await Tab.create(browser, t);
   const [metric, system] = [await metricsOf(tab), await browser.newBrowserCDPSession()];
   const peak = { memory: 0, nodes: 0 };

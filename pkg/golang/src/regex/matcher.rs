@@ -93,19 +93,13 @@ struct Engine {
     /// The pattern may match U+FFFD or the empty string at bytes that are not UTF-8, which the
     /// engine does not see.
     needs_lossy: bool,
-    /// `\B` may match the empty string inside of a character. A search for the earliest match
-    /// discards such a one, and with it any real match that began before it.
-    needs_leftmost: bool,
 }
 
 impl Engine {
     fn is_match(&self, text: &[u8]) -> bool {
         // A match in valid UTF-8 holds whatever surrounds it, so only misses are tried again.
-        self.search(text) || (self.needs_lossy && to_lossy(text).is_some_and(|seen| self.search(&seen.text)))
-    }
-
-    fn search(&self, text: &[u8]) -> bool {
-        if self.needs_leftmost { self.regex.find(text).is_some() } else { self.regex.is_match(text) }
+        self.regex.is_match(text)
+            || (self.needs_lossy && to_lossy(text).is_some_and(|seen| self.regex.is_match(&seen.text)))
     }
 }
 
@@ -237,9 +231,7 @@ pub(super) fn parse_hir(pattern: &[u8], dot_newline: bool) -> Result<Hir, String
 
 fn compile_engine(pattern: &[u8], hir: &Hir) -> Result<Strategy, String> {
     let regex = compile(hir, pattern.len(), false).ok_or_else(|| error::too_large(pattern).to_string())?;
-    let properties = hir.properties();
-    let needs_leftmost = properties.minimum_len() == Some(0) && properties.look_set().contains(Look::WordAsciiNegate);
-    Ok(Strategy::Regex(Box::new(Engine { regex, needs_lossy: needs_lossy(hir), needs_leftmost })))
+    Ok(Strategy::Regex(Box::new(Engine { regex, needs_lossy: needs_lossy(hir) })))
 }
 
 /// Returns true if the expression matches the empty string at every position.

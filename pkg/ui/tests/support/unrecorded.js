@@ -5,12 +5,12 @@
 // test. Both would count as memory and CPU time of the page, although no user's browser does them.
 
 import assert from 'node:assert/strict';
-import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { chromium } from 'playwright-core';
 import { launch } from './browser.js';
 
+/** @import { TestContext } from 'node:test' */
 /** @import { Browser, ConnectOverCDPTransport } from 'playwright-core' */
 
 /**
@@ -55,12 +55,26 @@ async function findEndpoint(browser) {
   return `ws://127.0.0.1:${port}${path}`;
 }
 
-/** Its pages have no events of requests, responses and WebSockets. */
-export async function launchUnrecorded() {
+/**
+ * @param {string} url
+ * @returns {Promise<WebSocket>}
+ */
+function openSocket(url) {
+  return new Promise((resolve, reject) => {
+    const socket = new WebSocket(url);
+    socket.addEventListener('open', () => resolve(socket));
+    socket.addEventListener('error', () => reject(new Error(`Chromium accepts no connection at ${url}`)));
+  });
+}
+
+/**
+ * Launches a browser for one test, whose pages have no events of requests and WebSockets.
+ * @param {TestContext} test
+ */
+export async function launchUnrecorded(test) {
   // The first connection owns the process, and ignores the pages of the second.
   const owner = await launch(['--remote-debugging-port=0']);
-  const socket = new WebSocket(await findEndpoint(owner));
-  await once(socket, 'open');
-  const browser = await chromium.connectOverCDP(new Transport(socket));
-  return { browser, close: () => owner.close() };
+  test.after(() => owner.close());
+  const socket = await openSocket(await findEndpoint(owner));
+  return chromium.connectOverCDP(new Transport(socket));
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use regex_syntax::hir::{Hir, HirKind};
 use serde::{Deserialize, Serialize};
 use tailwater_golang::regex::{self, CaptureRegex, Matcher};
 
@@ -106,7 +105,8 @@ impl CompiledPattern {
         let matcher = regex::compile_unanchored(&source.pattern)?;
         let captures = regex::compile_captures(&source.pattern)?;
 
-        if can_be_empty(&regex::parse_syntax(&source.pattern)?) {
+        let syntax = regex_syntax::ParserBuilder::new().utf8(false).build().parse(&regex::translate(&source.pattern)?);
+        if syntax.map_err(|error| error.to_string())?.properties().minimum_len() == Some(0) {
             return Err("the pattern can match an empty text; use + instead of *".to_owned());
         }
 
@@ -137,19 +137,5 @@ impl CompiledPattern {
             true
         });
         output.finish()
-    }
-}
-
-/// Returns true if a match can be empty. `(?:a+)?` counts as `a+`, because releases have accepted
-/// it, and their configurations must still start. The parser bounds the recursion.
-fn can_be_empty(syntax: &Hir) -> bool {
-    match syntax.kind() {
-        HirKind::Literal(_) | HirKind::Class(_) => false,
-        HirKind::Repetition(run) => {
-            let is_optional_run = run.max == Some(1) && matches!(run.sub.kind(), HirKind::Repetition(_));
-            (run.min == 0 && !is_optional_run) || can_be_empty(&run.sub)
-        }
-        HirKind::Alternation(branches) => branches.iter().any(can_be_empty),
-        kind => kind.subs().iter().all(can_be_empty),
     }
 }
