@@ -4,7 +4,7 @@
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use memchr::memmem::Finder;
 use regex_automata::meta;
-use regex_syntax::hir::{Class, Hir, HirKind, Look};
+use regex_syntax::hir::{Class, Dot, Hir, HirKind, Look, Repetition};
 
 use super::literals::LiteralSet;
 use super::parse::{self, ParseOptions};
@@ -123,6 +123,8 @@ impl Matcher {
         {
             let set = AhoCorasick::builder().kind(Some(AhoCorasickKind::ContiguousNFA)).build(texts);
             Strategy::ContainsAny(set.map_err(|_| error::too_large(pattern).to_string())?)
+        } else if may_match_inside_character(&hir) {
+            compile_engine(pattern, &after_whole_characters(hir.clone()))?
         } else {
             compile_engine(pattern, &hir)?
         };
@@ -232,6 +234,22 @@ pub(super) fn parse_hir(pattern: &[u8], dot_newline: bool) -> Result<Hir, String
 fn compile_engine(pattern: &[u8], hir: &Hir) -> Result<Strategy, String> {
     let regex = compile(hir, pattern.len(), false).ok_or_else(|| error::too_large(pattern).to_string())?;
     Ok(Strategy::Regex(Box::new(Engine { regex, needs_lossy: needs_lossy(hir) })))
+}
+
+/// Returns true if `\B` may give an empty match between the bytes of a character. The engine
+/// discards such a match and searches anew, which takes quadratic time and loses any real match
+/// that began before it.
+fn may_match_inside_character(hir: &Hir) -> bool {
+    let properties = hir.properties();
+    // The length is unknown if a branch can never match.
+    properties.minimum_len().is_none_or(|len| len == 0) && properties.look_set().contains(Look::WordAsciiNegate)
+}
+
+/// Puts `\A(?s:.)*` before an expression. That ends at a byte that is not UTF-8, so such texts
+/// depend on [`Engine::needs_lossy`].
+fn after_whole_characters(hir: Hir) -> Hir {
+    let skipped = Repetition { min: 0, max: None, greedy: false, sub: Box::new(Hir::dot(Dot::AnyChar)) };
+    Hir::concat(vec![Hir::look(Look::Start), Hir::repetition(skipped), hir])
 }
 
 /// Returns true if the expression matches the empty string at every position.

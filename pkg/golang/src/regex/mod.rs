@@ -3,8 +3,9 @@
 //! Invariants:
 //! * Patterns are accepted or refused as in Go, with Go's error text.
 //! * Matching has exact regex semantics; the optimisations below never change a result.
-//! * Matching time is linear in the text. Compiled size, classes and nesting are bounded. Patterns
-//!   beyond the bounds are refused as `expression too large` or `expression nests too deeply`.
+//! * Matching time is linear in the text, except to locate matches of `\B` alone in non-ASCII text.
+//! * Compiled size, classes and nesting are bounded. Patterns beyond the bounds are refused as
+//!   `expression too large` or `expression nests too deeply`.
 //!
 //! Texts need not be UTF-8. Go reads every byte that is not part of a valid rune as U+FFFD, so `.`
 //! and `[^a]` match it. The engines see only valid runes. If a pattern can match U+FFFD and a text
@@ -55,7 +56,7 @@ pub fn parse_syntax(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<Hir, String
     parse::parse(pattern.as_ref(), options).map(|p| p.hir).map_err(|e| e.to_string())
 }
 
-/// Translates a pattern to the syntax of the `regex` crate, with the groups of [`parse_syntax`].
+/// Translates a pattern to the syntax of the `regex` crate, for tests and benchmarks.
 /// The error is Go's text.
 pub fn translate(pattern: &(impl AsRef<[u8]> + ?Sized)) -> Result<String, String> {
     parse_syntax(pattern).map(print::print)

@@ -252,6 +252,11 @@ fn unanchored_matching_equals_go() {
         (r"\B|é", "aéa".as_bytes(), true),
         (r"a.a|\B", "aéa".as_bytes(), true),
         (r"\B|a.a", b"a\xffa", true),
+        (r"\B|é|\x{D800}", "aéa".as_bytes(), true),
+        (r"\B", b"a\x80a", false),
+        (r"\B", b"a\x80ab", true),
+        // This would take minutes if each `é` restarted the search.
+        (r"\B|a.*z", format!("{}a", "aé".repeat(85_000)).as_bytes(), false),
     ] {
         assert_eq!(found(pattern, text), expected, "{pattern:?} in {text:?}");
     }

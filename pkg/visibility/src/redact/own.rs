@@ -105,7 +105,10 @@ impl CompiledPattern {
         let matcher = regex::compile_unanchored(&source.pattern)?;
         let captures = regex::compile_captures(&source.pattern)?;
 
-        let syntax = regex_syntax::ParserBuilder::new().utf8(false).build().parse(&regex::translate(&source.pattern)?);
+        // Printing turns `(?:a+)?` into `a+?`, which cannot be empty. Releases have thus accepted
+        // such patterns, and their configurations must still start.
+        let printed = regex::parse_syntax(&source.pattern)?.to_string();
+        let syntax = regex_syntax::ParserBuilder::new().utf8(false).build().parse(&printed);
         if syntax.map_err(|error| error.to_string())?.properties().minimum_len() == Some(0) {
             return Err("the pattern can match an empty text; use + instead of *".to_owned());
         }

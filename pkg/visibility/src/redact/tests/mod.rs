@@ -93,8 +93,9 @@ fn own_patterns_follow_the_built_in_ones() {
 
 #[test]
 fn optional_repetition_is_accepted_as_in_earlier_releases() {
-    assert!(Patterns::new(vec![own("p", r"^(?:\d{4})?$", "[pin]")]).is_ok());
-    assert!(Patterns::new(vec![own("p", r"^(\d{4})?$", "[pin]")]).is_err());
+    for (pattern, is_accepted) in [(r"^(?:\d{4})?$", true), (r"^(\d{4})?$", false), (r"^(?:\d+)??$", false)] {
+        assert_eq!(Patterns::new(vec![own("p", pattern, "[pin]")]).is_ok(), is_accepted, "{pattern}");
+    }
 }
 
 #[test]
