@@ -40,7 +40,7 @@ pub(crate) fn regex(data: &[u8]) {
         }
     }
     if let Ok(text) = std::str::from_utf8(text) {
-        // `is_match` stumbles over `\B` inside of a character.
+        // The library's `is_match` misses `\B|é` in `aéa`, and `find` does not.
         assert_eq!(found, plain.find(text).is_some(), "{translated} in {text:?}");
         // Unterminated quoting would swallow the closing parenthesis.
         let whole = format!("^(?:{})$", String::from_utf8_lossy(pattern));

@@ -145,7 +145,7 @@ fn valid_syntax_is_accepted() {
 #[test]
 fn optional_repetition_is_translated_to_no_lazy_one() {
     for (pattern, text, expected) in
-        [("(?:a+)?", "", ""), ("(?:a+)?", "aa", "aa"), ("(?:a+)??", "aa", ""), ("x(a{2}(?i)?|b)*", "x", "x")]
+        [("(?:a+)?", "", ""), ("(?:a+)?", "aa", "aa"), ("(?:a+)??", "aa", ""), ("x(a{2}(?i)?|b)+", "x", "x")]
     {
         let regex = regex::Regex::new(&translate(pattern).expect(pattern)).expect(pattern);
         assert_eq!(regex.find(text).map(|found| found.as_str()), Some(expected), "{pattern} in {text:?}");
@@ -436,7 +436,8 @@ proptest! {
         text in "[abxAk\n \u{212a}]{0,8}",
     ) {
         if validate(&pattern).is_ok() {
-            // `regex::bytes` finds `\B` inside of a character, and `is_match` stumbles over it.
+            // Unlike Go, `regex::bytes` matches `\B` inside of a character, and the library's
+            // `is_match` misses a match that spans such a place, as of `\B|é` in `aéa`.
             let regex = regex::Regex::new(&translate(&pattern).expect("valid")).expect("translates");
             let matcher = compile_unanchored(&pattern).expect("small");
             prop_assert_eq!(matcher.is_match(text.as_bytes()), regex.find(&text).is_some());
